@@ -103,7 +103,8 @@ fn what_goes_wrong_is_one_sentence_with_the_address() {
 
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("an address").to_string();
-    let output = slimcluster(&["agent", "--name", "n1", "--cluster", "c", "--nodes", "1", "--ephemeral", "--http", &address]);
+    let output =
+        slimcluster(&["agent", "--name", "n1", "--cluster", "c", "--nodes", "1", "--ephemeral", "--http", &address]);
     let reason = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(2));
     assert!(reason.contains(&address) && reason.contains("--http") && output.stdout.is_empty(), "{reason}");
