@@ -69,6 +69,12 @@ async fn measure(leader: &Cluster, follower: &Cluster) -> Result<(), Box<dyn std
     let began = Instant::now();
     let found = (0..1_000_000).filter(|_| std::hint::black_box(kv.get_local("key")).is_some()).count();
     println!("get_local takes {:.0} ns, of {found} calls", began.elapsed().as_secs_f64() * 1e9 / 1e6);
+
+    let (limit, began) = (leader.rate_limit("busy", 1_000_000_000, Duration::from_secs(1)), Instant::now());
+    for _ in 0..5_000_000 {
+        limit.acquire().await?;
+    }
+    println!("a permit of a busy rate limit takes {:.0} ns", began.elapsed().as_secs_f64() * 1e9 / 5e6);
     watch(leader, follower).await
 }
 

@@ -1,9 +1,10 @@
 //! Compares SlimCluster, openraft and etcd: durable commands per second, with three processes each. The cases
 //! `growth`, `transfer`, `swap` and `rolling` measure SlimCluster alone: how it lives for long, and replaces its nodes.
-//! `coordination` measures its locks and keys.
+//! `coordination` measures its locks and keys, and `broadcast` its messages.
 //!
 //! All processes share this machine. Each round starts every system anew, so that a slow minute hits all systems.
 
+mod broadcast;
 mod clients;
 mod cluster;
 mod coordination;
@@ -42,6 +43,8 @@ enum Args {
     Rolling,
     /// SlimCluster: locks, keys and watchers, beside a write.
     Coordination,
+    /// SlimCluster: 1,000 broadcasts per second to 19 nodes, with and without a quorum.
+    Broadcast,
     /// One process of a cluster. The benchmark starts it.
     #[command(hide = true)]
     Node { system: System, number: u16, folder: PathBuf },
@@ -85,6 +88,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::Transfer => transfer::run().await,
         Args::Swap => swap::run().await,
         Args::Rolling => rolling::run().await,
+        Args::Broadcast => broadcast::run().await,
         Args::Coordination => coordination::run().await,
         Args::Node { system: System::Slimcluster, number, folder } => slim::run(number, &folder).await,
         Args::Node { system: System::Openraft, number, folder } => openraft_node::run(number, &folder).await,

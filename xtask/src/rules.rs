@@ -36,6 +36,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("crates/slimcluster", &["slimcluster-core", "slimcluster-seal", "slimcluster-wal", "slimcluster"]),
     ("crates/options", &["slimcluster"]),
     ("examples/counter", &["slimcluster", "slimcluster-options"]),
+    ("examples/cache", &["slimcluster", "slimcluster-options"]),
     ("examples/jobs", &["slimcluster", "slimcluster-options"]),
     ("examples/kv", &["slimcluster", "slimcluster-options"]),
     ("bench", &["slimcluster"]),

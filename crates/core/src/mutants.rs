@@ -211,6 +211,10 @@ mutants! {
     GivenUpGossiped = "swim-unreachable-said",
     /// SWIM: an update is sent only once (SWIM paper, section 4.1).
     UpdateSentOnce = "swim-update-sent-once",
+    /// SWIM: news travels only with probes and their answers.
+    GossipSkipped = "swim-gossip-skipped",
+    /// SWIM: a node whose own probes fail gives its suspects no more time (Lifeguard).
+    OwnFailuresIgnored = "swim-own-failures-ignored",
     /// SWIM: a node never tries to reach dead members again.
     LostNeverAsked = "swim-lost-never-asked",
     /// SWIM: a node leaves without telling the others.
@@ -219,6 +223,11 @@ mutants! {
     RestartNotAwaited = "swim-restart-not-awaited",
     /// SWIM: the size of a datagram is not limited (SWIM paper, section 4.1).
     DatagramUnbounded = "swim-datagram-unbounded",
+
+    /// Messages: a sender does not say that messages may be lost.
+    GapUnreported = "messages-gap-unreported",
+    /// Messages: a peer gets a broadcast twice, as a member and as a sender.
+    MessageRepeated = "messages-delivered-twice",
 
     /// Links: a node waits forever for a peer to prove itself.
     ProofAwaitedForEver = "proof-awaited-for-ever",

@@ -16,7 +16,7 @@
 //! * the load: `workload`, `load`, `registers`, `coordination`;
 //! * the checks: `checkers`, `audit`, and `linearizability` for the answers to the clients;
 //! * the phases of a run: `phases`, `majority`;
-//! * worlds that test the membership protocol alone: `gossip`;
+//! * worlds that test the membership protocol alone: `gossip`; how quick and accurate it is: `membership`;
 //! * running and reporting: `run`, `panics`, `trace`, `report`, `shrink`, `mutants`;
 //! * the users' test kit: `kit`.
 //!
@@ -43,6 +43,8 @@ mod lifecycle;
 pub mod linearizability;
 mod load;
 mod majority;
+#[doc(hidden)]
+pub mod membership;
 #[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub mod mutants;

@@ -30,7 +30,10 @@ pub fn home(mutant: Mutant) -> Home {
         _ if mutant.name().starts_with("wal-") => {
             Home::Test("cargo test -p slimcluster-wal --features mutants --test log mutants")
         }
+        // This mutant only makes a mistake more likely, so a test counts the mistakes.
+        Mutant::OwnFailuresIgnored => Home::Test("cargo test -p slimcluster-sim --features mutants --test sim mutant"),
         _ if mutant.name().starts_with("swim-") => Home::Worlds(Profile::Gossip),
+        Mutant::GapUnreported | Mutant::MessageRepeated => Home::Worlds(Profile::Gossip),
         // These mutants show only if a log contains a command twice, and only a log made by hand does.
         // The other nodes never apply a command with a field that one node does not know.
         // No simulated cluster changes so many keys that the state forgets the first changes.

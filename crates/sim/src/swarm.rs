@@ -223,6 +223,8 @@ knobs! {
         acts: Vec<Act> = Vec::new(),
         /// Suspicions last twice as long. This affects only worlds of SWIM alone.
         patient_swim: bool = false,
+        /// The members of a world of SWIM alone send messages to each other.
+        has_messages: bool = false,
     }
 }
 
@@ -360,6 +362,7 @@ impl Swarm {
             members: 0,
             acts: Vec::new(),
             patient_swim: false,
+            has_messages: false,
             command_bytes_max: 64 * 1024,
             forwarded_bytes_max: small(rng, 256, 64 * 1024, 4 << 20),
             inflight_bytes_max: small(rng, 1024, 64 * 1024, 8 << 20),
@@ -422,6 +425,8 @@ impl Swarm {
             members,
             acts: (0..acts).map(|_| Act::draw(rng)).collect(),
             patient_swim: rng.chance(1, 3),
+            // Each pair of members has two links, so large worlds would be slow.
+            has_messages: members <= 8,
             ..Swarm::CALM
         }
     }

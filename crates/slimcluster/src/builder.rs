@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use slimcluster_core::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, is_plain};
+use slimcluster_core::swim::{HTTP_BYTES_MAX, Meta, NAME_BYTES_MAX, Tags, is_plain};
 use slimcluster_seal::Keyring;
 
 use crate::cluster::Cluster;
@@ -42,6 +42,7 @@ pub struct ClusterBuilder {
     transport: Arc<dyn Transport>,
     advertise: Option<String>,
     advertise_http: Option<String>,
+    tags: Vec<(String, String)>,
     key: Option<KeySource>,
     allow_insecure: bool,
     serialization: Serialization,
@@ -63,6 +64,7 @@ impl ClusterBuilder {
             transport: Arc::new(IpTransport::port(PORT_DEFAULT)),
             advertise: None,
             advertise_http: None,
+            tags: Vec::new(),
             key: None,
             allow_insecure: false,
             serialization: Serialization::default(),
@@ -98,6 +100,13 @@ impl ClusterBuilder {
     /// The address of this node's HTTP server, `HOST:PORT`. Other nodes forward requests to it while this node leads.
     pub fn advertise_http(mut self, address: impl Into<String>) -> Self {
         self.advertise_http = Some(address.into());
+        self
+    }
+
+    /// Describes this node to the others, for example with `tag("zone", "a")`; see [`Cluster::members_with`]. All tags
+    /// have at most 256 bytes, written as `rack=7,zone=a`, and contain no commas or quotes.
+    pub fn tag(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.tags.push((name.into(), value.into()));
         self
     }
 
@@ -240,6 +249,8 @@ impl ClusterBuilder {
                 format!("it must be between {REQUEST_TIMEOUT_MIN:?} and {REQUEST_TIMEOUT_MAX:?}"),
             ));
         }
+        let mut tags = Tags::default();
+        self.tags.iter().try_for_each(|(name, value)| tags.set(name, value))?;
         let ring = self.key.map_or_else(KeySource::from_environment, |source| Ok(Some(source)))?;
         Ok(StartOptions {
             ring: ring.map_or_else(|| Ok(Keyring::plaintext()), KeySource::read)?,
@@ -247,7 +258,7 @@ impl ClusterBuilder {
             node_name,
             transport: self.transport,
             advertise: self.advertise,
-            advertise_http: self.advertise_http,
+            meta: Meta { http: self.advertise_http, consensus: self.consensus.is_some(), tags },
             allow_insecure: self.allow_insecure,
             serialization: self.serialization,
             storage: self.storage,

@@ -7,7 +7,8 @@ use std::sync::{Arc, PoisonError};
 use slimcluster_core::NodeId;
 use slimcluster_core::coordination::Coordination;
 use slimcluster_core::machine::{BUILT_IN, CODEC_USER_MIN, Codec, MessagePack, Typed};
-use slimcluster_core::node::io::Change;
+use slimcluster_core::node::io::{Change, Meta};
+use slimcluster_core::swim::TagError;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -117,6 +118,12 @@ impl Cluster {
         self.shared().view.load().members.iter().filter(|member| !member.is_self).cloned().collect()
     }
 
+    /// The members with this tag that are alive or only suspected, sorted by name. This node may be among them.
+    pub fn members_with(&self, name: &str, value: &str) -> Vec<Member> {
+        let is_meant = |member: &&Member| member.is_present() && member.tags.get(name).is_some_and(|tag| tag == value);
+        self.shared().view.load().members.iter().filter(is_meant).cloned().collect()
+    }
+
     /// The current status of this node.
     pub fn status(&self) -> Status {
         self.shared().status()
@@ -219,7 +226,27 @@ impl Cluster {
         if let Some(Err(error)) = address.as_deref().map(check_http) {
             return tracing::warn!(node = self.node_name(), "{error}");
         }
-        let _ = self.shared().inbox.push(Request::Advertise(address));
+        self.advertise(|meta| meta.http = address);
+    }
+
+    /// Adds or changes a [tag](ClusterBuilder::tag) of this node until it stops. An empty value removes the tag. The
+    /// members, also this one, see the change within about a second.
+    ///
+    /// # Errors
+    /// The tag has a forbidden character, or all tags would exceed 256 bytes. Nothing changed.
+    pub fn tag(&self, name: &str, value: &str) -> Result<(), TagError> {
+        self.advertise(|meta| meta.tags.set(name, value))
+    }
+
+    fn advertise<T>(&self, change: impl FnOnce(&mut Meta) -> T) -> T {
+        let mut meta = self.shared().meta.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = meta.clone();
+        let result = change(&mut meta);
+        if *meta != before {
+            // The push fails only if the node has stopped.
+            let _ = self.shared().inbox.push(Request::Advertise(meta.clone()));
+        }
+        result
     }
 
     /// Stops the node and waits for its end, at most ten seconds. A leader gives up its leadership first. The other

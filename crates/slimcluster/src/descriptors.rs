@@ -33,7 +33,12 @@ pub(crate) async fn wanted() {
 
 /// The limit for each of three kinds of links with unknown nodes. Together they use less than half of all descriptors.
 pub(crate) fn strangers_max() -> usize {
-    usize::try_from(limit() / 8).unwrap_or(usize::MAX).min(STRANGERS_MAX)
+    usize::try_from(limit() / PER_STRANGER as u64).unwrap_or(usize::MAX).min(STRANGERS_MAX)
+}
+
+/// The limit of descriptors that allows links with this many nodes.
+pub(crate) fn needed_for(strangers: usize) -> usize {
+    strangers * PER_STRANGER
 }
 
 fn reserved() -> u64 {
@@ -48,7 +53,8 @@ fn number(socket: &impl AsRawFd) -> u64 {
     u64::try_from(socket.as_raw_fd()).unwrap_or(0)
 }
 
+const PER_STRANGER: usize = 8;
 // A log at its size limit has about twenty files. The rest is for connections in a large cluster.
 const RESERVED_MAX: u64 = 256;
-// More links would only use memory.
-const STRANGERS_MAX: usize = 256;
+// Enough for messages between 500 members. More links would only use memory.
+const STRANGERS_MAX: usize = 512;

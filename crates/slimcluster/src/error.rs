@@ -3,12 +3,13 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use slimcluster_core::{CommandId, node::io};
+use slimcluster_core::{CommandId, node::io, swim::TagError};
 
 use crate::driver::Shared;
 use crate::hold::Lost;
 use crate::kv::WriteError;
 use crate::lock::LockError;
+use crate::messages::MessageError;
 use crate::rate::RateError;
 use crate::storage::StorageError;
 use crate::tasks::TaskError;
@@ -56,6 +57,12 @@ pub enum Error {
     /// The hold was lost before the work was done.
     #[error(transparent)]
     Lost(#[from] Lost),
+    /// A message was not sent, or a request has no answer.
+    #[error(transparent)]
+    Message(#[from] MessageError),
+    /// The tag was not set.
+    #[error(transparent)]
+    Tag(#[from] TagError),
     /// An operation of the operating system failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),
@@ -117,6 +124,9 @@ pub enum StartError {
         /// The problem, and the remedy.
         problem: String,
     },
+    /// A tag is invalid.
+    #[error(transparent)]
+    Tag(#[from] TagError),
     /// The storage could not be opened.
     #[error(transparent)]
     Storage(#[from] StorageError),

@@ -36,8 +36,20 @@ pub enum EventKind {
     StatusChanged(Member),
     /// A member has a new address.
     AddressChanged(Member),
-    /// A member advertises a new HTTP address.
+    /// A member advertises a new HTTP address, or other tags.
     MetaChanged(Member),
+    /// A member is suspected again and again. From the third time in a minute, this event comes once a minute instead
+    /// of each suspicion and its end. A death is still reported immediately.
+    Flapping {
+        /// The member.
+        member: Member,
+        /// How often it was suspected in the last minute.
+        count: u32,
+    },
+    /// This node hears no other member any more: it is cut off, or the last one alive.
+    Isolated,
+    /// This node was isolated, and hears a member again.
+    Reconnected,
     /// The leader changed, or is not known any more (`None`).
     LeaderChanged(Option<Leader>),
     /// The cluster has formed, or this node learned that it belongs to a formed cluster.
@@ -61,10 +73,22 @@ impl fmt::Display for EventKind {
             EventKind::StatusChanged(who) if who.restarting => write!(f, "{} is restarting", who.name),
             EventKind::StatusChanged(who) => write!(f, "{} is back", who.name),
             EventKind::AddressChanged(who) => write!(f, "{} is now at {}", who.name, who.address),
-            EventKind::MetaChanged(who) => match &who.http {
-                Some(address) => write!(f, "{} serves HTTP at {address}", who.name),
-                None => write!(f, "{} serves no HTTP", who.name),
-            },
+            EventKind::MetaChanged(who) => {
+                match &who.http {
+                    Some(address) => write!(f, "{} serves HTTP at {address}", who.name)?,
+                    None => write!(f, "{} serves no HTTP", who.name)?,
+                }
+                who.tags.iter().try_for_each(|(name, value)| write!(f, ", {name}={value}"))
+            }
+            EventKind::Flapping { member, count } => {
+                write!(
+                    f,
+                    "{} is unsteady (suspicions in the last minute: {count}): check its network and load",
+                    member.name
+                )
+            }
+            EventKind::Isolated => f.write_str("this node hears no other member: it is cut off, or the last one alive"),
+            EventKind::Reconnected => f.write_str("this node hears other members again"),
             EventKind::LeaderChanged(Some(leader)) => write!(f, "{} leads in term {}", leader.name, leader.term),
             EventKind::LeaderChanged(None) => f.write_str("no leader is known"),
             EventKind::Formed(uuid) => write!(f, "this node is part of the cluster {uuid}"),

@@ -33,6 +33,8 @@ compile_error!("SlimCluster runs on Linux and macOS");
 #[doc = include_str!("../docs/locks.md")]
 #[doc = include_str!("../docs/keys.md")]
 #[doc = include_str!("../docs/rate-limits.md")]
+#[doc = include_str!("../docs/messages.md")]
+#[doc = include_str!("../docs/membership.md")]
 #[doc = include_str!("../docs/operations.md")]
 #[doc = include_str!("../docs/plug-ins.md")]
 mod guides {}
@@ -48,6 +50,7 @@ mod hold;
 mod kv;
 mod lock;
 mod membership;
+mod messages;
 mod rate;
 mod replicated;
 mod schedule;
@@ -79,11 +82,14 @@ pub use hold::{Hold, Lost};
 pub use kv::{Entry, Kv, Write, WriteError};
 pub use lock::{Guard, Holder, Lock, LockError};
 pub use membership::{Membership, StaticMembers, Swim};
+pub use messages::{Message, MessageError, Subscription};
 pub use rate::{RateError, RateLimit};
 pub use replicated::Replicated;
 pub use schedule::Tick;
 pub use serialization::{Json, Protobuf, Serialization};
 pub use slimcluster_core::machine::{ApplyContext, Codec, CodecError, MessagePack, StateMachine};
+pub use slimcluster_core::node::messages::Unanswered;
+pub use slimcluster_core::swim::TagError;
 pub use slimcluster_core::{ClusterUuid, CommandId, Durability, Index, LogTime, NodeId, Term, WallTime};
 pub use status::{Leader, Member, MemberState, Receiving, Role, Stage, Status, StoredLog, StoredSnapshot};
 pub use storage::{Memory, Storage, Wal};

@@ -71,14 +71,14 @@ impl Swim {
         self
     }
 
-    /// A suspected member is declared dead after `factor * max(1, log10(members)) * probe_interval`. Default factor: 4.
+    /// A suspected member is declared dead after `factor * probe_interval`. Default factor: 5.
     #[must_use]
     pub fn suspicion_mult(mut self, factor: u32) -> Self {
         self.options.suspicion_mult = factor;
         self
     }
 
-    /// Each node sends an update `factor * ceil(log10(members + 1))` times. Default factor: 4.
+    /// Each node sends an update `factor * ceil(log10(members + 1))` times. Default factor: 6.
     #[must_use]
     pub fn retransmit_mult(mut self, factor: u32) -> Self {
         self.options.retransmit_mult = factor;

@@ -1,5 +1,6 @@
 //! The members, the leader and the status, as one node sees them.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
@@ -21,6 +22,8 @@ pub struct Member {
     pub address: SocketAddr,
     /// Host and port of the member's HTTP server, if it has one.
     pub http: Option<String>,
+    /// The names and values with which the member describes itself; see [`tag`](crate::ClusterBuilder::tag).
+    pub tags: BTreeMap<String, String>,
     /// Whether the member is alive.
     pub state: MemberState,
     /// Whether the member has announced that it is restarting.
@@ -40,6 +43,7 @@ impl Member {
             is_self: member.id == own,
             joined_at: at(member.joined_at),
             last_seen: at(member.last_seen),
+            tags: tags_of(&member.meta),
             id: member.id,
             name: member.name,
             address: member.address,
@@ -48,6 +52,21 @@ impl Member {
             restarting: member.restarting,
         }
     }
+
+    /// Whether the member is alive or only suspected. Such members can get messages.
+    pub fn is_present(&self) -> bool {
+        matches!(self.state, MemberState::Alive | MemberState::Suspect)
+    }
+}
+
+impl From<&Member> for NodeId {
+    fn from(member: &Member) -> Self {
+        member.id
+    }
+}
+
+pub(crate) fn tags_of(meta: &io::Meta) -> BTreeMap<String, String> {
+    meta.tags.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 /// The leader, as far as this node knows. The other nodes may already have elected another one. So use

@@ -12,7 +12,9 @@ use slimcluster_core::coordination::Wish;
 use slimcluster_core::machine::{Budget, CODEC_MESSAGE_PACK, Host};
 use slimcluster_core::node::bootstrap::BootstrapOptions;
 use slimcluster_core::node::io::{Input, LinkId, Meta, Output, RequestId, Submit};
-use slimcluster_core::node::message::{Change, Forward, ForwardOutcome, ForwardResponse, Hello, PeerMessage};
+use slimcluster_core::node::message::{
+    Change, Forward, ForwardOutcome, ForwardResponse, Hello, Kind, PeerMessage, Piece,
+};
 use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions, bootstrap};
 use slimcluster_core::raft::{
     self, AppendEntries, AppendEntriesResponse, Configuration, ConfiguredNode, Conflict, PreVote, PreVoteResponse,
@@ -121,7 +123,7 @@ impl Trial {
         let options = NodeOptions {
             name: "n1".to_owned(),
             address: address_of(OWN),
-            meta: Meta { http: None, consensus: true },
+            meta: Meta { http: None, consensus: true, ..Meta::default() },
             codec,
             nonce: Nonce(11),
             membership: if kind & 8 == 0 { Membership::Swim(swim::Options::lan()) } else { Membership::Static },
@@ -299,7 +301,7 @@ impl Trial {
                 Input::Acquire { place: draw.edgy(), wish }
             }
             3 => Input::Discovered((0..draw.u8() % 8).map(|_| draw_address(draw)).collect()),
-            4 => Input::Advertise(Meta { http: Some("n1:80".to_owned()), consensus: draw.bool() }),
+            4 => Input::Advertise(Meta { http: Some("n1:80".to_owned()), consensus: draw.bool(), ..Meta::default() }),
             5 => Input::StorageFailed("the input says so".to_owned()),
             6 => Input::Shutdown,
             7 => Input::Leave { request: RequestId(draw.edgy()) },
@@ -361,7 +363,13 @@ impl Trial {
     fn draw_request(&self, draw: &mut Draw<'_>) -> PeerMessage {
         let (group, term) = (GroupId::DEFAULT, self.term());
         let ahead = self.log.last().index.next();
-        match draw.u8() % 8 {
+        let drawn = draw.u8();
+        match drawn % 8 {
+            _ if drawn >= 240 => {
+                let kind = [Kind::Gap, Kind::Plain, Kind::Request(1), Kind::Answer(1, None)][draw.below(4)];
+                let bytes = draw.short_piece().to_vec().into();
+                PeerMessage::Piece(Piece { kind, topic: "topic".to_owned(), bytes, is_last: draw.bool() })
+            }
             4 => {
                 let baseline = Baseline { last: LogId::new(term, ahead), ..self.log.baseline().clone() };
                 PeerMessage::SnapshotOffer { group, baseline }
@@ -447,7 +455,7 @@ impl Trial {
             generation: Generation(draw.edgy() >> 16),
             nonce: Nonce(draw.edgy()),
             last: LogId::ZERO,
-            meta: Meta { http: None, consensus: true },
+            meta: Meta { http: None, consensus: true, ..Meta::default() },
             bootstrap: Some(bootstrap),
         }
     }
@@ -559,6 +567,7 @@ impl Trial {
             | Output::Tenure(_)
             | Output::Lock(_)
             | Output::LockRefused { .. }
+            | Output::Message(_)
             | Output::Event(_) => {}
         }
     }

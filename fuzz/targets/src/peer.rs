@@ -153,7 +153,9 @@ fn check_bounds(message: &PeerMessage) {
         PeerMessage::Forward(forward) => assert!(forward.run.term().0 <= COUNTER_MAX),
         PeerMessage::SnapshotOffer { baseline, .. } => assert!(baseline.last.index.0 <= COUNTER_MAX, "{baseline:?}"),
         PeerMessage::ChangeRefused { reason, .. } => assert!(reason.len() <= 1_024, "{reason}"),
+        PeerMessage::Piece(piece) => assert!(piece.topic.len() <= 64, "{piece:?}"),
         PeerMessage::Change { .. }
+        | PeerMessage::Receipt(_)
         | PeerMessage::ForwardResponse(_)
         | PeerMessage::ReadIndex { .. }
         | PeerMessage::ReadIndexResponse { .. }

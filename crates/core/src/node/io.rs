@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use super::message::Change;
+use super::messages;
 use crate::coordination::{self, Standing, Wish};
 use crate::machine::Applied;
 pub use crate::raft::LeaderInfo;
@@ -97,6 +98,8 @@ pub enum Input {
         change: Change,
     },
     Advertise(Meta),
+    /// A message of the application for other members.
+    Message(messages::Input),
     /// The application wants a lock. The host numbers the places, and never uses a number again.
     Acquire {
         place: u64,
@@ -172,7 +175,7 @@ pub enum Output {
         link: LinkId,
         to: SocketAddr,
     },
-    /// Queue a frame on a link. The control lane overtakes the log lane, and each lane keeps its order.
+    /// Queue a frame on a link. The control lane overtakes the others, and each lane keeps its order.
     Frame {
         link: LinkId,
         lane: Lane,
@@ -249,6 +252,8 @@ pub enum Output {
         place: u64,
         refused: Refused,
     },
+    /// A message of another member for the application.
+    Message(messages::Output),
     Event(Event),
     /// The node has stopped. No output follows.
     Stopped,
@@ -266,13 +271,15 @@ pub struct Tenure {
     pub is_ending: bool,
 }
 
-/// Each link has two lanes, so that a heartbeat never waits for data.
+/// Each link has three lanes, so that a heartbeat never waits for data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     /// Votes, heartbeats, answers.
     Control,
     /// Runs, resignations, forwarded commands and pieces of snapshots.
     Log,
+    /// Messages between applications. This lane and the log lane take turns.
+    Messages,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -337,11 +344,35 @@ pub enum Event {
     StatusChanged(Member),
     AddressChanged(Member),
     MetaChanged(Member),
+    /// The member was suspected this many times since the last report about it.
+    Flapping {
+        member: Member,
+        count: u32,
+    },
+    /// This node hears no other member any more.
+    Isolated,
+    Reconnected,
     /// The leader that this node knows, if any.
     LeaderChanged(Option<LeaderInfo>),
     Formed(crate::ClusterUuid),
     Warning(String),
     ConsensusStopped(String),
+}
+
+impl Event {
+    /// The member that has changed.
+    pub fn member(&self) -> Option<&Member> {
+        match self {
+            Event::Joined(member)
+            | Event::Left(member)
+            | Event::Failed(member)
+            | Event::Suspected(member)
+            | Event::StatusChanged(member)
+            | Event::AddressChanged(member)
+            | Event::MetaChanged(member) => Some(member),
+            _ => None,
+        }
+    }
 }
 
 impl From<swim::Event> for Event {
@@ -354,6 +385,8 @@ impl From<swim::Event> for Event {
             swim::Event::StatusChanged(member) => Event::StatusChanged(member),
             swim::Event::AddressChanged(member) => Event::AddressChanged(member),
             swim::Event::MetaChanged(member) => Event::MetaChanged(member),
+            swim::Event::Isolated => Event::Isolated,
+            swim::Event::Reconnected => Event::Reconnected,
             swim::Event::Warning(text) => Event::Warning(text),
         }
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::io::{Lane, LinkId, Output};
-use super::message::{Hello, PeerMessage, Refusal};
+use super::message::{Hello, PeerMessage, Piece, Refusal};
 use super::warnings::Subject;
 use crate::mutants::mutant;
 use crate::random::Random;
@@ -45,6 +45,9 @@ const CONTACTS_MAX: usize = 4_096;
 const ADDRESSES_MAX: usize = 256;
 /// An address that failed this many times in a row, over several seconds, may be replaced by a new one.
 const FAILURES_IN_VAIN: u32 = 8;
+/// The most bytes of applications' messages on a link without a receipt. So they never fill the queue of the host,
+/// which would close the link for Raft, too.
+pub(super) const WINDOW_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
 pub(super) enum LinkEvent {
@@ -54,7 +57,11 @@ pub(super) enum LinkEvent {
     Heard(Box<Hello>),
     Down(NodeId),
     /// An inbound link is gone. Its peer may no longer need a link from this node.
-    Unheard,
+    Unheard(NodeId),
+    /// The link to this peer has room for more pieces.
+    Room(NodeId),
+    /// Many dials in a row have failed.
+    Unreachable(NodeId),
     Message(Sender, Box<PeerMessage>),
     Warning(Subject, String),
 }
@@ -88,13 +95,13 @@ struct Link {
 enum State {
     /// `Hello` is sent when the connection is up.
     Dialling { expected: Option<NodeId>, to: SocketAddr, up: bool },
-    /// The peer welcomed this node, and this node sends on the link.
-    Outbound { peer: NodeId, nonce: Nonce, to: SocketAddr },
+    /// The peer welcomed this node, and this node sends on the link. `unconfirmed` is the used part of the window.
+    Outbound { peer: NodeId, nonce: Nonce, to: SocketAddr, unconfirmed: usize },
     /// The peer has not greeted yet. `has_opened` means that it has at least sent what only a member can send, or a
     /// copy of that.
     Accepted { source: IpAddr, has_opened: bool },
     /// The peer has proved itself with `hello`, and this node receives on the link.
-    Inbound { hello: Box<Hello>, since: Instant },
+    Inbound { hello: Box<Hello>, since: Instant, unconfirmed: usize },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -169,6 +176,18 @@ impl Links {
         };
         self.send_on(link, lane, message);
         true
+    }
+
+    /// Sends pieces while the window of the link has room.
+    pub(super) fn send_pieces(&mut self, to: NodeId, mut next: impl FnMut() -> Option<Piece>) {
+        let Some(&link) = self.outbound.get(&to) else { return };
+        while let Some(Link { state: State::Outbound { unconfirmed, .. }, .. }) = self.links.get_mut(&link)
+            && *unconfirmed < WINDOW_BYTES
+            && let Some(piece) = next()
+        {
+            *unconfirmed += piece.cost();
+            self.send_on(link, Lane::Messages, &PeerMessage::Piece(piece));
+        }
     }
 
     pub(super) fn is_up(&self, peer: NodeId) -> bool {
@@ -324,6 +343,7 @@ impl Links {
         self.last_dialled = if self.last_dialled == 0 { 1 } else { self.last_dialled + 2 };
         let link = LinkId(self.last_dialled);
         let expected = if let Target::Node(id) = target { Some(id) } else { None };
+        self.events.extend(expected.filter(|_| failures == FAILURES_IN_VAIN).map(LinkEvent::Unreachable));
         let state = State::Dialling { expected, to, up: false };
         self.links.insert(link, Link { state, assembler: Assembler::unproven(), deadline: proof_deadline(now) });
         self.outputs.push_back(Output::Connect { link, to });
@@ -424,9 +444,20 @@ impl Links {
             (State::Accepted { .. }, PeerMessage::Hello(hello)) => self.on_hello(now, link, *hello, own()),
             (State::Dialling { .. }, PeerMessage::Welcome(hello)) => self.on_welcome(now, link, *hello, &own()),
             (State::Dialling { .. }, PeerMessage::Refused(refusal)) => self.on_refused(now, link, &refusal),
-            (State::Inbound { hello, .. }, message) => {
+            (State::Outbound { peer, unconfirmed, .. }, PeerMessage::Receipt(bytes)) => {
+                *unconfirmed = unconfirmed.saturating_sub(bytes as usize);
+                self.events.push_back(LinkEvent::Room(*peer));
+            }
+            (State::Inbound { hello, unconfirmed, .. }, message) => {
                 let Hello { from: id, uuid, generation, nonce, .. } = **hello;
                 let sender = Sender { id, uuid, generation, nonce };
+                if let PeerMessage::Piece(piece) = &message {
+                    *unconfirmed += piece.cost();
+                }
+                if *unconfirmed >= WINDOW_BYTES / 4 {
+                    let receipt = PeerMessage::Receipt(std::mem::take(unconfirmed) as u32);
+                    self.send_on(link, Lane::Control, &receipt);
+                }
                 self.events.push_back(LinkEvent::Message(sender, Box::new(message)));
             }
             _ => {
@@ -517,7 +548,7 @@ impl Links {
             self.attempts.insert(Target::Node(hello.from), Attempt { failures: 0, next: now });
         }
         if let Some(entry) = self.links.get_mut(&link) {
-            entry.state = State::Inbound { hello: Box::new(hello.clone()), since: now };
+            entry.state = State::Inbound { hello: Box::new(hello.clone()), since: now, unconfirmed: 0 };
             entry.assembler = Assembler::default();
             entry.deadline = None;
         }
@@ -527,7 +558,7 @@ impl Links {
     /// Whether a peer that has greeted may stay. At the limit, the guest that has stayed longest makes room.
     fn has_room_for(&mut self, now: Instant, peer: NodeId) -> bool {
         let mut guests = self.links.iter().filter_map(|(id, link)| match &link.state {
-            State::Inbound { hello, since } if !self.configured.contains(&hello.from) => Some((*id, *since)),
+            State::Inbound { hello, since, .. } if !self.configured.contains(&hello.from) => Some((*id, *since)),
             _ => None,
         });
         if self.configured.contains(&peer) || guests.clone().count() < self.strangers_max {
@@ -570,7 +601,7 @@ impl Links {
         self.attempts.remove(&Target::Address(to));
         self.outbound.insert(hello.from, link);
         if let Some(entry) = self.links.get_mut(&link) {
-            entry.state = State::Outbound { peer: hello.from, nonce: hello.nonce, to };
+            entry.state = State::Outbound { peer: hello.from, nonce: hello.nonce, to, unconfirmed: 0 };
             entry.deadline = None;
         }
         self.events.push_back(LinkEvent::Up(Box::new(hello)));
@@ -681,7 +712,7 @@ impl Links {
                 self.outbound.remove(&peer);
                 self.events.push_back(LinkEvent::Down(peer));
             }
-            Some(State::Inbound { .. }) => self.events.push_back(LinkEvent::Unheard),
+            Some(State::Inbound { hello, .. }) => self.events.push_back(LinkEvent::Unheard(hello.from)),
             _ => {}
         }
     }

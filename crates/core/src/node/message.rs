@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::bootstrap;
 use super::io::Meta;
+use super::messages::Unanswered;
 use crate::storage::Baseline;
 use crate::{ClusterUuid, Generation, GroupId, Index, LogId, NodeId, Nonce, Run, RunKind, raft};
 
@@ -68,6 +69,35 @@ pub enum PeerMessage {
         /// The change may become possible soon, so the asking node waits.
         may_pass: bool,
     },
+    Piece(Piece),
+    /// Pieces of this [cost](Piece::cost) have arrived. A receipt travels back on the link that carried them.
+    Receipt(u32),
+}
+
+/// A part of a message between applications. The pieces of one message follow each other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Piece {
+    pub kind: Kind,
+    pub topic: String,
+    pub bytes: Bytes,
+    pub is_last: bool,
+}
+
+impl Piece {
+    /// The bytes that this piece takes of the window of its link.
+    pub fn cost(&self) -> usize {
+        self.bytes.len() + super::messages::OVERHEAD_BYTES
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Earlier messages may be lost, and an unfinished one will not be finished.
+    Gap,
+    Plain,
+    /// The answer repeats the number.
+    Request(u64),
+    Answer(u64, Option<Unanswered>),
 }
 
 /// A wish for another configuration. A node repeats it until its own log says so.

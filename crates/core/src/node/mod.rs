@@ -15,8 +15,8 @@
 //!
 //! * SWIM knows which nodes are present. With a static list of members, the roster replaces SWIM. Neither changes a
 //!   quorum. Raft gets one hint: the leader is gone. This hint only shortens this node's own wait before an election.
-//! * A node sends on the links that it dialled and receives on the links that it accepted. Only bootstrap messages may
-//!   come from a peer that has not proved that it is in the same cluster.
+//! * A node sends on the links that it dialled and receives on the links that it accepted. Only bootstrap messages and
+//!   the [`messages`] of applications may come from a peer that has not proved that it is in the same cluster.
 //! * Every command gets a number in the session of this process, on the leader too. A message called *forward* carries
 //!   the command to the leader of one term, which appends or refuses it once. The outcome of the command comes from
 //!   this node's own state machine host.
@@ -31,11 +31,13 @@
 
 pub mod bootstrap;
 mod changes;
+mod flaps;
 mod forwards;
 pub mod io;
 mod links;
 mod locks;
 pub mod message;
+pub mod messages;
 #[expect(clippy::module_inception, reason = "the node itself, named as the chapter is")]
 mod node;
 mod options;

@@ -8,11 +8,13 @@ use bytes::Bytes;
 
 use super::bootstrap::{self, Bootstrap};
 use super::changes::Changes;
+use super::flaps::Flaps;
 use super::forwards::Forwards;
 use super::io::{Event, Input, Lane, LeaderInfo, Meta, Output, Refused};
-use super::links::{Contact, Links};
+use super::links::{Contact, Links, WINDOW_BYTES};
 use super::locks::Locks;
 use super::message::Hello;
+use super::messages::Messages;
 use super::options::{ConsensusOptions, Membership, NodeOptions};
 use super::proposals::Proposals;
 use super::reads::Reads;
@@ -99,6 +101,7 @@ pub struct Node {
     pub(super) raft: Option<Raft>,
     pub(super) proposals: Proposals,
     pub(super) reads: Reads,
+    pub(super) messages: Messages,
     pub(super) outputs: VecDeque<Output>,
     pub(super) leader: Option<LeaderInfo>,
     pub(super) forwards: Forwards,
@@ -136,6 +139,7 @@ pub struct Node {
     pub(super) failure: Option<String>,
     pub(super) drops: BTreeMap<String, u64>,
     pub(super) warnings: Warnings,
+    pub(super) flaps: Flaps,
 }
 
 impl Node {
@@ -159,6 +163,7 @@ impl Node {
             raft: None,
             proposals: Proposals::new(proposals, group, first_number(identity.generation)),
             reads: Reads::new(proposals.leader_wait, first_number(identity.generation)),
+            messages: Messages::new(first_number(identity.generation)),
             outputs: VecDeque::new(),
             leader: None,
             forwards: Forwards::default(),
@@ -187,6 +192,7 @@ impl Node {
             failure: None,
             drops: BTreeMap::new(),
             warnings: Warnings::default(),
+            flaps: Flaps::default(),
             options,
             identity,
             rng,
@@ -203,7 +209,7 @@ impl Node {
                 }
             }
             Membership::Static => {
-                node.roster = Some(Roster::default());
+                node.roster = Some(Roster::new(node.options.strangers_max));
                 node.links.add_addresses(now, known);
                 node.next_resolve = Some(now);
             }
@@ -231,6 +237,7 @@ impl Node {
                 meta: self.options.meta.clone(),
             };
             let rng_seed = self.rng.next();
+            self.messages.forget_members(&mut self.links);
             self.swim = Some(Swim::new(options.clone(), local, sizer(self.options.codec), rng_seed, self.now));
         }
     }
@@ -304,6 +311,8 @@ impl Node {
             Input::Accepted { link, from } => self.links.handle_accepted(now, link, from),
             Input::Opened(link) => self.links.handle_opened(link),
             Input::Frame { link, bytes } => {
+                // All parts must know the end of an old link before this frame can bring up a new one.
+                self.take_link_events();
                 let own = Self::hello_of(&self.options, &self.identity, self.bootstrap.as_ref(), self.raft.as_ref());
                 self.links.handle_frame(now, link, &bytes, own);
                 // Do this now: a heartbeat must reach Raft before `end_turn` checks the election timeout.
@@ -336,6 +345,10 @@ impl Node {
             },
             Input::Change { request, change } => self.change(request, change),
             Input::Advertise(meta) => self.advertise(meta),
+            Input::Message(input) => {
+                let own = self.identity.node;
+                self.feed_messages(|messages, links| messages.handle(now, own, input, links));
+            }
             Input::Acquire { place, wish } => self.acquire(place, wish),
             Input::Release { place } => self.locks.holder.release(now, place),
             Input::Standing(standing) => self.locks.holder.on_standing(now, standing),
@@ -377,6 +390,8 @@ impl Node {
             self.links.poll_timeout(),
             self.proposals.poll_timeout(),
             self.reads.poll_timeout(),
+            self.messages.poll_timeout(),
+            self.flaps.poll_timeout(),
             self.next_announce,
             self.next_resolve,
             self.next_release,
@@ -411,6 +426,8 @@ impl Node {
         self.links.handle_timeout(now);
         self.proposals.handle_timeout(now);
         self.reads.handle_timeout(now);
+        self.messages.handle_timeout(now);
+        self.outputs.extend(self.flaps.handle_timeout(now).map(Output::Event));
         self.locks.holder.handle_timeout(now);
         self.look_after_configuration();
         if self.next_announce.is_some_and(|at| at <= now) {
@@ -542,6 +559,8 @@ impl Node {
         match (lane, &self.options.consensus) {
             // Enough for several seconds of votes, heartbeats and answers.
             (Lane::Control, _) => 4 << 20,
+            // The last piece may exceed the window, and a head in JSON may be longer than it counts.
+            (Lane::Messages, _) => 4 * WINDOW_BYTES,
             (Lane::Log, None) => 0,
             // Twice the unanswered bytes that Raft and forwards allow, because messages may be sent again. The last
             // message may exceed these limits.
@@ -555,6 +574,15 @@ impl Node {
     pub(super) fn feed_raft(&mut self, input: raft::Input) {
         if let Some(raft) = &mut self.raft {
             raft.handle(self.now, input);
+        }
+    }
+
+    /// The first message to a peer or from it may need a new link.
+    pub(super) fn feed_messages(&mut self, feed: impl FnOnce(&mut Messages, &mut Links)) {
+        let targets = self.messages.target_count();
+        feed(&mut self.messages, &mut self.links);
+        if self.messages.target_count() != targets {
+            self.update_targets();
         }
     }
 

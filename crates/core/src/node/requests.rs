@@ -31,6 +31,11 @@ impl Node {
             }
             return;
         }
+        // Applications also talk without consensus, and before their cluster has formed.
+        let is_foreign = sender.uuid.zip(self.uuid()).is_some_and(|(theirs, ours)| theirs != ours);
+        if !is_foreign && let PeerMessage::Piece(piece) = message {
+            return self.feed_messages(|messages, links| messages.on_piece(from, piece, links));
+        }
         // All other messages belong to a cluster. Take them only from peers that have proved to be in the same cluster.
         let has_proven = sender.uuid.is_some() && sender.uuid == self.uuid() || mutant!(UuidNotCompared);
         if self.raft.is_none() || !has_proven {

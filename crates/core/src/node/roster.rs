@@ -9,22 +9,32 @@ use crate::{Instant, NodeId};
 
 /// A suspected member without a link is declared dead after this time.
 const DEAD_AFTER: Duration = Duration::from_secs(5);
-/// The maximum number of members. There are always fewer links, so a member without a link can make room.
-const MEMBERS_MAX: usize = 768;
 /// How often the links of living members are checked.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Roster {
     members: BTreeMap<NodeId, Member>,
+    /// There are always fewer links, so a member without a link can make room.
+    members_max: usize,
     events: Vec<Event>,
     next_look: Option<Instant>,
+    /// All members are dead.
+    is_isolated: bool,
 }
 
 impl Roster {
+    /// Up to `strangers_max` nodes have a link in each direction. The rest of the room is for the configuration.
+    pub(super) fn new(strangers_max: usize) -> Self {
+        Roster { members_max: 2 * strangers_max + 256, ..Roster::default() }
+    }
+
     /// Handles a greeting. `linked` returns the nodes that have a link to this node or from it.
     pub(super) fn heard(&mut self, now: Instant, hello: &Hello, linked: impl FnOnce() -> BTreeSet<NodeId>) {
-        if !self.members.contains_key(&hello.from) && self.members.len() >= MEMBERS_MAX && !self.make_room(&linked()) {
+        if !self.members.contains_key(&hello.from)
+            && self.members.len() >= self.members_max
+            && !self.make_room(&linked())
+        {
             return;
         }
         let member = Member {
@@ -38,6 +48,9 @@ impl Roster {
             joined_at: now,
             last_seen: now,
         };
+        if std::mem::take(&mut self.is_isolated) {
+            self.events.push(Event::Reconnected);
+        }
         self.next_look.get_or_insert(now + LOOK_EVERY);
         match self.members.get_mut(&hello.from) {
             None => {
@@ -53,10 +66,12 @@ impl Roster {
                         Some(Event::StatusChanged)
                     }
                     _ if known_before.address != known.address => Some(Event::AddressChanged),
-                    _ if known_before.meta != known.meta => Some(Event::MetaChanged),
                     _ => None,
                 };
                 self.events.extend(event.map(|event| event(known.clone())));
+                if known_before.meta != known.meta {
+                    self.events.push(Event::MetaChanged(known.clone()));
+                }
             }
         }
     }
@@ -100,6 +115,10 @@ impl Roster {
                 self.events.push(Event::Failed(member.clone()));
             }
         }
+        let is_alone = !self.members.is_empty() && self.members().all(|member| member.state == MemberState::Dead);
+        if is_alone && !std::mem::replace(&mut self.is_isolated, true) {
+            self.events.push(Event::Isolated);
+        }
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
@@ -128,7 +147,7 @@ mod tests {
     }
 
     fn heard(now: Instant) -> Roster {
-        let mut roster = Roster::default();
+        let mut roster = Roster::new(1);
         roster.heard(
             now,
             &Hello {
@@ -161,6 +180,7 @@ mod tests {
         assert_eq!(state(&roster), MemberState::Suspect);
         roster.handle_timeout(at(6_000), |_| false);
         assert_eq!(state(&roster), MemberState::Dead);
+        assert_eq!(roster.take_events().last(), Some(&Event::Isolated));
     }
 
     #[test]

@@ -61,10 +61,7 @@ impl Node {
                 self.on_swim_output(output);
             }
             let events = self.roster.as_mut().map(Roster::take_events).unwrap_or_default();
-            if !events.is_empty() {
-                self.update_targets();
-                self.outputs.extend(events.into_iter().map(Output::Event));
-            }
+            events.into_iter().for_each(|event| self.on_member_event(event));
             while let Some(output) = self.bootstrap.as_mut().and_then(Bootstrap::poll_output) {
                 busy = true;
                 self.on_bootstrap_output(output);
@@ -81,6 +78,7 @@ impl Node {
                 self.on_submitted(request, outcome);
             }
             self.outputs.extend(self.reads.take_outputs());
+            self.outputs.extend(std::iter::from_fn(|| self.messages.poll_output()).map(Output::Message));
             if !busy && self.outputs.len() == before {
                 return;
             }
@@ -102,6 +100,7 @@ impl Node {
         match event {
             LinkEvent::Up(hello) => {
                 self.meet(&hello);
+                self.messages.flush(hello.from, &mut self.links);
                 self.feed_raft(raft::Input::PeerConnected(hello.from));
                 if let (Some(bootstrap), Some(peer)) = (&mut self.bootstrap, &hello.bootstrap) {
                     bootstrap.handle(now, bootstrap::Input::PeerHello { id: hello.from, hello: peer.clone() });
@@ -119,6 +118,7 @@ impl Node {
                 if let Some(roster) = &mut self.roster {
                     roster.lost(now, peer);
                 }
+                self.messages.on_outbound_lost(peer);
                 self.feed_raft(raft::Input::PeerDisconnected(peer));
                 if let Some(bootstrap) = &mut self.bootstrap {
                     bootstrap.handle(now, bootstrap::Input::PeerGone(peer));
@@ -129,7 +129,12 @@ impl Node {
                     self.reads.reset();
                 }
             }
-            LinkEvent::Unheard => self.update_targets(),
+            LinkEvent::Unheard(peer) => {
+                self.messages.on_inbound_lost(peer, &mut self.links);
+                self.update_targets();
+            }
+            LinkEvent::Unreachable(peer) => self.warn_of_closed_port(peer),
+            LinkEvent::Room(peer) => self.messages.flush(peer, &mut self.links),
             LinkEvent::Message(sender, message) => {
                 if let Some(roster) = &mut self.roster {
                     roster.seen(now, sender.id);
@@ -193,9 +198,27 @@ impl Node {
         if let Event::Joined(joined) = &event {
             self.warn_of_equal_names(joined);
         }
-        self.outputs.push_back(Output::Event(event));
-        self.update_targets();
+        self.on_member_event(event);
         self.remember_peers();
+    }
+
+    fn on_member_event(&mut self, event: Event) {
+        if let Some(member) = event.member() {
+            self.messages.on_member(member, &mut self.links);
+        }
+        self.outputs.extend(self.flaps.damp(self.now, event).map(Output::Event));
+        self.update_targets();
+    }
+
+    fn warn_of_closed_port(&mut self, peer: NodeId) {
+        let member = self.swim.as_ref().and_then(|swim| swim.member(peer));
+        if let Some(Member { name, address, state: MemberState::Alive, restarting: false, .. }) = member {
+            let text = format!(
+                "{name} is alive, but accepts no connection at {address}: open TCP port {}, and give all nodes the same transport",
+                address.port()
+            );
+            self.warn_of(Subject::Refused, text);
+        }
     }
 
     fn warn_of_equal_names(&mut self, joined: &Member) {
@@ -329,12 +352,14 @@ impl Node {
 
     /// Links are needed to the nodes of the configuration, and to peers that dialled this node, because they need
     /// answers. While no leader is known, this node also needs links to members that may know the leader. With a static
-    /// list, linked members keep their links.
+    /// list, linked members keep their links. An application that sends messages needs links to all members.
     pub(super) fn update_targets(&mut self) {
         let configuration = self.raft.iter().flat_map(|raft| raft.configuration().nodes());
         let configured: BTreeSet<NodeId> = configuration.map(|node| node.id).collect();
         let mut targets: BTreeSet<NodeId> = self.links.heard_from().take(PEERS_MAX).collect();
         targets.extend(&configured);
+        // One link stays free for a node that wants to join.
+        targets.extend(self.messages.targets(self.options.strangers_max.saturating_sub(1)));
         if let (Some(swim), None, Some(_)) = (&self.swim, self.leader, &self.options.consensus) {
             let present = |m: &Member| matches!(m.state, MemberState::Alive | MemberState::Suspect);
             let members = swim.members().filter(|m| m.meta.consensus && present(m));

@@ -37,7 +37,11 @@ impl Node {
 
     /// Counts refused inputs by reason.
     pub fn drops(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.drops.iter().chain(&self.links.drops).map(|(reason, count)| (reason.as_str(), *count))
+        self.drops
+            .iter()
+            .chain(&self.links.drops)
+            .chain(&self.messages.drops)
+            .map(|(reason, count)| (reason.as_str(), *count))
     }
 
     pub(super) fn count_drop(&mut self, reason: &str) {

@@ -57,7 +57,7 @@ impl Node {
 
     /// Waits until the leader tasks and the holders of locks have ended, then until the configuration does not need
     /// this node, then for the outcomes of requests. Then gives up leadership, and waits until disk writes and goodbye
-    /// are confirmed.
+    /// are confirmed, and the application's messages are sent.
     pub(super) fn go_on_stopping(&mut self) {
         if self.stopping.is_none() {
             return;
@@ -89,7 +89,8 @@ impl Node {
             self.drain_parts();
             stopping = self.stopping.unwrap_or(stopping);
         }
-        let done = stopping.resigned && stopping.said_goodbye && self.writes.is_empty();
+        let has_sent_all = self.messages.is_idle() || waited >= DRAIN_FOR;
+        let done = stopping.resigned && stopping.said_goodbye && has_sent_all && self.writes.is_empty();
         if done || waited >= STOP_WITHIN {
             self.proposals.shut_down(&Refused::ShuttingDown);
             self.reads.shut_down(&Refused::ShuttingDown);

@@ -1,5 +1,8 @@
 //! Dissemination, or gossip: which updates the next datagram carries. An update is an opinion about a member.
 //!
+//! Every datagram carries updates. While some are waiting, a node also sends them to a few random members: at once, and
+//! then five times per probe interval.
+//!
 //! The queue has one slot per member, so it is never longer than the member table. A newer update replaces an older
 //! one. A datagram is filled in this order:
 //!
@@ -10,9 +13,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Body, MemberState, Message, Swim, Update};
-use crate::NodeId;
+use super::{Body, MemberState, Message, Output, Swim, Update};
 use crate::mutants::mutant;
+use crate::{Instant, NodeId};
 
 /// Updates that are to be sent a few more times.
 #[derive(Debug, Default)]
@@ -21,6 +24,8 @@ pub(super) struct Queue {
     /// Sorted by the number of transmissions, then by age. Invariant: one entry per slot.
     order: BTreeSet<(u32, u64, NodeId)>,
     pushed: u64,
+    /// The earliest time for the next round of gossip.
+    gossip_at: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -94,6 +99,27 @@ pub(super) struct Lanes {
 }
 
 impl Swim {
+    /// `None` without news, or without a member to tell it.
+    pub(super) fn gossip_deadline(&self) -> Option<Instant> {
+        let has_news = !self.queue.slots.is_empty() && self.table.present() > 0 && !mutant!(GossipSkipped);
+        has_news.then(|| self.queue.gossip_at.max(self.now))
+    }
+
+    pub(super) fn on_gossip_timeout(&mut self) {
+        if self.gossip_deadline().is_none_or(|at| at > self.now) {
+            return;
+        }
+        self.queue.gossip_at = self.now + self.options.gossip_interval();
+        for id in self.probe.order.sample(GOSSIP_MEMBERS, &mut self.rng) {
+            let Some(to) = self.direct_address(id) else { continue };
+            let lanes = Lanes { to: Some(id), ..Lanes::default() };
+            let (message, _) = self.compose(Body::Gossip, lanes, self.options.datagram_bytes_max);
+            if !message.updates.is_empty() {
+                self.outputs.push_back(Output::Send { to, message, bytes_min: 0 });
+            }
+        }
+    }
+
     /// Builds a message to `lanes.to` and fills it with updates up to `bytes_max`. Also returns the bytes left.
     pub(super) fn compose(&mut self, body: Body, lanes: Lanes, bytes_max: usize) -> (Message, usize) {
         let mut message = Message { body, updates: Vec::new() };
@@ -117,13 +143,18 @@ impl Swim {
             self.add(&mut message, &mut left, update);
         }
 
-        let mut sent = Vec::new();
-        for (id, with_record) in self.queue.waiting().take(LOOKED_AT_MAX) {
-            if message.updates.len() >= count_max || left < UPDATE_BYTES_MIN {
+        let (mut sent, mut too_long) = (Vec::new(), 0);
+        for (id, with_record) in self.queue.waiting() {
+            if message.updates.len() >= count_max || too_long == TOO_LONG_MAX {
                 break;
             }
-            // Skip updates that were added above, and those about the receiver, which knows itself best.
-            if id == self.own.id || Some(id) == lanes.to || message.updates.iter().any(|update| update.id == id) {
+            // The receiver knows itself best. Its update counts as sent, or gossip between two members would never end.
+            if Some(id) == lanes.to {
+                sent.push(id);
+                continue;
+            }
+            // Skip updates that were added above.
+            if id == self.own.id || message.updates.iter().any(|update| update.id == id) {
                 continue;
             }
             let Some(entry) = self.table.get(id) else { continue };
@@ -133,6 +164,8 @@ impl Swim {
                 left -= bytes;
                 message.updates.push(update);
                 sent.push(id);
+            } else {
+                too_long += 1;
             }
         }
         for id in sent {
@@ -152,10 +185,10 @@ impl Swim {
     }
 }
 
-/// The most updates considered per datagram: twice as many as fit into the longest one.
-const LOOKED_AT_MAX: usize = 96;
-/// No update is shorter in any encoding. With less room left, the datagram is full.
-const UPDATE_BYTES_MIN: usize = 20;
+/// The members that get the news in one round. They pass it on at once, so one round reaches about 94 % of a cluster.
+const GOSSIP_MEMBERS: usize = 3;
+/// A datagram counts as full when this many updates did not fit.
+const TOO_LONG_MAX: usize = 3;
 
 #[cfg(test)]
 mod tests {

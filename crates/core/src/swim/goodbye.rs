@@ -44,11 +44,8 @@ impl Swim {
             return;
         }
         self.queue.push(self.own.id, true);
-        let mut told = self.probe.order.members().to_vec();
-        self.rng.shuffle(&mut told);
-        told.truncate(TOLD_MAX);
         self.goodbye = Some(Goodbye {
-            told,
+            told: self.probe.order.sample(TOLD_MAX, &mut self.rng),
             pings: BTreeMap::new(),
             acknowledged: BTreeSet::new(),
             resend_at: self.now,

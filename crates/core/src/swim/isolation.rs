@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::table::Entry;
-use super::{MemberState, Swim};
+use super::{Event, MemberState, Output, Swim};
 use crate::NodeId;
 use crate::mutants::mutant;
 
@@ -24,15 +24,15 @@ impl Swim {
         is_silent && self.has_many_others() && !mutant!(IsolationIgnored)
     }
 
-    fn has_many_others(&self) -> bool {
+    pub(super) fn has_many_others(&self) -> bool {
         let takes_part = |rank| matches!(rank, MemberState::Alive | MemberState::Suspect);
         let others = self.table.iter().filter(|(_, entry)| entry.visible && takes_part(entry.known.key.rank));
         others.take(ISOLATION_OTHERS_MIN).count() == ISOLATION_OTHERS_MIN
     }
 
-    /// The longest time that isolation adds to a suspicion.
+    /// The longest time that isolation and failed probes add to a suspicion.
     pub(super) fn isolation_max(&self) -> Duration {
-        self.options.suspicion_time(self.present()) * self.options.suspicion_max_mult.saturating_sub(1)
+        self.options.suspicion_time() * self.options.suspicion_max_mult.saturating_sub(1)
     }
 
     /// Gives up all members if the isolation has lasted too long.
@@ -40,6 +40,17 @@ impl Swim {
         if self.was_silence_long() && self.is_isolated() {
             for id in self.probe.order.members().to_vec() {
                 self.give_up(id);
+            }
+        }
+    }
+
+    /// Counts a failed probe. The application learns of an isolation only if no message arrives at all. Failed probes
+    /// alone are also common in a node that reaches half of its cluster.
+    pub(super) fn count_unheard(&mut self, target: NodeId) {
+        if self.member(target).is_some_and(|member| !member.restarting) {
+            self.unheard_probes = self.unheard_probes.saturating_add(1);
+            if self.unheard_probes == self.options.suspicion_mult {
+                self.outputs.push_back(Output::Event(Event::Isolated));
             }
         }
     }
@@ -57,6 +68,9 @@ impl Swim {
     /// Restores a sender that was given up. If all members were given up, the sender must first answer a sync
     /// request of this node.
     pub(super) fn on_heard(&mut self, from: SocketAddr, sender: NodeId) {
+        if std::mem::take(&mut self.unheard_probes) >= self.options.suspicion_mult {
+            self.outputs.push_back(Output::Event(Event::Reconnected));
+        }
         if self.table.get(sender).is_some_and(|entry| entry.unreachable) {
             if self.was_silence_long() {
                 self.sync_back(from, sender);

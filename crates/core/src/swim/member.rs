@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use super::Tags;
 use crate::mutants::mutant;
 use crate::{Generation, Instant, NodeId};
 
@@ -13,6 +14,7 @@ pub struct Meta {
     pub http: Option<String>,
     /// Whether the node takes part in consensus, and so may be asked to form a cluster.
     pub consensus: bool,
+    pub tags: Tags,
 }
 
 /// The state of a member, as the failure detector sees it.
@@ -109,6 +111,11 @@ pub(super) struct Changed {
 }
 
 impl Known {
+    pub(super) fn equals(&self, update: &Update) -> bool {
+        let held = self.record.as_ref().map(Record::order);
+        self.key == update.key && update.record.as_ref().is_none_or(|record| Some(record.order()) == held)
+    }
+
     /// Keeps the greater key and the newer record. A greater key is a change even if the state stays the same, because
     /// it overrules older updates.
     pub(super) fn merge(&mut self, key: Key, record: Option<&Record>) -> Changed {
@@ -137,7 +144,7 @@ pub struct Update {
     pub age: Duration,
 }
 
-/// The longest name in bytes. Kubernetes pod names have at most 63 in practice. With this limit and [`HTTP_BYTES_MAX`],
+/// The longest name in bytes. Kubernetes pod names have at most 63 in practice. With this limit and those of [`Meta`],
 /// one update fits into a datagram in every encoding.
 pub const NAME_BYTES_MAX: usize = 128;
 /// The longest advertised HTTP address, in bytes.

@@ -40,6 +40,8 @@ pub enum Body {
         /// The number of the ping.
         seq: Seq,
     },
+    /// Carries only updates, and gets no answer.
+    Gossip,
     /// Asks for a page of the member table. Each request gets one datagram, so the asker sets the pace.
     SyncRequest {
         seq: Seq,

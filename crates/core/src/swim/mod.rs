@@ -1,8 +1,8 @@
 //! SWIM: all nodes together find out which nodes are alive.
 //!
 //! Every node keeps a table of all members and probes one of them per interval. News about members travels in the pings
-//! and answers that are sent anyway. Neither the size of a message nor the load of a node grows with the cluster. The
-//! table is only advice: **it never changes a quorum.** (Das, Gupta, Motivala: "SWIM", DSN 2002)
+//! and answers, and in extra datagrams while it is fresh. Neither the size of a message nor the load of a node grows
+//! with the cluster. The table is only advice: **it never changes a quorum.** (Das, Gupta, Motivala: "SWIM", DSN 2002)
 //!
 //! # A probe
 //!
@@ -19,7 +19,7 @@
 //!  |        no Ack until the end of the interval        |
 //!  |  Suspect (B): sent to B first, then gossiped to all
 //!  |        B hears it: Alive with the next incarnation, gossiped to all
-//!  |        no refutation within suspicion_mult * max(1, log10 n) intervals: Dead
+//!  |        no refutation within suspicion_mult intervals: Dead
 //! ```
 //!
 //! A ping names the node that it is meant for, and the node's generation, which rises with each start of its process.
@@ -49,13 +49,12 @@
 //! `member` (which opinion wins, the record), `message`, `options`, `table` (and its events), `swim` (inputs, outputs,
 //! dispatch), `probe`, `suspicion` (and refutation), `isolation`, `dissemination` (the content of a datagram),
 //! `answered` (limits on what is sent to addresses that never answered), `sync` (join, anti-entropy, reconnection),
-//! `goodbye`, `invariants`.
+//! `goodbye`, `tags`, `invariants`.
 //!
-//! # Deliberately absent, for now
+//! # Deliberately absent
 //!
-//! Lifeguard's local health and nacks, suspicion times that shrink with independent accusers, adapted probe timeouts,
-//! flap damping, digests instead of whole tables, user messages, encryption. Without encryption, anyone who knows the
-//! cluster id can lie.
+//! Lifeguard's nacks, suspicion times that shrink with independent accusers, adapted probe timeouts, digests instead of
+//! whole tables, network coordinates.
 
 mod answered;
 mod dissemination;
@@ -71,6 +70,7 @@ mod suspicion;
 mod swim;
 mod sync;
 mod table;
+mod tags;
 
 pub use answered::QUESTION_BYTES_MIN;
 pub use member::{
@@ -80,3 +80,4 @@ pub use member::{
 pub use message::{Body, Message, Seq};
 pub use options::{Options, OptionsError};
 pub use swim::{Event, Input, Local, Output, Sizer, Swim};
+pub use tags::{TAGS_BYTES_MAX, TagError, Tags};

@@ -10,9 +10,9 @@ pub struct Options {
     pub probe_timeout: Duration,
     /// How many others are asked to ping the member (k in the paper).
     pub indirect_probes: usize,
-    /// A suspicion lasts `suspicion_mult * max(1, log10 n) * probe_interval` in a cluster of n members.
+    /// A suspicion lasts this many probe intervals.
     pub suspicion_mult: u32,
-    /// On an isolated node, a suspicion lasts up to this many times as long as usual.
+    /// On a node whose own probes fail, a suspicion lasts up to this many times as long as usual.
     pub suspicion_max_mult: u32,
     /// An update is sent `retransmit_mult * ceil(log10(n + 1))` times.
     pub retransmit_mult: u32,
@@ -42,9 +42,9 @@ impl Options {
             probe_interval: Duration::from_secs(1),
             probe_timeout: Duration::from_millis(500),
             indirect_probes: 3,
-            suspicion_mult: 4,
+            suspicion_mult: 5,
             suspicion_max_mult: 6,
-            retransmit_mult: 4,
+            retransmit_mult: 6,
             piggyback_updates_max: None,
             datagram_bytes_max: 1_232,
             sync_interval: Duration::from_secs(30),
@@ -76,7 +76,6 @@ impl Options {
             probe_interval: Duration::from_millis(200),
             probe_timeout: Duration::from_millis(80),
             indirect_probes: 1,
-            suspicion_mult: 3,
             sync_interval: Duration::from_secs(5),
             reconnect_interval: Duration::from_secs(1),
             join_interval: Duration::from_millis(100),
@@ -138,34 +137,20 @@ impl Options {
         Ok(self)
     }
 
-    /// How long a suspicion lasts among `members` members, unless this node is isolated.
-    pub(super) fn suspicion_time(&self, members: usize) -> Duration {
-        self.probe_interval * self.suspicion_mult * log10_milli(members).max(1_000) / 1_000
+    /// How long a suspicion lasts while this node's own probes succeed. Gossip is quick enough for any cluster size.
+    pub fn suspicion_time(&self) -> Duration {
+        self.probe_interval * self.suspicion_mult
+    }
+
+    /// The time between two rounds of gossip, while there is news.
+    pub fn gossip_interval(&self) -> Duration {
+        self.probe_interval / 5
     }
 
     pub(super) fn retransmits_max(&self, members: usize) -> u32 {
         // ceil(log10(n + 1)) is the number of decimal digits of n.
         self.retransmit_mult * members.checked_ilog10().map_or(1, |log| log + 1)
     }
-}
-
-/// The decimal logarithm in thousandths. It uses integers, because floating point may differ between machines. The base
-/// is 10 as in HashiCorp's memberlist. With base 2, a suspicion among 50 members would last three times as long.
-fn log10_milli(n: usize) -> u32 {
-    let mut whole = 0;
-    let mut power: u128 = 1;
-    while power * 10 <= n as u128 {
-        power *= 10;
-        whole += 1_000;
-    }
-    // Between powers of ten, straight lines through the exact values at 1, 2, 3, 5 and 10 are within 0.03 of the curve.
-    const CORNERS: [(u128, u32); 5] = [(1_000, 0), (2_000, 301), (3_000, 477), (5_000, 699), (10_000, 1_000)];
-    let mantissa = n.max(1) as u128 * 1_000 / power;
-    let rest = CORNERS.windows(2).find_map(|pair| match pair {
-        [(x0, y0), (x1, y1)] if mantissa < *x1 => Some(y0 + ((mantissa - x0) * u128::from(y1 - y0) / (x1 - x0)) as u32),
-        _ => None,
-    });
-    whole + rest.unwrap_or(0)
 }
 
 /// An option that cannot work. Nothing was started.
@@ -190,14 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn times_and_counts_follow_the_decimal_logarithm() {
-        let lan = Options::lan();
-        let of = |n| (lan.suspicion_time(n).as_millis(), lan.retransmits_max(n));
-        assert_eq!([1, 2, 3, 9, 10].map(of), [(4_000, 4), (4_000, 4), (4_000, 4), (4_000, 4), (4_000, 8)]);
-        assert_eq!([99, 100, 1_000, 10_000].map(of), [(7_972, 8), (8_000, 12), (12_000, 16), (16_000, 20)]);
-        for n in 1..20_000_usize {
-            let exact = (n as f64).log10() * 1_000.0;
-            assert!((f64::from(log10_milli(n)) - exact).abs() < 30.0, "{n}");
-        }
+    fn retransmits_follow_the_decimal_logarithm() {
+        assert_eq!([1, 9, 10, 99, 100, 1_000].map(|n| Options::lan().retransmits_max(n)), [6, 6, 12, 12, 18, 24]);
     }
 }

@@ -54,6 +54,15 @@ impl ProbeOrder {
         Some(id)
     }
 
+    /// Draws `count` different members, or all if there are fewer.
+    pub(super) fn sample(&self, count: usize, rng: &mut Random) -> Vec<NodeId> {
+        let mut drawn = Vec::new();
+        while drawn.len() < count.min(self.order.len()) {
+            drawn.extend(rng.pick(&self.order).copied().filter(|id| !drawn.contains(id)));
+        }
+        drawn
+    }
+
     pub(super) fn members(&self) -> &[NodeId] {
         &self.order
     }
@@ -94,6 +103,8 @@ pub(super) struct Probe {
     /// When the next round begins; `None` during a round, or without members.
     next_at: Option<Instant>,
     relays: BTreeMap<Seq, Relay>,
+    /// How many more probes have failed than succeeded lately (Lifeguard's local health).
+    pub(super) awareness: u32,
 }
 
 impl Probe {
@@ -209,8 +220,12 @@ impl Swim {
         let Some(round) = self.probe.round.take() else { return };
         // The next round begins now. Rounds missed while the event loop stood still are skipped.
         self.probe.next_at = Some(self.now);
-        if !round.is_answered {
+        if round.is_answered {
+            self.probe.awareness = self.probe.awareness.saturating_sub(1);
+        } else {
+            self.probe.awareness = (self.probe.awareness + 1).min(AWARENESS_MAX);
             self.suspect(round.target, round.generation);
+            self.count_unheard(round.target);
             self.review_isolation();
         }
     }
@@ -303,6 +318,8 @@ impl Swim {
 /// The number of probe intervals for which an address counts as stale. Nothing is sent to it meanwhile. A suspicion
 /// usually lasts longer. So a member that is suspected by mistake still hears of it, and can refute it.
 const STALE_INTERVALS: u32 = 2;
+/// After its trouble, a node needs at most this many good probes to trust its own verdicts again.
+const AWARENESS_MAX: u32 = 4;
 /// The most pings under way for others: enough for 64 members that each ask this node four times.
 const RELAYS_MAX: usize = 256;
 

@@ -22,18 +22,26 @@ impl Swim {
     /// Starts the time of a suspicion. After half of it, `on_suspicion_timeout` asks the suspect.
     pub(super) fn arm_suspicion(&mut self, id: NodeId) {
         if let Some(entry) = self.table.get(id).filter(|entry| !entry.unreachable) {
-            let question = self.suspicion_aged(entry, self.options.suspicion_time(self.present()) / 2);
+            let question = self.suspicion_aged(entry, self.options.suspicion_time() / 2);
             self.table.set_deadline(id, Some(question));
         }
     }
 
-    /// When the suspicion will have lasted for `time`. Compute `time` from alive and suspect members only. Dead ones
-    /// would make it too long.
+    /// When the suspicion will have lasted for `time`. The time of an isolation does not count.
     fn suspicion_aged(&self, entry: &Entry, time: Duration) -> Instant {
         let end = entry.since + time + entry.silence.min(self.isolation_max());
         // A member that has announced a restart gets the time that it asked for.
         let until = entry.restarting_until.filter(|_| !mutant!(RestartNotAwaited));
         until.map_or(end, |until| end.max(until))
+    }
+
+    /// The extra time for a suspect while this node's own probes fail, because the fault may be its own. In a small
+    /// cluster, one dead member is enough to fail many probes.
+    fn self_doubt(&self, entry: &Entry) -> Duration {
+        if !self.has_many_others() || mutant!(OwnFailuresIgnored) {
+            return Duration::ZERO;
+        }
+        (self.options.suspicion_time() * self.probe.awareness).min(self.isolation_max().saturating_sub(entry.silence))
     }
 
     /// Handles a suspicion that is not refuted yet.
@@ -42,8 +50,8 @@ impl Swim {
     /// without a refutation asks the suspect, once per interval. Most nodes have the refutation by then, so few ask.
     pub(super) fn on_suspicion_timeout(&mut self, id: NodeId) {
         let Some(entry) = self.table.get(id) else { return };
-        let time = self.options.suspicion_time(self.present());
-        let end = self.suspicion_aged(entry, time);
+        let time = self.options.suspicion_time();
+        let end = self.suspicion_aged(entry, time + self.self_doubt(entry));
         let last = entry.since + time + self.isolation_max();
         let soon = self.now + self.options.probe_interval;
         if mutant!(SuspicionEndless) {
@@ -93,24 +101,6 @@ impl Swim {
         }
         if outdone {
             self.queue.push(self.own.id, true);
-            self.hasten_refutation();
-        }
-    }
-
-    /// Sends a refutation to a few members immediately, before they declare this node dead. Does so at most once per
-    /// probe interval. Only addresses that have answered get it, so a forged accusation causes no pings to strangers.
-    fn hasten_refutation(&mut self) {
-        if self.own.refuted_at.is_some_and(|at| self.now.since(at) < self.options.probe_interval) {
-            return;
-        }
-        self.own.refuted_at = Some(self.now);
-        let has_answered = |id: &NodeId| {
-            self.table.get(*id).and_then(Entry::address).is_some_and(|address| self.answered.contains(address))
-        };
-        let mut told: Vec<NodeId> = self.probe.order.members().iter().copied().filter(has_answered).collect();
-        self.rng.shuffle(&mut told);
-        for id in told.into_iter().take(REFUTATION_TOLD_MAX) {
-            self.tell(id);
         }
     }
 
@@ -142,6 +132,3 @@ impl super::swim::Own {
         true
     }
 }
-
-/// The number of members that get a refutation immediately. Three are enough, because they pass it on.
-const REFUTATION_TOLD_MAX: usize = 3;

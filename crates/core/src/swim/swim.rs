@@ -92,6 +92,9 @@ pub enum Event {
     StatusChanged(Member),
     AddressChanged(Member),
     MetaChanged(Member),
+    /// This node has heard no member for as long as a suspicion lasts.
+    Isolated,
+    Reconnected,
     /// A warning for the log, in plain words.
     Warning(String),
 }
@@ -106,8 +109,6 @@ pub(super) struct Own {
     pub(super) record: Record,
     pub(super) restarting_until: Option<Instant>,
     pub(super) left_at: Option<Instant>,
-    /// When this node last sent an immediate refutation.
-    pub(super) refuted_at: Option<Instant>,
     joined_at: Instant,
 }
 
@@ -151,6 +152,8 @@ pub struct Swim {
     strangers: Allowance,
     /// When this node last got an answer to a question of its own, or started.
     pub(super) answered_at: Instant,
+    /// The probes that have failed since the last message of a member.
+    pub(super) unheard_probes: u32,
     refused: u64,
     pub(super) outputs: VecDeque<Output>,
 }
@@ -175,7 +178,6 @@ impl Swim {
                 record: Record { generation, version: 0, name, address, meta, restarting: None },
                 restarting_until: None,
                 left_at: None,
-                refuted_at: None,
                 joined_at: now,
             },
             table: Table::default(),
@@ -186,6 +188,7 @@ impl Swim {
             answered: Answered::default(),
             strangers: Allowance::new(now),
             answered_at: now,
+            unheard_probes: 0,
             refused: 0,
             outputs: VecDeque::from([Output::Discover]),
             options,
@@ -227,7 +230,10 @@ impl Swim {
             return goodbye;
         }
         let deadline = self.table.next_deadline().map(|(at, _)| at);
-        [goodbye, deadline, self.probe.deadline(), Some(self.sync.deadline())].into_iter().flatten().min()
+        [goodbye, deadline, self.probe.deadline(), self.gossip_deadline(), Some(self.sync.deadline())]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// This node's generation. It rises after the start if members remember a higher generation.
@@ -268,6 +274,7 @@ impl Swim {
             }
             self.on_probe_timeout();
             self.on_sync_timeout();
+            self.on_gossip_timeout();
         }
         self.on_goodbye_timeout();
     }
@@ -323,7 +330,7 @@ impl Swim {
         // Refute even repeated accusations against this node, because the sender may not have heard the refutation yet.
         let accuses = |update: &Update| update.id == self.own.id && update.key.rank != MemberState::Alive;
         let introduce = is_stranger || updates.iter().any(accuses);
-        let is_remark = matches!(body, Body::Ack { .. } | Body::PingReq { .. } | Body::Gone { .. });
+        let is_remark = matches!(body, Body::Ack { .. } | Body::PingReq { .. } | Body::Gone { .. } | Body::Gossip);
         if is_remark && !is_stranger && !is_outdated && !urgent.is_empty() {
             // This message gets no answer that could carry the refutation, so send the refutation with a ping.
             let body = Body::Ping { seq: self.next_seq(), target: Some((sender, generation)) };
@@ -339,7 +346,7 @@ impl Swim {
             Body::Ack { seq } => self.on_ack(sender, seq),
             Body::PingReq { seq, target } => self.on_ping_req(from, seq, target),
             Body::Gone { seq } => self.on_gone(sender, seq),
-            Body::SyncResponse { .. } => {}
+            Body::SyncResponse { .. } | Body::Gossip => {}
         }
     }
 

@@ -156,6 +156,10 @@ impl Table {
             self.settle(update.id, now);
             return Changed { key: true, record: update.record.is_some() };
         }
+        // Most updates are repetitions.
+        if self.entries.get(&update.id).is_some_and(|entry| entry.known.equals(update)) {
+            return Changed::default();
+        }
         self.change(now, update.id, |entry| {
             let changed = entry.known.merge(update.key, update.record.as_ref());
             if changed.key {

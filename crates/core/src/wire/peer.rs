@@ -13,27 +13,31 @@ use super::frame::{Assembled, FrameError, split};
 use super::lists::{Field, Lists};
 use super::{Codec, bootstrap, hex};
 use crate::node::io::Meta;
-use crate::node::message::{Change, Forward, ForwardOutcome, ForwardResponse, Hello, PeerMessage, Refusal};
+use crate::node::message::{
+    self, Change, Forward, ForwardOutcome, ForwardResponse, Hello, PeerMessage, Piece, Refusal,
+};
+use crate::node::messages::{PIECE_BYTES_MAX, TOPIC_BYTES_MAX, Unanswered};
 use crate::raft::{self, AppendEntries, AppendEntriesResponse, Conflict};
 use crate::storage::Baseline;
-use crate::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, is_plain};
+use crate::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, Tags, is_plain};
 use crate::types::COUNTER_MAX;
 use crate::{ClusterUuid, Generation, GroupId, Index, LogId, NodeId, Nonce, Run, RunKind, Term};
 
 /// Encodes a message as frames, in the order to send them.
 pub fn encode_peer_message(codec: Codec, message: &PeerMessage) -> Vec<Bytes> {
     let (head, runs) = to_head(message);
-    let body: Vec<Bytes> = if let PeerMessage::SnapshotPiece { bytes, .. } = message {
-        vec![bytes.clone()]
-    } else if runs.is_empty() {
-        Vec::new()
-    } else {
-        let mut bytes = BytesMut::with_capacity(runs.iter().map(Run::encoded_len).sum());
-        for run in runs {
-            run.encode(&mut bytes);
-        }
-        vec![bytes.freeze()]
-    };
+    let body: Vec<Bytes> =
+        if let PeerMessage::SnapshotPiece { bytes, .. } | PeerMessage::Piece(Piece { bytes, .. }) = message {
+            vec![bytes.clone()]
+        } else if runs.is_empty() {
+            Vec::new()
+        } else {
+            let mut bytes = BytesMut::with_capacity(runs.iter().map(Run::encoded_len).sum());
+            for run in runs {
+                run.encode(&mut bytes);
+            }
+            vec![bytes.freeze()]
+        };
     split(codec, &encode_head(codec, &head), &body)
 }
 
@@ -70,7 +74,7 @@ fn decode_head(codec: Codec, bytes: &[u8]) -> Option<Head> {
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
 #[serde(default)]
 struct Head {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22")]
     message: Option<Kind>,
 }
 
@@ -110,13 +114,17 @@ enum Kind {
     #[prost(message, tag = "16")]
     SnapshotOffer(SnapshotOfferRecord),
     #[prost(message, tag = "17")]
-    SnapshotRequest(PieceRecord),
+    SnapshotRequest(SnapshotPieceRecord),
     #[prost(message, tag = "18")]
-    SnapshotPiece(PieceRecord),
+    SnapshotPiece(SnapshotPieceRecord),
     #[prost(message, tag = "19")]
     Change(ChangeRecord),
     #[prost(message, tag = "20")]
     ChangeRefused(ChangeRecord),
+    #[prost(message, tag = "21")]
+    Piece(PieceRecord),
+    #[prost(uint32, tag = "22")]
+    Receipt(u32),
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -149,6 +157,9 @@ struct HelloRecord {
     consensus: bool,
     #[prost(message, optional, tag = "12")]
     bootstrap: Option<bootstrap::HelloRecord>,
+    #[prost(string, tag = "13")]
+    #[serde(skip_serializing_if = "String::is_empty")]
+    tags: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -309,7 +320,7 @@ struct SnapshotOfferRecord {
 
 #[derive(Clone, Copy, PartialEq, prost::Message, Serialize, Deserialize)]
 #[serde(default)]
-struct PieceRecord {
+struct SnapshotPieceRecord {
     #[prost(uint64, tag = "1")]
     group: u64,
     #[prost(uint64, tag = "2")]
@@ -340,6 +351,28 @@ struct ChangeRecord {
     reason: String,
     #[prost(bool, tag = "6")]
     may_pass: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
+#[serde(default)]
+struct PieceRecord {
+    #[prost(uint32, tag = "1")]
+    kind: u32,
+    #[prost(uint64, tag = "2")]
+    number: u64,
+    #[prost(string, tag = "3")]
+    topic: String,
+    #[prost(bool, tag = "4")]
+    is_last: bool,
+}
+
+/// The kinds of a piece with this number. A kind on the wire is a position here, from 0.
+fn piece_kinds(number: u64) -> impl Iterator<Item = message::Kind> {
+    use Unanswered::{Dropped, Gone, NoHandler, Overloaded, Panicked, Timeout, TooLarge};
+    use message::Kind::{Answer, Gap, Plain, Request};
+    let failures =
+        [NoHandler, Overloaded, Panicked, TooLarge, Dropped, Gone, Timeout].map(|why| Answer(number, Some(why)));
+    [Plain, Gap, Request(number), Answer(number, None)].into_iter().chain(failures)
 }
 
 fn to_head(message: &PeerMessage) -> (Head, &[Run]) {
@@ -377,16 +410,23 @@ fn to_head(message: &PeerMessage) -> (Head, &[Run]) {
             Kind::SnapshotOffer(SnapshotOfferRecord { group: group.0, baseline: baseline.encode() })
         }
         PeerMessage::SnapshotRequest { group, index, piece } => {
-            Kind::SnapshotRequest(PieceRecord { group: group.0, index: index.0, piece: *piece, of: 0 })
+            Kind::SnapshotRequest(SnapshotPieceRecord { group: group.0, index: index.0, piece: *piece, of: 0 })
         }
         PeerMessage::SnapshotPiece { group, index, piece, of, .. } => {
-            Kind::SnapshotPiece(PieceRecord { group: group.0, index: index.0, piece: *piece, of: *of })
+            Kind::SnapshotPiece(SnapshotPieceRecord { group: group.0, index: index.0, piece: *piece, of: *of })
         }
         PeerMessage::Change { group, change } => Kind::Change(change_record(*group, change)),
         PeerMessage::ChangeRefused { group, change, reason, may_pass } => {
             let (reason, may_pass) = (reason.clone(), *may_pass);
             Kind::ChangeRefused(ChangeRecord { reason, may_pass, ..change_record(*group, change) })
         }
+        PeerMessage::Piece(Piece { kind, topic, is_last, .. }) => {
+            let number =
+                if let message::Kind::Request(number) | message::Kind::Answer(number, _) = kind { *number } else { 0 };
+            let kind = piece_kinds(number).take_while(|other| other != kind).count() as u32;
+            Kind::Piece(PieceRecord { kind, number, topic: topic.clone(), is_last: *is_last })
+        }
+        PeerMessage::Receipt(bytes) => Kind::Receipt(*bytes),
     };
     (Head { message: Some(kind) }, runs)
 }
@@ -445,8 +485,13 @@ fn raft_record(group: u64, message: &raft::Message) -> Kind {
 
 fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
     let mut runs = Vec::new();
-    if let Some(Kind::SnapshotPiece(PieceRecord { group, index, piece, of })) = head.message {
+    if let Some(Kind::SnapshotPiece(SnapshotPieceRecord { group, index, piece, of })) = head.message {
         return Some(PeerMessage::SnapshotPiece { group: GroupId(group), index: Index(index), piece, of, bytes: body });
+    }
+    if let Some(Kind::Piece(PieceRecord { kind, number, topic, is_last })) = head.message {
+        let fits = topic.len() <= TOPIC_BYTES_MAX && body.len() <= PIECE_BYTES_MAX;
+        let kind = piece_kinds(number).nth(kind as usize).filter(|_| fits)?;
+        return Some(PeerMessage::Piece(Piece { kind, topic, bytes: body, is_last }));
     }
     while !body.is_empty() {
         let run = Run::decode_from(&mut body).ok()?;
@@ -541,8 +586,9 @@ fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
             reason: reason(m.reason)?,
             may_pass: m.may_pass,
         }),
-        // Its body is no list of runs, so it was decoded above.
-        Kind::SnapshotPiece(_) => None,
+        Kind::Receipt(bytes) => Some(PeerMessage::Receipt(bytes)),
+        // Their bodies are no lists of runs, so they were decoded above.
+        Kind::SnapshotPiece(_) | Kind::Piece(_) => None,
     }
 }
 
@@ -559,6 +605,7 @@ fn hello_record(hello: &Hello) -> HelloRecord {
         last: hello.last.into(),
         http: hello.meta.http.clone(),
         consensus: hello.meta.consensus,
+        tags: hello.meta.tags.as_text().to_owned(),
         bootstrap: hello.bootstrap.as_ref().map(Into::into),
     }
 }
@@ -584,6 +631,7 @@ fn hello(record: HelloRecord) -> Option<Hello> {
                 None => None,
             },
             consensus: record.consensus,
+            tags: Tags::from_text(record.tags)?,
         },
         bootstrap: record.bootstrap.map(TryInto::try_into).transpose().ok()?,
     })

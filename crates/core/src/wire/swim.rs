@@ -14,7 +14,7 @@ use super::lists::{Field, Lists};
 use super::{Codec, Drop};
 use crate::swim::{
     Body, HTTP_BYTES_MAX, Incarnation, Key, MemberState, Message, Meta, NAME_BYTES_MAX, RESTARTING_MAX, Record, Seq,
-    Update, is_plain, is_usable,
+    Tags, Update, is_plain, is_usable,
 };
 use crate::types::COUNTER_MAX;
 use crate::{Generation, NodeId};
@@ -116,7 +116,10 @@ struct MessageMirror {
     #[prost(message, optional, tag = "6")]
     #[serde(skip_serializing_if = "Option::is_none")]
     sync_response: Option<SyncResponseMirror>,
-    // Tags 7 to 13 are free for further messages. Tags up to 15 take one byte.
+    #[prost(bool, tag = "7")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    gossip: bool,
+    // Tags 8 to 13 are free for further messages. Tags up to 15 take one byte.
     #[prost(message, repeated, tag = "15")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     updates: Vec<UpdateMirror>,
@@ -217,6 +220,9 @@ struct RecordMirror {
     #[prost(uint64, optional, tag = "7")]
     #[serde(skip_serializing_if = "Option::is_none")]
     restarting_ms: Option<u64>,
+    #[prost(string, tag = "8")]
+    #[serde(skip_serializing_if = "String::is_empty")]
+    tags: String,
 }
 
 fn is_zero(value: &u64) -> bool {
@@ -238,6 +244,7 @@ impl From<&Body> for MessageMirror {
             Body::Ack { seq } => mirror.ack = Some(SeqMirror { seq: seq.0 }),
             Body::PingReq { seq, target } => mirror.ping_req = Some(PingReqMirror { seq: seq.0, target: id(target) }),
             Body::Gone { seq } => mirror.gone = Some(SeqMirror { seq: seq.0 }),
+            Body::Gossip => mirror.gossip = true,
             Body::SyncRequest { seq, after } => {
                 mirror.sync_request = Some(SyncRequestMirror { seq: seq.0, after: after.as_ref().map(id) });
             }
@@ -273,6 +280,7 @@ impl From<&Record> for RecordMirror {
             http: record.meta.http.clone(),
             consensus: record.meta.consensus,
             restarting_ms: record.restarting.map(millis),
+            tags: record.meta.tags.as_text().to_owned(),
         }
     }
 }
@@ -281,8 +289,10 @@ impl TryFrom<MessageMirror> for Message {
     type Error = Drop;
 
     fn try_from(mirror: MessageMirror) -> Result<Self, Drop> {
-        let MessageMirror { ping, ack, ping_req, gone, sync_request, sync_response, updates } = mirror;
+        let MessageMirror { ping, ack, ping_req, gone, sync_request, sync_response, gossip, updates } = mirror;
         let body = match (ping, ack, ping_req, gone, sync_request, sync_response) {
+            (None, None, None, None, None, None) if gossip => Body::Gossip,
+            _ if gossip => return Err(Drop::Malformed),
             (Some(ping), None, None, None, None, None) => {
                 let generation = Generation(counter(ping.generation)?);
                 let target = ping.target.map(|id| node(&id)).transpose()?.map(|id| (id, generation));
@@ -342,7 +352,11 @@ impl TryFrom<RecordMirror> for Record {
             version: counter(mirror.version)?,
             name: mirror.name,
             address,
-            meta: Meta { http: mirror.http, consensus: mirror.consensus },
+            meta: Meta {
+                http: mirror.http,
+                consensus: mirror.consensus,
+                tags: Tags::from_text(mirror.tags).ok_or(Drop::Malformed)?,
+            },
             restarting,
         })
     }

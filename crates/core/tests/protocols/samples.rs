@@ -42,7 +42,7 @@ pub fn alive(id: u128, address: SocketAddr) -> Update {
         version: 0,
         name: format!("n{id}"),
         address,
-        meta: Meta { http: Some(format!("{}:8080", address.ip())), consensus: true },
+        meta: Meta { http: Some(format!("{}:8080", address.ip())), consensus: true, ..Meta::default() },
         restarting: None,
     };
     let key = Key::alive(Generation(1), Incarnation(0));

@@ -6,7 +6,10 @@ use crate::samples::{assert_pinned, hex};
 use bytes::Bytes;
 use slimcluster_core::node::bootstrap;
 use slimcluster_core::node::io::Meta;
-use slimcluster_core::node::message::{Change, Forward, ForwardOutcome, ForwardResponse, Hello, PeerMessage, Refusal};
+use slimcluster_core::node::message::{
+    Change, Forward, ForwardOutcome, ForwardResponse, Hello, Kind, PeerMessage, Piece, Refusal,
+};
+use slimcluster_core::node::messages::Unanswered;
 use slimcluster_core::raft::{self, Configuration, ConfiguredNode, Standing};
 use slimcluster_core::storage::Baseline;
 use slimcluster_core::wire::{Assembler, Codec, decode_peer_message, encode_peer_message};
@@ -45,7 +48,7 @@ fn hello() -> Hello {
         generation: Generation(4),
         nonce: Nonce(77),
         last: LogId::new(Term(3), Index(9)),
-        meta: Meta { http: Some("127.0.0.1:8081".to_owned()), consensus: true },
+        meta: Meta { http: Some("127.0.0.1:8081".to_owned()), consensus: true, ..Meta::default() },
         bootstrap: Some(bootstrap::Hello {
             name: "n1".to_owned(),
             node_count: 3,
@@ -137,6 +140,12 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
                 bytes: Bytes::from_static(b"state"),
             },
         ),
+        ("gap", piece(Kind::Gap)),
+        ("message", piece(Kind::Plain)),
+        ("request", piece(Kind::Request(7))),
+        ("answer", piece(Kind::Answer(7, None))),
+        ("no answer", piece(Kind::Answer(7, Some(Unanswered::TooLarge)))),
+        ("receipt", PeerMessage::Receipt(70_000)),
         ("keep voters", PeerMessage::Change { group: GROUP, change: Change::KeepVoters(0) }),
         ("remove", PeerMessage::Change { group: GROUP, change: Change::Remove(NodeId(0xa2)) }),
         (
@@ -149,6 +158,10 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
             },
         ),
     ]
+}
+
+fn piece(kind: Kind) -> PeerMessage {
+    PeerMessage::Piece(Piece { kind, topic: "cache".to_owned(), bytes: Bytes::from_static(b"key"), is_last: true })
 }
 
 fn baseline() -> Baseline {

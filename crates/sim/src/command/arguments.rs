@@ -25,7 +25,8 @@ usage: slimcluster-sim seeds N [--base BASE] [--keep-going]       run N seeds; a
        slimcluster-sim shrink SEED | FILE.toml                    make a failing seed or plan small
        slimcluster-sim situations [N] [--base BASE]               which situations N seeds reach, and how often
        slimcluster-sim mutants [--seeds N] [--only NAME] [--base BASE]   seeds until each missing safeguard is noticed
-BASE is a number or any other text, such as a commit, and names the first seed. All but `replay`
+       slimcluster-sim membership [--seeds N]                     how quickly news spreads, and how often it is wrong
+BASE is a number or any other text, such as a commit, and names the first seed. All but `replay` and `membership`
 take --threads N; all but `mutants`, which knows them of each mutant, take --profile NAME (the kind of world, else drawn by each
 seed) and, built with `--features mutants`, --mutant NAME (a safeguard to leave out).
 Exit code 0: all was good; 1: something failed; 2: it could not be tried.";
@@ -40,6 +41,7 @@ pub fn run(words: &[String]) -> Result<bool, String> {
         "shrink" => replay::shrink(&Arguments::of_runs(words, &[], &[])?),
         "situations" => runs::situations(&Arguments::of_runs(words, &["--base"], &[])?),
         "mutants" => runs::mutants(&Arguments::read(words, &["--seeds", "--only", "--base", "--threads"], &[])?),
+        "membership" => runs::membership(&Arguments::read(words, &["--seeds"], &[])?),
         "help" | "--help" | "-h" => {
             say!("{USAGE}");
             Ok(true)

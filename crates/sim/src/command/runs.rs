@@ -1,9 +1,10 @@
-//! `seeds`, `soak`, `situations` and `mutants` run many seeds.
+//! `seeds`, `soak`, `situations`, `mutants` and `membership` run many seeds.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use slimcluster_core::situations::Situation;
+use slimcluster_sim::membership::{self, Row};
 use slimcluster_sim::{Failure, RunOptions, Totals, run_each};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -29,6 +30,19 @@ const ACKNOWLEDGED_MEDIAN_MIN: u64 = 500;
 const ACKNOWLEDGED_IN_FAULTS_MEDIAN_MIN: u64 = 200;
 /// The median of faults per seed must be at least this.
 const FAULTS_MEDIAN_MIN: u64 = 100;
+
+/// Prints the goals of the membership as a table, and as one line of JSON each.
+pub(super) fn membership(arguments: &Arguments) -> Result<bool, String> {
+    let rows = membership::measure(count("--seeds", arguments.text("--seeds").unwrap_or("10"))?);
+    say!("| | Goal | Measured |\n|---|---:|---:|");
+    for Row { case, goal, value } in &rows {
+        say!("| {case} | {goal} | {} |", (value * 100.0).round() / 100.0);
+    }
+    for Row { case, goal, value } in &rows {
+        say!("{}", serde_json::json!({ "case": case, "goal": goal, "value": value, "met": value <= goal }));
+    }
+    Ok(rows.iter().all(|row| row.value <= row.goal))
+}
 
 /// Runs a number of successive seeds from `--base` on, as `.ci/run` does.
 pub(super) fn seeds(arguments: &Arguments) -> Result<bool, String> {

@@ -13,6 +13,7 @@ use slimcluster_core::types::StoreId;
 use slimcluster_core::wire::cluster_tag;
 use slimcluster_core::{Generation, HardState, Instant, NodeId, Nonce, WallTime, swim};
 
+use super::talk::Talk;
 use crate::checkers::swim::{Claims, Standing, Subject, Verdicts};
 use crate::checkers::{Verdict, Violation};
 use crate::clock::Schedule;
@@ -36,6 +37,8 @@ enum Event {
     /// The member has reached its deadline, or the end of a pause.
     Wake(Endpoint),
     Discovered(Endpoint),
+    /// A member sends messages.
+    Talk,
 }
 
 /// A member: its identity, its past, and its process if it runs.
@@ -69,6 +72,7 @@ pub struct Cluster {
     /// Datagrams that were sent, the oldest first.
     pub(super) recorded: VecDeque<(SocketAddr, Bytes)>,
     pub(super) claims: Claims,
+    pub(super) talk: Talk,
     schedule: Schedule<Event>,
 }
 
@@ -81,6 +85,10 @@ impl Cluster {
         let seats: Vec<Seat> = (0..seats).map(|seat| Seat::new(seed, seat)).collect();
         let mut swim = if swarm.quick_swim { swim::Options::local() } else { swim::Options::lan() };
         swim.suspicion_mult *= if swarm.patient_swim { 2 } else { 1 };
+        let mut schedule = Schedule::default();
+        if swarm.has_messages {
+            schedule.push(0, Event::Talk);
+        }
         Cluster {
             swim,
             now: 0,
@@ -91,7 +99,8 @@ impl Cluster {
             verdicts: Verdicts::default(),
             recorded: VecDeque::new(),
             claims: Claims::default(),
-            schedule: Schedule::default(),
+            talk: Talk::new(stream(seed, Concern::Member, u64::MAX)),
+            schedule,
             plan: plan.clone(),
         }
     }
@@ -195,13 +204,17 @@ impl Cluster {
     }
 
     pub(super) fn run_until(&mut self, end: u64) -> Verdict {
-        while let Some((at, event)) = self.schedule.pop(end) {
+        while let Some((at, event)) = self.next_event(end) {
             self.now = at;
             self.network.now = at;
             self.stats.events += 1;
             match event {
                 Event::Packet(packet) => self.on_packet(packet)?,
                 Event::Wake(endpoint) => self.step(endpoint)?,
+                Event::Talk => {
+                    let pause = self.let_one_talk()?;
+                    self.at(at + pause, Event::Talk);
+                }
                 Event::Discovered(endpoint) => {
                     let seeds = self.seats[endpoint.place].seed.into_iter().collect();
                     self.hand(endpoint, Input::Discovered(seeds))?;
@@ -212,14 +225,21 @@ impl Cluster {
         Ok(())
     }
 
+    fn next_event(&mut self, end: u64) -> Option<(u64, Event)> {
+        for (at, packet) in self.network.take_sent() {
+            self.at(at, Event::Packet(packet));
+        }
+        self.schedule.pop(end)
+    }
+
     fn on_packet(&mut self, packet: Packet) -> Verdict {
-        if let Some((endpoint, Arrival::Datagram(from, bytes))) = self.network.arrive(self.now, packet) {
-            self.trace.event(self.now, [1, endpoint.place as u64, digest(&bytes)], || {
+        let Some((endpoint, arrival)) = self.network.arrive(self.now, packet) else { return Ok(()) };
+        if let Arrival::Datagram(from, bytes) = &arrival {
+            self.trace.event(self.now, [1, endpoint.place as u64, digest(bytes)], || {
                 format!("m{} <- datagram of {} bytes from {from}", endpoint.place, bytes.len())
             });
-            self.hand(endpoint, Input::Datagram { from, bytes })?;
         }
-        Ok(())
+        self.hand(endpoint, arrival.into_input())
     }
 
     fn hand(&mut self, endpoint: Endpoint, input: Input) -> Verdict {
@@ -244,9 +264,6 @@ impl Cluster {
         let (id, mut outputs) = (*id, Vec::new());
         outputs.extend(std::iter::from_fn(|| node.poll_output()));
         outputs.into_iter().try_for_each(|output| self.on_output(endpoint, id, output))?;
-        for (at, packet) in self.network.take_sent() {
-            self.at(at, Event::Packet(packet));
-        }
         self.plan_wake(endpoint);
         Ok(())
     }
@@ -271,6 +288,15 @@ impl Cluster {
             Output::Event(event) => {
                 self.trace.event(self.now, [9, place as u64, 0], || format!("m{place}: {event:?}"));
                 self.verdicts.on_event(id, &event)?;
+            }
+            Output::Connect { link, to } => self.network.connect(self.now, endpoint, link, to),
+            Output::Frame { link, lane, bytes } => self.network.send_frame(self.now, endpoint, link, lane, bytes),
+            Output::Close(link) => self.network.close(self.now, endpoint, link),
+            Output::Message(output) => {
+                if let Some(answer) = self.on_message(endpoint, output)? {
+                    self.seats[place].inbox.push_back(Input::Message(answer));
+                    self.at(self.now, Event::Wake(endpoint));
+                }
             }
             Output::Stopped => self.seats[place].frozen_until = u64::MAX,
             _ => {}

@@ -11,10 +11,12 @@
 //!
 //! The act `Turmoil` mixes the others. While it lasts, only the last property is checked.
 //!
-//! Reading order: `cluster` (members, network and clock), `play` (the acts, and what must follow), `turmoil`.
+//! Reading order: `cluster` (members, network and clock), `play` (the acts, and what must follow), `turmoil`, `talk`
+//! (messages between the members).
 
 mod cluster;
 mod play;
+mod talk;
 mod turmoil;
 
 pub use cluster::Cluster;

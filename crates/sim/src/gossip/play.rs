@@ -8,7 +8,7 @@ use slimcluster_core::node::Node;
 use slimcluster_core::node::io::{Input, Meta, RequestId};
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
-use slimcluster_core::swim::MemberState;
+use slimcluster_core::swim::{MemberState, Tags};
 
 use super::Cluster;
 use super::cluster::Seat;
@@ -103,7 +103,7 @@ impl Simulation for Cluster {
             self.play(act, number, &mut rng)?;
             self.settle()?;
         }
-        Ok(())
+        self.end_talk()
     }
 
     fn trace(&self) -> &Trace {
@@ -366,7 +366,8 @@ impl Cluster {
     }
 
     fn advertise(&mut self, seat: usize, rng: &mut Random) -> Verdict {
-        let meta = Meta { http: Some(format!("10.1.0.{seat}:{}", 8_000 + rng.below(1_000))), consensus: false };
+        let tags = Tags::from_text(format!("zone={}", "a".repeat(rng.below(252) as usize))).unwrap_or_default();
+        let meta = Meta { http: Some(format!("10.1.0.{seat}:{}", 8_000 + rng.below(1_000))), consensus: false, tags };
         self.seats[seat].meta = meta.clone();
         self.tell(seat, Input::Advertise(meta))?;
         self.spread(seat)
@@ -452,9 +453,9 @@ impl Cluster {
         2 * self.up().len() as u64 * self.interval()
     }
 
-    /// No suspicion lasts longer than this, except on isolated members. The factor 2 is more than log10(members).
+    /// No suspicion lasts longer than this, except on members whose own probes fail often.
     pub(super) fn patience(&self) -> u64 {
-        2 * u64::from(self.swim.suspicion_mult) * self.interval()
+        2 * self.swim.suspicion_time().as_micros() as u64
     }
 
     /// In this time, every member declares a crashed one dead, even if it hears nothing about it from others.
@@ -462,10 +463,10 @@ impl Cluster {
         self.sweep() + 2 * self.patience() + 5 * self.interval()
     }
 
-    /// In this time, most members learn of a change. Each informed member tells two others per interval, so six
-    /// intervals are enough for 3^6 = 729 members. The two other intervals are a reserve.
+    /// In this time, most members learn of a change. Each informed member tells three others per round, so three rounds
+    /// are enough for 4^3 = 64 members. The other two are a reserve.
     fn spread_time(&self) -> u64 {
-        8 * self.interval()
+        5 * self.swim.gossip_interval().as_micros() as u64
     }
 
     fn is_reliable(&self) -> bool {

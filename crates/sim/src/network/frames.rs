@@ -17,15 +17,15 @@ const SILENCE: u64 = 3_000_000;
 const SOCKET_BYTES: usize = 64 * 1024;
 
 impl End {
-    /// The queue position of a new frame. Control frames overtake log frames that the sender still holds.
+    /// The queue position of a new frame. Control frames overtake other frames that the sender still holds.
     fn overtakes(&self, lane: Lane) -> usize {
-        if lane == Lane::Log {
+        if lane != Lane::Control {
             return self.queue.len();
         }
         let mut before = 0;
         let may_be_overtaken = |queued: &Queued| {
             before += queued.bytes.len();
-            before > SOCKET_BYTES && queued.lane == Lane::Log
+            before > SOCKET_BYTES && queued.lane != Lane::Control
         };
         self.queue.iter().position(may_be_overtaken).unwrap_or(self.queue.len())
     }

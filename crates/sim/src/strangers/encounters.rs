@@ -124,17 +124,8 @@ impl Strangers {
 
     /// Checks an event of a node in either cluster. Foreigners and our nodes must never see each other as members.
     fn check_seen(&self, is_theirs: bool, event: &NodeEvent) -> Verdict {
-        use NodeEvent::{AddressChanged, Failed, Joined, Left, MetaChanged, StatusChanged, Suspected};
-        match event {
-            Joined(member)
-            | Left(member)
-            | Failed(member)
-            | Suspected(member)
-            | StatusChanged(member)
-            | AddressChanged(member)
-            | MetaChanged(member)
-                if self.kind == Kind::Foreigners && self.ids.contains(&member.id) != is_theirs =>
-            {
+        match event.member() {
+            Some(member) if self.kind == Kind::Foreigners && self.ids.contains(&member.id) != is_theirs => {
                 Err(Violation::of("clusters never mix", format!("a member of another cluster: {event:?}")))
             }
             _ => Ok(()),

@@ -3,6 +3,7 @@
 mod evidence;
 mod kit;
 mod linearizability;
+mod membership;
 mod panics;
 mod regressions;
 mod seeds;

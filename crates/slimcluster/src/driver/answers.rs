@@ -2,59 +2,44 @@
 
 use std::collections::HashMap;
 
+use bytes::Bytes;
 use slimcluster_core::Index;
 use slimcluster_core::node::io::{Outcome, Refused, RequestId};
+use slimcluster_core::node::messages::Unanswered;
 use tokio::sync::oneshot;
 
 /// These maps need no limit, because the core answers every request, and refuses new ones when too many are pending.
 #[derive(Default)]
 pub(super) struct Answers {
-    last: u64,
-    submits: HashMap<RequestId, oneshot::Sender<Outcome>>,
-    reads: HashMap<RequestId, oneshot::Sender<Result<Index, Refused>>>,
-    changes: HashMap<RequestId, oneshot::Sender<Result<(), String>>>,
+    pub submits: Pending<Outcome>,
+    pub reads: Pending<Result<Index, Refused>>,
+    pub changes: Pending<Result<(), String>>,
+    pub requests: Pending<Result<Bytes, Unanswered>>,
 }
 
-impl Answers {
-    pub fn submit(&mut self, answer: oneshot::Sender<Outcome>) -> RequestId {
-        let request = self.next();
-        self.submits.insert(request, answer);
-        request
-    }
+/// The pending requests of one kind.
+pub(super) struct Pending<T> {
+    last: u64,
+    waiting: HashMap<RequestId, oneshot::Sender<T>>,
+}
 
-    pub fn read(&mut self, answer: oneshot::Sender<Result<Index, Refused>>) -> RequestId {
-        let request = self.next();
-        self.reads.insert(request, answer);
-        request
-    }
-
-    pub fn change(&mut self, answer: oneshot::Sender<Result<(), String>>) -> RequestId {
-        let request = self.next();
-        self.changes.insert(request, answer);
-        request
-    }
-
-    pub fn changed(&mut self, request: RequestId, result: Result<(), String>) {
-        if let Some(answer) = self.changes.remove(&request) {
-            let _ = answer.send(result);
-        }
-    }
-
-    pub fn submitted(&mut self, request: RequestId, outcome: Outcome) {
-        if let Some(answer) = self.submits.remove(&request) {
-            // The send fails if the caller no longer waits.
-            let _ = answer.send(outcome);
-        }
-    }
-
-    pub fn read_ready(&mut self, request: RequestId, index: Result<Index, Refused>) {
-        if let Some(answer) = self.reads.remove(&request) {
-            let _ = answer.send(index);
-        }
-    }
-
-    fn next(&mut self) -> RequestId {
+impl<T> Pending<T> {
+    pub fn add(&mut self, answer: oneshot::Sender<T>) -> RequestId {
         self.last += 1;
+        self.waiting.insert(RequestId(self.last), answer);
         RequestId(self.last)
+    }
+
+    pub fn answer(&mut self, request: RequestId, value: T) {
+        if let Some(answer) = self.waiting.remove(&request) {
+            // The send fails if the caller no longer waits.
+            let _ = answer.send(value);
+        }
+    }
+}
+
+impl<T> Default for Pending<T> {
+    fn default() -> Self {
+        Pending { last: 0, waiting: HashMap::new() }
     }
 }

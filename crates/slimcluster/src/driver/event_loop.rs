@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 use slimcluster_core::coordination::Fence;
-use slimcluster_core::node::Node;
-use slimcluster_core::node::io::{Input, LinkId, Meta, Output, Submit, Tenure};
+use slimcluster_core::node::io::{Input, LinkId, Output, Submit, Tenure};
+use slimcluster_core::node::{Node, messages};
 use slimcluster_core::write_queue::Job;
 use slimcluster_core::{Instant, WallTime};
 use tokio::task::spawn_local;
@@ -180,7 +180,7 @@ impl Io {
             spawn_local(receive_announcements(Arc::clone(multicast), Rc::clone(&gate), arrivals.clone()));
         }
         spawn_local(accept(Arc::clone(&streams), arrivals.clone()));
-        let sources = Sources::new(sources, arrivals.clone());
+        let sources = Sources::new(sources, Arc::clone(&streams), arrivals.clone());
         let links = Links::new(streams, Rc::clone(&gate), arrivals.clone());
         Io { arrivals, gate, links, datagrams, multicast, sources }
     }
@@ -263,11 +263,12 @@ impl EventLoop {
         let mut turn = Turn::Wait;
         while let Some(output) = self.node.poll_output() {
             match output {
-                Output::Submitted { request, outcome } => answers.submitted(request, outcome),
-                Output::ReadReady { request, index } => answers.read_ready(request, index),
-                Output::Changed { request, result } => answers.changed(request, result),
+                Output::Submitted { request, outcome } => answers.submits.answer(request, outcome),
+                Output::ReadReady { request, index } => answers.reads.answer(request, index),
+                Output::Changed { request, result } => answers.changes.answer(request, result),
                 Output::Lock(news) => self.locks.on_news(news, self.clock, &self.shared),
                 Output::LockRefused { place, refused } => self.locks.on_refused(place, refused),
+                Output::Message(output) => self.on_message(output, answers),
                 Output::Tenure(tenure) => self.on_tenure(tenure),
                 Output::Event(event) => publisher.event(now, &self.node, event),
                 Output::Stopped => turn = Turn::Stopped,
@@ -306,23 +307,23 @@ impl EventLoop {
     fn requested(&mut self, request: Request, answers: &mut Answers) {
         match request {
             Request::Submit { machine, codec, version, command, answer } => {
-                let request = answers.submit(answer);
+                let request = answers.submits.add(answer);
                 self.node.handle(Input::Submit(Submit { request, machine, codec, version, command }));
             }
             Request::Resubmit { id, answer } => {
-                let request = answers.submit(answer);
+                let request = answers.submits.add(answer);
                 self.node.handle(Input::Resubmit { request, id });
             }
             Request::Read { answer } => {
-                let request = answers.read(answer);
+                let request = answers.reads.add(answer);
                 self.node.handle(Input::Read { request });
             }
             Request::Change { change, answer } => {
-                let request = answers.change(answer);
+                let request = answers.changes.add(answer);
                 self.node.handle(Input::Change { request, change });
             }
             Request::HandOver { answer } => {
-                let request = answers.change(answer);
+                let request = answers.changes.add(answer);
                 self.node.handle(Input::HandOver { request });
             }
             Request::TakeSnapshot => self.give_work(Output::TakeSnapshot { damaged: None }),
@@ -336,9 +337,11 @@ impl EventLoop {
                     workers.apply.send(apply_thread::Job::Register(name, machine));
                 }
             }
-            Request::Advertise(http) => {
-                let consensus = self.shared.consensus;
-                self.node.handle(Input::Advertise(Meta { http, consensus }));
+            Request::Advertise(meta) => self.node.handle(Input::Advertise(meta)),
+            Request::Message(input) => self.node.handle(Input::Message(input)),
+            Request::Ask { to, topic, bytes, timeout, answer } => {
+                let request = answers.requests.add(answer);
+                self.node.handle(Input::Message(messages::Input::Request { request, to, topic, bytes, timeout }));
             }
             Request::Acquire { place, wish, answer } => {
                 self.locks.acquire(place, answer);
@@ -352,10 +355,22 @@ impl EventLoop {
             Request::TasksEnded => self.node.handle(Input::TasksEnded),
             Request::TenureLost => self.node.handle(Input::TenureLost),
             Request::Leave { answer } => {
-                let request = answers.change(answer);
+                let request = answers.changes.add(answer);
                 self.node.handle(Input::Leave { request });
             }
             Request::Shutdown | Request::Abort => {}
+        }
+    }
+
+    fn on_message(&self, output: messages::Output, answers: &mut Answers) {
+        let topics = &self.shared.topics;
+        match output {
+            messages::Output::Heard { from, topic, bytes } => topics.on_heard(from, &topic, &bytes),
+            messages::Output::Missed { from } => topics.on_missed(from),
+            messages::Output::Asked { from, number, topic, bytes } => {
+                topics.on_asked(from, number, topic, bytes, self.io.arrivals.clone());
+            }
+            messages::Output::Answered { request, answer } => answers.requests.answer(request, answer),
         }
     }
 

@@ -1,12 +1,14 @@
 //! The only queue from other threads into the event loop.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use slimcluster_core::coordination::Wish;
 use slimcluster_core::machine::{Fate, Machine};
-use slimcluster_core::node::io::{self, Change, Input, Outcome};
-use slimcluster_core::{CommandId, Index, MachineId};
+use slimcluster_core::node::io::{self, Change, Input, Meta, Outcome};
+use slimcluster_core::node::messages::{self, Unanswered};
+use slimcluster_core::{CommandId, Index, MachineId, NodeId};
 use tokio::sync::{Notify, oneshot};
 
 use super::locks::NoLock;
@@ -67,8 +69,18 @@ pub(crate) enum Request {
     TasksEnded,
     /// The tenure ended before the event loop could make it longer.
     TenureLost,
-    /// Advertise another HTTP address.
-    Advertise(Option<String>),
+    /// Advertise another HTTP address, or other tags.
+    Advertise(Meta),
+    /// Send a message to other members.
+    Message(messages::Input),
+    /// Send a request to a member.
+    Ask {
+        to: NodeId,
+        topic: String,
+        bytes: Bytes,
+        timeout: Duration,
+        answer: oneshot::Sender<Result<Bytes, Unanswered>>,
+    },
     /// Leave the cluster permanently, then stop.
     Leave {
         answer: oneshot::Sender<Result<(), String>>,
@@ -83,6 +95,8 @@ impl Request {
     fn bytes(&self) -> usize {
         match self {
             Request::Submit { command, .. } => command.len(),
+            Request::Message(messages::Input::Broadcast { bytes, .. } | messages::Input::Send { bytes, .. })
+            | Request::Ask { bytes, .. } => bytes.len(),
             _ => 0,
         }
     }
@@ -96,6 +110,8 @@ impl Request {
                 | Request::Read { .. }
                 | Request::Fate { .. }
                 | Request::Acquire { .. }
+                | Request::Message(_)
+                | Request::Ask { .. }
         )
     }
 
@@ -162,7 +178,9 @@ impl Inbox {
         }
         if request.is_bounded() {
             let bytes = request.bytes();
-            if queue.bounded >= REQUESTS_MAX || queue.bytes + bytes > REQUEST_BYTES_MAX {
+            // A burst of messages leaves half of the queue to commands.
+            let parts = if matches!(request, Request::Message(_) | Request::Ask { .. }) { 2 } else { 1 };
+            if queue.bounded >= REQUESTS_MAX / parts || queue.bytes + bytes > REQUEST_BYTES_MAX / parts {
                 return Err(Refusal::Overloaded);
             }
             queue.bounded += 1;

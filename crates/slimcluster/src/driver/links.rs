@@ -1,7 +1,7 @@
-//! Links are the streams to and from other nodes. Each has two queues (lanes), one for control frames and one for log
-//! frames. The core decides which links stay open.
+//! Links are the streams to and from other nodes. Each has three queues (lanes): for control frames, for the log,
+//! and for the application's messages. The core decides which links stay open.
 //!
-//! Each frame comes after its length (four bytes, little-endian). Control frames overtake log frames, but never
+//! Each frame comes after its length (four bytes, little-endian). Control frames overtake the others, but never
 //! interrupt one. Each link is one task. It writes all frames of one turn of the event loop together.
 
 use std::cell::{Cell, RefCell};
@@ -162,6 +162,9 @@ impl Links {
 struct Lanes {
     control: RefCell<Queue>,
     log: RefCell<Queue>,
+    messages: RefCell<Queue>,
+    /// The log and the messages take turns.
+    log_waits: Cell<bool>,
     connected: Cell<bool>,
     closed: Cell<bool>,
     wake: Notify,
@@ -177,14 +180,20 @@ struct Queue {
 impl Lanes {
     /// Returns how many bytes the lane now holds.
     fn push(&self, lane: Lane, frame: Bytes) -> usize {
-        let mut queue = if lane == Lane::Control { &self.control } else { &self.log }.borrow_mut();
+        let mut queue = match lane {
+            Lane::Control => self.control.borrow_mut(),
+            Lane::Log => self.log.borrow_mut(),
+            Lane::Messages => self.messages.borrow_mut(),
+        };
         queue.bytes += frame.len() + LENGTH_BYTES;
         queue.frames.push_back(frame);
         queue.bytes
     }
 
     fn pop(&self) -> Option<Bytes> {
-        [&self.control, &self.log].into_iter().find_map(|queue| {
+        let log_waits = self.log_waits.replace(!self.log_waits.get());
+        let (first, second) = if log_waits { (&self.messages, &self.log) } else { (&self.log, &self.messages) };
+        [&self.control, first, second].into_iter().find_map(|queue| {
             let mut queue = queue.borrow_mut();
             let frame = queue.frames.pop_front()?;
             queue.bytes -= frame.len() + LENGTH_BYTES;
@@ -313,8 +322,10 @@ mod tests {
         assert_eq!(lanes.push(Lane::Log, Bytes::from_static(b"log 1")), 5 + LENGTH_BYTES);
         assert_eq!(lanes.push(Lane::Log, Bytes::from_static(b"log 2")), 2 * (5 + LENGTH_BYTES));
         assert_eq!(lanes.push(Lane::Control, Bytes::from_static(b"vote")), 4 + LENGTH_BYTES);
+        lanes.push(Lane::Messages, Bytes::from_static(b"news 1"));
+        lanes.push(Lane::Messages, Bytes::from_static(b"news 2"));
         let order: Vec<Bytes> = std::iter::from_fn(|| lanes.pop()).collect();
-        assert_eq!(order, ["vote", "log 1", "log 2"]);
+        assert_eq!(order, ["vote", "news 1", "log 1", "news 2", "log 2"]);
         assert_eq!(lanes.push(Lane::Log, Bytes::new()), LENGTH_BYTES);
     }
 }

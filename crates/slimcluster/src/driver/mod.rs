@@ -21,7 +21,7 @@
 //! * `wal_thread` writes and syncs the log, `read_thread` reads it back, `apply_thread` applies its commands.
 //! * `answers` are the application's pending requests, and `locks` those for locks.
 //! * `traced` gives each command a span for log lines.
-//! * `watchers` tells those who watch keys what has changed.
+//! * `watchers` tells those who watch keys what has changed; `topics` hands on the messages of other members.
 //! * `publish` turns events and status into snapshots and log lines.
 
 mod answers;
@@ -37,15 +37,17 @@ mod read_thread;
 mod resolve;
 mod shared;
 mod start;
+mod topics;
 mod traced;
 mod wal_thread;
 mod watchers;
 
 pub(crate) use event_loop::Clock;
-pub(crate) use inbox::Request;
+pub(crate) use inbox::{Refusal, Request};
 pub(crate) use locks::NoLock;
 #[cfg(test)]
 pub(crate) use shared::tests::shared;
 pub(crate) use shared::{Note, Shared};
 pub(crate) use start::{StartOptions, start};
+pub(crate) use topics::Mailbox;
 pub(crate) use traced::Traced;

@@ -19,7 +19,8 @@ pub(super) struct Publisher {
     last: Option<io::Status>,
     /// When the members were last refreshed. They are refreshed after each event, and regularly for `last_seen`.
     members_at: Instant,
-    members_changed: bool,
+    /// These events wait for the next view, so that their receivers find the members that they name.
+    events: Vec<Event>,
     /// The leader that was last known.
     led: Option<NodeId>,
 }
@@ -29,11 +30,10 @@ const MEMBERS_REFRESH: Duration = Duration::from_millis(500);
 
 impl Publisher {
     pub fn new(shared: Arc<Shared>) -> Self {
-        Publisher { shared, last: None, members_at: Instant::ZERO, members_changed: true, led: None }
+        Publisher { shared, last: None, members_at: Instant::ZERO, events: Vec::new(), led: None }
     }
 
     pub fn event(&mut self, now: Instant, node: &Node, event: io::Event) {
-        self.members_changed = true;
         let since_start = Duration::from_micros(now.as_micros());
         let kind = self.kind(node, event);
         let mut text = kind.to_string();
@@ -42,7 +42,7 @@ impl Publisher {
         }
         self.narrate(&kind, &text);
         self.shared.note(text, Some(kind.clone()));
-        self.shared.emit(Event { at: self.shared.started + since_start, since_start, kind });
+        self.events.push(Event { at: self.shared.started + since_start, since_start, kind });
     }
 
     pub fn view(&mut self, now: Instant, node: &Node, gate: &Gate, datagrams_dropped: u64) {
@@ -58,7 +58,7 @@ impl Publisher {
         let receiving = status.receiving;
         status.receiving = receiving.map(|receiving| Receiving { bytes: 0, ..receiving });
         let changed = self.last.as_ref() != Some(&status);
-        let refresh = self.members_changed || now.since(self.members_at) >= MEMBERS_REFRESH;
+        let refresh = self.last.is_none() || !self.events.is_empty() || now.since(self.members_at) >= MEMBERS_REFRESH;
         if !changed && !refresh {
             return;
         }
@@ -79,7 +79,7 @@ impl Publisher {
         } else {
             view.dropped = dropped(node, gate, datagrams_dropped);
             view.status.keys_heard = gate.keys_heard();
-            (self.members_at, self.members_changed) = (now, false);
+            self.members_at = now;
         }
         if !view.configuration.voters().eq(before.configuration.voters()) {
             let text = format!("the voters are now {}", view.status.voters.join(", "));
@@ -89,6 +89,7 @@ impl Publisher {
         let differs = changed || !same_members(&before.members, &view.members);
         drop(before);
         self.shared.view.store(Arc::new(view));
+        self.events.drain(..).for_each(|event| self.shared.emit(event));
         if differs {
             self.shared.changes.send_modify(|count| *count += 1);
         }
@@ -127,6 +128,9 @@ impl Publisher {
             io::Event::StatusChanged(who) => EventKind::StatusChanged(member(who)),
             io::Event::AddressChanged(who) => EventKind::AddressChanged(member(who)),
             io::Event::MetaChanged(who) => EventKind::MetaChanged(member(who)),
+            io::Event::Flapping { member: who, count } => EventKind::Flapping { member: member(who), count },
+            io::Event::Isolated => EventKind::Isolated,
+            io::Event::Reconnected => EventKind::Reconnected,
             io::Event::LeaderChanged(leader) => {
                 let members = make_members(node, &self.shared);
                 EventKind::LeaderChanged(leader.map(|leader| make_leader(node, &self.shared, &members, leader)))
@@ -143,7 +147,9 @@ impl Publisher {
     fn narrate(&self, kind: &EventKind, text: &str) {
         let node = self.shared.node_name.as_str();
         match kind {
-            EventKind::Failed(_) | EventKind::Warning(_) => tracing::warn!(node, "{text}"),
+            EventKind::Failed(_) | EventKind::Flapping { .. } | EventKind::Isolated | EventKind::Warning(_) => {
+                tracing::warn!(node, "{text}")
+            }
             EventKind::ConsensusStopped(_) => tracing::error!(node, "{text}"),
             _ => tracing::info!(node, "{text}"),
         }

@@ -11,14 +11,15 @@ use slimcluster_core::node::io::Input;
 use super::event_loop::Arrivals;
 use crate::MemberState;
 use crate::discovery::Discover;
+use crate::transport::StreamListener;
 
 pub(super) struct Sources {
     sources: Rc<[Source]>,
     running: Rc<RefCell<bool>>,
+    streams: Arc<dyn StreamListener>,
     arrivals: Arrivals,
-    started: Instant,
-    /// Whether the log names the addresses at which nobody answers. Once is enough.
-    silence_told: Rc<Cell<bool>>,
+    /// When to name the addresses at which no node answers. `None` while this node is not alone.
+    next_warning: Rc<Cell<Option<Instant>>>,
 }
 
 struct Source {
@@ -28,9 +29,9 @@ struct Source {
 }
 
 impl Sources {
-    pub fn new(sources: Vec<Arc<dyn Discover>>, arrivals: Arrivals) -> Self {
+    pub fn new(sources: Vec<Arc<dyn Discover>>, streams: Arc<dyn StreamListener>, arrivals: Arrivals) -> Self {
         let sources = sources.into_iter().map(|discover| Source { discover, problem: RefCell::new(None) }).collect();
-        Sources { sources, running: Rc::default(), arrivals, started: Instant::now(), silence_told: Rc::default() }
+        Sources { sources, running: Rc::default(), streams, arrivals, next_warning: Rc::default() }
     }
 
     /// Asks all sources. Their answers arrive together, as one input. Does nothing if an earlier call still waits.
@@ -39,8 +40,7 @@ impl Sources {
             return;
         }
         let (sources, running, arrivals) = (Rc::clone(&self.sources), Rc::clone(&self.running), self.arrivals.clone());
-        let silence_told = Rc::clone(&self.silence_told);
-        let tells_silence = self.started.elapsed() >= SILENT_FOR && !silence_told.get();
+        let (streams, next_warning) = (Arc::clone(&self.streams), Rc::clone(&self.next_warning));
         tokio::task::spawn_local(async move {
             let _running = Running(running);
             let mut found: Vec<SocketAddr> = Vec::new();
@@ -50,23 +50,42 @@ impl Sources {
             found.sort_unstable();
             found.dedup();
             found.truncate(ADDRESSES_MAX);
-            if let Some(silent) = tells_silence.then(|| silent(&found, &arrivals)).flatten() {
-                silence_told.set(true);
-                tracing::warn!("no other node answers at {silent}: is the address right, and does a node run there?");
+            let (silent, now) = (silent(&found, &arrivals), Instant::now());
+            match next_warning.get() {
+                _ if silent.is_empty() => next_warning.set(None),
+                None => next_warning.set(Some(now + SILENT_FOR)),
+                Some(at) if at <= now => {
+                    next_warning.set(Some(now + WARN_EVERY));
+                    tokio::task::spawn_local(async move { tracing::warn!("{}", explain(&silent, &*streams).await) });
+                }
+                Some(_) => {}
             }
             arrivals.push(Input::Discovered(found));
         });
     }
 }
 
-/// Names the found addresses of other nodes, if this node is alone.
-fn silent(found: &[SocketAddr], arrivals: &Arrivals) -> Option<String> {
+/// Some found addresses of other nodes, if this node is alone.
+fn silent(found: &[SocketAddr], arrivals: &Arrivals) -> Vec<SocketAddr> {
     let view = arrivals.shared().view.load();
     let is_alone = !view.members.iter().any(|member| !member.is_self && member.state == MemberState::Alive);
     let is_own = |address: &SocketAddr| view.members.iter().any(|member| member.is_self && member.address == *address);
-    let others: Vec<String> =
-        found.iter().filter(|address| !is_own(address)).take(SILENT_SHOWN).map(SocketAddr::to_string).collect();
-    (is_alone && !others.is_empty()).then(|| others.join(", "))
+    found.iter().copied().filter(|address| is_alone && !is_own(address)).take(SILENT_SHOWN).collect()
+}
+
+/// A connection tells an absent node from a firewall that lets only TCP pass.
+async fn explain(silent: &[SocketAddr], streams: &dyn StreamListener) -> String {
+    for address in silent {
+        if let Ok(Ok(_)) = tokio::time::timeout(CONNECT_WITHIN, streams.connect(*address)).await {
+            let port = address.port();
+            return format!(
+                "{address} accepts connections, but no other member answers there: open UDP port {port} in both \
+                 directions, and check that both nodes have the same cluster id and key"
+            );
+        }
+    }
+    let silent: Vec<String> = silent.iter().map(SocketAddr::to_string).collect();
+    format!("no other node answers at {}: is the address right, and does a node run there?", silent.join(", "))
 }
 
 /// Clears `Sources::running` when it is dropped, even if a custom source panics.
@@ -100,7 +119,24 @@ impl Source {
 
 /// The nodes of a cluster rarely start at the same moment.
 const SILENT_FOR: Duration = Duration::from_secs(10);
+const WARN_EVERY: Duration = Duration::from_secs(60);
+const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 const SILENT_SHOWN: usize = 5;
 pub(super) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 // One address that answers is enough, so a long list may be cut.
 const ADDRESSES_MAX: usize = 512;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::{BindOptions, IpTransport, Transport};
+
+    #[tokio::test]
+    async fn a_seed_that_accepts_only_tcp_is_named_with_the_port_to_open() {
+        let streams = Transport::bind(&IpTransport::port(0), BindOptions::default()).await.unwrap().streams;
+        let seed = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let silent = [([127, 0, 0, 1], 1).into(), seed.local_addr().unwrap()];
+        assert!(explain(&silent, &*streams).await.contains(&format!("open UDP port {}", silent[1].port())));
+        assert!(explain(&silent[..1], &*streams).await.contains("does a node run there?"));
+    }
+}

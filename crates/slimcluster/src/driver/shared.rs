@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use arc_swap::ArcSwap;
 use slimcluster_core::coordination::Owner;
 use slimcluster_core::machine::{StateMachine, Typed};
+use slimcluster_core::node::io::Meta;
 use slimcluster_core::raft::Configuration;
 use slimcluster_core::storage::Stored;
 use slimcluster_core::{Generation, Index, MachineId, NodeId};
@@ -17,6 +18,7 @@ use tokio::sync::{broadcast, watch};
 
 use super::gate::key_name;
 use super::inbox::Inbox;
+use super::topics::Topics;
 use super::watchers::Watchers;
 use crate::events::{EVENTS_KEPT, Event, EventKind, Events};
 use crate::hold::Hold;
@@ -56,6 +58,11 @@ pub(crate) struct Shared {
     /// The number of the last place that the application has wanted in the queue of a lock.
     pub last_place: AtomicU64,
     pub watchers: Watchers,
+    pub topics: Topics,
+    /// The most nodes outside the configuration that this node has links with.
+    pub strangers_max: usize,
+    /// The latest that the application has asked to advertise.
+    pub meta: Mutex<Meta>,
     /// The last entry that gave a lock to a client of the HTTP API.
     pub leased: watch::Sender<Index>,
     /// The part of this process in each rate limit, by name.
@@ -143,6 +150,9 @@ impl Shared {
             tenure: watch::Sender::default(),
             last_place: AtomicU64::new(0),
             watchers: Watchers::default(),
+            topics: Topics::default(),
+            strangers_max: crate::descriptors::strangers_max(),
+            meta: Mutex::new(parts.meta),
             leased: watch::Sender::default(),
             budgets: Mutex::default(),
             owner: Mutex::new((Owner { node: NodeId(0), generation: Generation(0) }, Duration::ZERO)),
@@ -245,6 +255,7 @@ pub(crate) struct SharedParts {
     pub cluster_id: String,
     pub node_name: String,
     pub ring: Keyring,
+    pub meta: Meta,
     pub consensus: bool,
     pub serialization: Serialization,
     pub request_timeout: Duration,
@@ -270,6 +281,7 @@ pub mod tests {
             name: "n1".to_owned(),
             address: SocketAddr::from(([127, 0, 0, 1], 7_000)),
             http: None,
+            tags: BTreeMap::new(),
             state: MemberState::Alive,
             restarting: false,
             is_self: true,
@@ -300,6 +312,7 @@ pub mod tests {
             cluster_id: "test".to_owned(),
             node_name: "n1".to_owned(),
             ring: Keyring::plaintext(),
+            meta: Meta::default(),
             consensus: true,
             serialization: Serialization::default(),
             request_timeout: Duration::from_secs(5),

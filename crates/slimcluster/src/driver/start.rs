@@ -39,7 +39,7 @@ use crate::discovery::{Discover, Seeds};
 use crate::error::StartError;
 use crate::membership::{Membership, StaticMembers};
 use crate::serialization::Serialization;
-use crate::status::{Member, Stage, Status, StoredLog};
+use crate::status::{Member, Stage, Status, StoredLog, tags_of};
 use crate::storage::{OpenOptions, Opened, Storage};
 use crate::transport::{BindOptions, Endpoint, Transport};
 
@@ -48,7 +48,7 @@ pub(crate) struct StartOptions {
     pub node_name: String,
     pub transport: Arc<dyn Transport>,
     pub advertise: Option<String>,
-    pub advertise_http: Option<String>,
+    pub meta: Meta,
     pub ring: Keyring,
     pub allow_insecure: bool,
     pub serialization: Serialization,
@@ -122,6 +122,7 @@ impl Drop for Ended {
             shared.tenure.send_replace(None);
             shared.budgets.lock().unwrap_or_else(PoisonError::into_inner).clear();
             shared.watchers.close();
+            shared.topics.close();
             shared.end_events();
             shared.stopped.send_replace(true);
         }
@@ -216,7 +217,7 @@ fn node_options(options: &StartOptions, endpoint: &Endpoint, address: SocketAddr
     Ok(NodeOptions {
         name: options.node_name.clone(),
         address,
-        meta: Meta { http: options.advertise_http.clone(), consensus: options.consensus.is_some() },
+        meta: options.meta.clone(),
         codec: match options.serialization {
             Serialization::Protobuf => Codec::Protobuf,
             Serialization::Json => Codec::Json,
@@ -282,7 +283,8 @@ fn make_shared(options: &StartOptions, own: NodeId, address: SocketAddr) -> Shar
         id: own,
         name: options.node_name.clone(),
         address,
-        http: options.advertise_http.clone(),
+        http: options.meta.http.clone(),
+        tags: tags_of(&options.meta),
         state: MemberState::Alive,
         restarting: false,
         is_self: true,
@@ -313,6 +315,7 @@ fn make_shared(options: &StartOptions, own: NodeId, address: SocketAddr) -> Shar
         cluster_id: options.cluster_id.clone(),
         node_name: options.node_name.clone(),
         ring: options.ring.clone(),
+        meta: options.meta.clone(),
         consensus: options.consensus.is_some(),
         serialization: options.serialization,
         request_timeout: options.request_timeout,

@@ -4,7 +4,7 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 
 use super::answers;
-use crate::{Error, ReadError, Refused, SubmitError, WriteError};
+use crate::{Error, MessageError, ReadError, Refused, SubmitError, Unanswered, WriteError};
 
 /// 503: not applied, try again. 504: perhaps applied. 413: too large. 500: trying again does not help.
 impl IntoResponse for SubmitError {
@@ -26,6 +26,21 @@ impl IntoResponse for SubmitError {
     }
 }
 
+/// 503: not handled, try again. 504: perhaps handled. 413: too large. 500: trying again does not help.
+impl IntoResponse for MessageError {
+    fn into_response(self) -> Response {
+        match self {
+            MessageError::TooLarge { .. } => answers::text(StatusCode::PAYLOAD_TOO_LARGE, self),
+            MessageError::Unanswered { reason: Unanswered::Gone | Unanswered::Timeout, .. } => answers::unknown(self),
+            MessageError::Unanswered { reason: Unanswered::NoHandler | Unanswered::Overloaded, .. }
+            | MessageError::UnknownMember { .. }
+            | MessageError::Overloaded
+            | MessageError::ShuttingDown => answers::not_applied(self),
+            _ => answers::text(StatusCode::INTERNAL_SERVER_ERROR, self),
+        }
+    }
+}
+
 /// 503: it is always safe to read again.
 impl IntoResponse for ReadError {
     fn into_response(self) -> Response {
@@ -39,6 +54,7 @@ impl IntoResponse for Error {
     fn into_response(self) -> Response {
         match self {
             Error::Submit(error) => error.into_response(),
+            Error::Message(error) => error.into_response(),
             Error::Read(error) => error.into_response(),
             Error::Write(WriteError::Submit(error)) => error.into_response(),
             Error::Write(error @ WriteError::Conflict { .. }) => answers::text(StatusCode::CONFLICT, error),

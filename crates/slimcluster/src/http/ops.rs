@@ -1,5 +1,6 @@
 //! Health checks and metrics: `/cluster`, `/livez`, `/readyz`, `/metrics`.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
@@ -173,6 +174,8 @@ pub(super) struct MemberView {
     address: String,
     http: Option<String>,
     state: &'static str,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    tags: BTreeMap<String, String>,
 }
 
 impl ClusterView {
@@ -231,6 +234,7 @@ impl MemberView {
             address: member.address.to_string(),
             http: member.http.clone(),
             state: state_name(member.state),
+            tags: member.tags.clone(),
         }
     }
 }

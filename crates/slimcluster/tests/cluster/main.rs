@@ -14,6 +14,7 @@ mod keys_and_values;
 mod leader_tasks;
 mod locks;
 mod memory_network;
+mod messages;
 #[cfg(feature = "http")]
 mod rate_limits;
 mod schedules;

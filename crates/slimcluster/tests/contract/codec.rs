@@ -215,7 +215,7 @@ fn datagrams() -> Vec<Message> {
         version: 2,
         name: "n1".to_owned(),
         address: "[::1]:60001".parse().unwrap(),
-        meta: Meta { http: Some("127.0.0.1:8080".to_owned()), consensus: true },
+        meta: Meta { http: Some("127.0.0.1:8080".to_owned()), consensus: true, ..Meta::default() },
         restarting: None,
     };
     let key = Key::alive(Generation(4), Incarnation(1));

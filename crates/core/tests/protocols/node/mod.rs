@@ -9,5 +9,6 @@ mod follower;
 mod gives_up;
 mod guests;
 mod leader;
+mod messages;
 mod slow_disk;
 mod support;

@@ -9,7 +9,7 @@ use slimcluster_core::machine::Applied;
 use slimcluster_core::node::bootstrap::BootstrapOptions;
 use slimcluster_core::node::io::{Event, Input, LinkId, Meta, Output, RequestId};
 use slimcluster_core::node::message::{Hello, PeerMessage};
-use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions};
+use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions, messages};
 use slimcluster_core::raft::{AppendEntriesResponse, Message, PreVoteResponse, RequestVoteResponse};
 use slimcluster_core::storage::{Phase, Recovered, Write};
 use slimcluster_core::swim::{Body, Update};
@@ -46,6 +46,7 @@ pub struct Host {
     /// The snapshots that the storage must keep.
     pub kept: Vec<Index>,
     pub events: Vec<Event>,
+    pub messages: Vec<messages::Output>,
     /// The reads that were answered.
     pub answered: Vec<RequestId>,
     accepted: u64,
@@ -103,6 +104,7 @@ impl Host {
             remembered: Vec::new(),
             kept: Vec::new(),
             events: Vec::new(),
+            messages: Vec::new(),
             answered: Vec::new(),
             accepted: 0,
             assemblers: BTreeMap::new(),
@@ -187,6 +189,7 @@ impl Host {
                 }
                 Output::KeepSnapshot(baseline) => self.kept.push(baseline.last.index),
                 Output::RememberPeers(peers) => self.remembered = peers.iter().map(|peer| peer.id).collect(),
+                Output::Message(output) => self.messages.push(output),
                 Output::Event(event) => self.events.push(event),
                 Output::ReadReady { request, .. } => self.answered.push(request),
                 _ => {}

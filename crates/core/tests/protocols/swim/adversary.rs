@@ -19,7 +19,7 @@ use slimcluster_core::{Generation, Instant, NodeId};
 const OWN: NodeId = NodeId(5);
 
 fn swim(codec: Codec, options: Options) -> Swim {
-    let meta = Meta { http: Some("h".repeat(HTTP_BYTES_MAX)), consensus: true };
+    let meta = Meta { http: Some("h".repeat(HTTP_BYTES_MAX)), consensus: true, ..Meta::default() };
     let name = "n".repeat(NAME_BYTES_MAX);
     let local = Local { id: OWN, name, address: address(5), generation: Generation(2), meta };
     Swim::new(options, local, sizer(codec), 1, Instant::ZERO)
@@ -57,7 +57,11 @@ fn update(rng: &mut Random) -> Update {
         version: counter(rng),
         name: "m".repeat(rng.below(NAME_BYTES_MAX as u64 + 1) as usize),
         address: address(rng.below(14)),
-        meta: Meta { http: rng.chance(1, 2).then(|| "h".repeat(HTTP_BYTES_MAX)), consensus: rng.chance(1, 2) },
+        meta: Meta {
+            http: rng.chance(1, 2).then(|| "h".repeat(HTTP_BYTES_MAX)),
+            consensus: rng.chance(1, 2),
+            ..Meta::default()
+        },
         restarting: rng.chance(1, 10).then(|| Duration::from_secs(rng.below(600))),
     });
     let age = Duration::from_secs(rng.below(90_000));
@@ -70,7 +74,7 @@ fn input(rng: &mut Random, asked: &[Seq]) -> Input {
         0 => Input::Discovered((0..rng.below(100)).map(address).collect()),
         1 => Input::Announced { address: address(rng.below(14)), bytes: rng.below(400) as usize },
         2 => Input::Lateness(Duration::from_millis(rng.below(20_000))),
-        3 => Input::SetMeta(Meta { http: None, consensus: rng.chance(1, 2) }),
+        3 => Input::SetMeta(Meta { http: None, consensus: rng.chance(1, 2), ..Meta::default() }),
         4 => Input::Restarting { for_: Duration::from_secs(rng.below(10_000)) },
         5 if rng.chance(1, 10) => Input::Leave,
         5..20 => Input::Timeout,
@@ -82,6 +86,7 @@ fn input(rng: &mut Random, asked: &[Seq]) -> Input {
                 0 => Body::Ping { seq, target: some(rng).map(|id| (id, Generation(counter(rng)))) },
                 1 => Body::Ack { seq },
                 2 => Body::PingReq { seq, target: node(rng) },
+                3 if rng.chance(1, 2) => Body::Gossip,
                 3 => Body::Gone { seq },
                 4 => Body::SyncRequest { seq, after: some(rng) },
                 _ => Body::SyncResponse { seq, next: some(rng), observed: address(rng.below(6)) },

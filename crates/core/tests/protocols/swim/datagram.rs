@@ -30,7 +30,7 @@ fn record(address: &str) -> Record {
         version: 2,
         name: "pod-1".into(),
         address: address.parse().unwrap(),
-        meta: Meta { http: Some("10.1.2.3:8080".into()), consensus: true },
+        meta: Meta { http: Some("10.1.2.3:8080".into()), consensus: true, ..Meta::default() },
         restarting: None,
     }
 }
@@ -59,6 +59,7 @@ fn samples() -> Vec<(&'static str, Message)> {
         ("ack", bare(Body::Ack { seq })),
         ("ping request", bare(Body::PingReq { seq, target })),
         ("gone", bare(Body::Gone { seq })),
+        ("gossip", bare(Body::Gossip)),
         ("sync request", bare(Body::SyncRequest { seq, after: None })),
         ("sync request behind", bare(Body::SyncRequest { seq, after: Some(target) })),
         (
@@ -119,7 +120,7 @@ fn the_largest_member_fits_three_times_over_small_updates() {
         version: COUNTER_MAX,
         name: "n".repeat(NAME_BYTES_MAX),
         address: "[1111:2222:3333:4444:5555:6666:7777:8888]:60001".parse().unwrap(),
-        meta: Meta { http: Some("h".repeat(HTTP_BYTES_MAX)), consensus: true },
+        meta: Meta { http: Some("h".repeat(HTTP_BYTES_MAX)), consensus: true, ..Meta::default() },
         restarting: Some(RESTARTING_MAX),
     };
     let key = Key::alive(Generation(COUNTER_MAX), Incarnation(COUNTER_MAX));
@@ -137,6 +138,14 @@ fn the_largest_member_fits_three_times_over_small_updates() {
         let message = Message { body: body.clone(), updates: vec![full.clone(), small.clone(), small.clone()] };
         let bytes = encode_datagram(codec, &envelope(), &message, 0);
         assert!(bytes.len() <= 1_232, "{codec:?}: {}", bytes.len());
+        assert_eq!(decode_datagram(cluster_tag("sample"), &bytes), Ok((envelope(), message)));
+
+        // With all tags, a page must still hold the member, also with a key.
+        let mut tagged = full.clone();
+        tagged.record.as_mut().unwrap().meta.tags.set("t", &"v".repeat(254)).unwrap();
+        let message = Message { body: body.clone(), updates: vec![tagged] };
+        let bytes = encode_datagram(codec, &envelope(), &message, 0);
+        assert!(bytes.len() <= 1_180, "{codec:?}: {}", bytes.len());
         assert_eq!(decode_datagram(cluster_tag("sample"), &bytes), Ok((envelope(), message)));
     }
 }
@@ -227,7 +236,7 @@ fn a_message_or_field_of_a_later_version_is_told_from_garbage() {
     let tag = cluster_tag("sample");
     let decode = |codec, body: &[u8]| decode_datagram(tag, &with_body(codec, body)).map(|(_, message)| message.body);
     assert_eq!(decode(Codec::Json, br#"{"query":{"seq":1}}"#), Err(Drop::UnknownMessage));
-    assert_eq!(decode(Codec::Protobuf, &[0x3a, 0x00]), Err(Drop::UnknownMessage));
+    assert_eq!(decode(Codec::Protobuf, &[0x42, 0x00]), Err(Drop::UnknownMessage));
     let ack = Ok(Body::Ack { seq: Seq(1) });
     assert_eq!(decode(Codec::Json, br#"{"ack":{"seq":1,"rtt":5},"hint":7}"#), ack);
     assert_eq!(decode(Codec::Protobuf, &[0x12, 11, 0x09, 1, 0, 0, 0, 0, 0, 0, 0, 0x10, 5, 0x60, 7]), ack);

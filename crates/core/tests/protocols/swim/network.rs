@@ -107,7 +107,7 @@ fn an_isolated_node_gives_the_others_up_late_and_by_itself() {
     net.run_for(secs(10));
     net.cut_between(&[1], &(2..=10).collect::<Vec<_>>());
     net.events.clear();
-    // A suspicion usually lasts 4 s. After 20 s, the isolated node has declared no member dead.
+    // A suspicion usually lasts 5 s. After 20 s, the isolated node has declared no member dead.
     net.run_for(secs(20));
     let failed = net.events.iter().filter(|(_, at, event)| *at == 1 && matches!(event, Event::Failed(_))).count();
     assert_eq!(failed, 0);
@@ -166,6 +166,20 @@ fn who_missed_the_announcement_of_a_restart_hears_of_it_with_the_suspicion() {
         let is_wrong =
             |(_, _, event): &&(Instant, u128, Event)| matches!(event, Event::Failed(member) if member.id == NodeId(8));
         assert_eq!(net.events.iter().find(is_wrong), None, "seed {seed}");
+    }
+}
+
+#[test]
+fn only_a_node_that_hears_nobody_says_that_it_is_isolated() {
+    for n in [3, 10] {
+        let mut net = settled(1, n);
+        net.cut_between(&[1], &(2..=n).collect::<Vec<_>>());
+        net.run_for(secs(40));
+        net.cut.clear();
+        net.run_until(secs(60), Net::is_settled);
+        let told = net.events.iter().filter(|(_, _, event)| matches!(event, Event::Isolated | Event::Reconnected));
+        let told: Vec<_> = told.map(|(_, at, event)| (*at, event.clone())).collect();
+        assert_eq!(told, [(1, Event::Isolated), (1, Event::Reconnected)]);
     }
 }
 

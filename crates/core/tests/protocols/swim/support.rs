@@ -88,7 +88,7 @@ impl Net {
             name: format!("n{id}"),
             address: at,
             generation: Generation(generation),
-            meta: Meta { http: Some(format!("{}:8080", at.ip())), consensus: true },
+            meta: Meta { http: Some(format!("{}:8080", at.ip())), consensus: true, ..Meta::default() },
         };
         let rng_seed = self.rng.next();
         let swim = Swim::new(self.options.clone(), local, sizer(codec), rng_seed, self.now);
@@ -293,6 +293,8 @@ pub fn describe_event(event: &Event) -> String {
         Event::StatusChanged(member) => ("status changed", member),
         Event::AddressChanged(member) => ("address changed", member),
         Event::MetaChanged(member) => ("meta changed", member),
+        Event::Isolated => return "isolated".into(),
+        Event::Reconnected => return "reconnected".into(),
         Event::Warning(text) => return format!("warning: {text}"),
     };
     format!("{what}: {}", describe_member(member))
@@ -310,6 +312,7 @@ fn describe_message(message: &Message) -> String {
         Body::Ping { target: None, .. } => "ping whoever is there".into(),
         Body::Ack { .. } => "ack".into(),
         Body::PingReq { target, .. } => format!("ping-req {target:?}"),
+        Body::Gossip => "gossip".into(),
         Body::Gone { .. } => "gone".into(),
         Body::SyncRequest { after, .. } => format!("sync request after {after:?}"),
         Body::SyncResponse { next, .. } => format!("sync response, next {next:?}"),

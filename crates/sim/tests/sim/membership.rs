@@ -1,0 +1,25 @@
+//! Living members are not declared dead. `slimcluster-sim membership` measures more and larger clusters.
+
+use slimcluster_sim::membership::{deaths_beside_a_lossy_member, deaths_with_pauses};
+
+#[test]
+fn a_member_may_pause_for_five_seconds() {
+    assert_eq!((0..5).map(|seed| deaths_with_pauses(10, 5, seed)).sum::<u64>(), 0);
+}
+
+#[test]
+fn a_lossy_member_does_no_harm_to_others() {
+    assert_eq!(harm_of_a_lossy_member(), 0);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn the_mutant_that_ignores_its_own_failures_does_harm() {
+    use slimcluster_core::mutants::{Mutant, plant};
+    let _planted = plant(Some(Mutant::OwnFailuresIgnored));
+    assert!(harm_of_a_lossy_member() > 0);
+}
+
+fn harm_of_a_lossy_member() -> u64 {
+    (0..10).map(|seed| deaths_beside_a_lossy_member(8, seed)).sum()
+}

@@ -1,0 +1,224 @@
+//! Hands the messages of other members to the application's subscriptions and handlers. Each sender has its own share
+//! of them, so a flood harms no other sender.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use bytes::Bytes;
+use slimcluster_core::NodeId;
+use slimcluster_core::node::io::Input;
+use slimcluster_core::node::messages::{self, BYTES_MAX, OVERHEAD_BYTES, QUEUE_BYTES_MAX, Unanswered};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::task::{JoinHandle, spawn_local};
+
+use super::event_loop::Arrivals;
+use crate::messages::{Message, MessageError};
+
+/// The most bytes of all senders that wait in one subscription.
+const MAILBOX_BYTES_MAX: usize = 8 * QUEUE_BYTES_MAX;
+/// The most bytes of one sender's requests that a handler works on.
+const HANDLED_BYTES_MAX: usize = 16 << 20;
+/// A running request counts as at least this long, for its task and its answer.
+const REQUEST_BYTES_MIN: usize = 16 << 10;
+
+/// Starts the application's handler of one request.
+type Start = Box<dyn Fn(NodeId, Bytes) -> JoinHandle<Bytes> + Send>;
+
+#[derive(Default)]
+pub(crate) struct Topics(Mutex<Registry>);
+
+#[derive(Default)]
+struct Registry {
+    mailboxes: BTreeMap<String, Vec<Weak<Mailbox>>>,
+    handlers: BTreeMap<String, Handler>,
+    is_closed: bool,
+}
+
+struct Handler {
+    start: Start,
+    /// The bytes that are left for each sender with running requests.
+    shares: BTreeMap<NodeId, Arc<Semaphore>>,
+}
+
+impl Topics {
+    pub fn subscribe(&self, topic: String) -> Arc<Mailbox> {
+        let mut registry = lock(&self.0);
+        registry.mailboxes.retain(|_, mailboxes| {
+            mailboxes.retain(|mailbox| mailbox.strong_count() > 0);
+            !mailboxes.is_empty()
+        });
+        let mailbox = Arc::<Mailbox>::default();
+        lock(&mailbox.unread).is_closed = registry.is_closed;
+        registry.mailboxes.entry(topic).or_default().push(Arc::downgrade(&mailbox));
+        mailbox
+    }
+
+    pub fn answer(&self, topic: String, start: Start) -> Result<(), MessageError> {
+        let mut registry = lock(&self.0);
+        if registry.is_closed {
+            return Err(MessageError::ShuttingDown);
+        }
+        if registry.handlers.contains_key(&topic) {
+            return Err(MessageError::InUse { topic });
+        }
+        registry.handlers.insert(topic, Handler { start, shares: BTreeMap::new() });
+        Ok(())
+    }
+
+    pub(super) fn on_heard(&self, from: NodeId, topic: &str, bytes: &Bytes) {
+        for mailbox in lock(&self.0).mailboxes.get(topic).into_iter().flatten().filter_map(Weak::upgrade) {
+            mailbox.change(|unread| unread.push(from, Some(bytes.clone())));
+        }
+    }
+
+    pub(super) fn on_missed(&self, from: NodeId) {
+        for mailbox in lock(&self.0).mailboxes.values().flatten().filter_map(Weak::upgrade) {
+            mailbox.change(|unread| unread.push(from, None));
+        }
+    }
+
+    pub(super) fn on_asked(&self, from: NodeId, number: u64, topic: String, bytes: Bytes, arrivals: Arrivals) {
+        let started = self.start(from, &topic, bytes);
+        spawn_local(async move {
+            let answer = async {
+                let (task, _share) = started?;
+                match task.await {
+                    Ok(answer) if answer.len() > BYTES_MAX => Err(Unanswered::TooLarge),
+                    Ok(answer) => Ok(answer),
+                    // The application's runtime has ended.
+                    Err(error) if error.is_cancelled() => Err(Unanswered::Gone),
+                    Err(error) => {
+                        tracing::error!(node = arrivals.shared().node_name, "the handler of {topic:?} failed: {error}");
+                        Err(Unanswered::Panicked)
+                    }
+                }
+            };
+            arrivals.push(Input::Message(messages::Input::Answer { to: from, number, answer: answer.await }));
+        });
+    }
+
+    /// Ends all subscriptions, and drops the handlers, which may refer to the node.
+    pub(super) fn close(&self) {
+        let registry = std::mem::replace(&mut *lock(&self.0), Registry { is_closed: true, ..Registry::default() });
+        for mailbox in registry.mailboxes.values().flatten().filter_map(Weak::upgrade) {
+            mailbox.change(|unread| unread.is_closed = true);
+        }
+    }
+
+    fn start(
+        &self,
+        from: NodeId,
+        topic: &str,
+        bytes: Bytes,
+    ) -> Result<(JoinHandle<Bytes>, OwnedSemaphorePermit), Unanswered> {
+        let mut registry = lock(&self.0);
+        let Handler { start, shares } = registry.handlers.get_mut(topic).ok_or(Unanswered::NoHandler)?;
+        shares.retain(|_, share| share.available_permits() < HANDLED_BYTES_MAX);
+        let share = shares.entry(from).or_insert_with(|| Arc::new(Semaphore::new(HANDLED_BYTES_MAX)));
+        let taken = Arc::clone(share).try_acquire_many_owned(bytes.len().max(REQUEST_BYTES_MIN) as u32);
+        taken.map(|taken| (start(from, bytes), taken)).map_err(|_| Unanswered::Overloaded)
+    }
+}
+
+/// The messages that wait in one subscription.
+#[derive(Debug, Default)]
+pub(crate) struct Mailbox {
+    unread: Mutex<Unread>,
+    changed: Notify,
+}
+
+impl Mailbox {
+    pub async fn next(&self) -> Option<Message> {
+        loop {
+            {
+                let mut unread = lock(&self.unread);
+                if unread.is_closed || !unread.turns.is_empty() {
+                    return unread.pop();
+                }
+            }
+            self.changed.notified().await;
+        }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Unread)) {
+        change(&mut lock(&self.unread));
+        self.changed.notify_one();
+    }
+}
+
+#[derive(Debug, Default)]
+struct Unread {
+    /// Invariant: no queue is empty.
+    queues: BTreeMap<NodeId, Queue>,
+    /// The senders take turns. Invariant: each sender with a queue is here once.
+    turns: VecDeque<NodeId>,
+    bytes: usize,
+    is_closed: bool,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// `None` stands for missed messages.
+    messages: VecDeque<Option<Bytes>>,
+    bytes: usize,
+}
+
+impl Unread {
+    fn push(&mut self, from: NodeId, message: Option<Bytes>) {
+        // Only notes about missed messages exceed the limit, so thousands of them are waiting already.
+        if self.bytes > MAILBOX_BYTES_MAX + QUEUE_BYTES_MAX {
+            return;
+        }
+        let queue = self.queues.entry(from).or_default();
+        let fits = queue.bytes + cost(&message) <= QUEUE_BYTES_MAX && self.bytes + cost(&message) <= MAILBOX_BYTES_MAX;
+        let message = message.filter(|_| fits);
+        match queue.messages.back() {
+            None => self.turns.push_back(from),
+            Some(None) if message.is_none() => return,
+            Some(_) => {}
+        }
+        queue.bytes += cost(&message);
+        self.bytes += cost(&message);
+        queue.messages.push_back(message);
+    }
+
+    fn pop(&mut self) -> Option<Message> {
+        let from = self.turns.pop_front()?;
+        let queue = self.queues.get_mut(&from)?;
+        let message = queue.messages.pop_front()?;
+        queue.bytes -= cost(&message);
+        self.bytes -= cost(&message);
+        if queue.messages.is_empty() {
+            self.queues.remove(&from);
+        } else {
+            self.turns.push_back(from);
+        }
+        Some(message.map_or(Message::Missed { from }, |bytes| Message::Heard { from, bytes }))
+    }
+}
+
+fn cost(message: &Option<Bytes>) -> usize {
+    OVERHEAD_BYTES + message.as_ref().map_or(0, Bytes::len)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_fills_only_the_queue_of_its_sender() {
+        let (mut unread, large) = (Unread::default(), Bytes::from(vec![0; BYTES_MAX]));
+        (0..100).for_each(|_| unread.push(NodeId(1), Some(large.clone())));
+        unread.push(NodeId(2), Some(large));
+        let letter = |message| match message {
+            Message::Heard { from, .. } => from.0.to_string(),
+            Message::Missed { from } => format!(" and {} missed", from.0),
+        };
+        assert_eq!(std::iter::from_fn(|| unread.pop()).map(letter).collect::<String>(), "12111111 and 1 missed");
+        assert!(unread.bytes == 0 && unread.queues.is_empty());
+    }
+}
