@@ -11,7 +11,7 @@ use tokio::io::ReadBuf;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 
 use super::multicast::{self, Group};
-use super::{BindOptions, DatagramSocket, Endpoint, Stream, StreamListener, Transport};
+use super::{BindOptions, DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener, Transport};
 use crate::descriptors;
 use crate::discovery::BoxFuture;
 use crate::error::StartError;
@@ -22,6 +22,17 @@ pub struct IpTransport {
     host: String,
     port: u16,
     group: Option<Group>,
+}
+
+/// The UDP half of an [`IpTransport`], from [`IpTransport::bind_udp_only`].
+#[non_exhaustive]
+pub struct UdpEndpoint {
+    /// The bound address.
+    pub address: SocketAddr,
+    /// The socket. If it is bound to `::`, it shows the IPv4 address `a.b.c.d` as `::ffff:a.b.c.d`.
+    pub socket: UdpSocket,
+    /// The multicast group, if one was configured.
+    pub multicast: Option<Box<dyn MulticastSocket>>,
 }
 
 impl IpTransport {
@@ -51,6 +62,34 @@ impl IpTransport {
     pub fn multicast_on(mut self, group: impl Into<IpAddr>, port: u16) -> Self {
         self.group = Some(Group { address: group.into(), port });
         self
+    }
+
+    /// Binds UDP and joins the multicast group, but opens no TCP socket. For transports with streams of their own.
+    ///
+    /// # Errors
+    /// The address cannot be bound, or `options` do not allow it.
+    pub async fn bind_udp_only(&self, options: BindOptions) -> Result<UdpEndpoint, StartError> {
+        let wanted = self.allowed_address(options).await?;
+        let socket = bind_udp(wanted).map_err(|error| cannot_bind(wanted, &error))?;
+        // All streams will share this buffer with the datagrams. The kernel limits it to `net.core.wmem_max`.
+        let _ = SockRef::from(&socket).set_send_buffer_size(UDP_BUFFER_BYTES);
+        let address = socket.local_addr().map_err(|error| cannot_bind(wanted, &error))?;
+        let multicast = self.group.as_ref().map(|group| multicast::join(group, address.ip())).transpose()?;
+        Ok(UdpEndpoint { address, socket, multicast })
+    }
+
+    async fn allowed_address(&self, options: BindOptions) -> Result<SocketAddr, StartError> {
+        let wanted = self.resolve().await?;
+        if wanted.ip().is_multicast() {
+            return Err(StartError::address(
+                &self.host,
+                "this is a multicast group, not an address of this host; bind one of its own, and name the group with .multicast(..)",
+            ));
+        }
+        if !wanted.ip().is_loopback() && !options.allow_other_hosts {
+            return Err(StartError::Insecure { address: wanted });
+        }
+        Ok(wanted)
     }
 
     /// The address to bind: the first one that the host name resolves to.
@@ -85,16 +124,7 @@ impl Transport for IpTransport {
 
     fn bind(&self, options: BindOptions) -> BoxFuture<'_, Result<Endpoint, StartError>> {
         Box::pin(async move {
-            let wanted = self.resolve().await?;
-            if wanted.ip().is_multicast() {
-                return Err(StartError::address(
-                    &self.host,
-                    "this is a multicast group, not an address of this host; bind one of its own, and name the group with .multicast(..)",
-                ));
-            }
-            if !wanted.ip().is_loopback() && !options.allow_other_hosts {
-                return Err(StartError::Insecure { address: wanted });
-            }
+            let wanted = self.allowed_address(options).await?;
             let (listener, udp) = bind_pair(wanted)?;
             let address = listener.local_addr().map_err(|error| cannot_bind(wanted, &error))?;
             let group = self.group.as_ref().map(|group| multicast::join(group, address.ip())).transpose()?;

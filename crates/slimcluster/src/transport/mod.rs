@@ -9,5 +9,5 @@ mod memory;
 mod multicast;
 
 pub use contract::{BindOptions, DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener, Transport};
-pub use ip::IpTransport;
+pub use ip::{IpTransport, UdpEndpoint};
 pub use memory::{MemoryNetwork, MemoryTransport};
