@@ -21,6 +21,7 @@ impl Cluster {
     /// | `SLIMCLUSTER_SEEDS` | addresses of other nodes, such as `n1:60001,n2:60001` |
     /// | `SLIMCLUSTER_MULTICAST` | a multicast group through which the nodes find each other, such as `239.1.1.1` |
     /// | `SLIMCLUSTER_BIND`, `SLIMCLUSTER_PORT` | where to listen for other nodes. Default: `127.0.0.1` and `60001` |
+    /// | `SLIMCLUSTER_TRANSPORT` | `tcp`. For `quic`, call `slimcluster_quic::from_env` instead of this function |
     /// | `SLIMCLUSTER_ADVERTISE` | the host at which others reach this node, if it is not the bound address |
     /// | `SLIMCLUSTER_HTTP` | the address of the HTTP server. Pass it to [`Cluster::serve`](crate::Cluster::serve) |
     /// | `SLIMCLUSTER_KEY`, `SLIMCLUSTER_KEY_FILE` | the secret key of the cluster, or a file with it |
@@ -51,15 +52,19 @@ impl Cluster {
     /// # Errors
     /// Like [`Cluster::from_env`].
     pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Result<ClusterBuilder, StartError> {
-        let variables = Variables(|name| variable(name).filter(|value| !value.trim().is_empty()));
+        let variables = Variables(&variable);
+        if let Some(other) = variables.get("SLIMCLUSTER_TRANSPORT").filter(|name| name != "tcp") {
+            let remedy = "give tcp, or quic to a program that calls slimcluster_quic::from_env()";
+            return Err(StartError::option("SLIMCLUSTER_TRANSPORT", other, remedy));
+        }
         let remedy = "give the number of nodes that form the cluster";
         let nodes = required("SLIMCLUSTER_NODES", variables.parse("SLIMCLUSTER_NODES", remedy)?, remedy)?;
         let (joins, never_votes) = (variables.flag("SLIMCLUSTER_JOIN")?, variables.flag("SLIMCLUSTER_NO_VOTE")?);
         let seeds = variables.get("SLIMCLUSTER_SEEDS").unwrap_or_default();
         let seeds: Vec<&str> = seeds.split(',').map(str::trim).filter(|seed| !seed.is_empty()).collect();
-        let group = variables.get("SLIMCLUSTER_MULTICAST").map(|text| multicast(&text)).transpose()?;
+        let transport = IpTransport::from_variables(&variable)?;
         let is_alone = nodes == 1 && !joins && !never_votes;
-        if seeds.is_empty() && group.is_none() && !is_alone {
+        if seeds.is_empty() && variables.get("SLIMCLUSTER_MULTICAST").is_none() && !is_alone {
             let remedy = "how are the other nodes found? Give addresses of some, or a group in SLIMCLUSTER_MULTICAST";
             return Err(missing("SLIMCLUSTER_SEEDS", remedy));
         }
@@ -77,12 +82,6 @@ impl Cluster {
 
         let cluster = variables.get("SLIMCLUSTER_CLUSTER");
         let cluster = required("SLIMCLUSTER_CLUSTER", cluster, "give the cluster a name that all its nodes share")?;
-        let port = variables.parse("SLIMCLUSTER_PORT", "give a port from 1 to 65535")?.unwrap_or(PORT_DEFAULT);
-        let transport = IpTransport::port(port).bind(variables.get("SLIMCLUSTER_BIND").unwrap_or(BIND.to_owned()));
-        let transport = match group {
-            Some(group) => transport.multicast_on(group.ip(), group.port()),
-            None => transport,
-        };
         let mut builder = Cluster::builder(cluster).transport(transport).consensus(raft).seeds(seeds);
         builder = match variables.get("SLIMCLUSTER_DATA") {
             _ if variables.flag("SLIMCLUSTER_EPHEMERAL")? => builder.storage(Memory),
@@ -104,12 +103,29 @@ impl Cluster {
     }
 }
 
+impl IpTransport {
+    /// Reads `SLIMCLUSTER_BIND`, `SLIMCLUSTER_PORT` and `SLIMCLUSTER_MULTICAST`, for transports that build on this one.
+    ///
+    /// # Errors
+    /// Like [`Cluster::from_env`].
+    pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Result<Self, StartError> {
+        let variables = Variables(variable);
+        let group = variables.get("SLIMCLUSTER_MULTICAST").map(|text| multicast(&text)).transpose()?;
+        let port = variables.parse("SLIMCLUSTER_PORT", "give a port from 1 to 65535")?.unwrap_or(PORT_DEFAULT);
+        let transport = IpTransport::port(port).bind(variables.get("SLIMCLUSTER_BIND").unwrap_or(BIND.to_owned()));
+        Ok(match group {
+            Some(group) => transport.multicast_on(group.ip(), group.port()),
+            None => transport,
+        })
+    }
+}
+
 /// The values of variables. An empty one counts as missing, because containers set such.
 struct Variables<F>(F);
 
 impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
     fn get(&self, name: &'static str) -> Option<String> {
-        self.0(name)
+        self.0(name).filter(|value| !value.trim().is_empty())
     }
 
     fn parse<T: FromStr>(&self, name: &'static str, remedy: &str) -> Result<Option<T>, StartError> {
@@ -177,6 +193,7 @@ mod tests {
             ("SLIMCLUSTER_JOIN", "perhaps"),
             ("SLIMCLUSTER_MULTICAST", "127.0.0.1"),
             ("SLIMCLUSTER_SERIALIZATION", "xml"),
+            ("SLIMCLUSTER_TRANSPORT", "quic"),
         ] {
             let reason = problem(&[&variables[..], &[wrong]].concat());
             assert!(reason.contains(wrong.0) && reason.contains(wrong.1), "{wrong:?}: {reason}");
