@@ -1,0 +1,27 @@
+//! Selects the transport by an environment variable.
+
+use slimcluster::{Cluster, ClusterBuilder, IpTransport, StartError};
+
+use crate::QuicTransport;
+
+/// Like [`Cluster::from_env`], but `SLIMCLUSTER_TRANSPORT` may also be `quic`. The default stays `tcp`.
+///
+/// # Errors
+/// A variable is missing or wrong. The error names it, its value and the remedy.
+pub fn from_env() -> Result<ClusterBuilder, StartError> {
+    from_variables(|name| std::env::var(name).ok())
+}
+
+/// Like [`from_env`], but the variables come from elsewhere, for example from a command line.
+///
+/// # Errors
+/// Like [`from_env`].
+pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Result<ClusterBuilder, StartError> {
+    if variable(TRANSPORT).as_deref() != Some("quic") {
+        return Cluster::from_variables(variable);
+    }
+    let builder = Cluster::from_variables(|name| variable(name).filter(|_| name != TRANSPORT))?;
+    Ok(builder.transport(QuicTransport::new(IpTransport::from_variables(variable)?)))
+}
+
+const TRANSPORT: &str = "SLIMCLUSTER_TRANSPORT";
