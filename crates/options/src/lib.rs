@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use slimcluster::{Cluster, ClusterBuilder, StartError};
+use slimcluster::{ClusterBuilder, StartError};
 use tracing_subscriber::EnvFilter;
 
 /// The exit code for wrong options and for a node that does not start.
@@ -55,12 +55,15 @@ pub struct Options {
     /// The data directory, which keeps everything that a restart needs.
     #[arg(long, value_name = "DIR", env = "SLIMCLUSTER_DATA", required_unless_present = "ephemeral")]
     pub data: Option<String>,
-    /// The address to listen on for other nodes, UDP and TCP.
+    /// The address to listen on for other nodes.
     #[arg(long, value_name = "ADDRESS", env = "SLIMCLUSTER_BIND", default_value = "127.0.0.1")]
     pub bind: String,
-    /// The port to listen on for other nodes, UDP and TCP.
+    /// The port to listen on for other nodes.
     #[arg(long, env = "SLIMCLUSTER_PORT", default_value_t = 60_001)]
     pub port: u16,
+    /// The transport, the same for all nodes: tcp uses the port with UDP and TCP, quic only with UDP.
+    #[arg(long, env = "SLIMCLUSTER_TRANSPORT", default_value = "tcp", value_parser = ["tcp", "quic"])]
+    pub transport: String,
     /// The address of the HTTP server.
     #[arg(long, value_name = "ADDRESS:PORT", env = "SLIMCLUSTER_HTTP", default_value = "127.0.0.1:8081", value_parser = http)]
     pub http: SocketAddr,
@@ -117,7 +120,7 @@ impl Options {
     /// # Errors
     /// The options contradict each other, or one of them is wrong.
     pub fn builder(&self) -> Result<ClusterBuilder, StartError> {
-        Cluster::from_variables(|name| self.variable(name))
+        slimcluster_quic::from_variables(|name| self.variable(name))
     }
 
     /// The value of an option, by the name of its environment variable.
@@ -129,6 +132,7 @@ impl Options {
             "SLIMCLUSTER_DATA" => self.data.clone(),
             "SLIMCLUSTER_BIND" => Some(self.bind.clone()),
             "SLIMCLUSTER_PORT" => Some(self.port.to_string()),
+            "SLIMCLUSTER_TRANSPORT" => Some(self.transport.clone()),
             "SLIMCLUSTER_HTTP" => Some(self.http.to_string()),
             "SLIMCLUSTER_ADVERTISE" => self.advertise.clone(),
             "SLIMCLUSTER_SEEDS" => self.seeds.clone(),
@@ -244,6 +248,13 @@ mod tests {
         let options = options(&format!("{NODE} --seeds [::1]:60001,n2:60001")).unwrap();
         assert_eq!((options.bind.as_str(), options.port), ("127.0.0.1", 60_001));
         assert_eq!(options.http, "127.0.0.1:8081".parse().unwrap());
+        assert_eq!(options.transport, "tcp");
+    }
+
+    #[test]
+    fn quic_can_be_selected() {
+        let options = options(&format!("{NODE} --seeds a:1 --transport quic")).unwrap();
+        assert_eq!(options.variable("SLIMCLUSTER_TRANSPORT").as_deref(), Some("quic"));
     }
 
     #[test]
@@ -253,6 +264,7 @@ mod tests {
             &format!("{NODE} --seeds ,"),
             &format!("{NODE} --seeds a:1 --port 70000"),
             &format!("{NODE} --multicast 127.0.0.1"),
+            &format!("{NODE} --seeds a:1 --transport udp"),
             "--name n1 --seeds a:1",
             "demo --name n1",
             "--unknown",

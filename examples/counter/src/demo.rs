@@ -36,6 +36,9 @@ pub enum Command {
         /// Leaves the nodes running at the end and prints how to use them.
         #[arg(long)]
         keep: bool,
+        /// The transport between the nodes.
+        #[arg(long, default_value = "tcp", value_parser = ["tcp", "quic"])]
+        transport: String,
     },
 }
 
@@ -50,11 +53,11 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 type Step<T = ()> = Result<T, String>;
 
 /// Runs the demo. Exits with 0 only if all checks passed.
-pub fn run(Command::Demo { keep }: Command) -> ExitCode {
+pub fn run(Command::Demo { keep, transport }: Command) -> ExitCode {
     let story = Story { start: Instant::now() };
     let executable = std::env::current_exe().map_err(|error| format!("where is this program? {error}"));
     let mut nodes = match executable.and_then(|executable| Nodes::new(&executable, None)) {
-        Ok(nodes) => nodes,
+        Ok(nodes) => nodes.with_option("--transport", &transport),
         Err(reason) => {
             eprintln!("the demo cannot start: {reason}");
             return ExitCode::FAILURE;

@@ -60,6 +60,14 @@ impl Nodes {
         Ok(Nodes { dir, nodes })
     }
 
+    /// Adds an option to the command line of every node.
+    pub fn with_option(mut self, option: &str, value: &str) -> Nodes {
+        for node in &mut self.nodes {
+            node.arguments.extend([option.into(), value.into()]);
+        }
+        self
+    }
+
     pub fn dir(&self) -> &Path {
         &self.dir
     }
