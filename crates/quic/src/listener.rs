@@ -1,7 +1,8 @@
 //! Dials and accepts. Each stream is a QUIC connection of its own, so it stalls and ends without affecting others.
 
+use std::collections::HashMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use quinn::{Connecting, VarInt};
 use slimcluster::discovery::BoxFuture;
 use slimcluster::transport::{Stream, StreamListener};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 use crate::socket::{Port, canonical};
@@ -56,21 +57,38 @@ impl Drop for Listener {
 }
 
 async fn listen(endpoint: quinn::Endpoint, queue: mpsc::Sender<Accepted>, connections_max: usize) {
+    let mut handshakes = Handshakes::default();
     while let Some(incoming) = endpoint.accept().await {
         if !incoming.remote_address_validated() {
             // The dialler must first return a token (RFC 9000, section 8.1.2). So a forged source address costs no
             // memory, and gets fewer bytes than were sent.
             let _ = incoming.retry();
-        } else if endpoint.open_connections() >= connections_max {
+        } else if endpoint.open_connections() < connections_max
+            && let Some(permit) = handshakes.begin(incoming.remote_address().ip())
+        {
+            if let Ok(connecting) = incoming.accept() {
+                tokio::spawn(finish_handshake(connecting, queue.clone(), permit));
+            }
+        } else {
             incoming.refuse();
-        } else if let Ok(connecting) = incoming.accept() {
-            tokio::spawn(finish_handshake(connecting, queue.clone()));
         }
     }
 }
 
+/// The node limits the streams of each host, but never sees an unfinished handshake.
+#[derive(Default)]
+struct Handshakes(HashMap<IpAddr, Arc<Semaphore>>);
+
+impl Handshakes {
+    fn begin(&mut self, host: IpAddr) -> Option<OwnedSemaphorePermit> {
+        self.0.retain(|_, left| left.available_permits() < HANDSHAKES_PER_HOST_MAX);
+        let left = self.0.entry(host).or_insert_with(|| Arc::new(Semaphore::new(HANDSHAKES_PER_HOST_MAX)));
+        Arc::clone(left).try_acquire_owned().ok()
+    }
+}
+
 /// A failure or a full queue closes the connection, and the other node tries again.
-async fn finish_handshake(connecting: Connecting, queue: mpsc::Sender<Accepted>) {
+async fn finish_handshake(connecting: Connecting, queue: mpsc::Sender<Accepted>, _permit: OwnedSemaphorePermit) {
     let from = canonical(connecting.remote_address());
     if let Ok(Ok(stream)) = timeout(HANDSHAKE_TIMEOUT, QuicStream::accept(connecting)).await {
         let _ = queue.try_send((Box::new(stream), from));
@@ -79,5 +97,21 @@ async fn finish_handshake(connecting: Connecting, queue: mpsc::Sender<Accepted>)
 
 /// The limit for streams that wait to be accepted. It is high, because a whole large cluster may restart at once.
 const BACKLOG: usize = 1024;
+/// Many members may share one address.
+const HANDSHAKES_PER_HOST_MAX: usize = 256;
 /// A node cancels its dial after 3 s, so only a stranger takes longer.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_host_cannot_take_the_handshakes_of_another() {
+        let (mut handshakes, stranger) = (Handshakes::default(), [10, 0, 0, 1].into());
+        let held: Vec<_> = (0..1_000).filter_map(|_| handshakes.begin(stranger)).collect();
+        assert!(held.len() == HANDSHAKES_PER_HOST_MAX && handshakes.begin([10, 0, 0, 2].into()).is_some());
+        drop(held);
+        assert!(handshakes.begin(stranger).is_some());
+    }
+}
