@@ -76,9 +76,13 @@ impl Cluster {
         }
 
         let deadline = Instant::now() + STOP_MAX;
-        server.accept_waiting(listener).await;
+        // This ends the streams first, because the last clients may need their room.
         server.stopping.send_replace(true);
-        let _ = timeout(DRAIN_MAX, server.connections.all_ended()).await;
+        let drained = async {
+            server.accept_waiting(listener).await;
+            server.connections.all_ended().await;
+        };
+        let _ = timeout(DRAIN_MAX, drained).await;
         // The stopping node answers the requests that still wait.
         let mut shutdown = pin!(self.shutdown());
         let stopped = timeout_at(deadline, async {

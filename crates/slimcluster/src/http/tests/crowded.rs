@@ -22,6 +22,7 @@ struct Served {
     address: SocketAddr,
     asked: Arc<Semaphore>,
     go_on: Arc<Semaphore>,
+    serving: tokio::task::JoinHandle<crate::Result<()>>,
 }
 
 async fn served() -> Served {
@@ -42,8 +43,8 @@ async fn served() -> Served {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let server = cluster.clone();
-    tokio::spawn(async move { server.serve_on(listener, app).await });
-    Served { cluster, address, asked, go_on }
+    let serving = tokio::spawn(async move { server.serve_on(listener, app).await });
+    Served { cluster, address, asked, go_on, serving }
 }
 
 impl Served {
@@ -120,4 +121,16 @@ async fn a_client_that_is_still_sending_gets_the_refusal() {
         client.write_all(b"GET /quick HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
         assert!(answer(&mut client).await.ends_with("quick"));
     }
+}
+
+#[tokio::test]
+async fn clients_that_wait_for_room_do_not_keep_the_server_from_stopping() {
+    let served = served().await;
+    let mut clients = Vec::new();
+    for _ in 0..2 * CONNECTIONS_MAX {
+        clients.push(served.client("GET /slow HTTP/1.1\r\nhost: x\r\n\r\n").await);
+    }
+    served.asked.acquire_many(CONNECTIONS_MAX as u32).await.unwrap().forget();
+    served.cluster.shutdown().await;
+    timeout(Duration::from_secs(10), served.serving).await.expect("the end in time").unwrap().unwrap();
 }
