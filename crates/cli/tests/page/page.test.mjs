@@ -29,12 +29,13 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
   });
   const own = (leader % 3) + 1;
   const post = (path, body) => fetch(`${address(own)}${path}`, { method: 'POST', body });
-  await post('/v1/locks/import/acquire', JSON.stringify({ owner: 'worker-7', ttl_ms: 600_000 }));
+  const acquired = await post('/v1/locks/import/acquire', JSON.stringify({ owner: 'worker-7', ttl_ms: 600_000 }));
+  assert.equal(acquired.status, 200, await acquired.text());
   // Requests fail while no node leads.
   const load = setInterval(() => post('/mails/ada').catch(() => {}), 20);
   t.after(() => clearInterval(load));
 
-  const context = await browser.newContext({ bypassCSP: true, viewport: { width: 1280, height: 900 } });
+  const context = await browser.newContext({ viewport: { width: 1280, height: 900 } });
   const page = await context.newPage();
   page.setDefaultTimeout(PATIENCE);
   const errors = [];
@@ -89,6 +90,21 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
     await page.keyboard.press('Tab');
     await page.keyboard.press('Enter');
     await sees(row('nodes', `n${leader}`), 'drained');
+  });
+
+  await t.test('Enter in the field keeps the token, and Cancel does not', async () => {
+    const field = page.getByRole('dialog').getByLabel('Token');
+    const cancel = page.getByRole('button', { name: 'Cancel' });
+    for (const [token, end] of [['kept', () => field.press('Enter')], ['dropped', () => cancel.click()]]) {
+      await page.getByRole('button', { name: 'Operator token' }).click();
+      await page.evaluate(() => {
+        window.answered = new Promise(done => document.querySelector('dialog').addEventListener('close', () => done()));
+      });
+      await field.fill(token);
+      await end();
+      assert.equal(await page.evaluate(() => answered.then(() => sessionStorage.getItem('token'))), 'kept');
+    }
+    await sees(state, 'works, tolerates');
   });
 
   assert.deepEqual(errors, []);

@@ -30,7 +30,7 @@ impl Cluster {
     ///   be applied) or `forgotten`, as far as this node knows.
     /// * `GET /metrics`: the state of this node for Prometheus. `docs/operations.md` explains each metric.
     /// * `GET /cluster/ui`: a page about the whole cluster, for people. `GET /cluster/live` feeds it with server-sent
-    ///   events.
+    ///   events, for up to 32 operators and 32 other viewers. Further viewers get a 503.
     pub fn ops_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         let [cluster, readiness, commands, metrics] = [(); 4].map(|()| self.clone());
         Router::new()

@@ -15,11 +15,12 @@ use axum::routing::get;
 use futures_util::stream;
 use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HOST};
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::admin::{check, is_local};
+use super::answers;
 use super::api::{Closing, owner_of};
 use super::client::ask;
 use super::ops::ClusterView;
@@ -43,9 +44,12 @@ const ANSWERS_WITHIN: Duration = Duration::from_millis(800);
 /// More nodes do not fit on a page. The others are shown as this node knows them.
 const ASKED_MAX: usize = 100;
 const LOCKS_MAX: usize = 100;
+/// Each viewer keeps an HTTP connection busy, and the service needs the others.
+const VIEWERS_MAX: usize = 32;
 
 pub(super) fn router<S: Clone + Send + Sync + 'static>(cluster: &Cluster) -> Router<S> {
-    let picture = Arc::new(Picture { cluster: cluster.clone(), nodes: Mutex::default() });
+    let [operators, guests] = [(); 2].map(|()| Arc::new(Semaphore::new(VIEWERS_MAX)));
+    let picture = Arc::new(Picture { cluster: cluster.clone(), nodes: Mutex::default(), operators, guests });
     let page = ([(CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")], Html(PAGE));
     Router::new()
         .route("/cluster/ui", get(|| async { page }))
@@ -56,20 +60,28 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(cluster: &Cluster) -> Rou
 struct Picture {
     cluster: Cluster,
     nodes: Mutex<(Option<Instant>, Arc<[Value]>)>,
+    /// Operators have places of their own, so that viewers without the token cannot lock them out.
+    operators: Arc<Semaphore>,
+    guests: Arc<Semaphore>,
 }
 
 fn live(picture: Arc<Picture>, closing: Closing, request: &Request) -> Response {
     // The names of locks may tell about the data of the service, so they need the same token as `/v1/locks`.
     let sees_locks = is_local(request) || check(&picture.cluster.shared().admin_tokens, request).is_ok();
+    let places = if sees_locks { &picture.operators } else { &picture.guests };
+    let Ok(place) = Arc::clone(places).try_acquire_owned() else {
+        return answers::not_applied(format_args!("this node has {VIEWERS_MAX} viewers already: ask another node"));
+    };
     let mut ticks = interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let events = stream::unfold((picture, closing, ticks), move |(picture, mut closing, mut ticks)| async move {
+    let viewer = (picture, closing, ticks, place);
+    let events = stream::unfold(viewer, move |(picture, mut closing, mut ticks, place)| async move {
         tokio::select! {
             _ = ticks.tick() => {}
             () = closing.wait() => return None,
         }
         let data = picture.look(sees_locks).await;
-        Some((Ok::<_, Infallible>(Event::default().data(data.to_string())), (picture, closing, ticks)))
+        Some((Ok::<_, Infallible>(Event::default().data(data.to_string())), (picture, closing, ticks, place)))
     });
     Sse::new(events).into_response()
 }
@@ -85,7 +97,9 @@ impl Picture {
         // Viewers who come at the same time wait for the same answers.
         let mut nodes = self.nodes.lock().await;
         if nodes.0.is_none_or(|at| at.elapsed() >= EVERY / 2) {
-            *nodes = (Some(Instant::now()), self.ask_all().await);
+            // The age counts from the last answer. Otherwise, one slow node makes each waiting viewer ask again.
+            let answers = self.ask_all().await;
+            *nodes = (Some(Instant::now()), answers);
         }
         Arc::clone(&nodes.1)
     }

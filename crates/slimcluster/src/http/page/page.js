@@ -305,8 +305,10 @@ async function watch() {
   const stopped = new AbortController();
   const silence = setInterval(() => Date.now() - heard > SILENT_MS && stopped.abort(), 1000);
   heard = Date.now();
+  let problem = 'this node does not answer';
   try {
     const answer = await fetch('live', { headers: headers(), signal: stopped.signal });
+    if (answer.status === 503) problem = 'this node takes no more viewers';
     const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
     watching = stopped;
     for (let text = '', part; !(part = await reader.read()).done; ) {
@@ -321,11 +323,13 @@ async function watch() {
     else console.error(error);
   }
   clearInterval(silence);
-  show($('state'), 'this node does not answer: trying again', 'bad');
+  show($('state'), `${problem}: trying again`, 'bad');
   setTimeout(watch, 1000);
 }
 
 let watching;
+// Cancel is no submit button, because Enter in the field presses the first one.
+$('ask-no').onclick = () => $('ask').close();
 $('token').onclick = async () => {
   if (await askToken()) watching?.abort();
 };
