@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{ConnectInfo, Query, Request};
+use axum::extract::{ConnectInfo, OriginalUri, Query, Request};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
@@ -19,28 +19,33 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::answers;
-use super::client::ask;
+use super::client::{SendError, ask};
 use super::headers::{FROM, strip_hop_by_hop};
 use crate::driver::Request as Order;
-use crate::{ChangeError, Cluster};
+use crate::{ChangeError, Cluster, MemberState};
 
 /// With one of these, the request comes from a proxy or another node, not from the client itself.
 const PASSED_ON: [HeaderName; 3] = [FROM, FORWARDED, HeaderName::from_static("x-forwarded-for")];
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Target {
     target: u32,
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Name {
     name: String,
 }
 
 /// Without a name, a request is about the node that gets it.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Whom {
     name: Option<String>,
+    /// A node that passes a request on adds the id of the member, because another node may have its address by now.
+    id: Option<String>,
 }
 
 impl Cluster {
@@ -53,7 +58,8 @@ impl Cluster {
     ///   202 if that takes longer than [`request_timeout`](crate::ClusterBuilder::request_timeout).
     ///
     /// Without a name, the last two are about the node that gets the request. With one, that node must serve the same
-    /// routes.
+    /// routes under the same path. The answer is 409 if it is dead or has left, 503 if it cannot be reached, and 504 if
+    /// the outcome is unknown. An unknown parameter gets a 400.
     ///
     /// A request needs the header `Authorization: Bearer TOKEN`. `slimcluster token` prints the token, which is derived
     /// from the key of the cluster. Over plain HTTP, everybody on the way can read it. Without a key, only clients on
@@ -64,10 +70,13 @@ impl Cluster {
             let changed = resized.set_voters(target).await;
             changed.map(|()| Json(json!({ "target": target })))
         };
-        let remove = |Query(Name { name }): Query<Name>| async move { removed.remove(&name).await };
+        let remove = |Query(Name { name }): Query<Name>| async move {
+            removed.remove(&name).await.map(|()| Json(json!({ "removed": name })))
+        };
+        let drain = || async move { drained.drain().await.map(|()| Json(json!({ "drained": drained.node_name() }))) };
         let this = self.clone();
         let routes = Router::new()
-            .route("/admin/drain", post(|| async move { drained.drain().await }))
+            .route("/admin/drain", post(drain))
             .route("/admin/snapshot", post(|| async move { save(&saved).await }))
             .route_layer(from_fn(move |request, next| pass_on(this.clone(), request, next)))
             .route("/admin/voters", post(resize))
@@ -93,21 +102,28 @@ impl Cluster {
 
 /// Passes a request on if it names another node, which judges the token itself.
 async fn pass_on(cluster: Cluster, request: Request, next: Next) -> Response {
+    let refuse = |reason| ChangeError { reason }.into_response();
     let name = match Query::<Whom>::try_from_uri(request.uri()) {
-        Ok(Query(Whom { name })) => name.filter(|name| name != cluster.node_name()),
+        Ok(Query(Whom { id: Some(id), .. })) if id != cluster.node_id().to_string() => {
+            return refuse(format!("nothing was done: {} now has the address of the node {id:?}", cluster.node_name()));
+        }
+        Ok(Query(Whom { name, .. })) => name.filter(|name| name != cluster.node_name()),
         Err(error) => return error.into_response(),
     };
     let Some(name) = name else { return next.run(request).await };
     let others = cluster.other_members();
     let named = others.iter().filter(|member| member.name == name).min_by_key(|member| member.state);
-    let Some(address) = named.and_then(|member| member.http.as_ref()) else {
-        let reason =
-            if named.is_some() { "has no HTTP server" } else { "is no member: `slimcluster members` lists them" };
-        return ChangeError { reason: format!("{name:?} {reason}") }.into_response();
-    };
+    let Some(member) = named else { return refuse(format!("{name:?} is no member: `slimcluster members` lists them")) };
+    if !matches!(member.state, MemberState::Alive | MemberState::Suspect) {
+        return refuse(format!("{name:?} is dead or has left: start it again first"));
+    }
+    let Some(address) = &member.http else { return refuse(format!("{name:?} has no HTTP server")) };
+    // `Router::nest` removes its prefix from the URI of the request.
+    let uri = request.extensions().get::<OriginalUri>().map_or(request.uri(), |original| &original.0);
+    let target = format!("{}?id={}", uri.path(), member.id);
     let token = request.headers().get(AUTHORIZATION).cloned();
     let mut passed = Request::new(Body::empty());
-    (*passed.method_mut(), *passed.uri_mut()) = (Method::POST, request.uri().path().parse().unwrap_or_default());
+    (*passed.method_mut(), *passed.uri_mut()) = (Method::POST, target.parse().unwrap_or_default());
     passed.headers_mut().extend(token.map(|token| (AUTHORIZATION, token)));
     passed.headers_mut().extend(HeaderValue::from_str(address).ok().map(|host| (HOST, host)));
     match ask(address, passed, PASSED_ON_MAX).await {
@@ -116,7 +132,12 @@ async fn pass_on(cluster: Cluster, request: Request, next: Next) -> Response {
             strip_hop_by_hop(&mut head.headers);
             Response::from_parts(head, body.into())
         }
-        Err(reason) => answers::unknown(format_args!("{name} may have done it, or not: {reason}")),
+        Err(SendError::NotSent { reason, .. }) => {
+            answers::not_applied(format_args!("nothing was done, because {name} cannot be reached: {reason}"))
+        }
+        Err(SendError::Unknown { reason }) => {
+            answers::unknown(format_args!("{name} may have done it, or not: {reason}"))
+        }
     }
 }
 

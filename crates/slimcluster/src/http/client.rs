@@ -15,7 +15,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::body::Patience;
 use crate::descriptors;
@@ -147,15 +147,25 @@ impl Connection {
 }
 
 /// Sends a request once, on a connection of its own, and reads the whole answer.
-pub(super) async fn ask(authority: &str, request: Request<Body>, within: Duration) -> Result<Response<Bytes>, String> {
+pub(super) async fn ask(
+    authority: &str,
+    request: Request<Body>,
+    within: Duration,
+) -> Result<Response<Bytes>, SendError> {
+    let deadline = Instant::now() + within;
+    let late = || format!("{authority} has not answered in time");
+    let connected = timeout_at(deadline, Client::default().connect(authority)).await;
+    let mut connection = match connected.unwrap_or_else(|_| Err(late())) {
+        Ok(connection) => connection,
+        Err(reason) => return Err(SendError::NotSent { request: Box::new(request), reason }),
+    };
     let answer = async {
-        let mut connection = Client::default().connect(authority).await?;
         let answer = connection.sender.send_request(request).await.map_err(|error| describe(authority, error))?;
         let (head, body) = answer.into_parts();
         let body = to_bytes(Body::new(body), ANSWER_BYTES_MAX).await;
         Ok(Response::from_parts(head, body.map_err(|error| describe(authority, error))?))
     };
-    timeout(within, answer).await.unwrap_or_else(|_| Err(format!("{authority} has not answered in time")))
+    timeout_at(deadline, answer).await.unwrap_or_else(|_| Err(late())).map_err(|reason| SendError::Unknown { reason })
 }
 
 fn describe(authority: &str, error: impl std::error::Error) -> String {

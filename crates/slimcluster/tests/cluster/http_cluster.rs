@@ -6,8 +6,9 @@ use crate::common::{status, within};
 use crate::http_common::{app, call};
 use serde_json::{Value, json};
 use slimcluster::prelude::*;
-use slimcluster::{MemoryNetwork, Role};
-use tokio::net::TcpListener;
+use slimcluster::{Member, MemberState, MemoryNetwork, Role};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 struct Served {
@@ -198,4 +199,66 @@ async fn an_operator_takes_the_work_from_a_copy() {
     let saved = call(next.http, "POST", "/admin/snapshot").await.unwrap();
     let saved: Value = serde_json::from_str(&saved.body).unwrap();
     assert!(saved["index"].as_u64() > Some(0) && view(next).await["snapshot"] == saved, "{saved}");
+}
+
+#[tokio::test]
+async fn viewers_without_the_token_are_limited_and_do_not_lock_operators_out() {
+    let node = serve(&MemoryNetwork::new(), 1, 1).await;
+    let mut viewers = Vec::new();
+    for (host, expected) in [("a.example", "200"); 32].into_iter().chain([("a.example", "503"), ("localhost", "200")]) {
+        let mut viewer = TcpStream::connect(node.http).await.unwrap();
+        viewer.write_all(format!("GET /cluster/live HTTP/1.1\r\nhost: {host}\r\n\r\n").as_bytes()).await.unwrap();
+        let mut head = [0; 12];
+        within("an answer", viewer.read_exact(&mut head)).await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&head), format!("HTTP/1.1 {expected}"));
+        viewers.push(viewer);
+    }
+}
+
+#[tokio::test]
+async fn admin_routes_refuse_unknown_parameters() {
+    let node = serve(&MemoryNetwork::new(), 1, 1).await;
+    for route in ["drain?", "snapshot?", "voters?target=1&", "remove?name=n9&"] {
+        let answer = call(node.http, "POST", &format!("/admin/{route}node=n2")).await.unwrap();
+        assert!(answer.status == 400 && answer.body.contains("`node`"), "{answer:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_order_reaches_only_the_member_that_it_names() {
+    let network = MemoryNetwork::new();
+    let start = async |port: u16, http: SocketAddr| {
+        let builder = Cluster::builder("test").node_name(format!("n{port}")).transport(network.port(port));
+        let builder = builder.seeds(["127.0.0.1:1"]).membership(Swim::local()).handle_signals(false);
+        builder.advertise_http(http.to_string()).start().await.unwrap()
+    };
+    let nested = async |port| {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let http = listener.local_addr().unwrap();
+        let cluster = start(port, http).await;
+        let (server, app) = (cluster.clone(), axum::Router::new().nest("/ops", cluster.admin_router()));
+        Served { cluster, http, serving: tokio::spawn(async move { server.serve_on(listener, app).await }) }
+    };
+    let (asked, second) = (nested(1).await, nested(2).await);
+    let displaced = start(3, second.http).await;
+    let _unreachable = start(4, "127.0.0.1:1".parse().unwrap()).await;
+    let drain = async |name: &str, runs: bool, status: u16, text: &str| {
+        let is_known = |member: &Member| {
+            let is_there = matches!(member.state, MemberState::Alive | MemberState::Suspect);
+            member.name == name && member.http.is_some() && is_there == runs
+        };
+        within("news of the member", async {
+            while !asked.cluster.members().iter().any(is_known) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        })
+        .await;
+        let answer = call(asked.http, "POST", &format!("/ops/admin/drain?name={name}")).await.unwrap();
+        assert!(answer.status == status && answer.body.contains(text), "{name}: {answer:?}");
+    };
+    drain("n3", true, 409, "n2 now has the address").await;
+    drain("n4", true, 503, "nothing was done").await;
+    drain("n2", true, 200, r#"{"drained":"n2"}"#).await;
+    displaced.abort().await;
+    drain("n3", false, 409, "is dead or has left").await;
 }
