@@ -143,9 +143,15 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
         let builder = builder.advertise(&host);
         let http: Option<SocketAddr> = self.parse("SLIMCLUSTER_HTTP", "give an IP address and a port")?;
         let Some(http) = http.filter(|http| http.ip().is_unspecified()) else { return Ok(builder) };
-        // An IPv6 address needs brackets before a port.
-        let host = host.parse::<Ipv6Addr>().map_or_else(|_| host.clone(), |ip| format!("[{ip}]"));
-        Ok(builder.advertise_http(format!("{host}:{}", http.port())))
+        Ok(builder.advertise_http(with_port(&host, http.port())))
+    }
+}
+
+/// Adds a port to `HOST`, or replaces the port of `HOST:PORT`.
+fn with_port(address: &str, port: u16) -> String {
+    match address.trim_matches(['[', ']']).parse::<Ipv6Addr>() {
+        Ok(ip) => format!("[{ip}]:{port}"),
+        Err(_) => format!("{}:{port}", address.rsplit_once(':').map_or(address, |(host, _)| host)),
     }
 }
 
@@ -203,6 +209,12 @@ mod tests {
             let others: Vec<_> = variables.iter().copied().filter(|(other, _)| *other != name).collect();
             assert!(problem(&others).contains(name), "{name}");
         }
+    }
+
+    #[test]
+    fn the_http_port_replaces_an_advertised_port() {
+        assert_eq!(["n1", "n1:7"].map(|address| with_port(address, 80)), ["n1:80"; 2]);
+        assert_eq!(["::1", "[::1]", "[::1]:7"].map(|address| with_port(address, 80)), ["[::1]:80"; 3]);
     }
 
     #[test]
