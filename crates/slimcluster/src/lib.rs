@@ -43,6 +43,10 @@ mod builder;
 mod cluster;
 mod consensus;
 mod descriptors;
+#[cfg_attr(
+    not(feature = "http"),
+    allow(dead_code, unused_imports, unfulfilled_lint_expectations, reason = "only the HTTP routes use some parts")
+)]
 mod driver;
 mod environment;
 mod error;

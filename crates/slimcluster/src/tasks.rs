@@ -79,6 +79,7 @@ pub(crate) enum TaskStage {
     Done,
 }
 
+#[cfg(feature = "http")]
 impl TaskStage {
     pub fn is_running(self) -> bool {
         self == TaskStage::Runs
