@@ -154,7 +154,18 @@ pub(crate) fn find(
     }
     let last = snapshots.last().map(|newest| newest.baseline.last);
     if last.is_none_or(|last| last.index < replay.log.base().index) && !is_whole {
-        return Err(directory.damaged("snapshot-*", 0, "the log does not reach back to a sound snapshot"));
+        let examined = snapshots::examine(directory, store, names)?;
+        let mut damaged = examined.iter().rev().filter_map(|kept| Some((&*kept.name, *kept.baseline.as_ref().err()?)));
+        let (name, offset) = damaged.next().unwrap_or(("snapshot-*", 0));
+        let mut what: String = damaged.map(|(name, at)| format!("{name} is damaged at offset {at}, too; ")).collect();
+        if examined.is_empty() {
+            what += "the file is missing; ";
+        }
+        what += &format!(
+            "the log does not reach back to a sound snapshot, so the state up to entry {} is lost",
+            base.index
+        );
+        return Err(directory.damaged(name, offset, what));
     }
     // A snapshot is complete only after the log was synced up to its last entry.
     if let Some(last) = last.filter(|last| replay.log.term_at(last.index) != Some(last.term)) {

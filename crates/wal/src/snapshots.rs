@@ -79,7 +79,7 @@ pub(crate) fn newest(directory: &Directory, store: StoreId, names: &[String]) ->
 pub struct SnapshotSummary {
     pub name: String,
     pub bytes: u64,
-    /// Where the file is damaged, otherwise. A node then uses the previous snapshot.
+    /// Where the file is damaged, otherwise. A node then uses another snapshot, or the whole log.
     pub baseline: Result<Baseline, u64>,
 }
 

@@ -126,7 +126,11 @@ fn one_damaged_snapshot_costs_nothing_and_two_are_reported() {
 
     spoil(&disk, &baselines[1]);
     let refused = open(&disk).map(|_| ()).unwrap_err().to_string();
-    assert!(refused.contains("a sound snapshot"), "{refused}");
+    assert!(refused.contains("a sound snapshot, so the state up to entry "), "{refused}");
+    for baseline in &baselines {
+        let place = format!("snapshot-{:016x} is damaged at offset ", baseline.last.index.0);
+        assert!(refused.contains(&place), "{refused}");
+    }
 }
 
 /// The log does not reach back to the older snapshot. A state from there would lack acknowledged entries.
