@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
@@ -53,13 +54,17 @@ impl Terminal {
 
     /// Presses these keys, and waits for a line with this text that is not from a copy.
     fn press(&mut self, keys: &str, text: &str) -> String {
+        self.press_until(keys, text, |line| line.contains(text))
+    }
+
+    fn press_until(&mut self, keys: &str, text: &str, is_wanted: impl Fn(&str) -> bool) -> String {
         self.keys.write_all(keys.as_bytes()).unwrap();
         let (began, mut seen) = (Instant::now(), String::new());
         loop {
             while let Some((line, rest)) = self.unseen.split_once('\n') {
                 let (line, rest) = (line.to_owned(), rest.to_owned());
                 self.unseen = rest;
-                if line.starts_with(BOLD) && line.contains(text) {
+                if line.starts_with(BOLD) && is_wanted(&line) {
                     return line;
                 }
                 seen += &(line + "\n");
@@ -85,26 +90,30 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // This fails only if the process has ended.
-        let _ = self.process.kill();
+        // After SIGKILL, `dev` could not stop its copies.
+        if let Ok(None) = self.process.try_wait() {
+            let _ = kill_process(Pid::from_child(&self.process), Signal::TERM);
+        }
         let _ = self.process.wait();
     }
 }
 
 /// A port that neither outgoing connections nor `dev` itself take. The next ones are free, too.
 fn http_port(test: u32) -> String {
-    (30_000 + std::process::id() % 300 * 9 + test * 3).to_string()
+    (30_000 + std::process::id() % 225 * 12 + test * 3).to_string()
 }
 
 #[test]
 fn copies_are_killed_paused_cut_off_and_restarted() {
     let mut terminal = Terminal::start(&["dev", "--http-port", &http_port(0), "--", SLIMCLUSTER, "agent"]);
-    let first = terminal.press("", " leads in term ");
-    let leader = (1..=3).find(|number| first.contains(&format!("n{number} leads"))).unwrap();
+    terminal.press("", " leads in term ");
 
-    terminal.press("lc", &format!("n{leader} is cut off from the others"));
-    let second = terminal.press("", " leads in term ");
-    assert!(!second.contains(&format!("n{leader} leads")), "{second}");
+    // Further elections may happen before the cut, and `dev` may report them after it.
+    let cut = terminal.press("lc", " is cut off from the others");
+    let leader = (1..=3).find(|number| cut.contains(&format!("n{number} is cut"))).unwrap();
+    terminal.press_until("", "another leader", |line| {
+        line.contains(" leads in term ") && !line.contains(&format!("n{leader} leads"))
+    });
     terminal.press("c", "reaches the others again");
 
     terminal.press("p", "stands still");
@@ -144,4 +153,19 @@ fn top_follows_a_cluster() {
 
     top.keys.write_all(b"q").unwrap();
     assert!(top.process.wait().unwrap().success());
+}
+
+#[test]
+fn keys_reach_the_node_behind_a_script_and_a_failed_start_ends_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let shell = folder.path().join("sh");
+    std::os::unix::fs::symlink("/bin/sh", &shell).unwrap();
+    let script = ["--", shell.to_str().unwrap(), "-c", r#""$0" agent; true"#, SLIMCLUSTER];
+    let mut dev = Terminal::start(&[["dev", "--nodes", "1", "--http-port", &http_port(3)], script].concat());
+    dev.press("", " leads in term ");
+    dev.press("k", "signal: 9");
+    std::fs::remove_file(&shell).unwrap();
+    dev.press("k", "cannot be started");
+    dev.press("q", "all copies stop");
+    assert!(dev.process.wait().unwrap().success());
 }

@@ -6,10 +6,11 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc::Sender;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 /// A node needs up to ten seconds to stop in order.
@@ -40,7 +41,8 @@ pub struct Instance {
     number: usize,
     command: Vec<OsString>,
     environment: Vec<(&'static str, OsString)>,
-    process: Option<Child>,
+    /// The process, and the task that reads its output.
+    process: Option<(Child, JoinHandle<()>)>,
     news: Sender<News>,
 }
 
@@ -87,30 +89,31 @@ impl Instance {
         let mut command = Command::new(program);
         command.args(arguments).envs(self.environment.iter().map(|(name, value)| (name, value)));
         // In a group of its own, the copy does not get the Ctrl-C that is meant for this program.
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
         let started = command.spawn();
         let mut process = started.map_err(|error| {
             format!("{} cannot be started: {error}; build it first, or give `-- cargo run`", program.display())
         })?;
         let (out, errors) = (process.stdout.take(), process.stderr.take());
         let (number, id, news) = (self.number, process.id(), self.news.clone());
-        tokio::spawn(async move {
+        let output = tokio::spawn(async move {
             tokio::join!(tell_lines(out, number, &news), tell_lines(errors, number, &news));
             let _ = news.send(News::Silent(number, id)).await;
         });
-        (self.process, self.state) = (Some(process), State::Runs);
+        (self.process, self.state) = (Some((process, output)), State::Runs);
         Ok(())
     }
 
     /// The id of the process. After its end, there may be a new one.
     pub fn id(&self) -> Option<u32> {
-        self.process.as_ref().and_then(Child::id)
+        self.process.as_ref().and_then(|(process, _)| process.id())
     }
 
+    /// Signals the whole group, because the program may be a script that starts the node.
     fn signal(&self, signal: Signal) {
         if let Some(pid) = self.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw) {
             // This fails only if the process has just ended.
-            let _ = kill_process(pid, signal);
+            let _ = kill_process_group(pid, signal);
         }
     }
 
@@ -138,17 +141,27 @@ impl Instance {
 
     /// Waits for the end of the process, and says how it ended.
     pub async fn ended(&mut self) -> Option<String> {
-        let mut process = self.process.take()?;
-        let ended = match timeout(STOPS_WITHIN, process.wait()).await {
-            Ok(ended) => ended,
+        let (process, output) = self.process.as_mut()?;
+        let ended = async {
+            // A script may end before its node. The output ends with the last of them.
+            let _ = output.await;
+            process.wait().await
+        };
+        let how = match timeout(STOPS_WITHIN, ended).await {
+            Ok(ended) => ended.map_or_else(|error| error.to_string(), |status| format!("has ended: {status}")),
             Err(_) => {
-                // The process is killed when the value is dropped.
-                self.state = State::Ended;
-                return Some(format!("does not stop within {STOPS_WITHIN:?}, and is killed"));
+                self.kill();
+                format!("does not stop within {STOPS_WITHIN:?}, and is killed")
             }
         };
-        self.state = State::Ended;
-        Some(ended.map_or_else(|error| error.to_string(), |status| format!("has ended: {status}")))
+        (self.process, self.state) = (None, State::Ended);
+        Some(how)
+    }
+}
+
+impl Drop for Instance {
+    fn drop(&mut self) {
+        self.kill();
     }
 }
 

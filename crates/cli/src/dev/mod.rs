@@ -109,7 +109,8 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
             Some(news) = heard.recv() => dev.hear(news).await,
             key = keys.pressed.recv(), if has_keys => match key {
                 Some('q') => break,
-                Some(key) => dev.press(key).await?,
+                // A copy cannot start while its program is rebuilt. The others keep running.
+                Some(key) => dev.press(key).await.unwrap_or_else(|reason| dev.say(reason)),
                 None => has_keys = false,
             },
             Ok(()) = leaders.changed() => {
