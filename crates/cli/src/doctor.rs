@@ -1,6 +1,5 @@
 //! Checks what this machine and its network offer to a node. Each problem comes with its remedy.
 
-use std::fs::File;
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -9,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use clap::Args;
 use rustix::process::{Resource, getrlimit};
+use serde_json::{Value, json};
 
 use crate::node::Node;
 use crate::text::printable;
@@ -23,6 +23,8 @@ const MTU_MIN: u32 = 1_280;
 const ECHO_WITHIN: Duration = Duration::from_millis(500);
 /// The date in an answer has whole seconds, and the answer takes some time.
 const CLOCKS_APART_MAX: Duration = Duration::from_secs(3);
+const BIND: &str = "127.0.0.1";
+const HTTP: &str = "127.0.0.1:8081";
 
 /// Give the options that the node will have. They are read from its environment variables, too.
 #[derive(Args)]
@@ -31,26 +33,31 @@ pub struct Patient {
     #[arg(long, value_name = "DIR", env = "SLIMCLUSTER_DATA")]
     data: Option<PathBuf>,
     /// The address to listen on for other nodes.
-    #[arg(long, value_name = "ADDRESS", env = "SLIMCLUSTER_BIND", default_value = "127.0.0.1")]
-    bind: IpAddr,
+    #[arg(long, value_name = "ADDRESS", env = "SLIMCLUSTER_BIND", default_value = BIND)]
+    bind: String,
     /// The port to listen on for other nodes, UDP and TCP.
     #[arg(long, env = "SLIMCLUSTER_PORT", default_value_t = 60_001)]
     port: u16,
+    /// The address of the HTTP server.
+    #[arg(long, value_name = "ADDRESS:PORT", env = "SLIMCLUSTER_HTTP", default_value = HTTP)]
+    http: String,
     /// Addresses of other nodes.
     #[arg(long, value_name = "HOST:PORT,...", env = "SLIMCLUSTER_SEEDS", value_delimiter = ',')]
     seeds: Vec<String>,
     /// The multicast group of the nodes, if they use one.
-    #[arg(long, value_name = "GROUP[:PORT]", env = "SLIMCLUSTER_MULTICAST", value_parser = group)]
-    multicast: Option<Ipv4Addr>,
+    #[arg(long, value_name = "GROUP[:PORT]", env = "SLIMCLUSTER_MULTICAST")]
+    multicast: Option<String>,
+    /// Prints JSON, for scripts.
+    #[arg(long)]
+    json: bool,
     /// A node that runs already. Its clock is compared with the one of this machine.
     #[command(flatten)]
     node: Node,
 }
 
-/// The port does not matter here.
-fn group(text: &str) -> Result<Ipv4Addr, String> {
-    let address = text.split_once(':').map_or(text, |(address, _)| address);
-    address.parse().map_err(|_| "expected an IPv4 group, such as 239.1.1.1".to_owned())
+/// An empty variable counts as missing, as it does for a node.
+fn given(text: &str) -> Option<&str> {
+    Some(text.trim()).filter(|text| !text.is_empty())
 }
 
 /// A good result, or the problem with its remedy.
@@ -61,19 +68,22 @@ pub fn examine(patient: &Patient) -> ExitCode {
     let mut findings = vec![
         ("open files", open_files()),
         ("disk", disk(&directory)),
-        ("ports", ports((patient.bind, patient.port).into())),
+        ("ports", ports(given(&patient.bind).unwrap_or(BIND), patient.port)),
+        ("http", http(given(&patient.http).unwrap_or(HTTP))),
         ("clock", clock(&patient.node)),
     ];
     for seed in patient.seeds.iter().filter(|seed| !seed.trim().is_empty()) {
         findings.push(("seed", seen(seed.trim())));
     }
-    findings.extend(patient.multicast.map(|group| ("multicast", multicast(group))));
-    for (what, finding) in &findings {
-        let (mark, text) = match finding {
-            Ok(text) => ("ok   ", text),
-            Err(text) => ("WRONG", text),
-        };
-        println!("{mark}  {what:<10}  {}", printable(text));
+    findings.extend(patient.multicast.as_deref().and_then(given).map(|group| ("multicast", multicast(group))));
+    let rows = findings.iter().map(|(what, finding @ (Ok(text) | Err(text)))| (what, finding.is_ok(), text));
+    if patient.json {
+        let rows: Value = rows.map(|(what, is_ok, text)| json!({ "check": what, "ok": is_ok, "text": text })).collect();
+        println!("{rows}");
+    } else {
+        for (what, is_ok, text) in rows {
+            println!("{:<5}  {what:<10}  {}", if is_ok { "ok" } else { "WRONG" }, printable(text));
+        }
     }
     if findings.iter().all(|(_, finding)| finding.is_ok()) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -96,23 +106,28 @@ fn disk(directory: &Path) -> Finding {
 }
 
 fn sync_times(directory: &Path) -> std::io::Result<Vec<Duration>> {
-    std::fs::create_dir_all(directory)?;
-    let path = directory.join(format!("slimcluster-doctor-{}", std::process::id()));
-    let mut file = File::create(&path)?;
+    // The node creates its directory itself, with its own permissions. The nearest parent is on the same disk.
+    let existing = directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+    let mut file = tempfile::NamedTempFile::new_in(existing)?;
     let timed = (0..SYNCS).map(|_| {
         let begin = Instant::now();
         file.write_all(&[0; 4_096])?;
-        file.sync_data()?;
+        file.as_file().sync_data()?;
         Ok(begin.elapsed())
     });
-    let times: std::io::Result<Vec<Duration>> = timed.collect();
-    std::fs::remove_file(path)?;
-    let mut times = times?;
+    let mut times = timed.collect::<std::io::Result<Vec<Duration>>>()?;
     times.sort_unstable();
     Ok(times)
 }
 
-fn ports(address: SocketAddr) -> Finding {
+fn http(address: &str) -> Finding {
+    let wrong = |error| format!("{address} cannot be bound: {error}; stop the program that uses it, or give --http");
+    TcpListener::bind(address).map(|_| format!("{address} is free")).map_err(wrong)
+}
+
+fn ports(host: &str, port: u16) -> Finding {
+    let address = (host.trim_matches(['[', ']']), port).to_socket_addrs().ok().and_then(|mut all| all.next());
+    let address = address.ok_or_else(|| format!("{host} does not resolve: give --bind an address of this host"))?;
     let bound = TcpListener::bind(address).and_then(|_listener| UdpSocket::bind(address));
     let wrong = |error| format!("{address} cannot be bound: {error}; stop the program that uses it, or give --port");
     bound.map(|_| format!("{address} is free for TCP and UDP")).map_err(wrong)
@@ -163,10 +178,18 @@ fn mtu(_: SocketAddr) -> Option<u32> {
 }
 
 /// Sends a datagram to the group, and waits for it.
-fn multicast(group: Ipv4Addr) -> Finding {
+fn multicast(text: &str) -> Finding {
+    // The port does not matter here.
+    let group = text.parse().map(|group: SocketAddr| group.ip()).or_else(|_| text.trim_matches(['[', ']']).parse());
+    let Some(group) = group.ok().filter(IpAddr::is_multicast) else {
+        return Err(format!("{text} is no multicast group: give one such as 239.1.1.1 or ff02::1"));
+    };
     let heard = || {
-        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-        socket.join_multicast_v4(&group, &Ipv4Addr::UNSPECIFIED)?;
+        let socket = UdpSocket::bind(if group.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
+        match group {
+            IpAddr::V4(group) => socket.join_multicast_v4(&group, &Ipv4Addr::UNSPECIFIED)?,
+            IpAddr::V6(group) => socket.join_multicast_v6(&group, 0)?,
+        }
         socket.set_read_timeout(Some(ECHO_WITHIN))?;
         let word = format!("slimcluster doctor {}", std::process::id());
         socket.send_to(word.as_bytes(), (group, socket.local_addr()?.port()))?;
