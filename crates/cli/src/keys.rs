@@ -1,13 +1,16 @@
 //! The commands about keys and locks. They need a node that serves the routes under `/v1`, such as an agent.
 
 use std::io::{self, Read as _, Write as _};
+use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::node::{Node, encode};
-use crate::text::{age, printable, table};
+use crate::node::{Failure, Node, encode};
+use crate::text::{age, line, printable, table};
 
 #[derive(Subcommand)]
 pub enum KeyCommand {
@@ -65,8 +68,10 @@ struct LockView {
 
 /// The most keys of one request.
 const PAGE: usize = 1_000;
+/// A node sends a line every 15 s, even without changes.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-pub fn run(node: &Node, command: KeyCommand, as_json: bool) -> Result<Vec<u8>, String> {
+pub fn run(node: &Node, command: KeyCommand, as_json: bool) -> Result<Vec<u8>, Failure> {
     match command {
         KeyCommand::Get { key } => {
             let path = format!("/v1/kv/{}", encode(&key));
@@ -75,8 +80,11 @@ pub fn run(node: &Node, command: KeyCommand, as_json: bool) -> Result<Vec<u8>, S
                 None => Err(node.refused(&answer, &path)),
                 Some(_) if !as_json => Ok(answer.body),
                 Some(revision) => {
-                    let value = String::from_utf8_lossy(&answer.body);
-                    Ok(line(&serde_json::json!({ "key": key, "value": value, "revision": revision })))
+                    let value = match std::str::from_utf8(&answer.body) {
+                        Ok(text) => json!(text),
+                        Err(_) => json!({ "base64": STANDARD.encode(&answer.body) }),
+                    };
+                    Ok(line(&json!({ "key": key, "value": value, "revision": revision })))
                 }
             }
         }
@@ -125,32 +133,34 @@ fn write(
     conditions: impl IntoIterator<Item = String>,
     value: &[u8],
     as_json: bool,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, Failure> {
     let conditions: Vec<String> = conditions.into_iter().collect();
     let path = format!("/v1/kv/{}?{}", encode(key), conditions.join("&"));
     let answer = node.send(method, path.trim_end_matches('?'), value)?;
-    let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    match answer.status {
-        200 if as_json => Ok(line(&body)),
-        200 => Ok(format!("revision {}\n", body["revision"]).into_bytes()),
-        409 if body["revision"].is_null() => Err(format!("nothing was written: there is no key {key:?}")),
-        409 => Err(format!("nothing was written: {key:?} has revision {}", body["revision"])),
-        _ => Err(node.refused(&answer, &path)),
+    if answer.status == 409 {
+        let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        return Err(Failure::from(match body["revision"].as_u64() {
+            None => format!("nothing was written: there is no key {key:?}"),
+            Some(revision) => format!("nothing was written: {key:?} has revision {revision}"),
+        }));
     }
+    let body = node.confirmed(&answer, &path, "revision")?;
+    Ok(if as_json { line(&body) } else { format!("revision {}\n", body["revision"]).into_bytes() })
 }
 
 /// Prints the changes as they come.
-fn watch(node: &Node, prefix: &str, from: Option<u64>, as_json: bool) -> Result<Vec<u8>, String> {
+fn watch(node: &Node, prefix: &str, from: Option<u64>, as_json: bool) -> Result<Vec<u8>, Failure> {
     let from = from.map_or_else(String::new, |from| format!("&from={from}"));
     let path = format!("/v1/watch?prefix={}{from}", encode(prefix));
     let mut out = io::stdout();
-    for event in node.events(&path)? {
+    for event in node.events(&path, SILENCE_MAX)? {
         let (event, data) = event?;
         let text = match serde_json::from_str::<Entry>(&data) {
             Ok(_) if as_json => format!("{{\"event\":{event:?},{}", data.trim_start_matches('{')),
             Ok(Entry { key, value, revision }) => {
                 format!("{event} {} {revision} {}", printable(&key), printable(&shown(&value)))
             }
+            Err(_) if as_json => json!({ "event": event }).to_string(),
             Err(_) => event,
         };
         // The write fails if the reader has gone.
@@ -158,17 +168,16 @@ fn watch(node: &Node, prefix: &str, from: Option<u64>, as_json: bool) -> Result<
             return Ok(Vec::new());
         }
     }
-    Err(format!("{}: the node has ended the watch; begin again with --from", node.url()))
+    Err(format!("{}: the node has ended the watch; begin again with --from", node.url()).into())
 }
 
 /// The holders of all locks.
-pub fn locks(node: &Node, as_json: bool) -> Result<Vec<u8>, String> {
-    let answer = node.expect("GET", "/v1/locks", b"")?;
+pub fn locks(node: &Node, as_json: bool) -> Result<Vec<u8>, Failure> {
+    let answer = node.send("GET", "/v1/locks", b"")?;
+    let locks: Vec<LockView> = node.read(&answer, "/v1/locks")?;
     if as_json {
         return Ok(answer.body);
     }
-    let locks: Vec<LockView> =
-        serde_json::from_slice(&answer.body).map_err(|error| format!("{}: {error}", node.url()))?;
     let rows = locks.into_iter().map(|LockView { name, owner, token, remaining_ms }| {
         [name, owner, token.to_string(), age(remaining_ms / 1_000)]
     });
@@ -182,8 +191,4 @@ fn shown(value: &Value) -> String {
         Value::Null => String::new(),
         other => other.to_string(),
     }
-}
-
-fn line(value: &Value) -> Vec<u8> {
-    format!("{value}\n").into_bytes()
 }

@@ -6,10 +6,11 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use serde_json::{Value, json};
 use slimcluster_core::raft::Configuration;
 use slimcluster_core::storage::{Baseline, Identity, Phase};
 use slimcluster_core::{HardState, Index, Run};
-use slimcluster_wal::{Inspection, Seen, SnapshotSummary, StdDisk, WalError};
+use slimcluster_wal::{Damage, Inspection, Seen, SnapshotSummary, StdDisk, WalError};
 
 use crate::text::mebibytes;
 
@@ -17,16 +18,16 @@ use crate::text::mebibytes;
 const CANNOT_LOOK: u8 = 2;
 
 /// Prints everything up to the first damage. Exits with 1 on damage, with 2 if the directory cannot be read.
-pub fn inspect(directory: &Path) -> ExitCode {
-    look(directory, true)
+pub fn inspect(directory: &Path, as_json: bool) -> ExitCode {
+    look(directory, true, as_json)
 }
 
 /// Verifies everything and prints a short summary. The exit codes are those of [`inspect`].
-pub fn verify(directory: &Path) -> ExitCode {
-    look(directory, false)
+pub fn verify(directory: &Path, as_json: bool) -> ExitCode {
+    look(directory, false, as_json)
 }
 
-fn look(directory: &Path, prints_all: bool) -> ExitCode {
+fn look(directory: &Path, prints_all: bool, as_json: bool) -> ExitCode {
     let disk = match StdDisk::open_read_only(directory) {
         Ok(disk) => disk,
         Err(error) => {
@@ -36,24 +37,32 @@ fn look(directory: &Path, prints_all: bool) -> ExitCode {
         }
     };
     let out = BufWriter::new(io::stdout().lock());
-    let mut printer = Printer { out, prints_all, records: 0, bytes: 0, batches: 0, last: None };
+    let mut printer = Printer {
+        out,
+        prints_all,
+        as_json,
+        summary: json!({ "damage": [] }),
+        records: 0,
+        bytes: 0,
+        batches: 0,
+        last: None,
+    };
     let result = slimcluster_wal::inspect(Arc::new(disk), &mut |seen| printer.seen(seen));
     match &result {
         Ok(inspection) => printer.end(inspection),
-        Err(WalError::Damaged(_)) => printer.totals(),
+        Err(WalError::Damaged(damage @ Damage { file, offset, what, .. })) => {
+            let loss = loss(damage, printer.last);
+            printer.summary["damage"] = json!([{ "file": file, "offset": offset, "what": what, "loss": loss }]);
+            printer.totals();
+        }
         Err(_) => {}
     }
     // Flush now, so that the error on stderr comes last. The flush fails if the reader has gone, as after `| head`.
     let _ = printer.out.flush();
     match result {
         Ok(inspection) => ExitCode::from(u8::from(inspection.snapshots.iter().any(|kept| kept.baseline.is_err()))),
-        Err(error @ WalError::Damaged(_)) => {
-            eprintln!("{error}");
-            if let Some(last) = printer.last {
-                eprintln!(
-                    "The entries after {last} are lost here. The other nodes have them, if they were acknowledged."
-                );
-            }
+        Err(ref error @ WalError::Damaged(ref damage)) => {
+            eprintln!("{error}\n{}", loss(damage, printer.last));
             ExitCode::FAILURE
         }
         Err(WalError::InUse { directory }) => {
@@ -67,9 +76,33 @@ fn look(directory: &Path, prints_all: bool) -> ExitCode {
     }
 }
 
+/// Says which data the damage has cost. `last` is the last entry that could be read.
+fn loss(damage: &Damage, last: Option<Index>) -> String {
+    let lost = match (damage.file.split('-').next(), last) {
+        (Some("identity"), _) => "The identity of the node is".to_owned(),
+        (Some("hardstate"), _) => "The term and the vote are".to_owned(),
+        (Some("snapshot"), _) => "The state that the log continues is".to_owned(),
+        (_, Some(last)) => format!("The entries after {last} are"),
+        (_, None) => "All entries of the log are".to_owned(),
+    };
+    format!("{lost} lost here. The other nodes, if there are any, have the acknowledged entries.")
+}
+
+/// Says how a node starts without the damaged snapshot of this name.
+fn substitute(inspection: &Inspection, damaged: &str) -> &'static str {
+    match inspection.snapshots.iter().rfind(|kept| kept.baseline.is_ok()) {
+        Some(sound) if sound.name.as_str() < damaged => "a node uses the previous one",
+        Some(_) => "a node uses the newer one",
+        None => "a node rebuilds the state from the log",
+    }
+}
+
 struct Printer {
     out: BufWriter<StdoutLock<'static>>,
     prints_all: bool,
+    as_json: bool,
+    /// The last line of the JSON.
+    summary: Value,
     records: u64,
     bytes: u64,
     batches: u64,
@@ -87,7 +120,15 @@ impl Printer {
                 self.bytes += bytes;
                 self.batches += u64::from(ends_batch);
                 self.last = run.map(Run::last).or(self.last);
-                if self.prints_all {
+                if self.prints_all && self.as_json {
+                    let entries =
+                        run.map(|run| json!({ "first": run.first().0, "last": run.last().0, "term": run.term().0 }));
+                    let record = json!({
+                        "record": format!("{kind:?}"), "segment": segment, "offset": offset, "bytes": bytes,
+                        "batch": batch, "entries": entries,
+                    });
+                    let _ = writeln!(self.out, "{record}");
+                } else if self.prints_all {
                     let end = if ends_batch { ", its last" } else { "" };
                     let run = run.map(describe_run).unwrap_or_default();
                     self.line(format_args!(
@@ -99,6 +140,8 @@ impl Printer {
     }
 
     fn identity(&mut self, identity: &Identity) {
+        self.summary["node"] = json!(identity.node.to_string());
+        self.summary["cluster_id"] = json!(identity.cluster_id);
         self.line(format_args!("node:        {}", identity.node));
         self.line(format_args!("store:       {}", identity.store));
         self.line(format_args!("cluster id:  {}", identity.cluster_id));
@@ -117,6 +160,8 @@ impl Printer {
     }
 
     fn hard_state(&mut self, state: HardState, number: u64) {
+        self.summary["term"] = json!(state.term.0);
+        self.summary["vote"] = json!(state.vote.map(|node| node.to_string()));
         let vote = state.vote.map_or("nobody".to_owned(), |node| node.to_string());
         self.line(format_args!("hard state:  term {}, voted for {vote} (write {number})", state.term));
     }
@@ -124,6 +169,10 @@ impl Printer {
     fn totals(&mut self) {
         let (records, batches, bytes) = (self.records, self.batches, self.bytes);
         self.line(format_args!("verified:    {records} records, {batches} batches, {bytes} bytes"));
+        if self.as_json {
+            self.summary["verified"] = json!({ "records": records, "batches": batches, "bytes": bytes });
+            let _ = writeln!(self.out, "{}", self.summary);
+        }
     }
 
     fn end(&mut self, inspection: &Inspection) {
@@ -144,18 +193,26 @@ impl Printer {
             let first = base.index.next();
             self.line(format_args!("log:         entries {first} to {}, the last of term {}", last.index, last.term));
         }
+        let (mut sound, mut damaged) = (Vec::new(), Vec::new());
         for SnapshotSummary { name, bytes, baseline } in &inspection.snapshots {
             let size = mebibytes(*bytes);
             match baseline {
                 Ok(Baseline { last, configuration, .. }) => {
                     let (index, voters) = (last.index, names(configuration));
+                    sound.push(json!({ "file": name, "bytes": bytes, "index": index.0 }));
                     self.line(format_args!("snapshot:    {name}, {size}: the state after entry {index}, of {voters}"));
                 }
-                Err(offset) => self.line(format_args!(
-                    "snapshot:    {name}, {size}: damaged at offset {offset}; a node uses the previous one"
-                )),
+                Err(offset) => {
+                    let what = substitute(inspection, name);
+                    damaged.push(json!({ "file": name, "offset": offset, "what": what, "loss": null }));
+                    self.line(format_args!("snapshot:    {name}, {size}: damaged at offset {offset}; {what}"));
+                }
             }
         }
+        self.summary["log"] = json!({ "first": base.index.next().0, "last": last.index.0 });
+        self.summary["torn_tail"] = json!(inspection.has_torn_tail);
+        self.summary["snapshots"] = json!(sound);
+        self.summary["damage"] = json!(damaged);
         self.totals();
         if inspection.has_torn_tail {
             self.line(format_args!(
@@ -167,9 +224,11 @@ impl Printer {
         }
     }
 
-    /// Prints a line. Ignores errors, because the reader may have gone, as after `| head`.
+    /// Prints a line for people. Ignores errors, because the reader may have gone, as after `| head`.
     fn line(&mut self, line: Arguments<'_>) {
-        let _ = writeln!(self.out, "{line}");
+        if !self.as_json {
+            let _ = writeln!(self.out, "{line}");
+        }
     }
 }
 

@@ -26,7 +26,7 @@ use clap::{Args, Parser, Subcommand};
 use slimcluster_options::Options;
 
 use keys::KeyCommand;
-use node::{Node, encode};
+use node::{Failure, Node, encode};
 use view::ClusterView;
 
 /// Shows and changes a running cluster, and reads the data of a node that is not running.
@@ -37,7 +37,9 @@ struct Arguments {
     command: Command,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 if it is done; 1 if it is not, with the reason; 2 for wrong options.";
+const EXIT_CODES: &str = "Exit codes: 0 if it is done; 1 if it is not, with the reason; 2 for wrong options; \
+                          3 if a change may have been applied, or may still be.";
+const OUTCOME_UNKNOWN: u8 = 3;
 
 #[derive(Subcommand)]
 enum Command {
@@ -63,8 +65,13 @@ enum Command {
         key_file: Option<PathBuf>,
     },
     /// Reads the data directory of a node that is not running, without changing it.
-    #[command(subcommand)]
-    Log(LogCommand),
+    Log {
+        #[command(subcommand)]
+        command: LogCommand,
+        /// Prints lines of JSON, for scripts. The last line is the summary.
+        #[arg(long, global = true)]
+        json: bool,
+    },
 }
 
 /// The commands for a running cluster. Any node can answer them.
@@ -73,7 +80,7 @@ enum Question {
     /// Shows the state of the cluster, beginning with one line for people in a hurry.
     Status(Asked),
     /// Shows the cluster live, until you press q.
-    Top(Node),
+    Top(Asked),
     /// Lists the members of the cluster.
     Members(Asked),
     /// Lists the tasks of the application, and the node that runs each of them.
@@ -119,7 +126,7 @@ struct Whom {
 struct Asked {
     #[command(flatten)]
     node: Node,
-    /// Prints the node's answer as JSON, for scripts.
+    /// Prints JSON, for scripts.
     #[arg(long, global = true)]
     json: bool,
 }
@@ -141,17 +148,17 @@ enum LogCommand {
 fn main() -> ExitCode {
     match run(Arguments::parse().command) {
         Ok(code) => code,
-        Err(reason) => {
+        Err(Failure { reason, is_unknown }) => {
             eprintln!("{reason}");
-            ExitCode::FAILURE
+            if is_unknown { ExitCode::from(OUTCOME_UNKNOWN) } else { ExitCode::FAILURE }
         }
     }
 }
 
-fn run(command: Command) -> Result<ExitCode, String> {
+fn run(command: Command) -> Result<ExitCode, Failure> {
     let text = match command {
         Command::Ask(question) => ask(question)?,
-        Command::Dev(options) => return dev::run(options),
+        Command::Dev(options) => return Ok(dev::run(options)?),
         Command::Agent(options) => return Ok(options.serve(agent::serve)),
         Command::Doctor(patient) => return Ok(doctor::examine(&patient)),
         Command::K8s(wanted) => kubernetes::manifest(&wanted).into_bytes(),
@@ -161,30 +168,32 @@ fn run(command: Command) -> Result<ExitCode, String> {
             text.into_bytes()
         }
         Command::Token { key, key_file } => key::token(key, key_file)?.into_bytes(),
-        Command::Log(LogCommand::Inspect { directory }) => return Ok(log::inspect(&directory)),
-        Command::Log(LogCommand::Verify { directory }) => return Ok(log::verify(&directory)),
+        Command::Log { command: LogCommand::Inspect { directory }, json } => return Ok(log::inspect(&directory, json)),
+        Command::Log { command: LogCommand::Verify { directory }, json } => return Ok(log::verify(&directory, json)),
     };
     // The write fails if the reader has gone, as after `| head`. That is not an error.
     let _ = io::stdout().write_all(&text);
     Ok(ExitCode::SUCCESS)
 }
 
-fn ask(question: Question) -> Result<Vec<u8>, String> {
+fn ask(question: Question) -> Result<Vec<u8>, Failure> {
     let view = |asked: &Asked, show: &dyn Fn(&[ClusterView]) -> String| {
-        if asked.json {
-            return Ok(asked.node.expect("GET", "/cluster", b"")?.body);
-        }
-        let all = ClusterView::fetch(&asked.node)?.and_others(&asked.node);
-        Ok(show(&all).into_bytes())
+        let answer = asked.node.send("GET", "/cluster", b"")?;
+        let own: ClusterView = asked.node.read(&answer, "/cluster")?;
+        Ok(if asked.json { answer.body } else { show(&own.and_others()).into_bytes() })
     };
-    let change = |asked: &Asked, path: &str, done: &str| {
-        let answer = asked.node.expect("POST", path, b"")?;
-        Ok(if asked.json { answer.body } else { format!("{done}\n").into_bytes() })
+    let change = |asked: &Asked, path: &str, field: &str, done: &str| {
+        let body = asked.node.confirmed(&asked.node.send("POST", path, b"")?, path, field)?;
+        Ok(if asked.json { text::line(&body) } else { format!("{done}\n").into_bytes() })
     };
     match question {
         Question::Status(asked) => view(&asked, &|all| all[0].status(all)),
-        Question::Top(node) => top::run(&node).map(|()| Vec::new()),
+        Question::Top(Asked { node, json: true }) => top::print(&node).map(|()| Vec::new()),
+        Question::Top(Asked { node, .. }) => top::run(&node).map(|()| Vec::new()),
         Question::Members(asked) => view(&asked, &|all| all[0].members(all)),
+        Question::Tasks(Asked { node, json: true }) => {
+            Ok(text::line(&view::tasks_as_json(&ClusterView::fetch(&node)?.and_others())))
+        }
         Question::Tasks(asked) => view(&asked, &view::tasks),
         Question::Voters { target: None, asked } => view(&asked, &|all| all[0].voters(all)),
         Question::Locks(asked) => keys::locks(&asked.node, asked.json),
@@ -192,16 +201,17 @@ fn ask(question: Question) -> Result<Vec<u8>, String> {
         Question::Voters { target: Some(target), asked } => change(
             &asked,
             &format!("/admin/voters?target={target}"),
+            "target",
             &format!("the number of voters to keep is now {target}"),
         ),
         Question::Remove { name, asked } => {
-            change(&asked, &format!("/admin/remove?name={}", encode(&name)), &format!("{name} is removed"))
+            change(&asked, &format!("/admin/remove?name={}", encode(&name)), "removed", &format!("{name} is removed"))
         }
         Question::Drain(Whom { name, asked }) => {
-            change(&asked, &about("/admin/drain", name), "the node is drained: restart it to use it again")
+            change(&asked, &about("/admin/drain", name), "drained", "the node is drained: restart it to use it again")
         }
         Question::Snapshot(Whom { name, asked }) => {
-            change(&asked, &about("/admin/snapshot", name), "the state is saved")
+            change(&asked, &about("/admin/snapshot", name), "index", "the state is saved")
         }
     }
 }

@@ -1,23 +1,28 @@
 //! Requests to one node over HTTP.
 
-use std::io::{BufRead as _, BufReader, Read as _};
-use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::io::{BufRead as _, BufReader, ErrorKind, Read as _};
+use std::sync::mpsc::{RecvTimeoutError, channel, sync_channel};
 use std::thread::{scope, spawn};
 use std::time::Duration;
 
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use ureq::http::{Request, Response};
-use ureq::{Agent, Body};
+use ureq::{Agent, Body, Timeout};
 
-/// A node answers questions at once.
+use crate::text::printable;
+
+/// A node answers questions about itself at once.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
-/// Draining a node and saving its state take longest.
+/// Longer than a node waits for a quorum (5 s by default) or for a drain (25 s), so that its own answer arrives.
 const CHANGES_WITHIN: Duration = Duration::from_secs(30);
 /// After this time, a user wants to know that something happens.
 const SILENT_FOR: Duration = Duration::from_secs(2);
 const CONNECTS_WITHIN: Duration = Duration::from_secs(3);
+/// A node may wait 5 s for a quorum before a stream begins.
+const BEGINS_WITHIN: Duration = Duration::from_secs(8);
 /// The longest accepted answer. A cluster with thousands of nodes needs far less, and any machine has this much memory.
 const ANSWER_BYTES_MAX: u64 = 512 << 20;
 
@@ -48,6 +53,19 @@ fn url(text: &str) -> Result<String, String> {
     }
 }
 
+/// The reason why a command has not succeeded.
+pub struct Failure {
+    pub reason: String,
+    /// The change may have been applied, or may still be.
+    pub is_unknown: bool,
+}
+
+impl From<String> for Failure {
+    fn from(reason: String) -> Self {
+        Failure { reason, is_unknown: false }
+    }
+}
+
 pub struct Answer {
     pub status: u16,
     pub revision: Option<u64>,
@@ -70,31 +88,37 @@ impl Node {
         Node { url: format!("http://{http}"), token: None }
     }
 
-    /// Another node, as a member of the cluster says where it is.
-    pub fn at(&self, http: &str) -> Node {
-        Node { token: self.token.clone(), ..Node::new(http) }
-    }
-
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
-        let answer = self.expect("GET", path, b"")?;
-        let wrong = |error| format!("{}{path} does not answer as a SlimCluster node does: {error}", self.url);
-        serde_json::from_slice(&answer.body).map_err(wrong)
+    pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        self.read(&self.send("GET", path, b"")?, path)
     }
 
-    /// Sends a request that must succeed.
-    pub fn expect(&self, method: &str, path: &str, body: &[u8]) -> Result<Answer, String> {
-        let answer = self.send(method, path, body)?;
-        if (200..300).contains(&answer.status) { Ok(answer) } else { Err(self.refused(&answer, path)) }
+    /// Reads the JSON of an answer that must be a 200.
+    pub fn read<T: DeserializeOwned>(&self, answer: &Answer, path: &str) -> Result<T, Failure> {
+        if answer.status != 200 {
+            return Err(self.refused(answer, path));
+        }
+        serde_json::from_slice(&answer.body).map_err(|error| self.foreign(path, &error.to_string()))
+    }
+
+    /// Reads the answer to a change. A node confirms the change with `field`, unlike other servers that say 200.
+    pub fn confirmed(&self, answer: &Answer, path: &str, field: &str) -> Result<Value, Failure> {
+        let body: Value = self.read(answer, path)?;
+        if body[field].is_null() { Err(self.foreign(path, &format!("missing field `{field}`"))) } else { Ok(body) }
+    }
+
+    fn foreign(&self, path: &str, why: &str) -> Failure {
+        format!("{}{path} does not answer as a SlimCluster node does: {}", self.url, printable(why)).into()
     }
 
     /// One sentence with the address, the problem and the remedy.
-    pub fn refused(&self, answer: &Answer, path: &str) -> String {
+    pub fn refused(&self, answer: &Answer, path: &str) -> Failure {
         let (url, status, text) = (&self.url, answer.status, answer.text());
-        match status {
+        let reason = match status {
+            200 | 201 | 203..=399 => return self.foreign(path, &format!("status {status}")),
             401 if self.token.is_some() => {
                 format!("{url} refuses this token: print it anew with `slimcluster token` and the key of this cluster")
             }
@@ -106,11 +130,12 @@ impl Node {
             }
             _ if text.is_empty() || text.lines().count() > 1 => format!("{url}{path} answers {status}"),
             _ => format!("{url}: {text}"),
-        }
+        };
+        Failure { reason: printable(&reason), is_unknown: matches!(status, 202 | 502 | 504) }
     }
 
     /// Sends a request, and tells the user if that takes long.
-    pub fn send(&self, method: &str, path: &str, body: &[u8]) -> Result<Answer, String> {
+    pub fn send(&self, method: &str, path: &str, body: &[u8]) -> Result<Answer, Failure> {
         let (done, waits) = channel::<()>();
         let url = self.url.clone();
         let notice = spawn(move || {
@@ -118,12 +143,12 @@ impl Node {
                 eprintln!("waiting for {url} ...");
             }
         });
-        let patience = if method == "POST" { CHANGES_WITHIN } else { ANSWERS_WITHIN };
+        let patience = if path == "/cluster" { ANSWERS_WITHIN } else { CHANGES_WITHIN };
         let answer = self.open(method, path, body, Some(patience)).and_then(|answer| {
             let revision = answer.headers().get("x-revision").and_then(|value| value.to_str().ok()?.parse().ok());
             let (status, mut read) = (answer.status().as_u16(), Vec::new());
             let mut body = answer.into_body().into_reader().take(ANSWER_BYTES_MAX);
-            body.read_to_end(&mut read).map_err(|error| self.failed(&error.into()))?;
+            body.read_to_end(&mut read).map_err(|error| self.failed(method, &error.into()))?;
             Ok(Answer { status, revision, body: read })
         });
         drop(done);
@@ -139,7 +164,7 @@ impl Node {
         path: &str,
         body: &[u8],
         within: Option<Duration>,
-    ) -> Result<Response<Body>, String> {
+    ) -> Result<Response<Body>, Failure> {
         let config = Agent::config_builder().http_status_as_error(false).timeout_connect(Some(CONNECTS_WITHIN));
         let agent = config.timeout_global(within).proxy(None).build().new_agent();
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.url));
@@ -147,34 +172,74 @@ impl Node {
             request = request.header("authorization", format!("Bearer {token}"));
         }
         let request = request.body(body).map_err(|error| format!("{}: {error}", self.url))?;
-        agent.run(request).map_err(|error| self.failed(&error))
+        agent.run(request).map_err(|error| self.failed(method, &error))
     }
 
-    /// Opens a stream of server-sent events, each with its name and data.
-    pub fn events(&self, path: &str) -> Result<impl Iterator<Item = Result<(String, String), String>>, String> {
-        let mut answer = self.open("GET", path, b"", None)?;
-        if answer.status() != 200 {
-            let body = answer.body_mut().read_to_vec().unwrap_or_default();
-            return Err(self.refused(&Answer { status: answer.status().as_u16(), revision: None, body }, path));
-        }
-        let (url, mut name) = (self.url.clone(), String::new());
-        let lines = BufReader::new(answer.into_body().into_reader()).lines();
-        Ok(lines.filter_map(move |line| match line {
-            Err(error) => Some(Err(format!("{url}: the connection has ended: {error}"))),
-            Ok(line) => {
+    /// Opens a stream of server-sent events, each with its name and data. It fails after `silence` without a line.
+    pub fn events(
+        &self,
+        path: &str,
+        silence: Duration,
+    ) -> Result<impl Iterator<Item = Result<(String, String), Failure>>, Failure> {
+        // ureq has no limit for a single read, so a thread reads. It ends at the first line that nobody takes.
+        let ((tell_begin, begin), (tell, lines)) = (channel(), sync_channel(1));
+        let (node, path) = (self.clone(), path.to_owned());
+        spawn(move || match node.stream(&path) {
+            Err(failure) => drop(tell_begin.send(Err(failure))),
+            Ok(body) => {
+                let _ = tell_begin.send(Ok(()));
+                let _ = BufReader::new(body.into_reader()).lines().try_for_each(|line| tell.send(line));
+            }
+        });
+        begin.recv_timeout(BEGINS_WITHIN).map_err(|_| self.silent())??;
+        let mut name = String::new();
+        Ok(std::iter::from_fn(move || {
+            loop {
+                let line = match lines.recv_timeout(silence) {
+                    Ok(Ok(line)) => line,
+                    Ok(Err(error)) => {
+                        return Some(Err(format!("{}: the connection has ended: {error}", self.url).into()));
+                    }
+                    Err(RecvTimeoutError::Timeout) => return Some(Err(self.silent().into())),
+                    Err(RecvTimeoutError::Disconnected) => return None,
+                };
                 if let Some(new) = line.strip_prefix("event: ") {
-                    new.clone_into(&mut name);
+                    name = printable(new);
+                } else if let Some(data) = line.strip_prefix("data: ") {
+                    return Some(Ok((name.clone(), data.to_owned())));
                 }
-                line.strip_prefix("data: ").map(|data| Ok((name.clone(), data.to_owned())))
             }
         }))
     }
 
-    fn failed(&self, error: &ureq::Error) -> String {
-        if matches!(error, ureq::Error::Timeout(_)) {
-            return format!("{}: no answer in time; does the node stand still, or is it overloaded?", self.url);
+    fn stream(&self, path: &str) -> Result<Body, Failure> {
+        let (head, mut body) = self.open("GET", path, b"", None)?.into_parts();
+        if head.status == 200 && body.mime_type() == Some("text/event-stream") {
+            return Ok(body);
         }
-        format!("{}: {error}; is the node running, and is this the address of its HTTP server?", self.url)
+        let body = body.read_to_vec().unwrap_or_default();
+        Err(self.refused(&Answer { status: head.status.as_u16(), revision: None, body }, path))
+    }
+
+    fn silent(&self) -> String {
+        format!("{}: no answer in time; does the node stand still, or is it overloaded?", self.url)
+    }
+
+    fn failed(&self, method: &str, error: &ureq::Error) -> Failure {
+        let is_unsent = match error {
+            ureq::Error::Io(error) => {
+                matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NetworkUnreachable)
+            }
+            ureq::Error::Timeout(phase) => matches!(phase, Timeout::Resolve | Timeout::Connect),
+            other => matches!(other, ureq::Error::HostNotFound | ureq::Error::ConnectionFailed),
+        };
+        let is_unknown = method != "GET" && !is_unsent;
+        let reason = match error {
+            _ if is_unknown => format!("{}: {error}; the change may have been applied, or may still be", self.url),
+            ureq::Error::Timeout(_) => self.silent(),
+            _ => format!("{}: {error}; is the node running, and is this the address of its HTTP server?", self.url),
+        };
+        Failure { reason: printable(&reason), is_unknown }
     }
 }
 

@@ -1,16 +1,24 @@
 //! Numbers and tables for people.
 
+/// A longer cell does not widen the other rows. `format!` panics at widths above 65,535.
+const PADDED_MAX: usize = 200;
+
 /// Puts `rows` below `head`, in columns.
 pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let rows = rows.into_iter().map(|row| row.map(|cell| printable(&cell)));
     let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
-    let widths: [usize; N] = std::array::from_fn(width);
+    let widths: [usize; N] = std::array::from_fn(|column| width(column).min(PADDED_MAX));
     let line = |row: &[String; N]| {
         let cells: Vec<String> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
         cells.join("  ").trim_end().to_owned() + "\n"
     };
     rows.iter().map(line).collect()
+}
+
+/// One line of JSON.
+pub fn line(value: &serde_json::Value) -> Vec<u8> {
+    format!("{value}\n").into_bytes()
 }
 
 pub fn mebibytes(bytes: u64) -> String {

@@ -1,7 +1,7 @@
 //! `slimcluster top`: the whole cluster in a terminal, live. It shows the same stream as the page at `/cluster/ui`.
 
 use std::collections::VecDeque;
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{sleep, spawn};
 use std::time::Duration;
@@ -14,13 +14,15 @@ use ratatui::text::Line;
 use ratatui::widgets::{Block, Padding, Paragraph, RenderDirection, Sparkline};
 use serde::Deserialize;
 
-use crate::node::Node;
+use crate::node::{Failure, Node};
 use crate::text::{age, number, printable, table};
 use crate::view::{ClusterView, tasks};
 
 /// How long a key may wait. The stream brings news once a second.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const TRY_EVERY: Duration = Duration::from_secs(1);
+/// A node that misses five pictures stands still.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// As wide as the widest terminals.
 const SAMPLES_MAX: usize = 500;
 
@@ -58,45 +60,50 @@ struct Screen {
 }
 
 /// Runs until the user presses `q`.
-pub fn run(node: &Node) -> Result<(), String> {
+pub fn run(node: &Node) -> Result<(), Failure> {
     if !io::stdout().is_terminal() {
-        return Err("`top` needs a terminal; `slimcluster status` prints the state once".to_owned());
+        return Err("`top` needs a terminal; `slimcluster status` prints the state once".to_owned().into());
     }
     // Wrong addresses and tokens get their message before the screen changes.
-    drop(node.events(LIVE)?);
+    drop(node.events(LIVE, SILENCE_MAX)?);
     let (tell, news) = channel();
     let node = node.clone();
     spawn(move || watch(&node, &tell));
     let mut terminal = ratatui::try_init().map_err(|error| format!("the terminal: {error}"))?;
     let shown = show(&mut terminal, &news);
     ratatui::restore();
-    shown.map_err(|error| format!("the terminal: {error}"))
+    shown.map_err(|error| format!("the terminal: {error}").into())
+}
+
+/// Prints each picture as a line of JSON, until the reader has gone.
+pub fn print(node: &Node) -> Result<(), Failure> {
+    follow(node, |_, data| writeln!(io::stdout(), "{data}").is_ok())
 }
 
 const LIVE: &str = "/cluster/live";
 
 /// Ends when nobody looks any more.
 fn watch(node: &Node, tell: &Sender<Result<Picture, String>>) {
-    loop {
-        let problem = match node.events(LIVE) {
-            Err(problem) => problem,
-            Ok(pictures) => {
-                let read = |(_, data): (String, String)| {
-                    serde_json::from_str(&data).map_err(|error| format!("{} has another version: {error}", node.url()))
-                };
-                for picture in pictures {
-                    if tell.send(picture.and_then(read)).is_err() {
-                        return;
-                    }
-                }
-                format!("{} has ended the connection", node.url())
-            }
-        };
-        if tell.send(Err(problem)).is_err() {
-            return;
-        }
+    while let Err(failure) = follow(node, |picture, _| tell.send(Ok(picture)).is_ok())
+        && tell.send(Err(failure.reason)).is_ok()
+    {
         sleep(TRY_EVERY);
     }
+}
+
+/// Gives each picture and its JSON to `take`, until that returns `false`.
+fn follow(node: &Node, take: impl Fn(Picture, &str) -> bool) -> Result<(), Failure> {
+    // A silent stream keeps its thread, so do not open one after another to a node that stands still.
+    node.open("GET", "/livez", b"", Some(SILENCE_MAX))?;
+    for event in node.events(LIVE, SILENCE_MAX)? {
+        let (_, data) = event?;
+        let picture =
+            serde_json::from_str(&data).map_err(|error| format!("{} has another version: {error}", node.url()))?;
+        if !take(picture, &data) {
+            return Ok(());
+        }
+    }
+    Err(format!("{} has ended the connection", node.url()).into())
 }
 
 fn show(terminal: &mut ratatui::DefaultTerminal, news: &Receiver<Result<Picture, String>>) -> io::Result<()> {
@@ -132,7 +139,8 @@ impl Screen {
 
     fn draw(&self, frame: &mut Frame<'_>) {
         let Some(picture) = &self.picture else {
-            return frame.render_widget("waiting for the node", frame.area());
+            let text = printable(self.problem.as_deref().unwrap_or("waiting for the node"));
+            return frame.render_widget(text, frame.area());
         };
         let own = &picture.nodes[0];
         let (status, members, tasks) = (own.status(&picture.nodes), own.members(&picture.nodes), tasks(&picture.nodes));

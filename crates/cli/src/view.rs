@@ -1,8 +1,9 @@
 //! Turns the nodes' answers to `GET /cluster` into text.
 
 use serde::Deserialize;
+use serde_json::{Value, json};
 
-use crate::node::{Node, ask_all};
+use crate::node::{Failure, Node, ask_all};
 use crate::text::{age, mebibytes, number, printable, table};
 
 /// The answer to `GET /cluster`. Fields that a later version adds are ignored.
@@ -67,6 +68,7 @@ struct AutopilotView {
 
 #[derive(Debug, Deserialize)]
 struct NodeView {
+    id: String,
     name: String,
 }
 
@@ -80,7 +82,7 @@ struct MemberView {
 }
 
 impl ClusterView {
-    pub fn fetch(node: &Node) -> Result<ClusterView, String> {
+    pub fn fetch(node: &Node) -> Result<ClusterView, Failure> {
         node.get("/cluster")
     }
 
@@ -90,11 +92,19 @@ impl ClusterView {
     }
 
     /// The views of all members with an HTTP server that answer. The first one is this view.
-    pub fn and_others(self, node: &Node) -> Vec<ClusterView> {
-        let others = self.members.iter().filter(|member| member.name != self.node.name && member.state != "dead");
-        let others: Vec<Node> = others.filter_map(|member| Some(node.at(member.http.as_deref()?))).collect();
-        let views = ask_all(&others, ClusterView::fetch);
-        std::iter::once(self).chain(views.into_iter().flatten()).collect()
+    pub fn and_others(self) -> Vec<ClusterView> {
+        // Another program may have the address of a member by now. It gets no token, and its answer is ignored.
+        let others: Vec<Node> = self.others().filter_map(|member| member.http.as_deref().map(Node::new)).collect();
+        let views = ask_all(&others, ClusterView::fetch).into_iter().zip(self.others());
+        let views: Vec<_> =
+            views.filter_map(|(view, member)| view.ok().filter(|view| view.node.id == member.id)).collect();
+        std::iter::once(self).chain(views).collect()
+    }
+
+    /// The other members that should answer over HTTP.
+    fn others(&self) -> impl Iterator<Item = &MemberView> {
+        let serving = self.members.iter().filter(|member| member.id != self.node.id && member.http.is_some());
+        serving.filter(|member| matches!(&*member.state, "alive" | "suspect"))
     }
 
     /// Returns one line about the cluster, one about this node, and another one for each thing that it waits for.
@@ -143,6 +153,11 @@ impl ClusterView {
         for other in all.iter().filter(|other| other.node.name != self.node.name) {
             let problem = other.waiting.as_deref().or(other.drained.then_some("drained"));
             text += &problem.map_or_else(String::new, |why| printable(&format!("{}: {why}", other.node.name)) + "\n");
+        }
+        let silent = self.others().filter(|member| all.iter().all(|view| view.node.id != member.id));
+        let silent: Vec<&str> = silent.map(|member| &*member.name).collect();
+        if !silent.is_empty() {
+            text += &format!("no answer from {}: lag and tasks are unknown there\n", printable(&silent.join(", ")));
         }
         if let Some(ReceivingView { bytes, of }) = &self.receiving {
             text += &format!("receiving a snapshot: {} of {}\n", mebibytes(*bytes), mebibytes(*of));
@@ -206,6 +221,15 @@ pub fn tasks(all: &[ClusterView]) -> String {
     }
     rows.sort();
     table(["TASK", "STATE", "NODE", "FAILURES", "LAST ERROR"], rows)
+}
+
+/// One object for each task on each of these nodes.
+pub fn tasks_as_json(all: &[ClusterView]) -> Value {
+    let tasks = all.iter().flat_map(|view| view.tasks.iter().map(|task| (&view.node.name, task)));
+    let objects = tasks.map(|(node, TaskView { name, state, failures, last_error })| {
+        json!({ "name": name, "node": node, "state": state, "failures": failures, "last_error": last_error })
+    });
+    objects.collect()
 }
 
 #[cfg(test)]
@@ -278,6 +302,9 @@ n2 (leader)  suspect  yes    127.0.0.1:60002  -               0b
 TASK    STATE  NODE  FAILURES  LAST ERROR
 report  runs   n1    1         no disk
 ";
-        assert_eq!(tasks(&[there, here]), table);
+        let all = [there, here];
+        assert_eq!(tasks(&all), table);
+        let listed = tasks_as_json(&all);
+        assert_eq!([&listed[0]["node"], &listed[1]["node"], &listed[1]["state"]], ["n2", "n1", "runs"]);
     }
 }

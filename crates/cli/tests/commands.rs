@@ -3,6 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::process::{Command, Output};
+use std::sync::mpsc::channel;
+use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::Service;
@@ -12,14 +14,22 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// Answers one connection with `answer`. Returns the URL.
-fn serve_once(answer: &'static str) -> String {
+fn serve_once(answer: impl AsRef<[u8]> + Send + 'static) -> String {
+    serve_with(|_| answer)
+}
+
+fn serve_with<A: AsRef<[u8]>>(answer: impl FnOnce(String) -> A + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().expect("a connection");
         let mut request = [0; 1024];
-        let _ = stream.read(&mut request).expect("a request");
-        stream.write_all(answer.as_bytes()).expect("an answer");
+        let length = stream.read(&mut request).expect("a request");
+        let answer = answer(String::from_utf8_lossy(&request[..length]).into_owned());
+        stream.write_all(answer.as_ref()).expect("an answer");
+        // Closing with an unread body would reset the connection.
+        let _ = stream.shutdown(std::net::Shutdown::Write);
+        let _ = stream.read_to_end(&mut Vec::new());
     });
     url
 }
@@ -49,7 +59,7 @@ fn status_and_members_of_a_node() {
 fn the_doctor_names_the_remedy() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = taken.local_addr().expect("an address").port().to_string();
-    let output = slimcluster(&["doctor", "--port", &port, "--seeds", "localhost:1"]);
+    let output = slimcluster(&["doctor", "--port", &port, "--http", "127.0.0.1:0", "--seeds", "localhost:1"]);
     let findings = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(1), "{findings}");
     assert!(findings.contains(&format!("127.0.0.1:{port} cannot be bound")) && findings.contains("or give --port"));
@@ -108,4 +118,84 @@ fn what_goes_wrong_is_one_sentence_with_the_address() {
     let reason = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(2));
     assert!(reason.contains(&address) && reason.contains("--http") && output.stdout.is_empty(), "{reason}");
+}
+
+/// Returns the exit code and all output.
+fn ask(line: &str, url: &str) -> (i32, String) {
+    let output = slimcluster(&line.split(' ').chain(["--url", url]).collect::<Vec<_>>());
+    (output.status.code().expect("a code"), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
+}
+
+#[test]
+fn long_and_binary_values_are_printed_whole() {
+    let value = "x".repeat(70_000);
+    let list = serde_json::json!([{ "key": "a", "value": value, "revision": 1 }]);
+    let (code, text) = ask("kv list", &serve_once(format!("HTTP/1.1 200 OK\r\n\r\n{list}")));
+    assert!(code == 0 && text.contains(&value), "{text}");
+    let (_, text) = ask("kv get a --json", &serve_once(b"HTTP/1.1 200 OK\r\nx-revision: 1\r\n\r\n\xff\xfe"));
+    assert!(text.contains(r#""value":{"base64":"//4="}"#), "{text}");
+}
+
+#[test]
+fn an_unknown_outcome_has_its_own_exit_code() {
+    let without_quorum = serve_with(|_| {
+        // A node gives up after 5 s.
+        std::thread::sleep(Duration::from_millis(5_500));
+        "HTTP/1.1 504 Gateway Timeout\r\n\r\nask /commands/7"
+    });
+    for (line, url, expected, reason) in [
+        ("kv put a b", without_quorum, 3, "ask /commands/7"),
+        ("kv put a b", serve_once(""), 3, "may have been applied"),
+        ("snapshot", serve_once("HTTP/1.1 202 Accepted\r\n\r\nstill saves"), 3, "still saves"),
+        ("kv put a b", "127.0.0.1:1".to_owned(), 1, "is the node running"),
+    ] {
+        let (code, text) = ask(line, &url);
+        assert!(code == expected && text.contains(reason), "{line}: {code}: {text}");
+    }
+}
+
+#[test]
+fn a_foreign_server_neither_confirms_a_command_nor_controls_the_terminal() {
+    for line in ["status --json", "locks --json", "remove n9", "drain", "snapshot", "kv put a b", "kv watch"] {
+        for answer in ["200 OK\r\n\r\n{}", "204 No Content\r\n\r\n", "500 Error\r\n\r\n\x1b[2J"] {
+            let (code, text) = ask(line, &serve_once(format!("HTTP/1.1 {answer}")));
+            assert!(code == 1 && !text.contains('\x1b'), "{line}: {code}: {text:?}");
+        }
+    }
+}
+
+#[test]
+fn a_stranger_at_the_address_of_a_member_gets_no_token_and_does_not_count() {
+    let (tell, requests) = channel();
+    let stranger = serve_with(move |request| tell.send(request).map(|()| ANSWER).expect("a test"));
+    let http = stranger.trim_start_matches("http://");
+    let member = format!(r#",{{"id":"0b","name":"n2","address":"a:1","http":"{http}","state":"alive"}}]"#);
+    let (_, text) = ask("status --token secret", &serve_once(ANSWER.replace(']', &member)));
+    assert!(text.contains("no answer from n2"), "{text}");
+    assert!(!requests.try_recv().expect("a request").contains("secret"));
+}
+
+#[test]
+fn streams_give_up_on_a_node_that_stands_still() {
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
+    for line in ["kv watch", "top --json"] {
+        let (code, text) = ask(line, &silent.local_addr().expect("an address").to_string());
+        assert!(code == 1 && text.contains("no answer in time"), "{line}: {text}");
+    }
+}
+
+#[test]
+fn the_doctor_takes_the_options_of_a_node_and_leaves_nothing_behind() {
+    let (root, taken) = (tempfile::tempdir().expect("a folder"), TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let (data, http) = (root.path().join("new"), taken.local_addr().expect("an address"));
+    let line = format!("doctor --json --bind localhost --port 0 --http {http} --data {}", data.display());
+    for group in ["", "ff02::1"] {
+        let (_, text) = ask(&format!("{line} --multicast={group}"), "127.0.0.1:1");
+        let findings: Vec<Value> = serde_json::from_str(&text).expect("JSON");
+        let is_ok =
+            |check: &str| findings.iter().find(|found| found["check"] == check).map(|found| found["ok"] == true);
+        assert_eq!((is_ok("ports"), is_ok("http")), (Some(true), Some(false)), "{text}");
+        assert!(is_ok("multicast").is_none() == group.is_empty() && !text.contains("no multicast group"), "{text}");
+    }
+    assert_eq!(root.path().read_dir().expect("a folder").count(), 0);
 }

@@ -15,7 +15,7 @@ use slimcluster_wal::{FreshIds, Options, StdDisk, Wal};
 fn log(command: &str, directory: &Path) -> (i32, String, String) {
     let program = env!("CARGO_BIN_EXE_slimcluster");
     let Output { status, stdout, stderr } =
-        Command::new(program).args(["log", command]).arg(directory).output().unwrap();
+        Command::new(program).arg("log").args(command.split(' ')).arg(directory).output().unwrap();
     (status.code().unwrap(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
 }
 
@@ -103,4 +103,18 @@ fn a_running_node_and_a_missing_directory_are_said_so() {
     let (code, _, err) = log("inspect", &missing);
     assert_eq!((code, err.contains("missing") && err.contains("a node keeps its data")), (2, true), "{err}");
     assert!(!missing.exists());
+}
+
+#[test]
+fn the_loss_after_a_damaged_head_is_named_in_words_and_in_json() {
+    let root = tempfile::tempdir().unwrap();
+    drop(store(root.path()));
+    let file = root.path().join("log-0000000000000001");
+    let mut bytes = fs::read(&file).unwrap();
+    bytes[4] ^= 1;
+    fs::write(&file, &bytes).unwrap();
+    let (code, out, err) = log("verify --json", root.path());
+    assert!(code == 1 && err.contains("All entries of the log are lost"), "{err}");
+    let summary: serde_json::Value = serde_json::from_str(&out).unwrap();
+    assert_eq!(summary["damage"][0]["file"], "log-0000000000000001");
 }

@@ -70,6 +70,7 @@ fn every_node_answers_every_command() {
     assert!(user.prints(1, "snapshot").contains("saved"));
     assert!(user.fails(0, "remove n9").contains("n9"));
     assert!(user.prints(2, "drain").contains("drained"));
+    assert_eq!(user.prints(2, "drain --json"), "{\"drained\":\"n3\"}\n");
     assert!(user.prints(0, "voters 1").contains("to keep is now 1"));
 
     nodes.kill_all();
@@ -83,5 +84,5 @@ fn every_node_answers_every_command() {
     *bytes.last_mut().unwrap() ^= 1;
     std::fs::write(data.join(name), bytes).unwrap();
     let damaged = String::from_utf8(user.run(0, &verify).stdout).unwrap();
-    assert!(damaged.contains("damaged at offset 65536; a node uses the previous one"), "{damaged}");
+    assert!(damaged.contains("damaged at offset 65536; a node rebuilds the state from the log"), "{damaged}");
 }
