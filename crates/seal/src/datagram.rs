@@ -81,8 +81,11 @@ impl DatagramOpener {
             let plain = Bytes::copy_from_slice(datagram);
             return if self.accepts_plaintext || mutant!(PlaintextAccepted) {
                 Ok((plain, None))
-            } else {
+            } else if datagram.starts_with(&MAGIC) {
                 Err(Refused::Plaintext)
+            } else {
+                // Other protocols, such as QUIC, say nothing about the key of their sender.
+                Err(Refused::Forged)
             };
         };
         let (_, cipher) = self.keys.iter().find(|(known, _)| *known == key).ok_or(Refused::UnknownKey(key))?;
@@ -207,6 +210,7 @@ mod tests {
         assert_eq!(open(&both, &plain), Ok(false));
         assert_eq!(open(&both, &sealed(&ring(1), "hello")), Ok(true));
         assert_eq!(open(&ring(1), &plain), Err(Refused::Plaintext));
+        assert_eq!(open(&ring(1), b"another protocol"), Err(Refused::Forged));
         assert_eq!(open(&ring(1), &sealed(&ring(2), "hello")), Err(Refused::UnknownKey(Key::new(&[2; 32]).name())));
         assert_eq!(
             open(&Keyring::plaintext(), &sealed(&ring(1), "hello")),
