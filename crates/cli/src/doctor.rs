@@ -152,7 +152,8 @@ fn seen(seed: &str) -> Finding {
     let wrong = |error| format!("{seed}: {error}; give HOST:PORT, and check the name with `getent hosts`");
     let addresses: Vec<SocketAddr> = seed.to_socket_addrs().map_err(wrong)?.collect();
     let Some(address) = addresses.first() else { return Err(format!("{seed} has no address")) };
-    let found = format!("{seed} is {}", addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(", "));
+    let found =
+        format!("{seed} resolves to {}", addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(", "));
     match mtu(*address) {
         Some(mtu) if mtu < MTU_MIN => Err(format!(
             "{found}, but packets have up to {mtu} bytes there: set the MTU of the network to {MTU_MIN} or more"

@@ -110,10 +110,13 @@ impl ClusterView {
     /// Returns one line about the cluster, one about this node, and another one for each thing that it waits for.
     /// `all` has the views of all nodes that answer.
     pub fn status(&self, all: &[ClusterView]) -> String {
-        let is_alive =
-            |name: &String| self.members.iter().any(|member| member.name == *name && member.state == "alive");
+        // A node that came back with an empty disk is a learner, but its former self is still a voter.
+        let is_alive = |name: &String| {
+            !self.learners.contains(name) && self.members.iter().any(|one| one.name == *name && one.state == "alive")
+        };
+        let expected = self.members.iter().filter(|member| member.state != "left").count();
         let alive = self.members.iter().filter(|member| member.state == "alive").count();
-        let mut parts = vec![printable(&self.cluster_id), format!("{alive}/{} alive", self.members.len())];
+        let mut parts = vec![printable(&self.cluster_id), format!("{alive}/{expected} alive")];
         let known = self.leader_seconds.map_or_else(String::new, |seconds| format!(", {}", age(seconds)));
         parts.push(match &self.leader {
             Some(name) => format!("leader {} (term {}{known})", printable(name), self.term),
@@ -252,6 +255,13 @@ mod tests {
         let healed = view.members.into_iter().map(|member| MemberView { state: "alive".to_owned(), ..member });
         let view = ClusterView { members: healed.collect(), ..view };
         assert!(view.status(&[]).contains(" · quorum OK · tolerates no failure · commit 12 · max lag 1\n"));
+    }
+
+    #[test]
+    fn a_node_with_an_empty_disk_does_not_count_as_its_former_self() {
+        let successor = r#""dead"}, {"id": "0c", "name": "n2", "address": "", "http": null, "state": "alive""#;
+        let view: ClusterView = serde_json::from_str(&ANSWER.replace(r#""suspect""#, successor)).expect("an answer");
+        assert!(ClusterView { learners: vec!["n2".to_owned()], ..view }.status(&[]).contains("no quorum"));
     }
 
     #[test]

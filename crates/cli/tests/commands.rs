@@ -63,7 +63,7 @@ fn the_doctor_names_the_remedy() {
     let findings = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(1), "{findings}");
     assert!(findings.contains(&format!("127.0.0.1:{port} cannot be bound")) && findings.contains("or give --port"));
-    assert!(findings.contains("ok     seed        localhost:1 is "), "{findings}");
+    assert!(findings.contains("ok     seed        localhost:1 resolves to "), "{findings}");
 }
 
 /// The fields that Kubernetes does not know. Panics if a required one is missing.

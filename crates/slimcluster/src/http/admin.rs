@@ -22,7 +22,7 @@ use super::answers;
 use super::client::{SendError, ask};
 use super::headers::{FROM, strip_hop_by_hop};
 use crate::driver::Request as Order;
-use crate::{ChangeError, Cluster, MemberState};
+use crate::{ChangeError, Cluster};
 
 /// With one of these, the request comes from a proxy or another node, not from the client itself.
 const PASSED_ON: [HeaderName; 3] = [FROM, FORWARDED, HeaderName::from_static("x-forwarded-for")];
@@ -114,7 +114,7 @@ async fn pass_on(cluster: Cluster, request: Request, next: Next) -> Response {
     let others = cluster.other_members();
     let named = others.iter().filter(|member| member.name == name).min_by_key(|member| member.state);
     let Some(member) = named else { return refuse(format!("{name:?} is no member: `slimcluster members` lists them")) };
-    if !matches!(member.state, MemberState::Alive | MemberState::Suspect) {
+    if !member.is_present() {
         return refuse(format!("{name:?} is dead or has left: start it again first"));
     }
     let Some(address) = &member.http else { return refuse(format!("{name:?} has no HTTP server")) };

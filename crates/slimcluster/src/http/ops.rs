@@ -209,9 +209,19 @@ impl ClusterView {
             key: status.key,
             keys_accepted: status.keys_accepted,
             keys_heard: status.keys_heard,
-            members: cluster.members().iter().map(MemberView::of).collect(),
+            members: members(cluster),
         }
     }
+}
+
+/// The members, but not those whose name and place another one has taken.
+fn members(cluster: &Cluster) -> Vec<MemberView> {
+    let view = cluster.shared().view.load();
+    let is_replaced = |member: &Member| {
+        let is_gone = !member.is_present() && !view.configuration.contains(member.id);
+        is_gone && view.members.iter().any(|other| other.name == member.name && other.is_present())
+    };
+    view.members.iter().filter(|member| !is_replaced(member)).map(MemberView::of).collect()
 }
 
 /// The tasks of this node, sorted by name.

@@ -24,7 +24,7 @@ use super::answers;
 use super::api::{Closing, owner_of};
 use super::client::ask;
 use super::ops::ClusterView;
-use crate::{Cluster, EventKind, MemberState};
+use crate::{Cluster, EventKind};
 
 const PAGE: &str = concat!(
     include_str!("page.html"),
@@ -107,8 +107,7 @@ impl Picture {
     async fn ask_all(&self) -> Arc<[Value]> {
         let own = json!(ClusterView::of(&self.cluster));
         let mut asked = JoinSet::new();
-        let is_there = |state| matches!(state, MemberState::Alive | MemberState::Suspect);
-        let others = self.cluster.other_members().into_iter().filter(|member| is_there(member.state));
+        let others = self.cluster.other_members().into_iter().filter(|member| member.is_present());
         for address in others.filter_map(|member| member.http).take(ASKED_MAX) {
             asked.spawn(view_of(address, own["cluster_id"].clone()));
         }

@@ -72,7 +72,9 @@ function render({ now, nodes, events, locks }) {
   show($('seen'), `as ${own.node.name} sees it`);
 
   const voters = own.voters.length;
-  const voting = own.voters.filter(name => alive.some(member => member.name === name)).length;
+  // A node that came back with an empty disk is a learner, but its former self is still a voter.
+  const votes = name => !own.learners.includes(name) && alive.some(member => member.name === name);
+  const voting = own.voters.filter(votes).length;
   const spare = voting - Math.floor(voters / 2) - 1;
   const tolerates = spare > 0 ? `tolerates ${spare} failure${spare > 1 ? 's' : ''}` : 'tolerates no failure';
   if (!voters) show($('state'), own.waiting ?? 'working', own.waiting ? 'warn' : 'good');
@@ -83,7 +85,7 @@ function render({ now, nodes, events, locks }) {
   show($('leader'), own.leader ?? 'none');
   const since = own.leader_seconds === null ? '' : ` for ${age(own.leader_seconds)}`;
   show($('leads'), own.term ? `term ${number(own.term)}${since}` : '');
-  show($('alive'), `${alive.length} of ${members.length}`);
+  show($('alive'), `${alive.length} of ${members.filter(member => member.state !== 'left').length}`);
   show($('tolerates'), voters ? `${voting} of ${voters} votes` : '');
   show($('commit'), number(commit));
 
