@@ -12,6 +12,12 @@ fn a_lossy_member_does_no_harm_to_others() {
     assert_eq!(harm_of_a_lossy_member(), 0);
 }
 
+/// With this seed, all gossip about a suspicion was once lost, but the verdict "dead" was not.
+#[test]
+fn a_lossy_member_repeats_its_suspicions() {
+    assert_eq!(deaths_beside_a_lossy_member(100, 6), 0);
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutant_that_ignores_its_own_failures_does_harm() {
