@@ -151,10 +151,11 @@ fn pace(per_second: u64, stops: &AtomicBool, mut act: impl FnMut(u64)) {
     let began = Instant::now();
     let mut done = 0;
     while !stops.load(Ordering::Relaxed) {
-        while done < (began.elapsed().as_secs_f64() * per_second as f64) as u64 {
+        if done < (began.elapsed().as_secs_f64() * per_second as f64) as u64 {
             act(done);
             done += 1;
+        } else {
+            std::thread::sleep(Duration::from_millis(1));
         }
-        std::thread::sleep(Duration::from_millis(1));
     }
 }
