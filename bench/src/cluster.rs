@@ -167,6 +167,7 @@ pub async fn is_ready(number: u16) -> Option<()> {
 /// A part of the answer to `GET /cluster`.
 #[derive(Deserialize)]
 pub struct Status {
+    pub leader: Option<String>,
     pub voters: Vec<String>,
     pub receiving: Option<Receiving>,
 }

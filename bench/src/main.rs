@@ -1,6 +1,6 @@
 //! Compares SlimCluster, openraft and etcd: durable commands per second, with three processes each. The cases
 //! `growth`, `transfer`, `swap` and `rolling` measure SlimCluster alone: how it lives for long, and replaces its nodes.
-//! `coordination` measures its locks and keys, and `broadcast` its messages.
+//! `coordination` measures its locks and keys, `broadcast` its messages, and `handover` its changes of leader.
 //!
 //! All processes share this machine. Each round starts every system anew, so that a slow minute hits all systems.
 
@@ -9,6 +9,7 @@ mod clients;
 mod cluster;
 mod coordination;
 mod growth;
+mod handover;
 mod journal;
 mod load;
 mod node;
@@ -41,6 +42,8 @@ enum Args {
     Swap,
     /// SlimCluster: rolling restarts that change nothing, bring a key into the cluster, and replace it.
     Rolling,
+    /// SlimCluster: 100 transfers and orderly stops of the leader under load. No command may fail or wait long.
+    Handover,
     /// SlimCluster: locks, keys and watchers, beside a write.
     Coordination,
     /// SlimCluster: 1,000 broadcasts per second to 19 nodes, with and without a quorum.
@@ -87,6 +90,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::Growth => growth::run().await,
         Args::Transfer => transfer::run().await,
         Args::Swap => swap::run().await,
+        Args::Handover => handover::run().await,
         Args::Rolling => rolling::run().await,
         Args::Broadcast => broadcast::run().await,
         Args::Coordination => coordination::run().await,

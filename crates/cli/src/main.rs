@@ -108,6 +108,13 @@ enum Question {
         #[command(flatten)]
         asked: Asked,
     },
+    /// Makes another voter the leader.
+    Transfer {
+        /// The name of the voter.
+        name: String,
+        #[command(flatten)]
+        asked: Asked,
+    },
     /// Takes all work from a node: requests, tasks and the leadership. The node keeps running.
     Drain(Whom),
     /// Lets a node save its state now.
@@ -206,6 +213,9 @@ fn ask(question: Question) -> Result<Vec<u8>, Failure> {
         ),
         Question::Remove { name, asked } => {
             change(&asked, &format!("/admin/remove?name={}", encode(&name)), "removed", &format!("{name} is removed"))
+        }
+        Question::Transfer { name, asked } => {
+            change(&asked, &format!("/admin/transfer?to={}", encode(&name)), "leader", &format!("{name} leads"))
         }
         Question::Drain(Whom { name, asked }) => {
             change(&asked, &about("/admin/drain", name), "drained", "the node is drained: restart it to use it again")

@@ -277,6 +277,20 @@ mutants! {
     DeadlineWithoutEntry = "deadline-without-entry",
     /// State machine: one replica forgets a command, but answers as if it had applied it.
     ApplyForgets = "apply-forgets",
+    /// Leader: resigns before its successor has all entries.
+    SuccessorNotAwaited = "successor-not-awaited",
+    /// Leader: accepts commands while it hands over.
+    CommandsDuringHandover = "commands-during-handover",
+    /// Leader: waits forever for a successor that does not catch up.
+    HandoverWithoutEnd = "handover-without-end",
+    /// Leader: hands over to a node that says that it cannot lead.
+    UnfitSuccessor = "unfit-successor",
+    /// Leader: stays although its disk hangs.
+    StuckLeaderStays = "stuck-leader-stays",
+    /// Leader: stays although its storage is full.
+    FullLeaderStays = "full-leader-stays",
+    /// Leader: stays although its state machines have halted.
+    HaltedLeaderStays = "halted-leader-stays",
     /// Keys: a node accepts a datagram although its tag is wrong.
     TagNotChecked = "tag-not-checked",
     /// Keys: a node accepts the same datagram again.

@@ -38,7 +38,9 @@ situations! {
     LeaderMetHigherTerm: "a leader learned of a higher term",
     QuorumLost: "a leader stepped down because it had lost contact with a quorum",
     SuccessorCampaigned: "a leader resigned and its successor campaigned immediately",
-    LeadershipHandedOver: "a leader gave up its leadership on request, and continued as a follower",
+    LeadershipHandedOver: "a leader resigned to a successor that had all its entries",
+    HandoverGivenUp: "a leader continued, because its successor did not catch up in time",
+    UnfitLeaderHandedOver: "a leader began to hand over because of its disk or its state machines",
     LowerTermAnswered: "AppendEntries of a lower term were refused",
 
     // Changes of the configuration.

@@ -36,6 +36,9 @@ impl World {
             sometimes(Situation::LeaderWokeAfterFailOver);
         }
         self.handle_all(endpoint)?;
+        if self.process(endpoint).is_some_and(|process| process.may_hand_over()) {
+            self.stability.unsettle();
+        }
         self.check_drops(endpoint)?;
         self.carry_out(endpoint)
     }
@@ -67,6 +70,7 @@ impl World {
         let now = self.now;
         let Place { clock, process: Some(process), .. } = &mut self.places[endpoint.place] else { return Ok(()) };
         let time = process.time(clock, now);
+        process.check_succession(time)?;
         process.end_step(time)?;
         self.plan_next_step(endpoint);
         Ok(())

@@ -140,6 +140,15 @@ impl World {
                 let endpoint = process.endpoint;
                 self.deliver(endpoint, Input::HandOver { request: RequestId(rng.next()) });
             }
+            FaultClass::Transfer => {
+                let successor = self.checkers.stores[rng.below(self.swarm.nodes as u64) as usize].node();
+                let (Some(process), Some(successor)) = (&mut self.places[place].process, successor) else {
+                    return Ok(false);
+                };
+                process.changes += 1;
+                let (endpoint, change) = (process.endpoint, Change::Lead(successor));
+                self.deliver(endpoint, Input::Change { request: RequestId(rng.next()), change });
+            }
             FaultClass::WrongClusterId => {
                 trouble.wrong_cluster_id = true;
                 self.restart(place, false)?;

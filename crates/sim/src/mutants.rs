@@ -51,6 +51,13 @@ pub fn home(mutant: Mutant) -> Home {
         Mutant::ChangeNotAwaited | Mutant::TenureFromAnswer | Mutant::TenureHandedOverAgain => {
             Home::Test("cargo test -p slimcluster-core --features mutants --test protocols -- mutant")
         }
+        // These mutants cost time or need a rare order of messages, so scripts look for them.
+        Mutant::SuccessorNotAwaited
+        | Mutant::CommandsDuringHandover
+        | Mutant::HandoverWithoutEnd
+        | Mutant::UnfitSuccessor => {
+            Home::Test("cargo test -p slimcluster-core --features mutants --test protocols -- mutant")
+        }
         // This mutant shows only if a late answer reaches a restarted process that has used the same number again.
         Mutant::NumbersBeginAgain => Home::Worlds(Profile::Churn),
         _ => Home::Worlds(Profile::General),

@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use slimcluster_core::machine::{Applied, Budget, Host, NewSnapshot};
+use slimcluster_core::machine::{Applied, Budget, Host, NewSnapshot, Waiting};
 use slimcluster_core::node::io::{Input, LinkId, Output, RequestId, Tenure};
 use slimcluster_core::node::message::PeerMessage;
 use slimcluster_core::node::{Node, NodeOptions};
@@ -31,6 +32,8 @@ use crate::workload::Operation;
 const SLICE_ENTRIES: usize = 16;
 /// If more steps in a row than this end with a deadline in the past, the node is stuck in a busy loop.
 const SPINS_MAX: u64 = 100;
+/// A leader pauses for 10 s after a failed attempt to hand over.
+const HANDS_OVER_WITHIN: Duration = Duration::from_secs(11);
 const SLICE_BYTES: usize = 16 * 1024;
 
 /// Longer frames are not decoded, because they cannot be answers to AppendEntries.
@@ -98,6 +101,11 @@ pub struct Process {
     pub stopped: bool,
     /// Steps in a row that ended with a deadline that had already passed.
     spins: u64,
+    /// The storage has said that it is full.
+    is_full: bool,
+    has_halted: bool,
+    /// Since when this leader should hand over, and how far its disk had come then.
+    unfit: Option<(Instant, Index)>,
 }
 
 impl Process {
@@ -154,6 +162,9 @@ impl Process {
             garbage: 0,
             stopped: false,
             spins: 0,
+            is_full: false,
+            has_halted: false,
+            unfit: None,
         })
     }
 
@@ -193,6 +204,11 @@ impl Process {
         {
             self.contacts.on_answer(term, sender, time);
         }
+        match &input {
+            Input::StorageFull(why) => self.is_full = why.is_some(),
+            Input::Applied(applied) => self.has_halted = matches!(applied.waiting, Some(Waiting::Halted(_))),
+            _ => {}
+        }
         self.node.handle(input);
     }
 
@@ -201,6 +217,27 @@ impl Process {
         let Some(raft) = self.node.raft() else { return Ok(()) };
         let leads = (raft.role() == raft::Role::Leader).then(|| raft.term());
         self.contacts.check(raft.id(), leads, (raft.configured_at(), raft.configuration()), time)
+    }
+
+    /// Whether this process leads, and has a reason to hand over that no broken peer has caused.
+    pub fn may_hand_over(&self) -> bool {
+        self.leads.is_some() && (self.is_full || self.node.is_handing_over())
+    }
+
+    /// Checks that a leader with a successor tries to hand over if it is full, has halted, or its disk hangs.
+    pub fn check_succession(&mut self, time: Instant) -> Verdict {
+        let Some(raft) = self.node.raft() else { return Ok(()) };
+        let is_troubled = self.is_full || self.has_halted;
+        let durable = if is_troubled { Index(0) } else { raft.durable_index() };
+        let should = raft.commit_index() > durable && raft.has_successor() && !self.node.is_handing_over();
+        self.unfit = should.then(|| self.unfit.filter(|(_, then)| *then == durable).unwrap_or((time, durable)));
+        let patience = if raft.fitness() == raft::Fitness::Unfit { HANDS_OVER_WITHIN } else { Duration::from_secs(1) };
+        if self.unfit.is_some_and(|(since, _)| time.since(since) > patience) {
+            let Process { is_full, has_halted, endpoint, .. } = self;
+            let detail = format!("n{} still leads; full: {is_full}, halted: {has_halted}", endpoint.place + 1);
+            return Err(Violation::of("an unfit leader hands over", detail));
+        }
+        Ok(())
     }
 
     /// Whether the leader tasks of this process may run now, as far as the process can tell.

@@ -109,6 +109,8 @@ fault_classes! {
     Strangers = "strangers", 2_000..12_000;
     /// The operator asks a node to give up the leadership.
     HandOver = "hand-over", 2_000..20_000;
+    /// The operator asks any node to make any node the leader.
+    Transfer = "transfer", 1_000..10_000;
 }
 
 impl FaultClass {

@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError};
 use slimcluster_core::NodeId;
 use slimcluster_core::coordination::Coordination;
 use slimcluster_core::machine::{BUILT_IN, CODEC_USER_MIN, Codec, MessagePack, Typed};
-use slimcluster_core::node::io::{Change, Meta};
+use slimcluster_core::node::io::{Change, Meta, Unchanged};
 use slimcluster_core::swim::TagError;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::StateMachine;
 use crate::builder::{ClusterBuilder, check_http};
 use crate::driver::{Request, Shared, Traced};
-use crate::error::{ChangeError, LeaveError, ReplicateError};
+use crate::error::{ChangeError, LeaveError, ReplicateError, TransferError};
 use crate::events::Events;
 use crate::replicated::Replicated;
 use crate::status::{Leader, Member, MemberState, Status};
@@ -315,18 +315,42 @@ impl Cluster {
         self.change(Change::Remove(node.id)).await
     }
 
-    async fn change(&self, change: Change) -> Result<(), ChangeError> {
-        self.ask(|answer| Request::Change { change, answer }).await
+    /// Makes the voter with this name the leader. Any node may ask. Returns when this node knows the new leader.
+    ///
+    /// Leader tasks get up to 3 s to end first. Commands do not fail: they wait some milliseconds for the new leader. A
+    /// leader that stops hands over by itself, so a deployment needs no call.
+    ///
+    /// # Errors
+    /// [`TransferError`] says whether the leadership may still move.
+    pub async fn transfer_leadership(&self, name: &str) -> Result<(), TransferError> {
+        let view = self.shared().view.load_full();
+        let is_meant = |id: &NodeId| view.configuration.get(*id).is_some_and(|node| node.name == name);
+        let voter = view.configuration.voters().find(is_meant);
+        let result = match voter {
+            Some(voter) => self.ask(|answer| Request::Change { change: Change::Lead(voter), answer }).await,
+            None if !view.status.ready => Err(Unchanged::Unavailable(view.status.why_no_leader())),
+            None => Err(Unchanged::Refused(format!("the voters are {}", view.status.voters.join(", ")))),
+        };
+        let name = name.to_owned();
+        result.map_err(|unchanged| match unchanged {
+            Unchanged::Refused(reason) => TransferError::Refused { name, reason },
+            Unchanged::Unavailable(reason) => TransferError::Unavailable { name, reason },
+            Unchanged::Unknown(reason) => TransferError::Unknown { name, reason },
+        })
     }
 
-    async fn ask(
+    async fn change(&self, change: Change) -> Result<(), ChangeError> {
+        self.ask(|answer| Request::Change { change, answer }).await.map_err(ChangeError::new)
+    }
+
+    pub(crate) async fn ask(
         &self,
-        request: impl FnOnce(oneshot::Sender<Result<(), String>>) -> Request,
-    ) -> Result<(), ChangeError> {
-        let stopping = || ChangeError { reason: "this node is stopping".to_owned() };
+        request: impl FnOnce(oneshot::Sender<Result<(), Unchanged>>) -> Request,
+    ) -> Result<(), Unchanged> {
+        let stopping = || "this node is stopping".to_owned();
         let (answer, answered) = oneshot::channel();
-        self.shared().inbox.push(request(answer)).map_err(|_| stopping())?;
-        answered.await.map_err(|_| stopping())?.map_err(|reason| ChangeError { reason })
+        self.shared().inbox.push(request(answer)).map_err(|_| Unchanged::Unavailable(stopping()))?;
+        answered.await.map_err(|_| Unchanged::Unknown(stopping()))?
     }
 
     /// Takes the work from this node, for example before maintenance: `/readyz` says no, and leadership and tasks move
@@ -338,7 +362,7 @@ impl Cluster {
     pub async fn drain(&self) -> Result<(), ChangeError> {
         let shared = self.shared();
         if shared.consensus {
-            self.ask(|answer| Request::HandOver { answer }).await?;
+            self.ask(|answer| Request::HandOver { answer }).await.map_err(ChangeError::new)?;
             let is_led_elsewhere = |status: &Status| status.leader.as_ref().is_some_and(|leader| !leader.is_self);
             let elected = timeout(shared.request_timeout, self.watch_status().wait_for(is_led_elsewhere)).await;
             elected.map_err(|_| ChangeError { reason: "no other node has become the leader: try again".to_owned() })?;
@@ -358,7 +382,9 @@ impl Cluster {
     pub async fn leave_cluster(&self) -> Result<(), LeaveError> {
         let (answer, left) = oneshot::channel();
         self.shared().inbox.push(Request::Leave { answer }).map_err(|_| LeaveError::ShuttingDown)?;
-        left.await.map_err(|_| LeaveError::ShuttingDown)?.map_err(|reason| LeaveError::Needed { reason })?;
+        left.await
+            .map_err(|_| LeaveError::ShuttingDown)?
+            .map_err(|why| LeaveError::Needed { reason: why.to_string() })?;
         self.stopped().await;
         Ok(())
     }

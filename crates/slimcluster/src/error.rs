@@ -36,6 +36,9 @@ pub enum Error {
     /// The voters or the nodes of the cluster were not changed.
     #[error(transparent)]
     Change(#[from] ChangeError),
+    /// The wanted node does not lead.
+    #[error(transparent)]
+    Transfer(#[from] TransferError),
     /// The storage or consensus of this node has failed. A restart may repair that.
     #[error("this node has stopped: {0}")]
     Failed(String),
@@ -340,6 +343,42 @@ impl ReadError {
 pub struct ChangeError {
     /// What would have happened, or what is missing.
     pub reason: String,
+}
+
+impl ChangeError {
+    pub(crate) fn new(why: io::Unchanged) -> Self {
+        ChangeError { reason: why.to_string() }
+    }
+}
+
+/// Why the leadership has not moved to a node.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TransferError {
+    /// The node is no voter that has caught up. The leader continues.
+    #[error("{name:?} cannot lead: {reason}")]
+    Refused {
+        /// The node that should lead.
+        name: String,
+        /// The reason, in plain words.
+        reason: String,
+    },
+    /// No leader was asked. Try again.
+    #[error("the leadership was not moved to {name:?}: {reason}")]
+    Unavailable {
+        /// The node that should lead.
+        name: String,
+        /// The reason, in plain words.
+        reason: String,
+    },
+    /// The leader did not answer in time. The leadership may still move.
+    #[error("{name:?} does not lead yet: {reason}")]
+    Unknown {
+        /// The node that should lead.
+        name: String,
+        /// The reason, in plain words.
+        reason: String,
+    },
 }
 
 /// Why the node did not leave the cluster. It continues as before.

@@ -80,7 +80,9 @@ pub use builder::ClusterBuilder;
 pub use cluster::{Cluster, StatusWatch};
 pub use consensus::Raft;
 pub use discovery::{Discover, Seeds};
-pub use error::{ChangeError, Error, LeaveError, ReadError, Refused, ReplicateError, Result, StartError, SubmitError};
+pub use error::{
+    ChangeError, Error, LeaveError, ReadError, Refused, ReplicateError, Result, StartError, SubmitError, TransferError,
+};
 pub use events::{Event, EventKind, Events};
 pub use hold::{Hold, Lost};
 pub use kv::{Entry, Kv, Write, WriteError};

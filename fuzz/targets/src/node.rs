@@ -226,6 +226,7 @@ impl Trial {
                     match_index,
                     received: match_index,
                     conflict: None,
+                    ..Default::default()
                 };
                 self.hear(draw, &raft_message(raft::Message::AppendEntriesResponse(response)));
             }
@@ -334,7 +335,8 @@ impl Trial {
                 let (round, match_index) = (draw.edgy(), Index(draw.edgy()));
                 let received = Index(match_index.0.saturating_add(draw.u8().into()));
                 let conflict = draw.bool().then(|| Conflict { rejected: Index(draw.edgy()), hint: id(draw) });
-                let response = AppendEntriesResponse { term, round, match_index, received, conflict };
+                let response =
+                    AppendEntriesResponse { term, round, match_index, received, conflict, ..Default::default() };
                 raft::Message::AppendEntriesResponse(response)
             }
             _ => raft::Message::Resign(Resign { term, successor: draw.bool(), ends_tenure: draw.bool() }),
@@ -381,7 +383,12 @@ impl Trial {
             }
             7 => {
                 let node = NodeId(u128::from(draw.u8() % 5));
-                let changes = [Change::KeepVoters(draw.u8().into()), Change::Remove(node), Change::Replace(node)];
+                let changes = [
+                    Change::KeepVoters(draw.u8().into()),
+                    Change::Remove(node),
+                    Change::Replace(node),
+                    Change::Lead(node),
+                ];
                 let change = changes[draw.below(3)];
                 if draw.bool() {
                     PeerMessage::Change { group, change }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::io::{Lane, Member, MemberState, Output, RequestId};
+use super::io::{Lane, Member, MemberState, Output, RequestId, Unchanged};
 use super::message::{Change, PeerMessage};
 use super::node::{ASK_AGAIN, Node};
 use super::reconcile::{Known, Presence, View};
@@ -59,6 +59,12 @@ pub(super) struct Refusal {
     pub(super) may_pass: bool,
 }
 
+impl Wish {
+    fn unanswered(&self, reason: String) -> Unchanged {
+        if self.asked.is_some() { Unchanged::Unknown(reason) } else { Unchanged::Unavailable(reason) }
+    }
+}
+
 impl Changes {
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.next_look
@@ -80,7 +86,7 @@ impl Node {
         if change == Change::Remove(self.identity.node) {
             self.leave(Some(request));
         } else if self.changes.wishes.len() >= WISHES_MAX {
-            let result = Err("too many changes are waiting: try again later".to_owned());
+            let result = Err(Unchanged::Unavailable("too many changes are waiting: try again later".to_owned()));
             self.outputs.push_back(Output::Changed { request, result });
         } else {
             self.wish(change, Purpose::Answer(request));
@@ -126,12 +132,12 @@ impl Node {
 
     pub(super) fn end_wishes(&mut self, reason: &str) {
         for wish in std::mem::take(&mut self.changes.wishes) {
-            let result = if self.is_fulfilled(wish.change) { Ok(()) } else { Err(reason.to_owned()) };
+            let result = if self.is_fulfilled(wish.change) { Ok(()) } else { Err(wish.unanswered(reason.to_owned())) };
             self.end_wish(&wish, result);
         }
     }
 
-    fn end_wish(&mut self, wish: &Wish, result: Result<(), String>) {
+    fn end_wish(&mut self, wish: &Wish, result: Result<(), Unchanged>) {
         let request = match wish.purpose {
             Purpose::Answer(request) => Some(request),
             Purpose::Stop => {
@@ -173,7 +179,7 @@ impl Node {
 
     fn follow_up(&mut self, mut wish: Wish) {
         if self.raft.is_none() {
-            return self.end_wish(&wish, Err("this node takes no part in a cluster".to_owned()));
+            return self.end_wish(&wish, Err(wish.unanswered("this node takes no part in a cluster".to_owned())));
         }
         if self.is_fulfilled(wish.change) {
             return self.end_wish(&wish, Ok(()));
@@ -183,7 +189,7 @@ impl Node {
                 (None, Some(raft)) => format!("there is no leader: {}", self.missing_voters(raft)),
                 _ => "the leader has not made the change yet, and may still make it".to_owned(),
             };
-            let reason = wish.reason.take().unwrap_or_else(late);
+            let reason = wish.reason.take().map_or_else(|| wish.unanswered(late()), Unchanged::Refused);
             return self.end_wish(&wish, Err(reason));
         }
         let is_due = wish.asked.is_none_or(|at| self.now.since(at) >= ASK_AGAIN);
@@ -204,7 +210,7 @@ impl Node {
             wish.reason = Some(reason);
             self.changes.wishes.push(wish);
         } else {
-            self.end_wish(&wish, Err(reason));
+            self.end_wish(&wish, Err(Unchanged::Refused(reason)));
         }
     }
 
@@ -214,6 +220,7 @@ impl Node {
             Change::KeepVoters(voters) => configuration.voters_wanted() == voters as usize,
             Change::Remove(node) => !configuration.contains(node),
             Change::Replace(node) => !configuration.is_voter(node),
+            Change::Lead(node) => self.leader.is_some_and(|leader| leader.id == node),
         }
     }
 
@@ -221,10 +228,18 @@ impl Node {
         let is_led = self.leader.is_some_and(|leader| leader.id == from);
         if change == Change::Remove(self.identity.node) && is_led {
             self.leave_for_an_operator();
-        } else if let Err(Refusal { reason, may_pass }) = self.fulfil(from, change) {
-            let message = PeerMessage::ChangeRefused { group: self.group, change, reason, may_pass };
-            self.links.send(from, Lane::Control, &message);
+        } else if let Err(refusal) = self.fulfil(from, change) {
+            self.refuse_change(from, change, refusal);
         }
+    }
+
+    pub(super) fn refuse_change(&mut self, asker: NodeId, change: Change, refusal: Refusal) {
+        if asker == self.identity.node {
+            return self.on_change_refused(asker, change, &refusal);
+        }
+        let Refusal { reason, may_pass } = refusal;
+        let message = PeerMessage::ChangeRefused { group: self.group, change, reason, may_pass };
+        self.links.send(asker, Lane::Control, &message);
     }
 
     fn leave_for_an_operator(&mut self) {
@@ -253,6 +268,7 @@ impl Node {
         let Some(view) = self.view() else { return Ok(()) };
         let next = view.fulfil(change)?;
         match change {
+            Change::Lead(node) => self.transfer_leadership(from, node)?,
             // The process itself must leave. Otherwise it would join again.
             Change::Remove(node) if node != from && view.is_present(node) => {
                 if node == self.identity.node {

@@ -92,7 +92,7 @@ pub enum Input {
     Read {
         request: RequestId,
     },
-    /// Asks for another configuration; answered by [`Output::Changed`].
+    /// Asks for another configuration or leader; answered by [`Output::Changed`].
     Change {
         request: RequestId,
         change: Change,
@@ -239,7 +239,7 @@ pub enum Output {
     /// Answers [`Input::Change`], [`Input::HandOver`] and [`Input::Leave`]: it is done, or the reason why it is not.
     Changed {
         request: RequestId,
-        result: Result<(), String>,
+        result: Result<(), Unchanged>,
     },
     /// The present tenure of this node, or `None` if it has none. When the time is up, the host ends the leader tasks,
     /// even if it hears no more from the node.
@@ -257,6 +257,19 @@ pub enum Output {
     Event(Event),
     /// The node has stopped. No output follows.
     Stopped,
+}
+
+/// Why a change is not done.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unchanged {
+    #[error("{0}")]
+    Refused(String),
+    /// No leader was asked for the change.
+    #[error("{0}")]
+    Unavailable(String),
+    /// A leader may still make the change.
+    #[error("{0}")]
+    Unknown(String),
 }
 
 /// The time in which this leader may run leader tasks.

@@ -100,7 +100,7 @@ pub enum Kind {
     Answer(u64, Option<Unanswered>),
 }
 
-/// A wish for another configuration. A node repeats it until its own log says so.
+/// A wish for another configuration or leader. A node repeats it until it sees the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Sets how many voters the leader should keep. 0: it leaves them alone.
@@ -108,6 +108,8 @@ pub enum Change {
     Remove(NodeId),
     /// This voter is about to stop and will not return. If another node can take its place, it should.
     Replace(NodeId),
+    /// This voter should be the leader.
+    Lead(NodeId),
 }
 
 /// The greeting of a node on a link. It counts as proof of the sender's id and cluster. Reports of other nodes do not.

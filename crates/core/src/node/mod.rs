@@ -49,6 +49,7 @@ mod roster;
 mod routing;
 mod status;
 mod stopping;
+mod succession;
 mod tenure;
 mod transfer;
 mod unanswered;

@@ -20,6 +20,7 @@ use super::proposals::Proposals;
 use super::reads::Reads;
 use super::roster::Roster;
 use super::stopping::Stopping;
+use super::succession::Succession;
 use super::tenure::Tenures;
 use super::transfer::Transfers;
 use super::warnings::Warnings;
@@ -120,6 +121,7 @@ pub struct Node {
     pub(super) transfers: Transfers,
     pub(super) changes: Changes,
     pub(super) tenures: Tenures,
+    pub(super) succession: Succession,
     pub(super) locks: Locks,
     /// Since when this node is [ready](super::io::Status::ready).
     pub(super) caught_up: Option<Instant>,
@@ -177,6 +179,7 @@ impl Node {
             transfers: Transfers::default(),
             changes: Changes::default(),
             tenures: Tenures::default(),
+            succession: Succession::default(),
             locks,
             caught_up: None,
             last_write: WriteSeq(0),
@@ -355,7 +358,7 @@ impl Node {
             Input::LeaderTasks => self.tenures.is_wanted = true,
             Input::TasksEnded => self.tenures.has_no_tasks = self.tenures.is_ending(),
             Input::TenureLost => self.tenures.lose(),
-            Input::HandOver { request } => self.hand_over(request),
+            Input::HandOver { request } => self.drain(request),
             Input::Shutdown => self.stop(false),
             Input::Leave { request } => self.leave(Some(request)),
         }
@@ -538,7 +541,9 @@ impl Node {
     /// When this leader must append an empty entry. Replicas learn the time only from entries, and deadlines must pass
     /// although no command comes. The next such entry waits until the last one is applied.
     fn next_tick(&self) -> Option<Instant> {
-        let raft = self.raft.as_ref().filter(|raft| self.applied >= raft.last().index)?;
+        let raft = self.raft.as_ref().filter(|raft| {
+            self.applied >= raft.last().index && !raft.leadership().is_some_and(|led| led.is_handing_over)
+        })?;
         let deadline = self.deadline.filter(|_| !mutant!(DeadlineWithoutEntry))?;
         raft.reaches(deadline.min(raft.log_time() + TICK_EVERY))
     }
@@ -586,13 +591,16 @@ impl Node {
         }
     }
 
-    pub(super) fn refusal(&self) -> Option<Refused> {
-        let cannot_apply = match &self.waiting {
+    pub(super) fn cannot_apply(&self) -> bool {
+        match &self.waiting {
             Some(Waiting::Halted(_)) => true,
             Some(Waiting::Unregistered(_)) => self.now.since(Instant::ZERO) >= REGISTERS_WITHIN,
             None => false,
-        };
-        if self.failure.is_some() || self.options.consensus.is_none() || cannot_apply {
+        }
+    }
+
+    pub(super) fn refusal(&self) -> Option<Refused> {
+        if self.failure.is_some() || self.options.consensus.is_none() || self.cannot_apply() {
             Some(Refused::Failed)
         } else if self.stopping.is_some_and(|stopping| !stopping.lets_work_end) {
             // While leader tasks and the holders of locks end their work, they may still save it.

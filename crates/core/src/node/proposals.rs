@@ -396,6 +396,11 @@ impl Proposals {
         }
     }
 
+    /// A refusal of the previous leader is no reason to let the next one wait.
+    pub(super) fn resume(&mut self) {
+        self.paused_until = Instant::ZERO;
+    }
+
     pub(super) fn link_lost(&mut self) {
         let lost = self.forwards.lose_all();
         self.break_up(lost);

@@ -85,6 +85,7 @@ impl View<'_> {
                 let next = self.configuration.clone().with_voters_wanted(voters);
                 Ok(Some(next).filter(|next| next != self.configuration))
             }
+            Change::Lead(_) => Ok(None),
             Change::Remove(node) if !self.configuration.contains(node) => Ok(None),
             Change::Remove(node) => {
                 let next = self.filled(Some(node), wanted.max(1), |_| true).map_err(|_| {

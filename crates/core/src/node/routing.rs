@@ -27,7 +27,7 @@ impl Node {
         self.drain_parts();
         self.keep_snapshot();
         self.look_after_tenure();
-        self.go_on_handing_over();
+        self.look_after_succession();
         self.go_on_stopping();
     }
 
@@ -287,6 +287,7 @@ impl Node {
         if let Some(leader) = leader.filter(|_| mutant!(EarlierCopyForgotten)) {
             self.proposals.settle(leader.term);
         }
+        self.proposals.resume();
         self.reads.reset();
         self.session_asked = None;
         self.unannounced.iter_mut().for_each(|(_, asked)| *asked = None);

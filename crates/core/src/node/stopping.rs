@@ -19,6 +19,8 @@ pub(super) struct Stopping {
     pub(super) lets_work_end: bool,
     /// This voter will not return, so another node should take its vote first.
     gives_vote: bool,
+    /// This node has tried to hand the leadership over.
+    hands_over: bool,
     resigned: bool,
     pub(super) said_goodbye: bool,
 }
@@ -41,6 +43,7 @@ impl Node {
             since: self.now,
             lets_work_end: true,
             gives_vote: !self.options.returns && has_heir,
+            hands_over: false,
             resigned: self.raft.is_none(),
             said_goodbye: self.swim.is_none(),
         });
@@ -78,11 +81,17 @@ impl Node {
         }
         self.stopping = Some(stopping);
         let waited = self.now.since(stopping.since);
-        if !stopping.resigned && (self.proposals.is_idle() && self.reads.is_idle() || waited >= DRAIN_FOR) {
-            if let Some(raft) = self.raft.as_mut().filter(|_| self.deadline.is_some()) {
+        if !stopping.hands_over && (self.proposals.is_idle() && self.reads.is_idle() || waited >= DRAIN_FOR) {
+            self.stopping = Some(Stopping { hands_over: true, ..stopping });
+            self.hand_over();
+            if let Some(raft) = self.raft.as_mut().filter(|raft| self.deadline.is_some() && !raft.has_successor()) {
                 // The next leader continues from the time of the last entry.
                 raft.tick(self.now);
             }
+            self.go_on_handing_over();
+            stopping = self.stopping.unwrap_or(stopping);
+        }
+        if stopping.hands_over && !stopping.resigned && !self.is_handing_over() {
             self.feed_raft(raft::Input::Resign { is_final: true });
             stopping.resigned = true;
             self.stopping = Some(stopping);

@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use super::io::{Output, RequestId, Tenure};
+use super::io::{Output, Tenure};
 use super::node::Node;
 use crate::mutants::mutant;
 use crate::raft::{self, Leadership, Raft};
@@ -33,8 +33,6 @@ pub(super) struct Tenures {
     ends_by: Option<Instant>,
     /// All tasks of a stopping leader have ended.
     pub(super) has_no_tasks: bool,
-    /// The operator wants another node to lead. The host waits for the results.
-    handovers: Vec<RequestId>,
 }
 
 impl Tenures {
@@ -58,6 +56,7 @@ impl Node {
         self.outputs.push_back(Output::Tenure(next));
         if before.is_none() {
             sometimes(Situation::TenureBegan);
+            (self.tenures.ends_by, self.tenures.has_no_tasks) = (None, false);
         }
         let Some(before) = before.filter(|_| next.is_none()) else { return };
         let leadership = self.raft.as_ref().and_then(Raft::leadership);
@@ -104,40 +103,10 @@ impl Node {
     }
 
     fn ends_tenure(&self) -> bool {
-        self.stopping.is_some() || !self.tenures.handovers.is_empty()
+        self.stopping.is_some() || self.is_handing_over()
     }
 
-    /// Gives the leadership to another node, once the leader tasks have ended. This node continues as a follower, and
-    /// leads again only if no other node does.
-    pub(super) fn hand_over(&mut self, request: RequestId) {
-        let configuration = self.raft.as_ref().map(Raft::configuration);
-        let mut others = configuration.into_iter().flat_map(|found| found.voters()).filter(|voter| *voter != self.id());
-        if self.raft.as_ref().and_then(Raft::leadership).is_some() && !others.any(|voter| self.is_in_contact(voter)) {
-            let result = Err("no other voter answers, so this node must lead".to_owned());
-            return self.outputs.push_back(Output::Changed { request, result });
-        }
-        self.tenures.handovers.push(request);
-    }
-
-    pub(super) fn go_on_handing_over(&mut self) {
-        if self.tenures.handovers.is_empty() {
-            return;
-        }
-        if self.raft.as_ref().and_then(Raft::leadership).is_some() {
-            // A node that stops gives up the leadership, too.
-            if self.stopping.is_some() || !self.has_ended_tenure() {
-                return;
-            }
-            sometimes(Situation::LeadershipHandedOver);
-        }
-        self.feed_raft(raft::Input::LetOthersLead);
-        self.drain_parts();
-        let answers = std::mem::take(&mut self.tenures.handovers);
-        self.outputs.extend(answers.into_iter().map(|request| Output::Changed { request, result: Ok(()) }));
-        (self.tenures.ends_by, self.tenures.has_no_tasks) = (None, false);
-    }
-
-    /// Ends the tenure of a stopping leader. Returns false while tasks still run. They know that they must end.
+    /// Ends the tenure of a leader that stops or hands over. Returns false while tasks still run.
     pub(super) fn has_ended_tenure(&mut self) -> bool {
         let Some(current) = self.tenures.current else { return true };
         let ends_by = *self.tenures.ends_by.get_or_insert(self.now + TASKS_END_WITHIN);

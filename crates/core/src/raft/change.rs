@@ -19,7 +19,7 @@ impl Leader {
         let configuration = state.log.configuration();
         // Voters that do not have the latest configuration yet would count another quorum.
         let is_settled = !configuration.is_joint() && state.log.configured_at().index <= state.commit();
-        if !self.has_opened(state) || !is_settled && !mutant!(ChangeNotAwaited) {
+        if self.handover.is_some() || !self.has_opened(state) || !is_settled && !mutant!(ChangeNotAwaited) {
             return Ok(Err(ChangeError::Busy));
         }
         let first = configuration.settled().towards(next);
@@ -51,7 +51,7 @@ impl Leader {
         let is_in_contact = state.now - progress.contact() < state.options.election_timeout_max;
         let has_all = progress.is_replicating() && progress.match_index() >= self.settled_before;
         let is_caught_up = is_in_contact && has_all;
-        Some(PeerState { contact: progress.contact(), is_caught_up })
+        Some(PeerState { contact: progress.contact(), is_caught_up, fitness: progress.fitness })
     }
 
     /// Ends the replication to removed nodes that are silent. A removed node that still answers gets further entries,

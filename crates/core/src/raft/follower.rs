@@ -150,7 +150,7 @@ pub(super) fn on_resign(state: &mut State, from: NodeId, message: &Resign) -> Tr
     }
     state.release();
     state.restart_election_timer();
-    if message.successor && state.may_campaign() && !state.is_reluctant {
+    if message.successor && state.may_campaign() {
         sometimes(Situation::SuccessorCampaigned);
         return Transition::Campaign { released: true };
     }

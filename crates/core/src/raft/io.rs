@@ -1,6 +1,6 @@
 //! The inputs and outputs of a Raft group, as plain data. A [`Run`] has consecutive log entries of one term.
 
-use super::message::Message;
+use super::message::{Fitness, Message};
 use crate::storage::{Baseline, Fetched, LogSummary};
 use crate::{HardState, Index, Instant, NodeId, Run, RunKind, Term, WriteSeq};
 
@@ -37,13 +37,16 @@ pub enum Input {
     PeerDisconnected(NodeId),
     /// A hint that the named node no longer leads.
     LeaderGone(NodeId),
-    /// A leader steps down and names a successor.
+    /// A leader steps down now, and names a successor if it can.
     Resign {
         /// The process is stopping. This node never starts an election again.
         is_final: bool,
     },
-    /// From now on, this node leads only if no other one does. A leader steps down.
-    LetOthersLead,
+    /// A leader brings this voter, or any, to its last entry and resigns to it. Meanwhile it refuses proposals. If that
+    /// takes longer than an election timeout, it continues to lead.
+    HandOver(Option<NodeId>),
+    /// How well this node could lead from now on.
+    Fitness(Fitness),
 }
 
 /// Everything that a group asks its caller to do. Execute the outputs in order, without waiting for their results.
@@ -104,11 +107,12 @@ pub struct LeaderInfo {
 /// A leadership, as its leader knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
-    /// The first entry of this leader.
+    /// The first entry of this leader, or its first one after a transfer of leadership has failed.
     pub opening: Index,
     pub elected: Instant,
     /// When the last round of messages began that a quorum has answered. At that time, no other leader was elected yet.
     pub heard: Option<Instant>,
+    pub is_handing_over: bool,
 }
 
 /// Identifies a read. The caller chooses it.
@@ -156,6 +160,7 @@ pub struct PeerState {
     pub contact: Instant,
     /// The node answers, and its disk has everything that was committed at the last heartbeat but one.
     pub is_caught_up: bool,
+    pub fitness: Fitness,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
+use super::handover::Handover;
 use super::io::{DropReason, Fatal, Leadership, ProposeError, ReadError, ReadId};
 use super::log::{Lookup, within};
-use super::message::{AppendEntries, AppendEntriesResponse, Message, Resign};
+use super::message::{AppendEntries, AppendEntriesResponse, Message};
 use super::progress::{Allowance, Progress};
 use super::quorum;
 use super::raft::Transition;
@@ -30,6 +31,7 @@ pub(super) struct Leader {
     /// When the last round began that a quorum has answered.
     heard: Option<Instant>,
     pub(super) has_ended_tenure: bool,
+    pub(super) handover: Option<Handover>,
     heartbeat_due: Instant,
     /// The index of the no-op with which this leader began its term. Until this no-op is committed, the leader may not
     /// know about all committed entries (paper 5.4.2, 8).
@@ -59,6 +61,7 @@ impl Leader {
             unheard: VecDeque::from([(1, state.now)]),
             heard: None,
             has_ended_tenure: false,
+            handover: None,
             heartbeat_due: state.now + state.options.heartbeat_interval,
             opening: last.index.next(),
             // A new leader does not know yet what is committed, so no peer counts as caught up.
@@ -78,10 +81,15 @@ impl Leader {
             // Any tenure in between would have left an entry of a later term.
             let is_handed_over =
                 state.tenure_ended == Some(last.term) || mutant!(TenureHandedOverAgain) && state.tenure_ended.is_some();
-            let opening = Opening { tenure: state.options.election_timeout_max, is_handed_over };
-            leader.append_noop(state, opening.encode())?;
+            leader.open(state, is_handed_over)?;
         }
         Ok(leader)
+    }
+
+    /// Appends the entry whose index is the token of the next tenure.
+    pub(super) fn open(&mut self, state: &mut State, is_handed_over: bool) -> Result<(), Fatal> {
+        self.opening = self.last(state).index.next();
+        self.append_noop(state, Opening { tenure: state.options.election_timeout_max, is_handed_over }.encode())
     }
 
     pub(super) fn append_noop(&mut self, state: &mut State, payload: Bytes) -> Result<(), Fatal> {
@@ -89,7 +97,12 @@ impl Leader {
     }
 
     pub(super) fn leadership(&self) -> Leadership {
-        Leadership { opening: self.opening, elected: self.began.0, heard: self.heard }
+        Leadership {
+            opening: self.opening,
+            elected: self.began.0,
+            heard: self.heard,
+            is_handing_over: self.handover.is_some(),
+        }
     }
 
     fn begin_round(&mut self, now: Instant) {
@@ -106,6 +119,9 @@ impl Leader {
     pub(super) fn propose(&mut self, state: &mut State, run: Run) -> Result<LogId, Refusal> {
         if matches!(run.kind(), RunKind::Noop | RunKind::Configuration) {
             return Err(Refusal::Proposal(ProposeError::Kind(run.kind())));
+        }
+        if self.handover.is_some() && !mutant!(CommandsDuringHandover) {
+            return Err(Refusal::Proposal(ProposeError::NotLeader { leader: None }));
         }
         let (bytes, bytes_max) = (run.payload_bytes(), state.options.entry_bytes_max);
         if let Some(bytes) = run.entries().map(|entry| entry.payload.len()).find(|bytes| *bytes > bytes_max) {
@@ -143,6 +159,7 @@ impl Leader {
             return state.drop_part(DropReason::Unexpected);
         }
         progress.on_answer(state.now, response.round, response.received);
+        progress.fitness = response.fitness;
         // A refusal that does not raise `match_index` must not complete a probe. After one lost message, the follower
         // refuses all later ones. If each refusal completed a probe, all these messages would be sent again each time.
         if response.conflict.is_none() || response.match_index > progress.match_index() {
@@ -209,26 +226,6 @@ impl Leader {
                 send(state, to, progress, self.round, first.prev(), fitting);
             }
         }
-    }
-
-    /// Steps down permanently. The successor is the reachable voter with the highest match index.
-    pub(super) fn resign(&mut self, state: &mut State) -> Result<Transition, Fatal> {
-        self.flush(state)?;
-        let configuration = state.log.configuration();
-        let is_fit = |id: &NodeId, progress: &Progress| {
-            let is_fresh = state.now - progress.contact() < state.options.election_timeout_min;
-            configuration.is_voter(*id) && progress.is_replicating() && is_fresh
-        };
-        let fit = self.peers.iter().filter(|(id, progress)| is_fit(id, progress));
-        let successor = fit.max_by_key(|(_, progress)| progress.match_index()).map(|(&id, _)| id);
-        for &to in self.peers.keys() {
-            let resign =
-                Resign { term: state.term(), successor: successor == Some(to), ends_tenure: self.has_ended_tenure };
-            state.send(to, Message::Resign(resign));
-        }
-        state.release();
-        state.restart_election_timer();
-        Ok(Transition::Follow)
     }
 
     /// Ends the leadership. Accepted entries stay in the log. The next leader commits or replaces them.

@@ -116,7 +116,7 @@ pub struct AppendEntries {
     pub runs: Vec<Run>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppendEntriesResponse {
     pub term: Term,
     /// The highest round that the follower has received in this term.
@@ -126,6 +126,18 @@ pub struct AppendEntriesResponse {
     /// Up to this index, the follower's log is equal to the leader's, durable or not.
     pub received: Index,
     pub conflict: Option<Conflict>,
+    pub fitness: Fitness,
+}
+
+/// How well a node could lead. Every voter campaigns if there is no leader, but the fit ones do so first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fitness {
+    /// The node is stopping, or its disk or its state machines do not work. No leader hands over to it.
+    Unfit,
+    /// An operator has taken the work from the node.
+    Reluctant,
+    #[default]
+    Fit,
 }
 
 /// The refusal of an AppendEntries whose `prev` is not in the follower's log.

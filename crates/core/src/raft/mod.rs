@@ -16,6 +16,7 @@
 //! | Rules for Servers: all | `raft` (adopts higher terms), `state` (applies entries) |
 //! | Rules for Servers: followers, candidates, leaders | `follower`, `candidate`, `leader` |
 //! | Thesis, chapter 4: changes of the configuration | `configuration`, `change` |
+//! | Thesis 3.10: transfer of leadership | `handover` |
 //! | Figure 3, as far as one node can check it alone | `invariants` |
 //!
 //! # Beyond Figure 2
@@ -40,7 +41,7 @@
 //!
 //! * The transfer of snapshots. Raft only says which peer needs one ([`Output::OfferSnapshot`]).
 //! * The choice of voters. The caller decides on it, and Raft carries it out ([`Raft::change`]).
-//! * Leases, priorities, and leadership transfer, except to a successor of a leader that resigns ([`Input::Resign`]).
+//! * Priorities of nodes.
 //! * Any knowledge of SWIM. A hint that the leader is gone ([`Input::LeaderGone`]) only shortens the wait before an
 //!   election.
 
@@ -64,6 +65,7 @@ mod candidate;
 mod leader;
 
 mod change;
+mod handover;
 
 mod progress;
 
@@ -86,7 +88,7 @@ pub use io::{
     RecoveredLog, Role,
 };
 pub use message::{
-    AppendEntries, AppendEntriesResponse, Conflict, Message, PreVote, PreVoteResponse, RequestVote,
+    AppendEntries, AppendEntriesResponse, Conflict, Fitness, Message, PreVote, PreVoteResponse, RequestVote,
     RequestVoteResponse, Resign,
 };
 pub use options::{Options, OptionsError};

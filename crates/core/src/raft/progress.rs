@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::message::Fitness;
 use super::options::Options;
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
@@ -35,6 +36,7 @@ pub(super) struct Progress {
     commit_sent: Index,
     /// How often the window was considered lost since the peer last had all entries. Each loss doubles the next wait.
     windows_lost: u32,
+    pub(super) fitness: Fitness,
 }
 
 #[derive(Debug)]
@@ -85,6 +87,7 @@ impl Progress {
             round_sent: 0,
             commit_sent: Index(0),
             windows_lost: 0,
+            fitness: Fitness::Fit,
         }
     }
 

@@ -13,7 +13,7 @@ use super::io::{
     RecoveredLog, Role,
 };
 use super::leader::{Leader, Refusal};
-use super::message::{AppendEntriesResponse, Message};
+use super::message::{AppendEntriesResponse, Fitness, Message};
 use super::options::Options;
 use super::state::State;
 use crate::mutants::mutant;
@@ -117,6 +117,15 @@ impl Raft {
         }
     }
 
+    /// Whether this node leads, and another voter could take over soon.
+    pub fn has_successor(&self) -> bool {
+        matches!(&self.part, Part::Leader(leader) if leader.successor(&self.state, None).is_some())
+    }
+
+    pub fn fitness(&self) -> Fitness {
+        self.state.fitness()
+    }
+
     /// This leader had a tenure, and has ended it. When it resigns, its successor need not wait.
     pub fn end_tenure(&mut self) {
         if let Part::Leader(leader) = &mut self.part {
@@ -171,11 +180,13 @@ impl Raft {
             self.guarded(self.state.now, |raft| {
                 if let Part::Leader(leader) = &mut raft.part {
                     leader.flush(&mut raft.state)?;
-                    if leader.is_deposed(&raft.state) {
+                    let transition = if leader.is_deposed(&raft.state) {
                         sometimes(Situation::LeaderRemoved);
-                        let transition = leader.resign(&mut raft.state)?;
-                        raft.transit(transition)?;
-                    }
+                        leader.resign(&mut raft.state, None)?
+                    } else {
+                        leader.go_on_handing_over(&mut raft.state)?
+                    };
+                    raft.transit(transition)?;
                 }
                 raft.state.flush();
                 Ok(())
@@ -384,16 +395,13 @@ impl Raft {
                 }
             }
             (Input::PeerConnected(_) | Input::PeerDisconnected(_) | Input::LeaderGone(_), _) => {}
-            (Input::LetOthersLead, part) => {
-                state.is_reluctant = true;
-                if let Part::Leader(leader) = part {
-                    return leader.resign(state);
-                }
-            }
+            (Input::Fitness(fitness), _) => state.set_fitness(fitness),
+            (Input::HandOver(to), Part::Leader(leader)) => leader.hand_over(state, to),
+            (Input::HandOver(_), _) => {}
             (Input::Resign { is_final }, part) => {
                 state.has_resigned |= is_final;
                 return match part {
-                    Part::Leader(leader) => leader.resign(state),
+                    Part::Leader(leader) => leader.resign(state, None),
                     _ => Ok(Transition::Follow),
                 };
             }
@@ -483,9 +491,7 @@ impl Raft {
             Message::RequestVote(_) => follower::refuse_or_grant(state, from, false),
             Message::AppendEntries(_) => {
                 sometimes(Situation::LowerTermAnswered);
-                let term = state.term();
-                let response =
-                    AppendEntriesResponse { term, round: 0, match_index: Index(0), received: Index(0), conflict: None };
+                let response = AppendEntriesResponse { term: state.term(), ..AppendEntriesResponse::default() };
                 state.send(from, Message::AppendEntriesResponse(response));
             }
             _ => state.drop_part(DropReason::Stale),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::io::{DropReason, Fatal, LeaderInfo, Output, ReadId, RecoveredLog};
 use super::log::{Log, Lookup};
-use super::message::{AppendEntriesResponse, Conflict, Message};
+use super::message::{AppendEntriesResponse, Conflict, Fitness, Message};
 use super::options::Options;
 use super::watermark::Watermark;
 use crate::mutants::mutant;
@@ -33,8 +33,7 @@ pub(super) struct State {
     pub(super) wall_time: WallTime,
     pub(super) log: Log,
     pub(super) has_resigned: bool,
-    /// This node leads only if no other one does.
-    pub(super) is_reluctant: bool,
+    fitness: Fitness,
     /// The last leader that ended its tenure before it resigned.
     pub(super) tenure_ended: Option<Term>,
 
@@ -134,7 +133,7 @@ impl State {
             wall_time: WallTime(0),
             tenure_ended: None,
             has_resigned: false,
-            is_reluctant: false,
+            fitness: Fitness::Fit,
             rng: Random::new(rng_seed),
             election_deadline: now,
             contact: None,
@@ -253,9 +252,19 @@ impl State {
         self.election_deadline = self.now + self.rng.duration(min, max) + self.reluctance();
     }
 
-    /// All other nodes campaign before a reluctant one does.
+    pub(super) fn fitness(&self) -> Fitness {
+        self.fitness
+    }
+
+    /// The leader learns of the change immediately, because it may be about to choose a successor.
+    pub(super) fn set_fitness(&mut self, fitness: Fitness) {
+        self.fitness = fitness;
+        self.acknowledgement.is_due = true;
+    }
+
+    /// The fit nodes campaign before the others do.
     fn reluctance(&self) -> Duration {
-        if self.is_reluctant { self.options.election_timeout_max } else { Duration::ZERO }
+        if self.fitness < Fitness::Fit { self.options.election_timeout_max } else { Duration::ZERO }
     }
 
     /// Starts the next election earlier after a hint that the leader is gone. Other nodes refuse to vote until
@@ -372,7 +381,8 @@ impl State {
         let conflict =
             refused.map(|prev| Conflict { rejected: prev.index, hint: self.log.last_not_above(prev.term, prev.index) });
         let received = self.acknowledgement.proved.max(match_index);
-        let response = AppendEntriesResponse { term: self.term(), round, match_index, received, conflict };
+        let response =
+            AppendEntriesResponse { term: self.term(), round, match_index, received, conflict, fitness: self.fitness };
         self.send(leader, Message::AppendEntriesResponse(response));
     }
 

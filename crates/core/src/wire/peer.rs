@@ -17,7 +17,7 @@ use crate::node::message::{
     self, Change, Forward, ForwardOutcome, ForwardResponse, Hello, PeerMessage, Piece, Refusal,
 };
 use crate::node::messages::{PIECE_BYTES_MAX, TOPIC_BYTES_MAX, Unanswered};
-use crate::raft::{self, AppendEntries, AppendEntriesResponse, Conflict};
+use crate::raft::{self, AppendEntries, AppendEntriesResponse, Conflict, Fitness};
 use crate::storage::Baseline;
 use crate::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, Tags, is_plain};
 use crate::types::COUNTER_MAX;
@@ -238,6 +238,16 @@ struct AppendEntriesResponseRecord {
     conflict: Option<ConflictRecord>,
     #[prost(uint64, tag = "6")]
     received: u64,
+    /// A position in [`FITNESSES`].
+    #[prost(uint32, tag = "7")]
+    #[serde(skip_serializing_if = "is_default")]
+    fitness: u32,
+}
+
+const FITNESSES: [Fitness; 3] = [Fitness::Fit, Fitness::Reluctant, Fitness::Unfit];
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -337,7 +347,7 @@ struct SnapshotPieceRecord {
 struct ChangeRecord {
     #[prost(uint64, tag = "1")]
     group: u64,
-    // Exactly one of the next three fields is set.
+    // Exactly one of the next four fields is set.
     #[prost(uint32, optional, tag = "2")]
     voters: Option<u32>,
     #[prost(bytes = "vec", tag = "3")]
@@ -346,6 +356,9 @@ struct ChangeRecord {
     #[prost(bytes = "vec", tag = "4")]
     #[serde(with = "hex")]
     replace: Vec<u8>,
+    #[prost(bytes = "vec", tag = "7")]
+    #[serde(with = "hex", skip_serializing_if = "is_default")]
+    lead: Vec<u8>,
     /// Why the change is refused.
     #[prost(string, tag = "5")]
     reason: String,
@@ -436,16 +449,18 @@ fn change_record(group: GroupId, change: &Change) -> ChangeRecord {
     match change {
         Change::KeepVoters(voters) => ChangeRecord { voters: Some(*voters), ..record },
         Change::Remove(node) => ChangeRecord { remove: node.to_bytes().to_vec(), ..record },
+        Change::Lead(node) => ChangeRecord { lead: node.to_bytes().to_vec(), ..record },
         Change::Replace(node) => ChangeRecord { replace: node.to_bytes().to_vec(), ..record },
     }
 }
 
 fn change(record: &ChangeRecord) -> Option<Change> {
     let node = |bytes: &[u8]| Some(NodeId::from_bytes(bytes.try_into().ok()?));
-    match (record.voters, &record.remove[..], &record.replace[..]) {
-        (Some(voters), [], []) => Some(Change::KeepVoters(voters)),
-        (None, remove, []) => node(remove).map(Change::Remove),
-        (None, [], replace) => node(replace).map(Change::Replace),
+    match (record.voters, &record.remove[..], &record.replace[..], &record.lead[..]) {
+        (Some(voters), [], [], []) => Some(Change::KeepVoters(voters)),
+        (None, remove, [], []) => node(remove).map(Change::Remove),
+        (None, [], replace, []) => node(replace).map(Change::Replace),
+        (None, [], [], lead) => node(lead).map(Change::Lead),
         _ => None,
     }
 }
@@ -476,6 +491,7 @@ fn raft_record(group: u64, message: &raft::Message) -> Kind {
             match_index: m.match_index.0,
             conflict: m.conflict.as_ref().map(|c| ConflictRecord { rejected: c.rejected.0, hint: c.hint.into() }),
             received: m.received.0,
+            fitness: FITNESSES.iter().take_while(|fitness| **fitness != m.fitness).count() as u32,
         }),
         raft::Message::Resign(raft::Resign { term, successor, ends_tenure }) => {
             Kind::Resign(ResignRecord { group, term: term.0, successor: *successor, ends_tenure: *ends_tenure })
@@ -547,6 +563,7 @@ fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
                 round: m.round,
                 match_index: Index(m.match_index),
                 received: Index(m.received),
+                fitness: *FITNESSES.get(m.fitness as usize)?,
                 conflict: match m.conflict {
                     Some(c) => Some(Conflict { rejected: Index(c.rejected), hint: log_id(c.hint)? }),
                     None => None,

@@ -97,3 +97,12 @@ pub fn run_scripts<R: goldenscript::Runner>(folder: &str, new: impl Fn() -> R) {
         goldenscript::run(&mut new(), &script).unwrap();
     }
 }
+
+/// Each test must fail with its mutant.
+#[cfg(feature = "mutants")]
+pub fn assert_caught(cases: &[(slimcluster_core::mutants::Mutant, fn())]) {
+    for (mutant, test) in cases {
+        let _planted = slimcluster_core::mutants::plant(Some(*mutant));
+        assert!(std::panic::catch_unwind(test).is_err(), "{mutant} survives");
+    }
+}

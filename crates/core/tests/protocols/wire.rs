@@ -113,6 +113,7 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
                 match_index: Index(5),
                 received: Index(6),
                 conflict: Some(raft::Conflict { rejected: Index(7), hint: LogId::new(Term(1), Index(6)) }),
+                ..Default::default()
             })),
         ),
         ("resign", raft(raft::Message::Resign(raft::Resign { term: Term(3), successor: true, ends_tenure: false }))),

@@ -202,6 +202,7 @@ mod tests {
             match_index: Index(2),
             received: Index(2),
             conflict: None,
+            ..Default::default()
         };
         write(&mut store, std::slice::from_ref(&entry), false);
         assert!(!says(&store, Message::AppendEntriesResponse(response.clone())));

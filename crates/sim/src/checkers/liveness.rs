@@ -62,7 +62,7 @@ pub struct Majority<'a> {
 /// * The leader reaches a quorum, but not the whole majority. Raft lets it stay leader, so the nodes that it does not
 ///   reach have no leader. If its quorum includes other broken nodes, possibly nothing commits.
 /// * The leader's disk or processor is slow. It stays leader as long as it sends heartbeats, and nodes that lag behind
-///   serve reads late. This exception is needed until slow leaders step down, which is not built yet.
+///   serve reads late. It hands over only if its disk lags by a whole election timeout.
 ///
 /// Returns a reason why the majority does not work yet.
 pub fn missing(processes: &[Option<&Process>], majority: &Majority<'_>) -> Option<String> {
@@ -187,6 +187,11 @@ pub struct Stability {
 impl Stability {
     pub fn settle(&mut self, leader: NodeId, term: Term) {
         self.settled = Some((leader, term));
+    }
+
+    /// The leader has a reason of its own to hand over.
+    pub fn unsettle(&mut self) {
+        self.settled = None;
     }
 
     pub fn is_settled(&self) -> bool {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use slimcluster_core::Index;
-use slimcluster_core::node::io::{Outcome, Refused, RequestId};
+use slimcluster_core::node::io::{Outcome, Refused, RequestId, Unchanged};
 use slimcluster_core::node::messages::Unanswered;
 use tokio::sync::oneshot;
 
@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 pub(super) struct Answers {
     pub submits: Pending<Outcome>,
     pub reads: Pending<Result<Index, Refused>>,
-    pub changes: Pending<Result<(), String>>,
+    pub changes: Pending<Result<(), Unchanged>>,
     pub requests: Pending<Result<Bytes, Unanswered>>,
 }
 

@@ -39,11 +39,11 @@ pub(crate) enum Request {
     /// Change the configuration.
     Change {
         change: Change,
-        answer: oneshot::Sender<Result<(), String>>,
+        answer: oneshot::Sender<Result<(), io::Unchanged>>,
     },
     /// Give the leadership to another node.
     HandOver {
-        answer: oneshot::Sender<Result<(), String>>,
+        answer: oneshot::Sender<Result<(), io::Unchanged>>,
     },
     /// Save the state now.
     TakeSnapshot,
@@ -83,7 +83,7 @@ pub(crate) enum Request {
     },
     /// Leave the cluster permanently, then stop.
     Leave {
-        answer: oneshot::Sender<Result<(), String>>,
+        answer: oneshot::Sender<Result<(), io::Unchanged>>,
     },
     /// Stop cleanly, and tell the other nodes.
     Shutdown,
@@ -122,7 +122,7 @@ impl Request {
             Request::Resubmit { id, answer } => drop(answer.send(Outcome::Unknown { id })),
             Request::Read { answer } => drop(answer.send(Err(io::Refused::ShuttingDown))),
             Request::Change { answer, .. } | Request::HandOver { answer } | Request::Leave { answer } => {
-                drop(answer.send(Err("this node is stopping".to_owned())))
+                drop(answer.send(Err(io::Unchanged::Unavailable("this node is stopping".to_owned()))))
             }
             _ => {}
         }

@@ -39,6 +39,12 @@ struct Name {
     name: String,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Successor {
+    to: String,
+}
+
 /// Without a name, a request is about the node that gets it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -53,6 +59,7 @@ impl Cluster {
     ///
     /// * `POST /admin/voters?target=N`: like [`Cluster::set_voters`]. 200, or 409 with the reason.
     /// * `POST /admin/remove?name=NAME`: like [`Cluster::remove`]. 200, or 409 with the reason.
+    /// * `POST /admin/transfer?to=NAME`: like [`Cluster::transfer_leadership`]. 200, 409, 503 or 504.
     /// * `POST /admin/drain?name=NAME`: like [`Cluster::drain`] on that node. 200, or 409 with the reason.
     /// * `POST /admin/snapshot?name=NAME`: that node saves its state now. 200 with the log position and the size, or
     ///   202 if that takes longer than [`request_timeout`](crate::ClusterBuilder::request_timeout).
@@ -65,13 +72,16 @@ impl Cluster {
     /// from the key of the cluster. Over plain HTTP, everybody on the way can read it. Without a key, only clients on
     /// this host get an answer. A proxy on this host must not pass these paths on, unless it sets `x-forwarded-for`.
     pub fn admin_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
-        let [resized, removed, drained, saved] = [(); 4].map(|()| self.clone());
+        let [resized, removed, moved, drained, saved] = [(); 5].map(|()| self.clone());
         let resize = |Query(Target { target }): Query<Target>| async move {
             let changed = resized.set_voters(target).await;
             changed.map(|()| Json(json!({ "target": target })))
         };
         let remove = |Query(Name { name }): Query<Name>| async move {
             removed.remove(&name).await.map(|()| Json(json!({ "removed": name })))
+        };
+        let transfer = |Query(Successor { to }): Query<Successor>| async move {
+            moved.transfer_leadership(&to).await.map(|()| Json(json!({ "leader": to })))
         };
         let drain = || async move { drained.drain().await.map(|()| Json(json!({ "drained": drained.node_name() }))) };
         let this = self.clone();
@@ -80,6 +90,7 @@ impl Cluster {
             .route("/admin/snapshot", post(|| async move { save(&saved).await }))
             .route_layer(from_fn(move |request, next| pass_on(this.clone(), request, next)))
             .route("/admin/voters", post(resize))
+            .route("/admin/transfer", post(transfer))
             .route("/admin/remove", post(remove));
         self.guard(routes, check)
     }

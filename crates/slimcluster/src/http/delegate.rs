@@ -216,6 +216,8 @@ impl Errand<'_> {
         let mut refusal = "no leader is known".to_owned();
         let mut unknown: Option<String> = None;
         loop {
+            // Subscribe first, because the leader may change while the request is on its way.
+            let mut changes = standpoint.changes();
             let standing = wait_for_leader(standpoint, deadline).await;
             if let (Some(cluster), Some(leader)) = (standing.cluster, standing.leader) {
                 if leader.is_self {
@@ -248,7 +250,6 @@ impl Errand<'_> {
                 });
             }
             // Soon this node may learn of a new leader, or the asked node may learn that it leads.
-            let mut changes = standpoint.changes();
             let _ = timeout(RETRY_PAUSE, changes.changed()).await;
         }
     }

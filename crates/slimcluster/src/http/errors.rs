@@ -4,7 +4,7 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 
 use super::answers;
-use crate::{Error, MessageError, ReadError, Refused, SubmitError, Unanswered, WriteError};
+use crate::{Error, MessageError, ReadError, Refused, SubmitError, TransferError, Unanswered, WriteError};
 
 /// 503: not applied, try again. 504: perhaps applied. 413: too large. 500: trying again does not help.
 impl IntoResponse for SubmitError {
@@ -41,6 +41,17 @@ impl IntoResponse for MessageError {
     }
 }
 
+/// 409: the node cannot lead. 503: nothing was done. 504: the leadership may still move.
+impl IntoResponse for TransferError {
+    fn into_response(self) -> Response {
+        match self {
+            TransferError::Refused { .. } => answers::text(StatusCode::CONFLICT, self),
+            TransferError::Unavailable { .. } => answers::not_applied(self),
+            TransferError::Unknown { .. } => answers::unknown(self),
+        }
+    }
+}
+
 /// 503: it is always safe to read again.
 impl IntoResponse for ReadError {
     fn into_response(self) -> Response {
@@ -56,6 +67,7 @@ impl IntoResponse for Error {
             Error::Submit(error) => error.into_response(),
             Error::Message(error) => error.into_response(),
             Error::Read(error) => error.into_response(),
+            Error::Transfer(error) => error.into_response(),
             Error::Write(WriteError::Submit(error)) => error.into_response(),
             Error::Write(error @ WriteError::Conflict { .. }) => answers::text(StatusCode::CONFLICT, error),
             Error::Write(error @ WriteError::Invalid { .. }) => answers::text(StatusCode::BAD_REQUEST, error),

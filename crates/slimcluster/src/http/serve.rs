@@ -27,8 +27,8 @@ use super::connections::{Connections, Socket};
 use crate::{Cluster, Error, Result, descriptors, driver};
 
 impl Cluster {
-    /// Serves `app` over HTTP/1.1 at `address` until SIGTERM, Ctrl-C, or the end of the node. Then finishes the
-    /// requests under way, stops the node, and returns, all within ten seconds.
+    /// Serves `app` over HTTP/1.1 at `address` until SIGTERM, Ctrl-C, or the end of the node. Then hands the
+    /// leadership over, finishes the requests under way, stops the node, and returns, all within ten seconds.
     ///
     /// Advertises the bound address unless `advertise_http` was used. Ignores signals if the builder has
     /// `handle_signals(false)`. Handlers may extract `ConnectInfo<SocketAddr>`.
@@ -75,14 +75,20 @@ impl Cluster {
             reason = self.failed() => tracing::error!(node = self.node_name(), "stopping: {reason}"),
         }
 
-        let deadline = Instant::now() + STOP_MAX;
+        let begin = Instant::now();
+        let deadline = begin + STOP_MAX;
+        // The other nodes delegate requests to a leader. So it must serve until it has handed over.
+        tokio::select! {
+        () = server.accept(&listener) => {}
+        _ = timeout(HAND_OVER_MAX, self.ask(|answer| driver::Request::HandOver { answer })) => {}
+        }
         // This ends the streams first, because the last clients may need their room.
         server.stopping.send_replace(true);
         let drained = async {
             server.accept_waiting(listener).await;
             server.connections.all_ended().await;
         };
-        let _ = timeout(DRAIN_MAX, drained).await;
+        let _ = timeout_at((Instant::now() + DRAIN_MAX).min(begin + DRAINED_BY), drained).await;
         // The stopping node answers the requests that still wait.
         let mut shutdown = pin!(self.shutdown());
         let stopped = timeout_at(deadline, async {
@@ -255,6 +261,10 @@ async fn connection(socket: Socket, peer: SocketAddr, app: Router, mut stopping:
 
 /// Supervisors often kill a process ten seconds after SIGTERM.
 const STOP_MAX: Duration = Duration::from_millis(9_000);
+/// Leader tasks get 3 s to end, and the successor an election timeout to catch up.
+const HAND_OVER_MAX: Duration = Duration::from_secs(4);
+/// The rest of the stop is for the node, whose holders of locks get 3 s.
+const DRAINED_BY: Duration = Duration::from_secs(5);
 /// Requests may take this long before the node begins to stop. The stopping node answers those that wait for a quorum.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 /// Requests that are on their way when the server stops get this time to arrive.

@@ -173,7 +173,14 @@ fn peer_messages() -> Vec<PeerMessage> {
     let (term, last) = (Term(3), LogId::new(Term(3), Index(7)));
     let append = |runs| AppendEntries { term, prev: last, prev_chain: 77, leader_commit: Index(6), round: 12, runs };
     let conflict = Some(Conflict { rejected: Index(9), hint: last });
-    let response = AppendEntriesResponse { term, round: 12, match_index: Index(7), received: Index(7), conflict };
+    let response = AppendEntriesResponse {
+        term,
+        round: 12,
+        match_index: Index(7),
+        received: Index(7),
+        conflict,
+        ..Default::default()
+    };
     let run = run(&[b"add", b"", &[5; 70_000]]);
     vec![
         PeerMessage::Refused(Refusal { cluster_id: "shop".to_owned(), reason: "another cluster".to_owned() }),

@@ -66,8 +66,14 @@ impl Cluster {
                     PeerMessage::Raft { message: Message::AppendEntries(m), .. } if link == self.to_node_3 => {
                         let conflict = Some(Conflict { rejected: m.prev.index, hint: LogId::default() });
                         let (match_index, received) = (Index(0), Index(0));
-                        let refusal =
-                            AppendEntriesResponse { term: m.term, round: m.round, match_index, received, conflict };
+                        let refusal = AppendEntriesResponse {
+                            term: m.term,
+                            round: m.round,
+                            match_index,
+                            received,
+                            conflict,
+                            ..Default::default()
+                        };
                         let message = Message::AppendEntriesResponse(refusal);
                         self.host.say(self.from_node_3, &PeerMessage::Raft { group: GROUP, message });
                     }

@@ -228,7 +228,14 @@ fn agreement(message: &Message) -> Option<Message> {
         Message::AppendEntries(m) => {
             let match_index = m.runs.last().map_or(m.prev.index, Run::last);
             let (term, round, received, conflict) = (m.term, m.round, match_index, None);
-            Message::AppendEntriesResponse(AppendEntriesResponse { term, round, match_index, received, conflict })
+            Message::AppendEntriesResponse(AppendEntriesResponse {
+                term,
+                round,
+                match_index,
+                received,
+                conflict,
+                ..Default::default()
+            })
         }
         _ => return None,
     })

@@ -1,6 +1,7 @@
 //! Tests of Raft alone: golden scripts, sentences of the paper, and random histories.
 
 mod cluster;
+mod handover;
 mod paper;
 mod print;
 mod random;

@@ -128,8 +128,14 @@ fn pre_votes_bind_nobody() {
 fn a_leader_of_an_earlier_term_is_told_the_current_one() {
     let mut raft = node();
     step(&mut raft, B, request(4, id(1, 1)));
-    let answer =
-        AppendEntriesResponse { term: Term(4), round: 0, match_index: Index(0), received: Index(0), conflict: None };
+    let answer = AppendEntriesResponse {
+        term: Term(4),
+        round: 0,
+        match_index: Index(0),
+        received: Index(0),
+        conflict: None,
+        ..Default::default()
+    };
     let sent = step(&mut raft, A, append(3, id(1, 1), 2, entries(&[3])));
     assert_eq!(sent, [Message::AppendEntriesResponse(answer)]);
     assert_eq!((raft.last(), raft.commit_index(), raft.leader()), (id(1, 1), Index(1), None));

@@ -1,0 +1,70 @@
+//! The transfer of leadership (thesis 3.10).
+//!
+//! The leader accepts no more entries, waits until its successor has the whole log on disk, and only then resigns. So
+//! every voter can vote for the successor. If that takes longer than an election timeout, the leader continues.
+
+use super::io::Fatal;
+use super::leader::Leader;
+use super::message::{Fitness, Message, Resign};
+use super::raft::Transition;
+use super::state::State;
+use crate::mutants::mutant;
+use crate::situations::{Situation, sometimes};
+use crate::{Instant, NodeId};
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Handover {
+    /// `None`: any voter may be the successor.
+    to: Option<NodeId>,
+    until: Instant,
+}
+
+impl Leader {
+    pub(super) fn hand_over(&mut self, state: &State, to: Option<NodeId>) {
+        self.handover.get_or_insert(Handover { to, until: state.now + state.options.election_timeout_max });
+    }
+
+    /// Resigns if the successor has caught up. Continues to lead if the time is over.
+    pub(super) fn go_on_handing_over(&mut self, state: &mut State) -> Result<Transition, Fatal> {
+        let Some(Handover { to, until }) = self.handover else { return Ok(Transition::Stay) };
+        let last = state.log.last().index;
+        let has_all = |id: &NodeId| self.peers.get(id).is_some_and(|peer| peer.match_index() == last);
+        if self.successor(state, to).is_some_and(|id| has_all(&id) || mutant!(SuccessorNotAwaited)) {
+            sometimes(Situation::LeadershipHandedOver);
+            return self.resign(state, to);
+        }
+        if state.now >= until && !mutant!(HandoverWithoutEnd) {
+            sometimes(Situation::HandoverGivenUp);
+            self.handover = None;
+            // The tenure has ended. The next one needs a higher token.
+            let is_handed_over = std::mem::take(&mut self.has_ended_tenure);
+            self.open(state, is_handed_over)?;
+            self.flush(state)?;
+        }
+        Ok(Transition::Stay)
+    }
+
+    /// The fittest voter that answers, and among equals the one with most entries. `wanted` excludes all others.
+    pub(super) fn successor(&self, state: &State, wanted: Option<NodeId>) -> Option<NodeId> {
+        let voters = state.log.configuration().voters().filter(|id| wanted.is_none_or(|wanted| wanted == *id));
+        let able = voters.filter_map(|id| Some((id, self.peers.get(&id)?))).filter(|(_, peer)| {
+            let is_fresh = state.now - peer.contact() < state.options.election_timeout_min;
+            peer.is_replicating() && is_fresh && (peer.fitness > Fitness::Unfit || mutant!(UnfitSuccessor))
+        });
+        able.max_by_key(|(_, peer)| (peer.fitness, peer.match_index())).map(|(id, _)| id)
+    }
+
+    /// Steps down now, even if there is no successor or it lacks entries.
+    pub(super) fn resign(&mut self, state: &mut State, to: Option<NodeId>) -> Result<Transition, Fatal> {
+        self.flush(state)?;
+        let successor = self.successor(state, to);
+        for &to in self.peers.keys() {
+            let resign =
+                Resign { term: state.term(), successor: successor == Some(to), ends_tenure: self.has_ended_tenure };
+            state.send(to, Message::Resign(resign));
+        }
+        state.release();
+        state.restart_election_timer();
+        Ok(Transition::Follow)
+    }
+}
