@@ -78,7 +78,7 @@ fn look(directory: &Path, prints_all: bool, as_json: bool) -> ExitCode {
 
 /// Says which data the damage has cost. `last` is the last entry that could be read.
 fn loss(damage: &Damage, last: Option<Index>) -> String {
-    let lost = match (damage.file.split('-').next(), last) {
+    let lost = match (damage.file.rsplit('.').next().and_then(|name| name.split('-').next()), last) {
         (Some("identity"), _) => "The identity of the node is".to_owned(),
         (Some("hardstate"), _) => "The term and the vote are".to_owned(),
         (Some("snapshot"), _) => "The state that the log continues is".to_owned(),

@@ -291,6 +291,10 @@ mutants! {
     FullLeaderStays = "full-leader-stays",
     /// Leader: stays although its state machines have halted.
     HaltedLeaderStays = "halted-leader-stays",
+    /// Repair: a node with a damaged store may found a new cluster.
+    DamagedNodeFounds = "damaged-node-founds",
+    /// Repair: a node gives its damaged store up while that still has a vote.
+    StoreGivenUpEarly = "store-given-up-early",
     /// Keys: a node accepts a datagram although its tag is wrong.
     TagNotChecked = "tag-not-checked",
     /// Keys: a node accepts the same datagram again.

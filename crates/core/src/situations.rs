@@ -198,6 +198,8 @@ situations! {
     TornTailCut: "recovery cut off a torn tail",
     TornSegmentBoundary: "the torn tail was in the segment after the one in which the log ended",
     DamagedStoreRefused: "a damaged store was refused with an error that names the file",
+    StoreBegunBesideDamage: "a node began a new store beside a damaged one",
+    StoreRepaired: "a node took the place of its old self, and gave the damaged store up",
     LastBatchRotten: "the last synced batch was damaged before any record followed it, so no single node could notice",
     DiskReplacedForGood: "a new node on an empty disk had taken the place of a voter",
     WipedVoter: "the disk of a voter was replaced by an empty one",

@@ -110,6 +110,28 @@ pub struct Recovered {
     pub snapshots: Vec<Baseline>,
     /// The last known addresses of the peers.
     pub peers: Vec<KnownPeer>,
+    /// The damage that the storage has found, and can do without.
+    pub damaged: Vec<Damaged>,
+}
+
+/// Damage in a storage that could still be opened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Damaged {
+    /// Other files have the same data, or the node does not need it.
+    File {
+        /// The file and the problem.
+        reason: String,
+    },
+    /// The storage has begun a new store with a new identity. It keeps the old one as it is, and reports it at each
+    /// open, until [`StorageWriter::give_up_damaged`].
+    Store {
+        /// The file and the problem.
+        reason: String,
+        /// The node of the old store, if its identity can be read.
+        node: Option<NodeId>,
+        /// The place of the old store once it is given up, for people.
+        kept_in: String,
+    },
 }
 
 /// Everything that a node must know to continue after the entry `last` without the entries before it.
@@ -449,6 +471,14 @@ pub trait StorageWriter: Send {
     ///
     /// [`StorageError::Failed`]: as [`StorageWriter::write`].
     fn remember_peers(&mut self, peers: &[KnownPeer]) -> Result<(), StorageError>;
+
+    /// The cluster no longer needs the stores that were reported as [`Damaged::Store`]. They must not be deleted.
+    ///
+    /// # Errors
+    /// As [`StorageWriter::remember_peers`].
+    fn give_up_damaged(&mut self) -> Result<(), StorageError> {
+        Ok(())
+    }
 }
 
 /// The reading half of a storage.

@@ -16,6 +16,7 @@ pub enum Job {
     KeepSnapshot(Baseline),
     FreeLog(Baseline),
     RememberPeers(Vec<KnownPeer>),
+    GiveUpDamaged,
 }
 
 /// The writing half of a storage, with the work that waits for it.
@@ -28,6 +29,7 @@ pub struct WriteQueue {
     peers: Option<Vec<KnownPeer>>,
     snapshot: Option<Baseline>,
     free_until: Option<Baseline>,
+    gives_up: bool,
     /// [`StorageWriter::prepare`] is due, after an acknowledged batch or to look for space.
     is_unprepared: bool,
     /// The core was told that the storage is full.
@@ -45,6 +47,7 @@ enum Task {
     KeepSnapshot,
     FreeLog,
     RememberPeers,
+    GiveUpDamaged,
     Prepare,
     Rest,
 }
@@ -58,6 +61,7 @@ impl WriteQueue {
             peers: None,
             snapshot: None,
             free_until: None,
+            gives_up: false,
             is_unprepared: false,
             is_full: false,
             has_failed: false,
@@ -78,6 +82,7 @@ impl WriteQueue {
                 }
             }
             Job::FreeLog(baseline) => self.free_until = Some(baseline),
+            Job::GiveUpDamaged => self.gives_up = true,
         }
     }
 
@@ -104,7 +109,12 @@ impl WriteQueue {
         })
     }
 
-    /// Does everything that is due, without waiting for space on a full disk. A node that stops uses this function.
+    /// Like [`WriteQueue::finish`], for a node that stops. Also writes the empty last batch.
+    pub fn close(&mut self, now: Instant) -> Vec<Input> {
+        [self.finish(now), self.finish(now + IDLE)].concat()
+    }
+
+    /// Does everything that is due, without waiting for space on a full disk.
     pub fn finish(&mut self, now: Instant) -> Vec<Input> {
         let mut inputs = Vec::new();
         while self.poll_timeout().is_some_and(|at| at <= now) {
@@ -123,6 +133,7 @@ impl WriteQueue {
             (self.snapshot.is_some() && is_between, self.aside_at, Task::KeepSnapshot),
             (self.free_until.is_some() && is_between, self.aside_at, Task::FreeLog),
             (self.peers.is_some() && is_between, self.aside_at, Task::RememberPeers),
+            (self.gives_up && is_between, self.aside_at, Task::GiveUpDamaged),
             (self.is_unprepared, Instant::ZERO, Task::Prepare),
             (writes, self.write_at, Task::Write),
             (!writes && (self.is_full || self.writer.needs_idle()), self.rest_at, Task::Rest),
@@ -191,6 +202,16 @@ impl WriteQueue {
                 }
                 Ok(None)
             }
+            Task::GiveUpDamaged => match self.writer.give_up_damaged() {
+                Err(StorageError::Full(_)) => {
+                    self.aside_at = now + FULL_RETRY;
+                    Ok(None)
+                }
+                result => {
+                    self.gives_up = false;
+                    result.map(|()| Some(Input::DamagedGivenUp))
+                }
+            },
             Task::Prepare => {
                 self.is_unprepared = false;
                 let result = self.writer.prepare();

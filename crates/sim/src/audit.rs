@@ -115,6 +115,9 @@ impl World {
         if let Some(missing) = self.attacker.as_ref().and_then(|attacker| attacker.missing(&self.network)) {
             return Some(missing);
         }
+        if let Some(place) = (0..self.swarm.nodes).find(|place| !is_lost[*place] && self.is_repairing(*place)) {
+            return Some(format!("n{} has not given up its damaged store", place + 1));
+        }
         if let Some(missing) = self.missing_to_strangers() {
             return Some(missing);
         }

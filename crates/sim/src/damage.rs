@@ -10,7 +10,7 @@
 //! stays safe for these reasons:
 //!
 //! * A node that notices damage never votes or acknowledges again. It stays down and names the damaged file, or returns
-//!   with an empty disk as a new node, which is no voter. Every acknowledged entry was on at least `n - f` voters, so
+//!   with an empty store as a new node, which is no voter. Every acknowledged entry was on at least `n - f` voters, so
 //!   at least one remaining voter holds it. Once `f` disks are lost, an election needs the votes of all remaining
 //!   voters, including that one. Crashes and partitions never cost safety, so they need no limit.
 //! * A single node cannot notice one kind of damage: the loss of the last synced batch looks like a torn write. If a
@@ -27,6 +27,7 @@
 use slimcluster_core::NodeId;
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes, uncounted};
+use slimcluster_core::storage::{Damaged, Recovered};
 use slimcluster_core::types::StoreId;
 use slimcluster_wal::{Damage, FreshIds, Wal, WalError};
 
@@ -38,7 +39,7 @@ use crate::lifecycle::CLUSTER_ID;
 use crate::network::Endpoint;
 use crate::phases::Phase;
 use crate::strike::FaultClass;
-use crate::world::{SECOND, World};
+use crate::world::{Place, SECOND, World};
 
 /// The files of the log start with this prefix, and their names sort in the order of the log.
 const LOG_FILES: &str = "log-";
@@ -155,7 +156,7 @@ impl World {
     pub(crate) fn hurt_disk(&mut self, place: usize, class: FaultClass, rng: &mut Random) -> Result<bool, Violation> {
         self.renew_budget();
         // With an empty disk, a node may join the other cluster of the same name.
-        if !self.has_formed || self.has_namesakes() || !self.budget.may_hurt(place) {
+        if !self.has_formed || self.has_namesakes() || !self.budget.may_hurt(place) || self.is_repairing(place) {
             return Ok(false);
         }
         let newest = class == FaultClass::BitRot && rng.chance(1, 4);
@@ -201,8 +202,9 @@ impl World {
         let opened = uncounted(|| Wal::open(copy.mount(), self.wal_options(), CLUSTER_ID, fresh));
         let Ok((_, recovered)) = opened else { return };
         let store = &self.checkers.stores[place];
+        let log = self.places[place].disk.stores().pop_first().unwrap_or_default() + LOG_FILES;
         let is_at_the_end = store.lacks_only_the_last_batch(&recovered)
-            || store.lacks_only_an_end(&recovered) && self.places[place].disk.is_astray_to_the_end(LOG_FILES);
+            || store.lacks_only_an_end(&recovered) && self.places[place].disk.is_astray_to_the_end(&log);
         if store.clone().on_opened(&recovered).is_err() && is_at_the_end {
             sometimes(Situation::LastBatchRotten);
             self.places[place].disk.heal();
@@ -214,6 +216,39 @@ impl World {
     pub(crate) fn is_wound(&self, place: usize, error: &WalError) -> bool {
         let is_wounded = *self.budget.standing(place) == Standing::Wounded && self.places[place].disk.is_wounded();
         is_wounded && names_a_file(error)
+    }
+
+    pub(crate) fn is_repairing(&self, place: usize) -> bool {
+        self.places[place].disk.stores().len() > 1
+    }
+
+    /// A new store beside a damaged one counts like an empty disk.
+    pub(crate) fn note_repair(&mut self, place: usize, recovered: &Recovered) -> Verdict {
+        let Some(Damaged::Store { reason, .. }) = recovered.damaged.last() else { return Ok(()) };
+        let before = self.checkers.stores[place].durable_identity();
+        if before.is_some_and(|before| before.store == recovered.identity.store) {
+            return Ok(());
+        }
+        if *self.budget.standing(place) != Standing::Wounded {
+            return Err(Violation::of("recovery", format!("n{} leaves a sound store: {reason}", place + 1)));
+        }
+        sometimes(Situation::StoreBegunBesideDamage);
+        self.places[place].damaged = self.checkers.stores[place].node();
+        self.renew_budget();
+        self.checkers.on_replaced(place);
+        self.budget.replace(place);
+        self.note_quorum();
+        Ok(())
+    }
+
+    /// A damaged store is given up only after it has lost its vote.
+    pub(crate) fn check_given_up(&self, place: usize) -> Verdict {
+        let Place { process, damaged, .. } = &self.places[place];
+        let raft = process.as_ref().and_then(|process| process.node.raft());
+        if raft.zip(*damaged).is_some_and(|(raft, old)| raft.configuration().is_voter(old)) {
+            return Err(Violation::of("a needed store stays", format!("n{} gives up {damaged:?}, a voter", place + 1)));
+        }
+        Ok(())
     }
 
     /// The node stays down, or the operator replaces its disk and starts a new node.

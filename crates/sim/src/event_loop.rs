@@ -195,6 +195,10 @@ impl World {
                 self.checkers.stores[endpoint.place].on_snapshot(&baseline);
                 self.give_job(endpoint, Job::KeepSnapshot(baseline));
             }
+            Output::GiveUpDamaged => {
+                self.check_given_up(endpoint.place)?;
+                self.give_job(endpoint, Job::GiveUpDamaged);
+            }
             Output::FreeLog(baseline) => self.give_job(endpoint, Job::FreeLog(baseline)),
             Output::TakeSnapshot { damaged } => {
                 if let Some(process) = self.process(endpoint) {

@@ -78,7 +78,9 @@ impl World {
             store: StoreId(self.places[place].rng.next_u128()),
         };
         let rng_seed = self.places[place].rng.next();
-        match Wal::open(disk, self.wal_options(), CLUSTER_ID, fresh) {
+        // Without its identity, a node could join the other cluster of the same name.
+        let open = if self.has_namesakes() { Wal::open } else { Wal::open_or_repair };
+        match open(disk, self.wal_options(), CLUSTER_ID, fresh) {
             Ok(opened) if !self.places[place].disk.is_dead() => {
                 if crashes {
                     // Recovery ended before the planned crash, so cancel the crash.
@@ -115,6 +117,7 @@ impl World {
         self.trace.event(self.now, [12, place as u64, last.index.0], || {
             format!("n{} starts: generation {}, log to {last}, {:?}", place + 1, identity.generation, identity.phase)
         });
+        self.note_repair(place, recovered)?;
         self.checkers.on_opened(endpoint, recovered)?;
         let snapshots = Arc::new(opened.0.snapshots());
         let mut host = Host::new(identity.node, identity.generation, snapshots, self.swarm.snapshot_after);

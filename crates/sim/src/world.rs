@@ -14,7 +14,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use slimcluster_core::node::io::{Input, LinkId};
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
-use slimcluster_core::{Index, Term};
+use slimcluster_core::{Index, NodeId, Term};
 
 use crate::attacker::Attacker;
 use crate::builds::Build;
@@ -66,6 +66,8 @@ pub enum Event {
 pub struct Place {
     pub name: String,
     pub disk: SimDisk,
+    /// The node of the last store that was found damaged.
+    pub damaged: Option<NodeId>,
     pub address: SocketAddr,
     pub starts: u64,
     /// Failed starts in a row.
@@ -222,6 +224,7 @@ impl World {
                     address: SocketAddr::from((Ipv4Addr::new(10, 0, 0, place as u8 + 1), 7_000)),
                     starts: 0,
                     failed_starts: 0,
+                    damaged: None,
                     process: None,
                     build: Build::Old,
                     key_steps: 0,

@@ -58,6 +58,11 @@ pub enum EventKind {
     Warning(String),
     /// Consensus has stopped on this node, for this reason. Membership continues.
     ConsensusStopped(String),
+    /// This node has found damage in its data. The event comes at the start, so a subscriber may be too late for it.
+    /// [`Status::damage`](crate::Status::damage) has the same text.
+    Damaged(String),
+    /// This node has replaced its damaged store. The text names the damage, and the place of the old files.
+    Repaired(String),
     /// The receiver was too slow and has missed this number of events.
     Missed(u64),
 }
@@ -92,7 +97,7 @@ impl fmt::Display for EventKind {
             EventKind::LeaderChanged(Some(leader)) => write!(f, "{} leads in term {}", leader.name, leader.term),
             EventKind::LeaderChanged(None) => f.write_str("no leader is known"),
             EventKind::Formed(uuid) => write!(f, "this node is part of the cluster {uuid}"),
-            EventKind::Warning(text) => f.write_str(text),
+            EventKind::Warning(text) | EventKind::Damaged(text) | EventKind::Repaired(text) => f.write_str(text),
             EventKind::ConsensusStopped(reason) => write!(f, "consensus has stopped on this node: {reason}"),
             EventKind::Missed(count) => write!(f, "{count} events were missed"),
         }

@@ -123,6 +123,8 @@ pub struct Status {
     /// The saved state that this node gets from the leader, because it was away for long. The progress may be 500 ms
     /// old.
     pub receiving: Option<Receiving>,
+    /// The damage that this node has found in its data since its start, and what it has done about it.
+    pub damage: Option<String>,
     /// The name of the key with which this node seals its messages. `None` if it has no key.
     pub key: Option<String>,
     /// The names of the keys that this node accepts, and `none` if it accepts plaintext. During a change of the key,

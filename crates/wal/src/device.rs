@@ -8,12 +8,15 @@ use rustix::io::Errno;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, WalError};
 use crate::mutants::{Planted, mutant};
+use crate::stores::{full_name, split};
 
 /// Zeros are written in pieces of this size: large enough for few system calls, small enough for a static.
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
+/// The files of one store.
 #[derive(Clone)]
 pub(crate) struct Directory {
+    pub store: u32,
     disk: Arc<dyn Disk>,
     path: Arc<str>,
     pub planted: Planted,
@@ -22,6 +25,7 @@ pub(crate) struct Directory {
 /// Does not keep the directory locked.
 #[derive(Clone)]
 pub(crate) struct WeakDirectory {
+    store: u32,
     disk: Weak<dyn Disk>,
     path: Arc<str>,
     planted: Planted,
@@ -33,18 +37,28 @@ impl WeakDirectory {
         let Some(disk) = self.disk.upgrade() else {
             return Err(WalError::Poisoned { reason: format!("the store in {} is closed", self.path) });
         };
-        Ok(Directory { disk, path: self.path.clone(), planted: self.planted })
+        Ok(Directory { disk, path: self.path.clone(), planted: self.planted, store: self.store })
     }
 }
 
 impl Directory {
     pub fn downgrade(&self) -> WeakDirectory {
-        WeakDirectory { disk: Arc::downgrade(&self.disk), path: self.path.clone(), planted: self.planted }
+        WeakDirectory {
+            disk: Arc::downgrade(&self.disk),
+            path: self.path.clone(),
+            planted: self.planted,
+            store: self.store,
+        }
     }
 
     pub fn new(disk: Arc<dyn Disk>, planted: Planted) -> Self {
         let path = disk.describe().into();
-        Directory { disk, path, planted }
+        Directory { disk, path, planted, store: 1 }
+    }
+
+    /// Another store in the same directory.
+    pub fn of_store(&self, store: u32) -> Self {
+        Directory { store, ..self.clone() }
     }
 
     pub fn path(&self) -> String {
@@ -59,21 +73,39 @@ impl Directory {
     }
 
     pub fn list(&self) -> Result<Vec<String>, WalError> {
+        let all = self.list_all()?;
+        let own = all.iter().filter_map(|name| split(name)).filter(|(store, _)| *store == self.store);
+        Ok(own.map(|(_, name)| name.to_owned()).collect())
+    }
+
+    pub fn list_all(&self) -> Result<Vec<String>, WalError> {
         self.disk.list().map_err(|error| self.failed("list", "", error))
     }
 
     pub fn open(&self, name: &str) -> Result<StoreFile, WalError> {
-        let file = self.disk.open(name).map_err(|error| self.failed("open", name, error))?;
-        Ok(StoreFile { directory: self.path.clone(), name: name.into(), file, planted: self.planted })
+        let file = self.disk.open(&self.full(name)).map_err(|error| self.failed("open", name, error))?;
+        Ok(StoreFile {
+            directory: self.path.clone(),
+            name: name.into(),
+            file,
+            planted: self.planted,
+            store: self.store,
+        })
     }
 
     pub fn create(&self, name: &str) -> Result<StoreFile, WalError> {
-        let file = self.disk.create(name).map_err(|error| self.failed("create", name, error))?;
-        Ok(StoreFile { directory: self.path.clone(), name: name.into(), file, planted: self.planted })
+        let file = self.disk.create(&self.full(name)).map_err(|error| self.failed("create", name, error))?;
+        Ok(StoreFile {
+            directory: self.path.clone(),
+            name: name.into(),
+            file,
+            planted: self.planted,
+            store: self.store,
+        })
     }
 
     pub fn remove(&self, name: &str) -> Result<(), WalError> {
-        self.disk.remove(name).map_err(|error| self.failed("remove", name, error))
+        self.disk.remove(&self.full(name)).map_err(|error| self.failed("remove", name, error))
     }
 
     /// Removes a file for which there was no space, if the file exists. Checking first would take a file descriptor.
@@ -98,7 +130,15 @@ impl Directory {
     }
 
     pub fn rename(&self, from: &str, to: &str) -> Result<(), WalError> {
-        self.disk.rename(from, to).map_err(|error| self.failed("rename", from, error))
+        self.disk.rename(&self.full(from), &self.full(to)).map_err(|error| self.failed("rename", from, error))
+    }
+
+    pub fn move_into(&self, folder: &str, name: &str) -> Result<(), WalError> {
+        self.disk.move_into(&self.full(name), folder, name).map_err(|error| self.failed("move", name, error))
+    }
+
+    pub fn full(&self, name: &str) -> String {
+        full_name(self.store, name)
     }
 
     /// Creates a file, in place of one that a crash before its rename has left.
@@ -120,17 +160,18 @@ impl Directory {
     }
 
     pub fn damaged(&self, file: &str, offset: u64, what: impl Into<String>) -> WalError {
-        WalError::Damaged(Damage { directory: self.path(), file: file.to_owned(), offset, what: what.into() })
+        WalError::Damaged(Damage { directory: self.path(), file: self.full(file), offset, what: what.into() })
     }
 
     fn failed(&self, operation: &'static str, file: &str, source: io::Error) -> WalError {
-        WalError::Io { directory: self.path(), file: file.to_owned(), operation, source }
+        WalError::Io { directory: self.path(), file: self.full(file), operation, source }
     }
 }
 
 /// An open file of a store. It does not hold the directory's lock, because a reader may outlive the writer.
 #[derive(Clone)]
 pub(crate) struct StoreFile {
+    store: u32,
     directory: Arc<str>,
     name: Arc<str>,
     file: Arc<dyn DiskFile>,
@@ -204,16 +245,21 @@ impl StoreFile {
     }
 
     pub fn damaged(&self, offset: u64, what: impl Into<String>) -> WalError {
-        let (directory, file) = (self.directory.to_string(), self.name.to_string());
+        let (directory, file) = (self.directory.to_string(), full_name(self.store, &self.name));
         WalError::Damaged(Damage { directory, file, offset, what: what.into() })
     }
 
     pub fn unknown_version(&self, version: u32) -> WalError {
-        WalError::Version { directory: self.directory.to_string(), file: self.name.to_string(), version }
+        WalError::Version { directory: self.directory.to_string(), file: full_name(self.store, &self.name), version }
     }
 
     fn failed(&self, operation: &'static str, source: io::Error) -> WalError {
-        WalError::Io { directory: self.directory.to_string(), file: self.name.to_string(), operation, source }
+        WalError::Io {
+            directory: self.directory.to_string(),
+            file: full_name(self.store, &self.name),
+            operation,
+            source,
+        }
     }
 }
 
@@ -256,7 +302,8 @@ impl<'a> Window<'a> {
 /// Turns a temporary lack of space, file descriptors or memory into [`WalError::Full`], so that the caller can try
 /// again. A failed sync never becomes `Full`, because it may have lost bytes that were written long before.
 pub(crate) fn or_full(error: WalError) -> WalError {
-    let WalError::Io { directory, operation: "create" | "list" | "open" | "write", source, .. } = &error else {
+    let WalError::Io { directory, operation: "create" | "list" | "move" | "open" | "write", source, .. } = &error
+    else {
         return error;
     };
     match source.kind() {

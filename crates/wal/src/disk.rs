@@ -5,12 +5,12 @@
 use std::io;
 use std::sync::Arc;
 
-/// One directory without subdirectories.
+/// One directory. The log never reads from a folder in it.
 pub trait Disk: Send + Sync + 'static {
     /// Locks the directory until this `Disk` is dropped. Fails with `WouldBlock` if the directory is already locked.
     fn lock(&self) -> io::Result<()>;
 
-    /// The names of all files, sorted.
+    /// The names of all files, sorted. A folder appears by its name, or as `FOLDER/NAME` for each of its files.
     fn list(&self) -> io::Result<Vec<String>>;
 
     /// Opens an existing file for reading and writing.
@@ -22,6 +22,10 @@ pub trait Disk: Send + Sync + 'static {
     /// Renames a file and replaces the target. The change is durable only after [`Disk::sync_directory`].
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
+    /// Moves a file into a folder, which is created if necessary. Durable only after [`Disk::sync_directory`].
+    fn move_into(&self, from: &str, folder: &str, name: &str) -> io::Result<()> {
+        self.rename(from, &format!("{folder}/{name}"))
+    }
     /// Removes a file. The removal is durable only after [`Disk::sync_directory`].
     fn remove(&self, name: &str) -> io::Result<()>;
 

@@ -3,7 +3,8 @@
 use std::io;
 
 /// Damage in a file of the store: a checksum, length or sequence number that cannot be right.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{directory}/{file} is damaged at offset {offset}: {what}")]
 pub struct Damage {
     pub directory: String,
     pub file: String,
@@ -52,12 +53,11 @@ pub enum WalError {
         version: u32,
     },
     /// The store is damaged. The node may have lost acknowledged entries or a vote. Nothing was changed.
-    #[error(
-        "{}/{} is damaged at offset {}: {}. This node can no longer prove what it acknowledged: move {} aside (do not delete it) and \
-         start with an empty directory, as a new node",
-        .0.directory, .0.file, .0.offset, .0.what, .0.directory
-    )]
+    #[error("{0}. At its next start, the node repairs this with the help of the other nodes")]
     Damaged(Damage),
+    /// Too many stores in the directory are damaged. Nothing was changed.
+    #[error("{0}. The stores before it are damaged, too: check the disk, and start with an empty data directory")]
+    DamagedAgain(Damage),
     /// The system has no space, file descriptor or memory left for another file. The store keeps working. The batch
     /// does not count as durable, and the caller may try it again.
     #[error("no room in {directory} for now: {reason}. Nothing was lost, and the same can be tried again")]

@@ -10,6 +10,7 @@ use crate::error::WalError;
 use crate::mutants::Planted;
 use crate::record::RecordKind;
 use crate::snapshots::SnapshotSummary;
+use crate::stores::Stores;
 use crate::{Disk, hard_state, identity, peers, recovery, segment, snapshots};
 
 /// A valid part of the store. The parts are shown in the order of reading.
@@ -59,6 +60,8 @@ pub struct SegmentSummary {
 pub fn inspect(disk: Arc<dyn Disk>, visit: &mut dyn FnMut(Seen<'_>)) -> Result<Inspection, WalError> {
     let directory = Directory::new(disk, Planted::default());
     directory.lock()?;
+    let Stores { in_use, next, .. } = Stores::of(&directory)?;
+    let directory = in_use.into_iter().next().unwrap_or(next);
     let names = directory.list()?;
     let is_ours =
         |name: &String| segment::number(name).is_some() || [identity::NAME, hard_state::NAME].contains(&name.as_str());
@@ -76,7 +79,7 @@ pub fn inspect(disk: Arc<dyn Disk>, visit: &mut dyn FnMut(Seen<'_>)) -> Result<I
         visit(seen);
     })?;
     let segments = found.segments.iter().map(|segment| SegmentSummary {
-        name: segment.file.name().to_owned(),
+        name: directory.full(segment.file.name()),
         length: segment.length,
         used: ends.iter().find(|(number, _)| *number == segment.number).map_or(0, |(_, end)| *end),
     });
@@ -85,6 +88,6 @@ pub fn inspect(disk: Arc<dyn Disk>, visit: &mut dyn FnMut(Seen<'_>)) -> Result<I
         snapshots: snapshots::examine(&directory, found.identity.identity.store, &names)?,
         segments: segments.collect(),
         has_torn_tail: !found.end.torn.is_empty() || !found.end.link.complete,
-        peers: peers::read(&directory),
+        peers: peers::read(&directory).unwrap_or_default(),
     })
 }

@@ -39,6 +39,7 @@ mod index;
 mod reader;
 mod snapshots;
 mod storage;
+mod stores;
 mod wal;
 
 mod inspect;

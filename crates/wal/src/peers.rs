@@ -13,19 +13,12 @@ pub(crate) const NAME: &str = "peers";
 
 const MAGIC: [u8; 8] = *b"slimpeer";
 
-/// Returns an empty list if the file cannot be read for any reason.
-pub(crate) fn read(directory: &Directory) -> Vec<KnownPeer> {
-    let body = directory.open(NAME).and_then(|file| {
-        file.drop_cache()?;
-        frame::read(&file, MAGIC, 0)
-    });
-    let Ok(Some(body)) = body else {
-        return Vec::new();
-    };
-    let Ok(record) = PeersRecord::decode(body.as_slice()) else {
-        return Vec::new();
-    };
-    record.peers.into_iter().filter_map(decode).collect()
+/// Returns `None` if the file cannot be read for any reason.
+pub(crate) fn read(directory: &Directory) -> Option<Vec<KnownPeer>> {
+    let file = directory.open(NAME).ok()?;
+    file.drop_cache().ok()?;
+    let record = PeersRecord::decode(frame::read(&file, MAGIC, 0).ok()??.as_slice()).ok()?;
+    Some(record.peers.into_iter().filter_map(decode).collect())
 }
 
 pub(crate) fn replace(directory: &Directory, peers: &[KnownPeer]) -> Result<(), WalError> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use slimcluster_core::situations::{Situation, sometimes};
-use slimcluster_core::storage::{Baseline, Identity, LogSummary, Phase, Recovered};
+use slimcluster_core::storage::{Baseline, Damaged, Identity, LogSummary, Phase, Recovered};
 use slimcluster_core::{Generation, GroupId, HardState};
 
 use crate::device::Directory;
@@ -24,18 +24,20 @@ use crate::replay::Replay;
 use crate::scan::{self, End, SegmentFile};
 use crate::segment::{self, Checkpoint};
 use crate::snapshots::{Beginning, Kept, Newest};
+use crate::stores::{self, DAMAGED_MAX, Stores};
 use crate::wal::{Closed, Current, Next, Parts, Wal};
 use crate::{Disk, peers, snapshots};
 
 /// Room for a header, a checkpoint and some records.
 const SEGMENT_BYTES_MIN: u64 = 4096;
 
-/// See [`Wal::open`].
+/// See [`Wal::open`] and [`Wal::open_or_repair`].
 pub(crate) fn open(
     disk: Arc<dyn Disk>,
     options: Options,
     cluster_id: &str,
     fresh: FreshIds,
+    repairs: bool,
 ) -> Result<(Wal, Recovered), WalError> {
     if options.segment_bytes < SEGMENT_BYTES_MIN {
         let bytes = options.segment_bytes;
@@ -43,17 +45,49 @@ pub(crate) fn open(
     }
     let directory = Directory::new(disk, options.planted());
     directory.lock()?;
+    let Stores { in_use, half_given_up, next } = Stores::of(&directory)?;
+    let (mut damaged, mut reported, mut phase) = (Vec::new(), Vec::new(), Phase::Fresh);
+    let mut stores = in_use.into_iter();
+    let mut store = stores.next().unwrap_or_else(|| next.clone());
+    let found = loop {
+        let damage = match find_or_create(&store, &options, cluster_id, fresh, phase) {
+            Err(WalError::Damaged(damage)) => damage,
+            found => break found?,
+        };
+        let beside = stores.next().or_else(|| (repairs && store.store != next.store).then(|| next.clone()));
+        let Some(beside) = beside else { return Err(WalError::Damaged(damage)) };
+        if damaged.len() >= DAMAGED_MAX {
+            return Err(WalError::DamagedAgain(damage));
+        }
+        let report;
+        (report, phase) = stores::describe(&store, &damage);
+        reported.push(report);
+        damaged.push(std::mem::replace(&mut store, beside));
+    };
+    half_given_up.iter().try_for_each(stores::give_up)?;
+    let (wal, mut recovered) = keep(store, options, found, damaged)?;
+    recovered.damaged.extend(reported);
+    Ok((wal, recovered))
+}
+
+/// A new store begins in `phase`.
+fn find_or_create(
+    directory: &Directory,
+    options: &Options,
+    cluster_id: &str,
+    fresh: FreshIds,
+    phase: Phase,
+) -> Result<Contents, WalError> {
     let names = directory.list()?;
     if !names.iter().any(|name| name == identity::NAME) {
-        create(&directory, &options, cluster_id, fresh, &names)?;
+        create(directory, options, cluster_id, fresh, phase, &names)?;
     }
-    let found = find(&directory, &directory.list()?, options.tail_bytes_max, &mut |_| {})?;
-    let expected = cluster_id.to_owned();
-    if found.identity.identity.cluster_id != expected {
-        let found = found.identity.identity.cluster_id;
-        return Err(WalError::OtherCluster { directory: directory.path(), found, expected });
+    // Look at this first, because the store of another cluster must not be repaired.
+    let found = IdentityFile::read(directory)?.identity.cluster_id;
+    if found != cluster_id {
+        return Err(WalError::OtherCluster { directory: directory.path(), found, expected: cluster_id.to_owned() });
     }
-    keep(directory, options, found)
+    find(directory, &directory.list()?, options.tail_bytes_max, &mut |_| {})
 }
 
 pub(crate) struct Contents {
@@ -179,7 +213,12 @@ pub(crate) fn find(
 }
 
 /// Cuts a torn tail, syncs all files that were found, and raises the generation (the number of this process start).
-fn keep(directory: Directory, options: Options, found: Contents) -> Result<(Wal, Recovered), WalError> {
+fn keep(
+    directory: Directory,
+    options: Options,
+    found: Contents,
+    damaged: Vec<Directory>,
+) -> Result<(Wal, Recovered), WalError> {
     let Contents { mut identity, hard_state, segments, replay, end, snapshots, begins_anew } = found;
     let mut kept: Vec<&SegmentFile> = Vec::new();
     let mut live = Live { index: replay.index, files: Default::default() };
@@ -226,13 +265,22 @@ fn keep(directory: Directory, options: Options, found: Contents) -> Result<(Wal,
     identity.identity.generation = identity.identity.generation.next();
     let newest = snapshots.last().map(|kept| (kept.baseline.last.index, kept.file.clone()));
     let snapshots = snapshots.into_iter().map(|kept| kept.baseline).collect();
+    let peers = peers::read(&directory);
+    let is_skipped = |name: &&String| {
+        snapshots::index(name) > newest.as_ref().map(|(index, _)| *index) || *name == peers::NAME && peers.is_none()
+    };
+    let skipped = names
+        .iter()
+        .filter(is_skipped)
+        .map(|name| Damaged::File { reason: format!("{}/{} cannot be read", directory.path(), directory.full(name)) });
     let mut recovered = Recovered {
         identity: identity.identity.clone(),
         hard_state: hard_state.state(),
         log: replay.log.clone(),
         tail: replay.tail.into_runs(),
         snapshots,
-        peers: peers::read(&directory),
+        peers: peers.clone().or_else(|| damaged.iter().rev().find_map(peers::read)).unwrap_or_default(),
+        damaged: skipped.collect(),
     };
     let kept = snapshots::Sizes::found(&directory, &names, recovered.snapshots.last())?;
     let newest_snapshot = Newest::default();
@@ -240,6 +288,7 @@ fn keep(directory: Directory, options: Options, found: Contents) -> Result<(Wal,
     let shared = Shared { live: live.into(), poisoned: Default::default() };
     let mut wal = Wal::assemble(Parts {
         directory,
+        damaged,
         options,
         identity: identity.identity,
         hard_state,
@@ -268,6 +317,7 @@ fn create(
     options: &Options,
     cluster_id: &str,
     fresh: FreshIds,
+    phase: Phase,
     names: &[String],
 ) -> Result<(), WalError> {
     remove_unfinished(directory, names)?;
@@ -291,7 +341,7 @@ fn create(
         store: fresh.store,
         cluster_id: cluster_id.to_owned(),
         generation: Generation(0),
-        phase: Phase::Fresh,
+        phase,
         abandoned: Vec::new(),
     };
     IdentityFile { identity, log_batch: 1, hard_state_number: 1 }.replace(directory)

@@ -21,7 +21,7 @@ use crate::record::Fields;
 
 const PREFIX: &str = "snapshot-";
 /// The file with the baseline of a log whose oldest segments were deleted.
-const BEGINNING: &str = "beginning";
+pub(crate) const BEGINNING: &str = "beginning";
 const UNFINISHED: &str = ".new";
 const BASELINE: [u8; 8] = *b"slimbase";
 const PIECE: [u8; 8] = *b"slimsnap";

@@ -124,6 +124,16 @@ impl Disk for StdDisk {
         Ok(rustix::fs::renameat(&self.directory, from, &self.directory, to)?)
     }
 
+    fn move_into(&self, from: &str, folder: &str, name: &str) -> io::Result<()> {
+        self.refuse_changes()?;
+        let target = StdDisk::open(self.path.join(folder))?;
+        if target.list()?.iter().any(|other| other == name) {
+            return Err(io::Error::other(format!("{folder} has such a file already: move that folder elsewhere")));
+        }
+        rustix::fs::renameat(&self.directory, from, &target.directory, name)?;
+        target.sync_directory()
+    }
+
     fn remove(&self, name: &str) -> io::Result<()> {
         self.refuse_changes()?;
         let file = rustix::fs::openat(&self.directory, name, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());

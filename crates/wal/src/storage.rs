@@ -44,6 +44,10 @@ impl StorageWriter for Wal {
         Ok(Wal::free_log(self, baseline)?)
     }
 
+    fn give_up_damaged(&mut self) -> Result<(), StorageError> {
+        Ok(Wal::give_up_damaged(self)?)
+    }
+
     fn remember_peers(&mut self, peers: &[KnownPeer]) -> Result<(), StorageError> {
         Ok(Wal::remember_peers(self, peers)?)
     }

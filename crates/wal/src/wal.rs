@@ -18,7 +18,7 @@ use crate::reader::Shared;
 use crate::record::{self, Link, RecordKind, RecordWriter};
 use crate::segment::{self, Checkpoint};
 use crate::snapshots::{Newest, Sizes};
-use crate::{Disk, FreshIds, Options, Snapshots, WalError, WalReader, peers, recovery, replay, snapshots};
+use crate::{Disk, FreshIds, Options, Snapshots, WalError, WalReader, peers, recovery, replay, snapshots, stores};
 
 /// The next segment is filled with zeros in steps of at least 1 MiB. Such a step takes 1-2 ms.
 const PREPARE_BYTES_MIN: u64 = 1 << 20;
@@ -44,6 +44,8 @@ pub struct Wal {
 // Invariant: `link` describes the last record. Everything up to that record is synced, and `log` summarises it.
 pub(crate) struct Parts {
     pub directory: Directory,
+    /// The damaged stores beside this one.
+    pub damaged: Vec<Directory>,
     pub options: Options,
     pub identity: Identity,
     pub hard_state: HardStateFile,
@@ -122,7 +124,25 @@ impl Wal {
         cluster_id: &str,
         fresh: FreshIds,
     ) -> Result<(Wal, Recovered), WalError> {
-        recovery::open(disk, options, cluster_id, fresh).map_err(or_full)
+        recovery::open(disk, options, cluster_id, fresh, false).map_err(or_full)
+    }
+
+    /// Like [`Wal::open`], but creates a new store beside a damaged one. [`Recovered::damaged`] says so at each open,
+    /// until [`Wal::give_up_damaged`].
+    pub fn open_or_repair(
+        disk: Arc<dyn Disk>,
+        options: Options,
+        cluster_id: &str,
+        fresh: FreshIds,
+    ) -> Result<(Wal, Recovered), WalError> {
+        recovery::open(disk, options, cluster_id, fresh, true).map_err(or_full)
+    }
+
+    /// Moves each damaged store into a folder. Fails like [`Wal::write`].
+    pub fn give_up_damaged(&mut self) -> Result<(), WalError> {
+        self.check_poison()?;
+        let result = self.parts.damaged.iter().try_for_each(stores::give_up).map_err(or_full);
+        self.poison_on_error(result)
     }
 
     pub(crate) fn assemble(parts: Parts) -> Wal {

@@ -111,6 +111,7 @@ impl Trial {
             log: log.clone(),
             tail: Vec::new(),
             snapshots: Vec::new(),
+            damaged: Vec::new(),
             peers: Vec::new(),
         };
         let codec = if kind & 4 == 0 { Codec::Protobuf } else { Codec::Json };
@@ -565,6 +566,7 @@ impl Trial {
             Output::Stopped => self.stopped = true,
             Output::Discover
             | Output::Announce(_)
+            | Output::GiveUpDamaged
             | Output::FreeLog(_)
             | Output::TakeSnapshot { .. }
             | Output::RememberPeers(_)

@@ -7,28 +7,28 @@ use serde_json::Value;
 
 use super::{AGENT, Nodes, start};
 
-struct User {
+pub struct User {
     urls: Vec<String>,
 }
 
 impl User {
-    fn new(nodes: &Nodes) -> Self {
+    pub fn new(nodes: &Nodes) -> Self {
         User { urls: nodes.iter().map(|node| format!("http://{}", node.http())).collect() }
     }
 
     /// Asks the node of this number.
-    fn run(&self, node: usize, line: &str) -> Output {
+    pub fn run(&self, node: usize, line: &str) -> Output {
         Command::new(AGENT).args(line.split_whitespace()).env("SLIMCLUSTER_URL", &self.urls[node]).output().unwrap()
     }
 
-    fn prints(&self, node: usize, line: &str) -> String {
+    pub fn prints(&self, node: usize, line: &str) -> String {
         let output = self.run(node, line);
         assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     }
 
     /// Returns the reason, which must be one line.
-    fn fails(&self, node: usize, line: &str) -> String {
+    pub fn fails(&self, node: usize, line: &str) -> String {
         let output = self.run(node, line);
         let reason = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.code() == Some(1) && reason.lines().count() == 1, "{line}: {reason}");

@@ -2,6 +2,7 @@
 
 mod commands;
 mod contract;
+mod damage;
 mod histories;
 #[path = "../../../../examples/counter/src/demo/http.rs"]
 #[expect(dead_code, reason = "the demo of the counter needs more of it")]
@@ -23,7 +24,11 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn start() -> Nodes {
-    let mut nodes = Nodes::new(Path::new(AGENT), Some("agent")).unwrap();
+    start_with(|nodes| nodes)
+}
+
+fn start_with(options: impl FnOnce(Nodes) -> Nodes) -> Nodes {
+    let mut nodes = options(Nodes::new(Path::new(AGENT), Some("agent")).unwrap());
     nodes.iter_mut().try_for_each(Node::start).unwrap();
     let is_ready = |node: &Node| {
         let answer = Client::new(node.http(), PATIENCE).call("GET", "/readyz");

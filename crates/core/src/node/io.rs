@@ -70,6 +70,8 @@ pub enum Input {
     SnapshotTaken(Result<Baseline, String>),
     /// The storage has kept a snapshot.
     SnapshotKept(Baseline),
+    /// Answers [`Output::GiveUpDamaged`].
+    DamagedGivenUp,
     /// Answers [`Output::ReadPiece`] with the piece and the number of pieces of the snapshot.
     PieceRead {
         to: NodeId,
@@ -207,6 +209,8 @@ pub enum Output {
     KeepSnapshot(Baseline),
     /// Free the log up to this baseline.
     FreeLog(Baseline),
+    /// The damaged stores are no longer needed; answer with [`Input::DamagedGivenUp`].
+    GiveUpDamaged,
     /// Read a piece of a kept snapshot for a peer; answer with [`Input::PieceRead`].
     ReadPiece {
         to: NodeId,
@@ -370,6 +374,8 @@ pub enum Event {
     Formed(crate::ClusterUuid),
     Warning(String),
     ConsensusStopped(String),
+    Damaged(String),
+    Repaired(String),
 }
 
 impl Event {
@@ -424,6 +430,8 @@ pub struct Status {
     /// The next change of the configuration, or what the leader waits for. Only the leader knows.
     pub outlook: Option<Arc<str>>,
     pub receiving: Option<Receiving>,
+    /// The latest news about damage in this process.
+    pub damage: Option<Arc<str>>,
 }
 
 /// The progress of a snapshot that a node gets from the leader, because it needs deleted entries.

@@ -44,6 +44,7 @@ mod options;
 mod proposals;
 mod reads;
 mod reconcile;
+mod repair;
 mod requests;
 mod roster;
 mod routing;

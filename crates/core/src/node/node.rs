@@ -18,6 +18,7 @@ use super::messages::Messages;
 use super::options::{ConsensusOptions, Membership, NodeOptions};
 use super::proposals::Proposals;
 use super::reads::Reads;
+use super::repair::Repair;
 use super::roster::Roster;
 use super::stopping::Stopping;
 use super::succession::Succession;
@@ -121,6 +122,7 @@ pub struct Node {
     pub(super) transfers: Transfers,
     pub(super) changes: Changes,
     pub(super) tenures: Tenures,
+    pub(super) repair: Repair,
     pub(super) succession: Succession,
     pub(super) locks: Locks,
     /// Since when this node is [ready](super::io::Status::ready).
@@ -179,6 +181,7 @@ impl Node {
             transfers: Transfers::default(),
             changes: Changes::default(),
             tenures: Tenures::default(),
+            repair: Repair::default(),
             succession: Succession::default(),
             locks,
             caught_up: None,
@@ -217,7 +220,11 @@ impl Node {
                 node.next_resolve = Some(now);
             }
         }
-        if let Some(consensus) = node.options.consensus.clone() {
+        recovered.damaged.iter().for_each(|damaged| node.on_damaged(damaged.clone()));
+        if let Some(mut consensus) = node.options.consensus.clone() {
+            if node.repair.forbids_founding() {
+                consensus.bootstrap.node_count = 0;
+            }
             if let Phase::Formed { .. } = &node.identity.phase {
                 let Recovered { hard_state, log, tail, mut snapshots, .. } = recovered;
                 let state = snapshots.pop().unwrap_or_else(|| log.baseline().clone());
@@ -335,6 +342,7 @@ impl Node {
             Input::SnapshotTaken(Ok(baseline)) => self.snapshot = Some(baseline),
             Input::SnapshotTaken(Err(reason)) => self.on_snapshot_lost(reason),
             Input::SnapshotKept(baseline) => self.on_snapshot_kept(baseline),
+            Input::DamagedGivenUp => self.on_damaged_given_up(),
             Input::PieceRead { to, index, piece, read } => self.on_piece_read(to, index, piece, read),
             Input::Received { index, received } => self.on_received(index, received),
             Input::Submit(submit) => match self.refusal() {

@@ -26,6 +26,7 @@ impl Node {
         self.ask_leader();
         self.drain_parts();
         self.keep_snapshot();
+        self.look_after_repair();
         self.look_after_tenure();
         self.look_after_succession();
         self.go_on_stopping();

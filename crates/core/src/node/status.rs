@@ -70,6 +70,7 @@ impl Node {
             configured_at: raft.map(Raft::configured_at).unwrap_or_default(),
             outlook: self.changes.outlook.clone(),
             receiving: self.transfers.progress(),
+            damage: self.repair.report.clone(),
         }
     }
 
@@ -96,7 +97,9 @@ impl Node {
         }
         let Some(raft) = &self.raft else {
             return match &self.bootstrap {
-                Some(bootstrap) => Stage::Forming { waiting: bootstrap.waiting() },
+                Some(bootstrap) => {
+                    Stage::Forming { waiting: self.repair.waiting().unwrap_or_else(|| bootstrap.waiting()) }
+                }
                 None => Stage::Working,
             };
         };

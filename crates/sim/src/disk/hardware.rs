@@ -1,6 +1,6 @@
 //! The hardware of a disk. It survives the processes that mount it. The simulator injects the disk faults here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -176,7 +176,16 @@ impl SimDisk {
     }
 
     pub fn is_wounded(&self) -> bool {
-        self.state().files.values().any(Content::is_wounded)
+        let state = self.state();
+        let is_given_up = |file: FileId| state.names.durable_list().any(|(name, id)| id == file && name.contains('/'));
+        state.files.iter().any(|(id, content)| content.is_wounded() && !is_given_up(*id))
+    }
+
+    /// The beginning of the file names of each store that is not given up: none, `2.` and so on.
+    pub fn stores(&self) -> BTreeSet<String> {
+        let state = self.state();
+        let names = state.names.durable_list().map(|(name, _)| name).filter(|name| !name.contains('/'));
+        names.map(|name| name.chars().take_while(|char| !char.is_alphabetic()).collect()).collect()
     }
 
     /// Whether all data from the first wounded sector to the end of a log is gone. Then no later data reveals the
@@ -328,7 +337,7 @@ impl State {
 
     /// Damages a random sector that holds data. Returns the name of its file.
     fn wound(&mut self, rng: &mut Random, mut hurt: impl FnMut(&mut Content, usize, &mut Random)) -> Option<String> {
-        let named: Vec<(String, FileId)> = self.names.durable_list().collect();
+        let named: Vec<(String, FileId)> = self.names.durable_list().filter(|(name, _)| !name.contains('/')).collect();
         // Most sectors of a preallocated segment are empty, but a few tries find data.
         for _ in 0..64 {
             let (name, id) = rng.pick(&named)?.clone();

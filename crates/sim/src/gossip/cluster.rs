@@ -144,8 +144,15 @@ impl Cluster {
             abandoned: Vec::new(),
         };
         let (hard_state, log) = (HardState::default(), LogSummary::default());
-        let recovered =
-            Recovered { identity, hard_state, log, tail: Vec::new(), snapshots: Vec::new(), peers: Vec::new() };
+        let recovered = Recovered {
+            identity,
+            hard_state,
+            log,
+            tail: Vec::new(),
+            snapshots: Vec::new(),
+            damaged: Vec::new(),
+            peers: Vec::new(),
+        };
         let options = NodeOptions {
             name: format!("m{seat}"),
             address: *address,

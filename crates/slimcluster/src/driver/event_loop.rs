@@ -430,6 +430,7 @@ impl EventLoop {
             Output::Write(write) => workers.wal.send(Job::Write(write)),
             Output::RememberPeers(peers) => workers.wal.send(Job::RememberPeers(peers)),
             Output::KeepSnapshot(baseline) => workers.wal.send(Job::KeepSnapshot(baseline)),
+            Output::GiveUpDamaged => workers.wal.send(Job::GiveUpDamaged),
             Output::FreeLog(baseline) => workers.wal.send(Job::FreeLog(baseline)),
             Output::Restore(baseline) => workers.apply.send(apply_thread::Job::Restore(baseline)),
             Output::Apply(runs) => workers.apply.apply(runs),

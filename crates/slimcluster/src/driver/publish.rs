@@ -136,6 +136,8 @@ impl Publisher {
                 EventKind::LeaderChanged(leader.map(|leader| make_leader(node, &self.shared, &members, leader)))
             }
             io::Event::Formed(uuid) => EventKind::Formed(uuid),
+            io::Event::Damaged(text) => EventKind::Damaged(text),
+            io::Event::Repaired(text) => EventKind::Repaired(text),
             io::Event::Warning(text) => EventKind::Warning(text),
             io::Event::ConsensusStopped(reason) => {
                 self.shared.failed.send_replace(Some(reason.as_str().into()));
@@ -150,7 +152,7 @@ impl Publisher {
             EventKind::Failed(_) | EventKind::Flapping { .. } | EventKind::Isolated | EventKind::Warning(_) => {
                 tracing::warn!(node, "{text}")
             }
-            EventKind::ConsensusStopped(_) => tracing::error!(node, "{text}"),
+            EventKind::ConsensusStopped(_) | EventKind::Damaged(_) => tracing::error!(node, "{text}"),
             _ => tracing::info!(node, "{text}"),
         }
     }
@@ -219,6 +221,7 @@ pub(super) fn make_view(node: &Node, shared: &Shared, status: io::Status) -> Vie
             log: StoredLog::default(),
             snapshot: None,
             receiving: status.receiving,
+            damage: status.damage.as_deref().map(str::to_owned),
             key: shared.key.clone(),
             keys_accepted: shared.keys_accepted.clone(),
             keys_heard: Vec::new(),

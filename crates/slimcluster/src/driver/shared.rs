@@ -304,6 +304,7 @@ pub mod tests {
             log: StoredLog::default(),
             snapshot: None,
             receiving: None,
+            damage: None,
             key: None,
             keys_accepted: Vec::new(),
             keys_heard: Vec::new(),

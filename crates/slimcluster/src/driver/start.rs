@@ -199,6 +199,7 @@ fn nothing_recovered(cluster_id: &str) -> Result<Recovered, StartError> {
         log: LogSummary::default(),
         tail: Vec::new(),
         snapshots: Vec::new(),
+        damaged: Vec::new(),
         peers: Vec::new(),
     })
 }
@@ -307,6 +308,7 @@ fn make_shared(options: &StartOptions, own: NodeId, address: SocketAddr) -> Shar
         log: StoredLog::default(),
         snapshot: None,
         receiving: None,
+        damage: None,
         key: options.ring.sealing().map(|key| key.name().to_string()),
         keys_accepted: Vec::new(),
         keys_heard: Vec::new(),

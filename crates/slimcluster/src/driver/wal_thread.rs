@@ -83,7 +83,7 @@ impl Work {
             self.publish();
             input.into_iter().for_each(|input| self.report(input));
         }
-        let last = self.queue.finish(self.clock.now());
+        let last = self.queue.close(self.clock.now());
         last.into_iter().for_each(|input| self.report(input));
     }
 

@@ -108,6 +108,8 @@ pub(super) struct ClusterView {
     commit: u64,
     applied: u64,
     waiting: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    damage: Option<String>,
     /// An operator has taken the work from this node.
     drained: bool,
     tasks: Vec<TaskView>,
@@ -202,6 +204,7 @@ impl ClusterView {
             leader: status.leader.map(|leader| leader.name),
             voters: status.voters,
             learners: status.learners,
+            damage: status.damage,
             autopilot: AutopilotView { target: status.voters_wanted, next: status.next_change },
             log: LogView { first: status.log.first.0, last: status.log.last.0, bytes: status.log.bytes },
             snapshot: status.snapshot.map(|kept| SnapshotView { index: kept.index.0, bytes: kept.bytes }),
@@ -288,6 +291,7 @@ mod tests {
             log: StoredLog::default(),
             snapshot: None,
             receiving: None,
+            damage: None,
             key: None,
             keys_accepted: vec![],
             keys_heard: vec![],

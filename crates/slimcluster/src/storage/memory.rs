@@ -35,6 +35,7 @@ impl Storage for Memory {
             log: LogSummary::default(),
             tail: Vec::new(),
             snapshots: Vec::new(),
+            damaged: Vec::new(),
             peers: Vec::new(),
         };
         let snapshots = Arc::new(MemorySnapshots::default());

@@ -17,8 +17,8 @@ pub use memory::Memory;
 pub use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
 pub use slimcluster_core::snapshots::{PIECE_BYTES, Snapshot, SnapshotStore};
 pub use slimcluster_core::storage::{
-    Abandoned, Baseline, Fetched, Identity, KnownPeer, LogSummary, Phase, Recovered, StorageError, StorageReader,
-    StorageWriter, Stored, StoredLog, StoredSnapshot, Write,
+    Abandoned, Baseline, Damaged, Fetched, Identity, KnownPeer, LogSummary, Phase, Recovered, StorageError,
+    StorageReader, StorageWriter, Stored, StoredLog, StoredSnapshot, Write,
 };
 pub use slimcluster_core::types::StoreId;
 pub use slimcluster_core::{Generation, GroupId, HardState, LogId, Nonce, Run, RunHeader, RunKind, WriteSeq};

@@ -11,6 +11,9 @@ use super::{OpenOptions, Opened, Storage, StorageError};
 /// Keeps everything that a restart needs in one directory. Every acknowledgement waits for a sync of the disk.
 ///
 /// The directory belongs to one node of one cluster. If necessary, it is created, with access only for its owner.
+///
+/// A node that finds damage at its start gets the data again from the other nodes. It then moves the damaged files into
+/// the folder `given-up-1` of the directory. [`Status::damage`](crate::Status::damage) has the reason.
 #[derive(Clone, Debug)]
 pub struct Wal {
     directory: PathBuf,
@@ -55,7 +58,7 @@ impl Storage for Wal {
 /// Like [`Storage::open`].
 pub fn open_log_on(disk: Arc<dyn Disk>, sizes: Options, options: &OpenOptions) -> Result<Opened, StorageError> {
     let fresh = FreshIds { node: options.node, store: options.store };
-    let (wal, recovered) = slimcluster_wal::Wal::open(disk, sizes, &options.cluster_id, fresh)?;
+    let (wal, recovered) = slimcluster_wal::Wal::open_or_repair(disk, sizes, &options.cluster_id, fresh)?;
     let (reader, snapshots) = (Arc::new(wal.reader()), Arc::new(wal.snapshots()));
     Ok(Opened { recovered, writer: Box::new(wal), reader, snapshots })
 }

@@ -3,6 +3,7 @@
 mod catching_up;
 mod changes;
 mod crowds;
+mod damage;
 mod datagrams;
 mod deadlines;
 mod follower;

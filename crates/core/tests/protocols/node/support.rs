@@ -68,8 +68,15 @@ impl Host {
     pub fn start_with(founders: usize, phase: Phase, change: impl FnOnce(&mut NodeOptions, &mut Recovered)) -> Host {
         let log = phase.founding_log(GroupId::DEFAULT);
         let (identity, hard_state) = (identity(NodeId(1), phase), HardState::default());
-        let mut recovered =
-            Recovered { identity, hard_state, log, tail: Vec::new(), snapshots: Vec::new(), peers: Vec::new() };
+        let mut recovered = Recovered {
+            identity,
+            hard_state,
+            log,
+            tail: Vec::new(),
+            snapshots: Vec::new(),
+            damaged: Vec::new(),
+            peers: Vec::new(),
+        };
         let mut options = NodeOptions {
             name: "n1".to_owned(),
             address: address(1),

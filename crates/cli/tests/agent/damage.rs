@@ -1,0 +1,69 @@
+//! Data directories that are damaged, rolled back or lost.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use super::commands::User;
+use super::{LOOK_INTERVAL, Nodes, start_with};
+
+/// Three nodes with the key `a`.
+fn cluster() -> (Nodes, User) {
+    let nodes = start_with(|nodes| nodes.with_option("--replace-after", "1"));
+    let user = User::new(&nodes);
+    user.prints(0, "kv put a 1");
+    (nodes, user)
+}
+
+fn until(nodes: &Nodes, what: &str, holds: impl Fn() -> bool) {
+    let begin = Instant::now();
+    while !holds() {
+        assert!(begin.elapsed() < Duration::from_secs(60), "not within a minute: {what}\n{}", nodes.last_words());
+        std::thread::sleep(LOOK_INTERVAL);
+    }
+}
+
+/// Waits until all three processes vote and have the key.
+fn assert_whole(nodes: &Nodes, user: &User, value: &str) {
+    for (at, node) in nodes.iter().enumerate() {
+        let votes = |view: serde_json::Value| view["leader"].is_string() && view["role"] != "learner";
+        until(nodes, "a vote", || node.view().is_some_and(votes));
+        assert_eq!(user.prints(at, "kv get a").trim(), value);
+    }
+}
+
+fn log_of(nodes: &Nodes, name: &str) -> String {
+    fs::read_to_string(nodes.dir().join(format!("{name}.log"))).unwrap()
+}
+
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let mut files: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
+    files.retain(|file| file.is_file());
+    files.sort();
+    files
+}
+
+#[test]
+fn a_node_repairs_a_changed_byte_in_any_file() {
+    let (mut nodes, user) = cluster();
+    let data = nodes.dir().join("n3");
+    for (kind, given_up) in [("peers", None), ("snapshot-", None), ("log-", Some(1)), ("identity", Some(2))] {
+        user.prints(2, "snapshot");
+        nodes.named("n3").unwrap().kill().unwrap();
+        let file = files(&data).into_iter().find(|file| file.to_string_lossy().contains(kind)).unwrap();
+        let mut bytes = fs::read(&file).unwrap();
+        bytes[30] ^= 1;
+        fs::write(&file, &bytes).unwrap();
+        nodes.named("n3").unwrap().start().unwrap();
+
+        assert_whole(&nodes, &user, "1");
+        let damage = || nodes.iter().last().and_then(|node| node.view()).unwrap()["damage"].to_string();
+        let file = file.to_str().unwrap();
+        assert!(damage().contains(file) && log_of(&nodes, "n3").contains(file), "{kind}: {}", damage());
+        if let Some(folder) = given_up.map(|number| format!("given-up-{number}")) {
+            until(&nodes, &folder, || damage().contains(&folder));
+            assert!(files(&data.join(folder)).iter().any(|kept| fs::read(kept).unwrap() == bytes));
+        }
+    }
+    nodes.remove_data();
+}

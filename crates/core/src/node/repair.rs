@@ -1,0 +1,85 @@
+//! A node whose store is damaged runs on a new one, as a new member that can only join (rule 20). The leader lets it
+//! take the place of its old self. Only then does the storage give the old store up.
+
+use std::sync::Arc;
+
+use super::io::{Event, Output};
+use super::node::Node;
+use crate::NodeId;
+use crate::mutants::mutant;
+use crate::situations::{Situation, sometimes};
+use crate::storage::Damaged;
+
+#[derive(Debug, Default)]
+pub(super) struct Repair {
+    /// The latest news about damage in this process, for people.
+    pub(super) report: Option<Arc<str>>,
+    under_way: Option<UnderWay>,
+}
+
+#[derive(Debug)]
+struct UnderWay {
+    reason: String,
+    kept_in: String,
+    /// The ids of the damaged stores, as far as they can be read.
+    former: Vec<NodeId>,
+    /// The storage was told to give them up.
+    is_ending: bool,
+}
+
+impl Repair {
+    /// If all nodes saw damage and founded a new cluster, all data would be gone.
+    pub(super) fn forbids_founding(&self) -> bool {
+        self.under_way.is_some() && !mutant!(DamagedNodeFounds)
+    }
+
+    /// Why this node is not part of a cluster, if damage is the reason.
+    pub(super) fn waiting(&self) -> Option<String> {
+        let UnderWay { reason, .. } = self.under_way.as_ref()?;
+        Some(format!(
+            "{reason}. This node waits for a leader, which gives it the data again. If most voters are lost, use \
+             `slimcluster recover` on another node, or `slimcluster restore`"
+        ))
+    }
+}
+
+impl Node {
+    pub(super) fn on_damaged(&mut self, damaged: Damaged) {
+        let report = match damaged {
+            Damaged::File { reason } => format!("{reason}. This node does not need the file"),
+            Damaged::Store { reason, node, kept_in } => {
+                let report = format!("{reason}. This node has begun a new store, and joins as a new member");
+                let former = self.repair.under_way.take().into_iter().flat_map(|older| older.former).chain(node);
+                self.repair.under_way = Some(UnderWay { reason, kept_in, former: former.collect(), is_ending: false });
+                report
+            }
+        };
+        self.report_damage(Event::Damaged, report);
+    }
+
+    /// Gives the old store up once a committed configuration has this node, and no vote of its old self.
+    pub(super) fn look_after_repair(&mut self) {
+        let (Some(repair), Some(raft)) = (&mut self.repair.under_way, &self.raft) else { return };
+        let Some(configuration) = raft.committed_configuration().filter(|_| !repair.is_ending) else { return };
+        let is_namesake = |id| configuration.get(id).is_some_and(|node| node.name == self.options.name);
+        let is_old_self = |id: NodeId| id != raft.id() && (repair.former.contains(&id) || is_namesake(id));
+        let is_needed = configuration.voters().any(is_old_self) && !mutant!(StoreGivenUpEarly);
+        if configuration.contains(raft.id()) && !is_needed {
+            repair.is_ending = true;
+            self.outputs.push_back(Output::GiveUpDamaged);
+        }
+    }
+
+    pub(super) fn on_damaged_given_up(&mut self) {
+        if let Some(UnderWay { reason, kept_in, .. }) = self.repair.under_way.take() {
+            sometimes(Situation::StoreRepaired);
+            let report = format!("{reason}. This node has the data again. You may delete the old store, {kept_in}");
+            self.report_damage(Event::Repaired, report);
+        }
+    }
+
+    pub(super) fn report_damage(&mut self, event: fn(String) -> Event, report: String) {
+        self.repair.report = Some(report.as_str().into());
+        self.outputs.push_back(Output::Event(event(report)));
+    }
+}

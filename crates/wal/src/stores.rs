@@ -1,0 +1,82 @@
+//! A directory has more than one store while a node repairs damage (rule 20). The files of the second store begin with
+//! `2.`, those of the third with `3.`. A store that was given up is in the folder `given-up-N`, and is never deleted.
+//!
+//! The oldest store that can be read counts. So if a faulty build has seen damage where there is none, the previous
+//! build continues with the old store.
+
+use std::collections::BTreeSet;
+
+use slimcluster_core::storage::{Damaged, Phase};
+
+use crate::device::Directory;
+use crate::error::{Damage, WalError};
+use crate::identity::{self, IdentityFile};
+use crate::{hard_state, peers, segment, snapshots};
+
+const GIVEN_UP: &str = "given-up-";
+/// If one new store after the other is damaged, the disk or the build is faulty.
+pub(crate) const DAMAGED_MAX: usize = 3;
+
+pub(crate) fn full_name(store: u32, name: &str) -> String {
+    if store == 1 || name.is_empty() { name.to_owned() } else { format!("{store}.{name}") }
+}
+
+/// The store of a file, and its name there. Returns `None` for the files of other programs.
+pub(crate) fn split(full: &str) -> Option<(u32, &str)> {
+    let numbered = full.split_once('.').and_then(|(store, name)| Some((number(store)?, name)));
+    let (store, name) = numbered.filter(|(store, name)| full_name(*store, name) == full).unwrap_or((1, full));
+    let stem = name.strip_suffix(".new").unwrap_or(name);
+    let is_named = [identity::NAME, hard_state::NAME, peers::NAME, snapshots::BEGINNING].contains(&stem);
+    (is_named || segment::number(stem).is_some() || snapshots::index(stem).is_some()).then_some((store, name))
+}
+
+fn number(text: &str) -> Option<u32> {
+    text.parse().ok().filter(|number| (1..u32::MAX).contains(number))
+}
+
+pub(crate) struct Stores {
+    /// The oldest comes first.
+    pub in_use: Vec<Directory>,
+    /// A crash has interrupted [`give_up`] for these.
+    pub half_given_up: Vec<Directory>,
+    /// The place for a new store.
+    pub next: Directory,
+}
+
+impl Stores {
+    pub fn of(directory: &Directory) -> Result<Stores, WalError> {
+        let names = directory.list_all()?;
+        let present: BTreeSet<u32> = names.iter().filter_map(|name| Some(split(name)?.0)).collect();
+        let folder = |name: &String| number(name.strip_prefix(GIVEN_UP)?.split('/').next()?);
+        let given_up: BTreeSet<u32> = names.iter().filter_map(folder).collect();
+        let store = |number: &u32| directory.of_store(*number);
+        Ok(Stores {
+            in_use: present.difference(&given_up).map(store).collect(),
+            half_given_up: present.intersection(&given_up).map(store).collect(),
+            next: directory.of_store(present.union(&given_up).max().map_or(1, |last| last + 1)),
+        })
+    }
+}
+
+/// Moves the files of a store into its folder. The store no longer counts as soon as the folder exists.
+pub(crate) fn give_up(store: &Directory) -> Result<(), WalError> {
+    for name in store.list()? {
+        store.move_into(&folder(store), &name)?;
+    }
+    store.sync()
+}
+
+pub(crate) fn folder(store: &Directory) -> String {
+    format!("{GIVEN_UP}{}", store.store)
+}
+
+/// Describes a damaged store for the node. Also returns the phase in which a new store beside it begins.
+pub(crate) fn describe(store: &Directory, damage: &Damage) -> (Damaged, Phase) {
+    let identity = IdentityFile::read(store).ok().map(|file| file.identity);
+    let phase = match identity.as_ref().map(|identity| &identity.phase) {
+        Some(&(Phase::Formed { uuid, .. } | Phase::JoinOnly { uuid })) => Phase::JoinOnly { uuid },
+        _ => Phase::Fresh,
+    };
+    let kept_in = format!("{}/{}", store.path(), folder(store));
+    (Damaged::Store { reason: damage.to_string(), node: identity.map(|identity| identity.node), kept_in }, phase)
+}
