@@ -295,6 +295,16 @@ mutants! {
     DamagedNodeFounds = "damaged-node-founds",
     /// Repair: a node gives its damaged store up while that still has a vote.
     StoreGivenUpEarly = "store-given-up-early",
+    /// Clones: a node forgets the generations of its peers when it restarts.
+    GenerationsForgotten = "generations-forgotten",
+    /// Clones: a node accepts a lower generation of a peer.
+    GenerationNotCompared = "generation-not-compared",
+    /// Clones: a node accepts a second process with the same generation.
+    NonceNotCompared = "nonce-not-compared",
+    /// Clones: a leader accepts a peer that lacks entries which it has acknowledged.
+    LostEntriesIgnored = "lost-entries-ignored",
+    /// Clones: a process keeps its id after a peer has refused it as outdated.
+    OutdatedIdKept = "outdated-id-kept",
     /// Keys: a node accepts a datagram although its tag is wrong.
     TagNotChecked = "tag-not-checked",
     /// Keys: a node accepts the same datagram again.

@@ -34,7 +34,7 @@ use slimcluster_wal::{Damage, FreshIds, Wal, WalError};
 use crate::checkers::configurations::check_quorum;
 use crate::checkers::storage::Store;
 use crate::checkers::{Verdict, Violation};
-use crate::disk::{DiskFaults, Stray};
+use crate::disk::Stray;
 use crate::lifecycle::CLUSTER_ID;
 use crate::network::Endpoint;
 use crate::phases::Phase;
@@ -132,7 +132,8 @@ impl World {
         let configuration = (0..self.swarm.nodes).find_map(|place| self.checkers.configuration(place));
         let Some(configuration) = configuration.filter(|configuration| !configuration.is_joint()) else { return };
         let nodes: Vec<NodeId> = self.checkers.stores.iter().take(self.swarm.nodes).filter_map(Store::node).collect();
-        if self.budget.exceeded_at().is_none() && configuration.voters().all(|voter| nodes.contains(&voter)) {
+        let has_all = self.budget.exceeded_at().is_none() && self.checkers.outdated().is_none();
+        if has_all && configuration.voters().all(|voter| nodes.contains(&voter)) {
             if (0..self.swarm.nodes).any(|place| *self.budget.standing(place) == Standing::Replaced) {
                 sometimes(Situation::DiskReplacedForGood);
             }
@@ -156,7 +157,8 @@ impl World {
     pub(crate) fn hurt_disk(&mut self, place: usize, class: FaultClass, rng: &mut Random) -> Result<bool, Violation> {
         self.renew_budget();
         // With an empty disk, a node may join the other cluster of the same name.
-        if !self.has_formed || self.has_namesakes() || !self.budget.may_hurt(place) || self.is_repairing(place) {
+        let is_busy = self.is_repairing(place) || self.checkers.outdated().is_some();
+        if !self.has_formed || self.has_namesakes() || !self.budget.may_hurt(place) || is_busy {
             return Ok(false);
         }
         let newest = class == FaultClass::BitRot && rng.chance(1, 4);
@@ -194,11 +196,8 @@ impl World {
             return;
         }
         let fresh = FreshIds { node: NodeId(0), store: StoreId(0) };
-        let copy = self.places[place].disk.fork();
-        // Open the copy without faults. The real start cuts off the damaged end, even if a fault then stops it.
-        copy.limit_space(None);
-        copy.use_up_descriptors(0);
-        copy.set_faults(DiskFaults::default());
+        // The real start cuts off the damaged end, even if a fault then stops it.
+        let copy = self.places[place].disk.fork_without_faults();
         let opened = uncounted(|| Wal::open(copy.mount(), self.wal_options(), CLUSTER_ID, fresh));
         let Ok((_, recovered)) = opened else { return };
         let store = &self.checkers.stores[place];
@@ -263,7 +262,7 @@ impl World {
         }
     }
 
-    fn replace_disk(&mut self, place: usize) {
+    pub(crate) fn replace_disk(&mut self, place: usize) {
         self.trace.event(self.now, [42, place as u64, 0], || format!("n{} gets an empty disk", place + 1));
         self.places[place].disk.replace();
         self.checkers.on_replaced(place);

@@ -40,7 +40,8 @@ impl World {
             self.stability.unsettle();
         }
         self.check_drops(endpoint)?;
-        self.carry_out(endpoint)
+        self.carry_out(endpoint)?;
+        self.watch_copy(None)
     }
 
     fn handle_all(&mut self, endpoint: Endpoint) -> Verdict {
@@ -283,6 +284,11 @@ impl World {
         match event {
             NodeEvent::ConsensusStopped(reason) if !self.is_hurt(endpoint.place) => {
                 Err(Violation::of("no broken invariant", format!("n{} stopped: {reason}", endpoint.place + 1)))
+            }
+            NodeEvent::IdentityClash(text)
+                if text.contains("takes a new id") && !self.checkers.is_outdated(endpoint.place) =>
+            {
+                Err(Violation::of("a sound node keeps its id", format!("n{}: {text}", endpoint.place + 1)))
             }
             NodeEvent::ConsensusStopped(_) => {
                 self.restart_soon(endpoint);

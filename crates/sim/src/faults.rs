@@ -149,6 +149,7 @@ impl World {
                 let (endpoint, change) = (process.endpoint, Change::Lead(successor));
                 self.deliver(endpoint, Input::Change { request: RequestId(rng.next()), change });
             }
+            FaultClass::OldCopy => return self.copy_disk(place, rng),
             FaultClass::WrongClusterId => {
                 trouble.wrong_cluster_id = true;
                 self.restart(place, false)?;

@@ -31,6 +31,7 @@ mod builds;
 mod checkers;
 mod clock;
 mod coordination;
+mod copies;
 mod damage;
 mod disk;
 mod event_loop;

@@ -52,6 +52,7 @@ impl World {
             return Ok(());
         }
         self.judge_wounds(place);
+        self.watch_copy(Some(place))?;
         self.places[place].starts += 1;
         let number = (place as u64) << 32 | self.places[place].starts;
         self.places[place].rng = stream(self.seed, Concern::Start, number);

@@ -56,12 +56,17 @@ pub fn home(mutant: Mutant) -> Home {
         | Mutant::CommandsDuringHandover
         | Mutant::HandoverWithoutEnd
         | Mutant::UnfitSuccessor
+        | Mutant::LostEntriesIgnored
+        | Mutant::GenerationsForgotten
+        | Mutant::OutdatedIdKept
         | Mutant::DamagedNodeFounds => {
             Home::Test("cargo test -p slimcluster-core --features mutants --test protocols -- mutant")
         }
         // This mutant shows only if a late answer reaches a restarted process that has used the same number again.
         Mutant::NumbersBeginAgain => Home::Worlds(Profile::Churn),
-        Mutant::StoreGivenUpEarly => Home::Worlds(Profile::Damage),
+        Mutant::StoreGivenUpEarly | Mutant::GenerationNotCompared | Mutant::NonceNotCompared => {
+            Home::Worlds(Profile::Damage)
+        }
         _ => Home::Worlds(Profile::General),
     }
 }

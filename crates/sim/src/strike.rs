@@ -111,6 +111,8 @@ fault_classes! {
     HandOver = "hand-over", 2_000..20_000;
     /// The operator asks any node to make any node the leader.
     Transfer = "transfer", 1_000..10_000;
+    /// The operator copies a disk. Later, the same node or another one starts from the copy.
+    OldCopy = "old-copy", 3_000..20_000;
 }
 
 impl FaultClass {
@@ -120,8 +122,8 @@ impl FaultClass {
 
     /// Whether the fault may permanently destroy data on a disk.
     pub fn destroys(self) -> bool {
-        use FaultClass::{BadSector, BitRot, MisdirectedWrite, PhantomWrite, WipedDisk};
-        matches!(self, BitRot | BadSector | PhantomWrite | MisdirectedWrite | WipedDisk)
+        use FaultClass::{BadSector, BitRot, MisdirectedWrite, OldCopy, PhantomWrite, WipedDisk};
+        matches!(self, BitRot | BadSector | PhantomWrite | MisdirectedWrite | WipedDisk | OldCopy)
     }
 
     pub fn is_hostile(self) -> bool {

@@ -83,7 +83,8 @@ impl Cluster {
         &self.shared().cluster_id
     }
 
-    /// The id of this node: random, and stored with its data. It can change until the cluster has formed.
+    /// The id of this node: random, and stored with its data. It can change until the cluster has formed, and after an
+    /// [`IdentityClash`](crate::EventKind::IdentityClash).
     pub fn node_id(&self) -> NodeId {
         self.shared().view.load().own
     }

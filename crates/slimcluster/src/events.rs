@@ -63,6 +63,9 @@ pub enum EventKind {
     Damaged(String),
     /// This node has replaced its damaged store. The text names the damage, and the place of the old files.
     Repaired(String),
+    /// This node or a peer runs on a data directory that was copied or restored. Its votes do not count. It takes a new
+    /// id, and joins as a new member.
+    IdentityClash(String),
     /// The receiver was too slow and has missed this number of events.
     Missed(u64),
 }
@@ -97,7 +100,10 @@ impl fmt::Display for EventKind {
             EventKind::LeaderChanged(Some(leader)) => write!(f, "{} leads in term {}", leader.name, leader.term),
             EventKind::LeaderChanged(None) => f.write_str("no leader is known"),
             EventKind::Formed(uuid) => write!(f, "this node is part of the cluster {uuid}"),
-            EventKind::Warning(text) | EventKind::Damaged(text) | EventKind::Repaired(text) => f.write_str(text),
+            EventKind::Warning(text)
+            | EventKind::Damaged(text)
+            | EventKind::Repaired(text)
+            | EventKind::IdentityClash(text) => f.write_str(text),
             EventKind::ConsensusStopped(reason) => write!(f, "consensus has stopped on this node: {reason}"),
             EventKind::Missed(count) => write!(f, "{count} events were missed"),
         }

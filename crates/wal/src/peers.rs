@@ -1,4 +1,4 @@
-//! The file of known peers. With it, a node finds its cluster again without seeds. Nothing else depends on the file.
+//! The file of known peers. With it, a node finds its cluster again without seeds, and notices old copies of peers.
 
 use prost::Message as _;
 use slimcluster_core::storage::KnownPeer;

@@ -67,3 +67,29 @@ fn a_node_repairs_a_changed_byte_in_any_file() {
     }
     nodes.remove_data();
 }
+
+fn copy(from: &Path, to: &Path) {
+    let _ = fs::remove_dir_all(to);
+    fs::create_dir(to).unwrap();
+    for file in files(from) {
+        fs::copy(&file, to.join(file.file_name().unwrap())).unwrap();
+    }
+}
+
+#[test]
+fn a_node_that_was_rolled_back_replaces_its_old_self() {
+    let (mut nodes, user) = cluster();
+    let (data, old) = (nodes.dir().join("n3"), nodes.dir().join("old"));
+    for (from, to) in [(&data, &old), (&old, &data)] {
+        user.prints(0, "transfer n1");
+        nodes.named("n3").unwrap().kill().unwrap();
+        copy(from, to);
+        user.prints(0, "kv put a 2");
+        nodes.named("n3").unwrap().start().unwrap();
+        assert_whole(&nodes, &user, "2");
+    }
+    assert!(log_of(&nodes, "n3").contains("copied or restored"));
+    assert!((log_of(&nodes, "n1") + &log_of(&nodes, "n2")).contains("copied or restored"));
+    user.prints(2, "kv put a 3");
+    nodes.remove_data();
+}

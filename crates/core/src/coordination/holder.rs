@@ -116,9 +116,10 @@ impl Holder {
         election_timeout_max * 15
     }
 
-    /// The node has a new id, because its cluster could not form.
+    /// The node has a new id. The locks of the old one are lost.
     pub fn change_owner(&mut self, owner: Owner) {
-        self.owner = owner;
+        self.lose(|_, stage| stage == Stage::Holds);
+        (self.owner, self.confirmed) = (owner, None);
     }
 
     /// Takes the next command for the log, with its number for [`Holder::on_committed`] and [`Holder::on_refused`].

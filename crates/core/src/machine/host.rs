@@ -80,6 +80,8 @@ pub struct Host {
     dialects_changed: bool,
     /// The state was restored since the last step.
     is_restored: bool,
+    /// The node has given up an id with a session since the last step.
+    has_lost_session: bool,
 }
 
 /// The state that is equal on all replicas after the same entries, without the machines' own states.
@@ -192,12 +194,14 @@ impl Host {
             halted: None,
             dialects_changed: false,
             is_restored: false,
+            has_lost_session: false,
         }
     }
 
     /// Sets the new id of this node. From now on, the host reports outcomes for the session of this id.
     pub fn change_owner(&mut self, owner: NodeId, generation: Generation) {
         (self.owner, self.generation) = (owner, generation);
+        self.has_lost_session |= self.own_session.is_some();
         self.own_session = self.replicated.sessions.of(owner, generation);
         self.dialects_changed = true;
     }
@@ -248,7 +252,8 @@ impl Host {
     /// Applies the next slice. Returns `None` if there is no news for the node.
     pub fn step(&mut self, budget: Budget) -> Option<Applied> {
         let before = self.replicated.applied;
-        let mut applied = Applied::default();
+        let mut applied =
+            Applied { has_lost_session: std::mem::take(&mut self.has_lost_session), ..Applied::default() };
         if let Some(session) = self.own_session.filter(|_| std::mem::take(&mut self.is_restored)) {
             // The entries that the snapshot covers are not applied here, but the node waits for their outcomes.
             match self.replicated.sessions.outcomes(session, before) {

@@ -222,12 +222,12 @@ pub enum Output {
         index: Index,
         piece: Option<(u64, Bytes)>,
     },
-    /// This node has a new id, because its cluster could not form. The state machine host must know it.
+    /// This node has a new id. The state machine host must know it.
     Renamed {
         node: NodeId,
         generation: Generation,
     },
-    /// Save the peers' addresses. They are not part of the write stream, because correctness does not depend on them.
+    /// Save the peers' addresses and generations. They are not part of the write stream, because nothing waits for them.
     RememberPeers(Vec<KnownPeer>),
 
     /// Answers [`Input::Submit`] and [`Input::Resubmit`].
@@ -376,6 +376,7 @@ pub enum Event {
     ConsensusStopped(String),
     Damaged(String),
     Repaired(String),
+    IdentityClash(String),
 }
 
 impl Event {

@@ -64,6 +64,8 @@ pub(super) enum LinkEvent {
     Unreachable(NodeId),
     Message(Sender, Box<PeerMessage>),
     Warning(Subject, String),
+    /// A peer has proved that this process runs on an old copy of its data directory.
+    Outdated(String),
 }
 
 /// The sender of a message, with the data of its greeting. This is a copy, because another process with the same id may
@@ -81,7 +83,6 @@ pub(super) struct Contact {
     pub(super) name: String,
     pub(super) address: SocketAddr,
     pub(super) generation: Generation,
-    pub(super) nonce: Nonce,
 }
 
 #[derive(Debug)]
@@ -425,8 +426,15 @@ impl Links {
         self.forget(link);
     }
 
-    /// Handles a frame. `own` returns this node's own greeting.
-    pub(super) fn handle_frame(&mut self, now: Instant, link: LinkId, bytes: &Bytes, own: impl FnOnce() -> Hello) {
+    /// Handles a frame. `own` returns this node's own greeting. `clash` returns the proof that a peer is outdated.
+    pub(super) fn handle_frame(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        bytes: &Bytes,
+        own: impl Fn() -> Hello,
+        clash: impl FnOnce(&Hello) -> Option<String>,
+    ) {
         let Some(entry) = self.links.get_mut(&link) else {
             return; // This node closed the link while the frame was on its way.
         };
@@ -440,7 +448,19 @@ impl Links {
                 return;
             }
         };
+        if let (State::Accepted { .. }, PeerMessage::Hello(hello))
+        | (State::Dialling { .. }, PeerMessage::Welcome(hello)) = (&entry.state, &message)
+            && let Some(proof) = clash(hello)
+        {
+            return self.refuse_outdated(now, link, hello, proof);
+        }
         match (&mut entry.state, message) {
+            (State::Dialling { .. } | State::Inbound { .. }, PeerMessage::Refused(refusal))
+                if refusal.outdated == Some(own().nonce) =>
+            {
+                self.events.push_back(LinkEvent::Outdated(refusal.reason));
+                self.close(link);
+            }
             (State::Accepted { .. }, PeerMessage::Hello(hello)) => self.on_hello(now, link, *hello, own()),
             (State::Dialling { .. }, PeerMessage::Welcome(hello)) => self.on_welcome(now, link, *hello, &own()),
             (State::Dialling { .. }, PeerMessage::Refused(refusal)) => self.on_refused(now, link, &refusal),
@@ -508,7 +528,7 @@ impl Links {
     fn on_hello(&mut self, now: Instant, link: LinkId, hello: Hello, own: Hello) {
         if let Err(objection) = judge(&hello, &own) {
             if let Some(reason) = self.object(objection, &hello, &own) {
-                let refusal = Refusal { cluster_id: own.cluster_id, reason };
+                let refusal = Refusal { cluster_id: own.cluster_id, reason, outdated: None };
                 self.send_on(link, Lane::Control, &PeerMessage::Refused(refusal));
             }
             self.close(link);
@@ -517,7 +537,11 @@ impl Links {
         if hello.to.is_some_and(|to| to != own.from) {
             sometimes(Situation::AddressOfAnother);
             let reason = format!("this address now belongs to node {} ({})", own.from, own.name);
-            self.send_on(link, Lane::Control, &PeerMessage::Refused(Refusal { cluster_id: own.cluster_id, reason }));
+            self.send_on(
+                link,
+                Lane::Control,
+                &PeerMessage::Refused(Refusal { cluster_id: own.cluster_id, reason, outdated: None }),
+            );
             self.close(link);
             return;
         }
@@ -553,6 +577,18 @@ impl Links {
             entry.deadline = None;
         }
         self.events.push_back(LinkEvent::Heard(Box::new(hello)));
+    }
+
+    fn refuse_outdated(&mut self, now: Instant, link: LinkId, hello: &Hello, proof: String) {
+        let Hello { name, address, .. } = hello;
+        self.warn(
+            Subject::Identity,
+            format!("{name} at {address} is refused, because its data directory was copied or restored: {proof}"),
+        );
+        let refusal = Refusal { cluster_id: hello.cluster_id.clone(), reason: proof, outdated: Some(hello.nonce) };
+        self.send_on(link, Lane::Control, &PeerMessage::Refused(refusal));
+        self.failed(now, link);
+        self.close(link);
     }
 
     /// Whether a peer that has greeted may stay. At the limit, the guest that has stayed longest makes room.
@@ -628,14 +664,8 @@ impl Links {
             );
             self.warn(Subject::Namesake, text);
         }
-        let contact = Contact {
-            name: hello.name.clone(),
-            address: hello.address,
-            generation: hello.generation,
-            nonce: hello.nonce,
-        };
-        // The latest greeting counts, even with a lower generation. So a false greeting does not last: it closes the
-        // link of the real node, which dials again and corrects the address.
+        let contact = Contact { name: hello.name.clone(), address: hello.address, generation: hello.generation };
+        // A greeting counts even if gossip has reported a higher generation.
         self.contact(now, hello.from, contact);
     }
 

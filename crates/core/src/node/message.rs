@@ -138,6 +138,8 @@ pub struct Refusal {
     /// The cluster of the node that refuses.
     pub cluster_id: String,
     pub reason: String,
+    /// The process with this nonce runs on an old copy of its data directory.
+    pub outdated: Option<Nonce>,
 }
 
 /// Commands, a session entry or a machine entry for the leader of one term.

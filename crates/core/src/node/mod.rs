@@ -31,6 +31,7 @@
 
 pub mod bootstrap;
 mod changes;
+mod clones;
 mod flaps;
 mod forwards;
 pub mod io;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::bootstrap::{self, Bootstrap};
 use super::changes::Changes;
+use super::clones::Processes;
 use super::flaps::Flaps;
 use super::forwards::Forwards;
 use super::io::{Event, Input, Lane, LeaderInfo, Meta, Output, Refused};
@@ -97,6 +98,7 @@ pub struct Node {
     pub(super) identity: Identity,
     pub(super) rng: Random,
     pub(super) links: Links,
+    pub(super) processes: Processes,
     pub(super) swim: Option<Swim>,
     pub(super) roster: Option<Roster>,
     pub(super) bootstrap: Option<Bootstrap>,
@@ -161,6 +163,7 @@ impl Node {
             now,
             group,
             links: Links::new(options.codec, options.strangers_max, rng.fork(1)),
+            processes: Processes::new(&recovered.peers),
             swim: None,
             roster: None,
             bootstrap: None,
@@ -204,8 +207,8 @@ impl Node {
             rng,
         };
         let known: Vec<SocketAddr> = recovered.peers.iter().map(|peer| peer.address).collect();
-        for KnownPeer { id, name, address, generation, nonce } in recovered.peers.clone() {
-            node.links.learn(now, id, Contact { name, address, generation, nonce });
+        for KnownPeer { id, name, address, generation, .. } in recovered.peers.clone() {
+            node.links.learn(now, id, Contact { name, address, generation });
         }
         match &node.options.membership {
             Membership::Swim(_) => {
@@ -324,7 +327,9 @@ impl Node {
                 // All parts must know the end of an old link before this frame can bring up a new one.
                 self.take_link_events();
                 let own = Self::hello_of(&self.options, &self.identity, self.bootstrap.as_ref(), self.raft.as_ref());
-                self.links.handle_frame(now, link, &bytes, own);
+                let uuid = self.uuid();
+                let clash = |hello: &Hello| self.processes.clash(hello, uuid, self.raft.as_ref()?);
+                self.links.handle_frame(now, link, &bytes, own, clash);
                 // Do this now: a heartbeat must reach Raft before `end_turn` checks the election timeout.
                 self.take_link_events();
             }

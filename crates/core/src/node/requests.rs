@@ -43,6 +43,9 @@ impl Node {
             self.count_drop("a message of a peer that has not proven this cluster");
             return;
         }
+        if self.is_being_renamed() || self.processes.is_superseded(sender) {
+            return self.count_drop("a message from an outdated process, or to one");
+        }
         match message {
             PeerMessage::Raft { group, message } if group == self.group => {
                 self.feed_raft(raft::Input::Message { from, message });

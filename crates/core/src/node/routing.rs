@@ -143,10 +143,12 @@ impl Node {
                 self.on_peer_message(sender, *message);
             }
             LinkEvent::Warning(subject, text) => self.warn_of(subject, text),
+            LinkEvent::Outdated(proof) => self.on_outdated(&proof),
         }
     }
 
     fn meet(&mut self, hello: &Hello) {
+        self.note_process(hello);
         if let Some(roster) = &mut self.roster {
             roster.heard(self.now, hello, || self.links.linked());
         }
@@ -185,12 +187,7 @@ impl Node {
         if let Event::Joined(member) | Event::StatusChanged(member) | Event::AddressChanged(member) = &event
             && member.id != self.identity.node
         {
-            let contact = Contact {
-                name: member.name.clone(),
-                address: member.address,
-                generation: member.generation,
-                nonce: Nonce(0),
-            };
+            let contact = Contact { name: member.name.clone(), address: member.address, generation: member.generation };
             self.links.learn(self.now, member.id, contact);
         }
         if let Some(gone) = gone.filter(|gone| self.leader.is_some_and(|leader| leader.id == *gone)) {
@@ -243,7 +240,7 @@ impl Node {
                 self.links.send(to, Lane::Control, &PeerMessage::Bootstrap(message));
             }
             bootstrap::Output::WriteIdentity(identity) => {
-                if identity.node != self.identity.node {
+                if !matches!(identity.phase, Phase::Formed { .. }) {
                     self.end_membership();
                 }
                 let write = Write {
@@ -260,10 +257,19 @@ impl Node {
             bootstrap::Output::NewIdentity(identity) => {
                 let (node, generation) = (identity.node, identity.generation);
                 self.identity = identity;
+                // A late refusal of the old id must not hit the new one.
+                self.options.nonce = Nonce(self.rng.next());
                 self.locks.rename(&self.identity);
                 self.outputs.push_back(Output::Renamed { node, generation });
                 self.links.restart(self.now);
                 self.start_swim();
+                if let Some(swim) = self.swim.as_mut().filter(|_| self.raft.is_some()) {
+                    // A node without seeds knows only these addresses.
+                    swim.handle(
+                        self.now,
+                        swim::Input::Discovered(self.remembered.iter().map(|peer| peer.address).collect()),
+                    );
+                }
                 self.update_targets();
             }
             bootstrap::Output::Warning(text) => self.warn_of(Subject::Forming, text),
@@ -387,12 +393,9 @@ impl Node {
         };
         let known = self.links.contacts().iter().filter(|(id, _)| **id != self.identity.node && is_needed(**id));
         let peers: Vec<KnownPeer> = known
-            .map(|(id, c)| KnownPeer {
-                id: *id,
-                name: c.name.clone(),
-                address: c.address,
-                generation: c.generation,
-                nonce: c.nonce,
+            .map(|(&id, contact)| {
+                let (generation, nonce) = self.processes.latest(id).unwrap_or((contact.generation, Nonce(0)));
+                KnownPeer { id, name: contact.name.clone(), address: contact.address, generation, nonce }
             })
             .take(PEERS_MAX)
             .collect();

@@ -30,7 +30,7 @@ impl Node {
         self.roster.iter().flat_map(|roster| roster.members().cloned()).chain([own]).collect()
     }
 
-    /// The id changes only if an attempt to form the cluster fails.
+    /// The id changes only if an attempt to form the cluster fails, or if the data directory turns out to be a copy.
     pub fn id(&self) -> NodeId {
         self.identity.node
     }

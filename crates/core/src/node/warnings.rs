@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::io::{Event, Output};
 use super::node::Node;
 use crate::Instant;
 
@@ -20,7 +21,7 @@ pub(super) enum Subject {
     OtherCluster,
     /// Another cluster with the same cluster id.
     Namesake,
-    /// Another process has this node's identity.
+    /// Two processes have the same identity.
     Identity,
     /// Two members have the same name.
     Name,
@@ -51,7 +52,8 @@ impl Node {
     /// Warns about something that other nodes did or said, unless the same text was logged recently.
     pub(super) fn warn_of(&mut self, subject: Subject, text: String) {
         if self.warnings.admit(self.now, subject, &text) {
-            self.warn(text);
+            let event = if subject == Subject::Identity { Event::IdentityClash } else { Event::Warning };
+            self.outputs.push_back(Output::Event(event(text)));
         }
     }
 }

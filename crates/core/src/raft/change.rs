@@ -51,7 +51,12 @@ impl Leader {
         let is_in_contact = state.now - progress.contact() < state.options.election_timeout_max;
         let has_all = progress.is_replicating() && progress.match_index() >= self.settled_before;
         let is_caught_up = is_in_contact && has_all;
-        Some(PeerState { contact: progress.contact(), is_caught_up, fitness: progress.fitness })
+        Some(PeerState {
+            contact: progress.contact(),
+            is_caught_up,
+            match_index: progress.match_index(),
+            fitness: progress.fitness,
+        })
     }
 
     /// Ends the replication to removed nodes that are silent. A removed node that still answers gets further entries,

@@ -2,7 +2,7 @@
 
 use super::message::{Fitness, Message};
 use crate::storage::{Baseline, Fetched, LogSummary};
-use crate::{HardState, Index, Instant, NodeId, Run, RunKind, Term, WriteSeq};
+use crate::{HardState, Index, Instant, LogId, NodeId, Run, RunKind, Term, WriteSeq};
 
 /// The recovered state of a group. All of it is durable.
 #[derive(Clone, Debug)]
@@ -35,6 +35,13 @@ pub enum Input {
     /// There is a new connection to the peer. Messages sent over an earlier connection may be lost.
     PeerConnected(NodeId),
     PeerDisconnected(NodeId),
+    /// A new process of the peer has greeted, and its log ends with `last`.
+    PeerRestarted {
+        peer: NodeId,
+        last: LogId,
+    },
+    /// This node continues with its log under a new id, which no configuration has yet.
+    Renamed(NodeId),
     /// A hint that the named node no longer leads.
     LeaderGone(NodeId),
     /// A leader steps down now, and names a successor if it can.
@@ -160,6 +167,8 @@ pub struct PeerState {
     pub contact: Instant,
     /// The node answers, and its disk has everything that was committed at the last heartbeat but one.
     pub is_caught_up: bool,
+    /// The node has acknowledged the entries up to this one.
+    pub match_index: Index,
     pub fitness: Fitness,
 }
 

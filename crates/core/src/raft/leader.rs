@@ -219,6 +219,14 @@ impl Leader {
         }
     }
 
+    /// Forgets the acknowledgements of a peer that no longer has the entries.
+    pub(super) fn on_peer_restarted(&mut self, state: &State, peer: NodeId, last: LogId) {
+        let lacks = |held: Index| last.index < held || Some(last.term) < state.log.term_at(held);
+        if let Some(progress) = self.peers.get_mut(&peer).filter(|progress| lacks(progress.match_index())) {
+            *progress = Progress::new(state.log.last().index.next(), state.log.base().index.next(), progress.contact());
+        }
+    }
+
     pub(super) fn on_fetched(&mut self, state: &mut State, first: Index, runs: &[Run]) {
         for (&to, progress) in &mut self.peers {
             if progress.next_index() == first && progress.allowance(&state.options) == Allowance::Entries {

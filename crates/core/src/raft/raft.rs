@@ -397,7 +397,12 @@ impl Raft {
             (Input::PeerConnected(_) | Input::PeerDisconnected(_) | Input::LeaderGone(_), _) => {}
             (Input::Fitness(fitness), _) => state.set_fitness(fitness),
             (Input::HandOver(to), Part::Leader(leader)) => leader.hand_over(state, to),
-            (Input::HandOver(_), _) => {}
+            (Input::PeerRestarted { peer, last }, Part::Leader(leader)) => leader.on_peer_restarted(state, peer, last),
+            (Input::HandOver(_) | Input::PeerRestarted { .. }, _) => {}
+            (Input::Renamed(id), _) => {
+                state.rename(id);
+                return Ok(Transition::Follow);
+            }
             (Input::Resign { is_final }, part) => {
                 state.has_resigned |= is_final;
                 return match part {

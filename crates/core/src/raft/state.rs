@@ -185,6 +185,14 @@ impl State {
         self.gate.clear();
     }
 
+    /// Drops everything that the old id still wanted to say.
+    pub(super) fn rename(&mut self, id: NodeId) {
+        (self.id, self.leader, self.acknowledgement) = (id, None, Acknowledgement::default());
+        self.gate.clear();
+        self.outbox.retain(|output| !matches!(output, Output::Send { .. }));
+        self.restart_election_timer();
+    }
+
     pub(super) fn open_term(&mut self) {
         let term = self.term().next();
         self.adopt_term(term);

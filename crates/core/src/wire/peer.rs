@@ -169,6 +169,9 @@ struct RefusalRecord {
     cluster_id: String,
     #[prost(string, tag = "2")]
     reason: String,
+    #[prost(uint64, optional, tag = "3")]
+    #[serde(skip_serializing_if = "is_default")]
+    outdated: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -393,9 +396,11 @@ fn to_head(message: &PeerMessage) -> (Head, &[Run]) {
     let kind = match message {
         PeerMessage::Hello(hello) => Kind::Hello(hello_record(hello)),
         PeerMessage::Welcome(hello) => Kind::Welcome(hello_record(hello)),
-        PeerMessage::Refused(refusal) => {
-            Kind::Refused(RefusalRecord { cluster_id: refusal.cluster_id.clone(), reason: refusal.reason.clone() })
-        }
+        PeerMessage::Refused(refusal) => Kind::Refused(RefusalRecord {
+            cluster_id: refusal.cluster_id.clone(),
+            reason: refusal.reason.clone(),
+            outdated: refusal.outdated.map(|nonce| nonce.0),
+        }),
         PeerMessage::Bootstrap(message) => Kind::Bootstrap(message.into()),
         PeerMessage::Raft { group, message } => {
             if let raft::Message::AppendEntries(append) = message {
@@ -518,9 +523,11 @@ fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
     match head.message? {
         Kind::Hello(record) => Some(PeerMessage::Hello(Box::new(hello(record)?))),
         Kind::Welcome(record) => Some(PeerMessage::Welcome(Box::new(hello(record)?))),
-        Kind::Refused(record) => {
-            Some(PeerMessage::Refused(Refusal { cluster_id: name(record.cluster_id)?, reason: reason(record.reason)? }))
-        }
+        Kind::Refused(record) => Some(PeerMessage::Refused(Refusal {
+            cluster_id: name(record.cluster_id)?,
+            reason: reason(record.reason)?,
+            outdated: record.outdated.map(Nonce),
+        })),
         Kind::Bootstrap(record) => Some(PeerMessage::Bootstrap(record.try_into().ok()?)),
         Kind::PreVote(m) => {
             raft(m.group, raft::Message::PreVote(raft::PreVote { term: term(m.term)?, last: log_id(m.last)? }))

@@ -71,7 +71,10 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
     vec![
         ("hello", PeerMessage::Hello(Box::new(hello()))),
         ("welcome", PeerMessage::Welcome(Box::new(Hello { uuid: None, to: None, bootstrap: None, ..hello() }))),
-        ("refused", PeerMessage::Refused(Refusal { cluster_id: "other".to_owned(), reason: "no".to_owned() })),
+        (
+            "refused",
+            PeerMessage::Refused(Refusal { cluster_id: "other".to_owned(), reason: "no".to_owned(), outdated: None }),
+        ),
         (
             "bootstrap promises",
             PeerMessage::Bootstrap(bootstrap::Message::Promises {
@@ -208,7 +211,7 @@ fn counters_out_of_range_bad_addresses_and_control_characters_are_refused() {
         // Control characters would reach the log output unchanged.
         PeerMessage::Hello(Box::new(Hello { name: "n\x1b[2J".to_owned(), ..hello() })),
         PeerMessage::Hello(Box::new(Hello { cluster_id: "a\nb".to_owned(), ..hello() })),
-        PeerMessage::Refused(Refusal { cluster_id: "other".to_owned(), reason: "no\nyes".to_owned() }),
+        PeerMessage::Refused(Refusal { cluster_id: "other".to_owned(), reason: "no\nyes".to_owned(), outdated: None }),
         PeerMessage::Hello(Box::new(Hello { address: "0.0.0.0:1".parse().expect("an address"), ..hello() })),
         PeerMessage::Hello(Box::new(Hello { address: "127.0.0.1:0".parse().expect("an address"), ..hello() })),
     ];

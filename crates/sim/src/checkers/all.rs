@@ -62,6 +62,8 @@ pub struct Checkers {
     clusters: Clusters,
     identities: Identities,
     amnesia: Amnesia,
+    /// The place that has an old copy of the disk of this node, until its process has a new id.
+    outdated: Option<(usize, NodeId)>,
     /// The sum of all forward jumps of monotonic clocks, in microseconds.
     clocks_jumped: u64,
     promises: Promises,
@@ -114,6 +116,7 @@ impl Checkers {
             clusters: Clusters::default(),
             identities: Identities::default(),
             amnesia: Amnesia::default(),
+            outdated: None,
             clocks_jumped: 0,
             promises: Promises::default(),
             claims: Claims::default(),
@@ -130,6 +133,10 @@ impl Checkers {
             clusters.on_member(identity.node, uuid)?;
         }
         promises.on_durable(identity)?;
+        self.outdated.take_if(|(place, node)| *place == endpoint.place && *node != identity.node);
+        if self.outdated == Some((endpoint.place, identity.node)) {
+            return Ok(());
+        }
         amnesia.on_opened(identity.node, recovered.hard_state, store.accepted_log());
         identities.on_live(endpoint, identity.node)
     }
@@ -138,6 +145,22 @@ impl Checkers {
     pub fn on_replaced(&mut self, place: usize) {
         let old = std::mem::take(&mut self.stores[place]);
         self.stores.push(old);
+        self.outdated.take_if(|(outdated, _)| *outdated == place);
+    }
+
+    /// `place` gets an old copy of the store of `node`.
+    pub fn on_copied(&mut self, place: usize, store: Store, node: NodeId) {
+        self.on_replaced(place);
+        (self.stores[place], self.outdated) = (store, Some((place, node)));
+        self.claims.on_copied(node);
+    }
+
+    pub fn outdated(&self) -> Option<(usize, NodeId)> {
+        self.outdated
+    }
+
+    pub fn is_outdated(&self, place: usize) -> bool {
+        self.outdated.is_some_and(|(outdated, _)| outdated == place)
     }
 
     /// Returns the list in which the state machine of this process records its effects.
@@ -147,6 +170,7 @@ impl Checkers {
 
     pub fn on_renamed(&mut self, endpoint: Endpoint, node: NodeId) -> Verdict {
         self.seen[endpoint.place].leads = None;
+        self.outdated.take_if(|(place, _)| *place == endpoint.place);
         self.claims.on_ended(endpoint);
         self.identities.on_live(endpoint, node)
     }
@@ -236,6 +260,9 @@ impl Checkers {
             return Ok(());
         }
         let PeerMessage::Raft { message, .. } = message else { return Ok(()) };
+        if self.is_outdated(place) && peer.is_some() {
+            return Err(Violation::of("an old copy never votes", format!("n{} sends {message:?}", place + 1)));
+        }
         self.monotonic.on_stated(node, message.term())?;
         let own = self.seen[place].gate.on_said(store.accepted_log().last().0);
         let is_formed = store.durable_identity().is_some_and(|own| matches!(own.phase, Phase::Formed { .. }));

@@ -151,6 +151,8 @@ pub struct Claims {
     said: BTreeMap<(Endpoint, NodeId), Key>,
     /// An isolated process, and the members that it sees alive. The process must not say that one of them is dead.
     cut_off: Option<(Endpoint, BTreeSet<NodeId>)>,
+    /// Members that have run from an old copy of their disk. Their numbers may go back.
+    copied: BTreeSet<NodeId>,
 }
 
 impl Claims {
@@ -167,6 +169,9 @@ impl Claims {
             _ => None,
         };
         for update in &updates {
+            if self.copied.contains(&update.id) {
+                continue;
+            }
             if update.id == envelope.sender {
                 self.on_own_word(endpoint, update)?;
             } else {
@@ -174,6 +179,10 @@ impl Claims {
             }
         }
         Ok(())
+    }
+
+    pub fn on_copied(&mut self, node: NodeId) {
+        self.copied.insert(node);
     }
 
     pub fn cut_off(&mut self, cut_off: Option<(Endpoint, BTreeSet<NodeId>)>) {

@@ -133,8 +133,15 @@ impl SimDisk {
     }
 
     /// Returns a copy of the disk with its cache. It shows what the next process would find.
-    pub fn fork(&self) -> SimDisk {
-        SimDisk { state: Arc::new(Mutex::new(self.state().clone())) }
+    pub fn fork_without_faults(&self) -> SimDisk {
+        let state = State { faults: DiskFaults::default(), space: None, without_descriptor: 0, ..self.state().clone() };
+        SimDisk { state: Arc::new(Mutex::new(state)) }
+    }
+
+    pub fn replace_by(&self, copy: &SimDisk) {
+        self.replace();
+        let (mut state, copy) = (self.state(), copy.state());
+        (state.files, state.names, state.next_file) = (copy.files.clone(), copy.names.clone(), copy.next_file);
     }
 
     pub fn replace(&self) {

@@ -138,6 +138,7 @@ impl Publisher {
             io::Event::Formed(uuid) => EventKind::Formed(uuid),
             io::Event::Damaged(text) => EventKind::Damaged(text),
             io::Event::Repaired(text) => EventKind::Repaired(text),
+            io::Event::IdentityClash(text) => EventKind::IdentityClash(text),
             io::Event::Warning(text) => EventKind::Warning(text),
             io::Event::ConsensusStopped(reason) => {
                 self.shared.failed.send_replace(Some(reason.as_str().into()));
@@ -149,7 +150,11 @@ impl Publisher {
     fn narrate(&self, kind: &EventKind, text: &str) {
         let node = self.shared.node_name.as_str();
         match kind {
-            EventKind::Failed(_) | EventKind::Flapping { .. } | EventKind::Isolated | EventKind::Warning(_) => {
+            EventKind::Failed(_)
+            | EventKind::Flapping { .. }
+            | EventKind::Isolated
+            | EventKind::Warning(_)
+            | EventKind::IdentityClash(_) => {
                 tracing::warn!(node, "{text}")
             }
             EventKind::ConsensusStopped(_) | EventKind::Damaged(_) => tracing::error!(node, "{text}"),

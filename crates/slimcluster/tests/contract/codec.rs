@@ -183,7 +183,11 @@ fn peer_messages() -> Vec<PeerMessage> {
     };
     let run = run(&[b"add", b"", &[5; 70_000]]);
     vec![
-        PeerMessage::Refused(Refusal { cluster_id: "shop".to_owned(), reason: "another cluster".to_owned() }),
+        PeerMessage::Refused(Refusal {
+            cluster_id: "shop".to_owned(),
+            reason: "another cluster".to_owned(),
+            outdated: None,
+        }),
         raft(raft::Message::RequestVote(RequestVote { term, last, released: true })),
         raft(raft::Message::AppendEntries(append(Vec::new()))),
         raft(raft::Message::AppendEntries(append(vec![run.clone()]))),

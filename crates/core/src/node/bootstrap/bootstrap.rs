@@ -148,6 +148,21 @@ impl Bootstrap {
         self.has_leader = has_leader;
     }
 
+    /// Takes a new id and stays in the cluster. Unlike `renew`, this tells no other node that a promise was given up.
+    /// Returns `None` while another write is under way.
+    pub fn take_new_id(&mut self) -> Option<NodeId> {
+        if self.writing.is_some() {
+            return None;
+        }
+        let node = NodeId(self.rng.next_u128());
+        let phase = match &self.identity.phase {
+            Phase::Promised(_) => Phase::Fresh,
+            phase => phase.clone(),
+        };
+        self.start_write(Identity { node, phase, ..self.identity.clone() });
+        Some(node)
+    }
+
     pub fn identity(&self) -> &Identity {
         &self.identity
     }

@@ -1,9 +1,13 @@
 //! Stores that are damaged, copied or rolled back.
 
-use slimcluster_core::node::io::{Event, Stage};
-use slimcluster_core::storage::{Damaged, Phase};
+use slimcluster_core::node::io::{Event, Meta, Role, Stage};
+use slimcluster_core::node::message::{Hello, PeerMessage, Refusal};
+use slimcluster_core::storage::{Damaged, KnownPeer, Phase};
+use slimcluster_core::{Generation, Index, LogId, NodeId, Nonce, Term};
 
-use super::support::{Host, SECOND};
+use super::leader::led;
+use super::support::{Host, SECOND, hello};
+use crate::samples::{address, formed_by};
 
 #[test]
 fn a_damaged_node_waits_for_a_leader_and_founds_no_cluster() {
@@ -15,12 +19,70 @@ fn a_damaged_node_waits_for_a_leader_and_founds_no_cluster() {
     assert!(matches!(&host.events[..], [Event::Damaged(text), ..] if text.contains("log-1 is damaged")));
 }
 
+/// Whether node 1 refuses this process of node 2 as outdated, and reports it.
+fn refuses(host: &mut Host, generation: u64, nonce: u64, last: LogId) -> bool {
+    let (generation, nonce, meta) = (Generation(generation), Nonce(nonce), Meta { consensus: true, ..Meta::default() });
+    host.events.clear();
+    let link = host.greet(Hello { generation, nonce, last, meta, ..hello() });
+    let answer = host.told.iter().find(|(on, _)| *on == link);
+    let refuses = matches!(answer, Some((_, PeerMessage::Refused(refusal))) if refusal.outdated == Some(nonce));
+    assert_eq!(host.events.iter().any(|event| matches!(event, Event::IdentityClash(_))), refuses);
+    refuses
+}
+
+#[test]
+fn a_restarted_node_still_knows_the_latest_process_of_a_peer() {
+    for (generation, nonce, is_refused) in [(4, 9, true), (5, 9, true), (5, 2, false), (6, 9, false)] {
+        let peer = KnownPeer {
+            id: NodeId(2),
+            name: "n2".to_owned(),
+            address: address(2),
+            generation: Generation(5),
+            nonce: Nonce(2),
+        };
+        let mut host = Host::start_with(2, formed_by(2), |_, recovered| recovered.peers.push(peer));
+        assert_eq!(refuses(&mut host, generation, nonce, LogId::ZERO), is_refused, "{generation}, {nonce}");
+    }
+}
+
+#[test]
+fn the_leader_refuses_a_peer_that_has_lost_acknowledged_entries() {
+    let (mut host, _) = led();
+    let last = host.node.raft().unwrap().last();
+    assert!(refuses(&mut host, 2, 8, LogId::new(Term(1), Index(1))));
+    assert!(!refuses(&mut host, 2, 9, last));
+}
+
+#[test]
+fn an_outdated_process_takes_a_new_id_and_keeps_its_log() {
+    let (mut host, link) = led();
+    let last = host.node.raft().unwrap().last();
+    let refusal = |nonce| {
+        PeerMessage::Refused(Refusal {
+            cluster_id: hello().cluster_id,
+            reason: "old".to_owned(),
+            outdated: Some(Nonce(nonce)),
+        })
+    };
+    host.say(link, &refusal(7));
+    assert_eq!(host.node.status().role, Role::Leader, "another process was meant");
+
+    host.say(link, &refusal(1));
+    assert_ne!(host.node.id(), NodeId(1));
+    assert_eq!((host.node.status().role, host.node.raft().unwrap().last()), (Role::Learner, last));
+    let identity = host.written.iter().rev().find_map(|write| write.identity.as_ref()).unwrap();
+    assert_eq!((identity.node, &identity.phase, identity.abandoned.len()), (host.node.id(), &formed_by(2), 0));
+    assert!(host.events.iter().any(|event| matches!(event, Event::IdentityClash(_))));
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutants_are_caught() {
     use slimcluster_core::mutants::Mutant;
-    crate::samples::assert_caught(&[(
-        Mutant::DamagedNodeFounds,
-        a_damaged_node_waits_for_a_leader_and_founds_no_cluster,
-    )]);
+    crate::samples::assert_caught(&[
+        (Mutant::GenerationsForgotten, a_restarted_node_still_knows_the_latest_process_of_a_peer),
+        (Mutant::LostEntriesIgnored, the_leader_refuses_a_peer_that_has_lost_acknowledged_entries),
+        (Mutant::OutdatedIdKept, an_outdated_process_takes_a_new_id_and_keeps_its_log),
+        (Mutant::DamagedNodeFounds, a_damaged_node_waits_for_a_leader_and_founds_no_cluster),
+    ]);
 }

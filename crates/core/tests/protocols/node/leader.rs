@@ -12,7 +12,7 @@ use slimcluster_core::{GroupId, Index, LogId, NodeId, Run, RunHeader, RunKind, T
 const GROUP: GroupId = GroupId::DEFAULT;
 
 /// Node 1 as the leader, and the link on which node 2, its follower, talks to it.
-fn led() -> (Host, LinkId) {
+pub fn led() -> (Host, LinkId) {
     let mut host = Host::formed();
     host.accepts = Some(hello());
     let link = host.greet(hello());
