@@ -305,6 +305,18 @@ mutants! {
     LostEntriesIgnored = "lost-entries-ignored",
     /// Clones: a process keeps its id after a peer has refused it as outdated.
     OutdatedIdKept = "outdated-id-kept",
+    /// Lease: lasts as long as the leader believes that it leads.
+    LeaseWithoutEnd = "lease-without-end",
+    /// Lease: counts from the answer of a voter, not from the question.
+    LeaseFromAnswer = "lease-from-answer",
+    /// Lease: assumes that all clocks run at the same speed.
+    LeaseWithoutDrift = "lease-without-drift",
+    /// Lease: a new leader serves reads before its first commit.
+    LeaseBeforeOwnCommit = "lease-before-own-commit",
+    /// Lease: a voter forgets its promise when it learns of a higher term.
+    PromiseEndsWithTerm = "promise-ends-with-term",
+    /// Lease: a voter that has just started votes immediately.
+    PromiseForgottenAtStart = "promise-forgotten-at-start",
     /// Keys: a node accepts a datagram although its tag is wrong.
     TagNotChecked = "tag-not-checked",
     /// Keys: a node accepts the same datagram again.

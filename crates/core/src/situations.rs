@@ -101,6 +101,8 @@ situations! {
     // Reads.
     ReadConfirmed: "a quorum confirmed a read",
     ReadsShared: "one round of answers confirmed several reads",
+    ReadByLease: "a leader confirmed a read by its lease",
+    LeaseRanOutUnseen: "a leader was elected while the one before it still believed that it led, with leases on",
     ReadWaitedForNoop: "a read waited until the leader had committed an entry of its own term",
     ReadGivenUp: "a leadership ended with unanswered reads",
     ReadAskedElsewhere: "a node refused a peer's read because it did not lead or had too many reads waiting",

@@ -96,6 +96,9 @@ pub struct Options {
     /// name takes it after 10 s, or earlier if this is less.
     #[arg(long, value_name = "SECONDS", env = "SLIMCLUSTER_REPLACE_AFTER")]
     pub replace_after: Option<f64>,
+    /// Allows lease reads. No clock may run faster or slower by more than this share, such as 0.1.
+    #[arg(long, value_name = "DRIFT", env = "SLIMCLUSTER_LEASES")]
+    pub leases: Option<f64>,
 }
 
 impl Options {
@@ -139,6 +142,7 @@ impl Options {
             "SLIMCLUSTER_MULTICAST" => self.multicast.clone(),
             "SLIMCLUSTER_SERIALIZATION" => Some(self.serialization.clone()),
             "SLIMCLUSTER_SNAPSHOT_BYTES" => self.snapshot_bytes.map(|bytes| bytes.to_string()),
+            "SLIMCLUSTER_LEASES" => self.leases.map(|drift| drift.to_string()),
             "SLIMCLUSTER_JOIN" => Some(self.join.to_string()),
             "SLIMCLUSTER_EPHEMERAL" => Some(self.ephemeral.to_string()),
             "SLIMCLUSTER_NO_VOTE" => Some(self.no_vote.to_string()),

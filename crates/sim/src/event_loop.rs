@@ -11,6 +11,7 @@ use crate::faults::{CrashPoint, FOREVER, PlannedCrash};
 use crate::gate::Gate;
 use crate::network::Endpoint;
 use crate::phases::Phase;
+use crate::process::Process;
 use crate::trace::digest;
 use crate::world::{MILLISECOND, Place, SECOND, World};
 
@@ -128,7 +129,28 @@ impl World {
                 stability.on_leader(raft.id(), raft.term())?;
             }
         }
-        process.leads = (raft.role() == raft::Role::Leader).then(|| raft.term());
+        let leads = (raft.role() == raft::Role::Leader).then(|| raft.term());
+        if std::mem::replace(&mut process.leads, leads) != leads && self.swarm.has_leases {
+            self.check_leases(endpoint.place)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// When a leader is elected, no earlier one has a lease by its own clock.
+    fn check_leases(&self, elected: usize) -> Verdict {
+        for (at, Place { process, clock, .. }) in self.places.iter().enumerate() {
+            let is_earlier =
+                |process: &&Process| process.leads.is_some() && process.leads < self.places[elected].leads();
+            let Some(process) = process.as_ref().filter(is_earlier) else { continue };
+            sometimes(Situation::LeaseRanOutUnseen);
+            if process.node.raft().and_then(|raft| raft.leased_index(process.time(clock, self.now))).is_some() {
+                return Err(Violation::of(
+                    "one lease",
+                    format!("n{} is elected while n{} has a lease", elected + 1, at + 1),
+                ));
+            }
+        }
         Ok(())
     }
 

@@ -278,6 +278,8 @@ impl World {
     fn clock_jump(&mut self, place: usize, rng: &mut Random) {
         let by = log_uniform(rng, 10 * MILLISECOND, 600 * SECOND);
         let silence = if rng.chance(1, 2) { by.min(rng.below(5 * SECOND)) } else { 0 };
+        // Leases need clocks that count the sleep, and no more.
+        let by = if self.swarm.has_leases { silence } else { by };
         self.pause_until(place, self.now + silence, true);
         self.later(silence, move |world| {
             if world.phase == Phase::Faults {

@@ -17,6 +17,7 @@ use slimcluster_wal::{FreshIds, Options as WalOptions, Wal, WalError};
 
 use crate::application::{Orders, Sabotaged};
 use crate::checkers::{Verdict, Violation};
+use crate::clock::DRIFT_MAX;
 use crate::coordination::Callers;
 use crate::network::Endpoint;
 use crate::phases::Phase;
@@ -323,6 +324,7 @@ impl World {
             inflight_bytes_max: swarm.inflight_bytes_max,
             entry_bytes_max: swarm.command_bytes_max,
             reads_max: swarm.reads_max,
+            lease_drift: swarm.has_leases.then_some(swarm.clock_drift.clamp(1, DRIFT_MAX) as u32),
             ..raft::Options::lan()
         };
         let proposals = ProposalOptions {

@@ -54,7 +54,7 @@ impl World {
             Request::Command { codec, version, bytes } => {
                 Input::Submit(Submit { request, machine, codec, version, command: bytes })
             }
-            Request::Read => Input::Read { request },
+            Request::Read => Input::Read { request, by_lease: self.swarm.is_by_lease(request) },
         };
         let leads = process.leads;
         client_state.busy = true;
@@ -161,7 +161,8 @@ impl World {
         if let (Some(began), &Ok(index)) = (began, &index) {
             let World { places, checkers, .. } = self;
             let raft = places[endpoint.place].process.as_ref().and_then(|process| process.node.raft());
-            checkers.on_read_index(endpoint.place, raft, began, index)?;
+            // A read by lease needs no confirmation.
+            checkers.on_read_index(endpoint.place, raft.filter(|_| !self.swarm.is_by_lease(request)), began, index)?;
         }
         let Some(process) = self.process(endpoint) else { return Ok(()) };
         match index {

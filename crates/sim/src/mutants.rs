@@ -56,6 +56,11 @@ pub fn home(mutant: Mutant) -> Home {
         | Mutant::CommandsDuringHandover
         | Mutant::HandoverWithoutEnd
         | Mutant::UnfitSuccessor
+        | Mutant::LeaseFromAnswer
+        | Mutant::LeaseWithoutDrift
+        | Mutant::LeaseBeforeOwnCommit
+        | Mutant::PromiseEndsWithTerm
+        | Mutant::PromiseForgottenAtStart
         | Mutant::LostEntriesIgnored
         | Mutant::GenerationsForgotten
         | Mutant::OutdatedIdKept

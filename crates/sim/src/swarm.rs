@@ -7,6 +7,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use slimcluster_core::node::ProposalOptions;
+use slimcluster_core::node::io::RequestId;
 use slimcluster_core::random::Random;
 use slimcluster_core::wire::Codec;
 
@@ -201,6 +202,8 @@ knobs! {
         has_locks: bool = false,
         /// An application with locks also uses schedules, rate limits and watches.
         has_helpers: bool = false,
+        /// Half of the reads use leases. The clocks keep the bound of their drift, but machines still sleep.
+        has_leases: bool = false,
         /// There is no failure detector: the members are a fixed list of addresses.
         static_members: bool = false,
         /// The maximum time for which a node stays down.
@@ -253,12 +256,17 @@ impl Swarm {
         self.nodes - self.joiners
     }
 
+    pub fn is_by_lease(&self, request: RequestId) -> bool {
+        self.has_leases && request.0.is_multiple_of(2)
+    }
+
     /// Whether a random world may have faults of this class.
     pub fn allows(&self, class: FaultClass) -> bool {
         match class {
             // Without a key, every lie works.
             FaultClass::Lies => self.has_keys && !self.begins_plain,
             FaultClass::NewKey => self.has_keys,
+            FaultClass::ClockFreeze => !self.has_leases,
             // The second cluster has no key.
             FaultClass::Strangers => !self.has_keys,
             _ => true,
@@ -377,6 +385,7 @@ impl Swarm {
             has_tasks: rng.chance(1, 2),
             has_locks: rng.chance(1, 2),
             has_helpers: rng.chance(1, 2),
+            has_leases: rng.chance(1, 3),
         };
         if swarm.long_command > 0 {
             swarm.command_bytes_max = ProposalOptions::default().command_bytes_max;

@@ -17,6 +17,7 @@ pub struct Raft {
     pub(crate) may_found: bool,
     pub(crate) may_vote: bool,
     pub(crate) replace_after: Duration,
+    pub(crate) lease_drift: Option<f64>,
 }
 
 const SNAPSHOT_AFTER: u64 = 64 << 20;
@@ -39,6 +40,7 @@ impl Raft {
             may_found: true,
             may_vote: true,
             replace_after: REPLACE_AFTER,
+            lease_drift: None,
         }
     }
 
@@ -69,6 +71,14 @@ impl Raft {
     #[must_use]
     pub fn replace_after(mut self, silence: Duration) -> Self {
         self.replace_after = silence;
+        self
+    }
+
+    /// Allows [`read_leased`](crate::Replicated::read_leased). With `drift`, you promise that no node's clock runs faster
+    /// or slower than true time by more than this share: above 0, at most 0.5. 0.1 suits most machines. Default: off.
+    #[must_use]
+    pub fn leases(mut self, drift: f64) -> Self {
+        self.lease_drift = Some(drift);
         self
     }
 
@@ -128,6 +138,9 @@ impl Raft {
                 self.node_count,
                 format!("a cluster is founded by 1 to {NODES_MAX} nodes; 3 or 5 is usual"),
             ));
+        }
+        if let Some(drift) = self.lease_drift.filter(|drift| !(*drift > 0.0 && *drift <= 0.5)) {
+            return Err(StartError::option("Raft::leases", drift, "give a drift above 0 and at most 0.5, such as 0.1"));
         }
         if self.replace_after < REPLACE_AFTER_MIN {
             return Err(StartError::option(

@@ -30,6 +30,7 @@ impl Cluster {
     /// | `SLIMCLUSTER_NO_VOTE` | `true`: the node joins a cluster and never votes |
     /// | `SLIMCLUSTER_SNAPSHOT_BYTES` | the state is saved after this many bytes of log |
     /// | `SLIMCLUSTER_REPLACE_AFTER` | another node takes the place of a voter after this many seconds of silence |
+    /// | `SLIMCLUSTER_LEASES` | allows lease reads, if no clock drifts by more than this share, such as 0.1 |
     ///
     /// ```no_run
     /// # use slimcluster::prelude::*;
@@ -76,6 +77,9 @@ impl Cluster {
         if let Some(seconds) = variables.parse("SLIMCLUSTER_REPLACE_AFTER", "give a number of seconds")? {
             // A negative or absurd number becomes zero, which the builder refuses.
             raft = raft.replace_after(Duration::try_from_secs_f64(seconds).unwrap_or_default());
+        }
+        if let Some(drift) = variables.parse("SLIMCLUSTER_LEASES", "give the largest drift of a clock, such as 0.1")? {
+            raft = raft.leases(drift);
         }
         raft = if joins { raft.never_founds() } else { raft };
         raft = if never_votes { raft.never_votes() } else { raft };

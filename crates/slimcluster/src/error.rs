@@ -311,6 +311,9 @@ pub enum ReadError {
     /// This node did not apply the latest commands in time.
     #[error("not read: this node has not yet applied what the read must see")]
     Behind,
+    /// This node was started without [`Raft::leases`](crate::Raft::leases).
+    #[error("not read: leases are off; start the nodes with Raft::leases(0.1), --leases or SLIMCLUSTER_LEASES")]
+    LeasesOff,
     /// The node is stopping or has stopped.
     #[error("not read: the node is stopping")]
     ShuttingDown,

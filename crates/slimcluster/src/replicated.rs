@@ -139,7 +139,7 @@ impl<S: StateMachine> Replicated<S> {
             return Ok(*id);
         }
         // If this node cannot serve requests, this finds out at once.
-        read_index(shared, deadline).await?;
+        read_index(shared, false, deadline).await?;
         let (mut machines, mut applied) = (shared.machines.subscribe(), shared.applied.subscribe());
         let known = machines.wait_for(|machines| machines.contains_key(&*self.name));
         let waited = tokio::select! {
@@ -160,10 +160,28 @@ impl<S: StateMachine> Replicated<S> {
     /// # Errors
     /// Nothing was read. It is safe to try again.
     pub async fn read<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
+        self.read_latest(false, read).await
+    }
+
+    /// Like [`Replicated::read`], but one round trip faster: the leader trusts its clock instead of asking a majority.
+    ///
+    /// The result may be stale if a clock breaks the bound of [`Raft::leases`](crate::Raft::leases). For example, the
+    /// clock of a paused virtual machine may stand still. A paused process and a sleeping machine are safe.
+    ///
+    /// # Errors
+    /// Like [`Replicated::read`], or [`ReadError::LeasesOff`].
+    pub async fn read_leased<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
+        if !self.cluster.shared().has_leases {
+            return Err(ReadError::LeasesOff);
+        }
+        self.read_latest(true, read).await
+    }
+
+    async fn read_latest<R>(&self, by_lease: bool, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
         let shared = self.cluster.shared();
         let deadline = Instant::now() + shared.request_timeout;
         self.machine_id(shared, deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
-        let index = read_index(shared, deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
+        let index = read_index(shared, by_lease, deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
         wait_applied(shared, index, deadline).await?;
         self.read_applied(read)
     }
@@ -212,9 +230,9 @@ fn encode<C: Serialize + DeserializeOwned + 'static>(
 }
 
 /// Asks the leader for the index that a linearizable read must wait for.
-async fn read_index(shared: &Shared, deadline: Instant) -> Result<Index, io::Refused> {
+async fn read_index(shared: &Shared, by_lease: bool, deadline: Instant) -> Result<Index, io::Refused> {
     let (answer, index) = oneshot::channel();
-    shared.inbox.push(Request::Read { answer }).map_err(io::Refused::from)?;
+    shared.inbox.push(Request::Read { by_lease, answer }).map_err(io::Refused::from)?;
     // The core always answers before the deadline. The margin is for a core that hangs.
     match timeout_at(deadline + MARGIN, index).await {
         Ok(Ok(index)) => index,

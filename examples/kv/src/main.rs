@@ -66,9 +66,10 @@ async fn get(State(store): State<Replicated<Store>>, Key(key): Key, RawQuery(que
     let find = |store: &Store| store.0.get(&key).cloned();
     let value = match query.as_deref() {
         None | Some("" | "consistency=linearizable") => store.read(find).await?,
+        Some("consistency=lease") => store.read_leased(find).await?,
         Some("consistency=local") => store.read_local(find)?,
         Some(_) => {
-            return Err(request::refused("the query is ?consistency=linearizable, ?consistency=local or none").into());
+            return Err(request::refused("the query is ?consistency= with linearizable, lease or local").into());
         }
     };
     Ok(value.ok_or(StatusCode::NOT_FOUND).into_response())

@@ -93,6 +93,7 @@ fn every_node_keeps_the_contract() {
             ("GET /kv/50%", 0, 400),
             ("GET /kv/%+f", 0, 400),
             ("GET /kv/c?consistency=strong", 0, 400),
+            ("GET /kv/c?consistency=lease", 0, 409),
             ("POST /kv/c/cas", 1, 400),
             ("POST /kv/c/cas?absent=false", 1, 400),
             ("POST /kv/c/cas?expect=1&absent=true", 1, 400),
@@ -112,6 +113,11 @@ fn every_node_keeps_the_contract() {
     assert!(status == 409 && reason.contains("at most 64"), "{reason}");
     let (status, reason) = admin(1, "remove?name=n9");
     assert!(status == 409 && reason.contains("n1, n2, n3"), "{reason}");
+    for (asked, name) in [(0, "n2"), (0, "n3"), (2, "n1"), (1, "n1")] {
+        assert_eq!(admin(asked, &format!("transfer?to={name}")), (200, format!(r#"{{"leader":"{name}"}}"#)));
+    }
+    let (status, reason) = admin(1, "transfer?to=n9");
+    assert!(status == 409 && reason.contains("n9") && reason.contains("n1, n2, n3"), "{reason}");
     assert_eq!(admin(0, "remove?name=n3").0, 200);
     let (_, _, cluster) = call(all[1], "GET /cluster", b"");
     assert!(text(&cluster).contains(r#""voters":["n1","n2"],"learners":[]"#), "{}", text(&cluster));

@@ -272,7 +272,7 @@ impl Trial {
         self.last_request += 1;
         let request = RequestId(self.last_request);
         let input = match draw.u8() % 3 {
-            0 => Input::Read { request },
+            0 => Input::Read { request, by_lease: false },
             1 => {
                 let id = CommandId { session: SessionId(draw.edgy()), number: draw.edgy() };
                 Input::Resubmit { request, id }
@@ -397,7 +397,7 @@ impl Trial {
                     PeerMessage::ChangeRefused { group, change, reason: "no".to_owned(), may_pass: draw.bool() }
                 }
             }
-            0 => PeerMessage::ReadIndex { group, id: draw.edgy() },
+            0 => PeerMessage::ReadIndex { group, id: draw.edgy(), by_lease: draw.bool() },
             1 => PeerMessage::ReadIndexResponse { group, id: draw.edgy(), index: Some(Index(draw.edgy())) },
             2 => {
                 use ForwardOutcome::{Appended, NotLeading, Overloaded};

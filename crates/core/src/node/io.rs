@@ -93,6 +93,8 @@ pub enum Input {
     },
     Read {
         request: RequestId,
+        /// The leader may answer by its lease. The request must have arrived before the time of this turn.
+        by_lease: bool,
     },
     /// Asks for another configuration or leader; answered by [`Output::Changed`].
     Change {

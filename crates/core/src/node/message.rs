@@ -31,6 +31,8 @@ pub enum PeerMessage {
         group: GroupId,
         /// The id is higher than all earlier ids of the asking node, also those of its earlier processes.
         id: u64,
+        /// The leader may answer by its lease, without asking a quorum.
+        by_lease: bool,
     },
     ReadIndexResponse {
         group: GroupId,

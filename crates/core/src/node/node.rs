@@ -232,6 +232,9 @@ impl Node {
                 let Recovered { hard_state, log, tail, mut snapshots, .. } = recovered;
                 let state = snapshots.pop().unwrap_or_else(|| log.baseline().clone());
                 node.start_raft(RecoveredLog { hard_state, log, tail, applied: state.last.index }, state)?;
+                if !mutant!(PromiseForgottenAtStart) {
+                    node.feed_raft(raft::Input::Restarted);
+                }
             }
             let identity = node.identity.clone();
             node.bootstrap = Some(Bootstrap::new(consensus.bootstrap, identity, node.rng.next(), now));
@@ -355,9 +358,10 @@ impl Node {
                 None => self.proposals.submit(now, submit),
             },
             Input::Resubmit { request, id } => self.proposals.resubmit(now, request, id),
-            Input::Read { request } => match self.refusal().filter(|refused| *refused != Refused::Overloaded) {
+            Input::Read { request, by_lease } => match self.refusal().filter(|refused| *refused != Refused::Overloaded)
+            {
                 Some(refused) => self.outputs.push_back(Output::ReadReady { request, index: Err(refused) }),
-                None => self.reads.read(now, request),
+                None => self.reads.read(now, request, by_lease),
             },
             Input::Change { request, change } => self.change(request, change),
             Input::Advertise(meta) => self.advertise(meta),

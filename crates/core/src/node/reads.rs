@@ -26,6 +26,7 @@ pub(super) enum Asker {
 #[derive(Debug)]
 struct Waiting {
     request: RequestId,
+    by_lease: bool,
     leader_deadline: Instant,
     /// The first question that included this read. An answer to this or any later question confirms the read.
     asked_as: Option<u64>,
@@ -60,12 +61,12 @@ impl Reads {
         std::mem::take(&mut self.outputs)
     }
 
-    pub(super) fn read(&mut self, now: Instant, request: RequestId) {
+    pub(super) fn read(&mut self, now: Instant, request: RequestId, by_lease: bool) {
         if self.waiting.len() >= WAITING_MAX {
             self.outputs.push(Output::ReadReady { request, index: Err(Refused::Overloaded) });
             return;
         }
-        self.waiting.push(Waiting { request, leader_deadline: now + self.leader_wait, asked_as: None });
+        self.waiting.push(Waiting { request, by_lease, leader_deadline: now + self.leader_wait, asked_as: None });
     }
 
     pub(super) fn ask(&mut self, now: Instant) -> Option<u64> {
@@ -79,6 +80,11 @@ impl Reads {
             waiting.asked_as.get_or_insert(id);
         }
         Some(id)
+    }
+
+    /// Whether a lease is enough for all waiting reads.
+    pub(super) fn allow_lease(&self) -> bool {
+        self.waiting.iter().all(|waiting| waiting.by_lease)
     }
 
     /// Handles the answer to a question. The confirmed reads must see everything up to `index`.
@@ -145,10 +151,10 @@ mod tests {
     fn an_answer_to_an_earlier_process_confirms_nothing() {
         let now = Instant::ZERO;
         let mut earlier = Reads::new(Duration::from_secs(3), 1);
-        earlier.read(now, RequestId(1));
+        earlier.read(now, RequestId(1), false);
         let asked = earlier.ask(now).unwrap();
         let mut later = Reads::new(Duration::from_secs(3), 1 << 32);
-        later.read(now, RequestId(1));
+        later.read(now, RequestId(1), false);
         let asked_again = later.ask(now).unwrap();
         later.answered(asked, Some(Index(5)));
         assert_eq!(later.take_outputs().len(), 0);
@@ -160,7 +166,7 @@ mod tests {
     fn a_question_without_an_answer_is_asked_again_in_its_time() {
         let asked = Instant::ZERO;
         let mut reads = Reads::new(Duration::from_secs(3), 1);
-        reads.read(asked, RequestId(1));
+        reads.read(asked, RequestId(1), false);
         let first = reads.ask(asked).unwrap();
         assert_eq!(reads.ask(asked + (REPEAT_AFTER - Duration::from_micros(1))), None);
         assert_eq!(reads.poll_timeout(), Some(asked + REPEAT_AFTER));

@@ -52,9 +52,9 @@ impl Node {
             }
             PeerMessage::Forward(forward) if forward.run.group() == self.group => self.on_forward(sender, forward),
             PeerMessage::ForwardResponse(response) if response.group == self.group => self.on_forwarded(&response),
-            PeerMessage::ReadIndex { group, id } if group == self.group => {
+            PeerMessage::ReadIndex { group, id, by_lease } if group == self.group => {
                 let asked = self.reads.confirm(Asker::Peer(from, id));
-                let taken = asked.is_some_and(|asked| self.start_read(asked));
+                let taken = asked.is_some_and(|asked| self.start_read(asked, by_lease));
                 if !taken {
                     sometimes(Situation::ReadAskedElsewhere);
                     self.answer_read(from, id, None);
@@ -217,13 +217,14 @@ impl Node {
             self.forward(leader, number, run);
         }
         if let Some(question) = self.reads.ask(now) {
+            let by_lease = self.reads.allow_lease();
             if own {
                 if let Some(id) = self.reads.confirm(Asker::Own(question)) {
-                    self.start_read(id);
+                    self.start_read(id, by_lease);
                 }
             } else {
                 let group = self.group;
-                self.links.send(leader.id, Lane::Control, &PeerMessage::ReadIndex { group, id: question });
+                self.links.send(leader.id, Lane::Control, &PeerMessage::ReadIndex { group, id: question, by_lease });
             }
         }
     }
@@ -252,8 +253,13 @@ impl Node {
         }
     }
 
-    fn start_read(&mut self, id: u64) -> bool {
+    fn start_read(&mut self, id: u64, by_lease: bool) -> bool {
         let now = self.now;
+        if by_lease && let Some(index) = self.raft.as_ref().and_then(|raft| raft.leased_index(now)) {
+            sometimes(Situation::ReadByLease);
+            self.on_read(id, Some(index));
+            return true;
+        }
         let taken = self.raft.as_mut().is_some_and(|raft| raft.read(now, ReadId(id)).is_ok());
         if !taken {
             self.reads.confirmed(id);

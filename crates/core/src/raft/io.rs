@@ -35,6 +35,8 @@ pub enum Input {
     /// There is a new connection to the peer. Messages sent over an earlier connection may be lost.
     PeerConnected(NodeId),
     PeerDisconnected(NodeId),
+    /// This process continues an earlier one, whose promises to a leader it does not know.
+    Restarted,
     /// A new process of the peer has greeted, and its log ends with `last`.
     PeerRestarted {
         peer: NodeId,

@@ -12,11 +12,11 @@ use super::io::{DropReason, Fatal, Leadership, ProposeError, ReadError, ReadId};
 use super::log::{Lookup, within};
 use super::message::{AppendEntries, AppendEntriesResponse, Message};
 use super::progress::{Allowance, Progress};
-use super::quorum;
 use super::raft::Transition;
 use super::read::Reads;
 use super::staged::Staged;
 use super::state::State;
+use super::{lease, quorum};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant, LogId, LogTime, NodeId, Opening, Run, RunHeader, RunKind};
@@ -160,6 +160,12 @@ impl Leader {
         }
         progress.on_answer(state.now, response.round, response.received);
         progress.fitness = response.fitness;
+        if let Some(drift) = state.options.lease_drift
+            && let Some(&(_, sent)) = self.unheard.iter().find(|(round, _)| *round == response.round)
+        {
+            let began = if mutant!(LeaseFromAnswer) { state.now } else { sent };
+            progress.bound_until = progress.bound_until.max(began + lease::lasts(response.promise, drift));
+        }
         // A refusal that does not raise `match_index` must not complete a probe. After one lost message, the follower
         // refuses all later ones. If each refusal completed a probe, all these messages would be sent again each time.
         if response.conflict.is_none() || response.match_index > progress.match_index() {

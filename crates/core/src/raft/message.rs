@@ -1,5 +1,7 @@
 //! The messages of Raft, named as in the paper. The module `wire` encodes them.
 
+use std::time::Duration;
+
 use super::configuration::Configuration;
 use crate::types::COUNTER_MAX;
 use crate::{GroupId, Index, LogId, Run, RunKind, Term};
@@ -127,6 +129,8 @@ pub struct AppendEntriesResponse {
     pub received: Index,
     pub conflict: Option<Conflict>,
     pub fitness: Fitness,
+    /// After it received `round`, the follower refuses other candidates for this time.
+    pub promise: Duration,
 }
 
 /// How well a node could lead. Every voter campaigns if there is no leader, but the fit ones do so first.

@@ -17,6 +17,7 @@
 //! | Rules for Servers: followers, candidates, leaders | `follower`, `candidate`, `leader` |
 //! | Thesis, chapter 4: changes of the configuration | `configuration`, `change` |
 //! | Thesis 3.10: transfer of leadership | `handover` |
+//! | Thesis 6.4: reads | `read`, `lease` |
 //! | Figure 3, as far as one node can check it alone | `invariants` |
 //!
 //! # Beyond Figure 2
@@ -66,6 +67,7 @@ mod leader;
 
 mod change;
 mod handover;
+mod lease;
 
 mod progress;
 

@@ -27,6 +27,8 @@ pub struct Options {
     pub apply_bytes_max: usize,
     /// The most reads that wait for an answer. Further reads are `Overloaded`.
     pub reads_max: usize,
+    /// Allows lease reads. No clock may run faster or slower than true time by more than this, in parts per million.
+    pub lease_drift: Option<u32>,
 }
 
 /// An option that cannot work. Nothing was started.
@@ -53,6 +55,7 @@ impl Options {
             cache_bytes_max: 16 << 20,
             apply_bytes_max: 4 << 20,
             reads_max: 1 << 16,
+            lease_drift: None,
         }
     }
 
@@ -104,6 +107,7 @@ impl Options {
             ("cache_bytes_max", self.cache_bytes_max, usize::MAX),
             ("apply_bytes_max", self.apply_bytes_max, 1 << 30),
             ("reads_max", self.reads_max, 1 << 24),
+            ("lease_drift", self.lease_drift.map_or(1, |drift| drift as usize), 500_000),
         ];
         for (option, value, highest) in sizes {
             if value == 0 || value > highest {

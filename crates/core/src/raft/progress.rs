@@ -37,6 +37,8 @@ pub(super) struct Progress {
     /// How often the window was considered lost since the peer last had all entries. Each loss doubles the next wait.
     windows_lost: u32,
     pub(super) fitness: Fitness,
+    /// Until this time, the peer certainly refuses other candidates.
+    pub(super) bound_until: Instant,
 }
 
 #[derive(Debug)]
@@ -88,6 +90,7 @@ impl Progress {
             commit_sent: Index(0),
             windows_lost: 0,
             fitness: Fitness::Fit,
+            bound_until: Instant::ZERO,
         }
     }
 

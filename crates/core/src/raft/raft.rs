@@ -171,6 +171,14 @@ impl Raft {
         leader.read(&self.state, id)
     }
 
+    /// The index for a linearizable read that has arrived before `now`, if this node leads and has a lease.
+    pub fn leased_index(&self, now: Instant) -> Option<Index> {
+        match &self.part {
+            Part::Leader(leader) => leader.leased_index(&self.state, now),
+            _ => None,
+        }
+    }
+
     /// The next thing to do; `None` until the next input.
     pub fn poll_output(&mut self) -> Option<Output> {
         if let Some(output) = self.state.pop_output() {
@@ -395,6 +403,7 @@ impl Raft {
                 }
             }
             (Input::PeerConnected(_) | Input::PeerDisconnected(_) | Input::LeaderGone(_), _) => {}
+            (Input::Restarted, _) => state.keep_forgotten_promise(),
             (Input::Fitness(fitness), _) => state.set_fitness(fitness),
             (Input::HandOver(to), Part::Leader(leader)) => leader.hand_over(state, to),
             (Input::PeerRestarted { peer, last }, Part::Leader(leader)) => leader.on_peer_restarted(state, peer, last),
@@ -463,6 +472,10 @@ impl Raft {
             }
             (Message::AppendEntries(message), _) => return follower::on_append_entries(state, from, message),
             (Message::PreVote(request), _) => follower::on_pre_vote(state, from, &request, is_sticky),
+            // This node has learned of the term in another way, and is still bound to the leader before it.
+            (Message::RequestVote(request), _) if is_sticky && !request.released => {
+                follower::refuse_or_grant(state, from, false)
+            }
             (Message::RequestVote(request), _) => return Ok(follower::on_request_vote(state, from, &request)),
             (Message::Resign(resign), Part::Follower | Part::Candidate(_)) => {
                 return Ok(follower::on_resign(state, from, &resign));

@@ -40,8 +40,8 @@ pub(super) struct State {
     rng: Random,
     /// When a follower stops waiting for its leader, or a candidate stops waiting for votes.
     election_deadline: Instant,
-    /// When this node last heard from the leader of this term. See `is_sticky`.
-    contact: Option<Instant>,
+    /// Until this time, this node refuses other candidates. A leader may rely on that, so a higher term does not end it.
+    sticky_until: Instant,
     leader: Option<NodeId>,
     /// The commit index that the leader stated when this node began to follow it.
     leader_had: Index,
@@ -136,7 +136,7 @@ impl State {
             fitness: Fitness::Fit,
             rng: Random::new(rng_seed),
             election_deadline: now,
-            contact: None,
+            sticky_until: Instant::ZERO,
             leader: None,
             leader_had: Index(0),
             announced: None,
@@ -177,7 +177,9 @@ impl State {
     /// Adopts a higher term. Drops all waiting messages and acknowledgements of the old term.
     pub(super) fn adopt_term(&mut self, term: Term) {
         self.set_hard_state(HardState { term, vote: None });
-        self.contact = None;
+        if mutant!(PromiseEndsWithTerm) {
+            self.sticky_until = Instant::ZERO;
+        }
         self.leader = None;
         if !mutant!(ObligationKept) {
             self.acknowledgement = Acknowledgement::default();
@@ -236,19 +238,28 @@ impl State {
     }
 
     pub(super) fn note_contact(&mut self) {
-        self.contact = Some(self.now);
+        self.sticky_until = self.now + self.options.election_timeout_min;
         self.restart_election_timer();
+    }
+
+    /// The previous process may have promised a leader to refuse other candidates. The leader may use leases even if this
+    /// node does not.
+    pub(super) fn keep_forgotten_promise(&mut self) {
+        let Options { election_timeout_min: min, election_timeout_max: max, lease_drift, .. } = self.options;
+        let wait = if lease_drift.is_some() { max } else { min };
+        self.sticky_until = self.now + wait;
+        self.election_deadline += wait - min;
     }
 
     /// Forgets the leader, so that this node may vote immediately.
     pub(super) fn release(&mut self) {
-        self.contact = None;
+        self.sticky_until = Instant::ZERO;
         self.leader = None;
     }
 
     /// Whether a leader was heard so recently that this node must not help to depose it (thesis 4.2.3).
     pub(super) fn is_sticky(&self) -> bool {
-        self.contact.is_some_and(|contact| self.now - contact < self.options.election_timeout_min)
+        self.now < self.sticky_until
     }
 
     pub(super) fn election_deadline(&self) -> Instant {
@@ -278,8 +289,7 @@ impl State {
     /// Starts the next election earlier after a hint that the leader is gone. Other nodes refuse to vote until
     /// `election_timeout_min` after they last heard the leader. An earlier election would be in vain.
     pub(super) fn hasten_election(&mut self) {
-        let earliest =
-            self.contact.map_or(self.now, |contact| contact + self.options.election_timeout_min).max(self.now);
+        let earliest = self.sticky_until.max(self.now);
         // A random delay of up to one heartbeat interval, so that nodes with the same hint do not split the vote.
         let spread = self.rng.duration(Duration::ZERO, self.options.heartbeat_interval);
         self.election_deadline = self.election_deadline.min(earliest + spread + self.reluctance());
@@ -389,8 +399,8 @@ impl State {
         let conflict =
             refused.map(|prev| Conflict { rejected: prev.index, hint: self.log.last_not_above(prev.term, prev.index) });
         let received = self.acknowledgement.proved.max(match_index);
-        let response =
-            AppendEntriesResponse { term: self.term(), round, match_index, received, conflict, fitness: self.fitness };
+        let (term, fitness, promise) = (self.term(), self.fitness, self.options.election_timeout_min);
+        let response = AppendEntriesResponse { term, round, match_index, received, conflict, fitness, promise };
         self.send(leader, Message::AppendEntriesResponse(response));
     }
 

@@ -4,6 +4,7 @@
 //! Unknown fields are skipped, so a newer build may add some. Terms, generations and ids are checked here.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
@@ -245,6 +246,9 @@ struct AppendEntriesResponseRecord {
     #[prost(uint32, tag = "7")]
     #[serde(skip_serializing_if = "is_default")]
     fitness: u32,
+    #[prost(uint32, tag = "8")]
+    #[serde(skip_serializing_if = "is_default")]
+    promise_ms: u32,
 }
 
 const FITNESSES: [Fitness; 3] = [Fitness::Fit, Fitness::Reluctant, Fitness::Unfit];
@@ -308,6 +312,9 @@ struct ReadIndexRecord {
     group: u64,
     #[prost(uint64, tag = "2")]
     id: u64,
+    #[prost(bool, tag = "3")]
+    #[serde(skip_serializing_if = "is_default")]
+    by_lease: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -418,7 +425,9 @@ fn to_head(message: &PeerMessage) -> (Head, &[Run]) {
             kind: response.kind as u32,
             outcome: FORWARD_OUTCOMES.iter().take_while(|outcome| **outcome != response.outcome).count() as u32 + 1,
         }),
-        PeerMessage::ReadIndex { group, id } => Kind::ReadIndex(ReadIndexRecord { group: group.0, id: *id }),
+        PeerMessage::ReadIndex { group, id, by_lease } => {
+            Kind::ReadIndex(ReadIndexRecord { group: group.0, id: *id, by_lease: *by_lease })
+        }
         PeerMessage::ReadIndexResponse { group, id, index } => Kind::ReadIndexResponse(ReadIndexResponseRecord {
             group: group.0,
             id: *id,
@@ -496,6 +505,7 @@ fn raft_record(group: u64, message: &raft::Message) -> Kind {
             match_index: m.match_index.0,
             conflict: m.conflict.as_ref().map(|c| ConflictRecord { rejected: c.rejected.0, hint: c.hint.into() }),
             received: m.received.0,
+            promise_ms: m.promise.as_millis() as u32,
             fitness: FITNESSES.iter().take_while(|fitness| **fitness != m.fitness).count() as u32,
         }),
         raft::Message::Resign(raft::Resign { term, successor, ends_tenure }) => {
@@ -570,6 +580,7 @@ fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
                 round: m.round,
                 match_index: Index(m.match_index),
                 received: Index(m.received),
+                promise: Duration::from_millis(m.promise_ms.into()),
                 fitness: *FITNESSES.get(m.fitness as usize)?,
                 conflict: match m.conflict {
                     Some(c) => Some(Conflict { rejected: Index(c.rejected), hint: log_id(c.hint)? }),
@@ -593,7 +604,7 @@ fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
             kind: u8::try_from(m.kind).ok().and_then(RunKind::from_u8)?,
             outcome: *FORWARD_OUTCOMES.get((m.outcome as usize).checked_sub(1)?)?,
         })),
-        Kind::ReadIndex(m) => Some(PeerMessage::ReadIndex { group: GroupId(m.group), id: m.id }),
+        Kind::ReadIndex(m) => Some(PeerMessage::ReadIndex { group: GroupId(m.group), id: m.id, by_lease: m.by_lease }),
         Kind::ReadIndexResponse(m) => {
             Some(PeerMessage::ReadIndexResponse { group: GroupId(m.group), id: m.id, index: m.index.map(Index) })
         }

@@ -130,7 +130,7 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
                 outcome: ForwardOutcome::Overloaded,
             }),
         ),
-        ("read index", PeerMessage::ReadIndex { group: GROUP, id: 9 }),
+        ("read index", PeerMessage::ReadIndex { group: GROUP, id: 9, by_lease: false }),
         ("read index response", PeerMessage::ReadIndexResponse { group: GROUP, id: 9, index: Some(Index(8)) }),
         ("snapshot offer", PeerMessage::SnapshotOffer { group: GROUP, baseline: baseline() }),
         ("snapshot request", PeerMessage::SnapshotRequest { group: GROUP, index: Index(7), piece: 3 }),

@@ -195,7 +195,7 @@ impl World {
         let (call, is_sent) = if reads {
             let Some(callers) = self.callers(endpoint) else { return };
             let request = callers.begin(question);
-            self.deliver(endpoint, Input::Read { request });
+            self.deliver(endpoint, Input::Read { request, by_lease: false });
             (KeyCall::Get, true)
         } else {
             let condition =

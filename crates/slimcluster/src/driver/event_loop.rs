@@ -239,12 +239,14 @@ impl EventLoop {
     }
 
     fn turn(&mut self, publisher: &mut Publisher, answers: &mut Answers, stop_by: &mut Option<Instant>) -> Turn {
+        // Read the clock after the requests, because a lease must be valid after its read has arrived.
+        let waiting = self.shared.inbox.take();
         let now = self.clock.now();
         self.node.begin_turn(now, wall_time());
         for arrival in self.io.arrivals.take() {
             self.arrived(arrival);
         }
-        let waiting = self.shared.inbox.take();
+
         for report in waiting.reports {
             self.node.handle(report);
         }
@@ -314,9 +316,9 @@ impl EventLoop {
                 let request = answers.submits.add(answer);
                 self.node.handle(Input::Resubmit { request, id });
             }
-            Request::Read { answer } => {
+            Request::Read { by_lease, answer } => {
                 let request = answers.reads.add(answer);
-                self.node.handle(Input::Read { request });
+                self.node.handle(Input::Read { request, by_lease });
             }
             Request::Change { change, answer } => {
                 let request = answers.changes.add(answer);

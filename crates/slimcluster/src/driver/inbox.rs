@@ -29,6 +29,7 @@ pub(crate) enum Request {
     },
     /// Ask for the log index that a linearizable read must wait for.
     Read {
+        by_lease: bool,
         answer: oneshot::Sender<Result<Index, io::Refused>>,
     },
     /// Ask what became of a command of any node.
@@ -120,7 +121,7 @@ impl Request {
         match self {
             Request::Submit { answer, .. } => drop(answer.send(Outcome::NotCommitted(io::Refused::ShuttingDown))),
             Request::Resubmit { id, answer } => drop(answer.send(Outcome::Unknown { id })),
-            Request::Read { answer } => drop(answer.send(Err(io::Refused::ShuttingDown))),
+            Request::Read { answer, .. } => drop(answer.send(Err(io::Refused::ShuttingDown))),
             Request::Change { answer, .. } | Request::HandOver { answer } | Request::Leave { answer } => {
                 drop(answer.send(Err(io::Unchanged::Unavailable("this node is stopping".to_owned()))))
             }
@@ -242,10 +243,10 @@ mod tests {
     fn a_full_queue_refuses_at_once_and_a_closed_one_answers_what_waits() {
         let inbox = Inbox::default();
         for _ in 0..REQUESTS_MAX {
-            assert!(inbox.push(Request::Read { answer: oneshot::channel().0 }).is_ok());
+            assert!(inbox.push(Request::Read { by_lease: false, answer: oneshot::channel().0 }).is_ok());
         }
         let (answer, _index) = oneshot::channel();
-        assert_eq!(inbox.push(Request::Read { answer }), Err(Refusal::Overloaded));
+        assert_eq!(inbox.push(Request::Read { by_lease: false, answer }), Err(Refusal::Overloaded));
         assert!(inbox.push(Request::Shutdown).is_ok(), "a shutdown always finds room");
         assert_eq!(inbox.take().requests.len(), REQUESTS_MAX + 1);
 

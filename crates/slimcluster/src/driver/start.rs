@@ -250,7 +250,10 @@ fn consensus_options(
     let bootstrap =
         BootstrapOptions::new(options.node_name.clone(), if raft.may_found { raft.node_count } else { 0 }, durability);
     ConsensusOptions {
-        raft: raft.options.clone(),
+        raft: raft::Options {
+            lease_drift: raft.lease_drift.map(|drift| (drift * 1e6).ceil() as u32),
+            ..raft.options.clone()
+        },
         bootstrap: BootstrapOptions {
             initial_names: raft.initial_names.clone(),
             has_discovery,
@@ -319,6 +322,7 @@ fn make_shared(options: &StartOptions, own: NodeId, address: SocketAddr) -> Shar
         ring: options.ring.clone(),
         meta: options.meta.clone(),
         consensus: options.consensus.is_some(),
+        has_leases: options.consensus.as_ref().is_some_and(|raft| raft.lease_drift.is_some()),
         serialization: options.serialization,
         request_timeout: options.request_timeout,
         started,

@@ -52,10 +52,13 @@ impl IntoResponse for TransferError {
     }
 }
 
-/// 503: it is always safe to read again.
+/// 503: it is always safe to read again. 409: leases are off.
 impl IntoResponse for ReadError {
     fn into_response(self) -> Response {
-        answers::not_applied(self)
+        match self {
+            ReadError::LeasesOff => answers::text(StatusCode::CONFLICT, self),
+            _ => answers::not_applied(self),
+        }
     }
 }
 

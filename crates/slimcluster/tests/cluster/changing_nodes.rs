@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use slimcluster::prelude::*;
-use slimcluster::{ClusterBuilder, MemoryNetwork, Role, StaticMembers};
+use slimcluster::{ClusterBuilder, MemoryNetwork, Role, StaticMembers, TransferError};
 
 use crate::common::{Command, Counter, within};
 
@@ -194,4 +194,36 @@ async fn the_last_voter_cannot_leave() {
     let error = within("a refusal", node.0.remove("n1")).await.unwrap_err();
     assert!(error.reason.contains("n1 is the last voter"), "{error}");
     add(&node, 1).await;
+}
+
+#[tokio::test]
+async fn the_leadership_moves_only_to_a_voter_that_answers_and_lease_reads_follow_it() {
+    let network = MemoryNetwork::new();
+    let node = |port, raft: Raft| builder(&network, &format!("n{port}"), port).consensus(raft).storage(Memory);
+    for drift in [0.0, 0.51, f64::NAN] {
+        let error = node(1, raft().leases(drift)).start().await.unwrap_err().to_string();
+        assert!(error.contains(&format!("\"{drift}\"")), "{error}");
+    }
+    let mut nodes = Vec::new();
+    for (port, raft) in (1..).zip([raft(), raft(), raft(), raft().never_votes()]) {
+        nodes.push(start(node(port, raft.leases(0.1))).await);
+    }
+    for (cluster, _) in &nodes {
+        crate::common::leader(cluster).await;
+    }
+    for (sum, at) in (1..).zip([0, 2, 1, 0]) {
+        nodes[3].0.transfer_leadership(nodes[at].0.node_name()).await.unwrap();
+        add(&nodes[at], sum).await;
+        assert!(nodes[at].0.is_leader());
+        for (_, counter) in &nodes {
+            assert_eq!(counter.read_leased(|counter| counter.value).await, Ok(sum));
+        }
+    }
+    nodes[2].0.abort().await;
+    add(&nodes[0], 5).await;
+    for wanted in ["n3", "n4"] {
+        let result = nodes[1].0.transfer_leadership(wanted).await;
+        assert!(matches!(&result, Err(TransferError::Refused { name, .. }) if name == wanted), "{result:?}");
+    }
+    add(&nodes[1], 6).await;
 }

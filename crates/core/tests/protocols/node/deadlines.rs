@@ -49,7 +49,7 @@ fn a_request_is_refused_at_once_while_the_majority_is_dead() {
     let mut host = Host::formed();
     host.turn([ping(2, vec![alive(2, address(2))])]);
     let ask = |host: &mut Host, request| {
-        host.turn([Input::Read { request: RequestId(request) }]);
+        host.turn([Input::Read { request: RequestId(request), by_lease: false }]);
         host.answered.contains(&RequestId(request))
     };
     assert!(!ask(&mut host, 1), "a leader may be elected soon");

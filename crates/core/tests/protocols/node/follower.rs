@@ -7,7 +7,7 @@ use crate::samples::{command, formed_by};
 use bytes::Bytes;
 use slimcluster_core::node::io::{Input, Output, Receiving};
 use slimcluster_core::node::message::PeerMessage;
-use slimcluster_core::raft::{AppendEntries, Message};
+use slimcluster_core::raft::{AppendEntries, Message, RequestVote};
 use slimcluster_core::snapshots::Received;
 use slimcluster_core::storage::Baseline;
 use slimcluster_core::wire::{Codec, encode_peer_message};
@@ -139,4 +139,24 @@ fn a_heartbeat_that_has_arrived_prevents_an_election() {
     let [PeerMessage::Raft { message: Message::AppendEntriesResponse(_), .. }] = &told[..] else {
         panic!("not only an answer: {told:?}")
     };
+}
+
+/// A leader may have a lease that rests on a promise of the previous process.
+#[test]
+fn a_voter_that_has_just_started_votes_for_nobody() {
+    let mut host = Host::formed();
+    let link = host.greet(hello());
+    for has_voted in [false, true] {
+        let request = RequestVote { term: Term(5), last: LogId::new(Term(4), Index(9)), released: false };
+        host.say(link, &PeerMessage::Raft { group: GroupId::DEFAULT, message: Message::RequestVote(request) });
+        assert_eq!(host.node.raft().unwrap().hard_state().vote.is_some(), has_voted);
+        host.wait(SECOND / 5);
+    }
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn the_mutant_is_caught() {
+    let mutant = slimcluster_core::mutants::Mutant::PromiseForgottenAtStart;
+    crate::samples::assert_caught(&[(mutant, a_voter_that_has_just_started_votes_for_nobody)]);
 }

@@ -54,7 +54,7 @@ fn a_forward_that_comes_twice_is_taken_once() {
 fn a_read_that_waits_is_answered_when_the_leadership_ends() {
     let (mut host, link) = led();
     host.agrees_on = None;
-    let read = PeerMessage::ReadIndex { group: GROUP, id: 9 };
+    let read = PeerMessage::ReadIndex { group: GROUP, id: 9, by_lease: false };
     assert_eq!(ask(&mut host, link, &read), [], "nothing confirms it yet");
     let (term, prev) = (host.node.status().term.next(), LogId::new(Term(1), Index(1)));
     let append = AppendEntries { term, prev, prev_chain: 0, leader_commit: Index(0), round: 1, runs: Vec::new() };

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod handover;
+mod lease;
 mod paper;
 mod print;
 mod random;

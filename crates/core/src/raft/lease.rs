@@ -1,0 +1,35 @@
+//! Lease reads (thesis 6.4.1, rule 27): the leader confirms a read by its clock instead of a round of messages.
+//!
+//! Each answer of a voter promises that it will help to elect no other leader for some time. The promise began after
+//! the leader sent the round. While a quorum is bound by such promises, no other leader can exist. Only the leader's
+//! own resignation ends them early.
+
+use std::time::Duration;
+
+use super::leader::Leader;
+use super::quorum;
+use super::state::State;
+use crate::mutants::mutant;
+use crate::{Index, Instant, NodeId};
+
+const MILLION: u32 = 1_000_000;
+
+impl Leader {
+    /// The index for a read, if this leader has a lease at `now`.
+    pub(super) fn leased_index(&self, state: &State, now: Instant) -> Option<Index> {
+        state.options.lease_drift?;
+        let is_bound = |id: NodeId| {
+            id == state.id || self.peers.get(&id).is_some_and(|peer| now < peer.bound_until || mutant!(LeaseWithoutEnd))
+        };
+        // Before its first commit, a leader may not know everything that is committed.
+        let has_opened = state.commit() >= self.opening || mutant!(LeaseBeforeOwnCommit);
+        (has_opened && quorum::reached(state.log.configuration(), is_bound)).then(|| state.commit())
+    }
+}
+
+/// How long a promise certainly lasts by the leader's clock, even if that is slow and the voter's is fast.
+pub(super) fn lasts(promise: Duration, drift: u32) -> Duration {
+    let drift = if mutant!(LeaseWithoutDrift) { 0 } else { drift };
+    // The eighth is for clocks with coarse ticks.
+    (promise - promise / 8) * (MILLION - drift) / (MILLION + drift)
+}
