@@ -4,7 +4,7 @@
 //! Reading order: [`node`] (requests to a node), [`view`] (what the nodes know about their cluster), [`top`] (the same,
 //! live), [`keys`] (keys and locks), [`log`] (a data directory), [`key`] (the cluster's key and tokens), [`agent`] (a
 //! node with the HTTP API), [`dev`] (several copies of a program), [`kubernetes`] (manifests), [`doctor`] (checks of a
-//! machine).
+//! machine), [`recover`] (a lost quorum, and backups).
 
 mod agent;
 mod dev;
@@ -14,6 +14,7 @@ mod keys;
 mod kubernetes;
 mod log;
 mod node;
+mod recover;
 mod text;
 mod top;
 mod view;
@@ -63,6 +64,38 @@ enum Command {
         /// A file with the key.
         #[arg(long, env = "SLIMCLUSTER_KEY_FILE", conflicts_with = "key")]
         key_file: Option<PathBuf>,
+    },
+    /// Saves the state of a running cluster in a file.
+    Backup {
+        /// The file. It is replaced only by a complete backup.
+        file: PathBuf,
+        #[command(flatten)]
+        node: Node,
+    },
+    /// Creates the data directory of one node from a backup. The other nodes then join it with empty directories.
+    Restore {
+        /// The file that `slimcluster backup` has written.
+        file: PathBuf,
+        /// The new data directory.
+        directory: PathBuf,
+        /// The name under which you will start the node; by default, that of the node that has made the backup.
+        #[arg(long)]
+        name: Option<String>,
+    },
+    /// Continues a cluster whose majority is lost permanently. Writes that only the lost nodes had are gone.
+    ///
+    /// Stop all nodes first. The directory that holds most becomes the only voter, and the other nodes join it as new
+    /// ones. Nodes that return with their old data are refused.
+    Recover {
+        /// The data directories of all surviving nodes, or copies of them.
+        #[arg(required = true)]
+        directories: Vec<PathBuf>,
+        /// Only says what each directory holds, and what would happen.
+        #[arg(long)]
+        dry_run: bool,
+        /// The name under which you will start the node; by default, its name so far.
+        #[arg(long)]
+        name: Option<String>,
     },
     /// Reads the data directory of a node that is not running, without changing it.
     Log {
@@ -168,6 +201,9 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Dev(options) => return Ok(dev::run(options)?),
         Command::Agent(options) => return Ok(options.serve(agent::serve)),
         Command::Doctor(patient) => return Ok(doctor::examine(&patient)),
+        Command::Backup { file, node } => recover::backup(&node, &file)?.into_bytes(),
+        Command::Restore { file, directory, name } => recover::restore(&file, &directory, name)?.into_bytes(),
+        Command::Recover { directories, dry_run, name } => recover::recover(&directories, dry_run, name)?.into_bytes(),
         Command::K8s(wanted) => kubernetes::manifest(&wanted).into_bytes(),
         Command::Key => {
             let (text, name) = key::generate()?;

@@ -184,7 +184,7 @@ impl Node {
         // ureq has no limit for a single read, so a thread reads. It ends at the first line that nobody takes.
         let ((tell_begin, begin), (tell, lines)) = (channel(), sync_channel(1));
         let (node, path) = (self.clone(), path.to_owned());
-        spawn(move || match node.stream(&path) {
+        spawn(move || match node.stream(&path, "text/event-stream", None) {
             Err(failure) => drop(tell_begin.send(Err(failure))),
             Ok(body) => {
                 let _ = tell_begin.send(Ok(()));
@@ -212,9 +212,10 @@ impl Node {
         }))
     }
 
-    fn stream(&self, path: &str) -> Result<Body, Failure> {
-        let (head, mut body) = self.open("GET", path, b"", None)?.into_parts();
-        if head.status == 200 && body.mime_type() == Some("text/event-stream") {
+    /// Opens a long answer of this media type.
+    pub fn stream(&self, path: &str, kind: &str, within: Option<Duration>) -> Result<Body, Failure> {
+        let (head, mut body) = self.open("GET", path, b"", within)?.into_parts();
+        if head.status == 200 && body.mime_type() == Some(kind) {
             return Ok(body);
         }
         let body = body.read_to_vec().unwrap_or_default();

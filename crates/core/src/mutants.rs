@@ -317,6 +317,8 @@ mutants! {
     PromiseEndsWithTerm = "promise-ends-with-term",
     /// Lease: a voter that has just started votes immediately.
     PromiseForgottenAtStart = "promise-forgotten-at-start",
+    /// Recovery: a node of the old cluster continues after it has met the recovered one.
+    RecoveryIgnored = "recovery-ignored",
     /// Keys: a node accepts a datagram although its tag is wrong.
     TagNotChecked = "tag-not-checked",
     /// Keys: a node accepts the same datagram again.

@@ -87,11 +87,11 @@ impl Received {
     }
 
     /// Whether `piece` continues these pieces.
-    pub(crate) fn is_next(&self, piece: &[u8]) -> bool {
+    pub fn is_next(&self, piece: &[u8]) -> bool {
         !self.is_complete && piece.len() <= PIECE_BYTES && piece.starts_with(&self.link.to_le_bytes())
     }
 
-    pub(crate) fn add(&mut self, piece: &[u8]) {
+    pub fn add(&mut self, piece: &[u8]) {
         *self = Received { pieces: self.pieces + 1, is_complete: piece.len() < PIECE_BYTES, link: xxh3_64(piece) };
     }
 }

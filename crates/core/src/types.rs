@@ -90,7 +90,7 @@ identifier! {
     NodeId
 }
 identifier! {
-    /// Identifies a cluster: a hash of the cluster id and the nodes that formed the cluster.
+    /// Identifies a cluster: a hash of the cluster id and the nodes that formed it. A recovery changes it.
     ClusterUuid
 }
 identifier! {
@@ -128,6 +128,29 @@ number! {
 number! {
     /// A random number of one process. It distinguishes processes with the same identity, for example on a cloned disk.
     Nonce
+}
+
+/// A cluster that is recovered or restored keeps the low 64 bits of its uuid, which name its founding. The next 40 bits
+/// rise with the time of the recovery, and the rest is random.
+impl ClusterUuid {
+    const TIME_BITS: u32 = 40;
+
+    /// The uuid of a cluster that takes the place of this one. `founding` is the first uuid of their line.
+    #[must_use]
+    pub fn recovered(self, founding: ClusterUuid, unix_seconds: u64, random: u32) -> ClusterUuid {
+        let seconds = unix_seconds.max(self.seconds_after(founding) + 1);
+        let time = ((founding.0 >> 64) + u128::from(seconds)) % (1 << Self::TIME_BITS);
+        ClusterUuid(((u128::from(random) << Self::TIME_BITS | time) << 64) | u128::from(self.0 as u64))
+    }
+
+    /// Whether this cluster has taken the place of `other`, by a recovery or from a backup.
+    pub fn succeeds(self, other: ClusterUuid) -> bool {
+        self.0 as u64 == other.0 as u64 && (1..1 << (Self::TIME_BITS - 1)).contains(&self.seconds_after(other))
+    }
+
+    fn seconds_after(self, other: ClusterUuid) -> u64 {
+        (self.0 >> 64).wrapping_sub(other.0 >> 64) as u64 % (1 << Self::TIME_BITS)
+    }
 }
 
 impl GroupId {
@@ -207,4 +230,23 @@ pub enum Durability {
     Fsync,
     /// Data is kept in memory only. It is lost when a majority of the nodes crash together.
     Ephemeral,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_recovery_succeeds_all_others_of_its_line() {
+        for founding in [ClusterUuid(7), ClusterUuid(u128::MAX)] {
+            let recovered = founding.recovered(founding, 1_800_000_000, u32::MAX);
+            let with_a_wrong_clock = recovered.recovered(founding, 0, 1);
+            let from_an_old_backup = founding.recovered(founding, 1_800_000_009, 2);
+            let line = [founding, recovered, with_a_wrong_clock, from_an_old_backup];
+            for (at, uuid) in line.iter().enumerate() {
+                assert_eq!(line.map(|other| uuid.succeeds(other)), [0, 1, 2, 3].map(|other| at > other));
+                assert!(!uuid.succeeds(ClusterUuid(8)));
+            }
+        }
+    }
 }

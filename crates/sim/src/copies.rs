@@ -7,7 +7,7 @@
 use slimcluster_core::NodeId;
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes, uncounted};
-use slimcluster_wal::{Seen, inspect};
+use slimcluster_wal::inspect;
 
 use crate::checkers::storage::Store;
 use crate::checkers::{Verdict, Violation};
@@ -53,14 +53,8 @@ impl World {
     /// Whether all other nodes know durably of a process that is later than the last one on this disk.
     fn is_noticed(&self, disk: &SimDisk, place: usize) -> bool {
         let read = |disk: SimDisk| {
-            let mut process = None;
-            let mut visit = |seen: Seen<'_>| {
-                if let Seen::Identity(identity) = seen {
-                    process = Some((identity.node, identity.generation));
-                }
-            };
-            let found = uncounted(|| inspect(disk.mount(), &mut visit)).ok()?;
-            Some((process?, found.peers))
+            let found = uncounted(|| inspect(disk.mount(), &mut |_| {})).ok()?;
+            Some(((found.identity.node, found.identity.generation), found.peers))
         };
         let Some(((node, generation), _)) = read(disk.fork_without_faults()) else { return false };
         let knows = |other: usize| {

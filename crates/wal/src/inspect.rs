@@ -37,6 +37,7 @@ pub enum Seen<'a> {
 
 #[derive(Clone, Debug)]
 pub struct Inspection {
+    pub identity: Identity,
     pub log: LogSummary,
     /// The oldest comes first.
     pub snapshots: Vec<SnapshotSummary>,
@@ -89,5 +90,6 @@ pub fn inspect(disk: Arc<dyn Disk>, visit: &mut dyn FnMut(Seen<'_>)) -> Result<I
         segments: segments.collect(),
         has_torn_tail: !found.end.torn.is_empty() || !found.end.link.complete,
         peers: peers::read(&directory).unwrap_or_default(),
+        identity: found.identity.identity,
     })
 }

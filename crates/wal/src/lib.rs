@@ -42,9 +42,11 @@ mod storage;
 mod stores;
 mod wal;
 
+pub mod backup;
 mod inspect;
 mod recovery;
 mod replay;
+mod rescue;
 mod scan;
 
 pub use disk::{Disk, DiskFile};
@@ -53,6 +55,7 @@ pub use inspect::{Inspection, Seen, SegmentSummary, inspect};
 pub use options::{FreshIds, Options};
 pub use reader::WalReader;
 pub use record::RecordKind;
+pub use rescue::{give_up, make_only_voter};
 pub use snapshots::{SnapshotSummary, Snapshots};
 pub use std_disk::StdDisk;
 pub use wal::{Space, Wal};

@@ -36,7 +36,7 @@ pub enum Space {
 
 /// The writer of a store. One thread owns it, and every call is synchronous.
 pub struct Wal {
-    parts: Parts,
+    pub(crate) parts: Parts,
     buffer: BytesMut,
     full: Option<String>,
 }
@@ -328,7 +328,7 @@ impl Wal {
     }
 
     /// Replaces the identity. When the node becomes part of a cluster, its log starts after the first configuration.
-    fn adopt(&mut self, identity: &Identity) -> Result<(), WalError> {
+    pub(crate) fn adopt(&mut self, identity: &Identity) -> Result<(), WalError> {
         let parts = &self.parts;
         if identity.store != parts.identity.store {
             return Err(WalError::Invariant(format!("an identity of another store, {}", identity.store)));

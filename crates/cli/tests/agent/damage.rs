@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::commands::User;
-use super::{LOOK_INTERVAL, Nodes, start_with};
+use super::{LOOK_INTERVAL, Node, Nodes, start_with};
 
 /// Three nodes with the key `a`.
 fn cluster() -> (Nodes, User) {
@@ -90,6 +90,70 @@ fn a_node_that_was_rolled_back_replaces_its_old_self() {
     }
     assert!(log_of(&nodes, "n3").contains("copied or restored"));
     assert!((log_of(&nodes, "n1") + &log_of(&nodes, "n2")).contains("copied or restored"));
+    user.prints(2, "kv put a 3");
+    nodes.remove_data();
+}
+
+#[test]
+fn a_cluster_is_recovered_from_its_last_directory_and_refuses_the_dead() {
+    let (mut nodes, user) = cluster();
+    let [n1, n2, n3, old] = ["n1", "n2", "n3", "old"].map(|name| nodes.dir().join(name));
+    let recover = |directories: &[&Path]| {
+        directories.iter().fold("recover".to_owned(), |line, one| format!("{line} {}", one.display()))
+    };
+    assert!(user.fails(0, &recover(&[&n3])).contains("in use"));
+    assert_whole(&nodes, &user, "1");
+    nodes.terminate_all(super::PATIENCE).unwrap();
+    let contents = || files(&n3).iter().map(|file| fs::read(file).unwrap()).collect::<Vec<_>>();
+    let before = contents();
+    assert!(user.fails(0, &recover(&[&n2, &n3])).contains("n2, n3 can still form a quorum"));
+    assert!(user.prints(0, &(recover(&[&n3]) + " --dry-run")).contains("if n1, n2 had any"));
+    assert!(contents() == before);
+
+    // The empty nodes meet the survivor before the operator comes.
+    fs::rename(&n1, &old).unwrap();
+    fs::remove_dir_all(&n2).unwrap();
+    nodes.iter_mut().try_for_each(Node::start).unwrap();
+    until(&nodes, "a node that waits", || log_of(&nodes, "n1").contains("To use this node for another cluster"));
+    nodes.named("n3").unwrap().kill().unwrap();
+    user.prints(0, &recover(&[&n3]));
+    assert!(user.fails(0, &recover(&[&old, &n3])).contains("two clusters"));
+    nodes.named("n3").unwrap().start().unwrap();
+    assert_whole(&nodes, &user, "1");
+
+    user.prints(0, "transfer n3");
+    nodes.named("n1").unwrap().kill().unwrap();
+    copy(&old, &n1);
+    nodes.named("n1").unwrap().start().unwrap();
+    until(&nodes, "a refusal", || log_of(&nodes, "n1").contains("recovered or restored without this node"));
+    user.prints(1, "kv put a 2");
+    nodes.remove_data();
+}
+
+#[test]
+fn a_cluster_is_restored_from_a_backup() {
+    let (mut nodes, user) = cluster();
+    let [file, half, n2] = ["backup", "half", "n2"].map(|name| nodes.dir().join(name).display().to_string());
+    // The snapshot must have several pieces.
+    for key in 0..6 {
+        user.prints(0, &format!("kv put long{key} {}", "x".repeat(60_000)));
+    }
+    user.prints(1, &format!("backup {file}"));
+    user.prints(0, "kv put a 2");
+    nodes.kill_all();
+    assert!(user.fails(0, &format!("restore {file} {n2}")).contains("holds data"));
+    nodes.iter().for_each(|node| fs::remove_dir_all(nodes.dir().join(node.name())).unwrap());
+    let bytes = fs::read(&file).unwrap();
+    let last_piece = bytes.windows(8).rposition(|magic| magic == b"slimpart").unwrap();
+    for length in [0, 30, last_piece, bytes.len() - 1] {
+        fs::write(&half, &bytes[..length]).unwrap();
+        assert!(user.fails(0, &format!("restore {half} {n2}")).contains("half is no complete backup"));
+        assert!(!Path::new(&n2).exists());
+    }
+
+    user.prints(0, &format!("restore {file} {n2}"));
+    nodes.iter_mut().try_for_each(Node::start).unwrap();
+    assert_whole(&nodes, &user, "1");
     user.prints(2, "kv put a 3");
     nodes.remove_data();
 }

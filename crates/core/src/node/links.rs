@@ -657,11 +657,18 @@ impl Links {
     fn note(&mut self, now: Instant, hello: &Hello, own: &Hello) {
         if let (Some(theirs), Some(ours)) = (hello.uuid, own.uuid)
             && theirs != ours
+            && !theirs.succeeds(ours)
         {
-            let text = format!(
-                "node {} at {} belongs to another cluster that is also named {:?} ({theirs}, not {ours}); the two do not mix",
-                hello.name, hello.address, own.cluster_id
-            );
+            let Hello { name, address, .. } = hello;
+            let text = if ours.succeeds(theirs) {
+                format!("node {name} at {address} knows this cluster from before its recovery; its data is refused")
+            } else {
+                format!(
+                    "node {name} at {address} belongs to another cluster that is also named {:?} ({theirs}, not \
+                     {ours}); the two do not mix",
+                    own.cluster_id
+                )
+            };
             self.warn(Subject::Namesake, text);
         }
         let contact = Contact { name: hello.name.clone(), address: hello.address, generation: hello.generation };

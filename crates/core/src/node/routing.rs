@@ -149,6 +149,7 @@ impl Node {
 
     fn meet(&mut self, hello: &Hello) {
         self.note_process(hello);
+        self.yield_to_recovered(hello);
         if let Some(roster) = &mut self.roster {
             roster.heard(self.now, hello, || self.links.linked());
         }

@@ -5,6 +5,7 @@ use super::node::Node;
 use super::options::ConsensusOptions;
 use crate::machine::Waiting;
 use crate::raft::{self, Raft};
+use crate::storage::{Baseline, Identity};
 use crate::{Index, Instant, NodeId, Term};
 
 /// A node that has run for this time knows which members are alive.
@@ -33,6 +34,11 @@ impl Node {
     /// The id changes only if an attempt to form the cluster fails, or if the data directory turns out to be a copy.
     pub fn id(&self) -> NodeId {
         self.identity.node
+    }
+
+    /// The newest snapshot in the storage, and the identity that says to which cluster it belongs.
+    pub fn newest_snapshot(&self) -> Option<(&Identity, &Baseline)> {
+        Some((&self.identity, self.kept.back()?))
     }
 
     /// Counts refused inputs by reason.
@@ -155,6 +161,9 @@ impl Node {
         let remedy = match &self.options.consensus {
             Some(consensus) if consensus.bootstrap.is_ephemeral() && self.has_lost_the_majority() => {
                 ". Their data was in memory. If they have crashed, restart this node too, and an empty cluster forms"
+            }
+            _ if self.has_lost_the_majority() => {
+                ". If their data is lost permanently, see `slimcluster recover --help`"
             }
             _ => "",
         };

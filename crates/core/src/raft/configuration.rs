@@ -191,6 +191,11 @@ impl Configuration {
         self.get(id).is_some_and(|node| node.standing != Standing::Learner)
     }
 
+    /// Whether the nodes for which `is_among` is true can elect a leader.
+    pub fn is_quorum(&self, is_among: impl Fn(NodeId) -> bool) -> bool {
+        super::quorum::reached(self, is_among)
+    }
+
     /// The encoding that is used in the log.
     pub fn encode(&self) -> Bytes {
         let nodes = self.nodes.iter().map(|node| NodeRecord {

@@ -14,6 +14,7 @@ use slimcluster_core::node::io::{Input, LinkId, Output, Submit, Tenure};
 use slimcluster_core::node::{Node, messages};
 use slimcluster_core::write_queue::Job;
 use slimcluster_core::{Instant, WallTime};
+use slimcluster_wal::backup::Head;
 use tokio::task::spawn_local;
 use tokio::time::sleep_until;
 
@@ -31,6 +32,7 @@ use super::shared::Shared;
 use super::wal_thread::WalThread;
 use crate::discovery::Discover;
 use crate::hold::Hold;
+use crate::storage::{Phase, SnapshotStore};
 use crate::transport::{DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener};
 
 /// The queue of inputs from tasks on the loop's own thread. Clones share the queue.
@@ -166,6 +168,7 @@ pub(super) struct Workers {
     pub wal: WalThread,
     pub read: ReadThread,
     pub apply: ApplyThread,
+    pub snapshots: Arc<dyn SnapshotStore>,
     pub storage: String,
 }
 
@@ -329,6 +332,15 @@ impl EventLoop {
                 self.node.handle(Input::HandOver { request });
             }
             Request::TakeSnapshot => self.give_work(Output::TakeSnapshot { damaged: None }),
+            Request::Backup { answer } => {
+                if let (Some(workers), Some((identity, baseline))) = (&self.workers, self.node.newest_snapshot())
+                    && let Phase::Formed { uuid, founders } = identity.phase.clone()
+                {
+                    let (cluster_id, name) = (identity.cluster_id.clone(), self.shared.node_name.clone());
+                    let head = Head { cluster_id, name, uuid, founders, baseline: baseline.clone() };
+                    let _ = answer.send((head, Arc::clone(&workers.snapshots)));
+                }
+            }
             Request::Fate { id, answer } => {
                 if let Some(workers) = &self.workers {
                     workers.apply.send(apply_thread::Job::Fate(id, answer));

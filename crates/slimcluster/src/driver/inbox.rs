@@ -1,5 +1,6 @@
 //! The only queue from other threads into the event loop.
 
+use std::sync::Arc;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,10 +10,12 @@ use slimcluster_core::machine::{Fate, Machine};
 use slimcluster_core::node::io::{self, Change, Input, Meta, Outcome};
 use slimcluster_core::node::messages::{self, Unanswered};
 use slimcluster_core::{CommandId, Index, MachineId, NodeId};
+use slimcluster_wal::backup::Head;
 use tokio::sync::{Notify, oneshot};
 
 use super::locks::NoLock;
 use crate::hold::Hold;
+use crate::storage::SnapshotStore;
 
 pub(crate) enum Request {
     Submit {
@@ -48,6 +51,10 @@ pub(crate) enum Request {
     },
     /// Save the state now.
     TakeSnapshot,
+    /// Ask for the newest snapshot. There is no answer without one.
+    Backup {
+        answer: oneshot::Sender<(Head, Arc<dyn SnapshotStore>)>,
+    },
     /// Attach a state machine.
     Register {
         name: String,

@@ -171,6 +171,7 @@ async fn open(options: StartOptions) -> Result<EventLoop, StartError> {
                     .map_err(StartError::Thread)?,
                 apply: ApplyThread::start(&options.node_name, host, watched, Arc::clone(&shared))
                     .map_err(StartError::Thread)?,
+                snapshots,
                 storage,
             })
         }

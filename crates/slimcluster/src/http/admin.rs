@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::extract::{ConnectInfo, OriginalUri, Query, Request};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
-use axum::routing::post;
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::header::{AUTHORIZATION, FORWARDED, HOST, ORIGIN};
 use http::uri::Authority;
@@ -19,6 +19,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::answers;
+use super::backup::backup;
 use super::client::{SendError, ask};
 use super::headers::{FROM, strip_hop_by_hop};
 use crate::driver::Request as Order;
@@ -60,6 +61,7 @@ impl Cluster {
     /// * `POST /admin/voters?target=N`: like [`Cluster::set_voters`]. 200, or 409 with the reason.
     /// * `POST /admin/remove?name=NAME`: like [`Cluster::remove`]. 200, or 409 with the reason.
     /// * `POST /admin/transfer?to=NAME`: like [`Cluster::transfer_leadership`]. 200, 409, 503 or 504.
+    /// * `GET /admin/backup`: a file for `slimcluster restore`, with every write that was acknowledged before.
     /// * `POST /admin/drain?name=NAME`: like [`Cluster::drain`] on that node. 200, or 409 with the reason.
     /// * `POST /admin/snapshot?name=NAME`: that node saves its state now. 200 with the log position and the size, or
     ///   202 if that takes longer than [`request_timeout`](crate::ClusterBuilder::request_timeout).
@@ -72,7 +74,7 @@ impl Cluster {
     /// from the key of the cluster. Over plain HTTP, everybody on the way can read it. Without a key, only clients on
     /// this host get an answer. A proxy on this host must not pass these paths on, unless it sets `x-forwarded-for`.
     pub fn admin_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
-        let [resized, removed, moved, drained, saved] = [(); 5].map(|()| self.clone());
+        let [resized, removed, moved, drained, saved, copied] = [(); 6].map(|()| self.clone());
         let resize = |Query(Target { target }): Query<Target>| async move {
             let changed = resized.set_voters(target).await;
             changed.map(|()| Json(json!({ "target": target })))
@@ -90,6 +92,7 @@ impl Cluster {
             .route("/admin/snapshot", post(|| async move { save(&saved).await }))
             .route_layer(from_fn(move |request, next| pass_on(this.clone(), request, next)))
             .route("/admin/voters", post(resize))
+            .route("/admin/backup", get(|| backup(copied)))
             .route("/admin/transfer", post(transfer))
             .route("/admin/remove", post(remove));
         self.guard(routes, check)

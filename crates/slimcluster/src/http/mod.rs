@@ -36,6 +36,7 @@
 mod admin;
 mod answers;
 mod api;
+mod backup;
 mod body;
 mod client;
 mod cluster;

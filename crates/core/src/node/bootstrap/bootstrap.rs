@@ -187,9 +187,12 @@ impl Bootstrap {
         }
         if let (Some(ours), Claim::Formed { uuid, .. }) = (self.uuid(), &hello.claim)
             && *uuid != ours
+            && !uuid.succeeds(ours)
         {
             // `peers` holds no node of another cluster, so note here that the other cluster exists.
-            self.other_cluster = Some((*uuid, self.now));
+            if !ours.succeeds(*uuid) {
+                self.other_cluster = Some((*uuid, self.now));
+            }
             return;
         }
         self.peers.insert(id, hello);
@@ -262,7 +265,7 @@ impl Bootstrap {
     fn on_invitation(&mut self, founders: Configuration) {
         if let Phase::JoinOnly { uuid } = self.identity.phase
             && self.writing.is_none()
-            && self.uuid_of(&founders) == uuid
+            && (self.uuid_of(&founders) == uuid || uuid.succeeds(self.uuid_of(&founders)))
         {
             sometimes(Situation::Joined);
             self.write(Phase::Formed { uuid, founders });
@@ -500,6 +503,11 @@ impl Bootstrap {
     }
 
     fn review_join_only(&mut self, uuid: ClusterUuid) -> Result<(), String> {
+        // New nodes often meet the last survivor before the operator recovers the cluster from it.
+        if let Some(uuid) = self.formed_peers().into_keys().find(|other| other.succeeds(uuid)) {
+            self.write(Phase::JoinOnly { uuid });
+            return Ok(());
+        }
         self.check_single(uuid)?;
         if !self.options.is_ephemeral() {
             return Ok(());
@@ -533,6 +541,8 @@ impl Bootstrap {
                 formed.entry(*uuid).or_insert_with(|| (members.clone(), 0)).1 += 1;
             }
         }
+        let uuids: Vec<ClusterUuid> = formed.keys().copied().collect();
+        formed.retain(|uuid, _| !uuids.iter().any(|other| other.succeeds(*uuid)));
         formed
     }
 
@@ -575,10 +585,8 @@ impl Bootstrap {
         ConfiguredNode { id, name: name.to_owned(), durability, standing: Standing::Voter }
     }
 
-    /// The uuid is a hash, so that all nodes find the same one without a coordinator.
     pub(super) fn uuid_of(&self, set: &Configuration) -> ClusterUuid {
-        let id = self.identity.cluster_id.as_bytes();
-        ClusterUuid(xxh3_128(&[&(id.len() as u64).to_le_bytes(), id, &set.encode()[..]].concat()))
+        founding_uuid(&self.identity.cluster_id, set)
     }
 
     fn write(&mut self, phase: Phase) {
@@ -643,6 +651,12 @@ impl Bootstrap {
     fn send(&mut self, to: NodeId, message: Message) {
         self.outputs.push_back(Output::Send { to, message });
     }
+}
+
+/// The uuid is a hash, so that all nodes find the same one without a coordinator.
+pub fn founding_uuid(cluster_id: &str, founders: &Configuration) -> ClusterUuid {
+    let id = cluster_id.as_bytes();
+    ClusterUuid(xxh3_128(&[&(id.len() as u64).to_le_bytes(), id, &founders.encode()[..]].concat()))
 }
 
 fn two_clusters<'a>(cluster_id: &str, uuids: impl Iterator<Item = &'a ClusterUuid>) -> String {

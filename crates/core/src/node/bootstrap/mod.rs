@@ -61,6 +61,6 @@ mod message;
 mod options;
 mod waiting;
 
-pub use bootstrap::Bootstrap;
+pub use bootstrap::{Bootstrap, founding_uuid};
 pub use message::{Claim, Hello, Input, Message, Output};
 pub use options::BootstrapOptions;

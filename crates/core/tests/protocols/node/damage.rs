@@ -7,7 +7,7 @@ use slimcluster_core::{Generation, Index, LogId, NodeId, Nonce, Term};
 
 use super::leader::led;
 use super::support::{Host, SECOND, hello};
-use crate::samples::{address, formed_by};
+use crate::samples::{UUID, address, formed_by};
 
 #[test]
 fn a_damaged_node_waits_for_a_leader_and_founds_no_cluster() {
@@ -75,11 +75,19 @@ fn an_outdated_process_takes_a_new_id_and_keeps_its_log() {
     assert!(host.events.iter().any(|event| matches!(event, Event::IdentityClash(_))));
 }
 
+#[test]
+fn a_node_stops_when_it_meets_the_cluster_that_was_recovered_without_it() {
+    let (mut host, _) = led();
+    host.greet(Hello { from: NodeId(3), uuid: Some(UUID.recovered(UUID, 1, 1)), ..hello() });
+    assert!(matches!(host.node.status().stage, Stage::Stopped { reason } if reason.contains("recovered")));
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutants_are_caught() {
     use slimcluster_core::mutants::Mutant;
     crate::samples::assert_caught(&[
+        (Mutant::RecoveryIgnored, a_node_stops_when_it_meets_the_cluster_that_was_recovered_without_it),
         (Mutant::GenerationsForgotten, a_restarted_node_still_knows_the_latest_process_of_a_peer),
         (Mutant::LostEntriesIgnored, the_leader_refuses_a_peer_that_has_lost_acknowledged_entries),
         (Mutant::OutdatedIdKept, an_outdated_process_takes_a_new_id_and_keeps_its_log),

@@ -1,0 +1,163 @@
+//! `slimcluster recover`, `backup` and `restore`: a cluster continues from one surviving store, or from a file.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rand::TryRng as _;
+use rand::rngs::SysRng;
+use slimcluster_core::raft::Configuration;
+use slimcluster_core::storage::{Identity, Phase};
+use slimcluster_core::swim::{NAME_BYTES_MAX, is_plain};
+use slimcluster_core::types::StoreId;
+use slimcluster_core::{ClusterUuid, LogId, NodeId, WallTime};
+use slimcluster_wal::backup::Backup;
+use slimcluster_wal::{Disk, FreshIds, Inspection, Options, StdDisk, Wal, WalError, give_up, inspect, make_only_voter};
+use tempfile::NamedTempFile;
+
+use crate::node::{Failure, Node};
+
+/// A scheduled backup must not hang forever.
+const BACKED_UP_WITHIN: Duration = Duration::from_secs(3_600);
+
+/// A sound store of a node. Its directory stays locked.
+struct Survivor {
+    disk: Arc<dyn Disk>,
+    identity: Identity,
+    uuid: ClusterUuid,
+    last: LogId,
+    configuration: Configuration,
+}
+
+pub fn recover(directories: &[PathBuf], is_dry_run: bool, name: Option<String>) -> Result<String, String> {
+    let (mut survivors, mut text) = (Vec::new(), String::new());
+    for directory in directories {
+        let (survivor, holds) = examine(directory, is_dry_run)?;
+        text += &format!("{}: {holds}\n", directory.display());
+        survivors.extend(survivor);
+    }
+    // The log that would win an election has every committed entry that any of these logs has.
+    survivors.sort_by_key(|survivor| std::cmp::Reverse(survivor.last));
+    let Some((best, others)) = survivors.split_first() else {
+        return Err(text + "No directory holds usable data: use `slimcluster restore` with a backup");
+    };
+    let (directory, last) = (best.disk.describe(), best.last.index);
+    if let Some(other) = others.iter().find(|other| other.uuid != best.uuid) {
+        let other = other.disk.describe();
+        return Err(format!("{directory} and {other} belong to two clusters: name only the directories of one"));
+    }
+    let survives = |id: NodeId| survivors.iter().any(|survivor| survivor.identity.node == id);
+    if best.configuration.is_quorum(survives) {
+        let names = best.voters(survives);
+        return Err(format!("nothing needs to be recovered, because {names} can still form a quorum: start the nodes"));
+    }
+    let name = name.or_else(|| best.name().map(str::to_owned));
+    let name = checked(name.ok_or_else(|| format!("the log in {directory} does not name its node: give --name"))?)?;
+    let lost = best.voters(|id| !survives(id));
+    text += &format!("{directory} holds most. Writes after entry {last} are lost, if {lost} had any.\n");
+    if is_dry_run {
+        return Ok(text + &format!("Nothing was changed. Without --dry-run, {name} becomes the only voter.\n"));
+    }
+    let opened = Wal::open(Arc::clone(&best.disk), Options::default(), &best.identity.cluster_id, fresh_ids()?);
+    let next_steps = continue_alone(opened.map_err(said)?.0, &name, &directory)?;
+    for other in others {
+        give_up(Arc::clone(&other.disk)).map_err(|error| format!("{text}{next_steps}{error}"))?;
+        text += &format!("{} now counts as empty. Its files are in a folder given-up-N.\n", other.disk.describe());
+    }
+    Ok(text + &next_steps)
+}
+
+/// Reads a directory, and says what it holds.
+fn examine(directory: &Path, is_dry_run: bool) -> Result<(Option<Survivor>, String), String> {
+    // Opening for writing would create a missing directory.
+    let open = if is_dry_run || !directory.exists() { StdDisk::open_read_only } else { StdDisk::open };
+    let disk: Arc<dyn Disk> = Arc::new(open(directory).map_err(|error| cannot("open", directory, error))?);
+    let Inspection { identity, log, .. } = match inspect(Arc::clone(&disk), &mut |_| {}) {
+        Err(WalError::NoStore { .. }) => return Ok((None, "empty".to_owned())),
+        Err(WalError::Damaged(damage)) => return Ok((None, format!("not usable, because {damage}"))),
+        Err(WalError::InUse { directory }) => {
+            return Err(format!("{directory} is in use: stop its node, and name it once"));
+        }
+        inspection => inspection.map_err(said)?,
+    };
+    let Phase::Formed { uuid, .. } = identity.phase else { return Ok((None, "a new node without data".to_owned())) };
+    let (last, configuration) = (log.last(), log.configuration_at(log.last().index).clone());
+    let survivor = Survivor { disk, identity, uuid, last, configuration };
+    let (name, cluster) = (survivor.name().unwrap_or("a new node"), &survivor.identity.cluster_id);
+    let (LogId { index, term }, voters) = (last, survivor.voters(|_| true));
+    let holds = format!("{name} of {cluster:?}, with the entries up to {index} (term {term}); the voters are {voters}");
+    Ok((Some(survivor), holds))
+}
+
+impl Survivor {
+    fn name(&self) -> Option<&str> {
+        self.configuration.get(self.identity.node).map(|node| node.name.as_str())
+    }
+
+    fn voters(&self, is_meant: impl Fn(NodeId) -> bool) -> String {
+        let nodes = self.configuration.nodes().iter().filter(|node| self.configuration.is_voter(node.id));
+        let mut names: Vec<&str> = nodes.filter(|node| is_meant(node.id)).map(|node| node.name.as_str()).collect();
+        names.sort_unstable();
+        names.join(", ")
+    }
+}
+
+pub fn backup(node: &Node, file: &Path) -> Result<String, Failure> {
+    let unwritten = |error| cannot("write", file, error);
+    let folder = file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
+    let mut new = NamedTempFile::new_in(folder).map_err(unwritten)?;
+    let body = node.stream("/admin/backup", "application/octet-stream", Some(BACKED_UP_WITHIN))?;
+    let bytes = std::io::copy(&mut body.into_reader(), &mut new).map_err(|error| cannot("complete", file, error))?;
+    new.as_file().sync_all().map_err(unwritten)?;
+    let head = Backup::open(new.path()).map_err(said)?.head;
+    new.persist(file).map_err(|error| unwritten(error.error))?;
+    std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(unwritten)?;
+    let (file, index) = (file.display(), head.baseline.last.index);
+    Ok(format!("{file} holds the state of {:?} after entry {index}, in {bytes} bytes\n", head.cluster_id))
+}
+
+pub fn restore(file: &Path, directory: &Path, name: Option<String>) -> Result<String, String> {
+    let backup = Backup::open(file).map_err(said)?;
+    let name = checked(name.unwrap_or_else(|| backup.head.name.clone()))?;
+    let disk = StdDisk::open(directory).map_err(|error| cannot("open", directory, error))?;
+    let wal = backup.restore(Arc::new(disk), fresh_ids()?).map_err(said)?;
+    let (directory, index) = (directory.display().to_string(), backup.head.baseline.last.index);
+    let next_steps = continue_alone(wal, &name, &directory)?;
+    Ok(format!("{directory} holds the state of {:?} after entry {index}.\n{next_steps}", backup.head.cluster_id))
+}
+
+/// Makes the store the only voter. Returns the next steps of the operator.
+fn continue_alone(mut wal: Wal, name: &str, directory: &str) -> Result<String, String> {
+    let now = WallTime(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let uuid = make_only_voter(&mut wal, name, now, random()? as u32).map_err(said)?;
+    Ok(format!(
+        "{name} is now the only voter of the cluster {uuid}.\n\
+         Start {name} with {directory} first, then the other nodes with empty directories. They join by themselves.\n"
+    ))
+}
+
+fn checked(name: String) -> Result<String, String> {
+    if name.is_empty() || !is_plain(&name, NAME_BYTES_MAX) {
+        return Err(format!("{name:?} cannot be the name of a node: give 1 to {NAME_BYTES_MAX} plain characters"));
+    }
+    Ok(name)
+}
+
+fn fresh_ids() -> Result<FreshIds, String> {
+    Ok(FreshIds { node: NodeId(random()?), store: StoreId(random()?) })
+}
+
+fn random() -> Result<u128, String> {
+    let mut bytes = [0; 16];
+    SysRng.try_fill_bytes(&mut bytes).map_err(|error| format!("the system gives no random numbers: {error}"))?;
+    Ok(u128::from_le_bytes(bytes))
+}
+
+fn cannot(verb: &str, path: &Path, error: std::io::Error) -> String {
+    format!("cannot {verb} {}: {error}", path.display())
+}
+
+fn said(error: impl Display) -> String {
+    error.to_string()
+}
