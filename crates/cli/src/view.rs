@@ -19,6 +19,7 @@ pub struct ClusterView {
     pub commit: u64,
     applied: u64,
     waiting: Option<String>,
+    damage: Option<String>,
     #[serde(default)]
     drained: bool,
     #[serde(default)]
@@ -156,6 +157,9 @@ impl ClusterView {
         for other in all.iter().filter(|other| other.node.name != self.node.name) {
             let problem = other.waiting.as_deref().or(other.drained.then_some("drained"));
             text += &problem.map_or_else(String::new, |why| printable(&format!("{}: {why}", other.node.name)) + "\n");
+        }
+        for (name, damage) in all.iter().filter_map(|view| Some((&view.node.name, view.damage.as_ref()?))) {
+            text += &(printable(&format!("{name}: {damage}")) + "\n");
         }
         let silent = self.others().filter(|member| all.iter().all(|view| view.node.id != member.id));
         let silent: Vec<&str> = silent.map(|member| &*member.name).collect();
