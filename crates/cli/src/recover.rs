@@ -13,7 +13,9 @@ use slimcluster_core::swim::{NAME_BYTES_MAX, is_plain};
 use slimcluster_core::types::StoreId;
 use slimcluster_core::{ClusterUuid, LogId, NodeId, WallTime};
 use slimcluster_wal::backup::Backup;
-use slimcluster_wal::{Disk, FreshIds, Inspection, Options, StdDisk, Wal, WalError, give_up, inspect, make_only_voter};
+use slimcluster_wal::{
+    Disk, FreshIds, Inspection, Options, StdDisk, Wal, WalError, give_up, inspect_usable, make_only_voter,
+};
 use tempfile::NamedTempFile;
 
 use crate::node::{Failure, Node};
@@ -73,7 +75,7 @@ fn examine(directory: &Path, is_dry_run: bool) -> Result<(Option<Survivor>, Stri
     // Opening for writing would create a missing directory.
     let open = if is_dry_run || !directory.exists() { StdDisk::open_read_only } else { StdDisk::open };
     let disk: Arc<dyn Disk> = Arc::new(open(directory).map_err(|error| cannot("open", directory, error))?);
-    let Inspection { identity, log, .. } = match inspect(Arc::clone(&disk), &mut |_| {}) {
+    let Inspection { identity, log, .. } = match inspect_usable(Arc::clone(&disk)) {
         Err(WalError::NoStore { .. }) => return Ok((None, "empty".to_owned())),
         Err(WalError::Damaged(damage)) => return Ok((None, format!("not usable, because {damage}"))),
         Err(WalError::InUse { directory }) => {
@@ -81,7 +83,10 @@ fn examine(directory: &Path, is_dry_run: bool) -> Result<(Option<Survivor>, Stri
         }
         inspection => inspection.map_err(said)?,
     };
-    let Phase::Formed { uuid, .. } = identity.phase else { return Ok((None, "a new node without data".to_owned())) };
+    // Entry 1 is the founding, which every node has from the start.
+    let (&Phase::Formed { uuid, .. }, 2..) = (&identity.phase, log.last().index.0) else {
+        return Ok((None, "a new node without data".to_owned()));
+    };
     let (last, configuration) = (log.last(), log.configuration_at(log.last().index).clone());
     let survivor = Survivor { disk, identity, uuid, last, configuration };
     let (name, cluster) = (survivor.name().unwrap_or("a new node"), &survivor.identity.cluster_id);
@@ -130,7 +135,7 @@ pub fn restore(file: &Path, directory: &Path, name: Option<String>) -> Result<St
 /// Makes the store the only voter. Returns the next steps of the operator.
 fn continue_alone(mut wal: Wal, name: &str, directory: &str) -> Result<String, String> {
     let now = WallTime(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let uuid = make_only_voter(&mut wal, name, now, random()? as u32).map_err(said)?;
+    let uuid = make_only_voter(&mut wal, NodeId(random()?), name, now).map_err(said)?;
     Ok(format!(
         "{name} is now the only voter of the cluster {uuid}.\n\
          Start {name} with {directory} first, then the other nodes with empty directories. They join by themselves.\n"

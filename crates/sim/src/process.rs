@@ -229,7 +229,8 @@ impl Process {
         let Some(raft) = self.node.raft() else { return Ok(()) };
         let is_troubled = self.is_full || self.has_halted;
         let durable = if is_troubled { Index(0) } else { raft.durable_index() };
-        let should = raft.commit_index() > durable && raft.has_successor() && !self.node.is_handing_over();
+        let can_go = if self.is_full { raft.is_dispensable() } else { raft.has_successor() };
+        let should = raft.commit_index() > durable && can_go && !self.node.is_handing_over();
         self.unfit = should.then(|| self.unfit.filter(|(_, then)| *then == durable).unwrap_or((time, durable)));
         let patience = if raft.fitness() == raft::Fitness::Unfit { HANDS_OVER_WITHIN } else { Duration::from_secs(1) };
         if self.unfit.is_some_and(|(since, _)| time.since(since) > patience) {

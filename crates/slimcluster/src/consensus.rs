@@ -74,8 +74,8 @@ impl Raft {
         self
     }
 
-    /// Allows [`read_leased`](crate::Replicated::read_leased). With `drift`, you promise that no node's clock runs faster
-    /// or slower than true time by more than this share: above 0, at most 0.5. 0.1 suits most machines. Default: off.
+    /// Allows [`read_leased`](crate::Replicated::read_leased). With `drift`, you promise that no node's clock runs
+    /// too fast or too slow by more than this share: above 0, at most 0.5. 0.1 suits most machines. Default: off.
     #[must_use]
     pub fn leases(mut self, drift: f64) -> Self {
         self.lease_drift = Some(drift);

@@ -1,4 +1,4 @@
-//! A backup is one file: a frame that describes the cluster and a snapshot, then a frame for each piece of the snapshot.
+//! A backup is one file: a frame that describes the cluster and a snapshot, then a frame for each of its pieces.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,7 +33,9 @@ pub struct Head {
 pub enum BackupError {
     #[error("{path} is no complete backup: it ends or is damaged after {offset} bytes; use another one")]
     Broken { path: String, offset: u64 },
-    #[error("{directory} holds data of a node: move it aside, or name an empty directory")]
+    #[error(
+        "{directory} holds data of a node, or of an interrupted restore: move it aside, or name an empty directory"
+    )]
     NotEmpty { directory: String },
     #[error("cannot open {path}: {source}")]
     Open { path: String, source: std::io::Error },
@@ -84,16 +86,15 @@ impl Backup {
 
     /// Creates the store of a new node with this state. The node is no voter, until [`crate::make_only_voter`].
     pub fn restore(&self, disk: Arc<dyn Disk>, fresh: FreshIds) -> Result<Wal, BackupError> {
-        let directory = Directory::new(Arc::clone(&disk), Planted::default());
-        directory.lock()?;
-        if !Stores::of(&directory)?.in_use.is_empty() {
-            return Err(BackupError::NotEmpty { directory: directory.path() });
+        if !Stores::lock(Arc::clone(&disk))?.in_use.is_empty() {
+            return Err(BackupError::NotEmpty { directory: disk.describe() });
         }
         let Head { cluster_id, uuid, founders, baseline, .. } = self.head.clone();
         let (mut wal, recovered) = Wal::open(disk, Options::default(), &cluster_id, fresh)?;
-        wal.adopt(&Identity { phase: Phase::Formed { uuid, founders }, ..recovered.identity })?;
+
         let snapshots = wal.snapshots();
         self.read_pieces(|number, piece| snapshots.write(baseline.last.index, number, piece))?;
+        wal.adopt(&Identity { phase: Phase::Formed { uuid, founders }, ..recovered.identity })?;
         wal.keep_snapshot(&baseline)?;
         wal.begin_after(&baseline)?;
         Ok(wal)

@@ -7,7 +7,6 @@ use slimcluster_core::{HardState, Run};
 
 use crate::device::Directory;
 use crate::error::WalError;
-use crate::mutants::Planted;
 use crate::record::RecordKind;
 use crate::snapshots::SnapshotSummary;
 use crate::stores::Stores;
@@ -59,10 +58,24 @@ pub struct SegmentSummary {
 ///
 /// Fails at the first damage, after showing everything before it. Returns [`WalError::InUse`] if the store is in use.
 pub fn inspect(disk: Arc<dyn Disk>, visit: &mut dyn FnMut(Seen<'_>)) -> Result<Inspection, WalError> {
-    let directory = Directory::new(disk, Planted::default());
-    directory.lock()?;
-    let Stores { in_use, next, .. } = Stores::of(&directory)?;
-    let directory = in_use.into_iter().next().unwrap_or(next);
+    let Stores { in_use, next, .. } = Stores::lock(disk)?;
+    inspect_store(in_use.first().unwrap_or(&next), visit)
+}
+
+/// Like [`inspect`], for the store that a node would use. During a repair, that is the one beside the damaged store.
+pub fn inspect_usable(disk: Arc<dyn Disk>) -> Result<Inspection, WalError> {
+    let Stores { in_use, next, .. } = Stores::lock(disk)?;
+    let mut result = Err(WalError::NoStore { directory: next.path() });
+    for store in &in_use {
+        result = inspect_store(store, &mut |_| {});
+        if !matches!(result, Err(WalError::Damaged(_))) {
+            break;
+        }
+    }
+    result
+}
+
+fn inspect_store(directory: &Directory, visit: &mut dyn FnMut(Seen<'_>)) -> Result<Inspection, WalError> {
     let names = directory.list()?;
     let is_ours =
         |name: &String| segment::number(name).is_some() || [identity::NAME, hard_state::NAME].contains(&name.as_str());
@@ -70,7 +83,7 @@ pub fn inspect(disk: Arc<dyn Disk>, visit: &mut dyn FnMut(Seen<'_>)) -> Result<I
         return Err(WalError::NoStore { directory: directory.path() });
     }
     let mut ends: Vec<(u64, u64)> = Vec::new();
-    let found = recovery::find(&directory, &names, 0, &mut |seen| {
+    let found = recovery::find(directory, &names, 0, &mut |seen| {
         if let Seen::Record { segment, offset, bytes, .. } = seen {
             match ends.last_mut() {
                 Some((last, end)) if *last == segment => *end = offset + bytes,
@@ -86,10 +99,10 @@ pub fn inspect(disk: Arc<dyn Disk>, visit: &mut dyn FnMut(Seen<'_>)) -> Result<I
     });
     Ok(Inspection {
         log: found.replay.log,
-        snapshots: snapshots::examine(&directory, found.identity.identity.store, &names)?,
+        snapshots: snapshots::examine(directory, found.identity.identity.store, &names)?,
         segments: segments.collect(),
         has_torn_tail: !found.end.torn.is_empty() || !found.end.link.complete,
-        peers: peers::read(&directory).unwrap_or_default(),
+        peers: peers::read(directory).unwrap_or_default(),
         identity: found.identity.identity,
     })
 }

@@ -51,7 +51,7 @@ mod scan;
 
 pub use disk::{Disk, DiskFile};
 pub use error::{Damage, WalError};
-pub use inspect::{Inspection, Seen, SegmentSummary, inspect};
+pub use inspect::{Inspection, Seen, SegmentSummary, inspect, inspect_usable};
 pub use options::{FreshIds, Options};
 pub use reader::WalReader;
 pub use record::RecordKind;

@@ -100,6 +100,8 @@ pub(crate) struct Contents {
     pub snapshots: Vec<Kept>,
     /// The log must begin anew after the newest snapshot.
     pub begins_anew: bool,
+    /// The damaged files that the store can do without.
+    pub skipped: Vec<String>,
 }
 
 /// Reads and verifies the whole store without changing it. `visit` sees each valid part as it is read.
@@ -162,7 +164,8 @@ pub(crate) fn find(
         let what = format!("the newest term and vote are write {}, but write {number} was synced", hard_state.number());
         return Err(hard_state.file().damaged(0, what));
     }
-    let mut snapshots = snapshots::newest(directory, store, names)?;
+    let mut skipped = Vec::new();
+    let mut snapshots = snapshots::newest(directory, store, names, &mut skipped)?;
     let holds = |baseline: &Baseline| replay.log.term_at(baseline.last.index) == Some(baseline.last.term);
     // The process ended before the log began anew after a snapshot of another node.
     let base = replay.log.base();
@@ -180,6 +183,7 @@ pub(crate) fn find(
             end,
             snapshots: vec![newest],
             begins_anew: true,
+            skipped,
         });
     }
     if !replay.is_joined {
@@ -209,7 +213,7 @@ pub(crate) fn find(
     }
     // After a snapshot of another node, the log does not reach back to the snapshot before.
     snapshots.retain(|kept| holds(&kept.baseline));
-    Ok(Contents { identity, hard_state, segments, replay, end, snapshots, begins_anew: false })
+    Ok(Contents { identity, hard_state, segments, replay, end, snapshots, begins_anew: false, skipped })
 }
 
 /// Cuts a torn tail, syncs all files that were found, and raises the generation (the number of this process start).
@@ -219,7 +223,7 @@ fn keep(
     found: Contents,
     damaged: Vec<Directory>,
 ) -> Result<(Wal, Recovered), WalError> {
-    let Contents { mut identity, hard_state, segments, replay, end, snapshots, begins_anew } = found;
+    let Contents { mut identity, hard_state, segments, replay, end, snapshots, begins_anew, mut skipped } = found;
     let mut kept: Vec<&SegmentFile> = Vec::new();
     let mut live = Live { index: replay.index, files: Default::default() };
     let (mut current, mut next, mut closed) = (None, None, VecDeque::new());
@@ -266,12 +270,9 @@ fn keep(
     let newest = snapshots.last().map(|kept| (kept.baseline.last.index, kept.file.clone()));
     let snapshots = snapshots.into_iter().map(|kept| kept.baseline).collect();
     let peers = peers::read(&directory);
-    let is_skipped = |name: &&String| {
-        snapshots::index(name) > newest.as_ref().map(|(index, _)| *index) || *name == peers::NAME && peers.is_none()
-    };
-    let skipped = names
+    skipped.extend(names.iter().find(|name| *name == peers::NAME && peers.is_none()).cloned());
+    let skipped = skipped
         .iter()
-        .filter(is_skipped)
         .map(|name| Damaged::File { reason: format!("{}/{} cannot be read", directory.path(), directory.full(name)) });
     let mut recovered = Recovered {
         identity: identity.identity.clone(),

@@ -55,8 +55,14 @@ pub(crate) struct Kept {
     pub is_ahead: bool,
 }
 
-/// Returns the newest valid snapshot last, and the previous one before it. Reads the whole newest one to verify it.
-pub(crate) fn newest(directory: &Directory, store: StoreId, names: &[String]) -> Result<Vec<Kept>, WalError> {
+/// Returns the newest valid snapshot last, and the previous one before it. Reads both to verify them. `skipped` gets
+/// the names of damaged ones.
+pub(crate) fn newest(
+    directory: &Directory,
+    store: StoreId,
+    names: &[String],
+    skipped: &mut Vec<String>,
+) -> Result<Vec<Kept>, WalError> {
     let mut indices: Vec<Index> = names.iter().filter_map(|name| index(name)).collect();
     indices.sort_unstable();
     let open = |index: Index| {
@@ -64,14 +70,19 @@ pub(crate) fn newest(directory: &Directory, store: StoreId, names: &[String]) ->
         file.drop_cache()?;
         Ok::<_, WalError>(StoredSnapshot { file, store, index })
     };
-    while let Some(index) = indices.pop() {
-        if let Ok(newest) = open(index)?.verify() {
-            let older = indices.pop().map(open).transpose()?.and_then(|older| older.head());
-            return Ok(older.into_iter().chain([newest]).collect());
+    let mut valid = Vec::new();
+    while valid.len() < KEPT
+        && let Some(index) = indices.pop()
+    {
+        match open(index)?.verify() {
+            Ok(kept) => valid.insert(0, kept),
+            Err(_) => {
+                sometimes(Situation::DamagedSnapshotSkipped);
+                skipped.push(name(index));
+            }
         }
-        sometimes(Situation::DamagedSnapshotSkipped);
     }
-    Ok(Vec::new())
+    Ok(valid)
 }
 
 /// A snapshot file, for people.

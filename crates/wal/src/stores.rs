@@ -5,13 +5,15 @@
 //! build continues with the old store.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use slimcluster_core::storage::{Damaged, Phase};
 
 use crate::device::Directory;
 use crate::error::{Damage, WalError};
 use crate::identity::{self, IdentityFile};
-use crate::{hard_state, peers, segment, snapshots};
+use crate::mutants::Planted;
+use crate::{Disk, hard_state, peers, segment, snapshots};
 
 const GIVEN_UP: &str = "given-up-";
 /// If one new store after the other is damaged, the disk or the build is faulty.
@@ -44,6 +46,12 @@ pub(crate) struct Stores {
 }
 
 impl Stores {
+    pub fn lock(disk: Arc<dyn Disk>) -> Result<Stores, WalError> {
+        let directory = Directory::new(disk, Planted::default());
+        directory.lock()?;
+        Stores::of(&directory)
+    }
+
     pub fn of(directory: &Directory) -> Result<Stores, WalError> {
         let names = directory.list_all()?;
         let present: BTreeSet<u32> = names.iter().filter_map(|name| Some(split(name)?.0)).collect();

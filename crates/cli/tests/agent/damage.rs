@@ -65,6 +65,15 @@ fn a_node_repairs_a_changed_byte_in_any_file() {
             assert!(files(&data.join(folder)).iter().any(|kept| fs::read(kept).unwrap() == bytes));
         }
     }
+
+    // In the middle of a repair, `recover` counts the store beside the damaged one.
+    nodes.kill_all();
+    for file in files(&data.join("given-up-1")) {
+        fs::rename(&file, data.join(file.file_name().unwrap())).unwrap();
+    }
+    fs::remove_dir(data.join("given-up-1")).unwrap();
+    let both = format!("recover {} {}", nodes.dir().join("n2").display(), data.display());
+    assert!(user.fails(0, &both).contains("can still form a quorum"));
     nodes.remove_data();
 }
 

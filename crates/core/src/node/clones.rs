@@ -58,7 +58,8 @@ impl Processes {
 
 impl Node {
     pub(super) fn note_process(&mut self, hello: &Hello) {
-        if self.processes.latest(hello.from).is_some_and(|(generation, _)| generation >= hello.generation) {
+        let is_known = self.processes.latest(hello.from).is_some_and(|(generation, _)| generation >= hello.generation);
+        if is_known || hello.uuid.is_none() || hello.uuid != self.uuid() {
             return;
         }
         if self.processes.0.len() >= PEERS_MAX {
@@ -76,7 +77,7 @@ impl Node {
         self.feed_raft(raft::Input::Renamed(id));
         let report = format!(
             "the data directory of this node was copied or restored: {proof}. This node takes a new id, and joins as a \
-             new member"
+             new member once the other voters have a leader"
         );
         self.report_damage(Event::IdentityClash, report);
     }

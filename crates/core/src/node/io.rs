@@ -229,7 +229,7 @@ pub enum Output {
         node: NodeId,
         generation: Generation,
     },
-    /// Save the peers' addresses and generations. They are not part of the write stream, because nothing waits for them.
+    /// Save the peers' addresses and generations. Nothing waits for this, so it is not part of the write stream.
     RememberPeers(Vec<KnownPeer>),
 
     /// Answers [`Input::Submit`] and [`Input::Resubmit`].

@@ -105,6 +105,18 @@ enum State {
     Inbound { hello: Box<Hello>, since: Instant, unconfirmed: usize },
 }
 
+impl State {
+    /// Whether the refusal says that this process is outdated, and comes from a peer that can know it.
+    fn believes(&self, refusal: &Refusal, own: &Hello) -> bool {
+        let can_know = match self {
+            State::Dialling { .. } => refusal.cluster_id == own.cluster_id,
+            State::Inbound { hello, .. } => hello.uuid == own.uuid,
+            _ => false,
+        };
+        can_know && refusal.outdated == Some(own.nonce)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Target {
     Node(NodeId),
@@ -455,9 +467,7 @@ impl Links {
             return self.refuse_outdated(now, link, hello, proof);
         }
         match (&mut entry.state, message) {
-            (State::Dialling { .. } | State::Inbound { .. }, PeerMessage::Refused(refusal))
-                if refusal.outdated == Some(own().nonce) =>
-            {
+            (state, PeerMessage::Refused(refusal)) if state.believes(&refusal, &own()) => {
                 self.events.push_back(LinkEvent::Outdated(refusal.reason));
                 self.close(link);
             }

@@ -79,8 +79,8 @@ impl Node {
         }
     }
 
-    /// Stops consensus if the peer's cluster has taken the place of this one (rule 46). Otherwise lost nodes that return
-    /// together would elect a leader of their own.
+    /// Stops consensus if the peer's cluster has taken the place of this one (rule 46). Otherwise lost nodes that
+    /// return together would elect a leader of their own.
     pub(super) fn yield_to_recovered(&mut self, hello: &Hello) {
         let is_replaced = hello.uuid.zip(self.uuid()).is_some_and(|(theirs, ours)| theirs.succeeds(ours));
         if is_replaced && self.raft.is_some() && !mutant!(RecoveryIgnored) {

@@ -143,7 +143,7 @@ impl Node {
                 other.address
             );
         }
-        if !configuration.contains(own) {
+        if !configuration.contains(own) && !self.has_lost_the_majority() {
             return "waiting for the leader, which lets this node join".to_owned();
         }
         let voters: Vec<_> = configuration.nodes().iter().filter(|node| configuration.is_voter(node.id)).collect();

@@ -82,9 +82,12 @@ impl Node {
     }
 
     pub(super) fn look_after_succession(&mut self) {
+        // A full leader still serves reads. A successor that needs this node's disk could not.
+        let can_go = if self.full { Raft::is_dispensable } else { Raft::has_successor };
+
         if let Some(trouble) = self.lasting_trouble()
             && self.now >= self.succession.paused_until
-            && self.raft.as_ref().is_some_and(Raft::has_successor)
+            && self.raft.as_ref().is_some_and(can_go)
         {
             sometimes(Situation::UnfitLeaderHandedOver);
             self.warn(format!("this node hands the leadership over, because {trouble}"));
@@ -151,7 +154,8 @@ impl Node {
             self.succession.attempt = None;
         }
         for request in std::mem::take(&mut self.succession.drains) {
-            let refused = || Unchanged::Refused("no other voter can lead now, so this node must lead".to_owned());
+            let refused =
+                || Unchanged::Refused("no other voter answers and can take over, so this node must lead".to_owned());
             let result = if self.leads() { Err(refused()) } else { Ok(()) };
             self.succession.is_drained |= result.is_ok();
             self.outputs.push_back(Output::Changed { request, result });

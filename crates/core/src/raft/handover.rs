@@ -6,6 +6,7 @@
 use super::io::Fatal;
 use super::leader::Leader;
 use super::message::{Fitness, Message, Resign};
+use super::progress::Progress;
 use super::raft::Transition;
 use super::state::State;
 use crate::mutants::mutant;
@@ -29,9 +30,14 @@ impl Leader {
         let Some(Handover { to, until }) = self.handover else { return Ok(Transition::Stay) };
         let last = state.log.last().index;
         let has_all = |id: &NodeId| self.peers.get(id).is_some_and(|peer| peer.match_index() == last);
-        if self.successor(state, to).is_some_and(|id| has_all(&id) || mutant!(SuccessorNotAwaited)) {
+        let mut successor = self.successor(state, to).filter(|id| has_all(id) || mutant!(SuccessorNotAwaited));
+        if state.now >= until && to.is_none() {
+            // The fittest voter may have a disk that hangs.
+            successor = successor.or_else(|| self.able_voters(state).map(|(id, _)| id).find(has_all));
+        }
+        if successor.is_some() {
             sometimes(Situation::LeadershipHandedOver);
-            return self.resign(state, to);
+            return self.resign(state, successor);
         }
         if state.now >= until && !mutant!(HandoverWithoutEnd) {
             sometimes(Situation::HandoverGivenUp);
@@ -46,12 +52,17 @@ impl Leader {
 
     /// The fittest voter that answers, and among equals the one with most entries. `wanted` excludes all others.
     pub(super) fn successor(&self, state: &State, wanted: Option<NodeId>) -> Option<NodeId> {
-        let voters = state.log.configuration().voters().filter(|id| wanted.is_none_or(|wanted| wanted == *id));
-        let able = voters.filter_map(|id| Some((id, self.peers.get(&id)?))).filter(|(_, peer)| {
+        let able = self.able_voters(state).filter(|(id, _)| wanted.is_none_or(|wanted| wanted == *id));
+        able.max_by_key(|(_, peer)| (peer.fitness, peer.match_index())).map(|(id, _)| id)
+    }
+
+    /// The other voters that answer and could lead.
+    pub(super) fn able_voters(&self, state: &State) -> impl Iterator<Item = (NodeId, &Progress)> {
+        let peers = state.log.configuration().voters().filter_map(|id| Some((id, self.peers.get(&id)?)));
+        peers.filter(|(_, peer)| {
             let is_fresh = state.now - peer.contact() < state.options.election_timeout_min;
             peer.is_replicating() && is_fresh && (peer.fitness > Fitness::Unfit || mutant!(UnfitSuccessor))
-        });
-        able.max_by_key(|(_, peer)| (peer.fitness, peer.match_index())).map(|(id, _)| id)
+        })
     }
 
     /// Steps down now, even if there is no successor or it lacks entries.

@@ -122,6 +122,12 @@ impl Raft {
         matches!(&self.part, Part::Leader(leader) if leader.successor(&self.state, None).is_some())
     }
 
+    /// Whether this node leads, and the other voters could commit without its disk.
+    pub fn is_dispensable(&self) -> bool {
+        let Part::Leader(leader) = &self.part else { return false };
+        self.configuration().is_quorum(|voter| leader.able_voters(&self.state).any(|(id, _)| id == voter))
+    }
+
     pub fn fitness(&self) -> Fitness {
         self.state.fitness()
     }

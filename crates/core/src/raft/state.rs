@@ -40,7 +40,7 @@ pub(super) struct State {
     rng: Random,
     /// When a follower stops waiting for its leader, or a candidate stops waiting for votes.
     election_deadline: Instant,
-    /// Until this time, this node refuses other candidates. A leader may rely on that, so a higher term does not end it.
+    /// Until this time, this node refuses other candidates. A lease may rest on that, even after a higher term.
     sticky_until: Instant,
     leader: Option<NodeId>,
     /// The commit index that the leader stated when this node began to follow it.
@@ -242,8 +242,8 @@ impl State {
         self.restart_election_timer();
     }
 
-    /// The previous process may have promised a leader to refuse other candidates. The leader may use leases even if this
-    /// node does not.
+    /// The previous process may have promised a leader to refuse other candidates. The leader may use leases even if
+    /// this node does not.
     pub(super) fn keep_forgotten_promise(&mut self) {
         let Options { election_timeout_min: min, election_timeout_max: max, lease_drift, .. } = self.options;
         let wait = if lease_drift.is_some() { max } else { min };
@@ -277,7 +277,9 @@ impl State {
 
     /// The leader learns of the change immediately, because it may be about to choose a successor.
     pub(super) fn set_fitness(&mut self, fitness: Fitness) {
+        let before = self.reluctance();
         self.fitness = fitness;
+        self.election_deadline += self.reluctance().saturating_sub(before);
         self.acknowledgement.is_due = true;
     }
 

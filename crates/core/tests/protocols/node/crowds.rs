@@ -175,7 +175,14 @@ fn strangers_are_not_remembered_on_disk() {
 fn whoever_takes_the_name_of_a_voter_does_not_lock_it_out_for_good() {
     let mut host = Host::formed();
     host.greet(hello());
-    host.greet(Hello { generation: Generation(1 << 48), nonce: Nonce(9), address: stranger(1).address, ..hello() });
+    // With the uuid of the cluster, this would be a clone, and the voter would have to take a new id.
+    host.greet(Hello {
+        uuid: None,
+        generation: Generation(1 << 48),
+        nonce: Nonce(9),
+        address: stranger(1).address,
+        ..hello()
+    });
     host.wait(10 * SECOND);
     // The impostor's greeting closed the voter's link, so the voter dials again.
     host.greet(hello());
@@ -205,7 +212,7 @@ fn an_old_greeting_that_a_stranger_repeats_hides_no_voter_for_good() {
     host.turn([ping(2, vec![alive(2, address(2))])]);
     host.greet(hello());
     host.wait(SECOND);
-    let link = host.greet(Hello { nonce: Nonce(77), address: address(9), ..hello() });
+    let link = host.greet(Hello { address: address(9), ..hello() });
     host.hang_up(link);
     host.wait(SECOND);
     assert!(has_dialled(&host, address(9)));

@@ -1,6 +1,6 @@
 //! Stores that are damaged, copied or rolled back.
 
-use slimcluster_core::node::io::{Event, Meta, Role, Stage};
+use slimcluster_core::node::io::{Event, Input, Meta, Role, Stage};
 use slimcluster_core::node::message::{Hello, PeerMessage, Refusal};
 use slimcluster_core::storage::{Damaged, KnownPeer, Phase};
 use slimcluster_core::{Generation, Index, LogId, NodeId, Nonce, Term};
@@ -50,6 +50,8 @@ fn the_leader_refuses_a_peer_that_has_lost_acknowledged_entries() {
     let (mut host, _) = led();
     let last = host.node.raft().unwrap().last();
     assert!(refuses(&mut host, 2, 8, LogId::new(Term(1), Index(1))));
+    // The first process of node 2 is gone, and answers no dial.
+    host.accepts = None;
     assert!(!refuses(&mut host, 2, 9, last));
 }
 
@@ -80,6 +82,38 @@ fn a_node_stops_when_it_meets_the_cluster_that_was_recovered_without_it() {
     let (mut host, _) = led();
     host.greet(Hello { from: NodeId(3), uuid: Some(UUID.recovered(UUID, 1, 1)), ..hello() });
     assert!(matches!(host.node.status().stage, Stage::Stopped { reason } if reason.contains("recovered")));
+}
+
+#[test]
+fn a_process_of_another_cluster_outdates_no_peer() {
+    let Phase::Formed { founders, .. } = formed_by(2) else { unreachable!() };
+    let uuid = UUID.recovered(UUID, 1, 1);
+    let mut host = Host::start(2, Phase::Formed { uuid, founders });
+    let survivor = Hello { uuid: Some(uuid), generation: Generation(3), ..hello() };
+    host.greet(survivor.clone());
+    host.greet(Hello { generation: Generation(4), nonce: Nonce(9), address: address(9), ..hello() });
+    let link = host.greet(survivor);
+    let answer = host.told.iter().find(|(on, _)| *on == link);
+    assert!(matches!(answer, Some((_, PeerMessage::Welcome(_)))), "{answer:?}");
+}
+
+#[test]
+fn a_stranger_cannot_take_the_id_of_a_voter() {
+    let (mut host, _) = led();
+    let link = host.greet(Hello { from: NodeId(9), uuid: None, address: address(9), ..hello() });
+    let refusal = Refusal { cluster_id: hello().cluster_id, reason: "old".to_owned(), outdated: Some(Nonce(1)) };
+    host.say(link, &PeerMessage::Refused(refusal));
+    assert_eq!(host.node.id(), NodeId(1));
+}
+
+/// Without its vote, the successor can neither be elected nor commit. So the handover would end the reads, too.
+#[test]
+fn a_full_leader_stays_if_the_others_are_no_quorum() {
+    let (mut host, _) = led();
+    host.confirms = false;
+    host.turn([Input::StorageFull(Some("no space".to_owned()))]);
+    host.wait(2 * SECOND);
+    assert_eq!(host.node.status().role, Role::Leader);
 }
 
 #[cfg(feature = "mutants")]

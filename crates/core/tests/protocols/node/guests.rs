@@ -65,7 +65,7 @@ fn a_flood_of_warnings_hides_no_other() {
         host.events.clear();
         host.now += after;
         host.greet(hello);
-        host.events.iter().filter(|event| matches!(event, Event::Warning(_))).count()
+        host.events.iter().filter(|event| matches!(event, Event::Warning(_) | Event::IdentityClash(_))).count()
     };
     let of_cluster = |number: u64| Hello { cluster_id: format!("other {number}"), ..guest(number) };
     let flood: usize = (0..3_000).map(|number| warnings(of_cluster(number), Duration::ZERO)).sum();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use slimcluster_core::NodeId;
-use slimcluster_core::raft::{Fitness, Input, Options, ProposeError, Standing};
+use slimcluster_core::raft::{Fitness, Input, Message, Options, ProposeError, Standing};
 
 use super::cluster::Cluster;
 
@@ -65,6 +65,28 @@ fn the_fittest_voter_takes_over() {
         cluster.settle();
         assert_eq!(cluster.leader(), Some(leader), "{second:?}, {third:?}");
     }
+}
+
+#[test]
+fn a_voter_whose_disk_hangs_does_not_stand_in_the_way_of_a_drained_one() {
+    let mut cluster = led(Options::lan());
+    cluster.handle(N3, Input::Fitness(Fitness::Reluctant));
+    cluster.settle();
+    let held = cluster.raft(N2).last().index;
+    cluster.propose(N1, &["a"]).unwrap();
+    cluster.handle(N1, Input::HandOver(None));
+    for _ in 0..10 {
+        while !cluster.network.is_empty() {
+            for envelope in cluster.network.iter_mut().filter(|envelope| envelope.from == N2) {
+                if let Message::AppendEntriesResponse(response) = &mut envelope.message {
+                    response.match_index = held;
+                }
+            }
+            cluster.deliver(0);
+        }
+        cluster.advance_to(cluster.now + Duration::from_millis(50));
+    }
+    assert_eq!(cluster.leader(), Some(N3));
 }
 
 #[cfg(feature = "mutants")]
