@@ -73,14 +73,14 @@ enum Command {
         node: Node,
     },
     /// Creates the data directory of one node from a backup. The other nodes then join it with empty directories.
+    ///
+    /// The restored cluster takes the place of the original one: each original node that it reaches stops. To try a
+    /// backup, use another network or another key.
     Restore {
         /// The file that `slimcluster backup` has written.
         file: PathBuf,
         /// The new data directory.
         directory: PathBuf,
-        /// The name under which you will start the node; by default, that of the node that has made the backup.
-        #[arg(long)]
-        name: Option<String>,
     },
     /// Continues a cluster whose majority is lost permanently. Writes that only the lost nodes had are gone.
     ///
@@ -93,9 +93,6 @@ enum Command {
         /// Only says what each directory holds, and what would happen.
         #[arg(long)]
         dry_run: bool,
-        /// The name under which you will start the node; by default, its name so far.
-        #[arg(long)]
-        name: Option<String>,
     },
     /// Reads the data directory of a node that is not running, without changing it.
     Log {
@@ -202,8 +199,8 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Agent(options) => return Ok(options.serve(agent::serve)),
         Command::Doctor(patient) => return Ok(doctor::examine(&patient)),
         Command::Backup { file, node } => recover::backup(&node, &file)?.into_bytes(),
-        Command::Restore { file, directory, name } => recover::restore(&file, &directory, name)?.into_bytes(),
-        Command::Recover { directories, dry_run, name } => recover::recover(&directories, dry_run, name)?.into_bytes(),
+        Command::Restore { file, directory } => recover::restore(&file, &directory)?.into_bytes(),
+        Command::Recover { directories, dry_run } => recover::recover(&directories, dry_run)?.into_bytes(),
         Command::K8s(wanted) => kubernetes::manifest(&wanted).into_bytes(),
         Command::Key => {
             let (text, name) = key::generate()?;

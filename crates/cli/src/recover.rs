@@ -9,7 +9,6 @@ use rand::TryRng as _;
 use rand::rngs::SysRng;
 use slimcluster_core::raft::Configuration;
 use slimcluster_core::storage::{Identity, Phase};
-use slimcluster_core::swim::{NAME_BYTES_MAX, is_plain};
 use slimcluster_core::types::StoreId;
 use slimcluster_core::{ClusterUuid, LogId, NodeId, WallTime};
 use slimcluster_wal::backup::Backup;
@@ -32,7 +31,7 @@ struct Survivor {
     configuration: Configuration,
 }
 
-pub fn recover(directories: &[PathBuf], is_dry_run: bool, name: Option<String>) -> Result<String, String> {
+pub fn recover(directories: &[PathBuf], is_dry_run: bool) -> Result<String, String> {
     let (mut survivors, mut text) = (Vec::new(), String::new());
     for directory in directories {
         let (survivor, holds) = examine(directory, is_dry_run)?;
@@ -54,15 +53,15 @@ pub fn recover(directories: &[PathBuf], is_dry_run: bool, name: Option<String>) 
         let names = best.voters(survives);
         return Err(format!("nothing needs to be recovered, because {names} can still form a quorum: start the nodes"));
     }
-    let name = name.or_else(|| best.name().map(str::to_owned));
-    let name = checked(name.ok_or_else(|| format!("the log in {directory} does not name its node: give --name"))?)?;
+    // The node corrects its name when it leads.
+    let name = best.name().unwrap_or("survivor");
     let lost = best.voters(|id| !survives(id));
     text += &format!("{directory} holds most. Writes after entry {last} are lost, if {lost} had any.\n");
     if is_dry_run {
-        return Ok(text + &format!("Nothing was changed. Without --dry-run, {name} becomes the only voter.\n"));
+        return Ok(text + "Nothing was changed. Without --dry-run, it becomes the only voter.\n");
     }
     let opened = Wal::open(Arc::clone(&best.disk), Options::default(), &best.identity.cluster_id, fresh_ids()?);
-    let next_steps = continue_alone(opened.map_err(said)?.0, &name, &directory)?;
+    let next_steps = continue_alone(opened.map_err(said)?.0, name, &directory)?;
     for other in others {
         give_up(Arc::clone(&other.disk)).map_err(|error| format!("{text}{next_steps}{error}"))?;
         text += &format!("{} now counts as empty. Its files are in a folder given-up-N.\n", other.disk.describe());
@@ -79,7 +78,7 @@ fn examine(directory: &Path, is_dry_run: bool) -> Result<(Option<Survivor>, Stri
         Err(WalError::NoStore { .. }) => return Ok((None, "empty".to_owned())),
         Err(WalError::Damaged(damage)) => return Ok((None, format!("not usable, because {damage}"))),
         Err(WalError::InUse { directory }) => {
-            return Err(format!("{directory} is in use: stop its node, and name it once"));
+            return Err(format!("{directory} is in use by a node, which you must stop first, or is named twice"));
         }
         inspection => inspection.map_err(said)?,
     };
@@ -122,13 +121,12 @@ pub fn backup(node: &Node, file: &Path) -> Result<String, Failure> {
     Ok(format!("{file} holds the state of {:?} after entry {index}, in {bytes} bytes\n", head.cluster_id))
 }
 
-pub fn restore(file: &Path, directory: &Path, name: Option<String>) -> Result<String, String> {
+pub fn restore(file: &Path, directory: &Path) -> Result<String, String> {
     let backup = Backup::open(file).map_err(said)?;
-    let name = checked(name.unwrap_or_else(|| backup.head.name.clone()))?;
     let disk = StdDisk::open(directory).map_err(|error| cannot("open", directory, error))?;
     let wal = backup.restore(Arc::new(disk), fresh_ids()?).map_err(said)?;
     let (directory, index) = (directory.display().to_string(), backup.head.baseline.last.index);
-    let next_steps = continue_alone(wal, &name, &directory)?;
+    let next_steps = continue_alone(wal, &backup.head.name, &directory)?;
     Ok(format!("{directory} holds the state of {:?} after entry {index}.\n{next_steps}", backup.head.cluster_id))
 }
 
@@ -137,16 +135,10 @@ fn continue_alone(mut wal: Wal, name: &str, directory: &str) -> Result<String, S
     let now = WallTime(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let uuid = make_only_voter(&mut wal, NodeId(random()?), name, now).map_err(said)?;
     Ok(format!(
-        "{name} is now the only voter of the cluster {uuid}.\n\
-         Start {name} with {directory} first, then the other nodes with empty directories. They join by themselves.\n"
+        "{directory} is now the only voter of the cluster {uuid}.\n\
+         Start a node with it first, then the others with empty directories. They join by themselves.\n\
+         Each node of the former cluster stops when it meets this one, even if that cluster still works.\n"
     ))
-}
-
-fn checked(name: String) -> Result<String, String> {
-    if name.is_empty() || !is_plain(&name, NAME_BYTES_MAX) {
-        return Err(format!("{name:?} cannot be the name of a node: give 1 to {NAME_BYTES_MAX} plain characters"));
-    }
-    Ok(name)
 }
 
 fn fresh_ids() -> Result<FreshIds, String> {

@@ -26,6 +26,8 @@ pub struct ClusterView {
     tasks: Vec<TaskView>,
     #[serde(default)]
     voters: Vec<String>,
+    /// Older builds name their voters only.
+    voter_ids: Option<Vec<String>>,
     #[serde(default)]
     learners: Vec<String>,
     #[serde(default)]
@@ -102,6 +104,10 @@ impl ClusterView {
         std::iter::once(self).chain(views).collect()
     }
 
+    fn votes(&self, member: &MemberView) -> bool {
+        self.voter_ids.as_ref().map_or(self.voters.contains(&member.name), |ids| ids.contains(&member.id))
+    }
+
     /// The other members that should answer over HTTP.
     fn others(&self) -> impl Iterator<Item = &MemberView> {
         let serving = self.members.iter().filter(|member| member.id != self.node.id && member.http.is_some());
@@ -113,7 +119,8 @@ impl ClusterView {
     pub fn status(&self, all: &[ClusterView]) -> String {
         // A node that came back with an empty disk is a learner, but its former self is still a voter.
         let is_alive = |name: &String| {
-            !self.learners.contains(name) && self.members.iter().any(|one| one.name == *name && one.state == "alive")
+            !self.learners.contains(name)
+                && self.members.iter().any(|one| one.name == *name && one.state == "alive" && self.votes(one))
         };
         let expected = self.members.iter().filter(|member| member.state != "left").count();
         let alive = self.members.iter().filter(|member| member.state == "alive").count();
@@ -187,7 +194,7 @@ impl ClusterView {
             let vote = match &member.name {
                 // Another node has taken its place.
                 _ if member.state != "alive" && self.members.iter().any(is_former) => "-",
-                name if self.voters.contains(name) => "yes",
+                _ if self.votes(member) => "yes",
                 name if self.learners.contains(name) => "no",
                 _ => "-",
             };
@@ -249,6 +256,14 @@ mod tests {
         "log": {"first": 5, "last": 12, "bytes": 4718592}, "snapshot": null, "receiving": null, "members": [
         {"id": "0a", "name": "n1", "address": "127.0.0.1:60001", "http": "127.0.0.1:8081", "state": "alive"},
         {"id": "0b", "name": "n2", "address": "127.0.0.1:60002", "http": null, "state": "suspect"}]}"#;
+
+    #[test]
+    fn a_new_node_with_the_name_of_a_voter_does_not_count() {
+        let view = serde_json::from_str(&ANSWER.replace("suspect", "alive")).expect("an answer");
+        let view = ClusterView { voter_ids: Some(vec!["0a".to_owned(), "0c".to_owned()]), ..view };
+        assert!(view.status(&[]).contains("no quorum"));
+        assert_eq!(view.members(&[]).matches("yes").count(), 1);
+    }
 
     #[test]
     fn a_cluster_in_one_line() {

@@ -31,7 +31,7 @@ pub struct Head {
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    #[error("{path} is no complete backup: it ends or is damaged after {offset} bytes; use another one")]
+    #[error("{path} is no complete backup: the part at offset {offset} is cut off or damaged; use another one")]
     Broken { path: String, offset: u64 },
     #[error(
         "{directory} holds data of a node, or of an interrupted restore: move it aside, or name an empty directory"

@@ -147,7 +147,8 @@ fn a_cluster_is_restored_from_a_backup() {
     for key in 0..6 {
         user.prints(0, &format!("kv put long{key} {}", "x".repeat(60_000)));
     }
-    user.prints(1, &format!("backup {file}"));
+    // The restored node will run under another name than this one.
+    user.prints(2, &format!("backup {file}"));
     user.prints(0, "kv put a 2");
     nodes.kill_all();
     assert!(user.fails(0, &format!("restore {file} {n2}")).contains("holds data"));

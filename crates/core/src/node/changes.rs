@@ -331,6 +331,7 @@ impl Node {
         }
         let own = self.identity.node;
         if let Some(own) = known.get_mut(&own) {
+            own.name.clone_from(&self.options.name);
             own.presence = if self.changes.delay_the_stop() { Presence::Left } else { Presence::Here };
         }
         Some(View { configuration: raft.configuration(), own, known, replace_after: consensus.replace_after })

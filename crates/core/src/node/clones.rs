@@ -42,10 +42,10 @@ impl Processes {
         let (generation, nonce) = self.latest(hello.from).filter(|_| hello.uuid.is_none() || hello.uuid == uuid)?;
         let stated = hello.generation;
         if stated < generation && !mutant!(GenerationNotCompared) {
-            return Some(format!("it is in its start number {stated}, but start number {generation} has greeted"));
+            return Some(format!("it counts {stated} starts, but the node has had {generation}"));
         }
         if stated == generation && hello.nonce != nonce && !mutant!(NonceNotCompared) {
-            return Some(format!("another process has greeted with the same start number {stated}"));
+            return Some(format!("another process has already started from the same files, as start {stated}"));
         }
         // Only the first greeting of a process is certainly older than its acknowledgements. And a later leader may
         // have removed entries that are not committed.

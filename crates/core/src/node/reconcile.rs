@@ -60,7 +60,7 @@ enum Step {
 
 impl View<'_> {
     pub(super) fn plan(&self) -> Plan {
-        let steps = [Self::let_in, Self::drop_learners, Self::demote, Self::replace, Self::promote];
+        let steps = [Self::rename, Self::let_in, Self::drop_learners, Self::demote, Self::replace, Self::promote];
         let mut outlook = None;
         for step in steps {
             match step(self) {
@@ -109,6 +109,21 @@ impl View<'_> {
     /// Whether the node may still run.
     pub(super) fn is_present(&self, id: NodeId) -> bool {
         self.presence(id) <= Presence::Doubtful
+    }
+
+    /// A restored store may run under another name than it has in the log. That name must become free for its owner.
+    fn rename(&self) -> Step {
+        let (Some(logged), Some(Known { name, .. })) = (self.configuration.get(self.own), self.known.get(&self.own))
+        else {
+            return Step::Nothing;
+        };
+        if self.configuration.nodes().iter().any(|node| node.name == *name) {
+            return Step::Nothing;
+        }
+        let next = self.configuration.edited(|nodes| {
+            nodes.iter_mut().filter(|node| node.id == self.own).for_each(|node| node.name.clone_from(name));
+        });
+        self.change(next, format!("{} is now named {name}", logged.name))
     }
 
     /// New nodes become learners.

@@ -86,8 +86,8 @@ impl Node {
         if is_replaced && self.raft.is_some() && !mutant!(RecoveryIgnored) {
             let Hello { name, address, .. } = hello;
             self.fail(format!(
-                "the cluster was recovered or restored without this node, so {name} at {address} refuses its data: \
-                 move the data directory aside, and start with an empty one"
+                "the cluster was recovered or restored without this node, so {name} at {address} refuses its data. \
+                 If that was intended, move the data directory aside. If not, stop {name}. Then start this node again"
             ));
         }
     }

@@ -136,7 +136,7 @@ impl Node {
             members.iter().find(|m| m.id != id && m.name == name && m.state == MemberState::Alive)
         };
         // Perhaps the other node has replaced this one.
-        if let Some(other) = namesake(own, name) {
+        if let Some(other) = namesake(own, name).filter(|other| other.address != self.options.address) {
             return format!(
                 "another node is named {name:?}, at {}: waiting until it is known to be gone; if it runs, give each its own \
                  name",

@@ -68,8 +68,9 @@ impl Node {
         let (reason, may_pass) = match raft.peer(successor).filter(|_| raft.configuration().is_voter(successor)) {
             None => ("it has no vote", false),
             Some(peer) if self.now.since(peer.contact) >= patience => ("it does not answer the leader", false),
-            Some(peer) if peer.fitness < Fitness::Fit => {
-                ("it is drained or stopping, or has had trouble with its disk or a state machine", false)
+            Some(peer) if peer.fitness == Fitness::Reluctant => ("it is drained; restart it first", false),
+            Some(peer) if peer.fitness == Fitness::Unfit => {
+                ("it is stopping, or has had trouble with its disk or a state machine", false)
             }
             Some(peer) if !peer.is_caught_up => ("it has not caught up with the leader", true),
             Some(_) => {

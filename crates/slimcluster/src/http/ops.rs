@@ -114,6 +114,8 @@ pub(super) struct ClusterView {
     drained: bool,
     tasks: Vec<TaskView>,
     voters: Vec<String>,
+    /// A node that has lost its data has the name of a voter, but not its id.
+    voter_ids: Vec<String>,
     learners: Vec<String>,
     autopilot: AutopilotView,
     log: LogView,
@@ -203,6 +205,7 @@ impl ClusterView {
             leader_seconds: status.leader.as_ref().map(|leader| leader.since.elapsed().unwrap_or_default().as_secs()),
             leader: status.leader.map(|leader| leader.name),
             voters: status.voters,
+            voter_ids: cluster.shared().view.load().configuration.voters().map(|id| id.to_string()).collect(),
             learners: status.learners,
             damage: status.damage,
             autopilot: AutopilotView { target: status.voters_wanted, next: status.next_change },
@@ -221,8 +224,9 @@ impl ClusterView {
 fn members(cluster: &Cluster) -> Vec<MemberView> {
     let view = cluster.shared().view.load();
     let is_replaced = |member: &Member| {
-        let is_gone = !member.is_present() && !view.configuration.contains(member.id);
-        is_gone && view.members.iter().any(|other| other.name == member.name && other.is_present())
+        let is_gone = (!member.is_present() || member.restarting) && !view.configuration.contains(member.id);
+        is_gone
+            && view.members.iter().any(|other| other.id != member.id && other.name == member.name && other.is_present())
     };
     view.members.iter().filter(|member| !is_replaced(member)).map(MemberView::of).collect()
 }

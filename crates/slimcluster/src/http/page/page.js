@@ -73,7 +73,7 @@ function render({ now, nodes, events, locks }) {
 
   const voters = own.voters.length;
   // A node that came back with an empty disk is a learner, but its former self is still a voter.
-  const votes = name => !own.learners.includes(name) && alive.some(member => member.name === name);
+  const votes = name => alive.some(member => member.name === name && own.voter_ids.includes(member.id));
   const voting = own.voters.filter(votes).length;
   const spare = voting - Math.floor(voters / 2) - 1;
   const tolerates = spare > 0 ? `tolerates ${spare} failure${spare > 1 ? 's' : ''}` : 'tolerates no failure';
