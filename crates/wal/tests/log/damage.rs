@@ -1,7 +1,8 @@
 //! Damaged files. The store must distinguish them from a torn end, name the place, and leave them unchanged.
 
+use slimcluster_core::storage::Recovered;
 use slimcluster_core::types::StoreId;
-use slimcluster_core::{GroupId, Index};
+use slimcluster_core::{GroupId, Index, NodeId};
 use slimcluster_wal::{Damage, FreshIds, Options, Wal, WalError};
 
 use crate::support::disk::{MemoryDisk, SECTOR};
@@ -379,4 +380,46 @@ fn what_a_crash_left_of_a_new_store_is_replaced() {
     let (_, recovered) = open(&disk).unwrap();
     assert_eq!(recovered.identity.node, FRESH.node);
     assert_eq!(disk.names(), ["hardstate", "identity", FIRST, "notes.txt"]);
+}
+
+fn repair(disk: &MemoryDisk, number: u128) -> Result<(Wal, Recovered), WalError> {
+    Wal::open_or_repair(disk.process(), options(), CLUSTER, FreshIds { node: NodeId(number), store: StoreId(number) })
+}
+
+/// A faulty build sees damage where there is none. The build before it must find everything again.
+#[test]
+fn a_store_counts_again_if_it_can_be_read_before_it_is_given_up() {
+    let (disk, author) = small();
+    let sound = disk.contents("identity");
+    disk.tamper("identity", vec![1]);
+    for number in [2, 3] {
+        let (_, recovered) = repair(&disk, number).unwrap();
+        assert_eq!((recovered.identity.node, recovered.damaged.len()), (NodeId(2), 1));
+    }
+    disk.tamper("identity", sound);
+    let (wal, recovered) = repair(&disk, 4).unwrap();
+    assert_eq!((recovered.identity.node, recovered.damaged.len()), (FRESH.node, 0));
+    author.check(&wal).unwrap();
+}
+
+#[test]
+fn the_next_open_finishes_an_interrupted_move() {
+    let (disk, _) = small();
+    let log = disk.contents(FIRST);
+    disk.tamper("identity", vec![1]);
+    repair(&disk, 2).unwrap();
+    disk.process().move_into("hardstate", "given-up-1", "hardstate").unwrap();
+    let (_, recovered) = repair(&disk, 3).unwrap();
+    assert_eq!((recovered.identity.node, recovered.damaged.len()), (NodeId(2), 0));
+    assert_eq!(disk.contents(&format!("given-up-1/{FIRST}")), log);
+}
+
+#[test]
+fn damaged_stores_do_not_pile_up() {
+    let (disk, _) = small();
+    for name in ["identity", "2.identity", "3.identity", "4.identity"] {
+        repair(&disk, 2).unwrap();
+        disk.tamper(name, vec![1]);
+    }
+    assert!(matches!(repair(&disk, 2), Err(WalError::DamagedAgain(damage)) if damage.file == "4.identity"));
 }
