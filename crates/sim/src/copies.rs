@@ -46,6 +46,7 @@ impl World {
         self.places[target].disk.replace_by(&disk);
         self.checkers.on_copied(target, store, node);
         self.budget.replace(target);
+        self.note_quorum();
         self.plan_start(target);
         Ok(())
     }

@@ -142,9 +142,10 @@ impl World {
     }
 
     /// Notes the time at which no quorum of the voters was left.
-    fn note_quorum(&mut self) {
+    pub(crate) fn note_quorum(&mut self) {
         let configuration = (0..self.swarm.nodes).find_map(|place| self.checkers.configuration(place));
-        let places = (0..self.swarm.nodes).filter(|place| !self.budget.is_lost(*place));
+        let places =
+            (0..self.swarm.nodes).filter(|place| !self.budget.is_lost(*place) && !self.checkers.is_outdated(*place));
         let nodes: Vec<NodeId> = places.filter_map(|place| self.checkers.stores[place].node()).collect();
         let violation = |count| Violation::of("quorum", count);
         if configuration.is_some_and(|voters| check_quorum(voters, |voter| nodes.contains(&voter), violation).is_err())
