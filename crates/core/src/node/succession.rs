@@ -152,8 +152,18 @@ impl Node {
                 }
                 _ => {}
             }
+            if leadership(self).is_some() && self.tenures.ended == Some(attempt.term) && self.stopping.is_none() {
+                // The term fences the writes of leader tasks, so the next tenure needs another one.
+                self.answer_drains();
+                self.feed_raft(raft::Input::Reelect);
+                self.drain_parts();
+            }
             self.succession.attempt = None;
         }
+        self.answer_drains();
+    }
+
+    fn answer_drains(&mut self) {
         for request in std::mem::take(&mut self.succession.drains) {
             let refused =
                 || Unchanged::Refused("no other voter answers and can take over, so this node must lead".to_owned());

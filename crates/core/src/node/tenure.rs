@@ -17,7 +17,7 @@ use super::node::Node;
 use crate::mutants::mutant;
 use crate::raft::{self, Leadership, Raft};
 use crate::situations::{Situation, sometimes};
-use crate::{Index, Instant};
+use crate::{Index, Instant, Term};
 
 /// How long the tasks of a stopping leader may take to end in order.
 const TASKS_END_WITHIN: Duration = Duration::from_secs(3);
@@ -27,6 +27,8 @@ pub(super) struct Tenures {
     /// The application has tasks for the leader.
     pub(super) is_wanted: bool,
     current: Option<Tenure>,
+    /// The term of the last tenure that this node has ended in order.
+    pub(super) ended: Option<Term>,
     /// The first entry of the latest leader, and the longest tenure of the leaders before it.
     pub(super) opened: Option<(Index, Duration)>,
     /// When a stopping leader ends its tenure, although tasks still run.
@@ -114,7 +116,7 @@ impl Node {
         if current.until > self.now && ends_by > self.now && !has_no_tasks {
             return false;
         }
-        self.tenures.current = None;
+        (self.tenures.current, self.tenures.ended) = (None, Some(current.term));
         self.outputs.push_back(Output::Tenure(None));
         // If a task does not end, the successor must wait as after a crash.
         self.raft.iter_mut().filter(|_| has_no_tasks).for_each(Raft::end_tenure);

@@ -42,10 +42,6 @@ impl Leader {
         if state.now >= until && !mutant!(HandoverWithoutEnd) {
             sometimes(Situation::HandoverGivenUp);
             self.handover = None;
-            // The tenure has ended. The next one needs a higher token.
-            let is_handed_over = std::mem::take(&mut self.has_ended_tenure);
-            self.open(state, is_handed_over)?;
-            self.flush(state)?;
         }
         Ok(Transition::Stay)
     }

@@ -54,6 +54,8 @@ pub enum Input {
     /// A leader brings this voter, or any, to its last entry and resigns to it. Meanwhile it refuses proposals. If that
     /// takes longer than an election timeout, it continues to lead.
     HandOver(Option<NodeId>),
+    /// A leader becomes its own successor, in the next term.
+    Reelect,
     /// How well this node could lead from now on.
     Fitness(Fitness),
 }
@@ -116,7 +118,7 @@ pub struct LeaderInfo {
 /// A leadership, as its leader knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
-    /// The first entry of this leader, or its first one after a transfer of leadership has failed.
+    /// The first entry of this leader.
     pub opening: Index,
     pub elected: Instant,
     /// When the last round of messages began that a quorum has answered. At that time, no other leader was elected yet.

@@ -81,15 +81,10 @@ impl Leader {
             // Any tenure in between would have left an entry of a later term.
             let is_handed_over =
                 state.tenure_ended == Some(last.term) || mutant!(TenureHandedOverAgain) && state.tenure_ended.is_some();
-            leader.open(state, is_handed_over)?;
+            let opening = Opening { tenure: state.options.election_timeout_max, is_handed_over };
+            leader.append_noop(state, opening.encode())?;
         }
         Ok(leader)
-    }
-
-    /// Appends the entry whose index is the token of the next tenure.
-    pub(super) fn open(&mut self, state: &mut State, is_handed_over: bool) -> Result<(), Fatal> {
-        self.opening = self.last(state).index.next();
-        self.append_noop(state, Opening { tenure: state.options.election_timeout_max, is_handed_over }.encode())
     }
 
     pub(super) fn append_noop(&mut self, state: &mut State, payload: Bytes) -> Result<(), Fatal> {

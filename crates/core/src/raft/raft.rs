@@ -413,7 +413,12 @@ impl Raft {
             (Input::Fitness(fitness), _) => state.set_fitness(fitness),
             (Input::HandOver(to), Part::Leader(leader)) => leader.hand_over(state, to),
             (Input::PeerRestarted { peer, last }, Part::Leader(leader)) => leader.on_peer_restarted(state, peer, last),
-            (Input::HandOver(_) | Input::PeerRestarted { .. }, _) => {}
+            (Input::Reelect, Part::Leader(leader)) => {
+                state.tenure_ended = leader.has_ended_tenure.then(|| state.term());
+                leader.append_staged(state)?;
+                return Ok(Transition::Campaign { released: true });
+            }
+            (Input::HandOver(_) | Input::Reelect | Input::PeerRestarted { .. }, _) => {}
             (Input::Renamed(id), _) => {
                 state.rename(id);
                 return Ok(Transition::Follow);

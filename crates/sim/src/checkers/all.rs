@@ -346,6 +346,10 @@ impl Checkers {
             self.seen[place].leads_since = self.now;
         }
         self.seen[place].gate.on_step(self.stores[place].accepted_log().last().0);
+        if let Some(led) = led.filter(|led| led.next() == term) {
+            // A leader may be its own successor.
+            self.history(place)?.0.campaigns.on_named(node, led);
+        }
         // Within one step, a node may open a term and then follow the leader of that term.
         if position.hard_state.vote == Some(node) {
             self.history(place)?.0.campaigns.on_opened(node, term, raft.configuration())?;

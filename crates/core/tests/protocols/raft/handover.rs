@@ -40,7 +40,7 @@ fn the_leader_refuses_commands_and_waits_for_its_successor() {
 #[test]
 fn the_leader_continues_if_its_successor_does_not_catch_up() {
     let mut cluster = led(Options::lan());
-    let token = cluster.raft(N1).leadership().unwrap().opening;
+
     cluster.crash(N2, 0);
     let first = cluster.propose(N1, &["a"]).unwrap();
     cluster.handle(N1, Input::HandOver(Some(N2)));
@@ -50,7 +50,10 @@ fn the_leader_continues_if_its_successor_does_not_catch_up() {
         cluster.settle();
     }
     assert_eq!(cluster.propose(N1, &["b"]).unwrap().term, first.term);
-    assert!(cluster.raft(N1).leadership().unwrap().opening > token);
+
+    cluster.handle(N1, Input::Reelect);
+    cluster.settle();
+    assert_eq!((cluster.leader(), cluster.raft(N1).term()), (Some(N1), first.term.next()));
 }
 
 #[test]
