@@ -56,6 +56,7 @@ pub fn home(mutant: Mutant) -> Home {
         | Mutant::CommandsDuringHandover
         | Mutant::HandoverWithoutEnd
         | Mutant::UnfitSuccessor
+        | Mutant::VoteForgottenAtStart
         | Mutant::RecoveryIgnored
         | Mutant::LeaseFromAnswer
         | Mutant::LeaseWithoutDrift

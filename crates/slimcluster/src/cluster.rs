@@ -329,7 +329,7 @@ impl Cluster {
         let voter = view.configuration.voters().find(is_meant);
         let result = match voter {
             Some(voter) => self.ask(|answer| Request::Change { change: Change::Lead(voter), answer }).await,
-            None if !view.status.ready => Err(Unchanged::Unavailable(view.status.why_no_leader())),
+            None if view.configuration.is_empty() => Err(Unchanged::Unavailable(view.status.why_no_leader())),
             None => Err(Unchanged::Refused(format!("the voters are {}", view.status.voters.join(", ")))),
         };
         let name = name.to_owned();

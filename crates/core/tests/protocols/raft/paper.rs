@@ -315,6 +315,28 @@ fn log_time_passes_as_fast_as_the_leaders_clock() {
     assert_eq!([stamp(0), stamp(250), stamp(3_000)], [first, first + 250_000, first + 3_000_000]);
 }
 
+/// Figure 2: `votedFor` is persistent state.
+#[test]
+fn a_vote_outlasts_a_restart() {
+    let mut cluster = Cluster::new(&[Standing::Voter; 3], Options::lan(), 7);
+    let (voter, request) =
+        (NodeId(1), RequestVote { term: Term(2), last: LogId::new(Term(1), Index(1)), released: false });
+    for from in [NodeId(2), NodeId(3)] {
+        cluster.handle(voter, Input::Message { from, message: Message::RequestVote(request.clone()) });
+        assert_eq!(cluster.raft(voter).hard_state().vote, Some(NodeId(2)));
+        cluster.crash(voter, 0);
+        cluster.start(voter);
+    }
+}
+
+/// Few worlds show this mutant, because a node that has just started refuses most candidates anyway.
+#[cfg(feature = "mutants")]
+#[test]
+fn the_mutant_that_forgets_its_vote_is_caught() {
+    let mutant = slimcluster_core::mutants::Mutant::VoteForgottenAtStart;
+    crate::samples::assert_caught(&[(mutant, a_vote_outlasts_a_restart)]);
+}
+
 fn elect(cluster: &mut Cluster) -> NodeId {
     while cluster.leader().is_none() {
         cluster.advance_to(cluster.now + Duration::from_millis(10));
