@@ -114,9 +114,9 @@ pub(super) struct ClusterView {
     drained: bool,
     tasks: Vec<TaskView>,
     voters: Vec<String>,
+    learners: Vec<String>,
     /// A node that has lost its data has the name of a voter, but not its id.
     voter_ids: Vec<String>,
-    learners: Vec<String>,
     autopilot: AutopilotView,
     log: LogView,
     snapshot: Option<SnapshotView>,
