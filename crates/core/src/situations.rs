@@ -163,7 +163,7 @@ situations! {
     LogWithoutItsBeginning: "a node started with a log whose beginning was deleted",
     AppliedDuringASnapshot: "a node applied commands while it wrote a snapshot",
     SnapshotGivenUp: "a snapshot could not be written",
-    DamagedSnapshotSkipped: "the newest snapshot was damaged, so the node started with an older state",
+    DamagedSnapshotSkipped: "a snapshot was damaged, so the node started without it",
     StateFromSnapshot: "a node started with the state of a snapshot",
     SnapshotOffered: "a leader offered its snapshot, because a peer needed entries that it had forgotten",
     TransferContinued: "a node continued to receive a snapshot where it had stopped",

@@ -84,24 +84,16 @@ impl Directory {
 
     pub fn open(&self, name: &str) -> Result<StoreFile, WalError> {
         let file = self.disk.open(&self.full(name)).map_err(|error| self.failed("open", name, error))?;
-        Ok(StoreFile {
-            directory: self.path.clone(),
-            name: name.into(),
-            file,
-            planted: self.planted,
-            store: self.store,
-        })
+        Ok(self.named(name, file))
     }
 
     pub fn create(&self, name: &str) -> Result<StoreFile, WalError> {
         let file = self.disk.create(&self.full(name)).map_err(|error| self.failed("create", name, error))?;
-        Ok(StoreFile {
-            directory: self.path.clone(),
-            name: name.into(),
-            file,
-            planted: self.planted,
-            store: self.store,
-        })
+        Ok(self.named(name, file))
+    }
+
+    fn named(&self, name: &str, file: Arc<dyn DiskFile>) -> StoreFile {
+        StoreFile { directory: self.path.clone(), name: name.into(), file, planted: self.planted, store: self.store }
     }
 
     pub fn remove(&self, name: &str) -> Result<(), WalError> {
