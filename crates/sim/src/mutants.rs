@@ -31,7 +31,9 @@ pub fn home(mutant: Mutant) -> Home {
             Home::Test("cargo test -p slimcluster-wal --features mutants --test log mutants")
         }
         // This mutant only makes a mistake more likely, so a test counts the mistakes.
-        Mutant::OwnFailuresIgnored => Home::Test("cargo test -p slimcluster-sim --features mutants --test sim mutant"),
+        Mutant::OwnFailuresIgnored => {
+            Home::Test("cargo test -p slimcluster-core --features mutants --test protocols -- mutant")
+        }
         _ if mutant.name().starts_with("swim-") => Home::Worlds(Profile::Gossip),
         Mutant::GapUnreported | Mutant::MessageRepeated => Home::Worlds(Profile::Gossip),
         // These mutants show only if a log contains a command twice, and only a log made by hand does.

@@ -51,8 +51,8 @@ impl Swim {
     pub(super) fn on_suspicion_timeout(&mut self, id: NodeId) {
         let Some(entry) = self.table.get(id) else { return };
         let time = self.options.suspicion_time();
-        let doubt = self.self_doubt(entry);
-        let end = self.suspicion_aged(entry, time + doubt);
+
+        let end = self.suspicion_aged(entry, time + self.self_doubt(entry));
         let last = entry.since + time + self.isolation_max();
         let soon = self.now + self.options.probe_interval;
         if mutant!(SuspicionEndless) {
@@ -65,10 +65,8 @@ impl Swim {
                 self.give_up(id);
             }
         } else if self.now < end {
-            if !doubt.is_zero() {
-                // All gossip about the suspicion may have been lost, and the suspect cannot refute what it never hears.
-                self.queue.push(id, false);
-            }
+            // The suspect cannot refute what it never hears. All gossip may have been lost, and the direct path be cut.
+            self.queue.push(id, false);
             self.tell(id);
             self.table.set_deadline(id, Some(soon.min(end)));
         } else {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::answered::QUESTION_BYTES_MIN;
 use super::dissemination::Lanes;
 use super::{Body, Event, MemberState, Message, Seq, Swim, Update, is_usable};
 use crate::mutants::mutant;
@@ -24,7 +25,7 @@ struct Exchange {
     is_join: bool,
     /// Attempts left to get the current page.
     tries: u32,
-    /// The request was not padded, because the address `to` had never answered (see `answered`).
+    /// The request was shorter than a page, because the address `to` had never answered (see `answered`).
     is_short: bool,
     deadline: Instant,
 }
@@ -225,7 +226,12 @@ impl Swim {
     fn request_page(&mut self, bytes_max: usize, exchange: Exchange) -> usize {
         let seq = self.next_seq();
         let (to, after) = (exchange.to, exchange.after);
-        let bytes_min = if exchange.is_short { 0 } else { bytes_max };
+        let bytes_min = match (exchange.is_short, bytes_max) {
+            // The receiver may not know this node. It then needs room for a request of its own, beside the answer.
+            (true, usize::MAX) => QUESTION_BYTES_MIN,
+            (true, _) => 0,
+            (false, _) => bytes_max,
+        };
         let lanes = Lanes { to: exchange.member, introduce: true, ..Lanes::default() };
         let bytes = self.send_within(bytes_min..=bytes_max, to, Body::SyncRequest { seq, after }, lanes);
         if bytes > 0 {

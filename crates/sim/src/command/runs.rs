@@ -73,7 +73,8 @@ pub(super) fn seeds(arguments: &Arguments) -> Result<bool, String> {
     if !unreached.is_empty() {
         say!("not reached: {}", unreached.join("; "));
     }
-    let complaints = if totals.seeds >= MANY { too_light(&totals) } else { Vec::new() };
+    // A single profile need not have the load of the mixture. For example, gossip worlds have no log.
+    let complaints = if totals.seeds >= MANY && options.profile.is_none() { too_light(&totals) } else { Vec::new() };
     complaints.iter().for_each(|complaint| say!("{complaint}"));
     Ok(failures.is_empty() && complaints.is_empty())
 }
@@ -94,7 +95,8 @@ pub(super) fn soak(arguments: &Arguments) -> Result<bool, String> {
         }
         !failures.is_empty() || began.elapsed() >= length
     });
-    let complaints = if began.elapsed() >= LONG { complaints(&totals) } else { Vec::new() };
+    let complaints =
+        if began.elapsed() >= LONG && options.profile.is_none() { complaints(&totals) } else { Vec::new() };
     if let Some(failure) = failures.first() {
         make_small(failure, options, threads);
     }

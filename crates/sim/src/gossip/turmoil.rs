@@ -55,7 +55,8 @@ impl Cluster {
         // Discovery may have returned only members that are gone now. So let it return a running member.
         self.find_each_other();
         let wake = self.up().into_iter().map(|seat| self.seats[seat].frozen_until).max();
-        self.run_until(wake.unwrap_or_default().max(self.now))
+        // A late copy of a datagram may hold a verdict of the turmoil that no running member knows.
+        self.run_until(wake.unwrap_or_default().max(self.now) + self.plan.swarm.network.duplicate_latency)
     }
 
     fn disturb(&mut self, undone: &mut Undone, rng: &mut Random) -> Verdict {

@@ -9,23 +9,11 @@ fn a_member_may_pause_for_five_seconds() {
 
 #[test]
 fn a_lossy_member_does_no_harm_to_others() {
-    assert_eq!(harm_of_a_lossy_member(), 0);
+    assert_eq!((0..10).map(|seed| deaths_beside_a_lossy_member(8, seed)).sum::<u64>(), 0);
 }
 
 /// With this seed, all gossip about a suspicion was once lost, but the verdict "dead" was not.
 #[test]
 fn a_lossy_member_repeats_its_suspicions() {
     assert_eq!(deaths_beside_a_lossy_member(100, 6), 0);
-}
-
-#[cfg(feature = "mutants")]
-#[test]
-fn the_mutant_that_ignores_its_own_failures_does_harm() {
-    use slimcluster_core::mutants::{Mutant, plant};
-    let _planted = plant(Some(Mutant::OwnFailuresIgnored));
-    assert!(harm_of_a_lossy_member() > 0);
-}
-
-fn harm_of_a_lossy_member() -> u64 {
-    (0..10).map(|seed| deaths_beside_a_lossy_member(8, seed)).sum()
 }

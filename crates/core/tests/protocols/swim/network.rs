@@ -47,6 +47,23 @@ fn ten_percent_loss_declares_nobody_dead() {
     }
 }
 
+#[cfg(feature = "mutants")]
+#[test]
+fn the_mutant_that_ignores_its_own_failures_doubles_the_mistakes_under_heavy_loss() {
+    use slimcluster_core::mutants::{Mutant, plant};
+    let mistakes = |seed| {
+        let mut net = settled(seed, 8);
+        net.loss = 700;
+        net.run_for(secs(60));
+        net.events.iter().filter(|(_, _, event)| matches!(event, Event::Failed(_))).count()
+    };
+    let [sound, mutated] = [None, Some(Mutant::OwnFailuresIgnored)].map(|mutant| {
+        let _planted = plant(mutant);
+        (1..=60).map(mistakes).sum::<usize>()
+    });
+    assert!(mutated > 2 * sound, "{mutated} mistakes with the mutant, {sound} without");
+}
+
 #[test]
 fn idle_members_send_two_datagrams_a_second() {
     let mut net = settled(3, 20);
@@ -170,6 +187,24 @@ fn who_missed_the_announcement_of_a_restart_hears_of_it_with_the_suspicion() {
 }
 
 #[test]
+fn a_suspect_behind_a_cut_path_hears_a_suspicion_whose_first_gossip_was_lost() {
+    for seed in 1..=20 {
+        let mut net = settled(seed, 3);
+        net.run_for(secs(5));
+        net.events.clear();
+        net.cut_between(&[1], &[2, 3]);
+        net.run_until(secs(10), |net| net.member(1, 2).is_some_and(|member| member.state == MemberState::Suspect));
+        net.run_for(secs(1));
+        net.cut.clear();
+        net.cut_between(&[1], &[2]);
+        net.run_for(secs(10));
+        let is_wrong =
+            |(_, _, event): &&(Instant, u128, Event)| matches!(event, Event::Failed(member) if member.id == NodeId(2));
+        assert_eq!(net.events.iter().find(is_wrong), None, "seed {seed}");
+    }
+}
+
+#[test]
 fn only_a_node_that_hears_nobody_says_that_it_is_isolated() {
     for n in [3, 10] {
         let mut net = settled(1, n);
@@ -207,14 +242,16 @@ fn an_announcement_is_enough_to_join() {
 
 #[test]
 fn a_node_that_is_found_before_it_asks_its_seeds_joins_at_once() {
-    let mut net = settled(9, 20);
-    net.crash(20);
-    net.run_for(secs(30));
-    net.start(20, address(20), Vec::new());
-    // One of the others asks the member that it has lost for its table.
-    net.run_until(secs(60), |net| net.present(20).len() > 1);
-    net.run_for(Duration::from_millis(100));
-    assert_eq!(net.present(20).len(), 20);
+    for seed in 1..=9 {
+        let mut net = settled(seed, 20);
+        net.crash(20);
+        net.run_for(secs(30));
+        net.start(20, address(20), Vec::new());
+        // One of the others asks the member that it has lost for its table.
+        net.run_until(secs(60), |net| net.present(20).len() > 1);
+        net.run_for(Duration::from_millis(100));
+        assert_eq!(net.present(20).len(), 20, "seed {seed}");
+    }
 }
 
 #[test]
