@@ -17,6 +17,27 @@ use crate::load::{Client, Put};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
+pub enum Outside {
+    Http(Http),
+    Etcd(Etcd),
+}
+
+impl Client for Outside {
+    async fn put(&mut self, put: Put) -> Result<(), String> {
+        match self {
+            Outside::Http(client) => client.put(put).await,
+            Outside::Etcd(client) => client.put(put).await,
+        }
+    }
+
+    async fn get(&mut self, key: u32) -> Result<(), String> {
+        match self {
+            Outside::Http(client) => client.get(key).await,
+            Outside::Etcd(client) => client.get(key).await,
+        }
+    }
+}
+
 pub struct Http(SendRequest<Full<Bytes>>);
 
 impl Http {
@@ -48,6 +69,10 @@ impl Client for Http {
         let path = format!("/{}", put.key);
         self.call(Method::POST, &path, put.value).await.map(drop).map_err(|error| error.to_string())
     }
+
+    async fn get(&mut self, key: u32) -> Result<(), String> {
+        self.call(Method::GET, &format!("/{key}"), Bytes::new()).await.map(drop).map_err(|error| error.to_string())
+    }
 }
 
 #[derive(Clone)]
@@ -61,9 +86,15 @@ struct PutRequest {
     value: Bytes,
 }
 
+#[derive(Clone, PartialEq, prost::Message)]
+struct RangeRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+}
+
 /// The benchmark ignores the fields of this answer.
 #[derive(Clone, PartialEq, prost::Message)]
-struct PutResponse {}
+struct Response {}
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct StatusRequest {}
@@ -107,6 +138,11 @@ impl Etcd {
 impl Client for Etcd {
     async fn put(&mut self, put: Put) -> Result<(), String> {
         let request = PutRequest { key: put.key.to_string().into_bytes(), value: put.value };
-        self.call("/etcdserverpb.KV/Put", request).await.map(|PutResponse {}| ())
+        self.call("/etcdserverpb.KV/Put", request).await.map(|Response {}| ())
+    }
+
+    async fn get(&mut self, key: u32) -> Result<(), String> {
+        let request = RangeRequest { key: key.to_string().into_bytes() };
+        self.call("/etcdserverpb.KV/Range", request).await.map(|Response {}| ())
     }
 }

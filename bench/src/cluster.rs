@@ -12,9 +12,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::System;
-use crate::clients::{Etcd, Http};
-use crate::load::{self, Figures};
-use crate::node::{self, Order};
+use crate::clients::{Etcd, Http, Outside};
+use crate::load::{self, Figures, Work};
+use crate::node::{self, Layout, Order};
 
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -24,6 +24,7 @@ const ETCD_CONNECTIONS: usize = 8;
 /// The running processes of one system. Dropping this value stops them.
 pub struct Cluster {
     system: System,
+    layout: Layout,
     folder: PathBuf,
     nodes: Vec<Process>,
     leader: u16,
@@ -37,24 +38,52 @@ struct Process {
 
 impl Cluster {
     pub async fn start(system: System) -> Result<Cluster> {
+        Cluster::start_as(system, Layout::Durable).await
+    }
+
+    pub async fn start_as(system: System, layout: Layout) -> Result<Cluster> {
         // Keep the data beside the program, because temporary folders are often in memory.
         let folder = std::env::current_exe()?.with_file_name("bench-data");
         drop(fs::remove_dir_all(&folder));
         fs::create_dir_all(&folder)?;
-        let mut cluster = Cluster { system, folder, nodes: Vec::new(), leader: 0 };
-        for _ in 1..=3 {
+        let mut cluster = Cluster { system, layout, folder, nodes: Vec::new(), leader: 0 };
+        let processes = if layout == Layout::OneProcess || system == System::Axum { 1 } else { 3 };
+        for _ in 0..processes {
             cluster.add()?;
         }
+        cluster.find_leader().await?;
+        Ok(cluster)
+    }
+
+    pub async fn find_leader(&mut self) -> Result<u16> {
         for _ in 0..300 {
             tokio::time::sleep(Duration::from_millis(100)).await;
-            for number in 1..=3 {
-                if cluster.is_leader(number).await? {
-                    cluster.leader = number;
-                    return Ok(cluster);
+            for number in 1..=self.nodes.len() as u16 {
+                if self.is_leader(number).await? {
+                    self.leader = number;
+                    return Ok(number);
                 }
             }
         }
-        Err(format!("{system} has no leader after 30 s").into())
+        Err(format!("{} has no leader after 30 s", self.system).into())
+    }
+
+    /// The leader, and a follower if it has a process of its own.
+    pub fn watched(&self) -> Vec<u16> {
+        [self.leader, self.leader % 3 + 1].into_iter().take(self.nodes.len()).collect()
+    }
+
+    /// The processor time of the running threads of a node.
+    pub fn processor_time(&self, number: u16) -> Result<Duration> {
+        let process = self.nodes[usize::from(number) - 1].child.id();
+        let nanos = |thread: fs::DirEntry| {
+            fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').next()?.parse::<u64>().ok()
+        };
+        Ok(Duration::from_nanos(fs::read_dir(format!("/proc/{process}/task"))?.flatten().filter_map(nanos).sum()))
+    }
+
+    pub fn kill(&mut self, number: u16) -> Result<()> {
+        Ok(self.nodes[usize::from(number) - 1].child.kill()?)
     }
 
     /// The data directory of a node.
@@ -83,7 +112,7 @@ impl Cluster {
     /// Starts one more node. Returns its number.
     pub fn add(&mut self) -> Result<u16> {
         let number = self.nodes.len() as u16 + 1;
-        self.nodes.push(Process::start(self.system, number, &self.data(number), None)?);
+        self.nodes.push(Process::start(self.system, self.layout, number, &self.data(number), None)?);
         Ok(number)
     }
 
@@ -93,7 +122,7 @@ impl Cluster {
         let node = &mut self.nodes[usize::from(number) - 1];
         node.child.kill()?;
         node.child.wait()?;
-        *node = Process::start(self.system, number, &data, None)?;
+        *node = Process::start(self.system, self.layout, number, &data, None)?;
         Ok(())
     }
 
@@ -105,23 +134,27 @@ impl Cluster {
         while node.child.try_wait()?.is_none() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        *node = Process::start(self.system, number, &data, Some(keys).filter(|keys| !keys.is_empty()))?;
+        *node = Process::start(self.system, self.layout, number, &data, Some(keys).filter(|keys| !keys.is_empty()))?;
         Ok(())
     }
 
     /// Runs the clients in this process if `is_outside`, else in the leader's process. Clients of etcd always run here.
-    pub async fn measure(&mut self, clients: usize, seconds: u64, is_outside: bool) -> Result<Figures> {
-        if self.system == System::Etcd {
-            let mut connections = Vec::new();
-            for _ in 0..clients.min(ETCD_CONNECTIONS) {
-                connections.push(Etcd::connect(etcd_address(self.leader)).await?);
-            }
-            return Ok(load::run(connections.iter().cycle().take(clients).cloned().collect(), seconds).await);
+    pub async fn measure(&mut self, clients: usize, work: Work, seconds: u64, is_outside: bool) -> Result<Figures> {
+        if is_outside || self.system == System::Etcd {
+            return Ok(load::run(self.connect(self.leader, clients).await?, work, seconds).await);
         }
-        if !is_outside {
-            return self.order(self.leader, Order::Load { clients, seconds });
+        self.order(self.leader, Order::Load { clients, work, seconds })
+    }
+
+    pub async fn connect(&self, number: u16, clients: usize) -> Result<Vec<Outside>> {
+        if self.system != System::Etcd {
+            return Ok(connect(number, clients).await?.into_iter().map(Outside::Http).collect());
         }
-        Ok(load::run(connect(self.leader, clients).await?, seconds).await)
+        let mut connections = Vec::new();
+        for _ in 0..clients.min(ETCD_CONNECTIONS) {
+            connections.push(Etcd::connect(etcd_address(number)).await?);
+        }
+        Ok(connections.into_iter().cycle().take(clients).map(Outside::Etcd).collect())
     }
 
     async fn is_leader(&mut self, number: u16) -> Result<bool> {
@@ -169,6 +202,7 @@ pub async fn is_ready(number: u16) -> Option<()> {
 pub struct Status {
     pub leader: Option<String>,
     pub voters: Vec<String>,
+    pub commit: u64,
     pub receiving: Option<Receiving>,
 }
 
@@ -195,8 +229,9 @@ pub async fn until<T>(attempt: impl AsyncFn() -> Option<T>) -> Result<T> {
 }
 
 impl Process {
-    fn start(system: System, number: u16, folder: &Path, keys: Option<&str>) -> io::Result<Process> {
-        let mut command = if system == System::Etcd { etcd(number, folder) } else { node(system, number, folder)? };
+    fn start(system: System, layout: Layout, number: u16, folder: &Path, keys: Option<&str>) -> io::Result<Process> {
+        let mut command =
+            if system == System::Etcd { etcd(number, folder) } else { node(system, layout, number, folder)? };
         keys.map(|keys| command.env("SLIMCLUSTER_KEY", keys));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let orders = child.stdin.take().expect("the input is piped");
@@ -215,9 +250,9 @@ impl Drop for Cluster {
     }
 }
 
-fn node(system: System, number: u16, folder: &Path) -> io::Result<Command> {
+fn node(system: System, layout: Layout, number: u16, folder: &Path) -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.arg("node").arg(system.to_string()).arg(number.to_string()).arg(folder);
+    command.arg("node").arg(system.to_string()).arg(format!("{layout:?}")).arg(number.to_string()).arg(folder);
     Ok(command)
 }
 

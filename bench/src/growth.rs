@@ -10,11 +10,10 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use crate::System;
-use crate::cluster::{Cluster, Result, connect, is_ready, until};
-use crate::load::{self, Client as _, Put};
+use crate::cluster::{Cluster, Result, is_ready, until};
+use crate::load::{self, Client as _, Put, VALUE};
 
 const KEYS: u32 = 1_000;
-const VALUE: &[u8] = &[b'x'; 64 << 10];
 pub const COMMANDS_PER_GIB: u32 = (1 << 30) / VALUE.len() as u32;
 /// Each client sends its next command when it has the answer to the last one.
 pub const CLIENTS: usize = 16;
@@ -62,7 +61,7 @@ pub async fn run() -> Result<()> {
 /// Changes keys that [`load::run`] leaves alone. Returns how many commands were refused.
 pub async fn write(cluster: &Cluster, commands: u32, keys: u32) -> Result<u32> {
     let mut clients = Vec::new();
-    for (first, mut client) in (0..).zip(connect(cluster.leader(), CLIENTS).await?) {
+    for (first, mut client) in (0..).zip(cluster.connect(cluster.leader(), CLIENTS).await?) {
         clients.push(tokio::spawn(async move {
             let mut refused = 0;
             for number in (first..commands).step_by(CLIENTS) {

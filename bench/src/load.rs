@@ -5,11 +5,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use hdrhistogram::Histogram;
+
 use serde::{Deserialize, Serialize};
 
 pub const KEYS: u32 = 10_000;
-const VALUE: &[u8] = &[b'x'; 256];
+/// The largest value.
+pub const VALUE: &[u8] = &[b'x'; 64 << 10];
+/// A client waits for this time after an error.
+const PAUSE: Duration = Duration::from_millis(10);
 const WARM_UP: Duration = Duration::from_secs(1);
 
 /// The command that all systems execute.
@@ -32,6 +35,22 @@ impl Store {
 pub trait Client: Send + 'static {
     /// Returns when a majority has the command on disk.
     fn put(&mut self, put: Put) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// A linearizable read.
+    fn get(&mut self, _key: u32) -> impl Future<Output = Result<(), String>> + Send {
+        async { Err("this client cannot read".to_owned()) }
+    }
+}
+
+/// The request that each client repeats.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Work {
+    Put { bytes: usize },
+    Get,
+}
+
+impl Work {
+    pub const USUAL: Work = Work::Put { bytes: 256 };
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -40,59 +59,78 @@ pub struct Figures {
     pub p50_ms: f64,
     pub p99_ms: f64,
     pub errors: u64,
+    /// All requests that succeeded, also before and after the measured time.
+    pub answered: u64,
 }
 
-pub async fn run<C: Client>(clients: Vec<C>, seconds: u64) -> Figures {
-    run_during(tokio::time::sleep(Duration::from_secs(seconds)), clients).await.1
+#[derive(Default)]
+struct Tally {
+    micros: Vec<u32>,
+    errors: u64,
+    answered: u64,
 }
 
-/// Keeps the clients busy until `work` ends. It begins after a warm-up.
-pub async fn run_during<T, C: Client>(work: impl Future<Output = T>, clients: Vec<C>) -> (T, Figures) {
+pub async fn run<C: Client>(clients: Vec<C>, work: Work, seconds: u64) -> Figures {
+    measure(async { tokio::time::sleep(Duration::from_secs(seconds)).await }, clients, work).await.1
+}
+
+/// Keeps the clients busy until `event` ends. It begins after a warm-up.
+pub async fn run_during<T, C: Client>(event: impl Future<Output = T>, clients: Vec<C>) -> (T, Figures) {
+    measure(event, clients, Work::USUAL).await
+}
+
+async fn measure<T, C: Client>(event: impl Future<Output = T>, clients: Vec<C>, work: Work) -> (T, Figures) {
     let begin = Instant::now() + WARM_UP;
     let end = Arc::new(OnceLock::new());
     let each = clients.into_iter().enumerate().map(|(number, client)| {
-        let first_key = number as u32 * 7919;
-        tokio::spawn(keep_busy(client, first_key, begin, Arc::clone(&end)))
+        let first_key = number as u32 % KEYS * 7919;
+        tokio::spawn(keep_busy(client, work, first_key, begin, Arc::clone(&end)))
     });
     let tasks = each.collect::<Vec<_>>();
     tokio::time::sleep_until(begin.into()).await;
-    let result = work.await;
+    let result = event.await;
     let seconds = end.get_or_init(Instant::now).duration_since(begin).as_secs_f64();
-    let (mut micros, mut errors) = (histogram(), 0);
+    let Tally { mut micros, mut errors, mut answered } = Tally::default();
     for task in tasks {
-        let (of_client, errors_of_client) = task.await.expect("a client does not panic");
-        micros += of_client;
-        errors += errors_of_client;
+        let tally = task.await.expect("a client does not panic");
+        micros.extend(tally.micros);
+        errors += tally.errors;
+        answered += tally.answered;
     }
-    let millis_at = |quantile| micros.value_at_quantile(quantile) as f64 / 1e3;
-    let per_second = micros.len() as f64 / seconds;
-    (result, Figures { per_second, p50_ms: millis_at(0.5), p99_ms: millis_at(0.99), errors })
+    micros.sort_unstable();
+    let [p50_ms, p99_ms] =
+        [50, 99].map(|percent| micros.get(micros.len() * percent / 100).map_or(0.0, |at| f64::from(*at) / 1e3));
+    (result, Figures { per_second: micros.len() as f64 / seconds, p50_ms, p99_ms, errors, answered })
 }
 
-/// Returns the latencies of the commands that succeed between `begin` and `end`, and the number of errors.
+/// Notes the latencies of the requests that succeed between `begin` and `end`.
 async fn keep_busy(
     mut client: impl Client,
+    work: Work,
     first_key: u32,
     begin: Instant,
     end: Arc<OnceLock<Instant>>,
-) -> (Histogram<u64>, u64) {
-    let (mut micros, mut errors) = (histogram(), 0);
-    for number in first_key.. {
-        let sent = Instant::now();
-        let result = client.put(Put { key: number % KEYS, value: Bytes::from_static(VALUE) }).await;
+) -> Tally {
+    let (mut tally, mut sent) = (Tally::default(), Instant::now());
+    for key in (first_key..).map(|number| number % KEYS) {
+        let result = match work {
+            Work::Put { bytes } => client.put(Put { key, value: Bytes::from_static(&VALUE[..bytes]) }).await,
+            Work::Get => client.get(key).await,
+        };
+        if result.is_ok() {
+            tally.answered += 1;
+        } else {
+            tally.errors += 1;
+            tokio::time::sleep(PAUSE).await;
+        }
         let now = Instant::now();
         if end.get().is_some_and(|end| now >= *end) {
             break;
         }
-        match result {
-            Ok(()) if now >= begin => micros.saturating_record((now - sent).as_micros() as u64),
-            Ok(()) => {}
-            Err(_) => errors += 1,
+        if result.is_ok() && now >= begin {
+            tally.micros.push((now - sent).as_micros() as u32);
         }
+        sent = now;
     }
-    (micros, errors)
-}
-
-fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, 60_000_000, 3).expect("the bounds are in order")
+    tally
 }

@@ -1,12 +1,11 @@
-//! Compares SlimCluster, openraft and etcd: durable commands per second, with three processes each. The cases
-//! `growth`, `transfer`, `swap` and `rolling` measure SlimCluster alone: how it lives for long, and replaces its nodes.
-//! `coordination` measures its locks and keys, `broadcast` its messages, and `handover` its changes of leader.
-//!
-//! All processes share this machine. Each round starts every system anew, so that a slow minute hits all systems.
+//! The benchmarks. Some compare SlimCluster with openraft, etcd and the limits of the machine. The others measure it
+//! alone. All processes share this machine. `docs/performance.md` has the results.
 
 mod broadcast;
+mod ceiling;
 mod clients;
 mod cluster;
+mod compare;
 mod coordination;
 mod growth;
 mod handover;
@@ -20,13 +19,12 @@ mod swap;
 mod transfer;
 
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 
 use clap::{Parser, ValueEnum};
-use serde::Serialize;
 
-use cluster::Cluster;
-use load::Figures;
+use compare::{Plan, throughput};
+use load::Work;
+use node::Layout;
 
 #[derive(Parser)]
 enum Args {
@@ -34,6 +32,20 @@ enum Args {
     Durable(Plan),
     /// The clients run outside the cluster and use HTTP. Clients of etcd use gRPC.
     DurableHttp(Plan),
+    /// Like `durable`, but the logs are in memory.
+    Memory(Plan),
+    /// Like `memory`, but all three nodes run in one process, without sockets.
+    OneProcess(Plan),
+    /// Like `durable`, with linearizable reads instead of commands.
+    Reads(Plan),
+    /// The time from the start of a killed follower with 1 GiB of state to its first linearizable read.
+    Recovery(Plan),
+    /// The costs of a cluster without clients.
+    Idle(Plan),
+    /// The time from SIGKILL of the leader to the next commit, 20 times per round.
+    FailOver(Plan),
+    /// SlimCluster: how much of the log is useful, with more clients than a node accepts.
+    Overload(Plan),
     /// SlimCluster: 3 GiB of commands change 64 MiB of state. Disk and memory must not grow with the commands.
     Growth,
     /// SlimCluster: a fourth node gets 1 GiB of state, and is killed half way. Memory and commands must not suffer.
@@ -50,43 +62,40 @@ enum Args {
     Broadcast,
     /// One process of a cluster. The benchmark starts it.
     #[command(hide = true)]
-    Node { system: System, number: u16, folder: PathBuf },
+    Node { system: System, layout: Layout, number: u16, folder: PathBuf },
 }
 
-#[derive(clap::Args)]
-struct Plan {
-    /// How many clients there are at a time. Each sends its next command when it has the answer to the last one.
-    #[arg(long, value_delimiter = ',', default_value = "1,16,64,256")]
-    clients: Vec<usize>,
-    #[arg(long, default_value_t = 5)]
-    rounds: usize,
-    /// How long each measurement takes.
-    #[arg(long, default_value_t = 3)]
-    seconds: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 enum System {
     Slimcluster,
+    Ceiling,
+    Axum,
     Openraft,
+    Openraft09,
     Etcd,
-}
-
-#[derive(Serialize)]
-struct Measurement {
-    system: System,
-    clients: usize,
-    round: usize,
-    #[serde(flatten)]
-    figures: Figures,
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    use System::{Axum, Ceiling, Etcd, Openraft, Openraft09, Slimcluster};
     match Args::parse() {
-        Args::Durable(plan) => compare(&plan, false).await,
-        Args::DurableHttp(plan) => compare(&plan, true).await,
+        Args::Durable(plan) => {
+            throughput(&plan, &[Slimcluster, Ceiling, Openraft, Etcd], Layout::Durable, plan.puts(), false).await
+        }
+        Args::DurableHttp(plan) => {
+            throughput(&plan, &[Slimcluster, Ceiling, Axum, Openraft, Etcd], Layout::Durable, plan.puts(), true).await
+        }
+        Args::Memory(plan) => {
+            throughput(&plan, &[Slimcluster, Ceiling, Openraft], Layout::Memory, plan.puts(), false).await
+        }
+        Args::OneProcess(plan) => {
+            throughput(&plan, &[Slimcluster, Openraft, Openraft09], Layout::OneProcess, plan.puts(), false).await
+        }
+        Args::Reads(plan) => throughput(&plan, &[Slimcluster, Openraft, Etcd], Layout::Durable, Work::Get, false).await,
+        Args::Recovery(plan) => compare::recovery(&plan).await,
+        Args::Idle(plan) => compare::idle(&plan).await,
+        Args::FailOver(plan) => compare::fail_over(&plan).await,
+        Args::Overload(plan) => compare::overload(&plan).await,
         Args::Growth => growth::run().await,
         Args::Transfer => transfer::run().await,
         Args::Swap => swap::run().await,
@@ -94,60 +103,19 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::Rolling => rolling::run().await,
         Args::Broadcast => broadcast::run().await,
         Args::Coordination => coordination::run().await,
-        Args::Node { system: System::Slimcluster, number, folder } => slim::run(number, &folder).await,
-        Args::Node { system: System::Openraft, number, folder } => openraft_node::run(number, &folder).await,
-        Args::Node { system: System::Etcd, .. } => Err("etcd is a program of its own".into()),
+        Args::Node { system, layout, number, folder } => match system {
+            Slimcluster => slim::run(layout, number, &folder).await,
+            Ceiling => ceiling::run(layout, number, &folder).await,
+            Axum => node::obey(number, ceiling::Plain::default()).await,
+            Openraft => openraft_node::run(layout, number, &folder).await,
+            Openraft09 => openraft_node::old::run().await,
+            Etcd => Err("etcd is a program of its own".into()),
+        },
     }
-}
-
-/// Prints each measurement as a line of JSON, then the medians as a table.
-async fn compare(plan: &Plan, is_outside: bool) -> Result<(), Box<dyn std::error::Error>> {
-    let mut systems = vec![System::Slimcluster, System::Openraft];
-    if Command::new("etcd").arg("--version").stdout(Stdio::null()).status().is_ok() {
-        systems.push(System::Etcd);
-    } else {
-        eprintln!("etcd is left out, because it is not installed (Debian's package is called etcd-server)");
-    }
-    let mut measurements = Vec::new();
-    for round in 1..=plan.rounds {
-        for &system in &systems {
-            let mut cluster = Cluster::start(system).await?;
-            for &clients in &plan.clients {
-                let figures = cluster.measure(clients, plan.seconds, is_outside).await?;
-                let measurement = Measurement { system, clients, round, figures };
-                println!("{}", serde_json::to_string(&measurement)?);
-                measurements.push(measurement);
-            }
-        }
-    }
-    println!("\nRequests per second, and the 99th percentile of the time that a request takes:\n");
-    let names = systems.iter().map(|system| format!(" {system} |")).collect::<String>();
-    println!("| clients |{names}\n| --: |{}", " --: |".repeat(systems.len()));
-    for &clients in &plan.clients {
-        let cell = |&system: &System| {
-            let of = |figure: fn(&Figures) -> f64| {
-                let fitting = measurements.iter().filter(|one| one.system == system && one.clients == clients);
-                median(fitting.map(|one| figure(&one.figures)).collect())
-            };
-            let errors = if of(|figures| figures.errors as f64) > 0.0 { ", with errors" } else { "" };
-            format!(" {:.0}/s, {:.1} ms{errors} |", of(|figures| figures.per_second), of(|figures| figures.p99_ms))
-        };
-        println!("| {clients} |{}", systems.iter().map(cell).collect::<String>());
-    }
-    Ok(())
-}
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
 }
 
 impl std::fmt::Display for System {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            System::Slimcluster => "slimcluster",
-            System::Openraft => "openraft",
-            System::Etcd => "etcd",
-        })
+        f.write_str(&format!("{self:?}").to_lowercase())
     }
 }

@@ -11,14 +11,23 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use crate::load::{self, Client, Put};
+use crate::load::{self, Client, Put, Work};
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Order {
     /// The answer is `true` or `false`.
     AreYouLeader,
     /// The answer is the [`load::Figures`].
-    Load { clients: usize, seconds: u64 },
+    Load { clients: usize, work: Work, seconds: u64 },
+}
+
+/// Where the three nodes run, and where they keep their logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[value(rename_all = "verbatim")]
+pub enum Layout {
+    Durable,
+    Memory,
+    OneProcess,
 }
 
 pub trait Node: Client + Clone + Sync {
@@ -43,7 +52,7 @@ pub fn client_address(number: u16) -> SocketAddr {
 /// Serves HTTP and carries out orders until the node stops, or until the standard input ends because the benchmark
 /// ends.
 pub async fn obey<N: Node>(number: u16, node: N) -> Result<(), Box<dyn std::error::Error>> {
-    let app = Router::new().route("/{key}", post(put::<N>)).with_state(node.clone());
+    let app = Router::new().route("/{key}", post(put::<N>).get(get::<N>)).with_state(node.clone());
     let mut server = tokio::spawn(node.clone().serve(client_address(number), app));
     let mut orders = BufReader::new(tokio::io::stdin()).lines();
     loop {
@@ -58,17 +67,22 @@ pub async fn obey<N: Node>(number: u16, node: N) -> Result<(), Box<dyn std::erro
         let Some(line) = line else { return Ok(()) };
         let answer = match serde_json::from_str(&line)? {
             Order::AreYouLeader => serde_json::to_string(&node.is_leader())?,
-            Order::Load { clients, seconds } => {
-                serde_json::to_string(&load::run(vec![node.clone(); clients], seconds).await)?
+            Order::Load { clients, work, seconds } => {
+                serde_json::to_string(&load::run(vec![node.clone(); clients], work, seconds).await)?
             }
         };
         writeln!(std::io::stdout(), "{answer}")?;
     }
 }
 
-async fn put<N: Node>(State(mut node): State<N>, Path(key): Path<u32>, value: Bytes) -> (StatusCode, String) {
-    match node.put(Put { key, value }).await {
-        Ok(()) => (StatusCode::OK, String::new()),
-        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error),
-    }
+async fn put<N: Node>(
+    State(mut node): State<N>,
+    Path(key): Path<u32>,
+    value: Bytes,
+) -> Result<(), (StatusCode, String)> {
+    node.put(Put { key, value }).await.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error))
+}
+
+async fn get<N: Node>(State(mut node): State<N>, Path(key): Path<u32>) -> Result<(), (StatusCode, String)> {
+    node.get(key).await.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error))
 }

@@ -5,14 +5,18 @@ use std::path::Path;
 
 use axum::Json;
 use axum::routing::get;
+use slimcluster::MemoryNetwork;
 use slimcluster::prelude::*;
 
+use crate::cluster::until;
 use crate::load::{Client, Put, Store};
-use crate::node::{self, Node};
+use crate::node::{self, Layout, Node};
 
 impl StateMachine for Store {
     type Command = Put;
     type Reply = ();
+
+    const INLINE: bool = true;
 
     fn apply(&mut self, _: &ApplyContext, command: Put) {
         self.put(command);
@@ -30,22 +34,37 @@ struct Slim {
     store: Replicated<Store>,
 }
 
-pub async fn run(number: u16, folder: &Path) -> Result<(), Box<dyn std::error::Error>> {
-    let cluster = Cluster::builder("bench")
-        .node_name(format!("n{number}"))
-        .transport(IpTransport::port(node::peer_address(number).port()))
-        .seeds((1..=3).map(|number| node::peer_address(number).to_string()))
-        .consensus(Raft::nodes(3))
-        .storage(Wal::at(folder))
-        .start()
-        .await?;
-    let store = cluster.replicate::<Store>("store").await?;
-    node::obey(number, Slim { cluster, store }).await
+pub async fn run(layout: Layout, number: u16, folder: &Path) -> Result<(), Box<dyn std::error::Error>> {
+    let network = MemoryNetwork::new();
+    let start = async |number: u16| {
+        let builder = Cluster::builder("bench")
+            .node_name(format!("n{number}"))
+            .seeds((1..=3).map(|number| node::peer_address(number).to_string()))
+            .consensus(Raft::nodes(3));
+        let port = node::peer_address(number).port();
+        let builder = match layout {
+            Layout::Durable => builder.transport(IpTransport::port(port)).storage(Wal::at(folder)),
+            Layout::Memory => builder.transport(IpTransport::port(port)).storage(Memory),
+            Layout::OneProcess => builder.transport(network.port(port)).storage(Memory),
+        };
+        let cluster = builder.start().await?;
+        slimcluster::Result::<Slim>::Ok(Slim { store: cluster.replicate("store").await?, cluster })
+    };
+    if layout != Layout::OneProcess {
+        return node::obey(number, start(number).await?).await;
+    }
+    let nodes = [start(1).await?, start(2).await?, start(3).await?];
+    let leader = until(async || nodes.iter().find(|node| node.is_leader()).cloned()).await?;
+    node::obey(number, leader).await
 }
 
 impl Client for Slim {
     async fn put(&mut self, put: Put) -> Result<(), String> {
         self.store.submit(put).await.map_err(|error| error.to_string())
+    }
+
+    async fn get(&mut self, key: u32) -> Result<(), String> {
+        self.store.read(|store| store.0.get(&key).cloned()).await.map(drop).map_err(|error| error.to_string())
     }
 }
 

@@ -1,122 +1,134 @@
-//! The crate `openraft`, with a plain TCP network and a log of one preallocated file.
+//! The crate `openraft`, with a plain network and a log of one preallocated file. A node always starts empty.
 
 mod log;
 mod network;
+pub mod old;
 
 use std::collections::BTreeMap;
-use std::io::Cursor;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::{fmt, io};
 
-use openraft::storage::RaftStateMachine;
-use openraft::{
-    BasicNode, Config, Entry, EntryPayload, LogId, OptionalSend, Raft, RaftSnapshotBuilder, Snapshot, SnapshotMeta,
-    SnapshotPolicy, StorageError, StoredMembership,
-};
+use futures_util::{Stream, TryStreamExt as _};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
+use openraft::{BasicNode, Config, EntryPayload, RaftSnapshotBuilder, ReadPolicy, SnapshotPolicy};
 
+use crate::ceiling::Ring;
 use crate::load::{Client, Put, Store};
-use crate::node::{self, Node};
+use crate::node::{self, Layout, Node};
 
 openraft::declare_raft_types!(pub Types: D = Put, R = ());
 
+type Raft = openraft::Raft<Types, Machine>;
+
+/// The default of 300 would limit many clients.
+const ENTRIES_PER_MESSAGE: u64 = 4_096;
+const NO_SNAPSHOTS: &str = "the log is never shortened";
+
 #[derive(Clone)]
 struct Openraft {
-    number: u64,
-    raft: Raft<Types>,
+    raft: Raft,
+    machine: Machine,
 }
 
-pub async fn run(number: u16, folder: &Path) -> Result<(), Box<dyn std::error::Error>> {
-    // Long timeouts prevent elections on a busy machine. There are no snapshots, because SlimCluster takes none.
+pub async fn run(layout: Layout, number: u16, folder: &Path) -> Result<(), Box<dyn std::error::Error>> {
+    let node = start(layout, number, folder).await?;
+    if layout == Layout::OneProcess {
+        let nodes = [node.raft.clone(), start(layout, 2, folder).await?.raft, start(layout, 3, folder).await?.raft];
+        network::LOCAL.get_or_init(|| nodes);
+    } else {
+        tokio::spawn(network::serve(node::peer_address(number), node.raft.clone()));
+    }
+    if number == 1 {
+        let nodes = (1..=3).map(|number| (u64::from(number), BasicNode::new(node::peer_address(number))));
+        node.raft.initialize(nodes.collect::<BTreeMap<_, _>>()).await?;
+    }
+    node::obey(number, node).await
+}
+
+async fn start(layout: Layout, number: u16, folder: &Path) -> Result<Openraft, Box<dyn std::error::Error>> {
+    // Long timeouts prevent elections on a busy machine.
     let config = Config {
         heartbeat_interval: 200,
         election_timeout_min: 1_000,
         election_timeout_max: 2_000,
+        max_payload_entries: ENTRIES_PER_MESSAGE,
         snapshot_policy: SnapshotPolicy::Never,
         ..Config::default()
     };
-    let id = u64::from(number);
-    let raft = Raft::new(id, Arc::new(config), network::Peers, log::Log::create(folder)?, Machine::default()).await?;
-    tokio::spawn(network::serve(node::peer_address(number), raft.clone()));
-    if number == 1 {
-        let nodes = (1..=3).map(|number| (u64::from(number), BasicNode::new(node::peer_address(number))));
-        raft.initialize(nodes.collect::<BTreeMap<_, _>>()).await?;
+    let (log, machine) = (log::Log::new(Ring::create(layout, folder)?), Machine::default());
+    let raft = Raft::new(u64::from(number), Arc::new(config), network::Peers, log, machine.clone()).await?;
+    Ok(Openraft { raft, machine })
+}
+
+impl fmt::Display for Put {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "put {}", self.key)
     }
-    node::obey(number, Openraft { number: id, raft }).await
 }
 
 impl Client for Openraft {
     async fn put(&mut self, put: Put) -> Result<(), String> {
         self.raft.client_write(put).await.map(drop).map_err(|error| error.to_string())
     }
+
+    async fn get(&mut self, key: u32) -> Result<(), String> {
+        self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map_err(|error| error.to_string())?;
+        drop(self.machine.0.lock().unwrap().0.get(&key).cloned());
+        Ok(())
+    }
 }
 
 impl Node for Openraft {
     fn is_leader(&self) -> bool {
-        self.raft.metrics().borrow().current_leader == Some(self.number)
+        self.raft.is_leader()
     }
 }
 
-#[derive(Default)]
-struct Machine {
-    store: Store,
-    applied: Option<LogId<u64>>,
-    membership: StoredMembership<u64, BasicNode>,
-}
+#[derive(Clone, Default)]
+pub struct Machine(Arc<Mutex<Store>>);
 
 impl RaftStateMachine<Types> for Machine {
-    type SnapshotBuilder = NoSnapshots;
+    type SnapshotData = ();
+    type SnapshotBuilder = Machine;
 
-    async fn applied_state(
-        &mut self,
-    ) -> Result<(Option<LogId<u64>>, StoredMembership<u64, BasicNode>), StorageError<u64>> {
-        Ok((self.applied, self.membership.clone()))
+    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
+        Ok(Default::default())
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<()>, StorageError<u64>>
-    where
-        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
-        I::IntoIter: OptionalSend,
-    {
-        let apply = |entry: Entry<Types>| {
-            self.applied = Some(entry.log_id);
-            match entry.payload {
-                EntryPayload::Blank => {}
-                EntryPayload::Normal(put) => self.store.put(put),
-                EntryPayload::Membership(membership) => {
-                    self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                }
+    async fn apply<S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send>(
+        &mut self,
+        mut entries: S,
+    ) -> io::Result<()> {
+        while let Some((entry, responder)) = entries.try_next().await? {
+            if let EntryPayload::Normal(put) = entry.payload {
+                self.0.lock().unwrap().put(put);
             }
-        };
-        Ok(entries.into_iter().map(apply).collect())
+            if let Some(responder) = responder {
+                responder.send(());
+            }
+        }
+        Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> NoSnapshots {
-        NoSnapshots
-    }
-
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError<u64>> {
+    async fn get_snapshot_builder(&mut self) -> Machine {
         unreachable!("{NO_SNAPSHOTS}")
     }
 
-    async fn install_snapshot(
-        &mut self,
-        _: &SnapshotMeta<u64, BasicNode>,
-        _: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), StorageError<u64>> {
+    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<Types>, (): ()) -> io::Result<()> {
         unreachable!("{NO_SNAPSHOTS}")
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError<u64>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, ()>>> {
         Ok(None)
     }
 }
 
-const NO_SNAPSHOTS: &str = "the log is never shortened";
+impl RaftSnapshotBuilder<Types> for Machine {
+    type SnapshotData = ();
 
-struct NoSnapshots;
-
-impl RaftSnapshotBuilder<Types> for NoSnapshots {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError<u64>> {
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, ()>> {
         unreachable!("{NO_SNAPSHOTS}")
     }
 }

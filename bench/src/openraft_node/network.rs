@@ -2,24 +2,30 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::OnceLock;
 
-use openraft::error::{Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::v2::RaftNetworkV2;
+use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
-use openraft::{BasicNode, OptionalSend, Raft, Snapshot, Vote};
+use openraft::type_config::alias::{SnapshotOf, VoteOf};
+use openraft::{BasicNode, OptionalSend};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{NO_SNAPSHOTS, Types};
+use super::{NO_SNAPSHOTS, Raft, Types};
 
-type RpcError = RPCError<u64, BasicNode, RaftError<u64>>;
+type RpcError = RPCError<Types>;
+
+/// Nodes in one process call each other directly.
+pub static LOCAL: OnceLock<[Raft; 3]> = OnceLock::new();
 
 #[derive(Serialize, Deserialize)]
 enum Request {
     Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<u64>),
+    Vote(VoteRequest<Types>),
 }
 
 pub struct Peers;
@@ -27,13 +33,14 @@ pub struct Peers;
 impl RaftNetworkFactory<Types> for Peers {
     type Network = Peer;
 
-    async fn new_client(&mut self, _: u64, node: &BasicNode) -> Peer {
-        Peer { address: node.addr.clone(), connection: None }
+    async fn new_client(&mut self, id: u64, node: &BasicNode) -> Peer {
+        Peer { address: node.addr.clone(), connection: None, local: LOCAL.get().map(|nodes| &nodes[id as usize - 1]) }
     }
 }
 
 pub struct Peer {
     address: String,
+    local: Option<&'static Raft>,
     connection: Option<BufReader<TcpStream>>,
 }
 
@@ -54,38 +61,46 @@ impl Peer {
     }
 }
 
-impl RaftNetwork<Types> for Peer {
+impl RaftNetworkV2<Types> for Peer {
+    type SnapshotData = ();
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RpcError> {
-        self.ask(Request::Append(request)).await
+    ) -> Result<AppendEntriesResponse<Types>, RpcError> {
+        match self.local {
+            Some(raft) => Ok(raft.append_entries(request).await.map_err(|error| Unreachable::new(&error))?),
+            None => self.ask(Request::Append(request)).await,
+        }
     }
 
-    async fn vote(&mut self, request: VoteRequest<u64>, _: RPCOption) -> Result<VoteResponse<u64>, RpcError> {
-        self.ask(Request::Vote(request)).await
+    async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RpcError> {
+        match self.local {
+            Some(raft) => Ok(raft.vote(request).await.map_err(|error| Unreachable::new(&error))?),
+            None => self.ask(Request::Vote(request)).await,
+        }
     }
 
     async fn full_snapshot(
         &mut self,
-        _: Vote<u64>,
-        _: Snapshot<Types>,
+        _: VoteOf<Types>,
+        _: SnapshotOf<Types, ()>,
         _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         unreachable!("{NO_SNAPSHOTS}")
     }
 }
 
-pub async fn serve(address: SocketAddr, raft: Raft<Types>) {
+pub async fn serve(address: SocketAddr, raft: Raft) {
     let listener = TcpListener::bind(address).await.expect("the port is free");
     while let Ok((stream, _)) = listener.accept().await {
         tokio::spawn(answer(stream, raft.clone()));
     }
 }
 
-async fn answer(stream: TcpStream, raft: Raft<Types>) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+async fn answer(stream: TcpStream, raft: Raft) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     stream.set_nodelay(true)?;
     let mut connection = BufReader::new(stream);
     loop {

@@ -1,0 +1,177 @@
+//! Two servers without Raft, which show what this machine allows.
+//!
+//! The ceiling sends each batch of values to two followers, and answers when two of the three logs have it. It has no
+//! terms, checksums, state or snapshots. The plain server only changes its own map.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::sync::{Arc, Condvar, Mutex};
+
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::oneshot;
+
+use crate::cluster::{Result, until};
+use crate::load::{Client, Put, Store};
+use crate::node::{self, Layout, Node};
+
+const RING_BYTES: u64 = 256 << 20;
+
+/// The cheapest durable log: one preallocated file. When it is full, writes start again at its beginning.
+pub struct Ring {
+    file: File,
+    at: u64,
+}
+
+impl Ring {
+    /// Returns `None` for a layout without a disk.
+    pub fn create(layout: Layout, folder: &Path) -> io::Result<Option<Ring>> {
+        if layout != Layout::Durable {
+            return Ok(None);
+        }
+        std::fs::create_dir_all(folder)?;
+        let file = File::create(folder.join("log"))?;
+        for at in (0..RING_BYTES).step_by(64 << 10) {
+            file.write_all_at(&[0; 64 << 10], at)?;
+        }
+        file.sync_all()?;
+        Ok(Some(Ring { file, at: 0 }))
+    }
+
+    pub fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.at + bytes.len() as u64 > RING_BYTES {
+            self.at = 0;
+        }
+        self.file.write_all_at(bytes, self.at)?;
+        self.at += bytes.len() as u64;
+        self.file.sync_data()
+    }
+}
+
+#[derive(Clone, Default)]
+struct Ceiling {
+    is_leader: bool,
+    log: Arc<Mutex<Log>>,
+    has_batch: Arc<Condvar>,
+}
+
+/// All positions count bytes.
+#[derive(Default)]
+struct Log {
+    batch: Vec<u8>,
+    end: u64,
+    durable: [u64; 3],
+    waiting: VecDeque<(u64, oneshot::Sender<()>)>,
+}
+
+pub async fn run(layout: Layout, number: u16, folder: &Path) -> Result<()> {
+    let ring = Ring::create(layout, folder)?;
+    let ceiling = Ceiling { is_leader: number == 1, ..Ceiling::default() };
+    if !ceiling.is_leader {
+        std::thread::spawn(move || follow(number, ring));
+        return node::obey(number, ceiling).await;
+    }
+    let mut followers = Vec::new();
+    for follower in [2, 3] {
+        let address = node::peer_address(follower);
+        let batches = until(async || std::net::TcpStream::connect(address).ok()).await?;
+        batches.set_nodelay(true)?;
+        followers.push(batches);
+        let (mut answers, ceiling) =
+            (tokio::io::BufReader::new(tokio::net::TcpStream::connect(address).await?), ceiling.clone());
+        tokio::spawn(async move {
+            while let Ok(end) = answers.read_u64_le().await {
+                ceiling.on_durable(follower, end);
+            }
+        });
+    }
+    let leader = ceiling.clone();
+    std::thread::spawn(move || leader.lead(followers, ring));
+    node::obey(number, ceiling).await
+}
+
+fn follow(number: u16, mut ring: Option<Ring>) -> io::Result<()> {
+    let listener = std::net::TcpListener::bind(node::peer_address(number))?;
+    let (mut batches, mut answers) = (listener.accept()?.0, listener.accept()?.0);
+    answers.set_nodelay(true)?;
+    let (mut buffer, mut end) = (vec![0; 4 << 20], 0);
+    while let count @ 1.. = batches.read(&mut buffer)? {
+        ring.as_mut().map_or(Ok(()), |ring| ring.append(&buffer[..count]))?;
+        end += count as u64;
+        answers.write_all(&end.to_le_bytes())?;
+    }
+    Ok(())
+}
+
+impl Ceiling {
+    fn lead(&self, mut followers: Vec<std::net::TcpStream>, mut ring: Option<Ring>) -> io::Result<()> {
+        let mut batch = Vec::new();
+        loop {
+            let mut log = self.has_batch.wait_while(self.log.lock().unwrap(), |log| log.batch.is_empty()).unwrap();
+            std::mem::swap(&mut batch, &mut log.batch);
+            let end = log.end;
+            drop(log);
+            followers.iter_mut().try_for_each(|follower| follower.write_all(&batch))?;
+            ring.as_mut().map_or(Ok(()), |ring| ring.append(&batch))?;
+            batch.clear();
+            self.on_durable(1, end);
+        }
+    }
+
+    fn on_durable(&self, number: u16, end: u64) {
+        let mut log = self.log.lock().unwrap();
+        log.durable[usize::from(number) - 1] = end;
+        let mut ends = log.durable;
+        ends.sort_unstable();
+        let count = log.waiting.partition_point(|(end, _)| *end <= ends[1]);
+        let committed: Vec<_> = log.waiting.drain(..count).collect();
+        drop(log);
+        for (_, answer) in committed {
+            let _ = answer.send(());
+        }
+    }
+}
+
+impl Client for Ceiling {
+    async fn put(&mut self, put: Put) -> std::result::Result<(), String> {
+        let (answer, committed) = oneshot::channel();
+        let is_first = {
+            let log = &mut *self.log.lock().unwrap();
+            let before = log.batch.len();
+            log.batch.extend_from_slice(&put.key.to_le_bytes());
+            log.batch.extend_from_slice(&put.value);
+            log.end += (log.batch.len() - before) as u64;
+            log.waiting.push_back((log.end, answer));
+            before == 0
+        };
+        if is_first {
+            self.has_batch.notify_one();
+        }
+        committed.await.map_err(|error| error.to_string())
+    }
+}
+
+impl Node for Ceiling {
+    fn is_leader(&self) -> bool {
+        self.is_leader
+    }
+}
+
+#[derive(Clone, Default)]
+pub struct Plain(Arc<Mutex<Store>>);
+
+impl Client for Plain {
+    async fn put(&mut self, put: Put) -> std::result::Result<(), String> {
+        // The value is part of the connection's buffer, which the map must not keep.
+        self.0.lock().unwrap().put(Put { value: put.value.to_vec().into(), ..put });
+        Ok(())
+    }
+}
+
+impl Node for Plain {
+    fn is_leader(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,236 @@
+//! The cases that compare systems. Each round starts every system anew, so that a slow minute hits all of them.
+
+use std::collections::BTreeMap;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tokio::task::JoinSet;
+
+use crate::System;
+use crate::cluster::{Cluster, Result, status, until};
+use crate::growth::{self, COMMANDS_PER_GIB};
+use crate::load::{Client as _, Put, Work};
+use crate::node::Layout;
+
+const KILLS_PER_ROUND: usize = 20;
+
+#[derive(clap::Args)]
+pub struct Plan {
+    /// How many clients there are at a time. Each sends its next request when it has the answer to the last one.
+    #[arg(long, value_delimiter = ',', default_value = "1,64,256,1024,4096")]
+    clients: Vec<usize>,
+    /// The size of a value.
+    #[arg(long, default_value_t = 256)]
+    bytes: u16,
+    #[arg(long, default_value_t = 5)]
+    rounds: usize,
+    /// How long each measurement takes.
+    #[arg(long, default_value_t = 2)]
+    seconds: u64,
+    /// Leaves out all other systems.
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<System>,
+}
+
+impl Plan {
+    pub fn puts(&self) -> Work {
+        Work::Put { bytes: self.bytes.into() }
+    }
+
+    /// The systems in the order of their measurements.
+    fn turns(&self, systems: &[System]) -> Vec<System> {
+        let mut systems = systems.to_vec();
+        systems.retain(|system| self.only.is_empty() || self.only.contains(system));
+        if systems.contains(&System::Etcd)
+            && Command::new("etcd").arg("--version").stdout(Stdio::null()).status().is_err()
+        {
+            eprintln!("etcd is left out, because it is not installed (Debian's package is called etcd-server)");
+            systems.retain(|system| *system != System::Etcd);
+        }
+        systems.repeat(self.rounds)
+    }
+}
+
+/// The figures of one measurement, by column.
+type Row = Vec<(&'static str, f64)>;
+
+/// The measurements of all rounds, by number of clients and system.
+#[derive(Default)]
+struct Table(BTreeMap<(usize, System), Vec<Row>>);
+
+impl Table {
+    /// Also prints the measurement as a line of JSON.
+    fn add(&mut self, clients: usize, system: System, row: Row) {
+        let mut line = serde_json::json!({ "system": system.to_string(), "clients": clients });
+        row.iter().for_each(|(name, value)| line[name] = (*value).into());
+        println!("{line}");
+        self.0.entry((clients, system)).or_default().push(row);
+    }
+
+    fn print_medians(&self) {
+        let Some(widest) = self.0.values().flatten().max_by_key(|row| row.len()) else { return };
+        let names: String = widest.iter().map(|(name, _)| format!(" {} |", name.replace('_', " "))).collect();
+        println!("\n| clients | system |{names}\n| --: | --- |{}", " --: |".repeat(widest.len()));
+        for ((clients, system), rounds) in &self.0 {
+            let cell = |column: usize| {
+                let median = median(rounds.iter().map(|row| row[column].1).collect());
+                let decimals = if median >= 20.0 || median.fract() == 0.0 { 0 } else { 2 };
+                format!(" {median:.decimals$} |")
+            };
+            println!("| {clients} | {system} |{}", (0..rounds[0].len()).map(cell).collect::<String>());
+        }
+    }
+}
+
+pub fn median(values: Vec<f64>) -> f64 {
+    percentile(values, 50)
+}
+
+fn percentile(mut values: Vec<f64>, percent: usize) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[(values.len() * percent).div_ceil(100) - 1]
+}
+
+/// Adds the costs of each process to the figures of `measure`: the percent of a core, and the most memory.
+async fn with_costs(cluster: &mut Cluster, measure: impl AsyncFnOnce(&mut Cluster) -> Result<Row>) -> Result<Row> {
+    let (began, mut before) = (Instant::now(), Vec::new());
+    for number in cluster.watched() {
+        cluster.forget_memory_peak(number)?;
+        before.push((number, cluster.processor_time(number)?));
+    }
+    let mut row = measure(cluster).await?;
+    let columns = [("leader_cpu", "leader_mib"), ("follower_cpu", "follower_mib")];
+    for ((number, before), (cpu, memory)) in before.into_iter().zip(columns) {
+        let used = cluster.processor_time(number)?.saturating_sub(before);
+        row.push((cpu, 100.0 * used.div_duration_f64(began.elapsed())));
+        row.push((memory, cluster.memory_mib(number, "VmHWM")? as f64));
+    }
+    Ok(row)
+}
+
+pub async fn throughput(plan: &Plan, systems: &[System], layout: Layout, work: Work, is_outside: bool) -> Result<()> {
+    let mut table = Table::default();
+    for system in plan.turns(systems) {
+        let mut cluster = Cluster::start_as(system, layout).await?;
+        if matches!(work, Work::Get) {
+            cluster.measure(256, plan.puts(), 1, is_outside).await?;
+        }
+        for &clients in &plan.clients {
+            let measure = async |cluster: &mut Cluster| {
+                let got = cluster.measure(clients, work, plan.seconds, is_outside).await?;
+                Ok(vec![
+                    ("per_second", got.per_second),
+                    ("p50_ms", got.p50_ms),
+                    ("p99_ms", got.p99_ms),
+                    ("errors", got.errors as f64),
+                ])
+            };
+            table.add(clients, system, with_costs(&mut cluster, measure).await?);
+        }
+    }
+    table.print_medians();
+    Ok(())
+}
+
+/// An entry of the log is useful if a client got its reply.
+pub async fn overload(plan: &Plan) -> Result<()> {
+    let mut table = Table::default();
+    let entries = async |cluster: &Cluster| until(async || Some(status(cluster.leader()).await?.commit)).await;
+    for system in plan.turns(&[System::Slimcluster]) {
+        let mut cluster = Cluster::start(system).await?;
+        for &clients in &plan.clients {
+            let measure = async |cluster: &mut Cluster| {
+                let before = entries(cluster).await?;
+                let got = cluster.measure(clients, plan.puts(), plan.seconds, false).await?;
+                let useful = 100.0 * got.answered as f64 / (entries(cluster).await? - before) as f64;
+                Ok(vec![("per_second", got.per_second), ("errors", got.errors as f64), ("useful_percent", useful)])
+            };
+            table.add(clients, system, with_costs(&mut cluster, measure).await?);
+        }
+    }
+    table.print_medians();
+    Ok(())
+}
+
+pub async fn idle(plan: &Plan) -> Result<()> {
+    let mut table = Table::default();
+    for system in plan.turns(&[System::Slimcluster, System::Openraft, System::Etcd]) {
+        let mut cluster = Cluster::start(system).await?;
+        let rest = async |_: &mut Cluster| {
+            tokio::time::sleep(Duration::from_secs(plan.seconds)).await;
+            Ok(Row::new())
+        };
+        // The work of the start must end first.
+        rest(&mut cluster).await?;
+        table.add(0, system, with_costs(&mut cluster, rest).await?);
+    }
+    table.print_medians();
+    Ok(())
+}
+
+pub async fn recovery(plan: &Plan) -> Result<()> {
+    let mut table = Table::default();
+    for system in plan.turns(&[System::Slimcluster, System::Etcd]) {
+        let mut cluster = Cluster::start(system).await?;
+        let refused = growth::write(&cluster, COMMANDS_PER_GIB, COMMANDS_PER_GIB).await?;
+        let follower = cluster.find_leader().await? % 3 + 1;
+        await_read(&cluster, follower).await?;
+        cluster.restart(follower)?;
+        let began = Instant::now();
+        await_read(&cluster, follower).await?;
+        let row = vec![
+            ("seconds_per_gib", began.elapsed().as_secs_f64()),
+            ("errors", refused.into()),
+            ("cpu_seconds", cluster.processor_time(follower)?.as_secs_f64()),
+            ("mib", cluster.memory_mib(follower, "VmHWM")? as f64),
+        ];
+        table.add(1, system, row);
+    }
+    table.print_medians();
+    Ok(())
+}
+
+async fn await_read(cluster: &Cluster, number: u16) -> Result<()> {
+    let read = async || cluster.connect(number, 1).await.ok()?[0].get(0).await.ok();
+    until(async || tokio::time::timeout(Duration::from_millis(200), read()).await.ok()?).await
+}
+
+pub async fn fail_over(plan: &Plan) -> Result<()> {
+    let mut gaps: BTreeMap<System, Vec<f64>> = BTreeMap::new();
+    for system in plan.turns(&[System::Slimcluster, System::Etcd]) {
+        let mut cluster = Cluster::start(system).await?;
+        for _ in 0..KILLS_PER_ROUND {
+            for number in 1..=3 {
+                await_read(&cluster, number).await?;
+            }
+            let leader = cluster.find_leader().await?;
+            cluster.kill(leader)?;
+            let killed = Instant::now();
+            await_commit(&cluster, leader % 3 + 1).await?;
+            gaps.entry(system).or_default().push(killed.elapsed().as_secs_f64() * 1e3);
+            cluster.restart(leader)?;
+        }
+    }
+    let mut table = Table::default();
+    for (system, gaps) in gaps {
+        let [p50, p99] = [50, 99].map(|percent| percentile(gaps.clone(), percent));
+        table.add(1, system, vec![("runs", gaps.len() as f64), ("p50_ms", p50), ("p99_ms", p99)]);
+    }
+    table.print_medians();
+    Ok(())
+}
+
+/// Sends a command every 20 ms until one succeeds, because etcd loses commands that it has sent to a dead leader.
+async fn await_commit(cluster: &Cluster, number: u16) -> Result<()> {
+    let mut commands = JoinSet::new();
+    for _ in 0..500 {
+        let mut client = cluster.connect(number, 1).await?.remove(0);
+        commands.spawn(async move { client.put(Put { key: 0, value: Bytes::new() }).await });
+        tokio::select! {
+        Some(Ok(Ok(()))) = commands.join_next() => return Ok(()),
+        () = tokio::time::sleep(Duration::from_millis(20)) => {}
+        }
+    }
+    Err("no command was committed within 10 s".into())
+}
