@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use crate::System;
 use crate::cluster::{Cluster, Result, status, until};
 use crate::growth::{self, COMMANDS_PER_GIB};
-use crate::load::{Client as _, Put, Work};
+use crate::load::{Client as _, KEYS, Put, Work};
 use crate::node::Layout;
 
 const KILLS_PER_ROUND: usize = 20;
@@ -23,6 +23,9 @@ pub struct Plan {
     /// The size of a value.
     #[arg(long, default_value_t = 256)]
     bytes: u16,
+    /// With one key, the state costs almost nothing.
+    #[arg(long, default_value_t = KEYS, value_parser = clap::value_parser!(u32).range(1..=i64::from(KEYS)))]
+    keys: u32,
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// How long each measurement takes.
@@ -35,7 +38,7 @@ pub struct Plan {
 
 impl Plan {
     pub fn puts(&self) -> Work {
-        Work::Put { bytes: self.bytes.into() }
+        Work::Put { bytes: self.bytes.into(), keys: self.keys }
     }
 
     /// The systems in the order of their measurements.
@@ -68,15 +71,17 @@ impl Table {
         self.0.entry((clients, system)).or_default().push(row);
     }
 
+    /// Errors are added up, because a median would hide them.
     fn print_medians(&self) {
         let Some(widest) = self.0.values().flatten().max_by_key(|row| row.len()) else { return };
         let names: String = widest.iter().map(|(name, _)| format!(" {} |", name.replace('_', " "))).collect();
         println!("\n| clients | system |{names}\n| --: | --- |{}", " --: |".repeat(widest.len()));
         for ((clients, system), rounds) in &self.0 {
             let cell = |column: usize| {
-                let median = median(rounds.iter().map(|row| row[column].1).collect());
-                let decimals = if median >= 20.0 || median.fract() == 0.0 { 0 } else { 2 };
-                format!(" {median:.decimals$} |")
+                let values = rounds.iter().map(|row| row[column].1);
+                let value = if widest[column].0 == "errors" { values.sum() } else { median(values.collect()) };
+                let decimals = if value >= 20.0 || value.fract() == 0.0 { 0 } else { 2 };
+                format!(" {value:.decimals$} |")
             };
             println!("| {clients} | {system} |{}", (0..rounds[0].len()).map(cell).collect::<String>());
         }
@@ -94,6 +99,7 @@ fn percentile(mut values: Vec<f64>, percent: usize) -> f64 {
 
 /// Adds the costs of each process to the figures of `measure`: the percent of a core, and the most memory.
 async fn with_costs(cluster: &mut Cluster, measure: impl AsyncFnOnce(&mut Cluster) -> Result<Row>) -> Result<Row> {
+    cluster.find_leader().await?;
     let (began, mut before) = (Instant::now(), Vec::new());
     for number in cluster.watched() {
         cluster.forget_memory_peak(number)?;

@@ -45,12 +45,12 @@ pub trait Client: Send + 'static {
 /// The request that each client repeats.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Work {
-    Put { bytes: usize },
+    Put { bytes: usize, keys: u32 },
     Get,
 }
 
 impl Work {
-    pub const USUAL: Work = Work::Put { bytes: 256 };
+    pub const USUAL: Work = Work::Put { bytes: 256, keys: KEYS };
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -66,6 +66,7 @@ pub struct Figures {
 #[derive(Default)]
 struct Tally {
     micros: Vec<u32>,
+    in_time: usize,
     errors: u64,
     answered: u64,
 }
@@ -90,17 +91,18 @@ async fn measure<T, C: Client>(event: impl Future<Output = T>, clients: Vec<C>, 
     tokio::time::sleep_until(begin.into()).await;
     let result = event.await;
     let seconds = end.get_or_init(Instant::now).duration_since(begin).as_secs_f64();
-    let Tally { mut micros, mut errors, mut answered } = Tally::default();
+    let Tally { mut micros, mut in_time, mut errors, mut answered } = Tally::default();
     for task in tasks {
         let tally = task.await.expect("a client does not panic");
         micros.extend(tally.micros);
+        in_time += tally.in_time;
         errors += tally.errors;
         answered += tally.answered;
     }
     micros.sort_unstable();
     let [p50_ms, p99_ms] =
         [50, 99].map(|percent| micros.get(micros.len() * percent / 100).map_or(0.0, |at| f64::from(*at) / 1e3));
-    (result, Figures { per_second: micros.len() as f64 / seconds, p50_ms, p99_ms, errors, answered })
+    (result, Figures { per_second: in_time as f64 / seconds, p50_ms, p99_ms, errors, answered })
 }
 
 /// Notes the latencies of the requests that succeed between `begin` and `end`.
@@ -114,7 +116,9 @@ async fn keep_busy(
     let (mut tally, mut sent) = (Tally::default(), Instant::now());
     for key in (first_key..).map(|number| number % KEYS) {
         let result = match work {
-            Work::Put { bytes } => client.put(Put { key, value: Bytes::from_static(&VALUE[..bytes]) }).await,
+            Work::Put { bytes, keys } => {
+                client.put(Put { key: key % keys, value: Bytes::from_static(&VALUE[..bytes]) }).await
+            }
             Work::Get => client.get(key).await,
         };
         if result.is_ok() {
@@ -124,12 +128,14 @@ async fn keep_busy(
             tokio::time::sleep(PAUSE).await;
         }
         let now = Instant::now();
-        if end.get().is_some_and(|end| now >= *end) {
-            break;
-        }
+        // The last request counts, too. Otherwise a stall at the end would be missing from the latencies.
         if result.is_ok() && now >= begin {
             tally.micros.push((now - sent).as_micros() as u32);
         }
+        if end.get().is_some_and(|end| now >= *end) {
+            break;
+        }
+        tally.in_time = tally.micros.len();
         sent = now;
     }
     tally
