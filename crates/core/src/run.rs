@@ -15,6 +15,8 @@
 
 use std::time::Duration;
 
+use std::sync::OnceLock;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -158,16 +160,25 @@ pub enum RunError {
 }
 
 /// One or more consecutive entries of one term.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct Run {
     header: RunHeader,
     blocks: Vec<Block>,
     /// The length of each entry, as a little-endian u32.
     lengths: Bytes,
     data: Bytes,
-    // The hash of everything up to and including the last entry.
-    chain_end: u64,
+    // The hash of everything up to and including the last entry. Commands on their way to the log never need it.
+    chain_end: OnceLock<u64>,
 }
+
+impl PartialEq for Run {
+    fn eq(&self, other: &Run) -> bool {
+        (&self.header, &self.blocks, &self.lengths, &self.data)
+            == (&other.header, &other.blocks, &other.lengths, &other.data)
+    }
+}
+
+impl Eq for Run {}
 
 impl Run {
     /// Creates a run of one entry that is not a command.
@@ -185,19 +196,19 @@ impl Run {
         blocks: Vec<Block>,
         commands: impl IntoIterator<Item = &'a [u8]>,
     ) -> Result<Self, RunError> {
-        let (mut lengths, mut data) = (BytesMut::new(), BytesMut::new());
-        for command in commands {
+        let commands: Vec<&[u8]> = commands.into_iter().collect();
+        let mut lengths = BytesMut::with_capacity(4 * commands.len());
+        for command in &commands {
             lengths.put_u32_le(command.len() as u32);
-            data.put_slice(command);
         }
         let count = lengths.len() / 4;
         if count == 0 || blocks.iter().map(|b| b.count as usize).sum::<usize>() != count {
             return Err(RunError::Contradiction("blocks and commands differ in number"));
         }
-        Ok(Run::assemble(header, blocks, lengths.freeze(), data.freeze()))
+        Ok(Run::assemble(header, blocks, lengths.freeze(), commands.concat().into()))
     }
 
-    /// Copies all entries of `parts` into one run. All parts must have the same machine, codec and version.
+    /// Joins the entries of `parts` into one run. All parts must have the same machine, codec and version.
     pub fn join(header: RunHeader, parts: &[Run]) -> Self {
         let mut blocks: Vec<Block> = Vec::new();
         for block in parts.iter().flat_map(|part| &part.blocks) {
@@ -206,7 +217,10 @@ impl Run {
                 _ => blocks.push(*block),
             }
         }
-        let (lengths, data) = Run::copy_bytes(parts);
+        let (lengths, data) = match parts {
+            [only] => (only.lengths.clone(), only.data.clone()),
+            _ => Run::copy_bytes(parts),
+        };
         Run::assemble(header, blocks, lengths, data)
     }
 
@@ -220,9 +234,7 @@ impl Run {
     }
 
     fn assemble(header: RunHeader, blocks: Vec<Block>, lengths: Bytes, data: Bytes) -> Self {
-        let mut run = Run { header, blocks, lengths, data, chain_end: 0 };
-        run.chain_end = run.entries().fold(header.chain, |chain, entry| entry.chain(&run.header, chain));
-        run
+        Run { header, blocks, lengths, data, chain_end: OnceLock::new() }
     }
 
     /// The fields that all entries share.
@@ -267,13 +279,16 @@ impl Run {
 
     /// The hash of everything up to and including the last entry. It is the `chain` of the next run.
     pub fn chain_end(&self) -> u64 {
-        self.chain_end
+        *self.chain_end.get_or_init(|| self.chains().last().map_or(self.header.chain, |(_, chain)| chain))
     }
 
     /// The hash of everything up to and including the entry at `index`, which must be `first - 1` or in the run.
     pub fn chain_at(&self, index: Index) -> Option<u64> {
         if index > self.last() || index.next() < self.first() {
             return None;
+        }
+        if index == self.last() {
+            return Some(self.chain_end());
         }
         let count = (index.0 + 1 - self.first().0) as usize;
         Some(self.entries().take(count).fold(self.header.chain, |chain, entry| entry.chain(&self.header, chain)))
@@ -353,7 +368,7 @@ impl Run {
     /// would keep that whole buffer in memory.
     pub fn detached(&self) -> Run {
         let (lengths, data) = Run::copy_bytes(std::slice::from_ref(self));
-        Run { lengths, data, blocks: self.blocks.clone(), ..*self }
+        Run { lengths, data, ..self.clone() }
     }
 
     /// The first entries that fit into `bytes_max` encoded bytes; at least one.
@@ -386,8 +401,20 @@ impl Run {
 
     /// Appends the encoded form to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
-        let h = &self.header;
         out.reserve(self.encoded_len());
+        self.encode_head(out);
+        out.put_slice(&self.data);
+    }
+
+    /// The encoded form in two parts, without a copy of the payloads.
+    pub(crate) fn encoded_parts(&self) -> [Bytes; 2] {
+        let mut head = BytesMut::with_capacity(self.encoded_len() - self.data.len());
+        self.encode_head(&mut head);
+        [head.freeze(), self.data.clone()]
+    }
+
+    fn encode_head(&self, out: &mut BytesMut) {
+        let h = &self.header;
         out.put_u8(VERSION);
         out.put_u8(h.kind as u8);
         out.put_u8(h.codec);
@@ -410,7 +437,6 @@ impl Run {
             out.put_u64_le(block.acked_below);
         }
         out.put_slice(&self.lengths);
-        out.put_slice(&self.data);
     }
 
     /// The encoded form.

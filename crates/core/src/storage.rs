@@ -4,7 +4,6 @@
 
 use std::net::SocketAddr;
 
-use bytes::Bytes;
 use prost::Message as _;
 
 use crate::raft::Configuration;
@@ -504,7 +503,8 @@ pub enum StorageError {
 }
 
 /// The encoded reply of a state machine.
-pub type Reply = Bytes;
+/// Most replies are short, and then need no allocation.
+pub type Reply = smallvec::SmallVec<[u8; 24]>;
 
 impl Phase {
     /// The initial log of a node in this phase. In a formed cluster, the log starts after the first configuration,

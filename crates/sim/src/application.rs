@@ -6,11 +6,11 @@ use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
-use bytes::Bytes;
 use slimcluster_core::machine::{ApplyContext, Command, Dialect, EncodedState, Machine, MachineError};
 use slimcluster_core::node::io::Stage;
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::storage::Reply;
 use slimcluster_core::{Index, LogTime};
 
 use crate::builds::Build;
@@ -86,7 +86,7 @@ impl Machine for Sabotaged {
         self.machine.inline()
     }
 
-    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Bytes, MachineError> {
+    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
         if self.orders.panics_at(cx.index()) {
             self.orders.has_panicked.store(true, Ordering::Relaxed);
             // `resume_unwind` skips the panic hook, which would print to standard error.

@@ -8,7 +8,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use slimcluster_core::machine::{
     ApplyContext, CODEC_MESSAGE_PACK, Codec as _, Command, Dialect, EncodedState, Machine, MachineError, MessagePack,
@@ -146,7 +145,7 @@ impl Machine for OldBuild {
         self.0.inline()
     }
 
-    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Bytes, MachineError> {
+    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
         let known: Result<OldChange, _> = MessagePack.decode(command.bytes);
         known.map_err(|error| MachineError::Codec { what: "command", done: "read", error })?;
         check_old(cx)?;

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::mutants::mutant;
+use crate::storage::Reply;
 
 pub const CODEC_MESSAGE_PACK: u8 = 1;
 pub const CODEC_JSON: u8 = 2;
@@ -132,8 +133,8 @@ impl<C: Serialize + DeserializeOwned> Codec<C> for Json {
 /// types may need text. All other replies are MessagePack.
 ///
 /// Replies are part of the replicated state, so their encoding depends only on the command.
-pub fn encode_reply<R: Serialize>(command_codec: u8, reply: &R) -> Result<Bytes, CodecError> {
-    let mut bytes = Vec::with_capacity(16);
+pub fn encode_reply<R: Serialize>(command_codec: u8, reply: &R) -> Result<Reply, CodecError> {
+    let mut bytes = Reply::new();
     if command_codec == CODEC_JSON {
         bytes.push(CODEC_JSON);
         serde_json::to_writer(&mut bytes, reply).map_err(describe)?;
@@ -141,8 +142,9 @@ pub fn encode_reply<R: Serialize>(command_codec: u8, reply: &R) -> Result<Bytes,
         bytes.push(CODEC_MESSAGE_PACK);
         write_message_pack(&mut bytes, reply)?;
     }
-    // Without spare capacity, `Bytes` takes the memory as it is. Replies are small and many.
-    Ok(bytes.into_boxed_slice().into())
+    // Sessions keep replies, and their limit counts only the lengths.
+    bytes.shrink_to_fit();
+    Ok(bytes)
 }
 
 /// Decodes what [`encode_reply`] returned.

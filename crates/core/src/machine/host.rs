@@ -19,7 +19,7 @@ use crate::mutants::mutant;
 use crate::run::{Cursor, EntryRef};
 use crate::situations::{Situation, sometimes};
 use crate::snapshots::{PieceReader, Received, SnapshotStore};
-use crate::storage::Baseline;
+use crate::storage::{Baseline, Reply};
 use crate::{CommandId, Generation, Index, LogTime, MachineId, NodeId, Opening, Run, RunHeader, RunKind, SessionId};
 
 /// An application registers its state machines one by one. A machine that is missing after this time is not part of its
@@ -624,7 +624,7 @@ impl Host {
         let reply = self.change_machine(&cx, || {
             Ok((machine.apply(&cx, Command { codec: header.codec, bytes: entry.payload })?, machine.deadline(&cx)?))
         })?;
-        let outcome = is_own.then(|| CommandOutcome::Applied(reply.clone()));
+        let outcome = is_own.then(|| CommandOutcome::Applied(Reply::from_slice(&reply)));
         self.replicated.sessions.record(command, entry.acked_below, entry.index, reply);
         Ok(outcome)
     }

@@ -248,7 +248,6 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
 
     use super::*;
 
@@ -266,7 +265,7 @@ mod tests {
     }
 
     fn applied(index: u64, reply: &'static str) -> Known {
-        Known::Settled(Some(Index(index)), CommandOutcome::Applied(Bytes::from_static(reply.as_bytes())))
+        Known::Settled(Some(Index(index)), CommandOutcome::Applied(Reply::from_slice(reply.as_bytes())))
     }
 
     fn evicted(index: Option<u64>) -> Known {
@@ -293,7 +292,7 @@ mod tests {
         let mut sessions = opened();
         for (number, index) in [(5, 20), (3, 21), (4, 22)] {
             assert_eq!(sessions.look_up(command(number), 3), Known::New);
-            sessions.record(command(number), 3, Index(index), Bytes::from_static(b"r"));
+            sessions.record(command(number), 3, Index(index), Reply::from_slice(b"r"));
         }
         assert_eq!(sessions.look_up(command(3), 3), applied(21, "r"));
         assert_eq!(sessions.look_up(command(2), 3), evicted(None), "its owner no longer awaits it");
@@ -308,10 +307,10 @@ mod tests {
     #[test]
     fn the_window_moves_over_what_it_leaves_behind() {
         let mut sessions = opened();
-        sessions.record(command(0), 0, Index(20), Bytes::from_static(b"a"));
-        sessions.record(command(WINDOW_NUMBERS - 1), 0, Index(21), Bytes::from_static(b"b"));
+        sessions.record(command(0), 0, Index(20), Reply::from_slice(b"a"));
+        sessions.record(command(WINDOW_NUMBERS - 1), 0, Index(21), Reply::from_slice(b"b"));
         assert_eq!(sessions.look_up(command(0), 0), applied(20, "a"));
-        sessions.record(command(WINDOW_NUMBERS), 0, Index(22), Bytes::from_static(b"c"));
+        sessions.record(command(WINDOW_NUMBERS), 0, Index(22), Reply::from_slice(b"c"));
         assert_eq!(sessions.look_up(command(0), 0), evicted(None));
         assert_eq!(sessions.look_up(command(1), 0), Known::New);
     }
@@ -319,16 +318,16 @@ mod tests {
     #[test]
     fn beyond_the_byte_bound_the_lowest_replies_go_but_not_their_marks() {
         let mut sessions = opened();
-        let big = Bytes::from(vec![7; REPLIES_BYTES_MAX / 2]);
+        let big = Reply::from(vec![7; REPLIES_BYTES_MAX / 2]);
         for number in [2, 1] {
             sessions.record(command(number), 1, Index(20 + number), big.clone());
         }
         assert!(matches!(sessions.look_up(command(1), 1), Known::Settled(Some(Index(21)), CommandOutcome::Applied(_))));
-        sessions.record(command(3), 1, Index(23), Bytes::from_static(b"x"));
+        sessions.record(command(3), 1, Index(23), Reply::from_slice(b"x"));
         assert_eq!(sessions.look_up(command(1), 1), evicted(Some(21)));
         assert!(matches!(sessions.look_up(command(2), 1), Known::Settled(_, CommandOutcome::Applied(_))));
         // A reply that exceeds the limit by itself is not kept at all.
-        sessions.record(command(4), 1, Index(24), Bytes::from(vec![7; REPLIES_BYTES_MAX + 1]));
+        sessions.record(command(4), 1, Index(24), Reply::from(vec![7; REPLIES_BYTES_MAX + 1]));
         assert_eq!(sessions.look_up(command(4), 1), evicted(Some(24)));
         assert_eq!(sessions.look_up(command(5), 1), Known::New);
     }

@@ -244,7 +244,11 @@ fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(M
         replies: session
             .replies
             .iter()
-            .map(|(number, (index, reply))| ReplyRecord { number: *number, index: index.0, reply: reply.clone() })
+            .map(|(number, (index, reply))| ReplyRecord {
+                number: *number,
+                index: index.0,
+                reply: Bytes::copy_from_slice(reply),
+            })
             .collect(),
         settled: session
             .settled
@@ -315,7 +319,7 @@ fn decode_session(record: SessionRecord) -> Result<Session, MachineError> {
     let end = record.acked_below.saturating_add(WINDOW_NUMBERS);
     let in_window = |number: u64| (record.acked_below..end).contains(&number);
     for ReplyRecord { number, index, reply } in record.replies {
-        if !in_window(number) || replies.insert(number, (Index(index), reply)).is_some() {
+        if !in_window(number) || replies.insert(number, (Index(index), reply[..].into())).is_some() {
             return Err(MachineError::Malformed("a reply outside its session's window, or twice"));
         }
     }

@@ -14,6 +14,7 @@ use super::dialect::Dialect;
 use super::snapshot::EncodedState;
 use super::state_machine::{ApplyContext, StateMachine};
 use crate::LogTime;
+use crate::storage::Reply;
 
 /// A command as it is in the log.
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +72,7 @@ pub trait Machine: Send + Sync {
     /// Applies one command and returns the encoded reply. After an error, only `restore` may follow.
     ///
     /// Panics if the user's code does. The host catches the panic, and the state cannot be read any more.
-    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Bytes, MachineError>;
+    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError>;
 
     /// When [`Machine::on_deadline`] is due.
     fn deadline(&self, _cx: &ApplyContext) -> Result<Option<LogTime>, MachineError> {
@@ -177,7 +178,7 @@ impl<S: StateMachine> Machine for Typed<S> {
         Dialect { codecs, ..Dialect::of::<S::Command>(S::VERSION) }
     }
 
-    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Bytes, MachineError> {
+    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
         Self::check_version(cx)?;
         let decoded = self.decode(command)?;
         let mut state = self.state.write().map_err(|_| half_changed())?;

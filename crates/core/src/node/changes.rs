@@ -66,8 +66,9 @@ impl Wish {
 }
 
 impl Changes {
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.next_look
+    /// A leader without wishes looks when it is awake anyway, at the latest for a heartbeat.
+    pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
+        self.next_look.filter(|at| *at <= now || !self.wishes.is_empty())
     }
 
     /// Whether this node must not stop yet.

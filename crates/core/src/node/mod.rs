@@ -41,6 +41,7 @@ pub mod message;
 pub mod messages;
 #[expect(clippy::module_inception, reason = "the node itself, named as the chapter is")]
 mod node;
+mod numbered;
 mod options;
 mod proposals;
 mod reads;

@@ -418,7 +418,7 @@ impl Node {
             self.next_demand,
             self.next_ask(),
             self.next_tick(),
-            self.changes.poll_timeout(),
+            self.changes.poll_timeout(self.now),
             self.next_tenure_change(),
             self.locks.holder.poll_timeout(),
             self.stopping.map(|stopping| stopping.deadline(self.now)),

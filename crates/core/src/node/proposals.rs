@@ -9,13 +9,14 @@
 //! before that entry. So if the command still has no outcome, its earlier copies can never be committed. The log
 //! therefore holds each command once, even if a disk or a state machine is slow.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::io::{Outcome, Refused, RequestId, Submit};
 use super::message::ForwardOutcome;
+use super::numbered::Numbered;
 use super::unanswered::{Forwarded, Unanswered};
 use crate::machine::CommandOutcome;
 use crate::mutants::mutant;
@@ -96,16 +97,18 @@ pub(super) struct Proposals {
     options: ProposalOptions,
     group: GroupId,
     session: Option<SessionId>,
-    next_number: u64,
+
     /// Commands that wait for a session. They have no numbers yet.
     unnumbered: VecDeque<Pending>,
-    pending: BTreeMap<u64, Pending>,
+    pending: Numbered<Pending>,
     pending_bytes: usize,
     /// The part of `pending_bytes` for commands without a waiting request.
     kept_bytes: usize,
     /// The commands with an unknown outcome, oldest first: when to forget each one, and its number.
     kept: VecDeque<(Instant, u64)>,
-    /// Commands for new forwards: never sent, refused, or sent in a term that is over.
+    /// No command from this number on was sent yet.
+    fresh: u64,
+    /// Earlier commands that need a new forward: they were refused, or sent in a term that is over.
     unsent: BTreeSet<u64>,
     forwards: Unanswered,
     /// The term of the last entry that this node has applied.
@@ -123,12 +126,13 @@ impl Proposals {
             options,
             group,
             session: None,
-            next_number: 1,
+
             unnumbered: VecDeque::new(),
-            pending: BTreeMap::new(),
+            pending: Numbered::new(1),
             pending_bytes: 0,
             kept_bytes: 0,
             kept: VecDeque::new(),
+            fresh: 1,
             unsent: BTreeSet::new(),
             forwards: Unanswered::new(first_forward),
             settled: Term(0),
@@ -147,7 +151,7 @@ impl Proposals {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.unnumbered.is_empty() && self.pending.values().all(|pending| pending.request.is_none())
+        self.unnumbered.is_empty() && self.pending.iter().all(|(_, pending)| pending.request.is_none())
     }
 
     pub(super) fn refuse(&mut self, request: RequestId, refused: Refused) {
@@ -162,7 +166,7 @@ impl Proposals {
             return;
         }
         self.make_room(bytes);
-        let numbers = self.next_number - self.acked_below() + self.unnumbered.len() as u64;
+        let numbers = self.pending.next() - self.pending.lowest() + self.unnumbered.len() as u64;
         if self.pending_bytes + bytes > self.options.pending_bytes_max || numbers >= WINDOW as u64 {
             self.answer(request, Outcome::NotCommitted(Refused::Overloaded));
             return;
@@ -184,11 +188,11 @@ impl Proposals {
 
     /// Gives up commands that no request waits for, so that they block neither the window nor the memory.
     fn make_room(&mut self, bytes: usize) {
-        while self.next_number - self.acked_below() >= WINDOW as u64 / 2
-            && let Some((&number, oldest)) = self.pending.first_key_value()
+        while self.pending.next() - self.pending.lowest() >= WINDOW as u64 / 2
+            && let Some(oldest) = self.pending.get(self.pending.lowest())
             && oldest.request.is_none()
         {
-            self.give_up(number);
+            self.give_up(self.pending.lowest());
         }
         let bytes_max = self.options.pending_bytes_max;
         let waited_for = self.pending_bytes - self.kept_bytes;
@@ -202,7 +206,7 @@ impl Proposals {
 
     pub(super) fn resubmit(&mut self, now: Instant, request: RequestId, id: CommandId) {
         let deadline = now + self.options.submit_deadline;
-        let pending = self.pending.get_mut(&id.number).filter(|_| self.session == Some(id.session));
+        let pending = self.pending.get_mut(id.number).filter(|_| self.session == Some(id.session));
         match pending {
             Some(pending) if pending.request.is_none() => {
                 pending.request = Some(request);
@@ -243,9 +247,9 @@ impl Proposals {
     /// The session is closed, and all its outcomes are known. A command without an outcome can never be applied in it,
     /// so the command moves to the next session.
     fn leave_session(&mut self) {
-        for number in self.pending.keys().copied().collect::<Vec<_>>() {
-            if self.pending.get(&number).is_some_and(Pending::is_awaited) {
-                let moved = self.pending.remove(&number);
+        for number in self.pending.lowest()..self.pending.next() {
+            if self.pending.get(number).is_some_and(Pending::is_awaited) {
+                let moved = self.pending.remove(number);
                 self.unnumbered.extend(moved.map(|p| Pending { sent: None, leader_deadline: p.deadline, ..p }));
             } else {
                 self.give_up(number);
@@ -260,7 +264,7 @@ impl Proposals {
     /// no longer learn the outcome.
     pub(super) fn lose_session(&mut self) {
         let sent = self.pending.iter().filter(|(_, pending)| pending.sent.is_some() && pending.done.is_none());
-        for number in sent.map(|(number, _)| *number).collect::<Vec<_>>() {
+        for number in sent.map(|(number, _)| number).collect::<Vec<_>>() {
             self.give_up(number);
         }
         self.leave_session();
@@ -271,14 +275,8 @@ impl Proposals {
             return;
         }
         while let Some(pending) = self.unnumbered.pop_front() {
-            self.unsent.insert(self.next_number);
-            self.pending.insert(self.next_number, pending);
-            self.next_number += 1;
+            self.pending.push(pending);
         }
-    }
-
-    fn acked_below(&self) -> u64 {
-        self.pending.first_key_value().map_or(self.next_number, |(number, _)| *number)
     }
 
     /// Returns the runs for the leader of `term`, each with the number of its forward. Lost forwards come first.
@@ -293,7 +291,7 @@ impl Proposals {
             }
             // The leader appends only one of the copies, so every copy must hold all commands without an outcome.
             let undone = self.pending.range(commands).filter(|(_, pending)| pending.done.is_none());
-            let numbers: Vec<u64> = undone.map(|(number, _)| *number).collect();
+            let numbers: Vec<u64> = undone.map(|(number, _)| number).collect();
             if let Some(run) = self.make_run(session, term, &numbers) {
                 sometimes(Situation::CommandSentAgain);
                 self.forwards.send_again(now, forward);
@@ -305,7 +303,7 @@ impl Proposals {
             let Some(run) = self.make_run(session, term, &numbers) else { break };
             let commands = numbers[0]..=numbers[numbers.len() - 1];
             let forward = self.forwards.send(now, term, commands, run.payload_bytes());
-            for number in &numbers {
+            for number in numbers {
                 if let Some(pending) = self.pending.get_mut(number) {
                     pending.sent = Some(Sent { term, forward });
                 }
@@ -323,9 +321,9 @@ impl Proposals {
     fn next_together(&mut self) -> Vec<u64> {
         let mut numbers: Vec<u64> = Vec::new();
         let mut bytes = 0;
-        while let Some(&number) = self.unsent.first() {
-            if let Some(pending) = self.pending.get(&number).filter(|pending| pending.is_awaited()) {
-                let before = numbers.last().and_then(|last| self.pending.get(last).filter(|_| last + 1 == number));
+        while let Some(number) = self.next_unsent() {
+            if let Some(pending) = self.pending.get(number).filter(|pending| pending.is_awaited()) {
+                let before = numbers.last().and_then(|last| self.pending.get(*last).filter(|_| last + 1 == number));
                 let joins = before.is_some_and(|before| {
                     (before.machine, before.codec, before.version) == (pending.machine, pending.codec, pending.version)
                         && bytes + pending.command.len() <= FORWARD_BYTES_MAX
@@ -336,14 +334,21 @@ impl Proposals {
                 bytes += pending.command.len();
                 numbers.push(number);
             }
-            self.unsent.pop_first();
+            if self.unsent.pop_first().is_none() {
+                self.fresh = number + 1;
+            }
         }
         numbers
     }
 
+    fn next_unsent(&self) -> Option<u64> {
+        let fresh = self.fresh.max(self.pending.lowest());
+        self.unsent.first().copied().or((fresh < self.pending.next()).then_some(fresh))
+    }
+
     /// The numbers must rise, and their commands must have the same machine, codec and version.
     fn make_run(&self, session: SessionId, term: Term, numbers: &[u64]) -> Option<Run> {
-        let first = self.pending.get(numbers.first()?)?;
+        let first = self.pending.get(*numbers.first()?)?;
         let header = RunHeader {
             machine: first.machine,
             codec: first.codec,
@@ -355,9 +360,10 @@ impl Proposals {
             session,
             first_number: numbers[0],
             count: numbers.len() as u32,
-            acked_below: self.acked_below(),
+            acked_below: self.pending.lowest(),
         });
-        let commands = numbers.iter().filter_map(|number| self.pending.get(number)).map(|pending| &pending.command[..]);
+        let commands =
+            numbers.iter().filter_map(|number| self.pending.get(*number)).map(|pending| &pending.command[..]);
         // This never fails, because the blocks count exactly these commands.
         Run::commands(header, blocks.collect(), commands).ok()
     }
@@ -380,8 +386,8 @@ impl Proposals {
         }
         self.paused_until = now + PAUSE;
         let hit = if mutant!(RefusalHitsAll) { 0..=u64::MAX } else { commands };
-        for number in self.pending.range(hit).map(|(number, _)| *number).collect::<Vec<_>>() {
-            let Some(pending) = self.pending.get_mut(&number).filter(|pending| pending.done.is_none()) else {
+        for number in self.pending.range(hit).map(|(number, _)| number).collect::<Vec<_>>() {
+            let Some(pending) = self.pending.get_mut(number).filter(|pending| pending.done.is_none()) else {
                 continue;
             };
             if pending.sent.is_none_or(|sent| sent.forward != forward && !mutant!(RefusalHitsAll)) {
@@ -412,15 +418,14 @@ impl Proposals {
         if !(numbers_anew || mutant!(ForwardNumberedAnew)) {
             return;
         }
-        for mut number in lost.into_iter().filter_map(|forward| self.forwards.forget(forward)).flat_map(|f| f.commands)
-        {
-            let Some(retried) = self.pending.remove(&number) else { continue };
-            if numbers_anew {
-                number = self.next_number;
-                self.next_number += 1;
+        for number in lost.into_iter().filter_map(|forward| self.forwards.forget(forward)).flat_map(|f| f.commands) {
+            let Some(retried) = self.pending.get_mut(number) else { continue };
+            retried.sent = None;
+            if numbers_anew && let Some(retried) = self.pending.remove(number) {
+                self.pending.push(retried);
+            } else {
+                self.unsent.insert(number);
             }
-            self.pending.insert(number, Pending { sent: None, ..retried });
-            self.unsent.insert(number);
         }
     }
 
@@ -431,12 +436,12 @@ impl Proposals {
             return;
         }
         self.settled = term;
-        for (number, pending) in &mut self.pending {
+        for (number, pending) in self.pending.iter_mut() {
             if pending.done.is_none() && pending.sent.is_some_and(|sent| sent.term < term) {
                 pending.sent = None;
                 // There is a leader, so from now on only the command's own deadline counts.
                 pending.leader_deadline = pending.deadline;
-                self.unsent.insert(*number);
+                self.unsent.insert(number);
             }
         }
         self.forwards.end_terms_before(term);
@@ -450,11 +455,9 @@ impl Proposals {
             // The replicas closed the session to make room for sessions of other nodes.
             return self.leave_session();
         }
-        let number = match self.pending.iter().find(|(_, pending)| pending.done.is_none()) {
-            Some((oldest, _)) if mutant!(OutcomesInOrder) => *oldest,
-            _ => id.number,
-        };
-        let Some(pending) = self.pending.get_mut(&number).filter(|pending| pending.done.is_none()) else {
+        let oldest = || self.pending.iter().find(|(_, pending)| pending.done.is_none()).map(|(number, _)| number);
+        let number = if mutant!(OutcomesInOrder) { oldest().unwrap_or(id.number) } else { id.number };
+        let Some(pending) = self.pending.get_mut(number).filter(|pending| pending.done.is_none()) else {
             return;
         };
         let before = pending.bytes();
@@ -470,10 +473,14 @@ impl Proposals {
         }
     }
 
+    /// Gives the outcome to the request that waits for it.
     fn finish(&mut self, number: u64) {
         let Some(id) = self.session.map(|session| CommandId { session, number }) else { return };
-        let outcome = match self.pending.get(&number).and_then(|pending| pending.done.clone()) {
-            Some((index, CommandOutcome::Applied(reply))) => Outcome::Committed { id, index, reply },
+        let outcome = match self.pending.get_mut(number).and_then(|pending| pending.done.take()) {
+            Some((index, CommandOutcome::Applied(reply))) => {
+                self.pending_bytes -= reply.len();
+                Outcome::Committed { id, index, reply }
+            }
             Some((_, CommandOutcome::Unreadable(nodes))) => Outcome::NotCommitted(Refused::Unreadable(nodes)),
             _ => Outcome::Unknown { id },
         };
@@ -482,7 +489,7 @@ impl Proposals {
 
     fn resolve(&mut self, number: u64, outcome: Outcome) {
         self.unsent.remove(&number);
-        if let Some(pending) = self.pending.remove(&number) {
+        if let Some(pending) = self.pending.remove(number) {
             self.pending_bytes -= pending.bytes();
             match pending.request {
                 Some(request) => self.answer(request, outcome),
@@ -492,7 +499,7 @@ impl Proposals {
     }
 
     fn forget(&mut self, number: u64) {
-        if self.pending.get(&number).is_some_and(|pending| pending.request.is_none()) {
+        if self.pending.get(number).is_some_and(|pending| pending.request.is_none()) {
             self.give_up(number);
         }
     }
@@ -529,7 +536,7 @@ impl Proposals {
             pending.request.is_some() && (pending.deadline <= now || has_waited)
         };
         let due: Vec<u64> =
-            self.pending.iter().filter(|(_, pending)| is_due(pending)).map(|(number, _)| *number).collect();
+            self.pending.iter().filter(|(_, pending)| is_due(pending)).map(|(number, _)| number).collect();
         for number in due {
             self.expire(now, number);
         }
@@ -545,7 +552,7 @@ impl Proposals {
     }
 
     fn expire(&mut self, now: Instant, number: u64) {
-        let (Some(session), Some(pending)) = (self.session, self.pending.get_mut(&number)) else { return };
+        let (Some(session), Some(pending)) = (self.session, self.pending.get_mut(number)) else { return };
         if pending.sent.is_none() || mutant!(TimeOutIsNotCommitted) {
             sometimes(Situation::NeverSent);
             self.resolve(number, Outcome::NotCommitted(Refused::NoLeader));
@@ -564,7 +571,8 @@ impl Proposals {
         let coarse = self.checked_at + Duration::from_millis(250);
         let first = self.unnumbered.front().map(|pending| pending.leader_deadline.min(pending.deadline));
         let next = first.map_or(coarse, |first| first.min(coarse)).max(self.checked_at + Duration::from_millis(20));
-        let resume = Some(self.paused_until).filter(|_| self.paused_until > self.checked_at && !self.unsent.is_empty());
+        let resume =
+            Some(self.paused_until).filter(|_| self.paused_until > self.checked_at && self.next_unsent().is_some());
         Some(resume.map_or(next, |resume| resume.min(next)))
     }
 
@@ -575,8 +583,8 @@ impl Proposals {
                 self.answer(request, Outcome::NotCommitted(reason.clone()));
             }
         }
-        for number in self.pending.keys().copied().collect::<Vec<_>>() {
-            if self.pending.get(&number).is_some_and(|pending| pending.sent.is_none()) {
+        for number in self.pending.lowest()..self.pending.next() {
+            if self.pending.get(number).is_some_and(|pending| pending.sent.is_none()) {
                 self.resolve(number, Outcome::NotCommitted(reason.clone()));
             } else {
                 self.give_up(number);
@@ -851,7 +859,7 @@ mod tests {
             let reply = Reply::from(vec![0; 100]);
             proposals.applied(id(number), Index(number), CommandOutcome::Applied(reply));
         }
-        let held: usize = proposals.pending.values().map(Pending::bytes).sum();
+        let held: usize = proposals.pending.iter().map(|(_, pending)| pending.bytes()).sum();
         assert!((900..=1_000).contains(&held), "{held} bytes of replies");
         proposals.handle_timeout(at(200_000));
         assert_eq!((proposals.pending_bytes, proposals.kept_bytes), (0, 0));

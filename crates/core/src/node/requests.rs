@@ -118,7 +118,7 @@ impl Node {
             self.count_drop("a forward that its sender may not make");
             return;
         }
-        let outcome = self.propose(forward.run);
+        let outcome = self.propose(forward.run.detached());
         if outcome != ForwardOutcome::Appended {
             sometimes(Situation::ForwardRefused);
         }

@@ -323,6 +323,8 @@ impl State {
             self.watermark.truncate(kept);
             self.queued = self.queued.iter().filter_map(|queued| queued.slice(queued.first(), kept)).collect();
         }
+        // Hash the run now, so that its copies need not.
+        run.chain_end();
         self.log.splice(run.clone())?;
         self.queued.push(run);
         Ok(())

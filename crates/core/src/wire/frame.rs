@@ -65,7 +65,8 @@ pub fn split(codec: Codec, head: &[u8], body: &[Bytes]) -> Vec<Bytes> {
         while !rest.is_empty() {
             let room = FRAME_BYTES_MAX - current.len();
             if room == 0 {
-                let full = std::mem::replace(&mut current, begin(codec, rest.len().min(PART_BYTES_MAX)));
+                let left = total - (frames.len() + 1) * PART_BYTES_MAX;
+                let full = std::mem::replace(&mut current, begin(codec, left.min(PART_BYTES_MAX)));
                 frames.push(finish(full, frames.is_empty(), false));
                 continue;
             }

@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
@@ -30,14 +30,8 @@ pub fn encode_peer_message(codec: Codec, message: &PeerMessage) -> Vec<Bytes> {
     let body: Vec<Bytes> =
         if let PeerMessage::SnapshotPiece { bytes, .. } | PeerMessage::Piece(Piece { bytes, .. }) = message {
             vec![bytes.clone()]
-        } else if runs.is_empty() {
-            Vec::new()
         } else {
-            let mut bytes = BytesMut::with_capacity(runs.iter().map(Run::encoded_len).sum());
-            for run in runs {
-                run.encode(&mut bytes);
-            }
-            vec![bytes.freeze()]
+            runs.iter().flat_map(Run::encoded_parts).collect()
         };
     split(codec, &encode_head(codec, &head), &body)
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use slimcluster_core::Index;
 use slimcluster_core::machine::{ApplyContext, Codec as _, MessagePack, StateMachine};
+use slimcluster_core::storage::Reply;
 
 use super::show;
 use crate::checkers::{Verdict, Violation};
@@ -53,7 +54,7 @@ pub(super) struct Record {
     pub(super) context: ApplyContext,
     /// The codec and the bytes. `None` for a deadline, which counts as a command that no client has sent.
     pub(super) command: Option<(u8, Bytes)>,
-    pub(super) reply: Bytes,
+    pub(super) reply: Reply,
     /// The state after the command, if it was kept.
     pub(super) state: Option<Bytes>,
     /// The first replica that applied the command.
@@ -139,7 +140,7 @@ impl Journal {
         by: Endpoint,
         cx: &ApplyContext,
         applied: Option<Applied<'_>>,
-        reply: &Bytes,
+        reply: &Reply,
         state: Option<Bytes>,
     ) {
         let operation = applied.map(|(operation, ..)| operation);
@@ -185,7 +186,7 @@ impl Journal {
         at: u64,
         number: u64,
         index: Index,
-        reply: &Bytes,
+        reply: &Reply,
     ) -> Verdict {
         let position = self.position((index, true));
         let Some(operation) = self.operation(number) else { return Err(unasked(number)) };
@@ -193,7 +194,7 @@ impl Journal {
             let detail = format!("operation {number} is said to be applied at {index}, where it is not");
             return Err(Violation::of("exactly once", detail));
         }
-        operation.ended = Some(Ended::Answered { at, answer: reply.clone() });
+        operation.ended = Some(Ended::Answered { at, answer: Bytes::copy_from_slice(reply) });
         if let Some(record) = position.map(|position| &self.records[position])
             && record.reply != *reply
         {
@@ -256,7 +257,7 @@ fn compare<S: StateMachine>(
     record: &Record,
     by: Endpoint,
     operation: Option<u64>,
-    reply: &Bytes,
+    reply: &Reply,
     state: Option<&[u8]>,
     position: usize,
 ) -> Verdict {

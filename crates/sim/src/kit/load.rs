@@ -197,12 +197,12 @@ impl<S: StateMachine> Watched<S> {
     }
 
     /// Applies a command, or lets a deadline pass.
-    fn attempt(&self, cx: &ApplyContext, applied: Option<Applied<'_>>) -> Result<Bytes, MachineError> {
+    fn attempt(&self, cx: &ApplyContext, applied: Option<Applied<'_>>) -> Result<Reply, MachineError> {
         let command = applied.map(|(.., bytes)| bytes);
         let at = || format!("{} at {} of the log", show::command::<S>(command), cx.index());
         let apply = || match applied {
             Some((_, codec, bytes)) => self.machine.apply(cx, Command { codec, bytes }),
-            None => self.machine.on_deadline(cx).map(|()| Bytes::new()),
+            None => self.machine.on_deadline(cx).map(|()| Reply::new()),
         };
         // Catch the panic only to add the command to the report. Then pass the panic on to the host, which halts apply.
         match catch_unwind(AssertUnwindSafe(apply)) {
@@ -223,7 +223,7 @@ impl<S: StateMachine> Watched<S> {
         }
     }
 
-    fn observe(&self, cx: &ApplyContext, applied: Option<Applied<'_>>, reply: &Bytes) -> Result<(), MachineError> {
+    fn observe(&self, cx: &ApplyContext, applied: Option<Applied<'_>>, reply: &Reply) -> Result<(), MachineError> {
         let state = match lock(&self.journal).wants_state((cx.index(), applied.is_some())) {
             true => Some(self.machine.snapshot().inspect_err(|error| self.note("apply goes on", error.to_string()))?),
             false => None,
@@ -250,7 +250,7 @@ impl<S: StateMachine> Machine for Watched<S> {
         S::INLINE
     }
 
-    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Bytes, MachineError> {
+    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
         let Some((bytes, number)) = command.bytes.split_last_chunk::<NUMBER_BYTES>() else {
             return Err(MachineError::Malformed("a command without the number of its operation"));
         };

@@ -6,17 +6,18 @@ use std::marker::PhantomData;
 use bytes::Bytes;
 use slimcluster_core::machine::{Command, Machine as _, MachineError, StateMachine, Typed};
 use slimcluster_core::random::Random;
+use slimcluster_core::storage::Reply;
 
 use super::journal::{Asked, Ended, Journal, Operation, Record, describe};
 use super::show;
 use crate::checkers::{Verdict, Violation};
 use crate::linearizability::{Failure, History, Model, OperationId, check};
 
-pub(super) fn apply<S: StateMachine>(machine: &Typed<S>, record: &Record) -> Result<Bytes, MachineError> {
+pub(super) fn apply<S: StateMachine>(machine: &Typed<S>, record: &Record) -> Result<Reply, MachineError> {
     let context = record.context.again();
     match &record.command {
         Some((codec, bytes)) => machine.apply(&context, Command { codec: *codec, bytes }),
-        None => machine.on_deadline(&context).map(|()| Bytes::new()),
+        None => machine.on_deadline(&context).map(|()| Reply::new()),
     }
 }
 
@@ -128,7 +129,7 @@ impl<S: StateMachine> Model for Sequential<'_, S> {
         let machine = Typed::<S>::new();
         machine.restore(Some(&state.0)).ok()?;
         let reply = apply(&machine, record).ok()?;
-        let is_right = !matches!(output, Some(Output::Reply(told)) if *told != reply);
+        let is_right = !matches!(output, Some(Output::Reply(told)) if **told != *reply);
         is_right.then(|| machine.snapshot().ok()).flatten().map(|state| State(state, PhantomData))
     }
 

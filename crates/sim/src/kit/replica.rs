@@ -9,6 +9,7 @@ use slimcluster_core::machine::{
     ApplyContext, Codec as _, Command, Dialect, EncodedState, Machine, MachineError, MessagePack, StateMachine, Typed,
     decode_reply, encode_reply,
 };
+use slimcluster_core::storage::Reply;
 
 /// A machine whose states and replies are those of `S`.
 pub(super) trait Replica<S>: Machine {
@@ -43,7 +44,7 @@ impl<Old: StateMachine, S: StateMachine> Machine for OldBuild<Old, S> {
         self.machine.inline()
     }
 
-    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Bytes, MachineError> {
+    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
         let reply = self.machine.apply(cx, command)?;
         let translated = decode_reply::<S::Reply>(&reply).and_then(|reply| encode_reply(command.codec, &reply));
         translated.map_err(|error| MachineError::Codec { what: "reply of the old build", done: "read", error })

@@ -12,6 +12,7 @@ use slimcluster_core::node::io::Refused;
 use slimcluster_core::random::Random;
 use slimcluster_core::snapshots::MemorySnapshots;
 use slimcluster_core::storage::Baseline;
+use slimcluster_core::storage::Reply;
 use slimcluster_core::{Block, Generation, Index, LogId, MachineId, NodeId, Run, RunHeader, RunKind, SessionId, Term};
 
 use super::journal::{Asked, Journal};
@@ -48,9 +49,9 @@ impl Machine for Keeper {
         true
     }
 
-    fn apply(&self, cx: &ApplyContext, _: Command<'_>) -> Result<Bytes, MachineError> {
+    fn apply(&self, cx: &ApplyContext, _: Command<'_>) -> Result<Reply, MachineError> {
         self.0.lock().unwrap().push(cx.again());
-        Ok(Bytes::new())
+        Ok(Reply::new())
     }
 
     fn write_state(&self, _: &mut dyn std::io::Write) -> Result<(), MachineError> {
@@ -90,7 +91,7 @@ fn bytes(value: u64) -> Bytes {
     MessagePack.encode(&value).unwrap()
 }
 
-fn reply(value: u64) -> Bytes {
+fn reply(value: u64) -> Reply {
     encode_reply(CODEC_MESSAGE_PACK, &value).unwrap()
 }
 

@@ -3,7 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use slimcluster_core::storage::Reply;
+
 use slimcluster_core::LogTime;
 use slimcluster_core::machine::{ApplyContext, Command, Dialect, EncodedState, Machine, MachineError, Typed};
 
@@ -21,7 +22,7 @@ impl<S: StateMachine> Traced<S> {
 }
 
 impl<S: StateMachine> Machine for Traced<S> {
-    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Bytes, MachineError> {
+    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
         let _span = tracing::debug_span!("apply", machine = self.name, command = %cx.command()).entered();
         self.machine.apply(cx, command)
     }
