@@ -2,13 +2,14 @@
 
 use std::fmt;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use slimcluster_core::machine::{self, Codec, Typed};
+use slimcluster_core::node::ProposalOptions;
 use slimcluster_core::node::io::{self, Outcome};
 use slimcluster_core::{CommandId, Index, MachineId};
 use tokio::sync::oneshot;
@@ -50,6 +51,7 @@ use crate::serialization::Serialization;
 pub struct Replicated<S: StateMachine> {
     cluster: Cluster,
     name: Arc<str>,
+    id: Arc<OnceLock<MachineId>>,
     machine: Typed<S>,
     codec: Option<Arc<dyn Codec<S::Command>>>,
 }
@@ -61,7 +63,7 @@ impl<S: StateMachine> Replicated<S> {
         machine: Typed<S>,
         codec: Option<Arc<dyn Codec<S::Command>>>,
     ) -> Self {
-        Replicated { cluster, name: name.into(), machine, codec }
+        Replicated { cluster, name: name.into(), id: Arc::default(), machine, codec }
     }
 
     /// The name that was passed to [`Cluster::replicate`].
@@ -92,11 +94,22 @@ impl<S: StateMachine> Replicated<S> {
             return Err(Refused::Codec(reason).into());
         }
         let (codec, command) = encode(self.codec.as_deref(), shared.serialization, &command)?;
-        let deadline = Instant::now() + shared.request_timeout;
-        let machine = self.machine_id(shared, deadline).await.map_err(|refused| Refused::new(refused, shared))?;
+        // The inbox copies the command under its lock, which must not take long.
+        let (bytes, bytes_max) = (command.len(), ProposalOptions::default().command_bytes_max);
+        if bytes > bytes_max {
+            return Err(Refused::new(io::Refused::TooLarge { bytes, bytes_max }, shared).into());
+        }
+        let machine = match self.id.get() {
+            Some(id) => *id,
+            // The box keeps this rare wait out of every caller's future.
+            None => Box::pin(self.machine_id(shared, Instant::now() + shared.request_timeout))
+                .await
+                .map_err(|refused| Refused::new(refused, shared))?,
+        };
         let (answer, outcome) = oneshot::channel();
-        let request = Request::Submit { machine, codec, version, command, answer };
-        shared.inbox.push(request).map_err(|refusal| Refused::new(refusal.into(), shared))?;
+        let request = Request::Submit { machine, codec, version, bytes, answer };
+        shared.inbox.push_with(request, &command).map_err(|refusal| Refused::new(refusal.into(), shared))?;
+        drop(command);
         self.outcome(span, outcome).await
     }
 
@@ -136,7 +149,7 @@ impl<S: StateMachine> Replicated<S> {
     /// assigns the id once the cluster has formed.
     pub(crate) async fn machine_id(&self, shared: &Shared, deadline: Instant) -> Result<MachineId, io::Refused> {
         if let Some(id) = shared.machines.borrow().get(&*self.name) {
-            return Ok(*id);
+            return Ok(*self.id.get_or_init(|| *id));
         }
         // If this node cannot serve requests, this finds out at once.
         read_index(shared, false, deadline).await?;
@@ -269,6 +282,7 @@ impl<S: StateMachine> Clone for Replicated<S> {
         Replicated {
             cluster: self.cluster.clone(),
             name: Arc::clone(&self.name),
+            id: Arc::clone(&self.id),
             machine: self.machine.clone(),
             codec: self.codec.clone(),
         }

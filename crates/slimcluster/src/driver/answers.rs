@@ -1,6 +1,6 @@
 //! The application's pending requests, each with the channel for its answer.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use slimcluster_core::Index;
@@ -20,7 +20,7 @@ pub(super) struct Answers {
 /// The pending requests of one kind.
 pub(super) struct Pending<T> {
     last: u64,
-    waiting: HashMap<RequestId, oneshot::Sender<T>>,
+    waiting: BTreeMap<RequestId, oneshot::Sender<T>>,
 }
 
 impl<T> Pending<T> {
@@ -40,6 +40,6 @@ impl<T> Pending<T> {
 
 impl<T> Default for Pending<T> {
     fn default() -> Self {
-        Pending { last: 0, waiting: HashMap::new() }
+        Pending { last: 0, waiting: BTreeMap::new() }
     }
 }

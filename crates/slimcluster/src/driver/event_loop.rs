@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use rustix::time::{ClockId, clock_gettime};
 use slimcluster_core::coordination::Fence;
 use slimcluster_core::node::io::{Input, LinkId, Output, Submit, Tenure};
@@ -16,7 +17,6 @@ use slimcluster_core::write_queue::Job;
 use slimcluster_core::{Instant, WallTime};
 use slimcluster_wal::backup::Head;
 use tokio::task::spawn_local;
-use tokio::time::sleep_until;
 
 use super::answers::Answers;
 use super::apply_thread::{self, ApplyThread};
@@ -29,6 +29,7 @@ use super::publish::Publisher;
 use super::read_thread::ReadThread;
 use super::resolve::Sources;
 use super::shared::Shared;
+use super::sleeper::Sleeper;
 use super::wal_thread::WalThread;
 use crate::discovery::Discover;
 use crate::hold::Hold;
@@ -128,7 +129,7 @@ impl Clock {
         Instant::from_micros(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX))
     }
 
-    fn at(self, instant: Instant) -> tokio::time::Instant {
+    pub(super) fn at(self, instant: Instant) -> tokio::time::Instant {
         // Wait at most one year, because a later deadline could exceed the range of the clock.
         let never = Duration::from_secs(86_400 * 365);
         tokio::time::Instant::now() + instant.since(self.now()).min(never)
@@ -215,10 +216,8 @@ impl EventLoop {
         let mut publisher = Publisher::new(Arc::clone(&self.shared));
         let mut answers = Answers::default();
         let mut stop_by = None;
+        let mut sleeper = Sleeper::new(self.clock);
         let end = loop {
-            // Let the socket tasks run first. Otherwise an application with many requests would keep them from running,
-            // and the election timeout could expire while the leader's heartbeat is still unread in a socket.
-            tokio::task::yield_now().await;
             match self.turn(&mut publisher, &mut answers, &mut stop_by) {
                 Turn::Wait => {}
                 end => break end,
@@ -228,14 +227,7 @@ impl EventLoop {
                 break Turn::Stopped;
             }
             let deadline = self.node.poll_timeout().into_iter().chain(stop_by).min();
-            match deadline {
-                Some(deadline) => tokio::select! {
-                    biased;
-                    () = self.shared.inbox.woken() => {}
-                    () = sleep_until(self.clock.at(deadline)) => {}
-                },
-                None => self.shared.inbox.woken().await,
-            }
+            sleeper.wait(&self.shared.inbox, deadline).await;
         };
         let held = self.end(end).await;
         publisher.stopped("the node was shut down", held);
@@ -253,6 +245,7 @@ impl EventLoop {
         for report in waiting.reports {
             self.node.handle(report);
         }
+        let mut commands = &waiting.commands[..];
         for request in waiting.requests {
             match request {
                 Request::Abort => return Turn::Aborted,
@@ -261,7 +254,7 @@ impl EventLoop {
                     self.shared.stopping.store(true, Ordering::Relaxed);
                     self.node.handle(Input::Shutdown);
                 }
-                request => self.requested(request, answers),
+                request => self.requested(request, &mut commands, answers),
             }
         }
         self.node.end_turn();
@@ -309,10 +302,11 @@ impl EventLoop {
         }
     }
 
-    fn requested(&mut self, request: Request, answers: &mut Answers) {
+    fn requested(&mut self, request: Request, commands: &mut &[u8], answers: &mut Answers) {
         match request {
-            Request::Submit { machine, codec, version, command, answer } => {
-                let request = answers.submits.add(answer);
+            Request::Submit { machine, codec, version, bytes, answer } => {
+                let (request, command) = (answers.submits.add(answer), Bytes::copy_from_slice(&commands[..bytes]));
+                *commands = &commands[bytes..];
                 self.node.handle(Input::Submit(Submit { request, machine, codec, version, command }));
             }
             Request::Resubmit { id, answer } => {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use slimcluster_core::node::io::{self, Change, Input, Meta, Outcome};
 use slimcluster_core::node::messages::{self, Unanswered};
 use slimcluster_core::{CommandId, Index, MachineId, NodeId};
 use slimcluster_wal::backup::Head;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 use super::locks::NoLock;
 use crate::hold::Hold;
@@ -22,55 +23,30 @@ pub(crate) enum Request {
         machine: MachineId,
         codec: u8,
         version: u32,
-        command: Bytes,
+        /// The length of the command, whose bytes are in [`Waiting::commands`].
+        bytes: usize,
         answer: oneshot::Sender<Outcome>,
     },
     /// Ask for the outcome of an earlier command.
-    Resubmit {
-        id: CommandId,
-        answer: oneshot::Sender<Outcome>,
-    },
+    Resubmit { id: CommandId, answer: oneshot::Sender<Outcome> },
     /// Ask for the log index that a linearizable read must wait for.
-    Read {
-        by_lease: bool,
-        answer: oneshot::Sender<Result<Index, io::Refused>>,
-    },
+    Read { by_lease: bool, answer: oneshot::Sender<Result<Index, io::Refused>> },
     /// Ask what became of a command of any node.
-    Fate {
-        id: CommandId,
-        answer: oneshot::Sender<Fate>,
-    },
+    Fate { id: CommandId, answer: oneshot::Sender<Fate> },
     /// Change the configuration.
-    Change {
-        change: Change,
-        answer: oneshot::Sender<Result<(), io::Unchanged>>,
-    },
+    Change { change: Change, answer: oneshot::Sender<Result<(), io::Unchanged>> },
     /// Give the leadership to another node.
-    HandOver {
-        answer: oneshot::Sender<Result<(), io::Unchanged>>,
-    },
+    HandOver { answer: oneshot::Sender<Result<(), io::Unchanged>> },
     /// Save the state now.
     TakeSnapshot,
     /// Ask for the newest snapshot. There is no answer without one.
-    Backup {
-        answer: oneshot::Sender<(Head, Arc<dyn SnapshotStore>)>,
-    },
+    Backup { answer: oneshot::Sender<(Head, Arc<dyn SnapshotStore>)> },
     /// Attach a state machine.
-    Register {
-        name: String,
-        machine: Box<dyn Machine>,
-    },
+    Register { name: String, machine: Box<dyn Machine> },
     /// Take a place in the queue of a lock.
-    Acquire {
-        place: u64,
-        wish: Wish,
-        answer: oneshot::Sender<Result<Hold, NoLock>>,
-    },
+    Acquire { place: u64, wish: Wish, answer: oneshot::Sender<Result<Hold, NoLock>> },
     /// Give up a place.
-    Release {
-        place: u64,
-        answer: Option<oneshot::Sender<Result<(), io::Refused>>>,
-    },
+    Release { place: u64, answer: Option<oneshot::Sender<Result<(), io::Refused>>> },
     /// The application has a task for the leader.
     LeaderTasks,
     /// All tasks have ended on this leader, which is stopping.
@@ -90,9 +66,7 @@ pub(crate) enum Request {
         answer: oneshot::Sender<Result<Bytes, Unanswered>>,
     },
     /// Leave the cluster permanently, then stop.
-    Leave {
-        answer: oneshot::Sender<Result<(), io::Unchanged>>,
-    },
+    Leave { answer: oneshot::Sender<Result<(), io::Unchanged>> },
     /// Stop cleanly, and tell the other nodes.
     Shutdown,
     /// Stop without telling the other nodes, as in a crash.
@@ -102,7 +76,7 @@ pub(crate) enum Request {
 impl Request {
     fn bytes(&self) -> usize {
         match self {
-            Request::Submit { command, .. } => command.len(),
+            Request::Submit { bytes, .. } => *bytes,
             Request::Message(messages::Input::Broadcast { bytes, .. } | messages::Input::Send { bytes, .. })
             | Request::Ask { bytes, .. } => bytes.len(),
             _ => 0,
@@ -156,6 +130,8 @@ impl From<Refusal> for io::Refused {
 pub(super) struct Waiting {
     pub reports: Vec<Input>,
     pub requests: Vec<Request>,
+    /// The commands of the requests, one after the other. So each thread frees the memory that it has allocated.
+    pub commands: Vec<u8>,
 }
 
 #[derive(Default)]
@@ -164,13 +140,29 @@ struct Queue {
     bounded: usize,
     bytes: usize,
     closed: bool,
+    /// Something has arrived that is not in this queue.
+    is_woken: bool,
+    /// The loop, while it waits.
+    waker: Option<Waker>,
+}
+
+impl Queue {
+    fn has_work(&self) -> bool {
+        self.is_woken || !self.waiting.requests.is_empty() || !self.waiting.reports.is_empty()
+    }
+}
+
+/// Wakes the loop without the lock, because the loop needs it next.
+fn wake(mut queue: MutexGuard<'_, Queue>) {
+    let waker = queue.waker.take();
+    drop(queue);
+    waker.into_iter().for_each(Waker::wake);
 }
 
 /// Any thread can push. The event loop takes everything at once, so many requests wake a busy loop only once.
 #[derive(Default)]
 pub(crate) struct Inbox {
     queue: Mutex<Queue>,
-    wake: Notify,
 }
 
 // The event loop empties the queue every few milliseconds. If this much is waiting, the node is stalled, and a refusal
@@ -180,6 +172,11 @@ const REQUEST_BYTES_MAX: usize = 64 << 20;
 
 impl Inbox {
     pub(crate) fn push(&self, request: Request) -> Result<(), Refusal> {
+        self.push_with(request, &[])
+    }
+
+    /// Queues a [`Request::Submit`] and its command.
+    pub(crate) fn push_with(&self, request: Request, command: &[u8]) -> Result<(), Refusal> {
         let mut queue = self.lock();
         if queue.closed {
             return Err(Refusal::Stopped);
@@ -195,8 +192,8 @@ impl Inbox {
             queue.bytes += bytes;
         }
         queue.waiting.requests.push(request);
-        drop(queue);
-        self.wake.notify_one();
+        queue.waiting.commands.extend_from_slice(command);
+        wake(queue);
         Ok(())
     }
 
@@ -208,24 +205,38 @@ impl Inbox {
             return;
         }
         queue.waiting.reports.push(input);
-        drop(queue);
-        self.wake.notify_one();
+        wake(queue);
     }
 
     pub(super) fn take(&self) -> Waiting {
         let mut queue = self.lock();
-        (queue.bounded, queue.bytes) = (0, 0);
+        (queue.bounded, queue.bytes, queue.is_woken) = (0, 0, false);
         std::mem::take(&mut queue.waiting)
     }
 
     /// Wakes the loop for something that is not in this queue.
     pub(super) fn wake(&self) {
-        self.wake.notify_one();
+        let mut queue = self.lock();
+        queue.is_woken = true;
+        wake(queue);
     }
 
-    /// Waits for the next wake-up. Returns at once if the loop was woken since the last wait.
-    pub(super) async fn woken(&self) {
-        self.wake.notified().await;
+    /// Ready if the loop has work.
+    pub(super) fn poll_work(&self, cx: &Context<'_>) -> Poll<()> {
+        let mut queue = self.lock();
+        if queue.has_work() {
+            return Poll::Ready(());
+        }
+        queue.waker = Some(cx.waker().clone());
+        Poll::Pending
+    }
+
+    pub(super) fn forget_waker(&self) {
+        self.lock().waker = None;
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        self.lock().has_work()
     }
 
     /// Refuses all waiting and all future requests.
@@ -245,6 +256,14 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::driver::{Clock, sleeper::Sleeper};
+
+    #[tokio::test]
+    async fn a_loop_that_its_timer_has_woken_leaves_no_waker() {
+        let (inbox, clock) = (Inbox::default(), Clock::start());
+        Sleeper::new(clock).wait(&inbox, Some(clock.now() + Duration::from_millis(5))).await;
+        assert!(inbox.lock().waker.is_none());
+    }
 
     #[test]
     fn a_full_queue_refuses_at_once_and_a_closed_one_answers_what_waits() {
@@ -258,8 +277,8 @@ mod tests {
         assert_eq!(inbox.take().requests.len(), REQUESTS_MAX + 1);
 
         let (answer, mut outcome) = oneshot::channel();
-        let command = Bytes::from(vec![0; REQUEST_BYTES_MAX]);
-        assert!(inbox.push(Request::Submit { machine: MachineId(1), codec: 1, version: 1, command, answer }).is_ok());
+        let bytes = REQUEST_BYTES_MAX;
+        assert!(inbox.push(Request::Submit { machine: MachineId(1), codec: 1, version: 1, bytes, answer }).is_ok());
         inbox.close();
         assert_eq!(outcome.try_recv(), Ok(Outcome::NotCommitted(io::Refused::ShuttingDown)));
         assert_eq!(inbox.push(Request::Shutdown), Err(Refusal::Stopped));

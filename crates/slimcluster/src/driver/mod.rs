@@ -15,7 +15,7 @@
 //!
 //! * `start` creates the thread and the node. If a step fails, nothing is left behind.
 //! * `inbox` is the only queue from other threads into the loop; `shared` is what these threads see of the node.
-//! * `event_loop` runs the turns.
+//! * `event_loop` runs the turns; `sleeper` waits between them.
 //! * `gate` seals and opens everything that passes the node port.
 //! * `links` are the streams to peers; `datagrams` receives datagrams; `resolve` asks the discovery sources.
 //! * `wal_thread` writes and syncs the log, `read_thread` reads it back, `apply_thread` applies its commands.
@@ -36,6 +36,7 @@ mod publish;
 mod read_thread;
 mod resolve;
 mod shared;
+mod sleeper;
 mod start;
 mod topics;
 mod traced;

@@ -1,0 +1,129 @@
+//! How the event loop waits between two turns. This module knows nothing about the work that it waits for.
+//!
+//! A sleeping core needs longer to wake than the loop needs for a turn. So while work arrives without pauses, the loop
+//! looks for it again and again (it spins). Between two looks, it offers its core to other threads.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::time::Duration;
+
+use slimcluster_core::Instant;
+use tokio::time::{Sleep, sleep};
+
+use super::event_loop::Clock;
+use super::inbox::Inbox;
+
+pub(super) struct Sleeper {
+    clock: Clock,
+    timer: Pin<Box<Sleep>>,
+    /// Setting the timer may take a system call, and the deadline seldom changes.
+    set_to: Option<Instant>,
+    pace: Pace,
+    /// A container with a quota of less than two cores needs them for its work.
+    has_cores: bool,
+}
+
+impl Sleeper {
+    pub fn new(clock: Clock) -> Self {
+        let has_cores = std::thread::available_parallelism().is_ok_and(|cores| cores.get() >= 2);
+        Sleeper { clock, has_cores, timer: Box::pin(sleep(Duration::ZERO)), set_to: None, pace: Pace::default() }
+    }
+
+    /// Waits for work or for the deadline. The socket tasks run meanwhile, even if there is work already.
+    pub async fn wait(&mut self, inbox: &Inbox, deadline: Option<Instant>) {
+        tokio::task::yield_now().await;
+        if inbox.has_work() {
+            return;
+        }
+        let began = self.clock.now();
+        if !self.spin(inbox, began + SPIN_MAX).await {
+            self.sleep(inbox, deadline).await;
+        }
+        let now = self.clock.now();
+        self.pace.on_waited(now.since(began));
+        if deadline.is_some_and(|deadline| deadline <= now) {
+            // The election timeout must not expire while the leader's heartbeat is still unread in a socket.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Returns whether work has arrived.
+    async fn spin(&mut self, inbox: &Inbox, until: Instant) -> bool {
+        let mut now = self.clock.now();
+        while self.has_cores && now < until && self.pace.allows_spinning(now) {
+            std::thread::yield_now();
+            tokio::task::yield_now().await;
+            let offered = std::mem::replace(&mut now, self.clock.now());
+            self.pace.on_core_returned(now, now.since(offered));
+            if inbox.has_work() {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn sleep(&mut self, inbox: &Inbox, deadline: Option<Instant>) {
+        if let Some(deadline) = deadline
+            && (self.set_to.replace(deadline) != Some(deadline) || self.timer.is_elapsed())
+        {
+            self.timer.as_mut().reset(self.clock.at(deadline));
+        }
+        tokio::select! {
+            biased;
+            () = poll_fn(|cx| inbox.poll_work(cx)) => {}
+            () = &mut self.timer, if deadline.is_some() => {}
+        }
+        // A later wake-up would end a `yield_now` before the sockets are read.
+        inbox.forget_waker();
+    }
+}
+
+/// Decides whether spinning is useful.
+#[derive(Default)]
+struct Pace {
+    /// One bit for each of the last 32 waits. It is set if the wait was short.
+    short_waits: u32,
+    crowded_until: Instant,
+}
+
+impl Pace {
+    fn allows_spinning(&self, now: Instant) -> bool {
+        self.short_waits.count_zeros() <= LONG_WAITS_MAX && now >= self.crowded_until
+    }
+
+    fn on_waited(&mut self, time: Duration) {
+        self.short_waits = self.short_waits << 1 | u32::from(time < SPIN_MAX);
+    }
+
+    /// A busy thread keeps an offered core for milliseconds, but a thread that wakes would get it at once. So the loop
+    /// sleeps on a crowded machine, and loses at most 5 % of its time by trying again.
+    fn on_core_returned(&mut self, now: Instant, away: Duration) {
+        if away > AWAY_MAX {
+            self.crowded_until = now + (20 * away).min(Duration::from_secs(2));
+        }
+    }
+}
+
+/// Enough for the sync of a fast disk, or for a round trip in a data centre.
+const SPIN_MAX: Duration = Duration::from_micros(500);
+const LONG_WAITS_MAX: u32 = 3;
+const AWAY_MAX: Duration = Duration::from_millis(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_loop_spins_only_for_work_without_pauses_and_on_a_free_core() {
+        let (mut pace, now, millis) = (Pace::default(), Instant::ZERO, Duration::from_millis);
+        // A leader gets the answers to each heartbeat from four followers.
+        for wait in [50, 0, 0, 0, 0].repeat(20) {
+            pace.on_waited(millis(wait));
+            assert!(!pace.allows_spinning(now));
+        }
+        (0..32).for_each(|_| pace.on_waited(millis(0)));
+        assert!(pace.allows_spinning(now));
+        pace.on_core_returned(now, millis(3));
+        assert!(!pace.allows_spinning(now + millis(59)) && pace.allows_spinning(now + millis(60)));
+    }
+}
