@@ -13,9 +13,8 @@
 //! data
 //! ```
 
-use std::time::Duration;
-
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -66,7 +66,7 @@ impl Wish {
 }
 
 impl Changes {
-    /// A leader without wishes looks when it is awake anyway, at the latest for a heartbeat.
+    /// Without wishes, a leader needs no timer for its configuration. It checks it when it wakes for a heartbeat.
     pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
         self.next_look.filter(|at| *at <= now || !self.wishes.is_empty())
     }

@@ -29,10 +29,9 @@ impl<T> Numbered<T> {
         self.slots.is_empty()
     }
 
-    /// Returns the number of the value.
-    pub(super) fn push(&mut self, value: T) -> u64 {
+    /// The value gets the next number.
+    pub(super) fn push(&mut self, value: T) {
         self.slots.push_back(Some(value));
-        self.next() - 1
     }
 
     pub(super) fn get(&self, number: u64) -> Option<&T> {

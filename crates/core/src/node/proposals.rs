@@ -97,7 +97,6 @@ pub(super) struct Proposals {
     options: ProposalOptions,
     group: GroupId,
     session: Option<SessionId>,
-
     /// Commands that wait for a session. They have no numbers yet.
     unnumbered: VecDeque<Pending>,
     pending: Numbered<Pending>,
@@ -126,7 +125,6 @@ impl Proposals {
             options,
             group,
             session: None,
-
             unnumbered: VecDeque::new(),
             pending: Numbered::new(1),
             pending_bytes: 0,

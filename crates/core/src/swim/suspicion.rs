@@ -51,7 +51,6 @@ impl Swim {
     pub(super) fn on_suspicion_timeout(&mut self, id: NodeId) {
         let Some(entry) = self.table.get(id) else { return };
         let time = self.options.suspicion_time();
-
         let end = self.suspicion_aged(entry, time + self.self_doubt(entry));
         let last = entry.since + time + self.isolation_max();
         let soon = self.now + self.options.probe_interval;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use slimcluster_core::situations::Situation;
 use slimcluster_sim::membership::{self, Row};
+use slimcluster_sim::swarm::Profile;
 use slimcluster_sim::{Failure, RunOptions, Totals, run_each};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -73,8 +74,8 @@ pub(super) fn seeds(arguments: &Arguments) -> Result<bool, String> {
     if !unreached.is_empty() {
         say!("not reached: {}", unreached.join("; "));
     }
-    // A single profile need not have the load of the mixture. For example, gossip worlds have no log.
-    let complaints = if totals.seeds >= MANY && options.profile.is_none() { too_light(&totals) } else { Vec::new() };
+    let has_log = options.profile != Some(Profile::Gossip);
+    let complaints = if totals.seeds >= MANY && has_log { too_light(&totals) } else { Vec::new() };
     complaints.iter().for_each(|complaint| say!("{complaint}"));
     Ok(failures.is_empty() && complaints.is_empty())
 }
@@ -95,8 +96,7 @@ pub(super) fn soak(arguments: &Arguments) -> Result<bool, String> {
         }
         !failures.is_empty() || began.elapsed() >= length
     });
-    let complaints =
-        if began.elapsed() >= LONG && options.profile.is_none() { complaints(&totals) } else { Vec::new() };
+    let complaints = if began.elapsed() >= LONG { complaints(&totals) } else { Vec::new() };
     if let Some(failure) = failures.first() {
         make_small(failure, options, threads);
     }

@@ -11,8 +11,7 @@ use slimcluster_core::machine::{
 use slimcluster_core::node::io::Refused;
 use slimcluster_core::random::Random;
 use slimcluster_core::snapshots::MemorySnapshots;
-use slimcluster_core::storage::Baseline;
-use slimcluster_core::storage::Reply;
+use slimcluster_core::storage::{Baseline, Reply};
 use slimcluster_core::{Block, Generation, Index, LogId, MachineId, NodeId, Run, RunHeader, RunKind, SessionId, Term};
 
 use super::journal::{Asked, Journal};

@@ -175,7 +175,7 @@ impl Inbox {
         self.push_with(request, &[])
     }
 
-    /// Queues a [`Request::Submit`] and its command.
+    /// Queues a [`Request::Submit`] and its command. The request must state the exact length of `command`.
     pub(crate) fn push_with(&self, request: Request, command: &[u8]) -> Result<(), Refusal> {
         let mut queue = self.lock();
         if queue.closed {

@@ -19,7 +19,7 @@ pub(super) struct Sleeper {
     /// Setting the timer may take a system call, and the deadline seldom changes.
     set_to: Option<Instant>,
     pace: Pace,
-    /// A container with a quota of less than two cores needs them for its work.
+    /// With fewer than two cores, spinning would take processor time from the application.
     has_cores: bool,
 }
 

@@ -3,10 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use slimcluster_core::storage::Reply;
-
 use slimcluster_core::LogTime;
 use slimcluster_core::machine::{ApplyContext, Command, Dialect, EncodedState, Machine, MachineError, Typed};
+use slimcluster_core::storage::Reply;
 
 use crate::StateMachine;
 
