@@ -265,6 +265,10 @@ pub fn not_converged(processes: &[Option<&Process>], is_lost: &[bool]) -> Option
         if !process.requests.is_empty() {
             return Some(format!("{name} owes the outcome of {} operations", process.requests.len()));
         }
+        // A leader may wait for its tasks for seconds before it hands over. Its successor then writes an entry.
+        if process.changes > 0 || process.node.is_handing_over() {
+            return Some(format!("{name} has not finished a request of the operator"));
+        }
         let configuration = process.node.raft().map(Raft::configuration).cloned().unwrap_or_default();
         if let Some(text) = missing_votes(&configuration, &ids) {
             return Some(text);
