@@ -160,6 +160,7 @@ situations! {
     OneReplicaHalted: "apply had halted on exactly one replica",
     SnapshotTaken: "a node wrote a snapshot",
     LogFreed: "a node deleted the oldest part of its log",
+    SegmentReused: "a node used the file of a freed segment again",
     LogWithoutItsBeginning: "a node started with a log whose beginning was deleted",
     AppliedDuringASnapshot: "a node applied commands while it wrote a snapshot",
     SnapshotGivenUp: "a snapshot could not be written",

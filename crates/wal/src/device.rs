@@ -125,6 +125,12 @@ impl Directory {
         self.disk.rename(&self.full(from), &self.full(to)).map_err(|error| self.failed("rename", from, error))
     }
 
+    /// Like [`Directory::rename`], for an open file. Its errors then have the new name.
+    pub fn rename_open(&self, file: StoreFile, to: &str) -> Result<StoreFile, WalError> {
+        self.rename(&file.name, to)?;
+        Ok(self.named(to, file.file))
+    }
+
     pub fn move_into(&self, folder: &str, name: &str) -> Result<(), WalError> {
         self.disk.move_into(&self.full(name), folder, name).map_err(|error| self.failed("move", name, error))
     }
@@ -230,6 +236,11 @@ impl StoreFile {
             return Ok(());
         }
         self.file.drop_cache().map_err(|error| self.failed("drop the cached pages of", error))
+    }
+
+    /// Whether a clone of this handle exists.
+    pub fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.file) > 1
     }
 
     pub fn name(&self) -> &str {

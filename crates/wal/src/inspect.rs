@@ -101,7 +101,7 @@ fn inspect_store(directory: &Directory, visit: &mut dyn FnMut(Seen<'_>)) -> Resu
         log: found.replay.log,
         snapshots: snapshots::examine(directory, found.identity.identity.store, &names)?,
         segments: segments.collect(),
-        has_torn_tail: !found.end.torn.is_empty() || !found.end.link.complete,
+        has_torn_tail: found.end.is_torn || !found.end.link.complete,
         peers: peers::read(directory).unwrap_or_default(),
         identity: found.identity.identity,
     })

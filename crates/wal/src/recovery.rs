@@ -230,10 +230,9 @@ fn keep(
     for (at, segment) in segments.iter().enumerate() {
         let file = &segment.file;
         let from = if at == end.at { end.offset } else { 0 };
-        if end.torn.contains(&at) && !mutant!(directory.planted, TornTailKept) {
-            sometimes(Situation::TornTailCut);
-            if at > end.at {
-                sometimes(Situation::TornSegmentBoundary);
+        if end.dirty.contains(&at) && !mutant!(directory.planted, TornTailKept) {
+            if end.is_torn {
+                sometimes(if at > end.at { Situation::TornSegmentBoundary } else { Situation::TornTailCut });
             }
             file.write_zeros(from, segment.length)?;
             file.sync()?;
@@ -245,7 +244,7 @@ fn keep(
         } else if at == end.at {
             current = Some(Current { number, file: file.clone(), length, used: end.offset, after });
         } else if current.as_ref().is_some_and(|current| current.number + 1 == segment.number) {
-            next = Some(Next { number: segment.number, file: file.clone(), zeroed: segment.length });
+            next = Some(Next { number: segment.number, file: file.clone(), length });
         } else {
             directory.remove(file.name())?;
             continue;
@@ -258,6 +257,9 @@ fn keep(
     };
     let names = directory.list()?;
     snapshots::delete_unfinished(&directory, &names)?;
+    if names.iter().any(|name| name == segment::SPARE) {
+        directory.remove(segment::SPARE)?;
+    }
     if !mutant!(directory.planted, RecoverySyncSkipped) {
         hard_state.file().sync()?;
         for segment in kept {
@@ -297,6 +299,7 @@ fn keep(
         link: end.link,
         current,
         next,
+        spare: None,
         closed,
         shared: Arc::new(shared),
         kept,

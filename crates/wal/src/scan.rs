@@ -35,8 +35,10 @@ pub(crate) struct End {
     pub at: usize,
     pub offset: u64,
     pub link: Link,
-    /// The positions of the segments in which a torn write left bytes after the end of the log.
-    pub torn: Vec<usize>,
+    /// The positions of the segments with bytes after the end of the log: of a torn write, or of an earlier use.
+    pub dirty: Vec<usize>,
+    /// The first record of a torn write begins after the end of the log.
+    pub is_torn: bool,
 }
 
 pub(crate) fn segments(directory: &Directory, names: &[String]) -> Result<Vec<SegmentFile>, WalError> {
@@ -117,7 +119,10 @@ pub(crate) fn log(
             if at > end.at + 1 || segment.number > expected {
                 return Err(segment.file.damaged(0, "the log ends before this segment, which is not empty"));
             }
-            end.torn.push(at);
+            end.dirty.push(at);
+            let mut window = Window::new(&segment.file, segment.length, record::HEADER_BYTES);
+            let first = record::parse(&mut window, from.max(segment::HEADER_BYTES as u64))?;
+            end.is_torn |= first.is_some_and(|(header, _)| header.store == store && header.batch == torn);
         }
     }
     Ok(end)
@@ -164,7 +169,7 @@ fn segment_records(
         link = Link::after(&header);
         offset = header.end();
     }
-    Ok((offset > start).then_some(End { at, offset, link, torn: Vec::new() }))
+    Ok((offset > start).then_some(End { at, offset, link, dirty: Vec::new(), is_torn: false }))
 }
 
 pub(crate) struct Searched {

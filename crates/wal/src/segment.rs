@@ -15,6 +15,9 @@ pub(crate) const HEADER_BYTES: usize = 64;
 /// An upper limit for the record of a checkpoint. Its header and fields need less than 200 bytes.
 pub(crate) const CHECKPOINT_BYTES_MAX: u64 = 512;
 
+/// The file of a freed segment has this name until it becomes the next segment.
+pub(crate) const SPARE: &str = "spare";
+
 const MAGIC: [u8; 8] = *b"slimlog\n";
 const VERSION: u32 = 1;
 const PREFIX: &str = "log-";
@@ -41,7 +44,7 @@ pub(crate) fn length(number: u64, segment_bytes: u64) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub store: StoreId,
-    /// Each use of a file gets a new number. Files are not reused yet, so this equals `number`.
+    /// Each use of a file gets a new number. A reused file is another segment, so this equals `number`.
     pub use_number: u64,
     pub number: u64,
     pub length: u64,

@@ -28,7 +28,8 @@ pub(crate) fn split(full: &str) -> Option<(u32, &str)> {
     let numbered = full.split_once('.').and_then(|(store, name)| Some((number(store)?, name)));
     let (store, name) = numbered.filter(|(store, name)| full_name(*store, name) == full).unwrap_or((1, full));
     let stem = name.strip_suffix(".new").unwrap_or(name);
-    let is_named = [identity::NAME, hard_state::NAME, peers::NAME, snapshots::BEGINNING].contains(&stem);
+    let is_named =
+        [identity::NAME, hard_state::NAME, peers::NAME, snapshots::BEGINNING, segment::SPARE].contains(&stem);
     (is_named || segment::number(stem).is_some() || snapshots::index(stem).is_some()).then_some((store, name))
 }
 

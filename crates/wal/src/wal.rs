@@ -53,6 +53,8 @@ pub(crate) struct Parts {
     pub link: Link,
     pub current: Current,
     pub next: Option<Next>,
+    /// The file of a freed segment, with the usual length. Using it again saves filling a new file with zeros.
+    pub spare: Option<StoreFile>,
     /// The segments before the current one, oldest first.
     pub closed: VecDeque<Closed>,
     pub shared: Arc<Shared>,
@@ -67,16 +69,35 @@ impl Parts {
         !self.closed.is_empty() && second <= baseline.last.index
     }
 
-    /// Deletes one segment and syncs. After a power loss, a gap in the log must always mean damage.
-    fn delete_oldest(&mut self) -> Result<(), WalError> {
-        let Some(Closed { number, .. }) = self.closed.pop_front() else { return Ok(()) };
+    /// Removes one segment and syncs. After a power loss, a gap in the log must always mean damage.
+    fn free_oldest(&mut self, wants_spare: bool) -> Result<(), WalError> {
+        let Some(Closed { number, length, .. }) = self.closed.pop_front() else { return Ok(()) };
         sometimes(Situation::LogFreed);
         let mut live = self.shared.live.write().unwrap_or_else(PoisonError::into_inner);
         live.index.forget(number);
-        live.files.remove(&number);
+        let file = live.files.remove(&number);
         drop(live);
-        self.directory.remove(&segment::name(number))?;
+        let is_usual = length == segment::length(self.current.number + 1, self.options.segment_bytes);
+        // A reader that still has the file would mistake new records for damage.
+        match file.filter(|file| wants_spare && is_usual && !file.is_shared()) {
+            Some(file) => self.spare = Some(self.directory.rename_open(file, segment::SPARE)?),
+            None => self.directory.remove(&segment::name(number))?,
+        }
         self.directory.sync()
+    }
+
+    /// Makes the spare file the next segment, or else creates an empty file. The caller syncs the directory.
+    fn begin_next(&mut self) -> Result<Next, WalError> {
+        let number = self.current.number + 1;
+        let Some(spare) = self.spare.take() else {
+            return Ok(Next { number, file: self.directory.create(&segment::name(number))?, length: 0 });
+        };
+        sometimes(Situation::SegmentReused);
+        // The old header would contradict the new name. The old records can stay, because each names its segment.
+        spare.write_zeros(0, segment::HEADER_BYTES as u64)?;
+        spare.sync()?;
+        let length = spare.len()?;
+        Ok(Next { number, file: self.directory.rename_open(spare, &segment::name(number))?, length })
     }
 }
 
@@ -95,11 +116,11 @@ pub(crate) struct Closed {
     pub after: Index,
 }
 
-/// The segment after the current one. Its first `zeroed` bytes are written and synced.
+/// The segment after the current one. Its first `length` bytes are written and synced.
 pub(crate) struct Next {
     pub number: u64,
     pub file: StoreFile,
-    pub zeroed: u64,
+    pub length: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -194,10 +215,11 @@ impl Wal {
         let current = &self.parts.current;
         let beyond = current.used.saturating_sub(current.length / 2);
         let length = segment::length(current.number + 1, self.parts.options.segment_bytes);
-        let done = self.parts.next.as_ref().map_or(0, |next| next.zeroed);
+        let done = self.parts.next.as_ref().map_or(0, |next| next.length);
         if (beyond > 0 || self.full.is_some()) && done < length {
-            // Prepare twice as fast as the current segment fills, so that the next one is ready in time.
-            let goal = length.min((2 * beyond).max(done + PREPARE_BYTES_MIN));
+            // The next segment must be ready when the current one is full, even if it is longer.
+            let pace = (2 * length).div_ceil(current.length);
+            let goal = length.min((pace * beyond).max(done + PREPARE_BYTES_MIN));
             let result = self.extend_next(goal);
             self.poison_on_error(result)?;
         }
@@ -259,7 +281,7 @@ impl Wal {
         self.poison_on_error(result)
     }
 
-    /// Deletes the oldest segment if it only has entries up to `baseline`. Returns whether there is another such
+    /// Frees the oldest segment if it only has entries up to `baseline`. Returns whether there is another such
     /// segment. Fails like [`Wal::write`].
     pub fn free_log(&mut self, baseline: &Baseline) -> Result<bool, WalError> {
         self.check_poison()?;
@@ -270,7 +292,9 @@ impl Wal {
             return Ok(false);
         }
         let begun = snapshots::write_beginning(&self.parts.directory, baseline, 0);
-        let result = begun.and_then(|()| self.parts.delete_oldest());
+        // On a full disk, the next snapshot may need the space.
+        let wants_spare = self.parts.spare.is_none() && self.full.is_none();
+        let result = begun.and_then(|()| self.parts.free_oldest(wants_spare));
         self.poison_on_error(result)?;
         Ok(self.parts.is_oldest_covered(baseline))
     }
@@ -316,7 +340,7 @@ impl Wal {
         parts.shared.live.write().unwrap_or_else(PoisonError::into_inner).index.clear();
         // The new segment may need the space of the old ones.
         while !parts.closed.is_empty() {
-            parts.delete_oldest()?;
+            parts.free_oldest(false)?;
         }
         let number = parts.current.number + 1;
         self.extend_next(segment::length(number, self.parts.options.segment_bytes))?;
@@ -324,7 +348,7 @@ impl Wal {
             return Err(WalError::Full { directory: self.parts.directory.path(), reason: reason.clone() });
         }
         self.append_to(Room::Next, &[Body::Empty])?;
-        self.parts.delete_oldest()
+        self.parts.free_oldest(false)
     }
 
     /// Replaces the identity. When the node becomes part of a cluster, its log starts after the first configuration.
@@ -431,7 +455,7 @@ impl Wal {
             let (start, number) = (parts.current.used, parts.current.number);
             return Ok((RecordWriter::new(buffer, start, store, number, link, hard_state_number), start));
         }
-        let Some(Next { number, file, zeroed: length }) = parts.next.take() else {
+        let Some(Next { number, file, length }) = parts.next.take() else {
             return Err(WalError::Invariant("the next segment was not prepared".to_owned()));
         };
         let Current { number: before_it, length: its_length, after, .. } = parts.current;
@@ -478,7 +502,8 @@ impl Wal {
         }
     }
 
-    /// Zeros the next segment up to `goal`. If the disk is full, removes the file and stores the reason in `full`.
+    /// Fills the next segment with zeros until it has `goal` bytes. If the disk is full, removes the file and stores
+    /// the reason in `full`.
     fn extend_next(&mut self, goal: u64) -> Result<(), WalError> {
         let claimed = self.claim_next(goal);
         if claimed.as_ref().is_err_and(lacks_descriptor) {
@@ -490,7 +515,8 @@ impl Wal {
                 let number = self.parts.current.number + 1;
                 self.parts.next = None;
                 self.parts.shared.live.write().unwrap_or_else(PoisonError::into_inner).files.remove(&number);
-                self.parts.directory.give_up(&segment::name(number))
+                self.parts.spare = None;
+                [&segment::name(number), segment::SPARE].iter().try_for_each(|name| self.parts.directory.give_up(name))
             }
             Ok(is_complete) => {
                 if is_complete {
@@ -504,13 +530,10 @@ impl Wal {
 
     fn claim_next(&mut self, goal: u64) -> Result<bool, WalError> {
         let parts = &mut self.parts;
-        let number = parts.current.number + 1;
-        let (file, zeroed, is_new) = match &parts.next {
-            Some(next) => (next.file.clone(), next.zeroed, false),
-            None => (parts.directory.create(&segment::name(number))?, 0, true),
-        };
-        if zeroed < goal {
-            file.write_zeros(zeroed, goal)?;
+        let is_new = parts.next.is_none();
+        let Next { number, file, length } = parts.next.take().map_or_else(|| parts.begin_next(), Ok)?;
+        if length < goal {
+            file.write_zeros(length, goal)?;
             file.sync()?;
         }
         if is_new {
@@ -519,8 +542,9 @@ impl Wal {
             }
             parts.shared.live.write().unwrap_or_else(PoisonError::into_inner).files.insert(number, file.clone());
         }
-        parts.next = Some(Next { number, file, zeroed: zeroed.max(goal) });
-        Ok(goal >= segment::length(number, parts.options.segment_bytes))
+        let length = length.max(goal);
+        parts.next = Some(Next { number, file, length });
+        Ok(length >= segment::length(number, parts.options.segment_bytes))
     }
 
     fn check_poison(&self) -> Result<(), WalError> {

@@ -1,4 +1,4 @@
-//! Two snapshots cover the oldest segments, which are then deleted.
+//! Two snapshots cover the oldest segments, which are then deleted or used again.
 
 use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
 use slimcluster_core::storage::{Baseline, LogSummary, Write};
@@ -102,6 +102,46 @@ fn a_log_without_its_beginning_is_recovered_after_a_crash_at_any_call() {
             disk.lose_power();
         }
         check(&disk, &author, &baselines);
+    }
+}
+
+/// Frees the log, and writes into the file of its first segment. Also returns the log before the last write.
+fn reuse(wal: &mut Wal, author: &mut Author, baseline: &Baseline) -> (Author, Result<(), WalError>) {
+    let before = author.clone();
+    let written = free_log(wal, baseline).and_then(|()| wal.write(&[runs(&[author.append(&[&[5; 2_700]])])]));
+    (before, written)
+}
+
+#[test]
+fn a_file_is_used_again_and_its_old_records_count_neither_as_entries_nor_as_a_torn_write() {
+    let (disk, mut author, mut wal, baselines) = filled();
+    let old = disk.contents(FIRST_SEGMENT);
+    reuse(&mut wal, &mut author, &baselines[0]).1.unwrap();
+    let newest = disk.names().into_iter().rfind(|name| name.starts_with("log-")).unwrap();
+    let (rest, old_rest) = (&disk.contents(&newest)[3_200..], &old[3_200..]);
+    assert!(rest == old_rest && rest.iter().any(|byte| *byte != 0));
+    drop(wal);
+    assert!(!slimcluster_wal::inspect(disk.process(), &mut |_| {}).unwrap().has_torn_tail);
+    check(&disk, &author, &baselines);
+}
+
+#[test]
+fn a_file_that_is_used_again_is_recovered_after_a_crash_at_any_call() {
+    let (disk, mut author, mut wal, baselines) = filled();
+    let before = disk.calls();
+    reuse(&mut wal, &mut author, &baselines[0]).1.unwrap();
+    for (call, power_loss) in (1..=disk.calls() - before).flat_map(|call| [(call, false), (call, true)]) {
+        let (disk, mut author, mut wal, baselines) = filled();
+        disk.fail_at(call, Failure::Death);
+        let (before, written) = reuse(&mut wal, &mut author, &baselines[0]);
+        assert!(written.is_err());
+        disk.state().plan = None;
+        if power_loss {
+            disk.lose_power();
+        }
+        let is_written = open(&disk.fork()).unwrap().1.log.last() == author.log.last();
+        check(&disk, if is_written { &author } else { &before }, &baselines);
+        assert!(!disk.names().contains(&"spare".to_owned()));
     }
 }
 

@@ -224,3 +224,17 @@ fn a_term_beyond_the_bound_is_refused_and_the_one_at_the_bound_is_kept() {
     assert!(matches!(wal.write(&[]), Err(WalError::Poisoned { .. })));
     assert_eq!(open(&disk).unwrap().1.hard_state.term, Term(COUNTER_MAX));
 }
+
+#[test]
+fn a_longer_segment_is_filled_with_zeros_in_small_steps() {
+    const SECOND: &str = "log-0000000000000002";
+    let (disk, mut author, mut wal) = create(Options { segment_bytes: 8 << 20, ..options() });
+    let mut length = 0;
+    while length < 8 << 20 {
+        wal.write(&[runs(&[author.append(&[&vec![1; 500_000]])])]).unwrap();
+        wal.prepare_segment().unwrap();
+        let before = length;
+        length = if disk.names().contains(&SECOND.to_owned()) { disk.contents(SECOND).len() } else { 0 };
+        assert!(length - before <= 2 << 20, "a commit waited for {} bytes of zeros", length - before);
+    }
+}
