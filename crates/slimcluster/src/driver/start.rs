@@ -19,7 +19,7 @@ use slimcluster_core::wire::Codec;
 use slimcluster_core::{Durability, Generation, HardState, Index, Instant, NodeId, Nonce, Term, raft};
 use slimcluster_seal::{DATAGRAM_OVERHEAD, Keyring};
 use tokio::sync::oneshot;
-use tokio::task::{LocalSet, spawn_local};
+use tokio::task::spawn_local;
 
 use super::apply_thread::ApplyThread;
 use super::event_loop::{Arrivals, Clock, EventLoop, Io, Workers};
@@ -81,13 +81,13 @@ fn run(options: StartOptions, report: oneshot::Sender<Result<Cluster, StartError
         .enable_all()
         // Name resolution uses these threads. Each query to a name server that hangs blocks one of them.
         .max_blocking_threads(8)
-        .build();
+        // Unlike a `LocalSet`, this runtime needs no system call to wake its own tasks.
+        .build_local(tokio::runtime::LocalOptions::default());
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(error) => return drop(report.send(Err(StartError::Thread(error)))),
     };
-    let local = LocalSet::new();
-    local.block_on(&runtime, async {
+    runtime.block_on(async {
         match open(options).await {
             Ok(event_loop) => {
                 let shared = Arc::clone(&event_loop.shared);
@@ -106,7 +106,6 @@ fn run(options: StartOptions, report: oneshot::Sender<Result<Cluster, StartError
         }
     });
     // Dropping the tasks releases their sockets. That must happen before `ended` reports the end.
-    drop(local);
     runtime.shutdown_background();
 }
 
