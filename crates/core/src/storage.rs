@@ -413,6 +413,12 @@ pub trait StorageWriter: Send {
     /// be written any more, and the node stops its consensus.
     fn write(&mut self, batch: &[Write]) -> Result<(), StorageError>;
 
+    /// Whether [`StorageWriter::write`] and [`StorageWriter::prepare`] never wait for a device. The node's event loop
+    /// may then call them itself, which saves two wake-ups of a thread.
+    fn is_quick(&self) -> bool {
+        false
+    }
+
     /// Prepares some space for the next writes. The caller does this after each acknowledged write, and about once a
     /// second while the storage is full.
     ///

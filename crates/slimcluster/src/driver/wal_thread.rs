@@ -1,10 +1,12 @@
 //! The thread that writes and syncs the log. [`WriteQueue`] decides the next storage call, here and in the simulator.
+//!
+//! The event loop itself writes to a storage that [is quick](StorageWriter::is_quick), while the thread has no work.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -20,21 +22,44 @@ use crate::storage::StorageWriter;
 /// Dropping `jobs` ends the thread after all queued jobs.
 pub(super) struct WalThread {
     // This queue needs no limit, because the core limits the uncommitted bytes.
-    jobs: Sender<Job>,
+    // `None` only wakes the thread.
+    jobs: Sender<Option<Job>>,
+    /// Set if the storage is quick.
+    inline: Option<Arc<Work>>,
+    sent: Arc<AtomicUsize>,
     thread: JoinHandle<()>,
 }
 
 impl WalThread {
     pub fn start(node_name: &str, writer: Box<dyn StorageWriter>, shared: Arc<Shared>) -> io::Result<Self> {
         let (jobs, waiting) = mpsc::channel();
-        let (clock, queue) = (Clock::start(), WriteQueue::new(writer));
-        let work = Work { queue, waiting, clock, shared: Arc::clone(&shared) };
-        work.publish();
-        let thread = spawn(format!("wal-{node_name}"), shared, move || work.run())?;
-        Ok(WalThread { jobs, thread })
+        let (is_quick, sent) = (writer.is_quick(), Arc::default());
+        let (clock, queue) = (Clock::start(), Mutex::new(WriteQueue::new(writer)));
+        let work = Arc::new(Work { queue, sent: Arc::clone(&sent), clock, shared: Arc::clone(&shared) });
+        work.publish(&work.queue());
+        let inline = is_quick.then(|| Arc::clone(&work));
+        let thread = spawn(format!("wal-{node_name}"), shared, move || work.run(&waiting))?;
+        Ok(WalThread { jobs, inline, sent, thread })
     }
 
     pub fn send(&self, job: Job) {
+        if let (Job::Write(_), Some(work), 0) = (&job, &self.inline, self.sent.load(Ordering::SeqCst))
+            && let Ok(mut queue) = work.queue.try_lock()
+            && queue.poll_timeout().is_none()
+        {
+            queue.push(job);
+            // The first step writes, and the second one finds out whether the storage is full.
+            (0..2).for_each(|_| work.step(&mut queue));
+            if queue.poll_timeout().is_some() {
+                self.wake(None);
+            }
+        } else {
+            self.sent.fetch_add(1, Ordering::SeqCst);
+            self.wake(Some(job));
+        }
+    }
+
+    fn wake(&self, job: Option<Job>) {
         // The send fails only if the storage panicked, which the thread has already reported.
         let _ = self.jobs.send(job);
     }
@@ -64,42 +89,52 @@ pub(super) fn spawn(
 }
 
 struct Work {
-    queue: WriteQueue,
-    waiting: Receiver<Job>,
+    queue: Mutex<WriteQueue>,
+    /// How many jobs are on their way to `queue`. A later write must not overtake them.
+    sent: Arc<AtomicUsize>,
     clock: Clock,
     shared: Arc<Shared>,
 }
 
 impl Work {
-    fn run(mut self) {
-        while self.gather() {
-            let began = self.clock.now();
-            let input = self.queue.step(began);
-            if input.iter().any(|input| matches!(input, Input::Written(_))) {
-                let (count, micros) = &self.shared.log_writes;
-                count.fetch_add(1, Ordering::Relaxed);
-                micros.fetch_add(self.clock.now().since(began).as_micros() as u64, Ordering::Relaxed);
+    fn run(&self, waiting: &Receiver<Option<Job>>) {
+        loop {
+            let due = self.queue().poll_timeout();
+            let first = match due {
+                Some(at) => waiting.recv_timeout(at.since(self.clock.now())),
+                None => waiting.recv().map_err(RecvTimeoutError::from),
+            };
+            let mut queue = self.queue();
+            if matches!(first, Err(RecvTimeoutError::Disconnected)) {
+                return queue.close(self.clock.now()).into_iter().for_each(|input| self.report(input));
             }
-            self.publish();
-            input.into_iter().for_each(|input| self.report(input));
+            for job in first.into_iter().chain(waiting.try_iter()).flatten() {
+                queue.push(job);
+                self.sent.fetch_sub(1, Ordering::SeqCst);
+            }
+            self.step(&mut queue);
         }
-        let last = self.queue.close(self.clock.now());
-        last.into_iter().for_each(|input| self.report(input));
     }
 
-    /// Waits for work and takes all queued jobs. Returns false when no more jobs can come.
-    fn gather(&mut self) -> bool {
-        let first = match self.queue.poll_timeout() {
-            Some(at) => self.waiting.recv_timeout(at.since(self.clock.now())),
-            None => self.waiting.recv().map_err(RecvTimeoutError::from),
-        };
-        let is_over = matches!(first, Err(RecvTimeoutError::Disconnected));
-        first.into_iter().chain(self.waiting.try_iter()).for_each(|job| self.queue.push(job));
-        !is_over
+    /// Reports under the lock of the queue, so that the acknowledgements of both threads stay in order.
+    fn step(&self, queue: &mut WriteQueue) {
+        let began = self.clock.now();
+        let input = queue.step(began);
+        if matches!(input, Some(Input::Written(_))) {
+            let (count, micros) = &self.shared.log_writes;
+            count.fetch_add(1, Ordering::Relaxed);
+            micros.fetch_add(self.clock.now().since(began).as_micros() as u64, Ordering::Relaxed);
+        }
+        self.publish(queue);
+        input.into_iter().for_each(|input| self.report(input));
     }
 
-    fn publish(&self) {
-        *self.shared.stored.lock().unwrap_or_else(PoisonError::into_inner) = self.queue.stored();
+    fn queue(&self) -> MutexGuard<'_, WriteQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn publish(&self, queue: &WriteQueue) {
+        *self.shared.stored.lock().unwrap_or_else(PoisonError::into_inner) = queue.stored();
     }
 
     fn report(&self, input: Input) {

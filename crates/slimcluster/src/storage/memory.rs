@@ -107,11 +107,8 @@ impl Log {
 
     fn splice(&mut self, run: Run) {
         let first = run.first();
-        for (_, cut) in self.runs.split_off(&first) {
-            self.bytes -= cut.encoded_len();
-        }
-        let head = self.runs.last_entry().filter(|last| last.get().last() >= first).map(|last| last.remove());
-        if let Some(before) = head {
+        while let Some(last) = self.runs.last_entry().filter(|last| last.get().last() >= first) {
+            let before = last.remove();
             self.bytes -= before.encoded_len();
             if let Some(kept) = before.slice(before.first(), first.prev()) {
                 self.insert(kept);
@@ -171,6 +168,10 @@ impl StorageWriter for Writer {
             }
         }
         Ok(())
+    }
+
+    fn is_quick(&self) -> bool {
+        true
     }
 
     fn full(&self) -> Option<String> {
