@@ -121,6 +121,9 @@ pub async fn throughput(plan: &Plan, systems: &[System], layout: Layout, work: W
         let mut cluster = Cluster::start_as(system, layout).await?;
         if matches!(work, Work::Get) {
             cluster.measure(256, plan.puts(), 1, is_outside).await?;
+        } else if (system, layout) == (System::Slimcluster, Layout::Durable) {
+            // A log that has run for a while uses its files again. The ceiling and openraft begin with a complete file.
+            growth::write(&cluster, COMMANDS_PER_GIB / 4, 1).await?;
         }
         for &clients in &plan.clients {
             let measure = async |cluster: &mut Cluster| {
