@@ -21,9 +21,13 @@ fn found() -> Failure {
     }
 }
 
+/// Only the number of runs ends the search, so the result does not depend on the speed of the machine.
+fn budget(threads: usize) -> Budget {
+    Budget { threads, time: std::time::Duration::from_secs(86_400), ..Budget::default() }
+}
+
 fn made_small(failure: &Failure, threads: usize) -> Shrunk {
-    let budget = Budget { threads, time: std::time::Duration::from_secs(600), ..Budget::default() };
-    shrink(failure, RETRIED_ANEW, &registers, budget)
+    shrink(failure, RETRIED_ANEW, &registers, budget(threads))
 }
 
 #[test]
@@ -50,7 +54,7 @@ fn a_failure_of_swim_alone_is_made_small_as_well() {
         RunOptions { profile: Some(Profile::Gossip), mutant: Some(Mutant::RefutationSkipped), ..RunOptions::default() };
     let found =
         run_seeds(0..200, 2, options, true).1.into_iter().next().expect("a mutant that every fifth seed catches");
-    let shrunk = shrink(&found, options, &registers, Budget { threads: 2, ..Budget::default() });
+    let shrunk = shrink(&found, options, &registers, budget(2));
     let swarm = &shrunk.plan().swarm;
     assert!(swarm.members < found.plan.swarm.members && swarm.members <= 8, "{} members", swarm.members);
     assert_eq!(swarm.acts.len(), 1, "{:?}", swarm.acts);
@@ -66,7 +70,7 @@ fn what_comes_out_does_not_depend_on_the_threads() {
 #[test]
 fn a_budget_is_kept_and_said() {
     let found = found();
-    let shrunk = shrink(&found, RETRIED_ANEW, &registers, Budget { runs: 10, threads: 2, ..Budget::default() });
+    let shrunk = shrink(&found, RETRIED_ANEW, &registers, Budget { runs: 10, ..budget(2) });
     assert!(!shrunk.complete && shrunk.runs <= 11, "{} runs", shrunk.runs);
     assert!(shrunk.to_text().contains("the time was up"));
 }
