@@ -414,7 +414,7 @@ pub trait StorageWriter: Send {
     fn write(&mut self, batch: &[Write]) -> Result<(), StorageError>;
 
     /// Whether [`StorageWriter::write`] and [`StorageWriter::prepare`] never wait for a device. The node's event loop
-    /// may then call them itself, which saves two wake-ups of a thread.
+    /// may then call them itself, which saves two wake-ups of a thread. A panic there stops the whole node.
     fn is_quick(&self) -> bool {
         false
     }

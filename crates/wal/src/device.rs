@@ -8,6 +8,7 @@ use rustix::io::Errno;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, WalError};
 use crate::mutants::{Planted, mutant};
+use crate::spare;
 use crate::stores::{full_name, split};
 
 /// Zeros are written in pieces of this size: large enough for few system calls, small enough for a static.
@@ -112,7 +113,7 @@ impl Directory {
     /// Replaces the whole file durably. A crash leaves the old or the new bytes. A full disk leaves the old bytes.
     pub fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), WalError> {
         let new = format!("{name}.new");
-        let written = self.write_new(&new, bytes).map_err(or_full);
+        let written = self.write_new(&new, bytes).inspect_err(|error| spare::make_room(self, error)).map_err(or_full);
         if matches!(written, Err(WalError::Full { .. })) {
             self.give_up(&new)?;
         }
@@ -309,10 +310,8 @@ pub(crate) fn or_full(error: WalError) -> WalError {
     else {
         return error;
     };
-    match source.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::OutOfMemory => {}
-        _ if lacks_descriptor(&error) => {}
-        _ => return error,
+    if !(lacks_space(&error) || lacks_descriptor(&error) || source.kind() == ErrorKind::OutOfMemory) {
+        return error;
     }
     WalError::Full { directory: directory.clone(), reason: error.to_string() }
 }
@@ -320,6 +319,12 @@ pub(crate) fn or_full(error: WalError) -> WalError {
 /// Whether the file does not exist.
 pub(crate) fn is_missing(error: &WalError) -> bool {
     matches!(error, WalError::Io { source, .. } if source.kind() == ErrorKind::NotFound)
+}
+
+/// A failed sync never counts, as in [`or_full`].
+pub(crate) fn lacks_space(error: &WalError) -> bool {
+    let WalError::Io { source, operation, .. } = error else { return false };
+    *operation != "sync" && matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
 pub(crate) fn lacks_descriptor(error: &WalError) -> bool {

@@ -42,6 +42,7 @@ pub struct Inspection {
     pub snapshots: Vec<SnapshotSummary>,
     pub segments: Vec<SegmentSummary>,
     /// Whether the log ends with a torn write, which the next open will cut. That batch was never acknowledged.
+    /// A torn write without its first sector is not reported, because it looks like the old bytes of a reused file.
     pub has_torn_tail: bool,
     pub peers: Vec<KnownPeer>,
 }

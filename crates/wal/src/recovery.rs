@@ -26,7 +26,7 @@ use crate::segment::{self, Checkpoint};
 use crate::snapshots::{Beginning, Kept, Newest};
 use crate::stores::{self, DAMAGED_MAX, Stores};
 use crate::wal::{Closed, Current, Next, Parts, Wal};
-use crate::{Disk, peers, snapshots};
+use crate::{Disk, peers, snapshots, spare};
 
 /// Room for a header, a checkpoint and some records.
 const SEGMENT_BYTES_MIN: u64 = 4096;
@@ -257,8 +257,8 @@ fn keep(
     };
     let names = directory.list()?;
     snapshots::delete_unfinished(&directory, &names)?;
-    if names.iter().any(|name| name == segment::SPARE) {
-        directory.remove(segment::SPARE)?;
+    if names.iter().any(|name| name == spare::NAME) {
+        directory.remove(spare::NAME)?;
     }
     if !mutant!(directory.planted, RecoverySyncSkipped) {
         hard_state.file().sync()?;
@@ -299,7 +299,7 @@ fn keep(
         link: end.link,
         current,
         next,
-        spare: None,
+        has_spare: false,
         closed,
         shared: Arc::new(shared),
         kept,

@@ -198,11 +198,10 @@ pub(crate) fn search(
             searched.is_dirty = true;
             let mut offset = position.next_multiple_of(ALIGNMENT);
             while offset < position + length as u64 {
-                // Byte 32 of a record holds its offset, which quickly rules out most places. If the chunk ends before
-                // that field, read the record to find out.
-                let at = (offset - position) as usize + 32;
-                let field = chunk.get(at..at + 8);
-                if field.is_none_or(|field| *field == offset.to_le_bytes())
+                // The header alone rules out most places, also the old records of a reused file. If the chunk ends
+                // within the header, read the record to find out.
+                let unverified = chunk.get((offset - position) as usize..).and_then(Header::parse);
+                if unverified.is_none_or(|header| header.offset == offset && wanted(&header))
                     && let Some((header, _)) = record::read(&mut closer, offset)?
                     && wanted(&header)
                 {

@@ -15,9 +15,6 @@ pub(crate) const HEADER_BYTES: usize = 64;
 /// An upper limit for the record of a checkpoint. Its header and fields need less than 200 bytes.
 pub(crate) const CHECKPOINT_BYTES_MAX: u64 = 512;
 
-/// The file of a freed segment has this name until it becomes the next segment.
-pub(crate) const SPARE: &str = "spare";
-
 const MAGIC: [u8; 8] = *b"slimlog\n";
 const VERSION: u32 = 1;
 const PREFIX: &str = "log-";

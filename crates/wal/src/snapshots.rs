@@ -18,6 +18,7 @@ use crate::error::WalError;
 use crate::frame;
 use crate::mutants::mutant;
 use crate::record::Fields;
+use crate::spare;
 
 const PREFIX: &str = "snapshot-";
 /// The file with the baseline of a log whose oldest segments were deleted.
@@ -238,7 +239,8 @@ impl Snapshots {
     pub fn write(&self, index: Index, piece: u64, bytes: &[u8]) -> Result<(), WalError> {
         let directory = self.directory.upgrade()?;
         let result = self.write_piece(&directory, index, piece, bytes);
-        if result.is_err() {
+        if let Err(error) = &result {
+            spare::make_room(&directory, error);
             // If this fails too, the file is deleted after the next snapshot.
             let _ = give_up(&directory, index);
         }

@@ -13,7 +13,7 @@ use crate::device::Directory;
 use crate::error::{Damage, WalError};
 use crate::identity::{self, IdentityFile};
 use crate::mutants::Planted;
-use crate::{Disk, hard_state, peers, segment, snapshots};
+use crate::{Disk, hard_state, peers, segment, snapshots, spare};
 
 const GIVEN_UP: &str = "given-up-";
 /// If one new store after the other is damaged, the disk or the build is faulty.
@@ -28,8 +28,7 @@ pub(crate) fn split(full: &str) -> Option<(u32, &str)> {
     let numbered = full.split_once('.').and_then(|(store, name)| Some((number(store)?, name)));
     let (store, name) = numbered.filter(|(store, name)| full_name(*store, name) == full).unwrap_or((1, full));
     let stem = name.strip_suffix(".new").unwrap_or(name);
-    let is_named =
-        [identity::NAME, hard_state::NAME, peers::NAME, snapshots::BEGINNING, segment::SPARE].contains(&stem);
+    let is_named = [identity::NAME, hard_state::NAME, peers::NAME, snapshots::BEGINNING, spare::NAME].contains(&stem);
     (is_named || segment::number(stem).is_some() || snapshots::index(stem).is_some()).then_some((store, name))
 }
 
@@ -55,7 +54,9 @@ impl Stores {
 
     pub fn of(directory: &Directory) -> Result<Stores, WalError> {
         let names = directory.list_all()?;
-        let present: BTreeSet<u32> = names.iter().filter_map(|name| Some(split(name)?.0)).collect();
+        // An older build leaves the spare behind when it gives a store up.
+        let files = names.iter().filter_map(|name| split(name)).filter(|(_, name)| *name != spare::NAME);
+        let present: BTreeSet<u32> = files.map(|(store, _)| store).collect();
         let folder = |name: &String| number(name.strip_prefix(GIVEN_UP)?.split('/').next()?);
         let given_up: BTreeSet<u32> = names.iter().filter_map(folder).collect();
         let store = |number: &u32| directory.of_store(*number);

@@ -18,7 +18,9 @@ use crate::reader::Shared;
 use crate::record::{self, Link, RecordKind, RecordWriter};
 use crate::segment::{self, Checkpoint};
 use crate::snapshots::{Newest, Sizes};
-use crate::{Disk, FreshIds, Options, Snapshots, WalError, WalReader, peers, recovery, replay, snapshots, stores};
+use crate::{
+    Disk, FreshIds, Options, Snapshots, WalError, WalReader, peers, recovery, replay, snapshots, spare, stores,
+};
 
 /// The next segment is filled with zeros in steps of at least 1 MiB. Such a step takes 1-2 ms.
 const PREPARE_BYTES_MIN: u64 = 1 << 20;
@@ -53,8 +55,8 @@ pub(crate) struct Parts {
     pub link: Link,
     pub current: Current,
     pub next: Option<Next>,
-    /// The file of a freed segment, with the usual length. Using it again saves filling a new file with zeros.
-    pub spare: Option<StoreFile>,
+    /// A freed segment was kept as the [`spare`]. A full disk may have deleted it since.
+    pub has_spare: bool,
     /// The segments before the current one, oldest first.
     pub closed: VecDeque<Closed>,
     pub shared: Arc<Shared>,
@@ -79,9 +81,11 @@ impl Parts {
         drop(live);
         let is_usual = length == segment::length(self.current.number + 1, self.options.segment_bytes);
         // A reader that still has the file would mistake new records for damage.
-        match file.filter(|file| wants_spare && is_usual && !file.is_shared()) {
-            Some(file) => self.spare = Some(self.directory.rename_open(file, segment::SPARE)?),
-            None => self.directory.remove(&segment::name(number))?,
+        if file.is_some_and(|file| !file.is_shared()) && wants_spare && is_usual {
+            spare::keep(&self.directory, &segment::name(number))?;
+            self.has_spare = true;
+        } else {
+            self.directory.remove(&segment::name(number))?;
         }
         self.directory.sync()
     }
@@ -89,15 +93,13 @@ impl Parts {
     /// Makes the spare file the next segment, or else creates an empty file. The caller syncs the directory.
     fn begin_next(&mut self) -> Result<Next, WalError> {
         let number = self.current.number + 1;
-        let Some(spare) = self.spare.take() else {
-            return Ok(Next { number, file: self.directory.create(&segment::name(number))?, length: 0 });
-        };
-        sometimes(Situation::SegmentReused);
-        // The old header would contradict the new name. The old records can stay, because each names its segment.
-        spare.write_zeros(0, segment::HEADER_BYTES as u64)?;
-        spare.sync()?;
-        let length = spare.len()?;
-        Ok(Next { number, file: self.directory.rename_open(spare, &segment::name(number))?, length })
+        let name = segment::name(number);
+        let spare = if self.has_spare { spare::take(&self.directory, &name)? } else { None };
+        self.has_spare = false;
+        Ok(match spare {
+            Some(file) => Next { number, length: file.len()?, file },
+            None => Next { number, length: 0, file: self.directory.create(&name)? },
+        })
     }
 }
 
@@ -264,7 +266,8 @@ impl Wal {
         self.check_poison()?;
         let parts = &mut self.parts;
         let is_ahead = parts.log.term_at(baseline.last.index) != Some(baseline.last.term);
-        let completed = snapshots::complete(&parts.directory, baseline, is_ahead).map_err(or_full);
+        let completed = snapshots::complete(&parts.directory, baseline, is_ahead);
+        let completed = completed.inspect_err(|error| spare::make_room(&parts.directory, error)).map_err(or_full);
         if completed.as_ref().is_err_and(|error| !error.is_retryable()) {
             // After a failed sync, another one would succeed although the bytes are lost.
             let _ = snapshots::give_up(&parts.directory, baseline.last.index);
@@ -293,7 +296,7 @@ impl Wal {
         }
         let begun = snapshots::write_beginning(&self.parts.directory, baseline, 0);
         // On a full disk, the next snapshot may need the space.
-        let wants_spare = self.parts.spare.is_none() && self.full.is_none();
+        let wants_spare = !self.parts.has_spare && self.full.is_none();
         let result = begun.and_then(|()| self.parts.free_oldest(wants_spare));
         self.poison_on_error(result)?;
         Ok(self.parts.is_oldest_covered(baseline))
@@ -515,8 +518,7 @@ impl Wal {
                 let number = self.parts.current.number + 1;
                 self.parts.next = None;
                 self.parts.shared.live.write().unwrap_or_else(PoisonError::into_inner).files.remove(&number);
-                self.parts.spare = None;
-                [&segment::name(number), segment::SPARE].iter().try_for_each(|name| self.parts.directory.give_up(name))
+                self.parts.directory.give_up(&segment::name(number))
             }
             Ok(is_complete) => {
                 if is_complete {

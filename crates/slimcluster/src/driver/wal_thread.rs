@@ -79,7 +79,7 @@ pub(super) fn spawn(
     work: impl FnOnce() + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
     std::thread::Builder::new().name(name).spawn(move || {
-        // A panic may leave the state half changed, but that state is dropped with the thread.
+        // A panic may leave the state half changed, but the node writes nothing after a storage failure.
         if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without a message");

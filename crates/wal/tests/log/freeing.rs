@@ -1,12 +1,19 @@
 //! Two snapshots cover the oldest segments, which are then deleted or used again.
 
-use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
-use slimcluster_core::storage::{Baseline, LogSummary, Write};
-use slimcluster_core::{Durability, NodeId};
-use slimcluster_wal::{Wal, WalError};
+use std::sync::Arc;
 
-use crate::support::disk::{Failure, MemoryDisk};
-use crate::support::{Author, FIRST_SEGMENT, create, hard_state, open, options, runs};
+use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
+use slimcluster_core::random::Random;
+use slimcluster_core::storage::{Baseline, LogSummary, Write};
+use slimcluster_core::types::StoreId;
+use slimcluster_core::{Durability, NodeId};
+use slimcluster_wal::{FreshIds, Wal, WalError};
+
+use crate::support::disk::{Failure, MemoryDisk, Operation};
+use crate::support::power::{PowerLoss, Tears};
+use crate::support::{Author, CLUSTER, FIRST_SEGMENT, create, hard_state, open, options, runs};
+
+const SPARE: &str = "spare-segment";
 
 fn baseline(author: &Author) -> Baseline {
     let (id, name, durability) = (NodeId(7), "a".to_owned(), Durability::Fsync);
@@ -105,18 +112,17 @@ fn a_log_without_its_beginning_is_recovered_after_a_crash_at_any_call() {
     }
 }
 
-/// Frees the log, and writes into the file of its first segment. Also returns the log before the last write.
-fn reuse(wal: &mut Wal, author: &mut Author, baseline: &Baseline) -> (Author, Result<(), WalError>) {
-    let before = author.clone();
-    let written = free_log(wal, baseline).and_then(|()| wal.write(&[runs(&[author.append(&[&[5; 2_700]])])]));
-    (before, written)
+/// Frees the log, and writes into the file of its first segment.
+fn reuse(wal: &mut Wal, author: &mut Author, baseline: &Baseline) -> Result<(), WalError> {
+    free_log(wal, baseline)?;
+    wal.write(&[runs(&[author.append(&[&[5; 2_700]])])])
 }
 
 #[test]
 fn a_file_is_used_again_and_its_old_records_count_neither_as_entries_nor_as_a_torn_write() {
     let (disk, mut author, mut wal, baselines) = filled();
     let old = disk.contents(FIRST_SEGMENT);
-    reuse(&mut wal, &mut author, &baselines[0]).1.unwrap();
+    reuse(&mut wal, &mut author, &baselines[0]).unwrap();
     let newest = disk.names().into_iter().rfind(|name| name.starts_with("log-")).unwrap();
     let (rest, old_rest) = (&disk.contents(&newest)[3_200..], &old[3_200..]);
     assert!(rest == old_rest && rest.iter().any(|byte| *byte != 0));
@@ -126,23 +132,63 @@ fn a_file_is_used_again_and_its_old_records_count_neither_as_entries_nor_as_a_to
 }
 
 #[test]
-fn a_file_that_is_used_again_is_recovered_after_a_crash_at_any_call() {
+fn a_file_that_is_used_again_is_recovered_after_a_power_loss_at_any_call() {
+    let mut random = Random::new(1);
+    let (disk, mut author, mut wal, baselines) = filled();
+    let before = author.clone();
+    disk.state().copies = Some(Vec::new());
+    reuse(&mut wal, &mut author, &baselines[0]).unwrap();
+    let copies = disk.state().copies.take().unwrap();
+    for (_, copy) in copies {
+        let loss = PowerLoss::of(&copy, &[(Tears::Many, 0)]);
+        for disk in (0..20).map(|_| loss.any(&mut random)).chain([copy.fork()]) {
+            let is_written = open(&disk.fork()).unwrap().1.log.last() == author.log.last();
+            check(&disk, if is_written { &author } else { &before }, &baselines);
+            assert!(!disk.names().contains(&SPARE.to_owned()));
+        }
+    }
+}
+
+#[test]
+fn a_rename_of_the_spare_without_space_is_no_failure() {
     let (disk, mut author, mut wal, baselines) = filled();
     let before = disk.calls();
-    reuse(&mut wal, &mut author, &baselines[0]).1.unwrap();
-    for (call, power_loss) in (1..=disk.calls() - before).flat_map(|call| [(call, false), (call, true)]) {
+    reuse(&mut wal, &mut author, &baselines[0]).unwrap();
+    let is_of_the_spare = |(operation, name): &(Operation, Arc<str>)| {
+        *operation == Operation::Rename && [SPARE, FIRST_SEGMENT].contains(&&**name)
+    };
+    let calls = disk.state().calls[before..].to_vec();
+    let renames: Vec<usize> = (1..=calls.len()).filter(|call| is_of_the_spare(&calls[call - 1])).collect();
+    assert_eq!(renames.len(), 2);
+    for call in renames {
         let (disk, mut author, mut wal, baselines) = filled();
-        disk.fail_at(call, Failure::Death);
-        let (before, written) = reuse(&mut wal, &mut author, &baselines[0]);
-        assert!(written.is_err());
-        disk.state().plan = None;
-        if power_loss {
-            disk.lose_power();
-        }
-        let is_written = open(&disk.fork()).unwrap().1.log.last() == author.log.last();
-        check(&disk, if is_written { &author } else { &before }, &baselines);
-        assert!(!disk.names().contains(&"spare".to_owned()));
+        disk.fail_at(call, Failure::Full);
+        reuse(&mut wal, &mut author, &baselines[0]).unwrap();
+        check(&disk, &author, &baselines);
     }
+}
+
+#[test]
+fn a_snapshot_gets_the_space_of_the_spare() {
+    let (disk, author, mut wal, baselines) = filled();
+    free_log(&mut wal, &baselines[0]).unwrap();
+    let others = disk.names().into_iter().filter(|name| name != SPARE).map(|name| disk.contents(&name).len());
+    // A snapshot begins with 64 KiB for its baseline.
+    let quota = others.sum::<usize>() + (64 << 10) + 2_000;
+    disk.state().quota = Some(quota);
+    assert!(keep_snapshot(&mut wal, &author).is_err());
+    keep_snapshot(&mut wal, &author).unwrap();
+}
+
+#[test]
+fn a_spare_that_an_older_build_has_left_is_no_store() {
+    let (disk, ..) = filled();
+    disk.delete("hardstate");
+    let fresh = FreshIds { node: NodeId(2), store: StoreId(2) };
+    Wal::open_or_repair(disk.process(), options(), CLUSTER, fresh).unwrap().0.give_up_damaged().unwrap();
+    disk.names().iter().filter(|name| name.starts_with("given-up-")).for_each(|name| disk.delete(name));
+    disk.tamper(SPARE, vec![0; 4096]);
+    assert_eq!(open(&disk).unwrap().1.identity.node, fresh.node);
 }
 
 fn spoil(disk: &MemoryDisk, baseline: &Baseline) {
