@@ -106,9 +106,12 @@ async fn a_lock_that_was_wanted_during_the_stop_is_free_after_it() {
     let (cluster, _) = nodes.remove(2);
     drop(within("the lock", cluster.lock("warm").acquire()).await.unwrap());
     tokio::time::sleep(Duration::from_millis(300)).await;
+    // Without another holder, the caller could get the lock before the stop begins.
+    let guard = within("the lock", nodes[1].0.lock("x").acquire()).await.unwrap();
     let lock = cluster.lock("x");
     let (acquired, ()) = tokio::join!(lock.acquire(), cluster.shutdown());
     assert!(acquired.is_err());
+    drop(guard);
     let free = time_until_free(&nodes[0].0, "x").await;
     assert!(free < Duration::from_secs(1), "free {free:?} after the stop");
 }

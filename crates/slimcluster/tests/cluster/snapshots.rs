@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize, Serializer};
@@ -11,21 +11,23 @@ use slimcluster::{Index, MemoryNetwork, Status};
 
 use crate::common::within;
 
-/// How many commands this process has applied.
-static APPLIED: AtomicUsize = AtomicUsize::new(0);
-
 /// Counts notes. The state is small, so a node writes a snapshot after every 10,000 bytes of log.
 #[derive(Default, Serialize, Deserialize)]
-struct Notes(usize);
+struct Notes {
+    count: usize,
+    /// How many commands were applied since the start of the node.
+    #[serde(skip)]
+    applied: usize,
+}
 
 impl StateMachine for Notes {
     type Command = String;
     type Reply = usize;
 
     fn apply(&mut self, _: &ApplyContext, _: String) -> usize {
-        APPLIED.fetch_add(1, Ordering::Relaxed);
-        self.0 += 1;
-        self.0
+        self.applied += 1;
+        self.count += 1;
+        self.count
     }
 }
 
@@ -43,10 +45,9 @@ async fn start<S: StateMachine>(data: &Path) -> (Cluster, Replicated<S>) {
 
 /// Starts a node that has `count` notes, adds a note, and stops the node. Returns how many commands it applied again.
 async fn restart(data: &Path, count: usize) -> usize {
-    APPLIED.store(0, Ordering::Relaxed);
     let (cluster, notes) = start::<Notes>(data).await;
-    assert_eq!(within("a read", notes.read(|notes| notes.0)).await.unwrap(), count);
-    let again = APPLIED.load(Ordering::Relaxed);
+    let (found, again) = within("a read", notes.read(|notes| (notes.count, notes.applied))).await.unwrap();
+    assert_eq!(found, count);
     assert_eq!(within("a submit", notes.submit("one more".to_owned())).await.unwrap(), count + 1);
     within("a shutdown", cluster.shutdown()).await;
     again
@@ -54,7 +55,8 @@ async fn restart(data: &Path, count: usize) -> usize {
 
 fn newest_snapshot(data: &Path) -> PathBuf {
     let files = fs::read_dir(data).unwrap().map(|file| file.unwrap().path());
-    files.filter(|path| path.to_string_lossy().contains("snapshot-")).max().unwrap()
+    // A stop may leave an unfinished snapshot, whose name ends in `.new`.
+    files.filter(|path| path.to_string_lossy().contains("snapshot-") && path.extension().is_none()).max().unwrap()
 }
 
 #[tokio::test]
