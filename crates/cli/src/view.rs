@@ -130,10 +130,14 @@ impl ClusterView {
             Some(name) => format!("leader {} (term {}{known})", printable(name), self.term),
             None => format!("no leader (term {})", self.term),
         });
+        let has_answered = |member: &MemberView| all.iter().any(|view| view.node.id == member.id);
+        let silent: Vec<&MemberView> = self.others().filter(|member| !has_answered(member)).collect();
         if !self.voters.is_empty() {
+            // Gossip needs seconds to notice a crash. Meanwhile, the operator must not stop the next voter.
+            let doubtful = silent.iter().filter(|member| member.state == "alive" && self.votes(member)).count();
             let (voting, majority) =
                 (self.voters.iter().filter(|name| is_alive(name)).count(), self.voters.len() / 2 + 1);
-            parts.extend(match voting.checked_sub(majority) {
+            parts.extend(match voting.checked_sub(majority).map(|spare| spare.saturating_sub(doubtful)) {
                 None => vec!["no quorum".to_owned()],
                 Some(0) => vec!["quorum OK".to_owned(), "tolerates no failure".to_owned()],
                 Some(1) => vec!["quorum OK".to_owned(), "tolerates 1 failure".to_owned()],
@@ -168,8 +172,7 @@ impl ClusterView {
         for (name, damage) in all.iter().filter_map(|view| Some((&view.node.name, view.damage.as_ref()?))) {
             text += &(printable(&format!("{name}: {damage}")) + "\n");
         }
-        let silent = self.others().filter(|member| all.iter().all(|view| view.node.id != member.id));
-        let silent: Vec<&str> = silent.map(|member| &*member.name).collect();
+        let silent: Vec<&str> = silent.iter().map(|member| &*member.name).collect();
         if !silent.is_empty() {
             text += &format!("no answer from {}: lag and tasks are unknown there\n", printable(&silent.join(", ")));
         }
@@ -281,6 +284,18 @@ mod tests {
         let successor = r#""dead"}, {"id": "0c", "name": "n2", "address": "", "http": null, "state": "alive""#;
         let view: ClusterView = serde_json::from_str(&ANSWER.replace(r#""suspect""#, successor)).expect("an answer");
         assert!(ClusterView { learners: vec!["n2".to_owned()], ..view }.status(&[]).contains("no quorum"));
+    }
+
+    #[test]
+    fn a_voter_that_does_not_answer_is_no_reserve() {
+        let status = |http: &str| {
+            let third =
+                format!(r#""alive"}}, {{"id": "0c", "name": "n3", "address": "", "http": {http}, "state": "alive""#);
+            let view: ClusterView = serde_json::from_str(&ANSWER.replace(r#""suspect""#, &third)).expect("an answer");
+            ClusterView { voters: ["n1", "n2", "n3"].map(str::to_owned).into(), ..view }.status(&[])
+        };
+        assert!(status("null").contains("tolerates 1 failure"));
+        assert!(status(r#""127.0.0.1:8083""#).contains("quorum OK · tolerates no failure"));
     }
 
     #[test]
