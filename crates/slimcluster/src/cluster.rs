@@ -120,8 +120,10 @@ impl Cluster {
     }
 
     /// The members with this tag that are alive or only suspected, sorted by name. This node may be among them.
+    /// A member that has stopped for a restart is left out until it is back.
     pub fn members_with(&self, name: &str, value: &str) -> Vec<Member> {
-        let is_meant = |member: &&Member| member.is_present() && member.tags.get(name).is_some_and(|tag| tag == value);
+        let has_tag = |member: &Member| member.tags.get(name).is_some_and(|tag| tag == value);
+        let is_meant = |member: &&Member| member.is_present() && !member.restarting && has_tag(member);
         self.shared().view.load().members.iter().filter(is_meant).cloned().collect()
     }
 

@@ -131,6 +131,18 @@ async fn tags_are_known_from_the_start_and_can_change() {
 }
 
 #[tokio::test]
+async fn a_member_that_has_stopped_for_a_restart_is_not_found_by_its_tag() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = nodes(3, |at, builder| {
+        builder.tag("zone", "a").consensus(Raft::nodes(3)).storage(Wal::at(data.path().join(at.to_string())))
+    })
+    .await;
+    nodes[2].shutdown().await;
+    status(&nodes[0], "the news", |_| nodes[0].members().iter().any(|member| member.restarting)).await;
+    assert_eq!(nodes[0].members_with("zone", "a").len(), 2);
+}
+
+#[tokio::test]
 async fn a_flood_loses_its_oldest_messages_and_commands_go_on() {
     let nodes = nodes(3, |_, builder| builder.consensus(Raft::nodes(3)).storage(Memory)).await;
     for node in &nodes {
