@@ -136,6 +136,8 @@ async fn open(options: StartOptions) -> Result<EventLoop, StartError> {
                 node: NodeId(random_u128()?),
                 store: StoreId(random_u128()?),
             };
+            // Verifying a large store takes seconds, and a silent start looks like a hang.
+            tracing::info!(node = options.node_name, "reading the storage: {}", storage.describe());
             let Opened { recovered, writer, reader, snapshots } = storage.open(&ids)?;
             (recovered, Some((writer, reader, snapshots, storage.describe())))
         }
