@@ -28,6 +28,8 @@ pub(super) struct End {
     /// Frames on their way to this end.
     pub(super) queue: VecDeque<Queued>,
     pub(super) queue_bytes: usize,
+    /// Frames to this end were lost. A stream has no holes, so later frames must not arrive either.
+    pub(super) has_hole: bool,
     /// The arrival time of the last frame in `queue`. Later frames must not overtake it.
     pub(super) last_arrival: u64,
     /// The time at which the first frame in `queue` stalled.
@@ -36,12 +38,22 @@ pub(super) struct End {
 
 impl End {
     pub(super) fn clear(&mut self) {
+        self.has_hole |= !self.queue.is_empty();
         self.queue.clear();
         self.queue_bytes = 0;
     }
 
     pub(super) fn new(endpoint: Endpoint, link: LinkId) -> Self {
-        End { endpoint, link, open: true, queue: VecDeque::new(), queue_bytes: 0, last_arrival: 0, stalled: None }
+        End {
+            endpoint,
+            link,
+            open: true,
+            queue: VecDeque::new(),
+            queue_bytes: 0,
+            has_hole: false,
+            last_arrival: 0,
+            stalled: None,
+        }
     }
 }
 

@@ -63,6 +63,9 @@ impl Network {
             }
             return;
         }
+        if receiver.has_hole && receiver.open {
+            return;
+        }
         at = at.max(receiver.last_arrival);
         let reader = self.paths.slow_reader(receiver.endpoint.place);
         if let Some(reader) = reader {
