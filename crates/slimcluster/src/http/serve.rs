@@ -1,13 +1,11 @@
 //! Serves an application over HTTP, and stops server and node in the right order.
 
 use std::fmt::Display;
-use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
 use std::time::Duration;
 
 use axum::Router;
@@ -85,7 +83,9 @@ impl Cluster {
         // This ends the streams first, because the last clients may need their room.
         server.stopping.send_replace(true);
         let drained = async {
-            server.accept_waiting(listener).await;
+            if let Err(error) = server.accept_waiting(listener).await {
+                tracing::debug!("the last connections could not be accepted: {error}");
+            }
             server.connections.all_ended().await;
         };
         let _ = timeout_at((Instant::now() + DRAIN_MAX).min(begin + DRAINED_BY), drained).await;
@@ -222,13 +222,14 @@ impl Server {
     }
 
     /// Takes the last clients. The system has connected them already, and closing the listener would drop them.
-    async fn accept_waiting(&mut self, listener: TcpListener) {
-        let waiting = || poll_fn(|cx| Poll::Ready(listener.poll_accept(cx)));
-        while let Poll::Ready(Ok((stream, peer))) = waiting().await {
-            if self.admit(stream, peer).await.is_err() {
-                return;
-            }
+    async fn accept_waiting(&mut self, listener: TcpListener) -> io::Result<()> {
+        // Ask the system itself, because tokio learns of new clients only from time to time.
+        let listener = listener.into_std()?;
+        while let Ok((stream, peer)) = listener.accept() {
+            stream.set_nonblocking(true)?;
+            self.admit(TcpStream::from_std(stream)?, peer).await?;
         }
+        Ok(())
     }
 }
 
@@ -275,3 +276,25 @@ const LAST_ANSWERS: Duration = Duration::from_millis(500);
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// A client may be silent this long. Load balancers must close idle connections first, and usually do so after 60 s.
 const HEADER_READ_MAX: Duration = Duration::from_secs(75);
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_connects_just_before_the_stop_gets_its_answer() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // This call blocks, so tokio does not look at the listener meanwhile.
+        let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        client.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
+        let stopping = watch::Sender::new(false);
+        let mut server = Server { app: Router::new(), connections: Connections::default(), stopping };
+        server.accept_waiting(listener).await.unwrap();
+        server.connections.all_ended().await;
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).unwrap();
+        assert!(answer.starts_with("HTTP/1.0 404"), "{answer}");
+    }
+}
