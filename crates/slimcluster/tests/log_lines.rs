@@ -1,14 +1,14 @@
-//! The log lines of a state machine name the command, with the same id on every node.
+//! The log says what an operator needs to know.
 
 mod common;
 
 use std::io::Write;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
-use common::{start, within};
-use slimcluster::MemoryNetwork;
+use common::{alive, leader, start, within};
 use slimcluster::prelude::*;
+use slimcluster::{ClusterBuilder, MemoryNetwork};
 use tracing_subscriber::fmt::MakeWriter;
 
 #[derive(Default, serde::Serialize, serde::Deserialize)]
@@ -44,35 +44,72 @@ impl MakeWriter<'_> for Lines {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_id_of_a_command_is_in_the_log_of_each_node() {
+/// All tests write to this log, so their nodes have different names.
+static LOG: LazyLock<Lines> = LazyLock::new(|| {
     let lines = Lines::default();
     let subscriber = tracing_subscriber::fmt().with_env_filter("slimcluster=debug,log_lines=info").with_ansi(false);
     subscriber.with_writer(lines.clone()).init();
-    let network = MemoryNetwork::new();
-    let builder = |port: u16| {
-        Cluster::builder("talkers")
-            .node_name(format!("n{port}"))
-            .transport(network.port(port))
-            .seeds(["127.0.0.1:1"])
-            .membership(Swim::local())
-            .consensus(Raft::nodes(3))
-            .storage(Memory)
-            .handle_signals(false)
-    };
-    let nodes = start::<Talker>((1..=3).map(builder)).await;
-    nodes[1].1.submit("hello".to_owned()).await.unwrap();
-    within("a line of each node", async {
+    lines
+});
+
+fn builder(network: &MemoryNetwork, prefix: &str, port: u16) -> ClusterBuilder {
+    LazyLock::force(&LOG);
+    Cluster::builder("talkers")
+        .node_name(format!("{prefix}{port}"))
+        .transport(network.port(port))
+        .seeds(["127.0.0.1:1"])
+        .membership(Swim::local())
+        .consensus(Raft::nodes(3))
+        .storage(Memory)
+        .handle_signals(false)
+}
+
+/// Waits until `count` lines contain all `parts`, and returns them.
+async fn logged(count: usize, parts: &[&str]) -> Vec<String> {
+    within(&format!("{count} lines with {parts:?}"), async {
         loop {
-            let text = String::from_utf8(lines.0.lock().unwrap().clone()).unwrap();
-            let found = text.lines().filter(|line| line.ends_with("hello is applied"));
-            let ids: Vec<&str> =
-                found.map(|line| line.split("command=").nth(1).unwrap().split('}').next().unwrap()).collect();
-            if ids.len() == 3 {
-                return assert!(ids[0].contains('-') && ids.iter().all(|id| *id == ids[0]), "{text}");
+            let text = String::from_utf8(LOG.0.lock().unwrap().clone()).unwrap();
+            let found = text.lines().filter(|line| parts.iter().all(|part| line.contains(part)));
+            let found: Vec<String> = found.map(str::to_owned).collect();
+            if found.len() >= count {
+                return found;
             }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
     })
-    .await;
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_id_of_a_command_is_in_the_log_of_each_node() {
+    let network = MemoryNetwork::new();
+    let nodes = start::<Talker>((1..=3).map(|port| builder(&network, "a", port))).await;
+    nodes[1].1.submit("hello".to_owned()).await.unwrap();
+    let lines = logged(3, &["hello is applied"]).await;
+    let ids: Vec<&str> =
+        lines.iter().map(|line| line.split("command=").nth(1).unwrap().split('}').next().unwrap()).collect();
+    assert!(ids.len() == 3 && ids[0].contains('-') && ids.iter().all(|id| *id == ids[0]), "{lines:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_majority_is_a_warning() {
+    let network = MemoryNetwork::new();
+    let nodes = start::<Talker>((1..=3).map(|port| builder(&network, "b", port))).await;
+    leader(&nodes[0].0).await;
+    for (cluster, _) in &nodes[1..] {
+        cluster.abort().await;
+    }
+    logged(1, &["WARN", "still no leader: 1 of 3 voters in contact", "node=\"b1\""]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_tells_a_node_from_its_former_self() {
+    let network = MemoryNetwork::new();
+    let nodes = start::<Talker>((1..=3).map(|port| builder(&network, "c", port))).await;
+    alive(&nodes[0].0, 3).await;
+    let _newer = builder(&network, "c", 4).node_name("c3").start().await.unwrap();
+    alive(&nodes[0].0, 4).await;
+    nodes[2].0.abort().await;
+    logged(1, &["c3 is declared dead", "the older of two members with this name", "node=\"c1\""]).await;
+    assert!(!logged(1, &["c3 joined at 127.0.0.1:4", "node=\"c1\""]).await[0].contains("older"));
 }

@@ -23,14 +23,19 @@ pub(super) struct Publisher {
     events: Vec<Event>,
     /// The leader that was last known.
     led: Option<NodeId>,
+    /// When the log gets the next warning, if this node still waits for a leader then.
+    warn_at: Option<Instant>,
 }
 
 // `last_seen` is only for people, so it may be this old.
 const MEMBERS_REFRESH: Duration = Duration::from_millis(500);
+// An election takes much less time, so a longer wait needs an operator.
+const LEADERLESS_MAX: Duration = Duration::from_secs(5);
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Publisher {
     pub fn new(shared: Arc<Shared>) -> Self {
-        Publisher { shared, last: None, members_at: Instant::ZERO, events: Vec::new(), led: None }
+        Publisher { shared, last: None, members_at: Instant::ZERO, events: Vec::new(), led: None, warn_at: None }
     }
 
     pub fn event(&mut self, now: Instant, node: &Node, event: io::Event) {
@@ -39,6 +44,8 @@ impl Publisher {
         let mut text = kind.to_string();
         if let EventKind::LeaderChanged(leader) = &kind {
             text += &self.former_leader(node, leader.as_ref());
+        } else if kind.member().is_some_and(|member| self.has_newer_namesake(member)) {
+            text += " (the older of two members with this name)";
         }
         self.narrate(&kind, &text);
         self.shared.note(text, Some(kind.clone()));
@@ -52,6 +59,7 @@ impl Publisher {
         {
             *waiting = format!("{waiting}; {conflict}");
         }
+        self.warn_without_leader(now, &status.stage);
         self.shared.commit_index.store(status.commit.0, Ordering::Relaxed);
         // These change all the time. So they alone are no reason for a new view.
         let (commit, applied) = (std::mem::take(&mut status.commit), std::mem::take(&mut status.applied));
@@ -159,6 +167,24 @@ impl Publisher {
             }
             EventKind::ConsensusStopped(_) | EventKind::Damaged(_) => tracing::error!(node, "{text}"),
             _ => tracing::info!(node, "{text}"),
+        }
+    }
+
+    /// A node that has lost its data has a new id, and the members still know its former self for a while.
+    fn has_newer_namesake(&self, member: &Member) -> bool {
+        let is_newer = |other: &Member| other.is_self || !member.is_self && other.joined_at > member.joined_at;
+        let view = self.shared.view.load();
+        view.members.iter().any(|other| other.name == member.name && other.id != member.id && is_newer(other))
+    }
+
+    fn warn_without_leader(&mut self, now: Instant, stage: &Stage) {
+        let Stage::WaitingForLeader { waiting } = stage else {
+            self.warn_at = None;
+            return;
+        };
+        if now >= *self.warn_at.get_or_insert(now + LEADERLESS_MAX) {
+            self.warn_at = Some(now + WARN_INTERVAL);
+            tracing::warn!(node = self.shared.node_name, "commands fail, because there is still no leader: {waiting}");
         }
     }
 
