@@ -107,7 +107,8 @@ enum Command {
 /// The commands for a running cluster. Any node can answer them.
 #[derive(Subcommand)]
 enum Question {
-    /// Shows the state of the cluster, beginning with one line for people in a hurry.
+    /// Shows the state of the cluster, beginning with one line for people in a hurry. Exit code 1 if the node waits,
+    /// for example for a leader.
     Status(Asked),
     /// Shows the cluster live, until you press q.
     Top(Asked),
@@ -211,23 +212,37 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Log { command: LogCommand::Inspect { directory }, json } => return Ok(log::inspect(&directory, json)),
         Command::Log { command: LogCommand::Verify { directory }, json } => return Ok(log::verify(&directory, json)),
     };
-    // The write fails if the reader has gone, as after `| head`. That is not an error.
-    let _ = io::stdout().write_all(&text);
+    print(&text);
     Ok(ExitCode::SUCCESS)
 }
 
+fn print(text: &[u8]) {
+    // The write fails if the reader has gone, as after `| head`. That is not an error.
+    let _ = io::stdout().write_all(text);
+}
+
+/// Returns the text about the cluster, and whether the node waits for something.
+fn look(asked: &Asked, show: &dyn Fn(&[ClusterView]) -> String) -> Result<(Vec<u8>, bool), Failure> {
+    let answer = asked.node.send("GET", "/cluster", b"")?;
+    let own: ClusterView = asked.node.read(&answer, "/cluster")?;
+    let waits = own.waiting.is_some();
+    Ok((if asked.json { answer.body } else { show(&own.and_others()).into_bytes() }, waits))
+}
+
 fn ask(question: Question) -> Result<Vec<u8>, Failure> {
-    let view = |asked: &Asked, show: &dyn Fn(&[ClusterView]) -> String| {
-        let answer = asked.node.send("GET", "/cluster", b"")?;
-        let own: ClusterView = asked.node.read(&answer, "/cluster")?;
-        Ok(if asked.json { answer.body } else { show(&own.and_others()).into_bytes() })
-    };
+    let view = |asked: &Asked, show: &dyn Fn(&[ClusterView]) -> String| Ok(look(asked, show)?.0);
     let change = |asked: &Asked, path: &str, field: &str, done: &str| {
         let body = asked.node.confirmed(&asked.node.send("POST", path, b"")?, path, field)?;
         Ok(if asked.json { text::line(&body) } else { format!("{done}\n").into_bytes() })
     };
     match question {
-        Question::Status(asked) => view(&asked, &|all| all[0].status(all)),
+        Question::Status(asked) => match look(&asked, &|all| all[0].status(all))? {
+            (text, false) => Ok(text),
+            (text, true) => {
+                print(&text);
+                Err("the node does not work now, for the reason above".to_owned().into())
+            }
+        },
         Question::Top(Asked { node, json: true }) => top::print(&node).map(|()| Vec::new()),
         Question::Top(Asked { node, .. }) => top::run(&node).map(|()| Vec::new()),
         Question::Members(asked) => view(&asked, &|all| all[0].members(all)),

@@ -18,7 +18,7 @@ pub struct ClusterView {
     leader_seconds: Option<u64>,
     pub commit: u64,
     applied: u64,
-    waiting: Option<String>,
+    pub waiting: Option<String>,
     damage: Option<String>,
     #[serde(default)]
     drained: bool,

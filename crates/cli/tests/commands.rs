@@ -56,6 +56,14 @@ fn status_and_members_of_a_node() {
 }
 
 #[test]
+fn the_status_of_a_node_without_a_leader_is_a_failure() {
+    let answer = ANSWER.replace(r#""waiting":null"#, r#""waiting":"1 of 3 voters in contact""#);
+    let status = slimcluster(&["status", "--url", &serve_once(answer)]);
+    assert_eq!(status.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&status.stdout).contains("1 of 3 voters in contact"));
+}
+
+#[test]
 fn the_doctor_names_the_remedy() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = taken.local_addr().expect("an address").port().to_string();
