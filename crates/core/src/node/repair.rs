@@ -74,7 +74,8 @@ impl Node {
     pub(super) fn on_damaged_given_up(&mut self) {
         if let Some(UnderWay { reason, kept_in, .. }) = self.repair.under_way.take() {
             sometimes(Situation::StoreRepaired);
-            let report = format!("{reason}. This node has the data again. You may delete the old store, {kept_in}");
+            let report =
+                format!("this node is repaired, and you may delete the old store, {kept_in}. The reason was: {reason}");
             self.report_damage(Event::Repaired, report);
         }
     }
