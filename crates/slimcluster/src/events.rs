@@ -70,7 +70,6 @@ pub enum EventKind {
     Missed(u64),
 }
 
-/// In plain words, for logs and people.
 impl EventKind {
     /// The member that the event is about.
     pub(crate) fn member(&self) -> Option<&Member> {
@@ -88,6 +87,7 @@ impl EventKind {
     }
 }
 
+/// In plain words, for logs and people.
 impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -99,7 +99,7 @@ async fn a_lost_majority_is_a_warning() {
     for (cluster, _) in &nodes[1..] {
         cluster.abort().await;
     }
-    logged(1, &["WARN", "still no leader: 1 of 3 voters in contact", "node=\"b1\""]).await;
+    logged(1, &["WARN", "this node waits for a leader: 1 of 3 voters in contact", "node=\"b1\""]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,6 +110,6 @@ async fn the_log_tells_a_node_from_its_former_self() {
     let _newer = builder(&network, "c", 4).node_name("c3").start().await.unwrap();
     alive(&nodes[0].0, 4).await;
     nodes[2].0.abort().await;
-    logged(1, &["c3 is declared dead", "the older of two members with this name", "node=\"c1\""]).await;
-    assert!(!logged(1, &["c3 joined at 127.0.0.1:4", "node=\"c1\""]).await[0].contains("older"));
+    let older = format!("(id {}; another member has the same name)", nodes[2].0.self_node().id);
+    logged(1, &["c3 is declared dead", &older, "node=\"c1\""]).await;
 }

@@ -44,8 +44,8 @@ impl Publisher {
         let mut text = kind.to_string();
         if let EventKind::LeaderChanged(leader) = &kind {
             text += &self.former_leader(node, leader.as_ref());
-        } else if kind.member().is_some_and(|member| self.has_newer_namesake(member)) {
-            text += " (the older of two members with this name)";
+        } else if let Some(member) = kind.member().filter(|member| self.has_namesake(member)) {
+            text += &format!(" (id {}; another member has the same name)", member.id);
         }
         self.narrate(&kind, &text);
         self.shared.note(text, Some(kind.clone()));
@@ -171,10 +171,8 @@ impl Publisher {
     }
 
     /// A node that has lost its data has a new id, and the members still know its former self for a while.
-    fn has_newer_namesake(&self, member: &Member) -> bool {
-        let is_newer = |other: &Member| other.is_self || !member.is_self && other.joined_at > member.joined_at;
-        let view = self.shared.view.load();
-        view.members.iter().any(|other| other.name == member.name && other.id != member.id && is_newer(other))
+    fn has_namesake(&self, member: &Member) -> bool {
+        self.shared.view.load().members.iter().any(|other| other.name == member.name && other.id != member.id)
     }
 
     fn warn_without_leader(&mut self, now: Instant, stage: &Stage) {
@@ -184,7 +182,10 @@ impl Publisher {
         };
         if now >= *self.warn_at.get_or_insert(now + LEADERLESS_MAX) {
             self.warn_at = Some(now + WARN_INTERVAL);
-            tracing::warn!(node = self.shared.node_name, "commands fail, because there is still no leader: {waiting}");
+            tracing::warn!(
+                node = self.shared.node_name,
+                "commands fail, because this node waits for a leader: {waiting}"
+            );
         }
     }
 
