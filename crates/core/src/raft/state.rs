@@ -300,8 +300,10 @@ impl State {
     /// Whether this node may ask for votes, as a voter of the latest or of the committed configuration. If only the
     /// latest one counted, an uncommitted change could exclude the only up-to-date node.
     pub(super) fn may_campaign(&self) -> bool {
+        // A restart forgets the commit index. But a change begins only when the one before it is committed.
+        let committed = self.commit.max(self.log.configured_at().index.prev());
         let is_voter =
-            self.log.configuration().is_voter(self.id) || self.log.configuration_at(self.commit).is_voter(self.id);
+            self.log.configuration().is_voter(self.id) || self.log.configuration_at(committed).is_voter(self.id);
         is_voter && !self.has_resigned
     }
 
