@@ -18,10 +18,12 @@ use crate::mutants::mutant;
 
 impl Swim {
     pub(super) fn is_isolated(&self) -> bool {
-        // A suspicion lasts at least `suspicion_mult` intervals. It must not end before the node notices its isolation.
-        let intervals = SILENT_INTERVALS.min(self.options.suspicion_mult);
-        let is_silent = self.now.since(self.answered_at) >= self.options.probe_interval * intervals;
-        is_silent && self.has_many_others() && !mutant!(IsolationIgnored)
+        self.now.since(self.answered_at) >= self.silence_min() && self.has_many_others() && !mutant!(IsolationIgnored)
+    }
+
+    /// A suspicion lasts at least `suspicion_mult` intervals. It must not end before the node notices its isolation.
+    fn silence_min(&self) -> Duration {
+        self.options.probe_interval * SILENT_INTERVALS.min(self.options.suspicion_mult)
     }
 
     pub(super) fn has_many_others(&self) -> bool {
@@ -37,7 +39,9 @@ impl Swim {
 
     /// Gives up all members if the isolation has lasted too long.
     pub(super) fn review_isolation(&mut self) {
-        if self.was_silence_long() && self.is_isolated() {
+        // If a member has just returned, the network may work again. One failed probe does not disprove that.
+        let may_be_over = self.now.since(self.joined_last_at) < self.silence_min();
+        if !may_be_over && self.was_silence_long() && self.is_isolated() {
             for id in self.probe.order.members().to_vec() {
                 self.give_up(id);
             }

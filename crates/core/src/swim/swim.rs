@@ -152,6 +152,8 @@ pub struct Swim {
     strangers: Allowance,
     /// When this node last got an answer to a question of its own, or started.
     pub(super) answered_at: Instant,
+    /// When a member last joined or returned.
+    pub(super) joined_last_at: Instant,
     /// The probes that have failed since the last message of a member.
     pub(super) unheard_probes: u32,
     refused: u64,
@@ -188,6 +190,7 @@ impl Swim {
             answered: Answered::default(),
             strangers: Allowance::new(now),
             answered_at: now,
+            joined_last_at: now,
             unheard_probes: 0,
             refused: 0,
             outputs: VecDeque::from([Output::Discover]),
@@ -455,6 +458,7 @@ impl Swim {
     fn keep_order(&mut self, id: NodeId, was_present: bool) {
         match (was_present, self.is_present(id)) {
             (false, true) => {
+                self.joined_last_at = self.now;
                 self.probe.order.insert(id, &mut self.rng);
                 self.start_probing();
             }
