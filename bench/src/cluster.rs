@@ -128,13 +128,20 @@ impl Cluster {
 
     /// Stops a node as a platform does, and starts it again with other keys, or without a key if `keys` is empty.
     pub async fn deploy(&mut self, number: u16, keys: &str) -> Result<()> {
-        let data = self.data(number);
+        self.stop(number).await?;
+        let keys = Some(keys).filter(|keys| !keys.is_empty());
+        self.nodes[usize::from(number) - 1] =
+            Process::start(self.system, self.layout, number, &self.data(number), keys)?;
+        Ok(())
+    }
+
+    /// Sends SIGTERM, and waits for the end of the process.
+    pub async fn stop(&mut self, number: u16) -> Result<()> {
         let node = &mut self.nodes[usize::from(number) - 1];
         Command::new("kill").arg(node.child.id().to_string()).status()?;
         while node.child.try_wait()?.is_none() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        *node = Process::start(self.system, self.layout, number, &data, Some(keys).filter(|keys| !keys.is_empty()))?;
         Ok(())
     }
 
