@@ -70,23 +70,6 @@ pub enum EventKind {
     Missed(u64),
 }
 
-impl EventKind {
-    /// The member that the event is about.
-    pub(crate) fn member(&self) -> Option<&Member> {
-        match self {
-            EventKind::Joined(member)
-            | EventKind::Left(member)
-            | EventKind::Failed(member)
-            | EventKind::Suspected(member)
-            | EventKind::StatusChanged(member)
-            | EventKind::AddressChanged(member)
-            | EventKind::MetaChanged(member)
-            | EventKind::Flapping { member, .. } => Some(member),
-            _ => None,
-        }
-    }
-}
-
 /// In plain words, for logs and people.
 impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

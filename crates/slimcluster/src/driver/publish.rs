@@ -40,12 +40,14 @@ impl Publisher {
 
     pub fn event(&mut self, now: Instant, node: &Node, event: io::Event) {
         let since_start = Duration::from_micros(now.as_micros());
+        let member = if let io::Event::Flapping { member, .. } = &event { Some(member) } else { event.member() };
+        let namesake = member.filter(|member| self.has_namesake(member)).map(|member| member.id);
         let kind = self.kind(node, event);
         let mut text = kind.to_string();
         if let EventKind::LeaderChanged(leader) = &kind {
             text += &self.former_leader(node, leader.as_ref());
-        } else if let Some(member) = kind.member().filter(|member| self.has_namesake(member)) {
-            text += &format!(" (id {}; another member has the same name)", member.id);
+        } else if let Some(id) = namesake {
+            text += &format!(" (id {id}; another member has the same name)");
         }
         self.narrate(&kind, &text);
         self.shared.note(text, Some(kind.clone()));
@@ -171,7 +173,7 @@ impl Publisher {
     }
 
     /// A node that has lost its data has a new id, and the members still know its former self for a while.
-    fn has_namesake(&self, member: &Member) -> bool {
+    fn has_namesake(&self, member: &io::Member) -> bool {
         self.shared.view.load().members.iter().any(|other| other.name == member.name && other.id != member.id)
     }
 
