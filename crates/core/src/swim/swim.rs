@@ -461,6 +461,7 @@ impl Swim {
                 self.joined_last_at = self.now;
                 self.probe.order.insert(id, &mut self.rng);
                 self.start_probing();
+                self.sync_if_doubled();
             }
             (true, false) => self.probe.order.remove(id),
             _ => {}

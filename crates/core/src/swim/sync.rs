@@ -44,6 +44,8 @@ pub(super) struct Sync {
     sync_at: Instant,
     /// The mean wait before the next sync. It is short while syncs bring news, then doubles up to `sync_interval`.
     sync_wait: Duration,
+    /// The number of members, including this node, at the last regular sync.
+    members_synced: usize,
     /// Whether this node has read a whole member table.
     has_joined: bool,
     has_warned: bool,
@@ -60,6 +62,7 @@ impl Sync {
             join_wait,
             sync_at: now + sync_in,
             sync_wait: sync_in,
+            members_synced: 1,
             has_joined: false,
             has_warned: false,
         }
@@ -94,12 +97,25 @@ impl Swim {
         if self.sync.sync_at <= now {
             self.sync.sync_wait = (self.sync.sync_wait * 2).min(self.options.sync_interval);
             self.sync.sync_at = now + self.jittered(self.sync.sync_wait);
+            self.sync.members_synced = self.present();
             self.outputs.push_back(super::Output::Discover);
             let partner = self.rng.pick(self.probe.order.members()).copied();
             if let Some((id, to)) = partner.and_then(|id| Some((id, self.table.get(id)?.address()?))) {
                 self.start_sync(to, Some(id));
             }
         }
+    }
+
+    /// Joiners do not gossip what they read. So if they are the majority, gossip may miss the older members.
+    pub(super) fn sync_if_doubled(&mut self) {
+        if self.present() == 2 * self.sync.members_synced {
+            self.sync_soon();
+        }
+    }
+
+    fn sync_soon(&mut self) {
+        self.sync.sync_wait = self.options.reconnect_interval.min(self.options.sync_interval);
+        self.sync.sync_at = self.sync.sync_at.min(self.now + self.jittered(self.sync.sync_wait));
     }
 
     /// Tries to reach missing seeds and one dead member.
@@ -286,9 +302,8 @@ impl Swim {
             has_news |= self.learn_from_page(update, !exchange.is_join);
         }
         if has_news {
-            // There may be more news, so sync again soon.
-            self.sync.sync_wait = self.options.reconnect_interval.min(self.options.sync_interval);
-            self.sync.sync_at = self.sync.sync_at.min(self.now + self.jittered(self.sync.sync_wait));
+            // There may be more news.
+            self.sync_soon();
         }
         self.sync.has_joined |= next.is_none() && !page.is_empty();
         self.compare_observed(observed);

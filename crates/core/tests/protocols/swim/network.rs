@@ -275,3 +275,18 @@ fn other_presets_work() {
         net.run_until(secs(120), Net::is_settled);
     }
 }
+
+/// A joiner does not gossip the members that it reads. So few members tell an old one about the first joiners.
+#[test]
+fn old_members_know_all_soon_after_many_have_joined_at_once() {
+    for (seed, old) in (12..20).zip([1, 3, 3].into_iter().cycle()) {
+        let mut net = Net::cluster(seed, old);
+        net.run_for(secs(60));
+        for id in old + 1..=50 {
+            net.start(id, address(id), vec![address(1)]);
+            net.run_for(Duration::from_millis(4));
+        }
+        net.run_for(secs(6));
+        assert!(net.is_settled(), "seed {seed}");
+    }
+}
