@@ -39,11 +39,12 @@ pub fn home(mutant: Mutant) -> Home {
         // These mutants show only if a log contains a command twice, and only a log made by hand does.
         // The other nodes never apply a command with a field that one node does not know.
         // No simulated cluster changes so many keys that the state forgets the first changes.
-        // The last three need several rare faults at the same time.
+        // The last four need several rare faults at the same time.
         Mutant::SessionDedupSkipped
         | Mutant::NumbersForgottenEarly
         | Mutant::FieldDropped
         | Mutant::QuietWatcherLeftBehind
+        | Mutant::PermitsKept
         | Mutant::HeldUntilTheEnd
         | Mutant::RenewalCountedFromCommit
         | Mutant::ExpiredWaiterServed => {

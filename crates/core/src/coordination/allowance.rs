@@ -83,6 +83,18 @@ mod tests {
     }
 
     #[test]
+    #[cfg(feature = "mutants")]
+    fn the_mutant_spends_a_permit_that_has_lapsed() {
+        for (mutant, taken) in [(None, None), (Some(crate::mutants::Mutant::PermitsKept), Some(Ok(())))] {
+            let _planted = crate::mutants::plant(mutant);
+            let (asked, per) = (Instant::from_micros(0), Duration::from_secs(1));
+            let mut allowance = Allowance::new(80, per, asked);
+            assert_eq!(allowance.answered(asked, asked, Permits { count: 2, wait: Duration::ZERO }), Ok(()));
+            assert_eq!(allowance.take(asked + per), taken, "{mutant:?}");
+        }
+    }
+
+    #[test]
     fn a_process_does_not_hoard_the_permits_of_the_others() {
         let (hour, at) = (Duration::from_secs(3_600), |second: u64| Instant::from_micros(second * 1_000_000));
         let mut rates = Rates::default();
