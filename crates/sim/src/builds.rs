@@ -42,6 +42,7 @@ impl World {
             }
             Build::New => return Ok(()),
         };
+        self.places[place].was_upgraded = true;
         self.trace.event(self.now, [43, place as u64, self.places[place].build as u64], || {
             format!("n{} gets the {:?} build", place + 1, self.places[place].build)
         });
@@ -52,8 +53,8 @@ impl World {
     /// not wait for a node that was removed. This node may have been removed, or may have gone back to the old build
     /// because another node still had it, which was then removed.
     pub(crate) fn is_outdated(&self, place: usize) -> bool {
-        let is_new = |place: &Place| place.build == Build::New;
-        !is_new(&self.places[place]) && self.places.iter().any(is_new) && !self.checkers.has_only_founders(place)
+        let has_upgraded = self.places.iter().any(|place| place.was_upgraded);
+        self.places[place].build == Build::Old && has_upgraded && !self.checkers.has_only_founders(place)
     }
 
     /// The operator reads the reason why apply has halted on a node, and deploys the new build there.

@@ -79,6 +79,8 @@ pub struct Place {
     pub key_steps: u64,
     /// The build with which this node was last ready.
     pub announced: Option<Build>,
+    /// Whether this node has ever had the new build.
+    pub was_upgraded: bool,
     pub clock: Clock,
     pub trouble: Trouble,
     pub start_planned: bool,
@@ -229,6 +231,7 @@ impl World {
                     build: Build::Old,
                     key_steps: 0,
                     announced: None,
+                    was_upgraded: false,
                     clock: Clock::new(
                         &mut stream(seed, Concern::Clock, place as u64),
                         swarm.clock_drift,
