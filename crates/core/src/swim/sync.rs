@@ -42,7 +42,8 @@ pub(super) struct Sync {
     /// The wait before a lone node asks its seeds again. It doubles each time.
     join_wait: Duration,
     sync_at: Instant,
-    /// The mean wait before the next sync. It is short while syncs bring news, then doubles up to `sync_interval`.
+    /// The mean wait before the next sync. It is short after a sync with news, or when the cluster has doubled. Then it
+    /// doubles up to `sync_interval`.
     sync_wait: Duration,
     /// The number of members, including this node, at the last regular sync.
     members_synced: usize,
