@@ -181,6 +181,14 @@ impl Claims {
         Ok(())
     }
 
+    /// Whether the datagram declares `member` dead, and the member has never refuted that verdict.
+    pub fn has_open_verdict(&self, cluster_tag: [u8; 8], bytes: &Bytes, member: NodeId) -> bool {
+        let Some((_, own)) = self.owners.get(&member) else { return false };
+        let is_open =
+            |update: &Update| update.id == member && update.key.rank == MemberState::Dead && update.key > *own;
+        decode_datagram(cluster_tag, bytes).is_ok_and(|(_, Message { updates, .. })| updates.iter().any(is_open))
+    }
+
     pub fn on_copied(&mut self, node: NodeId) {
         self.copied.insert(node);
     }

@@ -9,11 +9,13 @@ use slimcluster_core::node::io::{Input, Meta, RequestId};
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::swim::{MemberState, Tags};
+use slimcluster_core::wire::cluster_tag;
 
 use super::Cluster;
 use super::cluster::Seat;
 use crate::checkers::swim::{self, Standing};
 use crate::checkers::{Verdict, Violation};
+use crate::lifecycle::CLUSTER_ID;
 use crate::plan::{Concern, stream};
 use crate::report::Stats;
 use crate::run::Simulation;
@@ -375,12 +377,15 @@ impl Cluster {
 
     /// Old datagrams must have no effect, not even from other addresses.
     fn replay(&mut self, rng: &mut Random) -> Verdict {
-        let recorded: Vec<_> = self.recorded.iter().cloned().collect();
+        let mut recorded = self.recorded.clone();
         // A member may have missed the refutation of an old claim. If the claim is replayed now, the member believes it
         // again. So wait for the next exchange of member tables, which brings the refutation.
         self.run_until(self.now + self.swim.sync_interval.as_micros() as u64 + self.spread_time())?;
+        // All members that knew a verdict may have crashed before its subject heard it. Such a verdict is still news.
+        let (mut up, tag) = (self.up(), cluster_tag(CLUSTER_ID));
+        recorded
+            .retain(|(_, bytes)| !up.iter().any(|&seat| self.claims.has_open_verdict(tag, bytes, self.seats[seat].id)));
         // First, the recorded datagrams must become outdated. So one member crashes, and all others learn of it.
-        let mut up = self.up();
         rng.shuffle(&mut up);
         self.crash(up[0]);
         self.wait("completeness", self.detection_time())?;
