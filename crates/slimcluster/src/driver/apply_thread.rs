@@ -53,7 +53,7 @@ pub(super) struct ApplyThread {
 impl ApplyThread {
     pub fn start(node_name: &str, host: Host, watched: Watched, shared: Arc<Shared>) -> io::Result<Self> {
         let (jobs, queue) = mpsc::channel();
-        let applier = Applier { host, watched, entries_max: 1, late_calls: 0 };
+        let applier = Applier { host, watched, entries_max: 1, warned_at: None };
         let work = Arc::new(Work { applier: Mutex::new(applier), queued: AtomicUsize::new(0), shared });
         // This queue needs no limit, because the host begins only one snapshot at a time.
         let (frozen, unwritten) = mpsc::channel::<NewSnapshot>();
@@ -122,8 +122,8 @@ struct Applier {
     watched: Watched,
     /// How many entries take about 1 ms, estimated from the last slice.
     entries_max: usize,
-    /// How many slices took longer than 1 ms on the event loop, although all state machines are `INLINE`.
-    late_calls: u64,
+    /// When the log last said that `apply` is too slow for the event loop.
+    warned_at: Option<Instant>,
 }
 
 impl Work {
@@ -215,20 +215,25 @@ impl Work {
         while let Some(applied) = applier.step() {
             let took = began.elapsed();
             self.publish(&mut applier, applied);
-            if took > SLICE {
-                applier.late_calls += 1;
-                // The built-in state machine is no concern of the application.
-                let has_own = || self.shared.attached.lock().unwrap_or_else(PoisonError::into_inner).len() > 1;
-                if applier.late_calls.is_power_of_two() && has_own() {
-                    let late = applier.late_calls;
-                    tracing::warn!(
-                        "applying took {took:?} on the event loop ({late} times over 1 ms): is INLINE right?"
-                    );
-                }
+            if took > INLINE_TIME_MAX && applier.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+                applier.warned_at = Some(Instant::now());
+                self.warn_of_slow_apply(took);
             }
             began = Instant::now();
         }
         applier.host.is_snapshot_due().then_some(Job::Snapshot)
+    }
+
+    fn warn_of_slow_apply(&self, took: Duration) {
+        // The built-in state machine is no concern of the application.
+        if self.shared.attached.lock().unwrap_or_else(PoisonError::into_inner).len() > 1 {
+            tracing::warn!(
+                node = self.shared.node_name,
+                "an INLINE state machine held up this node for {} ms, which can cause elections: if its apply is slow, \
+                 set INLINE = false",
+                took.as_millis()
+            );
+        }
     }
 
     fn applier(&self) -> MutexGuard<'_, Applier> {
@@ -296,6 +301,9 @@ impl Applier {
 const SLICE: Duration = Duration::from_millis(1);
 const SLICE_ENTRIES_MAX: usize = 4096;
 const SLICE_BYTES_MAX: usize = 4 << 20;
+/// A slice on the event loop may take this long without a warning. On a busy machine, quick slices take some ms, too.
+const INLINE_TIME_MAX: Duration = Duration::from_millis(25);
+const WARN_EVERY: Duration = Duration::from_secs(10);
 const END_WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -366,7 +374,7 @@ mod tests {
         host.restore(Baseline { last: LogId::new(Term(1), Index(1)), ..Baseline::default() }).unwrap();
         host.register("sum", Box::new(sum.clone())).unwrap();
         let watched = Watched::register(&mut host, Owner { node: OWNER, generation: GENERATION }).unwrap();
-        let applier = Applier { host, watched, entries_max: 2, late_calls: 0 };
+        let applier = Applier { host, watched, entries_max: 2, warned_at: None };
         let work = Work { applier: Mutex::new(applier), queued: AtomicUsize::new(0), shared: Arc::new(shared()) };
         let total = || sum.read(|sum| sum.0).unwrap();
 
