@@ -97,7 +97,7 @@ impl World {
         if operation.echo {
             return match outcome {
                 Outcome::Committed { id, index, reply } => self.check_acknowledged(endpoint, (id, index), &reply),
-                Outcome::Unknown { .. } => Ok(()),
+                Outcome::Unknown { .. } | Outcome::Forgotten { .. } => Ok(()),
                 Outcome::NotCommitted(refused) => {
                     let detail = format!("request {} was refused ({refused:?}) when it was asked for twice", request.0);
                     Err(Violation::of("one outcome", detail))
@@ -125,7 +125,7 @@ impl World {
                 }
                 self.workload.on_refused(operation.id, refused)?;
             }
-            Outcome::Unknown { id } => {
+            Outcome::Unknown { id } | Outcome::Forgotten { id } => {
                 self.stats.unknown += 1;
                 self.clients[operation.client].unknown = Some((endpoint, id, operation));
             }

@@ -208,6 +208,13 @@ pub enum SubmitError {
         /// The id of the command, for `resubmit`.
         id: CommandId,
     },
+    /// The command may have been applied, or may still be applied. This node no longer knows it, so
+    /// [`resubmit`](crate::Replicated::resubmit) cannot find out.
+    #[error("this node does not know command {id} any more: read the state to see whether it was applied")]
+    Forgotten {
+        /// The id of the command.
+        id: CommandId,
+    },
     /// The state machine has stopped on this node, so the outcome is unknown. If the command is in the log, it is
     /// applied when a corrected build runs.
     #[error("the state machine has stopped before the outcome of the command was known: {reason}")]

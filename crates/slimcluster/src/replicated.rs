@@ -115,10 +115,11 @@ impl<S: StateMachine> Replicated<S> {
 
     /// Returns the outcome of a command after [`SubmitError::Unknown`]. Applies the command first if necessary.
     ///
-    /// Only the node that submitted the command can do this. It remembers at most 4,096 such commands, for two minutes.
+    /// Only the node that submitted the command can do this, so call it at once. The node forgets the command after two
+    /// minutes, after it has accepted 65,536 later commands, or when newer commands in flight need all of its 64 MiB.
     ///
     /// # Errors
-    /// Like [`Replicated::submit`].
+    /// Like [`Replicated::submit`], or [`SubmitError::Forgotten`].
     pub async fn resubmit(&self, id: CommandId) -> Result<S::Reply, SubmitError> {
         let (answer, outcome) = oneshot::channel();
         // If the node cannot take the request, the outcome stays unknown.
@@ -137,12 +138,15 @@ impl<S: StateMachine> Replicated<S> {
                 machine::decode_reply(&reply).map_err(|error| SubmitError::Reply(error.to_string()))
             }
             Ok(Outcome::NotCommitted(refused)) => Err(Refused::new(refused, self.cluster.shared()).into()),
-            Ok(Outcome::Unknown { id }) => match &self.cluster.shared().applied.borrow().halted {
-                Some(reason) => Err(SubmitError::Halted { id, reason: reason.to_string() }),
-                None => Err(SubmitError::Unknown { id }),
-            },
+            Ok(Outcome::Unknown { id }) => Err(self.halted(id).unwrap_or(SubmitError::Unknown { id })),
+            Ok(Outcome::Forgotten { id }) => Err(self.halted(id).unwrap_or(SubmitError::Forgotten { id })),
             Err(_) => Err(SubmitError::NodeStopped),
         }
+    }
+
+    fn halted(&self, id: CommandId) -> Option<SubmitError> {
+        let reason = self.cluster.shared().applied.borrow().halted.as_ref()?.to_string();
+        Some(SubmitError::Halted { id, reason })
     }
 
     /// Waits until the machine is attached and has its state. Commands carry its id instead of its name. A log entry

@@ -317,6 +317,8 @@ pub enum Outcome {
         /// Pass this id to [`Input::Resubmit`] to ask again.
         id: CommandId,
     },
+    /// Like `Unknown`, but asking again does not help. Only [`Input::Resubmit`] has this outcome.
+    Forgotten { id: CommandId },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -88,7 +88,7 @@ impl Node {
                 Err(_) => self.locks.holder.on_unknown(now, number),
             },
             Outcome::NotCommitted(refused) => self.on_lock_refused(number, refused),
-            Outcome::Unknown { .. } => self.locks.holder.on_unknown(now, number),
+            Outcome::Unknown { .. } | Outcome::Forgotten { .. } => self.locks.holder.on_unknown(now, number),
         }
     }
 

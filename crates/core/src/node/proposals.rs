@@ -27,9 +27,7 @@ use crate::{Block, CommandId, GroupId, Index, Instant, MachineId, Run, RunHeader
 const WINDOW: usize = 65_536;
 /// After a refusal, this node sends no commands for this time.
 const PAUSE: Duration = Duration::from_millis(30);
-/// The most commands with an unknown outcome that the application can still ask for.
-const KEPT_MAX: usize = 4_096;
-/// The application can ask for an unknown outcome within this time, unless new commands need the memory.
+/// The application can ask for an unknown outcome within this time, unless new commands need the room.
 const KEPT_FOR: Duration = Duration::from_secs(120);
 /// The most bytes of commands in one forward. A larger command is sent alone. Links take up to 4 MiB.
 const FORWARD_BYTES_MAX: usize = 512 * 1024;
@@ -67,6 +65,7 @@ struct Pending {
     version: u32,
     command: Bytes,
     leader_deadline: Instant,
+    /// When the request gets its outcome at the latest. Without a request: when the command is forgotten.
     deadline: Instant,
     /// Set while a leader may have a copy that can still be applied.
     sent: Option<Sent>,
@@ -103,8 +102,8 @@ pub(super) struct Proposals {
     pending_bytes: usize,
     /// The part of `pending_bytes` for commands without a waiting request.
     kept_bytes: usize,
-    /// The commands with an unknown outcome, oldest first: when to forget each one, and its number.
-    kept: VecDeque<(Instant, u64)>,
+    /// The deadlines and numbers of the commands in `pending` without a waiting request.
+    kept: BTreeSet<(Instant, u64)>,
     /// No command from this number on was sent yet.
     fresh: u64,
     /// Earlier commands that need a new forward: they were refused, or sent in a term that is over.
@@ -129,7 +128,7 @@ impl Proposals {
             pending: Numbered::new(1),
             pending_bytes: 0,
             kept_bytes: 0,
-            kept: VecDeque::new(),
+            kept: BTreeSet::new(),
             fresh: 1,
             unsent: BTreeSet::new(),
             forwards: Unanswered::new(first_forward),
@@ -163,9 +162,12 @@ impl Proposals {
             self.answer(request, Outcome::NotCommitted(Refused::TooLarge { bytes, bytes_max }));
             return;
         }
+        while self.is_window_full() && self.pending.get(self.pending.lowest()).is_some_and(|old| old.request.is_none())
+        {
+            self.give_up(self.pending.lowest());
+        }
         self.make_room(bytes);
-        let numbers = self.pending.next() - self.pending.lowest() + self.unnumbered.len() as u64;
-        if self.pending_bytes + bytes > self.options.pending_bytes_max || numbers >= WINDOW as u64 {
+        if self.pending_bytes + bytes > self.options.pending_bytes_max || self.is_window_full() {
             self.answer(request, Outcome::NotCommitted(Refused::Overloaded));
             return;
         }
@@ -184,21 +186,19 @@ impl Proposals {
         self.number();
     }
 
-    /// Gives up commands that no request waits for, so that they block neither the window nor the memory.
+    fn is_window_full(&self) -> bool {
+        self.pending.next() - self.pending.lowest() + self.unnumbered.len() as u64 >= WINDOW as u64
+    }
+
+    /// Gives up commands that no request waits for, so that they do not block the memory.
     fn make_room(&mut self, bytes: usize) {
-        while self.pending.next() - self.pending.lowest() >= WINDOW as u64 / 2
-            && let Some(oldest) = self.pending.get(self.pending.lowest())
-            && oldest.request.is_none()
-        {
-            self.give_up(self.pending.lowest());
-        }
         let bytes_max = self.options.pending_bytes_max;
         let waited_for = self.pending_bytes - self.kept_bytes;
         while waited_for + bytes <= bytes_max
             && self.pending_bytes + bytes > bytes_max
-            && let Some((_, number)) = self.kept.pop_front()
+            && let Some((_, number)) = self.kept.pop_first()
         {
-            self.forget(number);
+            self.give_up(number);
         }
     }
 
@@ -209,10 +209,9 @@ impl Proposals {
             Some(pending) if pending.request.is_none() => {
                 pending.request = Some(request);
                 self.kept_bytes -= pending.bytes();
+                self.kept.remove(&(pending.deadline, id.number));
                 pending.deadline = deadline;
                 pending.leader_deadline = deadline;
-                // Drop the old time limit. If the outcome is unknown again, the command is kept for the full time.
-                self.kept.retain(|(_, kept)| *kept != id.number);
                 if pending.done.is_some() {
                     sometimes(Situation::ResubmitFoundOutcome);
                     self.finish(id.number);
@@ -220,8 +219,9 @@ impl Proposals {
                     self.unsent.insert(id.number);
                 }
             }
-            // Another request already waits for the command, or this node has forgotten it.
-            _ => self.answer(request, Outcome::Unknown { id }),
+            // Another request already waits for the command.
+            Some(_) => self.answer(request, Outcome::Unknown { id }),
+            None => self.answer(request, Outcome::Forgotten { id }),
         }
     }
 
@@ -253,7 +253,6 @@ impl Proposals {
                 self.give_up(number);
             }
         }
-        self.kept.clear();
         self.forget_sent();
         self.session = None;
     }
@@ -491,14 +490,11 @@ impl Proposals {
             self.pending_bytes -= pending.bytes();
             match pending.request {
                 Some(request) => self.answer(request, outcome),
-                None => self.kept_bytes -= pending.bytes(),
+                None => {
+                    self.kept_bytes -= pending.bytes();
+                    self.kept.remove(&(pending.deadline, number));
+                }
             }
-        }
-    }
-
-    fn forget(&mut self, number: u64) {
-        if self.pending.get(number).is_some_and(|pending| pending.request.is_none()) {
-            self.give_up(number);
         }
     }
 
@@ -542,10 +538,10 @@ impl Proposals {
         self.forwards.forget_done(|commands| pending.range(commands).all(|(_, pending)| pending.done.is_some()));
         let lost = self.forwards.lose_silent(now);
         self.break_up(lost);
-        while self.kept.front().is_some_and(|(until, _)| *until <= now) || self.kept.len() > KEPT_MAX {
-            if let Some((_, number)) = self.kept.pop_front() {
-                self.forget(number);
-            }
+        while self.kept.first().is_some_and(|(until, _)| *until <= now)
+            && let Some((_, number)) = self.kept.pop_first()
+        {
+            self.give_up(number);
         }
     }
 
@@ -556,7 +552,8 @@ impl Proposals {
             self.resolve(number, Outcome::NotCommitted(Refused::NoLeader));
         } else if let Some(request) = pending.request.take() {
             self.kept_bytes += pending.bytes();
-            self.kept.push_back((now + KEPT_FOR, number));
+            pending.deadline = now + KEPT_FOR;
+            self.kept.insert((pending.deadline, number));
             self.answer(request, Outcome::Unknown { id: CommandId { session, number } });
         }
     }
@@ -588,7 +585,6 @@ impl Proposals {
                 self.give_up(number);
             }
         }
-        self.kept.clear();
         self.forget_sent();
     }
 
@@ -696,6 +692,22 @@ mod tests {
         let outcome = Outcome::Committed { id: id(1), index: Index(9), reply: Reply::new() };
         assert_eq!(outcomes(&mut proposals), [(3, outcome)]);
         assert!(proposals.kept.is_empty() && proposals.is_idle());
+    }
+
+    #[test]
+    fn all_commands_in_flight_can_be_asked_for_after_they_were_unknown_together() {
+        let mut proposals = opened();
+        let all = 1..=WINDOW as u64;
+        all.clone().for_each(|request| proposals.submit(at(0), command(request, 1)));
+        proposals.runs_for(at(0), LEADER);
+        proposals.handle_timeout(at(5_000));
+        assert_eq!(outcomes(&mut proposals).len(), WINDOW);
+        for number in all {
+            let (index, reply) = (Index(number), Reply::new());
+            proposals.applied(id(number), index, CommandOutcome::Applied(Reply::new()));
+            proposals.resubmit(at(6_000), RequestId(number), id(number));
+            assert_eq!(outcomes(&mut proposals), [(number, Outcome::Committed { id: id(number), index, reply })]);
+        }
     }
 
     #[test]
@@ -916,7 +928,7 @@ mod tests {
         proposals.submit(at(5_000), command(6, 4));
         assert!(outcomes(&mut proposals).is_empty(), "the oldest makes room");
         proposals.resubmit(at(5_000), RequestId(7), id(1));
-        assert_eq!(outcomes(&mut proposals), [(7, Outcome::Unknown { id: id(1) })]);
+        assert_eq!(outcomes(&mut proposals), [(7, Outcome::Forgotten { id: id(1) })]);
         proposals.applied(id(2), Index(9), CommandOutcome::Applied(Reply::new()));
         proposals.resubmit(at(5_000), RequestId(8), id(2));
         assert_eq!(

@@ -178,7 +178,7 @@ impl World {
                 Ok(reply) => Some(reply),
                 Err(error) => return Some(Err(Violation::of("true replies", error.to_string()))),
             },
-            Outcome::NotCommitted(_) | Outcome::Unknown { .. } => None,
+            Outcome::NotCommitted(_) | Outcome::Unknown { .. } | Outcome::Forgotten { .. } => None,
         };
         Some(match question {
             None | Some(Question::Write) => Ok(()),

@@ -15,7 +15,7 @@ impl IntoResponse for SubmitError {
             SubmitError::NotCommitted(_) => answers::not_applied(&self),
             // The text of this error recommends `resubmit`, which an HTTP client cannot call.
             SubmitError::Unknown { id } => answers::unknown_command(*id, "the outcome is unknown"),
-            SubmitError::Halted { id, .. } => answers::unknown_command(*id, &self),
+            SubmitError::Halted { id, .. } | SubmitError::Forgotten { id } => answers::unknown_command(*id, &self),
             SubmitError::NodeStopped => {
                 answers::unknown("the outcome is unknown: the command may have been applied, or may still be")
             }
@@ -96,6 +96,7 @@ mod tests {
             (SubmitError::NotCommitted(Refused::ShuttingDown), 503, None),
             (SubmitError::NotCommitted(Refused::TooLarge { bytes: 2, bytes_max: 1 }), 413, None),
             (SubmitError::Unknown { id }, 504, Some("unknown")),
+            (SubmitError::Forgotten { id }, 504, Some("unknown")),
             (SubmitError::NodeStopped, 504, Some("unknown")),
             (SubmitError::Reply("x".into()), 500, Some("applied")),
         ] {
