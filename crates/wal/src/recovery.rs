@@ -59,6 +59,9 @@ pub(crate) fn open(
         if damaged.len() >= DAMAGED_MAX {
             return Err(WalError::DamagedAgain(damage));
         }
+        if beside.store == next.store {
+            stores::keep_evidence(&store)?;
+        }
         let report;
         (report, phase) = stores::describe(&store, &damage);
         reported.push(report);

@@ -68,6 +68,16 @@ impl Stores {
     }
 }
 
+/// Syncs the files of a damaged store. The batch that shows the damage may be only in the page cache. After a power
+/// loss, the store would then look sound again, and its node would vote without an entry that it has acknowledged.
+pub(crate) fn keep_evidence(store: &Directory) -> Result<(), WalError> {
+    for name in store.list()? {
+        // A file that cannot be synced must not prevent the repair.
+        let _ = store.open(&name).and_then(|file| file.sync());
+    }
+    Ok(())
+}
+
 /// Moves the files of a store into its folder. The store no longer counts as soon as the folder exists.
 pub(crate) fn give_up(store: &Directory) -> Result<(), WalError> {
     for name in store.list()? {

@@ -402,6 +402,26 @@ fn a_store_counts_again_if_it_can_be_read_before_it_is_given_up() {
     author.check(&wal).unwrap();
 }
 
+/// Without the later batch, the damaged one looks like a torn write.
+#[test]
+fn damage_stays_visible_if_only_an_unsynced_batch_shows_it() {
+    let (disk, mut author, mut wal) = create(options());
+    wal.write(&[runs(&[author.append(&[b"acknowledged"])])]).unwrap();
+    drop(wal);
+    let mut bytes = disk.contents(FIRST);
+    let (damaged, size) = *records(&bytes).last().unwrap();
+    let later = disk.fork();
+    open(&later).unwrap().0.write(&[runs(&[author.append(&[b"later"])])]).unwrap();
+    bytes[damaged + HEADER] ^= 1;
+    disk.tamper(FIRST, bytes);
+    let end = damaged + size;
+    disk.process().open(FIRST).unwrap().write_at(&later.contents(FIRST)[end..], end as u64).unwrap();
+
+    assert_eq!(repair(&disk, 2).unwrap().1.identity.node, NodeId(2));
+    disk.lose_power();
+    assert_eq!(repair(&disk, 3).unwrap().1.identity.node, NodeId(2));
+}
+
 #[test]
 fn the_next_open_finishes_an_interrupted_move() {
     let (disk, _) = small();
