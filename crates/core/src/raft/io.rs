@@ -30,7 +30,7 @@ pub enum Input {
     Written(WriteSeq),
     /// Everything up to and including this index is applied.
     Applied(Index),
-    /// The answer to [`Output::Fetch`]. Every fetch is answered exactly once.
+    /// The answer to [`Output::Fetch`]. Every fetch is answered exactly once, in any order.
     Fetched(Fetched),
     /// There is a new connection to the peer. Messages sent over an earlier connection may be lost.
     PeerConnected(NodeId),

@@ -91,7 +91,6 @@ struct Acknowledgement {
     refused: Option<LogId>,
 }
 
-#[derive(Debug, PartialEq, Eq)]
 struct PendingFetch {
     first: Index,
     truncations: u64,
@@ -511,10 +510,10 @@ impl State {
 
     // Entries from storage.
 
+    /// Answers may come in any order, and name only their first index. So no two pending fetches have the same one.
     pub(super) fn fetch(&mut self, first: Index, last: Index, bytes_max: usize) {
-        let fetch = PendingFetch { first, truncations: self.log.truncations() };
-        if self.fetches.len() < FETCHES_MAX && !self.fetches.contains(&fetch) {
-            self.fetches.push(fetch);
+        if self.fetches.len() < FETCHES_MAX && self.fetches.iter().all(|fetch| fetch.first != first) {
+            self.fetches.push(PendingFetch { first, truncations: self.log.truncations() });
             self.outbox.push_back(Output::Fetch { first, last, bytes_max });
         }
     }
