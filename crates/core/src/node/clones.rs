@@ -38,7 +38,7 @@ impl Processes {
     }
 
     /// The proof that the sender of `hello` runs on an old copy, if this node of the cluster `uuid` has one.
-    pub(super) fn clash(&self, hello: &Hello, uuid: Option<ClusterUuid>, raft: &Raft) -> Option<String> {
+    pub(super) fn clash(&self, hello: &Hello, uuid: Option<ClusterUuid>, raft: Option<&Raft>) -> Option<String> {
         let (generation, nonce) = self.latest(hello.from).filter(|_| hello.uuid.is_none() || hello.uuid == uuid)?;
         let stated = hello.generation;
         if stated < generation && !mutant!(GenerationNotCompared) {
@@ -50,7 +50,8 @@ impl Processes {
         // Only the first greeting of a process is certainly older than its acknowledgements. And a later leader may
         // have removed entries that are not committed.
         let is_first = stated > generation && hello.meta.consensus && !mutant!(LostEntriesIgnored);
-        let held = raft.peer(hello.from).filter(|_| is_first)?.match_index.min(raft.commit_index());
+        let raft = raft.filter(|_| is_first)?;
+        let held = raft.peer(hello.from)?.match_index.min(raft.commit_index());
         let lacks = hello.last.index < held || Some(hello.last.term) < raft.term_at(held);
         lacks.then(|| format!("it has acknowledged entry {held}, but its log ends at entry {}", hello.last.index))
     }

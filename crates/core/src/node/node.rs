@@ -331,7 +331,9 @@ impl Node {
                 self.take_link_events();
                 let own = Self::hello_of(&self.options, &self.identity, self.bootstrap.as_ref(), self.raft.as_ref());
                 let uuid = self.uuid();
-                let clash = |hello: &Hello| self.processes.clash(hello, uuid, self.raft.as_ref()?);
+                // A node whose consensus has stopped still knows the generations of its peers.
+                let is_member = self.raft.is_some() || self.failure.is_some();
+                let clash = |hello: &Hello| self.processes.clash(hello, uuid, self.raft.as_ref()).filter(|_| is_member);
                 self.links.handle_frame(now, link, &bytes, own, clash);
                 // Do this now: a heartbeat must reach Raft before `end_turn` checks the election timeout.
                 self.take_link_events();

@@ -383,7 +383,8 @@ impl Node {
     }
 
     fn remember_peers(&mut self) {
-        if self.options.consensus.is_none() {
+        // After consensus has stopped, the configuration is unknown. The next start needs all saved generations.
+        if self.options.consensus.is_none() || self.failure.is_some() {
             return;
         }
         // Once a cluster exists, save only its configured nodes. Before that, save the peers that this node reached.

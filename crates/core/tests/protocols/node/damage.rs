@@ -46,6 +46,18 @@ fn a_restarted_node_still_knows_the_latest_process_of_a_peer() {
 }
 
 #[test]
+fn a_node_without_consensus_still_knows_the_latest_process_of_a_peer() {
+    let mut host = Host::formed();
+    let link = host.greet(Hello { generation: Generation(5), ..hello() });
+    host.turn([Input::StorageFailed("the disk is broken".to_owned())]);
+    host.accepts = None;
+    host.hang_up(link);
+    host.greet(Hello { from: NodeId(9), name: "n9".to_owned(), address: address(9), ..hello() });
+    assert_eq!(host.remembered, [NodeId(2)]);
+    assert!(refuses(&mut host, 4, 9, LogId::ZERO));
+}
+
+#[test]
 fn the_leader_refuses_a_peer_that_has_lost_acknowledged_entries() {
     let (mut host, _) = led();
     let last = host.node.raft().unwrap().last();
