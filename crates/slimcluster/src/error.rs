@@ -210,7 +210,7 @@ pub enum SubmitError {
     },
     /// The command may have been applied, or may still be applied. This node no longer knows it, so
     /// [`resubmit`](crate::Replicated::resubmit) cannot find out.
-    #[error("this node does not know command {id} any more: read the state to see whether it was applied")]
+    #[error("this node has forgotten command {id}: it may have been applied, or may still be; check the state")]
     Forgotten {
         /// The id of the command.
         id: CommandId,

@@ -115,8 +115,8 @@ impl<S: StateMachine> Replicated<S> {
 
     /// Returns the outcome of a command after [`SubmitError::Unknown`]. Applies the command first if necessary.
     ///
-    /// Only the node that submitted the command can do this, so call it at once. The node forgets the command after two
-    /// minutes, after it has accepted 65,536 later commands, or when newer commands in flight need all of its 64 MiB.
+    /// Only the node that submitted the command can do this. Call it at once, because the node forgets the command
+    /// after two minutes or 65,536 later commands. It also forgets it if new commands need the memory (64 MiB).
     ///
     /// # Errors
     /// Like [`Replicated::submit`], or [`SubmitError::Forgotten`].
