@@ -6,11 +6,12 @@
 //!
 //! `docs/rules.md` has the safety rules.
 //!
-//! Reading order: [`time`] and [`types`] (newtypes), [`run`] (log entries), [`storage`] (durable data), [`raft`],
-//! [`swim`], [`machine`], [`coordination`], [`wire`], [`node`] (combines them), [`write_queue`] (writes to the
-//! storage).
+//! Reading order: [`time`] and [`types`] (newtypes), [`run`] (log entries), [`storage`] (durable data),
+//! [`mod@format`] (its versions), [`raft`], [`swim`], [`machine`], [`coordination`], [`wire`], [`node`] (combines them),
+//! [`write_queue`] (writes to the storage).
 
 pub mod coordination;
+pub mod format;
 pub mod machine;
 pub mod mutants;
 pub mod node;

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use prost::Message as _;
 
+use crate::machine::MachineEntry;
 use crate::raft::Configuration;
 use crate::types::{COUNTER_MAX, StoreId};
 use crate::{
@@ -208,6 +209,8 @@ pub struct LogSummary {
     chain: u64,
     log_time: LogTime,
     configurations: Vec<(Index, Configuration)>,
+    /// The first machine entry of release 82d91938.
+    postcard_from: Option<Index>,
 }
 
 /// Entries from `first` on have this `term`, up to the next `TermStart`.
@@ -247,7 +250,8 @@ impl LogSummary {
     /// An empty log that starts after `baseline`.
     pub fn new(baseline: Baseline) -> Self {
         let Baseline { last, chain, log_time, .. } = baseline;
-        LogSummary { baseline, terms: Vec::new(), last, chain, log_time, configurations: Vec::new() }
+        let (terms, configurations) = (Vec::new(), Vec::new());
+        LogSummary { baseline, terms, last, chain, log_time, configurations, postcard_from: None }
     }
 
     /// Removes all entries from the first index of `run` on, then adds `run`.
@@ -277,6 +281,9 @@ impl LogSummary {
         if let Some(configuration) = configuration {
             self.configurations.push((first, configuration));
         }
+        let is_postcard =
+            run.kind() == RunKind::Machine && MachineEntry::name_of_postcard_machine(&run.payload()).is_some();
+        self.postcard_from = self.postcard_from.filter(|index| *index < first).or(is_postcard.then_some(first));
         self.last = run.last_id();
         self.chain = run.chain_end();
         self.log_time = run.header().log_time;
@@ -295,7 +302,13 @@ impl LogSummary {
             start.first = start.first.max(first);
         }
         self.configurations.retain(|(index, _)| *index >= first);
+        self.postcard_from = self.postcard_from.filter(|index| *index >= first);
         self.baseline = baseline;
+    }
+
+    /// Whether release 82d91938 began this log. Once that entry is forgotten, the snapshot knows it.
+    pub(crate) fn has_postcard_entries(&self) -> bool {
+        self.postcard_from.is_some()
     }
 
     /// The baseline after which the log starts.

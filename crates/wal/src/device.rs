@@ -253,6 +253,10 @@ impl StoreFile {
         WalError::Damaged(Damage { directory, file, offset, what: what.into() })
     }
 
+    pub fn check_version(&self, version: u32) -> Result<(), WalError> {
+        slimcluster_core::format::check(version).map_err(|_| self.unknown_version(version))
+    }
+
     pub fn unknown_version(&self, version: u32) -> WalError {
         WalError::Version { directory: self.directory.to_string(), file: full_name(self.store, &self.name), version }
     }

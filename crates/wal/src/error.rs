@@ -2,6 +2,8 @@
 
 use std::io;
 
+use slimcluster_core::format::UnknownFormat;
+
 /// Damage in a file of the store: a checksum, length or sequence number that cannot be right.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{directory}/{file} is damaged at offset {offset}: {what}")]
@@ -45,7 +47,7 @@ pub enum WalError {
         directory: String,
     },
     /// A newer version of this crate wrote the file. Nothing was changed.
-    #[error("{directory}/{file} has format version {version}, which this build does not know: start a newer build")]
+    #[error("{directory}/{file} {}", UnknownFormat { found: *version })]
     Version {
         directory: String,
         file: String,

@@ -4,6 +4,7 @@
 //! version does not look damaged.
 
 use bytes::{BufMut, BytesMut};
+use slimcluster_core::format::FORMAT_FIRST;
 
 use crate::device::{StoreFile, Window};
 use crate::error::WalError;
@@ -13,16 +14,18 @@ pub(crate) const HEADER_BYTES: usize = 20;
 /// A reader allocates at most this much, even if the length in the file is damaged.
 pub(crate) const FILE_BYTES_MAX: usize = 1 << 20;
 
-const VERSION: u32 = 1;
-
 pub(crate) fn encode(magic: [u8; 8], body: &[u8]) -> Result<BytesMut, WalError> {
+    encode_in_version(FORMAT_FIRST, magic, body)
+}
+
+pub(crate) fn encode_in_version(version: u32, magic: [u8; 8], body: &[u8]) -> Result<BytesMut, WalError> {
     let length = body.len();
     if HEADER_BYTES + length > FILE_BYTES_MAX {
         return Err(WalError::Invariant(format!("a file of {length} bytes, at most {FILE_BYTES_MAX} are written")));
     }
     let mut out = BytesMut::with_capacity(HEADER_BYTES + length);
     out.put_slice(&magic);
-    out.put_u32_le(VERSION);
+    out.put_u32_le(version);
     out.put_u32_le(length as u32);
     let crc = crc32c::crc32c_append(crc32c::crc32c(&out), body);
     out.put_u32_le(crc);
@@ -32,6 +35,14 @@ pub(crate) fn encode(magic: [u8; 8], body: &[u8]) -> Result<BytesMut, WalError> 
 
 /// The body of the frame at `offset`, or `None` if no valid frame is there.
 pub(crate) fn read(file: &StoreFile, magic: [u8; 8], offset: u64) -> Result<Option<Vec<u8>>, WalError> {
+    Ok(read_with_version(file, magic, offset)?.map(|(_, body)| body))
+}
+
+pub(crate) fn read_with_version(
+    file: &StoreFile,
+    magic: [u8; 8],
+    offset: u64,
+) -> Result<Option<(u32, Vec<u8>)>, WalError> {
     let mut window = Window::new(file, file.len()?, 4096);
     let Some(head) = window.bytes(offset, HEADER_BYTES)? else {
         return Ok(None);
@@ -53,5 +64,15 @@ pub(crate) fn read(file: &StoreFile, magic: [u8; 8], offset: u64) -> Result<Opti
         return Ok(None);
     }
     // Check the version last, because damage must not look like a newer format.
-    if version == VERSION { Ok(Some(body.to_vec())) } else { Err(file.unknown_version(version)) }
+    file.check_version(version)?;
+    Ok(Some((version, body.to_vec())))
+}
+
+/// For a file that the store can do without: a failed read counts as a missing frame. But a frame of a newer build stays
+/// an error, because the store must not replace it like a damaged one.
+pub(crate) fn unless_newer<T>(read: Result<Option<T>, WalError>) -> Result<Option<T>, WalError> {
+    match read {
+        Err(error @ WalError::Version { .. }) => Err(error),
+        read => Ok(read.ok().flatten()),
+    }
 }

@@ -22,6 +22,8 @@ pub(crate) struct IdentityFile {
     /// The last complete, synced batch of the log.
     pub log_batch: u64,
     pub hard_state_number: u64,
+    /// The format version of the whole store. Every build reads this file first, so an older one refuses the store.
+    pub format: u32,
 }
 
 impl IdentityFile {
@@ -29,12 +31,14 @@ impl IdentityFile {
     pub fn read(directory: &Directory) -> Result<Self, WalError> {
         let file = directory.open(NAME)?;
         file.drop_cache()?;
-        let body = frame::read(&file, MAGIC, 0)?;
-        body.and_then(|body| decode(&body)).ok_or_else(|| file.damaged(0, "the identity cannot be read"))
+        let frame = frame::read_with_version(&file, MAGIC, 0)?;
+        frame
+            .and_then(|(format, body)| decode(format, &body))
+            .ok_or_else(|| file.damaged(0, "the identity cannot be read"))
     }
 
     pub fn replace(&self, directory: &Directory) -> Result<(), WalError> {
-        directory.replace(NAME, &frame::encode(MAGIC, &encode(self))?)
+        directory.replace(NAME, &frame::encode_in_version(self.format, MAGIC, &encode(self))?)
     }
 }
 
@@ -67,7 +71,7 @@ fn encode(file: &IdentityFile) -> Vec<u8> {
     record.encode_to_vec()
 }
 
-fn decode(body: &[u8]) -> Option<IdentityFile> {
+fn decode(format: u32, body: &[u8]) -> Option<IdentityFile> {
     let record = IdentityRecord::decode(body).ok()?;
     // Each start raises the generation by one, and peers reject generations above `COUNTER_MAX`.
     if record.generation >= COUNTER_MAX {
@@ -97,7 +101,7 @@ fn decode(body: &[u8]) -> Option<IdentityFile> {
         phase,
         abandoned,
     };
-    Some(IdentityFile { identity, log_batch: record.log_batch, hard_state_number: record.hard_state_number })
+    Some(IdentityFile { identity, log_batch: record.log_batch, hard_state_number: record.hard_state_number, format })
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -10,7 +10,7 @@ use crate::error::WalError;
 use crate::record::RecordKind;
 use crate::snapshots::SnapshotSummary;
 use crate::stores::Stores;
-use crate::{Disk, hard_state, identity, peers, recovery, segment, snapshots};
+use crate::{Disk, hard_state, identity, recovery, segment, snapshots};
 
 /// A valid part of the store. The parts are shown in the order of reading.
 #[derive(Clone, Copy, Debug)]
@@ -103,7 +103,7 @@ fn inspect_store(directory: &Directory, visit: &mut dyn FnMut(Seen<'_>)) -> Resu
         snapshots: snapshots::examine(directory, found.identity.identity.store, &names)?,
         segments: segments.collect(),
         has_torn_tail: found.end.is_torn || !found.end.link.complete,
-        peers: peers::read(directory).unwrap_or_default(),
+        peers: found.peers.unwrap_or_default(),
         identity: found.identity.identity,
     })
 }

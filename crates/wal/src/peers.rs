@@ -13,12 +13,14 @@ pub(crate) const NAME: &str = "peers";
 
 const MAGIC: [u8; 8] = *b"slimpeer";
 
-/// Returns `None` if the file cannot be read for any reason.
-pub(crate) fn read(directory: &Directory) -> Option<Vec<KnownPeer>> {
-    let file = directory.open(NAME).ok()?;
-    file.drop_cache().ok()?;
-    let record = PeersRecord::decode(frame::read(&file, MAGIC, 0).ok()??.as_slice()).ok()?;
-    Some(record.peers.into_iter().filter_map(decode).collect())
+/// Returns `None` if the file cannot be read. Only a file of a newer build is an error.
+pub(crate) fn read(directory: &Directory) -> Result<Option<Vec<KnownPeer>>, WalError> {
+    let body = directory.open(NAME).and_then(|file| {
+        file.drop_cache()?;
+        frame::read(&file, MAGIC, 0)
+    });
+    let record = frame::unless_newer(body)?.and_then(|body| PeersRecord::decode(body.as_slice()).ok());
+    Ok(record.map(|record| record.peers.into_iter().filter_map(decode).collect()))
 }
 
 pub(crate) fn replace(directory: &Directory, peers: &[KnownPeer]) -> Result<(), WalError> {

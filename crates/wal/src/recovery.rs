@@ -7,8 +7,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use slimcluster_core::format::FORMAT_FIRST;
 use slimcluster_core::situations::{Situation, sometimes};
-use slimcluster_core::storage::{Baseline, Damaged, Identity, LogSummary, Phase, Recovered};
+use slimcluster_core::storage::{Baseline, Damaged, Identity, KnownPeer, LogSummary, Phase, Recovered};
 use slimcluster_core::{Generation, GroupId, HardState};
 
 use crate::device::Directory;
@@ -103,6 +104,8 @@ pub(crate) struct Contents {
     pub snapshots: Vec<Kept>,
     /// The log must begin anew after the newest snapshot.
     pub begins_anew: bool,
+    /// `None` if the file is missing or damaged.
+    pub peers: Option<Vec<KnownPeer>>,
     /// The damaged files that the store can do without.
     pub skipped: Vec<String>,
 }
@@ -125,6 +128,7 @@ pub(crate) fn find(
     }
     let hard_state = HardStateFile::open(directory, store)?;
     visit(Seen::HardState { state: hard_state.state(), number: hard_state.number() });
+    let peers = peers::read(directory)?;
     let segments = scan::segments(directory, names)?;
     let beginning = snapshots::read_beginning(directory, names)?;
     let is_whole = beginning.is_none();
@@ -186,6 +190,7 @@ pub(crate) fn find(
             end,
             snapshots: vec![newest],
             begins_anew: true,
+            peers,
             skipped,
         });
     }
@@ -216,7 +221,7 @@ pub(crate) fn find(
     }
     // After a snapshot of another node, the log does not reach back to the snapshot before.
     snapshots.retain(|kept| holds(&kept.baseline));
-    Ok(Contents { identity, hard_state, segments, replay, end, snapshots, begins_anew: false, skipped })
+    Ok(Contents { identity, hard_state, segments, replay, end, snapshots, begins_anew: false, peers, skipped })
 }
 
 /// Cuts a torn tail, syncs all files that were found, and raises the generation (the number of this process start).
@@ -226,7 +231,8 @@ fn keep(
     found: Contents,
     damaged: Vec<Directory>,
 ) -> Result<(Wal, Recovered), WalError> {
-    let Contents { mut identity, hard_state, segments, replay, end, snapshots, begins_anew, mut skipped } = found;
+    let Contents { mut identity, hard_state, segments, replay, end, snapshots, begins_anew, peers, mut skipped } =
+        found;
     let mut kept: Vec<&SegmentFile> = Vec::new();
     let mut live = Live { index: replay.index, files: Default::default() };
     let (mut current, mut next, mut closed) = (None, None, VecDeque::new());
@@ -274,7 +280,6 @@ fn keep(
     identity.identity.generation = identity.identity.generation.next();
     let newest = snapshots.last().map(|kept| (kept.baseline.last.index, kept.file.clone()));
     let snapshots = snapshots.into_iter().map(|kept| kept.baseline).collect();
-    let peers = peers::read(&directory);
     skipped.extend(names.iter().find(|name| *name == peers::NAME && peers.is_none()).cloned());
     let skipped = skipped
         .iter()
@@ -285,7 +290,7 @@ fn keep(
         log: replay.log.clone(),
         tail: replay.tail.into_runs(),
         snapshots,
-        peers: peers.clone().or_else(|| damaged.iter().rev().find_map(peers::read)).unwrap_or_default(),
+        peers: peers.or_else(|| damaged.iter().rev().find_map(|store| peers::read(store).ok()?)).unwrap_or_default(),
         damaged: skipped.collect(),
     };
     let kept = snapshots::Sizes::found(&directory, &names, recovered.snapshots.last())?;
@@ -297,6 +302,7 @@ fn keep(
         damaged,
         options,
         identity: identity.identity,
+        format: identity.format,
         hard_state,
         log: replay.log,
         link: end.link,
@@ -351,7 +357,7 @@ fn create(
         phase,
         abandoned: Vec::new(),
     };
-    IdentityFile { identity, log_batch: 1, hard_state_number: 1 }.replace(directory)
+    IdentityFile { identity, log_batch: 1, hard_state_number: 1, format: FORMAT_FIRST }.replace(directory)
 }
 
 /// Removes the files that a crash during [`create`] left. If a file holds data from after the creation, the store has

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use slimcluster_core::Run;
+use slimcluster_core::format::FORMAT_MAX;
 use slimcluster_core::storage::LogSummary;
-use slimcluster_core::{GroupId, Index};
+use slimcluster_core::{GroupId, Index, Run, RunError};
 
 use crate::error::WalError;
 use crate::index::{Location, RunIndex};
@@ -88,6 +88,9 @@ impl Replay {
             RecordKind::Splice => {
                 let run = match Run::decode(Bytes::copy_from_slice(found.body)) {
                     Ok(run) => run,
+                    Err(RunError::Version(version)) if u32::from(version) > FORMAT_MAX => {
+                        return Err(found.file.unknown_version(version.into()));
+                    }
                     Err(error) => return damaged(error.to_string()),
                 };
                 let Some(run) = (if self.is_whole { Some(run) } else { self.after_baseline(run) }) else {

@@ -2,6 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 use prost::Message as _;
+use slimcluster_core::format::FORMAT_FIRST;
 use slimcluster_core::storage::LogSummary;
 use slimcluster_core::types::StoreId;
 use slimcluster_core::{GroupId, HardState, Index, LogId, Term};
@@ -16,7 +17,6 @@ pub(crate) const HEADER_BYTES: usize = 64;
 pub(crate) const CHECKPOINT_BYTES_MAX: u64 = 512;
 
 const MAGIC: [u8; 8] = *b"slimlog\n";
-const VERSION: u32 = 1;
 const PREFIX: &str = "log-";
 
 pub(crate) fn name(number: u64) -> String {
@@ -51,7 +51,7 @@ impl Header {
     pub fn encode(&self, out: &mut BytesMut) {
         let start = out.len();
         out.put_slice(&MAGIC);
-        out.put_u32_le(VERSION);
+        out.put_u32_le(FORMAT_FIRST);
         out.put_u32_le(0);
         out.put_slice(&self.store.to_bytes());
         out.put_u64_le(self.use_number);
@@ -84,11 +84,7 @@ impl Header {
             };
             (magic == MAGIC).then_some((version, header))
         })();
-        match parsed {
-            None => Ok(None),
-            Some((VERSION, header)) => Ok(Some(header)),
-            Some((version, _)) => Err(file.unknown_version(version)),
-        }
+        parsed.map(|(version, header)| file.check_version(version).map(|()| header)).transpose()
     }
 }
 

@@ -75,7 +75,7 @@ pub(crate) fn newest(
     while valid.len() < KEPT
         && let Some(index) = indices.pop()
     {
-        match open(index)?.verify() {
+        match open(index)?.verify()? {
             Ok(kept) => valid.insert(0, kept),
             Err(_) => {
                 sometimes(Situation::DamagedSnapshotSkipped);
@@ -106,7 +106,7 @@ pub(crate) fn examine(
     let examine = |index| {
         let file = directory.open(&name(index))?;
         let bytes = file.len()?;
-        let baseline = StoredSnapshot { file, store, index }.verify().map(|kept| kept.baseline);
+        let baseline = StoredSnapshot { file, store, index }.verify()?.map(|kept| kept.baseline);
         Ok(SnapshotSummary { name: name(index), bytes, baseline })
     };
     indices.into_iter().map(examine).collect()
@@ -295,22 +295,22 @@ struct StoredSnapshot {
 }
 
 impl StoredSnapshot {
-    /// Reads the whole snapshot. Returns the offset of the first damage, if there is one.
-    fn verify(&self) -> Result<Kept, u64> {
+    /// Reads the whole snapshot. Returns the offset of the first damage, if there is one. Fails if a newer build wrote it.
+    fn verify(&self) -> Result<Result<Kept, u64>, WalError> {
+        let head = frame::unless_newer(frame::read(&self.file, BASELINE, 0))?;
         let mut offset = BASELINE_BYTES;
         for number in 0.. {
-            match self.piece(number) {
-                Ok(Some(piece)) if piece.len() == PIECE_BYTES => offset += FRAME_BYTES,
-                Ok(Some(_)) => break,
-                _ => return Err(offset),
+            match frame::unless_newer(self.piece(number))? {
+                Some(piece) if piece.len() == PIECE_BYTES => offset += FRAME_BYTES,
+                Some(_) => break,
+                None => return Ok(Err(offset)),
             }
         }
-        self.head().ok_or(0)
+        Ok(head.and_then(|head| self.described_by(&head)).ok_or(0))
     }
 
-    fn head(&self) -> Option<Kept> {
-        let head = frame::read(&self.file, BASELINE, 0).ok()??;
-        let HeadRecord { baseline, is_ahead } = HeadRecord::decode(&head[..]).ok()?;
+    fn described_by(&self, head: &[u8]) -> Option<Kept> {
+        let HeadRecord { baseline, is_ahead } = HeadRecord::decode(head).ok()?;
         let baseline = Baseline::decode(&baseline)?;
         (baseline.last.index == self.index).then(|| Kept { file: self.file.clone(), baseline, is_ahead })
     }

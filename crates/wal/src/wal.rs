@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
 
 use bytes::BytesMut;
+use slimcluster_core::format::FORMAT_MAX;
+use slimcluster_core::machine::MachineEntry;
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::snapshots::LOG_PER_SNAPSHOT;
 use slimcluster_core::storage::{Baseline, Identity, KnownPeer, LogSummary, Recovered, Stored, StoredLog, Write};
@@ -50,6 +52,8 @@ pub(crate) struct Parts {
     pub damaged: Vec<Directory>,
     pub options: Options,
     pub identity: Identity,
+    /// The format version in the identity file.
+    pub format: u32,
     pub hard_state: HardStateFile,
     pub log: LogSummary,
     pub link: Link,
@@ -310,6 +314,7 @@ impl Wal {
     }
 
     fn write_batch(&mut self, batch: &[Write]) -> Result<(), WalError> {
+        self.raise_format(batch)?;
         let mut hard_state = None;
         let mut bodies = Vec::new();
         for write in batch {
@@ -332,6 +337,17 @@ impl Wal {
             bodies.extend(write.runs.iter().map(Body::Splice));
         }
         self.append(&bodies, hard_state)
+    }
+
+    /// Raises the version of the store before it holds an entry that an older build would read wrongly.
+    fn raise_format(&mut self, batch: &[Write]) -> Result<(), WalError> {
+        let raised = batch.iter().flat_map(|write| &write.runs).filter_map(MachineEntry::format_raised_by).max();
+        // The store must not refuse its own build. Apply halts at an entry that asks for more.
+        if let Some(format) = raised.map(|format| format.min(FORMAT_MAX)).filter(|format| *format > self.parts.format) {
+            self.replace_identity(&self.parts.identity, format)?;
+            self.parts.format = format;
+        }
+        Ok(())
     }
 
     /// Begins the log anew in a new segment, after a snapshot that the store has kept. If this stops half way, recovery
@@ -366,7 +382,7 @@ impl Wal {
             return Err(WalError::Invariant("a new beginning for a log that is not empty".to_owned()));
         }
         // Replace the file first. If there is no space for it, nothing else has changed.
-        self.replace_identity(identity)?;
+        self.replace_identity(identity, parts.format)?;
         let parts = &mut self.parts;
         if begins_anew {
             parts.log = founding;
@@ -377,15 +393,16 @@ impl Wal {
     }
 
     pub(crate) fn write_identity(&mut self) -> Result<(), WalError> {
-        self.replace_identity(&self.parts.identity)
+        self.replace_identity(&self.parts.identity, self.parts.format)
     }
 
-    fn replace_identity(&self, identity: &Identity) -> Result<(), WalError> {
+    fn replace_identity(&self, identity: &Identity, format: u32) -> Result<(), WalError> {
         let parts = &self.parts;
         let file = IdentityFile {
             identity: identity.clone(),
             log_batch: parts.link.complete_batch(),
             hard_state_number: parts.hard_state.number(),
+            format,
         };
         file.replace(&parts.directory)
     }

@@ -222,7 +222,7 @@ impl Log {
                     let version = 1 + u32::from(draw.u8() % 2);
                     let variants = if draw.one_in(4) { vec!["Other".to_owned()] } else { Vec::new() };
                     let dialect = (!draw.one_in(8)).then_some(Dialect { version, variants, codecs: Vec::new() });
-                    let entry = MachineEntry { name: name.to_owned(), node: node(draw), dialect };
+                    let entry = MachineEntry { name: name.to_owned(), node: node(draw), dialect, format: None };
                     self.single(RunKind::Machine, entry.encode())
                 }
                 8 => self.single(RunKind::Machine, Bytes::copy_from_slice(draw.short_piece())),
@@ -293,7 +293,7 @@ pub(crate) fn sample_snapshot() -> Vec<u8> {
     let mut log = Log { next: Index(2), term: Term(1), chain: 7 };
     let open = SessionEntry::Open { node: OWNER.0, generation: OWNER.1 };
     let dialect = Some(Dialect { version: 1, ..Dialect::default() });
-    let machine = MachineEntry { name: MACHINE.to_owned(), node: OWNER.0, dialect };
+    let machine = MachineEntry { name: MACHINE.to_owned(), node: OWNER.0, dialect, format: None };
     let mut runs = vec![log.single(RunKind::Session, open.encode()), log.single(RunKind::Machine, machine.encode())];
     let command = MessagePack.encode(&b"one".to_vec()).unwrap_or_default();
     let header = RunHeader {

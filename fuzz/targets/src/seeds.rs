@@ -178,7 +178,7 @@ fn entries() -> Vec<Seed> {
     let close = SessionEntry::Close { session: SessionId(7) };
     let dialect =
         Some(Dialect { version: 2, variants: vec!["Add".to_owned(), "Reset".to_owned()], codecs: Vec::new() });
-    let machine = MachineEntry { name: "counter".to_owned(), node: NodeId(0xabcd), dialect };
+    let machine = MachineEntry { name: "counter".to_owned(), node: NodeId(0xabcd), dialect, format: None };
     let standings = [Standing::Voter, Standing::Learner, Standing::Incoming, Standing::Outgoing, Standing::Demoting];
     let nodes = standings.into_iter().zip(1..).map(|(standing, id)| ConfiguredNode {
         id: NodeId(id),

@@ -72,7 +72,7 @@ pub(super) fn read_message_pack<'de, R: ReadSlice<'de>, T: Deserialize<'de>>(
     open: impl Fn() -> rmp_serde::Deserializer<R>,
 ) -> Result<T, CodecError> {
     let mut deserializer = open();
-    let value = match without_unknown_fields(&mut deserializer)? {
+    let value = match check_fields(&mut deserializer, UnknownFields::Refused)? {
         Ok(value) => value,
         // The search for unknown fields fails at a map whose keys are not text or numbers, such as tuples.
         Err(_) => {
@@ -89,15 +89,16 @@ pub(super) fn read_message_pack<'de, R: ReadSlice<'de>, T: Deserialize<'de>>(
 
 /// Refuses a field that `T` does not have. A newer build has written it, and serde alone would drop it silently. This
 /// does not work inside types that serde buffers: `#[serde(untagged)]`, `tag` and `flatten`.
-fn without_unknown_fields<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+fn check_fields<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
+    unknown_fields: UnknownFields,
 ) -> Result<Result<T, D::Error>, CodecError> {
     let mut unknown = None;
     let value = serde_ignored::deserialize(deserializer, |field| {
         unknown.get_or_insert_with(|| field.to_string());
     });
     match unknown {
-        Some(field) if !mutant!(FieldDropped) => {
+        Some(field) if unknown_fields == UnknownFields::Refused && !mutant!(FieldDropped) => {
             Err(CodecError(format!("this build does not know the field {field:?}")))
         }
         _ => Ok(value),
@@ -122,10 +123,32 @@ impl<C: Serialize + DeserializeOwned> Codec<C> for Json {
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<C, CodecError> {
-        let mut deserializer = serde_json::Deserializer::from_slice(bytes);
-        let value = without_unknown_fields(&mut deserializer)?.map_err(describe)?;
-        deserializer.end().map_err(describe)?;
-        Ok(value)
+        read_json(bytes, UnknownFields::Refused)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum UnknownFields {
+    Refused,
+    Ignored,
+}
+
+fn read_json<T: DeserializeOwned>(bytes: &[u8], unknown: UnknownFields) -> Result<T, CodecError> {
+    let mut deserializer = serde_json::Deserializer::from_slice(bytes);
+    let value = check_fields(&mut deserializer, unknown)?.map_err(describe)?;
+    deserializer.end().map_err(describe)?;
+    Ok(value)
+}
+
+/// Decodes a command of release 82d91938 with one of the library's codecs. That release wrote Postcard where later ones
+/// write MessagePack, and it ignored unknown fields of JSON.
+pub(super) fn decode_postcard_era<C: DeserializeOwned>(codec: u8, bytes: &[u8]) -> Result<C, CodecError> {
+    if codec == CODEC_JSON {
+        return read_json(bytes, UnknownFields::Ignored);
+    }
+    match postcard::take_from_bytes(bytes).map_err(describe)? {
+        (command, []) => Ok(command),
+        _ => Err(CodecError("bytes are left over".to_owned())),
     }
 }
 

@@ -5,7 +5,7 @@ use prost::Message as _;
 
 use super::dialect::Dialect;
 use crate::types::COUNTER_MAX;
-use crate::{Generation, NodeId, SessionId};
+use crate::{Generation, NodeId, Run, RunKind, SessionId};
 
 /// The payload of a `RunKind::Session` entry. A session tracks the commands of one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +30,8 @@ pub struct MachineEntry {
     pub node: NodeId,
     /// `None` if the build of the node no longer has this state machine.
     pub dialect: Option<Dialect>,
+    /// The format version that the log has from here on, if this entry raises it.
+    pub format: Option<u32>,
 }
 
 /// An unreadable payload. In a committed entry, it halts apply, because skipping the entry would make replicas differ.
@@ -73,6 +75,7 @@ impl MachineEntry {
             name: self.name.clone(),
             node: self.node.to_bytes().to_vec(),
             dialect: self.dialect.clone().map(DialectRecord::from),
+            format: self.format,
         }
         .encode_to_vec()
         .into()
@@ -85,7 +88,18 @@ impl MachineEntry {
         }
         let node = record.node.try_into().map_err(|_| EntryError("a node id of another length"))?;
         let (node, dialect) = (NodeId::from_bytes(node), record.dialect.map(Dialect::from));
-        Ok(MachineEntry { name: record.name, node, dialect })
+        Ok(MachineEntry { name: record.name, node, dialect, format: record.format })
+    }
+
+    /// The name in an entry of release 82d91938, which has no other field. Returns `None` for all other bytes.
+    pub fn name_of_postcard_machine(bytes: &[u8]) -> Option<String> {
+        let MachineRecord { name, node, dialect, format } = MachineRecord::decode(bytes).ok()?;
+        (!name.is_empty() && node.is_empty() && dialect.is_none() && format.is_none()).then_some(name)
+    }
+
+    /// The format version that a log needs if it holds `run`. Returns `None` if the run does not raise it.
+    pub fn format_raised_by(run: &Run) -> Option<u32> {
+        (run.kind() == RunKind::Machine).then(|| MachineEntry::decode(&run.payload()).ok()?.format).flatten()
     }
 }
 
@@ -119,6 +133,8 @@ struct MachineRecord {
     node: Vec<u8>,
     #[prost(message, optional, tag = "3")]
     dialect: Option<DialectRecord>,
+    #[prost(uint32, optional, tag = "4")]
+    format: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -161,12 +177,16 @@ mod tests {
         assert_eq!(hex(&close.encode()), "12020807");
         let dialect =
             Some(Dialect { version: 2, variants: vec!["Add".to_owned(), "Reset".to_owned()], codecs: Vec::new() });
-        let machine = MachineEntry { name: "counter".to_owned(), node: NodeId(0xabcd), dialect };
+        let machine = MachineEntry { name: "counter".to_owned(), node: NodeId(0xabcd), dialect, format: None };
         let golden = "0a07636f756e74657212100000000000000000000000000000abcd1a0e0802120341646412055265736574";
         assert_eq!(hex(&machine.encode()), golden);
         for entry in [open, close, SessionEntry::Open { node: NodeId(0), generation: Generation(0) }] {
             assert_eq!(SessionEntry::decode(&entry.encode()), Ok(entry));
         }
+        let converting = MachineEntry { format: Some(2), ..machine.clone() };
+        assert_eq!(hex(&converting.encode()), format!("{golden}2002"));
+        assert_eq!(MachineEntry::name_of_postcard_machine(b"\x0a\x07counter").as_deref(), Some("counter"));
+        assert_eq!(MachineEntry::name_of_postcard_machine(&machine.encode()), None);
         let gone = MachineEntry { dialect: None, ..machine.clone() };
         assert_eq!(MachineEntry::decode(&machine.encode()), Ok(machine));
         assert_eq!(MachineEntry::decode(&gone.encode()), Ok(gone));

@@ -1,6 +1,6 @@
 //! The host runs the state machines of one Raft group. It applies committed runs in slices, each command at most once.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -8,26 +8,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::dialect::{Dialect, variant_of};
+use super::dialect::Dialect;
 use super::entry::{MachineEntry, SessionEntry};
 use super::outcome::{Applied, CommandOutcome, Fate, Waiting};
-use super::session::{Known, Sessions};
+use super::replicated::{Named, Replicated};
+use super::session::Known;
 use super::snapshot::{self, Contents, EncodedState, NewSnapshot, Source, StoredState, Written, unwritable};
 use super::state_machine::ApplyContext;
 use super::typed::{Command, Machine, MachineError};
+use crate::format::{self, FORMAT_CONVERTED, LogFormat};
 use crate::mutants::mutant;
 use crate::run::{Cursor, EntryRef};
 use crate::situations::{Situation, sometimes};
 use crate::snapshots::{PieceReader, Received, SnapshotStore};
 use crate::storage::{Baseline, Reply};
 use crate::{CommandId, Generation, Index, LogTime, MachineId, NodeId, Opening, Run, RunHeader, RunKind, SessionId};
-
-/// An application registers its state machines one by one. A machine that is missing after this time is not part of its
-/// build.
-pub const REGISTERS_WITHIN: Duration = Duration::from_secs(10);
-
-/// The name of the state machine that every node registers at its start, before the application registers any.
-pub const BUILT_IN: &str = "slimcluster/coordination";
 
 /// The entry with the first configuration of the cluster.
 const FOUNDING: Index = Index(1);
@@ -82,86 +77,6 @@ pub struct Host {
     is_restored: bool,
     /// The node has given up an id with a session since the last step.
     has_lost_session: bool,
-}
-
-/// The state that is equal on all replicas after the same entries, without the machines' own states.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Replicated {
-    pub(super) applied: Index,
-    pub(super) sessions: Sessions,
-    pub(super) machines: BTreeMap<MachineId, Named>,
-    /// When each node announced the first state machine of its application.
-    pub(super) nodes: BTreeMap<NodeId, LogTime>,
-    /// The longest tenure of the leaders since the last one that ended its tenure in order.
-    pub(super) tenure: Duration,
-}
-
-impl Replicated {
-    fn keep_nodes(&mut self, is_kept: impl Fn(NodeId) -> bool) {
-        self.sessions.keep_nodes(&is_kept);
-        self.nodes.retain(|node, _| is_kept(*node));
-        self.machines.values_mut().for_each(|named| named.dialects.retain(|node, _| is_kept(*node)));
-        self.compare_builds();
-    }
-
-    /// Finds out what all nodes have in common. Call this after each change of a dialect or of `nodes`.
-    pub(super) fn compare_builds(&mut self) {
-        for named in self.machines.values_mut() {
-            named.version = named.dialects.values().map(|dialect| dialect.version).min().unwrap_or_default();
-            let has_all = self.nodes.keys().all(|node| named.dialects.contains_key(node));
-            named.is_everywhere = has_all && !named.dialects.is_empty();
-        }
-    }
-
-    /// The machines with a deadline. It does not pass while a node has not announced the machine, because that node
-    /// could not follow.
-    fn with_deadline(&self) -> impl Iterator<Item = (MachineId, &Named, LogTime)> {
-        let machines = self.machines.iter().filter(|(_, named)| named.is_everywhere);
-        machines.filter_map(|(id, named)| Some((*id, named, named.deadline()?)))
-    }
-
-    /// The nodes that cannot read a command.
-    fn unable(&self, named: &Named, header: &RunHeader, command: &[u8]) -> Vec<NodeId> {
-        if mutant!(UnreadableApplied) {
-            return Vec::new();
-        }
-        let variant = variant_of(header.codec, command);
-        let reads = |dialect: &Dialect| dialect.reads(header.codec, header.command_version, variant);
-        // This is the usual case, and commands are many.
-        if named.is_everywhere && named.dialects.values().all(reads) {
-            return Vec::new();
-        }
-        let is_unable = |node: &NodeId| match named.dialects.get(node) {
-            Some(dialect) => !reads(dialect),
-            None => self.nodes.get(node).is_some_and(|since| header.log_time > *since + REGISTERS_WITHIN),
-        };
-        let nodes: BTreeSet<NodeId> = self.nodes.keys().chain(named.dialects.keys()).copied().collect();
-        nodes.into_iter().skip(usize::from(mutant!(NodeForgotten))).filter(is_unable).collect()
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Named {
-    pub(super) name: String,
-    /// Whether a command was applied to this machine. Until then, snapshots omit the machine's state, because a node
-    /// that has not registered the machine cannot write this state.
-    pub(super) touched: bool,
-    /// The commands that each node can read.
-    pub(super) dialects: BTreeMap<NodeId, Dialect>,
-    /// The machine's deadline after its last entry, and the version that was then in force.
-    pub(super) deadline: Option<LogTime>,
-    pub(super) asked_by: u32,
-    /// The version that is in force: all nodes know it.
-    pub(super) version: u32,
-    /// Every node with an application has announced this machine.
-    pub(super) is_everywhere: bool,
-}
-
-impl Named {
-    /// Another version may have another deadline, so the machine must be asked again immediately.
-    fn deadline(&self) -> Option<LogTime> {
-        if self.touched && self.asked_by != self.version { Some(LogTime(0)) } else { self.deadline }
-    }
 }
 
 impl Host {
@@ -272,6 +187,7 @@ impl Host {
         self.waiting.clone_from(&waiting);
         applied.through = self.replicated.applied;
         applied.deadline = self.deadline();
+        applied.format = self.replicated.format;
         applied.waiting = waiting;
         Some(applied)
     }
@@ -610,17 +526,18 @@ impl Host {
         command: CommandId,
         is_own: bool,
     ) -> Result<Option<CommandOutcome>, Waiting> {
-        // Without any build there is no version in force.
-        let named = self.replicated.machines.get(&header.machine).filter(|named| !named.dialects.is_empty());
-        let unable = named.map(|named| self.replicated.unable(named, header, entry.payload));
-        let Some((named, [])) = named.zip(unable.as_deref()) else {
-            sometimes(Situation::CommandUnreadable);
-            self.replicated.sessions.refuse(command, entry.acked_below);
-            return Ok(is_own.then(|| CommandOutcome::Unreadable(unable.unwrap_or_default())));
+        let (named, version) = match self.replicated.admit(header, entry.payload) {
+            Ok(admitted) => admitted,
+            Err(unable) => {
+                sometimes(Situation::CommandUnreadable);
+                self.replicated.sessions.refuse(command, entry.acked_below);
+                return Ok(is_own.then_some(CommandOutcome::Unreadable(unable)));
+            }
         };
         let Some(machine) = machine else { return Err(Waiting::Unregistered(named.name.clone())) };
-        let version = if mutant!(VersionOfTheBuild) { machine.dialect().version } else { named.version };
-        let cx = ApplyContext::new(header, entry.index, command, version);
+        let version = if mutant!(VersionOfTheBuild) { machine.dialect().version } else { version };
+        let format = self.replicated.format;
+        let cx = ApplyContext { format, ..ApplyContext::new(header, entry.index, command, version) };
         let reply = self.change_machine(&cx, || {
             Ok((machine.apply(&cx, Command { codec: header.codec, bytes: entry.payload })?, machine.deadline(&cx)?))
         })?;
@@ -666,36 +583,22 @@ impl Host {
     }
 
     fn on_machine(&mut self, header: &RunHeader, entry: &EntryRef<'_>) -> Result<(), Waiting> {
-        let MachineEntry { name, node, dialect } = match MachineEntry::decode(entry.payload) {
-            Ok(announced) => announced,
-            Err(error) => return Err(self.halt(entry.index, error.to_string())),
-        };
-        if !self.is_configured(node) {
+        self.dialects_changed = true;
+        if let Some(name) = MachineEntry::name_of_postcard_machine(entry.payload) {
+            self.replicated.name_postcard_machine(name, entry.index);
             return Ok(());
         }
-        // A process may crash before it attaches the state machines of its application. It must not stop the others.
-        let is_built_in = name == BUILT_IN;
-        let known = self.replicated.machines.iter().find(|(_, named)| named.name == name).map(|(id, _)| *id);
-        let id = known.unwrap_or(MachineId(entry.index.0));
-        let named = self.replicated.machines.entry(id);
-        let named = named.or_insert_with(|| Named {
-            name,
-            touched: false,
-            dialects: BTreeMap::new(),
-            deadline: None,
-            asked_by: 0,
-            version: 0,
-            is_everywhere: false,
-        });
-        match dialect {
-            Some(dialect) => named.dialects.insert(node, dialect),
-            None => named.dialects.remove(&node),
-        };
-        if !is_built_in {
-            self.replicated.nodes.entry(node).or_insert(header.log_time);
+        let announced =
+            MachineEntry::decode(entry.payload).map_err(|error| self.halt(entry.index, error.to_string()))?;
+        if let Some(Err(unknown)) = announced.format.map(format::check) {
+            return Err(self.halt(entry.index, format!("the log after it {unknown}")));
         }
-        self.replicated.compare_builds();
-        self.dialects_changed = true;
+        if self.is_configured(announced.node) {
+            self.replicated.announce(announced, entry.index, header.log_time);
+        }
+        // Postcard has no names, so its commands are read wrongly once the application changes its types. After this
+        // snapshot, nobody reads them again.
+        self.is_demanded |= self.replicated.format == LogFormat::Converted { at: entry.index };
         Ok(())
     }
 
@@ -708,7 +611,8 @@ impl Host {
             .iter()
             .filter_map(|(id, named)| Some((named.name.as_str(), (*id, named.dialects.get(&self.owner)?))))
             .collect();
-        let entry = |name: &str, dialect| MachineEntry { name: name.to_owned(), node: self.owner, dialect };
+        let format = (self.replicated.format == LogFormat::Postcard).then_some(FORMAT_CONVERTED);
+        let entry = |name: &str, dialect| MachineEntry { name: name.to_owned(), node: self.owner, dialect, format };
         let mut unannounced = Vec::new();
         for (name, (_, dialect)) in &self.registered {
             match announced.get(name.as_str()) {

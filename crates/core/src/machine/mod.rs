@@ -10,6 +10,7 @@
 //!   deployment, a command that some node cannot read yet is refused.
 //! * *Session*: opens a session for one process start of one node, or closes a session.
 //! * *Machine*: says which commands of a state machine a node can read. The first such entry gives the machine its id.
+//!   Such an entry also converts a log of release 82d91938, as [`crate::format`] describes.
 //! * *Noop*, *Configuration*: nothing to apply.
 //!
 //! Apply never skips an entry, because replicas would then differ silently. It waits at a command for a machine that
@@ -26,6 +27,7 @@ mod dialect;
 mod entry;
 mod host;
 mod outcome;
+mod replicated;
 mod session;
 mod snapshot;
 mod state_machine;
@@ -39,8 +41,9 @@ pub use codec::{
 };
 pub use dialect::Dialect;
 pub use entry::{EntryError, MachineEntry, SessionEntry};
-pub use host::{BUILT_IN, Budget, Host, REGISTERS_WITHIN};
+pub use host::{Budget, Host};
 pub use outcome::{Applied, CommandOutcome, Fate, Waiting};
+pub use replicated::{BUILT_IN, REGISTERS_WITHIN};
 pub use session::{REPLIES_BYTES_MAX, SESSIONS_MAX, WINDOW_NUMBERS};
 pub use snapshot::{EncodedState, NewSnapshot, Written};
 pub use state_machine::{ApplyContext, StateMachine};

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::entry::MachineEntry;
+use crate::format::LogFormat;
 use crate::storage::Reply;
 use crate::{CommandId, Index, LogTime, MachineId, NodeId, SessionId};
 
@@ -28,6 +29,8 @@ pub struct Applied {
     pub deadline: Option<LogTime>,
     /// The first entry of a leader, and how long a tenure of earlier leaders may last.
     pub opened: Option<(Index, Duration)>,
+    /// The format of the log at `through`.
+    pub format: LogFormat,
     /// Why apply has stopped before the next entry, if it has.
     pub waiting: Option<Waiting>,
 }

@@ -14,15 +14,16 @@ use prost::Message;
 use super::codec::CodecError;
 use super::dialect::Dialect;
 use super::entry::DialectRecord;
-use super::host::{Named, Replicated, guarded};
+use super::host::guarded;
+use super::replicated::{Named, Replicated};
 use super::session::{Session, Sessions, WINDOW_NUMBERS};
 use super::typed::{Machine, MachineError};
+use crate::format::{self, FORMAT_FIRST, LogFormat};
 use crate::mutants::mutant;
 use crate::snapshots::{PieceReader, PieceWriter, SnapshotStore};
 use crate::storage::Baseline;
 use crate::{Generation, Index, LogTime, MachineId, NodeId, SessionId};
 
-const VERSION: u32 = 1;
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// The state of one machine, encoded.
@@ -229,11 +230,12 @@ fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(M
     let nodes =
         replicated.nodes.iter().map(|(node, since)| NodeRecord { node: node.to_bytes().to_vec(), since: since.0 });
     let head = HeadRecord {
-        version: VERSION,
+        version: replicated.format.version(),
         machines: machines.collect(),
         nodes: nodes.collect(),
         sessions: replicated.sessions.iter().count() as u32,
         tenure: replicated.tenure.as_millis() as u64,
+        converted_at: if let LogFormat::Converted { at } = replicated.format { Some(at.0) } else { None },
     };
     write_with_length(out, &head.encode_to_vec())?;
     let mut sessions = replicated.sessions.iter().map(|(id, session)| SessionRecord {
@@ -262,9 +264,12 @@ fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(M
 /// Reads everything but the states.
 pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents, MachineError> {
     let head: HeadRecord = read_record(&mut snapshot)?;
-    if head.version != VERSION {
-        return Err(MachineError::Malformed("a version that this build does not know"));
-    }
+    format::check(head.version).map_err(MachineError::Format)?;
+    let format = match (head.version, head.converted_at) {
+        (FORMAT_FIRST, _) => LogFormat::MessagePack,
+        (_, None) => LogFormat::Postcard,
+        (_, Some(at)) => LogFormat::Converted { at: Index(at) },
+    };
     let (mut machines, mut states) = (BTreeMap::new(), BTreeMap::new());
     let mut with_state = Vec::new();
     for MachineRecord { id, name, has_state, dialects, deadline, asked_by } in head.machines {
@@ -304,7 +309,7 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
     let nodes = head.nodes.into_iter().map(|NodeRecord { node, since }| Ok((decode_node(node)?, LogTime(since))));
     let nodes = nodes.collect::<Result<_, _>>()?;
     let tenure = Duration::from_millis(head.tenure);
-    let mut replicated = Replicated { applied, sessions, machines, nodes, tenure };
+    let mut replicated = Replicated { applied, sessions, machines, nodes, tenure, format };
     replicated.compare_builds();
     Ok(Contents { replicated, states, bytes: snapshot.position })
 }
@@ -346,6 +351,9 @@ struct HeadRecord {
     /// Milliseconds.
     #[prost(uint64, tag = "5")]
     tenure: u64,
+    /// In version 2, the log continues with Postcard commands if this is missing.
+    #[prost(uint64, optional, tag = "6")]
+    converted_at: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::format::LogFormat;
 use crate::random::Random;
 use crate::{CommandId, Index, LogTime, MachineId, RunHeader, Term, WallTime};
 
@@ -153,13 +154,15 @@ pub struct ApplyContext {
     pub(super) machine: MachineId,
     pub(super) command: CommandId,
     pub(super) version: u32,
+    pub(super) format: LogFormat,
     pub(super) draws: Cell<u64>,
 }
 
 impl ApplyContext {
     pub(crate) fn new(header: &RunHeader, index: Index, command: CommandId, version: u32) -> Self {
         let RunHeader { term, log_time, wall_time, machine, .. } = *header;
-        ApplyContext { index, term, log_time, wall_time, machine, command, version, draws: Cell::new(0) }
+        let format = LogFormat::default();
+        ApplyContext { index, term, log_time, wall_time, machine, command, version, format, draws: Cell::new(0) }
     }
 
     /// The command's position in the log. It is unique and rising, so it can serve as a fencing token. `on_deadline`
@@ -185,6 +188,13 @@ impl ApplyContext {
     /// The version of the state machine that is in force at this command: the lowest [`StateMachine::VERSION`] of all
     /// nodes. The log says when it changes, so it is the same on every node and in every replay.
     pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// The same as [`ApplyContext::version`]. For a command of release 82d91938, both return the `VERSION` of the node
+    /// that submitted it.
+    #[deprecated = "use `version`"]
+    pub fn command_version(&self) -> u32 {
         self.version
     }
 

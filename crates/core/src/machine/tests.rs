@@ -18,6 +18,8 @@ use crate::{
     RunKind, SessionId, Term, WallTime,
 };
 
+mod conversion;
+
 const OWNER: NodeId = NodeId(1);
 const ALL: Budget = Budget { entries_max: usize::MAX, bytes_max: usize::MAX };
 
@@ -111,7 +113,7 @@ impl Log {
     }
 
     fn announce(&mut self, name: &str, node: NodeId, dialect: Option<Dialect>) -> u64 {
-        self.single(RunKind::Machine, MachineEntry { name: name.to_owned(), node, dialect }.encode())
+        self.single(RunKind::Machine, MachineEntry { name: name.to_owned(), node, dialect, format: None }.encode())
     }
 
     fn open(&mut self, node: NodeId, generation: u64) -> u64 {
@@ -726,7 +728,7 @@ fn the_host_says_what_the_log_lacks_about_its_build() {
     log.announce("ledger", OWNER, dialect(1, &["Note"]));
     let mut host = host(&log.runs, &Typed::new());
     let applied = host.step(ALL).unwrap();
-    let entry = |name: &str, dialect| MachineEntry { name: name.to_owned(), node: OWNER, dialect };
+    let entry = |name: &str, dialect| MachineEntry { name: name.to_owned(), node: OWNER, dialect, format: None };
     let wanted = vec![entry("ledger", dialect(2, &["Note", "Panic"])), entry("gone", None)];
     assert_eq!((applied.machines, applied.unannounced), (vec![], Some(wanted.clone())));
     for entry in wanted {

@@ -7,13 +7,14 @@ use std::sync::{Arc, RwLock};
 use bytes::Bytes;
 
 use super::codec::{
-    CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, CodecError, Json, MessagePack, encode_reply,
-    read_message_pack, write_message_pack,
+    CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, CodecError, Json, MessagePack, decode_postcard_era,
+    encode_reply, read_message_pack, write_message_pack,
 };
 use super::dialect::Dialect;
 use super::snapshot::EncodedState;
 use super::state_machine::{ApplyContext, StateMachine};
 use crate::LogTime;
+use crate::format::{LogFormat, UnknownFormat};
 use crate::storage::Reply;
 
 /// A command as it is in the log.
@@ -48,6 +49,9 @@ pub enum MachineError {
     /// Nothing was restored.
     #[error("the snapshot cannot be read: {0}")]
     Malformed(&'static str),
+    /// Nothing was restored.
+    #[error("the snapshot {0}")]
+    Format(UnknownFormat),
     /// The first machine of this name stays registered.
     #[error("a machine named {0:?} is registered already")]
     AlreadyRegistered(String),
@@ -152,8 +156,11 @@ impl<S: StateMachine> Typed<S> {
         if cx.version > known { Err(MachineError::Version { found: cx.version, known }) } else { Ok(()) }
     }
 
-    fn decode(&self, command: Command<'_>) -> Result<S::Command, MachineError> {
+    fn decode(&self, format: LogFormat, command: Command<'_>) -> Result<S::Command, MachineError> {
         let decoded = match command.codec {
+            CODEC_MESSAGE_PACK | CODEC_JSON if format == LogFormat::Postcard => {
+                decode_postcard_era(command.codec, command.bytes)
+            }
             CODEC_MESSAGE_PACK => MessagePack.decode(command.bytes),
             CODEC_JSON => Json.decode(command.bytes),
             id => match self.codecs.iter().find(|codec| codec.id() == id) {
@@ -161,10 +168,7 @@ impl<S: StateMachine> Typed<S> {
                 None => return Err(MachineError::UnknownCodec(id)),
             },
         };
-        decoded.map_err(|CodecError(error)| {
-            let error = CodecError(format!("{error}; if a newer build wrote it, upgrade this node"));
-            MachineError::Codec { what: "command", done: "read", error }
-        })
+        decoded.map_err(|error| unreadable_command(format, &error))
     }
 }
 
@@ -180,7 +184,7 @@ impl<S: StateMachine> Machine for Typed<S> {
 
     fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
         Self::check_version(cx)?;
-        let decoded = self.decode(command)?;
+        let decoded = self.decode(cx.format, command)?;
         let mut state = self.state.write().map_err(|_| half_changed())?;
         let reply = state.apply(cx, decoded);
         drop(state);
@@ -259,6 +263,14 @@ impl io::Write for Copied<'_> {
     fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
     }
+}
+
+fn unreadable_command(format: LogFormat, error: &CodecError) -> MachineError {
+    let remedy = match format {
+        LogFormat::Postcard => "release 82d91938 wrote it, so start a build whose `Command` is as it was then",
+        _ => "if a newer build wrote it, upgrade this node",
+    };
+    MachineError::Codec { what: "command", done: "read", error: CodecError(format!("{error}; {remedy}")) }
 }
 
 fn half_changed() -> MachineError {

@@ -16,6 +16,7 @@ use bytes::Bytes;
 
 use super::io::{Lane, LinkId, Output};
 use super::message::{Hello, PeerMessage, Piece, Refusal};
+use super::releases;
 use super::warnings::Subject;
 use crate::mutants::mutant;
 use crate::random::Random;
@@ -438,13 +439,15 @@ impl Links {
         self.forget(link);
     }
 
-    /// Handles a frame. `own` returns this node's own greeting. `clash` returns the proof that a peer is outdated.
+    /// Handles a frame. `own` returns this node's own greeting. A peer must read the version `format`. `clash` returns
+    /// the proof that a peer is outdated.
     pub(super) fn handle_frame(
         &mut self,
         now: Instant,
         link: LinkId,
         bytes: &Bytes,
         own: impl Fn() -> Hello,
+        format: u32,
         clash: impl FnOnce(&Hello) -> Option<String>,
     ) {
         let Some(entry) = self.links.get_mut(&link) else {
@@ -471,8 +474,8 @@ impl Links {
                 self.events.push_back(LinkEvent::Outdated(refusal.reason));
                 self.close(link);
             }
-            (State::Accepted { .. }, PeerMessage::Hello(hello)) => self.on_hello(now, link, *hello, own()),
-            (State::Dialling { .. }, PeerMessage::Welcome(hello)) => self.on_welcome(now, link, *hello, &own()),
+            (State::Accepted { .. }, PeerMessage::Hello(hello)) => self.on_hello(now, link, *hello, own(), format),
+            (State::Dialling { .. }, PeerMessage::Welcome(hello)) => self.on_welcome(now, link, *hello, &own(), format),
             (State::Dialling { .. }, PeerMessage::Refused(refusal)) => self.on_refused(now, link, &refusal),
             (State::Outbound { peer, unconfirmed, .. }, PeerMessage::Receipt(bytes)) => {
                 *unconfirmed = unconfirmed.saturating_sub(bytes as usize);
@@ -535,8 +538,8 @@ impl Links {
         })
     }
 
-    fn on_hello(&mut self, now: Instant, link: LinkId, hello: Hello, own: Hello) {
-        if let Err(objection) = judge(&hello, &own) {
+    fn on_hello(&mut self, now: Instant, link: LinkId, hello: Hello, own: Hello, format: u32) {
+        if let Err(objection) = judge(&hello, &own, format) {
             if let Some(reason) = self.object(objection, &hello, &own) {
                 let refusal = Refusal { cluster_id: own.cluster_id, reason, outdated: None };
                 self.send_on(link, Lane::Control, &PeerMessage::Refused(refusal));
@@ -618,8 +621,8 @@ impl Links {
         oldest.is_some()
     }
 
-    fn on_welcome(&mut self, now: Instant, link: LinkId, hello: Hello, own: &Hello) {
-        if let Err(objection) = judge(&hello, own) {
+    fn on_welcome(&mut self, now: Instant, link: LinkId, hello: Hello, own: &Hello, format: u32) {
+        if let Err(objection) = judge(&hello, own, format) {
             self.object(objection, &hello, own);
             self.pause_as_stranger(now, link);
             self.close(link);
@@ -706,6 +709,10 @@ impl Links {
                 self.warn(Subject::Identity, text);
                 Some(format!("node {} is already running elsewhere: was its data directory copied?", own.from))
             }
+            Objection::TooOld(reason) => {
+                self.warn(Subject::Release, reason.clone());
+                Some(reason)
+            }
         }
     }
 
@@ -783,14 +790,16 @@ enum Objection {
     Cluster,
     /// Another process uses this node's identity.
     Clash,
+    /// The build of the peer cannot read the log of this node.
+    TooOld(String),
 }
 
-fn judge(hello: &Hello, own: &Hello) -> Result<(), Objection> {
+fn judge(hello: &Hello, own: &Hello, format: u32) -> Result<(), Objection> {
     if hello.cluster_id != own.cluster_id && !mutant!(ClusterIdNotCompared) {
         return Err(Objection::Cluster);
     }
     if hello.from == own.from {
         return Err(if hello.nonce == own.nonce { Objection::Myself } else { Objection::Clash });
     }
-    Ok(())
+    releases::too_old(hello, format).map(Objection::TooOld).map_or(Ok(()), Err)
 }

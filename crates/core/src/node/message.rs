@@ -132,6 +132,8 @@ pub struct Hello {
     pub meta: Meta,
     /// `None` if the sender takes no part in consensus.
     pub bootstrap: Option<bootstrap::Hello>,
+    /// The highest format version that the sender reads. Releases 82d91938 and 4a616ad0 do not say it.
+    pub format_max: Option<u32>,
 }
 
 /// Why a `Hello` was refused, in words that help an operator.

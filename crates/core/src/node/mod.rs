@@ -46,6 +46,7 @@ mod options;
 mod proposals;
 mod reads;
 mod reconcile;
+mod releases;
 mod repair;
 mod requests;
 mod roster;

@@ -19,6 +19,7 @@ use super::messages::Messages;
 use super::options::{ConsensusOptions, Membership, NodeOptions};
 use super::proposals::Proposals;
 use super::reads::Reads;
+use super::releases::Probes;
 use super::repair::Repair;
 use super::roster::Roster;
 use super::stopping::Stopping;
@@ -26,6 +27,7 @@ use super::succession::Succession;
 use super::tenure::Tenures;
 use super::transfer::Transfers;
 use super::warnings::Warnings;
+use crate::format::{FORMAT_MAX, LogFormat};
 use crate::machine::{Applied, MachineEntry, REGISTERS_WITHIN, Waiting};
 use crate::mutants::mutant;
 use crate::raft::{self, Raft, RecoveredLog};
@@ -99,6 +101,7 @@ pub struct Node {
     pub(super) rng: Random,
     pub(super) links: Links,
     pub(super) processes: Processes,
+    pub(super) probes: Probes,
     pub(super) swim: Option<Swim>,
     pub(super) roster: Option<Roster>,
     pub(super) bootstrap: Option<Bootstrap>,
@@ -113,6 +116,8 @@ pub struct Node {
     /// The entries about this build that the log still lacks, and when this node sent each of them.
     pub(super) unannounced: Vec<(MachineEntry, Option<Asked>)>,
     pub(super) applied: Index,
+    /// The format of the log at `applied`.
+    pub(super) format: LogFormat,
     /// The earliest deadline of the state machines.
     pub(super) deadline: Option<LogTime>,
     pub(super) waiting: Option<Waiting>,
@@ -164,6 +169,7 @@ impl Node {
             group,
             links: Links::new(options.codec, options.strangers_max, rng.fork(1)),
             processes: Processes::new(&recovered.peers),
+            probes: Probes::default(),
             swim: None,
             roster: None,
             bootstrap: None,
@@ -177,6 +183,7 @@ impl Node {
             session_asked: None,
             unannounced: Vec::new(),
             applied: Index(0),
+            format: LogFormat::default(),
             deadline: None,
             waiting: None,
             snapshot: None,
@@ -334,7 +341,8 @@ impl Node {
                 // A node whose consensus has stopped still knows the generations of its peers.
                 let is_member = self.raft.is_some() || self.failure.is_some();
                 let clash = |hello: &Hello| self.processes.clash(hello, uuid, self.raft.as_ref()).filter(|_| is_member);
-                self.links.handle_frame(now, link, &bytes, own, clash);
+                let format = self.format_needed();
+                self.links.handle_frame(now, link, &bytes, own, format, clash);
                 // Do this now: a heartbeat must reach Raft before `end_turn` checks the election timeout.
                 self.take_link_events();
             }
@@ -522,7 +530,7 @@ impl Node {
 
     fn handle_applied(&mut self, applied: Applied) {
         self.applied = self.applied.max(applied.through);
-        self.deadline = applied.deadline;
+        (self.deadline, self.format) = (applied.deadline, applied.format);
         self.tenures.opened = applied.opened.or(self.tenures.opened);
         self.locks.learn(&applied.machines);
         let halts = matches!(applied.waiting, Some(Waiting::Halted(_)));
@@ -676,6 +684,7 @@ impl Node {
             last: raft.map(Raft::last).unwrap_or_default(),
             meta: options.meta.clone(),
             bootstrap: bootstrap.map(Bootstrap::hello),
+            format_max: Some(FORMAT_MAX),
         }
     }
 

@@ -160,6 +160,7 @@ mod tests {
                 generation: Generation(1),
                 nonce: Nonce(1),
                 last: LogId::default(),
+                format_max: None,
                 meta: Meta::default(),
                 bootstrap: None,
             },

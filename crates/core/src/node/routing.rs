@@ -9,6 +9,7 @@ use super::message::{Hello, PeerMessage};
 use super::node::{Node, SNAPSHOTS, Source};
 use super::roster::Roster;
 use super::warnings::Subject;
+use crate::format::LogFormat;
 use crate::mutants::mutant;
 use crate::raft::{self, Configuration, Raft, RecoveredLog};
 use crate::storage::{KnownPeer, Phase, Write};
@@ -42,8 +43,10 @@ impl Node {
             self.outputs.push_back(Output::KeepSnapshot(baseline));
         }
         // The log after the older of two snapshots stays, so that a damaged snapshot costs nothing. If the storage is
-        // full, only the log after the newest one stays.
-        let covered = if self.full { self.kept.back() } else { older };
+        // full, only the log after the newest one stays. The same holds until no Postcard command is left.
+        let has_postcard =
+            matches!(self.format, LogFormat::Converted { at } if older.is_none_or(|older| older.last.index < at));
+        let covered = if self.full || has_postcard { self.kept.back() } else { older };
         if let Some(covered) = covered
             && self.raft.as_mut().is_some_and(|raft| raft.forget(covered))
         {
@@ -100,6 +103,7 @@ impl Node {
         let now = self.now;
         match event {
             LinkEvent::Up(hello) => {
+                self.probe_release(&hello);
                 self.meet(&hello);
                 self.messages.flush(hello.from, &mut self.links);
                 self.feed_raft(raft::Input::PeerConnected(hello.from));
@@ -116,6 +120,7 @@ impl Node {
                 }
             }
             LinkEvent::Down(peer) => {
+                self.on_probed_link_lost(peer);
                 if let Some(roster) = &mut self.roster {
                     roster.lost(now, peer);
                 }

@@ -26,6 +26,8 @@ pub(super) enum Subject {
     /// Two members have the same name.
     Name,
     Refused,
+    /// A peer runs a release that cannot work with this build.
+    Release,
     Forming,
     Snapshot,
 }

@@ -59,6 +59,10 @@ impl Log {
         self.summary.last()
     }
 
+    pub(super) fn has_postcard_entries(&self) -> bool {
+        self.summary.has_postcard_entries()
+    }
+
     pub(super) fn chain(&self) -> u64 {
         self.summary.chain()
     }

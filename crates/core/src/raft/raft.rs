@@ -300,6 +300,11 @@ impl Raft {
         self.state.log.configured_at()
     }
 
+    /// Whether the log still has entries of release 82d91938.
+    pub(crate) fn has_postcard_entries(&self) -> bool {
+        self.state.log.has_postcard_entries()
+    }
+
     /// The latest configuration, if it is committed and not joint.
     pub fn committed_configuration(&self) -> Option<&Configuration> {
         let is_committed = self.state.log.configured_at().index <= self.state.commit();

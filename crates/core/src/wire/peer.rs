@@ -155,6 +155,9 @@ struct HelloRecord {
     #[prost(string, tag = "13")]
     #[serde(skip_serializing_if = "String::is_empty")]
     tags: String,
+    #[prost(uint32, optional, tag = "14")]
+    #[serde(skip_serializing_if = "is_default")]
+    format_max: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -636,6 +639,7 @@ fn hello_record(hello: &Hello) -> HelloRecord {
         consensus: hello.meta.consensus,
         tags: hello.meta.tags.as_text().to_owned(),
         bootstrap: hello.bootstrap.as_ref().map(Into::into),
+        format_max: hello.format_max,
     }
 }
 
@@ -663,6 +667,7 @@ fn hello(record: HelloRecord) -> Option<Hello> {
             tags: Tags::from_text(record.tags)?,
         },
         bootstrap: record.bootstrap.map(TryInto::try_into).transpose().ok()?,
+        format_max: record.format_max,
     })
 }
 

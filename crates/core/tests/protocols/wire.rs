@@ -48,6 +48,7 @@ fn hello() -> Hello {
         generation: Generation(4),
         nonce: Nonce(77),
         last: LogId::new(Term(3), Index(9)),
+        format_max: Some(slimcluster_core::format::FORMAT_MAX),
         meta: Meta { http: Some("127.0.0.1:8081".to_owned()), consensus: true, ..Meta::default() },
         bootstrap: Some(bootstrap::Hello {
             name: "n1".to_owned(),

@@ -289,6 +289,7 @@ fn guest(attacker: &Attacker, victim: Option<NodeId>, rng: &mut Random) -> Vec<B
         generation: Generation(1 + rng.below(1 << 40)),
         nonce: Nonce(rng.next()),
         last: LogId { index: Index(rng.below(1 << 40)), term: Term(rng.below(1 << 40)) },
+        format_max: None,
         meta: Meta { http: None, consensus: true, ..Meta::default() },
         bootstrap: None,
     };

@@ -71,7 +71,8 @@ fn contexts() -> Vec<ApplyContext> {
     let open = SessionEntry::Open { node: NodeId(1), generation: Generation(1) };
     let block = Block { session: SessionId(2), first_number: 1, count: 4, acked_below: 1 };
     let keeper = Keeper::default();
-    let machine = MachineEntry { name: "sum".to_owned(), node: NodeId(1), dialect: Some(keeper.dialect()) };
+    let machine =
+        MachineEntry { name: "sum".to_owned(), node: NodeId(1), dialect: Some(keeper.dialect()), format: None };
     let mut host = Host::new(NodeId(1), Generation(1), Arc::new(MemorySnapshots::default()), u64::MAX);
     host.restore(Baseline { last: LogId::new(Term(1), Index(1)), ..Baseline::default() }).unwrap();
     host.register("sum", Box::new(keeper.clone())).unwrap();

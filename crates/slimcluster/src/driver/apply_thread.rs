@@ -355,7 +355,7 @@ mod tests {
     fn beginning() -> Vec<Run> {
         let open = SessionEntry::Open { node: OWNER, generation: GENERATION }.encode();
         let dialect = Some(Typed::<Sum>::new().dialect());
-        let name = MachineEntry { name: "sum".to_owned(), node: OWNER, dialect }.encode();
+        let name = MachineEntry { name: "sum".to_owned(), node: OWNER, dialect, format: None }.encode();
         vec![Run::single(header(RunKind::Machine, 2), name), Run::single(header(RunKind::Session, 3), open)]
     }
 

@@ -134,6 +134,7 @@ pub fn greeting(cluster_id: &str) -> Vec<u8> {
         generation: Generation(1),
         nonce: Nonce(1),
         last: LogId::default(),
+        format_max: Some(slimcluster_core::format::FORMAT_MAX),
         meta: Meta::default(),
         bootstrap: None,
     };

@@ -49,14 +49,14 @@ fn large(fresh: FreshIds) -> MemoryDisk {
     disk
 }
 
-fn edit(disk: &MemoryDisk, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
+pub fn edit(disk: &MemoryDisk, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
     let mut bytes = disk.contents(name);
     change(&mut bytes);
     disk.tamper(name, bytes);
 }
 
 /// Changes a record of the first segment and gives it a valid checksum. Returns its offset.
-fn forge(disk: &MemoryDisk, record: usize, change: impl FnOnce(&mut [u8])) -> u64 {
+pub fn forge(disk: &MemoryDisk, record: usize, change: impl FnOnce(&mut [u8])) -> u64 {
     let (at, size) = records(&disk.contents(FIRST))[record];
     edit(disk, FIRST, |segment| {
         let record = &mut segment[at..at + size];
@@ -67,7 +67,7 @@ fn forge(disk: &MemoryDisk, record: usize, change: impl FnOnce(&mut [u8])) -> u6
     at as u64
 }
 
-fn contents(disk: &MemoryDisk) -> Vec<(String, Vec<u8>)> {
+pub fn contents(disk: &MemoryDisk) -> Vec<(String, Vec<u8>)> {
     disk.names().into_iter().map(|name| (name.clone(), disk.contents(&name))).collect()
 }
 
@@ -330,30 +330,13 @@ fn a_store_that_lost_its_identity_is_not_taken_for_a_new_one() {
 }
 
 #[test]
-fn other_clusters_and_versions_are_refused() {
+fn other_clusters_are_refused() {
     let (disk, _) = small();
     let before = contents(&disk);
     let other = Wal::open(disk.process(), options(), "other", FRESH);
     let message = other.err().unwrap().to_string();
     assert!(message.contains("\"shop\"") && message.contains("\"other\""), "{message}");
     assert!(contents(&disk) == before);
-
-    // Give each file a newer version and a valid checksum. The small files have their checksum after the length.
-    for name in ["identity", "hardstate", FIRST] {
-        let disk = disk.fork();
-        edit(&disk, name, |bytes| {
-            bytes[8] = 2;
-            let (at, sum) = if name == FIRST {
-                (60, crc32c::crc32c(&bytes[..60]))
-            } else {
-                let length = u32::from_le_bytes(bytes[12..16].try_into().unwrap()) as usize;
-                (16, crc32c::crc32c_append(crc32c::crc32c(&bytes[..16]), &bytes[20..20 + length]))
-            };
-            bytes[at..at + 4].copy_from_slice(&sum.to_le_bytes());
-        });
-        let error = open(&disk).err().unwrap();
-        assert!(matches!(&error, WalError::Version { version: 2, .. }), "{name}: {error}");
-    }
 }
 
 #[test]

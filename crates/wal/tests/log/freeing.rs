@@ -55,13 +55,13 @@ fn continue_after(wal: &mut Wal, author: &mut Author, baseline: &Baseline) -> Re
 }
 
 /// Deletes one segment after the other.
-fn free_log(wal: &mut Wal, baseline: &Baseline) -> Result<(), WalError> {
+pub fn free_log(wal: &mut Wal, baseline: &Baseline) -> Result<(), WalError> {
     while wal.free_log(baseline)? {}
     Ok(())
 }
 
 /// Writes several segments and two snapshots. The last entries before each snapshot replace others.
-fn filled() -> (MemoryDisk, Author, Wal, [Baseline; 2]) {
+pub fn filled() -> (MemoryDisk, Author, Wal, [Baseline; 2]) {
     let (disk, mut author, mut wal) = create(options());
     let baselines = [10, 20].map(|term| {
         for _ in 0..20 {

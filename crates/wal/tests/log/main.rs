@@ -10,3 +10,4 @@ mod mutants;
 mod real_disk;
 mod store;
 mod support;
+mod versions;

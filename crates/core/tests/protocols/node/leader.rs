@@ -82,7 +82,7 @@ fn a_resignation_comes_after_the_entries() {
 /// The machine entry by which `node` says that it can read these variants.
 fn announcement(node: u128, variants: usize) -> MachineEntry {
     let dialect = Dialect { version: 1, variants: (0..variants).map(|n| n.to_string()).collect(), codecs: Vec::new() };
-    MachineEntry { name: "counter".to_owned(), node: NodeId(node), dialect: Some(dialect) }
+    MachineEntry { name: "counter".to_owned(), node: NodeId(node), dialect: Some(dialect), format: None }
 }
 
 #[test]

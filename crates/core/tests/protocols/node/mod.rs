@@ -11,5 +11,6 @@ mod gives_up;
 mod guests;
 mod leader;
 mod messages;
+mod releases;
 mod slow_disk;
 mod support;

@@ -266,6 +266,7 @@ pub fn hello() -> Hello {
         generation: Generation(1),
         nonce: Nonce(2),
         last: LogId::default(),
+        format_max: Some(slimcluster_core::format::FORMAT_MAX),
         meta: Meta::default(),
         bootstrap: None,
     }

@@ -1,0 +1,59 @@
+//! The format versions of replicated data. `docs/compatibility.md` has the promises about them.
+//!
+//! | Version | Written by | Commands with codec 1 |
+//! |---|---|---|
+//! | 1 | release 82d91938 | Postcard |
+//! | 1 | release 4a616ad0, and later builds in a cluster that 82d91938 did not begin | MessagePack |
+//! | 2 | later builds in a cluster that 82d91938 began | Postcard up to the conversion, then MessagePack |
+//!
+//! No file says which kind of version 1 it holds, but the log does: a machine entry of 82d91938 names no node. The
+//! *conversion* rewrites nothing. It is the first machine entry that asks for version 2. So it is atomic, and it has
+//! the same place on every replica.
+//!
+//! A node writes the lowest version that can hold its data. So an operator can go back to an older build until the
+//! cluster needs a newer format.
+
+use crate::Index;
+
+/// The version that data has unless it needs a later one.
+pub const FORMAT_FIRST: u32 = 1;
+/// The version of a log that continues one of release 82d91938.
+pub const FORMAT_CONVERTED: u32 = 2;
+/// This build reads all versions up to this one.
+pub const FORMAT_MAX: u32 = FORMAT_CONVERTED;
+
+/// How the commands at some place of a log are encoded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LogFormat {
+    #[default]
+    MessagePack,
+    /// Release 82d91938 has written the commands. Its nodes announced no dialects.
+    Postcard,
+    /// The entry `at` has ended the Postcard commands.
+    Converted { at: Index },
+}
+
+impl LogFormat {
+    /// The version of a snapshot at this place.
+    pub fn version(self) -> u32 {
+        match self {
+            LogFormat::MessagePack => FORMAT_FIRST,
+            LogFormat::Postcard | LogFormat::Converted { .. } => FORMAT_CONVERTED,
+        }
+    }
+}
+
+/// A newer build has written the data. The text continues a sentence that names this data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "has format version {found}, and this build reads versions up to {FORMAT_MAX}: start the build that wrote it, or a \
+     newer one"
+)]
+pub struct UnknownFormat {
+    pub found: u32,
+}
+
+/// Checks the version of a file, a snapshot or an entry.
+pub fn check(version: u32) -> Result<(), UnknownFormat> {
+    if (FORMAT_FIRST..=FORMAT_MAX).contains(&version) { Ok(()) } else { Err(UnknownFormat { found: version }) }
+}

@@ -1,0 +1,151 @@
+//! The state that the log gives every replica: sessions, the names of machines, and what each build can read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::dialect::{Dialect, variant_of};
+use super::entry::MachineEntry;
+use super::session::Sessions;
+use crate::format::{FORMAT_CONVERTED, LogFormat};
+use crate::mutants::mutant;
+use crate::{Index, LogTime, MachineId, NodeId, RunHeader};
+
+/// An application registers its state machines one by one. A machine that is missing after this time is not part of its
+/// build.
+pub const REGISTERS_WITHIN: Duration = Duration::from_secs(10);
+
+/// The name of the state machine that every node registers at its start, before the application registers any.
+pub const BUILT_IN: &str = "slimcluster/coordination";
+
+/// The state that is equal on all replicas after the same entries, without the machines' own states.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Replicated {
+    pub(super) applied: Index,
+    pub(super) sessions: Sessions,
+    pub(super) machines: BTreeMap<MachineId, Named>,
+    /// When each node announced the first state machine of its application.
+    pub(super) nodes: BTreeMap<NodeId, LogTime>,
+    /// The longest tenure of the leaders since the last one that ended its tenure in order.
+    pub(super) tenure: Duration,
+    pub(super) format: LogFormat,
+}
+
+impl Replicated {
+    /// The entry at `index` gives the machine its id, unless it has one.
+    fn name(&mut self, name: String, index: Index) -> &mut Named {
+        let known = self.machines.iter().find(|(_, named)| named.name == name).map(|(id, _)| *id);
+        self.machines.entry(known.unwrap_or(MachineId(index.0))).or_insert_with(|| Named { name, ..Named::default() })
+    }
+
+    /// Applies a machine entry of release 82d91938. Commands are Postcard until a later build converts the log.
+    pub(super) fn name_postcard_machine(&mut self, name: String, index: Index) {
+        self.name(name, index);
+        self.format = LogFormat::Postcard;
+        // Each node must announce its build again, because only such an entry converts the log.
+        self.nodes.clear();
+        self.machines.values_mut().for_each(|named| named.dialects.clear());
+        self.compare_builds();
+    }
+
+    pub(super) fn announce(&mut self, entry: MachineEntry, index: Index, log_time: LogTime) {
+        let MachineEntry { name, node, dialect, format } = entry;
+        if self.format == LogFormat::Postcard {
+            if format != Some(FORMAT_CONVERTED) {
+                // Release 4a616ad0 wrote this while it was halted, and 82d91938 may have continued after it. That
+                // release reads only the name.
+                self.name(name, index);
+                return;
+            }
+            self.format = LogFormat::Converted { at: index };
+        }
+        // A process may crash before it attaches the state machines of its application. It must not stop the others.
+        if name != BUILT_IN {
+            self.nodes.entry(node).or_insert(log_time);
+        }
+        let named = self.name(name, index);
+        match dialect {
+            Some(dialect) => named.dialects.insert(node, dialect),
+            None => named.dialects.remove(&node),
+        };
+        self.compare_builds();
+    }
+
+    pub(super) fn keep_nodes(&mut self, is_kept: impl Fn(NodeId) -> bool) {
+        self.sessions.keep_nodes(&is_kept);
+        self.nodes.retain(|node, _| is_kept(*node));
+        self.machines.values_mut().for_each(|named| named.dialects.retain(|node, _| is_kept(*node)));
+        self.compare_builds();
+    }
+
+    /// Finds out what all nodes have in common. Call this after each change of a dialect or of `nodes`.
+    pub(super) fn compare_builds(&mut self) {
+        for named in self.machines.values_mut() {
+            named.version = named.dialects.values().map(|dialect| dialect.version).min().unwrap_or_default();
+            let has_all = self.nodes.keys().all(|node| named.dialects.contains_key(node));
+            named.is_everywhere = has_all && !named.dialects.is_empty();
+        }
+    }
+
+    /// The machines with a deadline. It does not pass while a node has not announced the machine, because that node
+    /// could not follow.
+    pub(super) fn with_deadline(&self) -> impl Iterator<Item = (MachineId, &Named, LogTime)> {
+        let machines = self.machines.iter().filter(|(_, named)| named.is_everywhere);
+        machines.filter_map(|(id, named)| Some((*id, named, named.deadline()?)))
+    }
+
+    /// The machine of a command, and the version under which it is applied. Fails with the nodes that cannot read it.
+    pub(super) fn admit(&self, header: &RunHeader, command: &[u8]) -> Result<(&Named, u32), Vec<NodeId>> {
+        let named = self.machines.get(&header.machine).ok_or(Vec::new())?;
+        if self.format == LogFormat::Postcard {
+            return Ok((named, header.command_version));
+        }
+        // Without any build there is no version in force.
+        if named.dialects.is_empty() {
+            return Err(Vec::new());
+        }
+        let unable = self.unable(named, header, command);
+        if unable.is_empty() { Ok((named, named.version)) } else { Err(unable) }
+    }
+
+    fn unable(&self, named: &Named, header: &RunHeader, command: &[u8]) -> Vec<NodeId> {
+        if mutant!(UnreadableApplied) {
+            return Vec::new();
+        }
+        let variant = variant_of(header.codec, command);
+        let reads = |dialect: &Dialect| dialect.reads(header.codec, header.command_version, variant);
+        // This is the usual case, and commands are many.
+        if named.is_everywhere && named.dialects.values().all(reads) {
+            return Vec::new();
+        }
+        let is_unable = |node: &NodeId| match named.dialects.get(node) {
+            Some(dialect) => !reads(dialect),
+            None => self.nodes.get(node).is_some_and(|since| header.log_time > *since + REGISTERS_WITHIN),
+        };
+        let nodes: BTreeSet<NodeId> = self.nodes.keys().chain(named.dialects.keys()).copied().collect();
+        nodes.into_iter().skip(usize::from(mutant!(NodeForgotten))).filter(is_unable).collect()
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Named {
+    pub(super) name: String,
+    /// Whether a command was applied to this machine. Until then, snapshots omit the machine's state, because a node
+    /// that has not registered the machine cannot write this state.
+    pub(super) touched: bool,
+    /// The commands that each node can read.
+    pub(super) dialects: BTreeMap<NodeId, Dialect>,
+    /// The machine's deadline after its last entry, and the version that was then in force.
+    pub(super) deadline: Option<LogTime>,
+    pub(super) asked_by: u32,
+    /// The version that is in force: all nodes know it.
+    pub(super) version: u32,
+    /// Every node with an application has announced this machine.
+    pub(super) is_everywhere: bool,
+}
+
+impl Named {
+    /// Another version may have another deadline, so the machine must be asked again immediately.
+    fn deadline(&self) -> Option<LogTime> {
+        if self.touched && self.asked_by != self.version { Some(LogTime(0)) } else { self.deadline }
+    }
+}

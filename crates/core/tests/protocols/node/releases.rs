@@ -1,0 +1,100 @@
+//! How a node treats peers of earlier releases, whose greetings name no format.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use slimcluster_core::format::LogFormat;
+use slimcluster_core::machine::Applied;
+use slimcluster_core::node::io::{Event, Input, LinkId, Output};
+use slimcluster_core::node::message::{Hello, PeerMessage};
+use slimcluster_core::storage::{Baseline, Phase};
+use slimcluster_core::{GroupId, HardState, Index, Run, RunHeader, RunKind, Term};
+
+use super::support::{Host, SECOND, hello, turn};
+use crate::samples::formed_by;
+
+fn released() -> Hello {
+    Hello { format_max: None, ..hello() }
+}
+
+/// Node 1 with the data of 82d91938. A snapshot may cover its only entry.
+fn upgraded(has_snapshot: bool) -> Host {
+    Host::start_with(2, formed_by(2), |_, recovered| {
+        let header = RunHeader::unplaced(GroupId::DEFAULT, RunKind::Machine, Term(2));
+        let header = RunHeader { first: Index(2), chain: recovered.log.chain(), ..header };
+        let run = Run::single(header, Bytes::from_static(b"\x0a\x07counter"));
+        recovered.log.splice(&run).unwrap();
+        recovered.hard_state = HardState { term: Term(2), vote: None };
+        let mut baseline: Baseline = recovered.log.baseline().clone();
+        baseline.advance(&run).unwrap();
+        recovered.snapshots.extend(has_snapshot.then_some(baseline));
+        recovered.tail.push(run);
+    })
+}
+
+fn remedies(host: &Host) -> usize {
+    host.events.iter().filter(|event| matches!(event, Event::Warning(text) if text.contains("stop all nodes"))).count()
+}
+
+fn is_refused(host: &mut Host, hello: Hello) -> bool {
+    let link = host.greet(hello);
+    let is_refusal = |message: &PeerMessage| matches!(message, PeerMessage::Refused(refusal) if refusal.reason.contains("stop all nodes"));
+    host.told.iter().any(|(on, message)| *on == link && is_refusal(message)) && !host.open.contains(&link)
+}
+
+#[test]
+fn a_node_with_data_of_the_first_release_refuses_older_builds_and_writes_nothing() {
+    let mut host = upgraded(false);
+    assert!(is_refused(&mut host, released()));
+    assert_eq!(remedies(&host), 1);
+    host.wait(30 * SECOND);
+    assert_eq!(host.written, []);
+    assert!(!is_refused(&mut host, hello()));
+}
+
+#[test]
+fn a_node_sends_nothing_to_an_older_build_that_welcomes_it() {
+    let mut host = upgraded(false);
+    host.greet(hello());
+    host.accepts = Some(released());
+    host.told.clear();
+    host.wait(30 * SECOND);
+    assert!(!host.told.is_empty() && host.told.iter().all(|(_, message)| matches!(message, PeerMessage::Hello(_))));
+}
+
+#[test]
+fn one_snapshot_after_the_conversion_frees_the_postcard_commands_and_the_refusal_stays() {
+    let mut host = upgraded(true);
+    host.turn([]);
+    let format = LogFormat::Converted { at: Index(2) };
+    turn(&mut host.node, host.now, [Input::Applied(Applied { through: Index(2), format, ..Applied::default() })]);
+    let outputs: Vec<Output> = std::iter::from_fn(|| host.node.poll_output()).collect();
+    assert!(outputs.iter().any(|output| matches!(output, Output::FreeLog(covered) if covered.last.index == Index(2))));
+    assert!(is_refused(&mut host, released()));
+}
+
+/// Lets the peer welcome node 1. Returns the link, and the first message after the greeting.
+fn welcome(host: &mut Host, hello: Hello) -> (LinkId, Option<PeerMessage>) {
+    host.greet(hello.clone());
+    let (link, _) = host.dialled.pop().unwrap();
+    host.turn([Input::Connected(link)]);
+    host.told.clear();
+    host.say(link, &PeerMessage::Welcome(Box::new(hello)));
+    (link, host.told.iter().find(|(on, _)| *on == link).map(|(_, message)| message.clone()))
+}
+
+#[test]
+fn any_other_node_works_with_an_older_build_unless_that_closes_its_links_at_the_probe() {
+    let probe = Some(PeerMessage::Receipt(0));
+    assert_ne!(welcome(&mut Host::start(3, Phase::Fresh), hello()).1, probe);
+    for (stays, warnings) in [(Duration::ZERO, 1), (2 * SECOND, 0)] {
+        let mut host = Host::start(3, Phase::Fresh);
+        for _ in 0..8 {
+            let (link, first) = welcome(&mut host, released());
+            assert_eq!(first, probe);
+            host.wait(stays);
+            host.hang_up(link);
+        }
+        assert_eq!(remedies(&host), warnings);
+    }
+}
