@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError};
 
 use slimcluster_core::NodeId;
 use slimcluster_core::coordination::Coordination;
-use slimcluster_core::machine::{BUILT_IN, CODEC_USER_MIN, Codec, MessagePack, Typed};
+use slimcluster_core::machine::{BUILT_IN, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, MessagePack, Typed};
 use slimcluster_core::node::io::{Change, Meta, Unchanged};
 use slimcluster_core::swim::TagError;
 use tokio::sync::oneshot;
@@ -17,7 +17,7 @@ use crate::builder::{ClusterBuilder, check_http};
 use crate::driver::{Request, Shared, Traced};
 use crate::error::{ChangeError, LeaveError, ReplicateError, TransferError};
 use crate::events::Events;
-use crate::replicated::Replicated;
+use crate::replicated::{CommandCodec, Replicated};
 use crate::status::{Leader, Member, MemberState, Status};
 
 /// A running node of a cluster. Clones are cheap, and refer to the same node.
@@ -155,7 +155,7 @@ impl Cluster {
     /// # Errors
     /// The node has no consensus or is stopping, or the name is invalid or in use for another type. Nothing changed.
     pub async fn replicate<S: StateMachine>(&self, name: impl Into<String>) -> Result<Replicated<S>, ReplicateError> {
-        self.attach(name.into(), Typed::new(), None)
+        self.attach(name.into(), Typed::new(), CommandCodec::Library(self.shared().serialization.command_codec()))
     }
 
     /// Like [`Cluster::replicate`], with a codec for the commands, whatever the
@@ -169,27 +169,26 @@ impl Cluster {
         name: impl Into<String>,
         codec: C,
     ) -> Result<Replicated<S>, ReplicateError> {
-        let machine = if TypeId::of::<C>() == TypeId::of::<MessagePack>() {
-            Typed::<S>::new()
-        } else if codec.id() < CODEC_USER_MIN {
+        if TypeId::of::<C>() == TypeId::of::<MessagePack>() {
+            return self.attach(name.into(), Typed::new(), CommandCodec::Library(CODEC_MESSAGE_PACK));
+        }
+        if codec.id() < CODEC_USER_MIN {
             return Err(ReplicateError::Codec { id: codec.id() });
-        } else {
-            Typed::with_codecs(vec![Box::new(codec.clone())])
-        };
-        self.attach(name.into(), machine, Some(Arc::new(codec)))
+        }
+        self.attach(name.into(), Typed::with_codecs(vec![Box::new(codec.clone())]), CommandCodec::Own(Arc::new(codec)))
     }
 
     /// The state machine behind the locks. The node registers it at its start.
     pub(crate) fn coordination(&self) -> Result<Replicated<Coordination>, ReplicateError> {
         // Values are bytes, which JSON would write as numbers.
-        self.attach(BUILT_IN.to_owned(), Typed::new(), Some(Arc::new(MessagePack)))
+        self.attach(BUILT_IN.to_owned(), Typed::new(), CommandCodec::Library(CODEC_MESSAGE_PACK))
     }
 
     fn attach<S: StateMachine>(
         &self,
         name: String,
         machine: Typed<S>,
-        codec: Option<Arc<dyn Codec<S::Command>>>,
+        codec: CommandCodec<S>,
     ) -> Result<Replicated<S>, ReplicateError> {
         let shared = self.shared();
         if !shared.consensus {
@@ -201,10 +200,8 @@ impl Cluster {
         let mut attached = shared.attached.lock().unwrap_or_else(PoisonError::into_inner);
         let machine = match attached.get(&name) {
             Some(known) => match known.downcast_ref::<Typed<S>>() {
-                Some(known) => match codec.as_ref().map(|codec| codec.id()).filter(|id| !known.reads(*id)) {
-                    Some(id) => return Err(ReplicateError::OtherCodec { name, id }),
-                    None => known.clone(),
-                },
+                Some(known) if known.reads(codec.id()) => known.clone(),
+                Some(_) => return Err(ReplicateError::OtherCodec { name, id: codec.id() }),
                 None => return Err(ReplicateError::OtherType { name }),
             },
             None => {

@@ -6,9 +6,8 @@ use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use slimcluster_core::machine::{self, Codec, Typed};
+use slimcluster_core::format::LogFormat;
+use slimcluster_core::machine::{CODEC_JSON, Codec, Typed};
 use slimcluster_core::node::ProposalOptions;
 use slimcluster_core::node::io::{self, Outcome};
 use slimcluster_core::{CommandId, Index, MachineId};
@@ -20,7 +19,6 @@ use crate::StateMachine;
 use crate::cluster::Cluster;
 use crate::driver::{Request, Shared};
 use crate::error::{ReadError, Refused, SubmitError};
-use crate::serialization::Serialization;
 
 /// State that all nodes share. Clones are cheap, and every method works on every node, leader or not.
 ///
@@ -53,16 +51,17 @@ pub struct Replicated<S: StateMachine> {
     name: Arc<str>,
     id: Arc<OnceLock<MachineId>>,
     machine: Typed<S>,
-    codec: Option<Arc<dyn Codec<S::Command>>>,
+    codec: CommandCodec<S>,
+}
+
+/// The codec with which a handle submits its commands.
+pub(crate) enum CommandCodec<S: StateMachine> {
+    Library(u8),
+    Own(Arc<dyn Codec<S::Command>>),
 }
 
 impl<S: StateMachine> Replicated<S> {
-    pub(crate) fn new(
-        cluster: Cluster,
-        name: String,
-        machine: Typed<S>,
-        codec: Option<Arc<dyn Codec<S::Command>>>,
-    ) -> Self {
+    pub(crate) fn new(cluster: Cluster, name: String, machine: Typed<S>, codec: CommandCodec<S>) -> Self {
         Replicated { cluster, name: name.into(), id: Arc::default(), machine, codec }
     }
 
@@ -93,7 +92,7 @@ impl<S: StateMachine> Replicated<S> {
             let reason = format!("`since` returns {version}, and VERSION is only {}: raise VERSION", S::VERSION);
             return Err(Refused::Codec(reason).into());
         }
-        let (codec, command) = encode(self.codec.as_deref(), shared.serialization, &command)?;
+        let (codec, command) = (self.codec.id(), self.codec.encode(&command)?);
         // The inbox copies the command under its lock, which must not take long.
         let (bytes, bytes_max) = (command.len(), ProposalOptions::default().command_bytes_max);
         if bytes > bytes_max {
@@ -135,7 +134,7 @@ impl<S: StateMachine> Replicated<S> {
         }
         match outcome {
             Ok(Outcome::Committed { reply, .. }) => {
-                machine::decode_reply(&reply).map_err(|error| SubmitError::Reply(error.to_string()))
+                (S::ENCODING.decode_reply)(&reply).map_err(|error| SubmitError::Reply(error.to_string()))
             }
             Ok(Outcome::NotCommitted(refused)) => Err(Refused::new(refused, self.cluster.shared()).into()),
             Ok(Outcome::Unknown { id }) => Err(self.halted(id).unwrap_or(SubmitError::Unknown { id })),
@@ -228,21 +227,43 @@ impl<S: StateMachine> Replicated<S> {
     }
 }
 
-fn encode<C: Serialize + DeserializeOwned + 'static>(
-    own: Option<&dyn Codec<C>>,
-    serialization: Serialization,
-    command: &C,
-) -> Result<(u8, Bytes), Refused> {
-    let (codec, remedy): (&dyn Codec<C>, _) = match (own, serialization) {
-        (Some(codec), _) => (codec, "decode of the codec must read whatever its encode writes"),
-        (None, Serialization::Protobuf) => (&machine::MessagePack, MESSAGE_PACK_REMEDY),
-        (None, Serialization::Json) => (&machine::Json, "its Deserialize must read whatever its Serialize writes"),
-    };
-    let bytes = codec.encode(command).map_err(|error| Refused::Codec(error.to_string()))?;
-    // Check this before the commit. A committed command that cannot be decoded would halt every replica permanently.
-    match codec.decode(&bytes) {
-        Ok(_) => Ok((codec.id(), bytes)),
-        Err(error) => Err(Refused::Codec(format!("it was written and cannot be read back ({error}); {remedy}"))),
+impl<S: StateMachine> CommandCodec<S> {
+    pub(crate) fn id(&self) -> u8 {
+        match self {
+            CommandCodec::Library(id) => *id,
+            CommandCodec::Own(codec) => codec.id(),
+        }
+    }
+
+    fn encode(&self, command: &S::Command) -> Result<Bytes, Refused> {
+        let bytes = match self {
+            CommandCodec::Library(id) => (S::ENCODING.encode_command)(*id, command),
+            CommandCodec::Own(codec) => codec.encode(command),
+        };
+        let bytes = bytes.map_err(|error| Refused::Codec(error.to_string()))?;
+        // Check this before the commit. A committed command that cannot be decoded would halt every replica permanently.
+        let (decoded, remedy) = match self {
+            CommandCodec::Library(id) => (
+                (S::ENCODING.decode_command)(LogFormat::MessagePack, *id, &bytes),
+                if *id == CODEC_JSON { JSON_REMEDY } else { MESSAGE_PACK_REMEDY },
+            ),
+            CommandCodec::Own(codec) => {
+                (codec.decode(&bytes), "decode of the codec must read whatever its encode writes")
+            }
+        };
+        match decoded {
+            Ok(_) => Ok(bytes),
+            Err(error) => Err(Refused::Codec(format!("it was written and cannot be read back ({error}); {remedy}"))),
+        }
+    }
+}
+
+impl<S: StateMachine> Clone for CommandCodec<S> {
+    fn clone(&self) -> Self {
+        match self {
+            CommandCodec::Library(id) => CommandCodec::Library(*id),
+            CommandCodec::Own(codec) => CommandCodec::Own(Arc::clone(codec)),
+        }
     }
 }
 
@@ -278,6 +299,7 @@ async fn wait_applied(shared: &Shared, index: Index, deadline: Instant) -> Resul
 
 const MARGIN: Duration = Duration::from_millis(500);
 
+const JSON_REMEDY: &str = "its Deserialize must read whatever its Serialize writes";
 const MESSAGE_PACK_REMEDY: &str = "the usual cause is a Vec<u8> within #[serde(untagged)], tag or flatten: leave them off the \
                                    command, or choose .serialization(Json) or a codec of your own";
 
@@ -302,7 +324,7 @@ impl<S: StateMachine> fmt::Debug for Replicated<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ApplyContext;
+    use crate::{ApplyContext, Serialization};
 
     #[derive(Default, serde::Serialize, serde::Deserialize)]
     struct Sum(u64);
@@ -320,13 +342,21 @@ mod tests {
     /// Apply refuses a field that the type cannot read, so such a command must never reach the log.
     #[test]
     fn a_command_with_a_field_that_is_only_written_is_refused() {
-        #[derive(Serialize, serde::Deserialize)]
+        #[derive(serde::Serialize, serde::Deserialize)]
         struct OnlyWritten {
             #[serde(skip_deserializing)]
             note: u8,
         }
+        #[derive(Default, serde::Serialize, serde::Deserialize)]
+        struct Notes;
+        impl StateMachine for Notes {
+            type Command = OnlyWritten;
+            type Reply = ();
+            fn apply(&mut self, _: &ApplyContext, _: OnlyWritten) {}
+        }
         for serialization in [Serialization::Protobuf, Serialization::Json] {
-            let refused = encode(None, serialization, &OnlyWritten { note: 1 });
+            let refused =
+                CommandCodec::<Notes>::Library(serialization.command_codec()).encode(&OnlyWritten { note: 1 });
             assert!(matches!(refused, Err(Refused::Codec(_))), "{refused:?}");
         }
     }

@@ -1,5 +1,7 @@
 //! How messages between nodes are written.
 
+use slimcluster_core::machine::{CODEC_JSON, CODEC_MESSAGE_PACK};
+
 /// The format of messages between nodes. Every node reads both formats, so you can change the setting node by node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Serialization {
@@ -8,6 +10,16 @@ pub enum Serialization {
     Protobuf,
     /// Readable, including the commands.
     Json,
+}
+
+impl Serialization {
+    /// The id of the codec for commands, unless their state machine has its own.
+    pub(crate) fn command_codec(self) -> u8 {
+        match self {
+            Serialization::Protobuf => CODEC_MESSAGE_PACK,
+            Serialization::Json => CODEC_JSON,
+        }
+    }
 }
 
 /// Compact messages, the default: `.serialization(Protobuf)`.

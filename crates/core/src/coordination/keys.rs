@@ -18,6 +18,7 @@ const BYTES_MAX: usize = 256 << 20;
 const BYTES_OF_A_KEY: usize = 300;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Entry {
     pub value: Bytes,
     /// The entry of the log that wrote the value.
@@ -30,6 +31,7 @@ pub struct Entry {
 
 /// The place of a change among all changes. An entry of the log can make several changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Position {
     pub revision: Index,
     pub number: u32,
@@ -43,6 +45,7 @@ impl Position {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Change {
     pub key: String,
     pub event: KeyEvent,
@@ -57,6 +60,7 @@ pub enum KeyEvent {
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Keys {
     entries: RedBlackTreeMapSync<String, Entry>,
     by_end: RedBlackTreeSetSync<(LogTime, String)>,

@@ -8,6 +8,7 @@ use crate::Index;
 
 /// A lock, or a semaphore, which several places can hold.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct Lock {
     // Both maps are sorted by turn.
     holders: RedBlackTreeMapSync<Index, Seat>,
@@ -16,6 +17,7 @@ pub(super) struct Lock {
 
 /// The owner of a place in a queue.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct Seat {
     pub(super) owner: Owner,
     /// The presence to which the place belongs.

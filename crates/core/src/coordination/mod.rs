@@ -32,6 +32,7 @@
 //! with too many gives some back.
 
 mod allowance;
+mod encoding;
 mod holder;
 mod keys;
 mod leases;

@@ -9,6 +9,7 @@ use crate::{Generation, Index, LogTime, NodeId};
 
 /// One process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Owner {
     pub node: NodeId,
     pub generation: Generation,
@@ -16,6 +17,7 @@ pub struct Owner {
 
 /// The record that a process is alive. It exists while the process has places or keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Presence {
     /// The entry that opened it. If the presence ends and the process comes back, it gets a new one.
     pub opened: Index,
@@ -35,6 +37,7 @@ pub struct Presence {
 
 /// The right of a client to hold one lock for some time, or to wait for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Lease {
     pub owner: String,
     pub lasts: Duration,
@@ -46,6 +49,7 @@ pub struct Lease {
 
 /// A place in the queue of a lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Place {
     pub lock: String,
     /// The entry that added the place. Places have their turns in this order.
@@ -66,6 +70,7 @@ impl Presence {
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct Presences {
     by_owner: RedBlackTreeMapSync<Owner, Presence>,
     by_end: RedBlackTreeSetSync<(LogTime, Owner)>,

@@ -19,6 +19,7 @@ pub(super) fn spent_within(per: Duration) -> Duration {
 
 /// When each budget will be full. A budget that is full is not here.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct Rates {
     full_at: RedBlackTreeMapSync<String, LogTime>,
     by_time: RedBlackTreeSetSync<(LogTime, String)>,
@@ -26,6 +27,7 @@ pub(super) struct Rates {
 
 /// The permits that a process gets from a budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Permits {
     pub count: u32,
     /// If there are none, the time until the next one.

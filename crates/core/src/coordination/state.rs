@@ -12,7 +12,7 @@ use super::leases::CLAIMED_WITHIN;
 use super::locks::{Lock, Seat};
 use super::presence::{Owner, Place, Presence, Presences};
 use super::rates::{Permits, Rates};
-use crate::machine::{ApplyContext, BUILT_IN, Host, MachineError, StateMachine, Typed};
+use crate::machine::{ApplyContext, BUILT_IN, Encoding, Host, MachineError, StateMachine, Typed};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
 use crate::{Index, LogTime, Term};
@@ -26,6 +26,7 @@ const END_AT_ONCE: usize = 64;
 const SHARES_LOOKED_AT: usize = 256;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Coordination {
     pub(super) presences: Presences,
     locks: RedBlackTreeMapSync<String, Lock>,
@@ -47,6 +48,7 @@ pub struct Coordination {
 
 /// The commands about places and presences may be repeated: a second copy changes nothing more.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Command {
     /// Takes a place in the queue of a lock. Also renews the presence, or opens it.
     Acquire {
@@ -82,6 +84,7 @@ pub enum Command {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Wish {
     pub lock: String,
     /// How many places can hold the lock at the same time. 1 for an ordinary lock.
@@ -94,6 +97,7 @@ pub struct Wish {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct KeyWrite {
     pub key: String,
     /// `None` deletes the key.
@@ -110,6 +114,7 @@ pub enum Condition {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Lifetime {
     Unlimited,
     Time(Duration),
@@ -122,6 +127,7 @@ pub enum Lifetime {
 
 /// The lock or the leadership that the writer must still have when its write is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Fence {
     /// The leadership of this term.
     Leader(Term),
@@ -132,6 +138,7 @@ pub enum Fence {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Reply {
     Done,
     /// The lock is not free, and the place may not wait.
@@ -182,6 +189,7 @@ impl StateMachine for Coordination {
     type Command = Command;
     type Reply = Reply;
     const INLINE: bool = true;
+    const ENCODING: Encoding<Self> = super::encoding::ENCODING;
 
     fn frozen(&self) -> Option<Self> {
         Some(self.clone())

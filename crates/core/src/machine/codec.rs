@@ -48,9 +48,7 @@ impl<C: Serialize + DeserializeOwned> Codec<C> for MessagePack {
     }
 
     fn encode(&self, command: &C) -> Result<Bytes, CodecError> {
-        let mut bytes = Vec::with_capacity(USUAL_BYTES);
-        write_message_pack(&mut bytes, command)?;
-        Ok(bytes.into())
+        encode_message_pack(command)
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<C, CodecError> {
@@ -61,7 +59,13 @@ impl<C: Serialize + DeserializeOwned> Codec<C> for MessagePack {
 /// Most commands are shorter, so writing them allocates memory once.
 const USUAL_BYTES: usize = 512;
 
-pub(super) fn write_message_pack<T: Serialize>(out: impl io::Write, value: &T) -> Result<(), CodecError> {
+pub(crate) fn encode_message_pack<T: Serialize>(value: &T) -> Result<Bytes, CodecError> {
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    write_message_pack(&mut bytes, value)?;
+    Ok(bytes.into())
+}
+
+pub(crate) fn write_message_pack<T: Serialize>(out: impl io::Write, value: &T) -> Result<(), CodecError> {
     // Without this mode, each element of a `Vec<u8>` would take up to two bytes.
     let serializer = rmp_serde::Serializer::new(out).with_struct_map();
     value.serialize(&mut serializer.with_bytes(BytesMode::ForceIterables)).map_err(describe)
@@ -72,17 +76,25 @@ pub(super) fn read_message_pack<'de, R: ReadSlice<'de>, T: Deserialize<'de>>(
     open: impl Fn() -> rmp_serde::Deserializer<R>,
 ) -> Result<T, CodecError> {
     let mut deserializer = open();
-    let value = match check_fields(&mut deserializer, UnknownFields::Refused)? {
-        Ok(value) => value,
+    match check_fields(&mut deserializer, UnknownFields::Refused)? {
+        Ok(value) => check_end(&mut deserializer).map(|()| value),
         // The search for unknown fields fails at a map whose keys are not text or numbers, such as tuples.
-        Err(_) => {
-            deserializer = open();
-            T::deserialize(&mut deserializer).map_err(describe)?
-        }
-    };
+        Err(_) => read_plain_message_pack(open()),
+    }
+}
+
+/// Like [`read_message_pack`], but leaves unknown fields to `T`.
+pub(crate) fn read_plain_message_pack<'de, R: ReadSlice<'de>, T: Deserialize<'de>>(
+    mut deserializer: rmp_serde::Deserializer<R>,
+) -> Result<T, CodecError> {
+    let value = T::deserialize(&mut deserializer).map_err(describe)?;
+    check_end(&mut deserializer).map(|()| value)
+}
+
+fn check_end<'de, R: ReadSlice<'de>>(deserializer: &mut rmp_serde::Deserializer<R>) -> Result<(), CodecError> {
     // Only the end of the bytes makes it impossible to read the marker of another value.
-    match <()>::deserialize(&mut deserializer) {
-        Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => Ok(value),
+    match <()>::deserialize(deserializer) {
+        Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => Ok(()),
         _ => Err(CodecError("bytes are left over".to_owned())),
     }
 }
@@ -157,14 +169,20 @@ pub(super) fn decode_postcard_era<C: DeserializeOwned>(codec: u8, bytes: &[u8]) 
 ///
 /// Replies are part of the replicated state, so their encoding depends only on the command.
 pub fn encode_reply<R: Serialize>(command_codec: u8, reply: &R) -> Result<Reply, CodecError> {
-    let mut bytes = Reply::new();
-    if command_codec == CODEC_JSON {
-        bytes.push(CODEC_JSON);
-        serde_json::to_writer(&mut bytes, reply).map_err(describe)?;
-    } else {
-        bytes.push(CODEC_MESSAGE_PACK);
-        write_message_pack(&mut bytes, reply)?;
+    if command_codec != CODEC_JSON {
+        return encode_message_pack_reply(reply);
     }
+    reply_of(CODEC_JSON, |bytes| serde_json::to_writer(bytes, reply).map_err(describe))
+}
+
+pub(crate) fn encode_message_pack_reply<R: Serialize>(reply: &R) -> Result<Reply, CodecError> {
+    reply_of(CODEC_MESSAGE_PACK, |bytes| write_message_pack(bytes, reply))
+}
+
+fn reply_of(codec: u8, write: impl FnOnce(&mut Reply) -> Result<(), CodecError>) -> Result<Reply, CodecError> {
+    let mut bytes = Reply::new();
+    bytes.push(codec);
+    write(&mut bytes)?;
     // Sessions keep replies, and their limit counts only the lengths.
     bytes.shrink_to_fit();
     Ok(bytes)

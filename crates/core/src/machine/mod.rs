@@ -24,6 +24,7 @@
 
 mod codec;
 mod dialect;
+mod encoding;
 mod entry;
 mod host;
 mod outcome;
@@ -39,7 +40,10 @@ mod tests;
 pub use codec::{
     CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, CodecError, Json, MessagePack, decode_reply, encode_reply,
 };
+pub(crate) use codec::{encode_message_pack, encode_message_pack_reply, read_plain_message_pack, write_message_pack};
 pub use dialect::Dialect;
+pub use encoding::Encoding;
+pub(crate) use encoding::open_state;
 pub use entry::{EntryError, MachineEntry, SessionEntry};
 pub use host::{Budget, Host};
 pub use outcome::{Applied, CommandOutcome, Fate, Waiting};

@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::encoding::Encoding;
 use crate::format::LogFormat;
 use crate::random::Random;
 use crate::{CommandId, Index, LogTime, MachineId, RunHeader, Term, WallTime};
@@ -71,6 +72,10 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + Sync + '
 
     /// Whether `apply` may run on the node's own thread. `apply` must then always take well under 1 ms.
     const INLINE: bool = false;
+
+    /// Only the built-in state machine overrides this.
+    #[doc(hidden)]
+    const ENCODING: Encoding<Self> = Encoding::ANY;
 
     /// The lowest version that can read `command`. Override it for a command that uses a new field of an old variant.
     /// New variants need no version, because every node announces the variants that it can read.

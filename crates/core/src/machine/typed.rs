@@ -6,11 +6,9 @@ use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
 
-use super::codec::{
-    CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, CodecError, Json, MessagePack, decode_postcard_era,
-    encode_reply, read_message_pack, write_message_pack,
-};
+use super::codec::{CODEC_USER_MIN, Codec, CodecError};
 use super::dialect::Dialect;
+use super::encoding::is_of_the_library;
 use super::snapshot::EncodedState;
 use super::state_machine::{ApplyContext, StateMachine};
 use crate::LogTime;
@@ -157,16 +155,11 @@ impl<S: StateMachine> Typed<S> {
     }
 
     fn decode(&self, format: LogFormat, command: Command<'_>) -> Result<S::Command, MachineError> {
-        let decoded = match command.codec {
-            CODEC_MESSAGE_PACK | CODEC_JSON if format == LogFormat::Postcard => {
-                decode_postcard_era(command.codec, command.bytes)
-            }
-            CODEC_MESSAGE_PACK => MessagePack.decode(command.bytes),
-            CODEC_JSON => Json.decode(command.bytes),
-            id => match self.codecs.iter().find(|codec| codec.id() == id) {
-                Some(codec) => codec.decode(command.bytes),
-                None => return Err(MachineError::UnknownCodec(id)),
-            },
+        let Command { codec, bytes } = command;
+        let decoded = if is_of_the_library(codec) {
+            (S::ENCODING.decode_command)(format, codec, bytes)
+        } else {
+            self.codecs.iter().find(|own| own.id() == codec).ok_or(MachineError::UnknownCodec(codec))?.decode(bytes)
         };
         decoded.map_err(|error| unreadable_command(format, &error))
     }
@@ -188,7 +181,7 @@ impl<S: StateMachine> Machine for Typed<S> {
         let mut state = self.state.write().map_err(|_| half_changed())?;
         let reply = state.apply(cx, decoded);
         drop(state);
-        encode_reply(command.codec, &reply).map_err(|error| MachineError::Codec {
+        (S::ENCODING.encode_reply)(command.codec, &reply).map_err(|error| MachineError::Codec {
             what: "reply",
             done: "written",
             error,
@@ -214,15 +207,18 @@ impl<S: StateMachine> Machine for Typed<S> {
     fn write_state(&self, out: &mut dyn io::Write) -> Result<(), MachineError> {
         let state = self.state.read().map_err(|_| half_changed())?;
         let mut copied = Copied { out, copy: Vec::new() };
-        write_message_pack(&mut copied, &*state).map_err(|error| MachineError::Codec {
+        (S::ENCODING.write_state)(&state, &mut copied).map_err(|error| MachineError::Codec {
             what: "state",
             done: "written",
             error,
         })?;
         // A state that cannot be read back would halt this node at its next start.
         if copied.copy.len() < CHECKED_BYTES_MAX {
-            read_message_pack::<_, S>(|| rmp_serde::Deserializer::from_read_ref(&copied.copy))
-                .map_err(|error| MachineError::Codec { what: "state", done: "read back", error })?;
+            (S::ENCODING.read_state)(&Bytes::from(copied.copy)).map_err(|error| MachineError::Codec {
+                what: "state",
+                done: "read back",
+                error,
+            })?;
         }
         Ok(())
     }
@@ -230,8 +226,11 @@ impl<S: StateMachine> Machine for Typed<S> {
     fn restore(&self, state: Option<&dyn EncodedState>) -> Result<(), MachineError> {
         let restored = match state {
             None => S::default(),
-            Some(state) => read_message_pack(|| rmp_serde::Deserializer::new(state.open()))
-                .map_err(|error| MachineError::Codec { what: "state", done: "read", error })?,
+            Some(state) => (S::ENCODING.read_state)(state).map_err(|error| MachineError::Codec {
+                what: "state",
+                done: "read",
+                error,
+            })?,
         };
         // The state is replaced as a whole, so it is valid again even after a panic.
         let mut state = self.state.write().unwrap_or_else(|poisoned| poisoned.into_inner());

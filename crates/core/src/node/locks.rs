@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::io::{Outcome, Output, Refused, RequestId, Submit};
 use super::node::Node;
 use crate::MachineId;
-use crate::coordination::{Holder, Owner, Wish};
-use crate::machine::{BUILT_IN, CODEC_MESSAGE_PACK, Codec as _, MessagePack, decode_reply};
+use crate::coordination::{Coordination, Holder, Owner, Wish};
+use crate::machine::{BUILT_IN, CODEC_MESSAGE_PACK, StateMachine as _};
 use crate::storage::Identity;
 
 /// The holder's commands have request numbers from here on. Those of the host are lower.
@@ -63,7 +63,8 @@ impl Node {
             // The renewals of locks go on although the disk of this node is full.
             let refused = self.refusal().filter(|refused| *refused != Refused::Overloaded);
             let refused = refused.or_else(|| self.locks.machine.is_none().then_some(Refused::NoLeader));
-            let command = MessagePack.encode(&command).map_err(|_| Refused::Failed);
+            let command =
+                (Coordination::ENCODING.encode_command)(CODEC_MESSAGE_PACK, &command).map_err(|_| Refused::Failed);
             match (refused, self.locks.machine, command) {
                 (None, Some(machine), Ok(command)) => {
                     let request = RequestId(OWN_REQUESTS | number);
@@ -83,7 +84,7 @@ impl Node {
         }
         let (now, number) = (self.now, request.0 & !OWN_REQUESTS);
         match outcome {
-            Outcome::Committed { index, reply, .. } => match decode_reply(&reply) {
+            Outcome::Committed { index, reply, .. } => match (Coordination::ENCODING.decode_reply)(&reply) {
                 Ok(reply) => self.locks.holder.on_committed(now, number, index, reply),
                 Err(_) => self.locks.holder.on_unknown(now, number),
             },

@@ -15,8 +15,8 @@ mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use slimcluster_core::coordination::{Command, Coordination, Owner, Reply, Schedule, Watched};
-use slimcluster_core::machine::{Applied, BUILT_IN, CODEC_MESSAGE_PACK, Codec as _, Host, MessagePack, decode_reply};
+use slimcluster_core::coordination::{Command, Coordination, Owner, Schedule, Watched};
+use slimcluster_core::machine::{Applied, BUILT_IN, CODEC_MESSAGE_PACK, Host, StateMachine as _};
 use slimcluster_core::node::io::{Input, Outcome, RequestId, Submit};
 use slimcluster_core::{Generation, Index, Instant, MachineId, NodeId};
 
@@ -162,7 +162,8 @@ impl World {
     /// Sends a command whose outcome goes to [`World::on_answer`]. Returns false if the process cannot take it yet.
     fn ask(&mut self, endpoint: Endpoint, command: &Command, question: Question) -> bool {
         let Some(callers) = self.callers(endpoint) else { return false };
-        let (Some(machine), Ok(command)) = (callers.machine, MessagePack.encode(command)) else { return false };
+        let command = (Coordination::ENCODING.encode_command)(CODEC_MESSAGE_PACK, command);
+        let (Some(machine), Ok(command)) = (callers.machine, command) else { return false };
         let request = callers.begin(question);
         let submit = Submit { request, machine, codec: CODEC_MESSAGE_PACK, version: 1, command };
         self.deliver(endpoint, Input::Submit(submit));
@@ -174,7 +175,7 @@ impl World {
         let number = request.0.checked_sub(REQUESTS)?;
         let question = self.callers(endpoint).and_then(|callers| callers.asked.remove(&number));
         let reply = match outcome {
-            Outcome::Committed { reply, .. } => match decode_reply::<Reply>(reply) {
+            Outcome::Committed { reply, .. } => match (Coordination::ENCODING.decode_reply)(reply) {
                 Ok(reply) => Some(reply),
                 Err(error) => return Some(Err(Violation::of("true replies", error.to_string()))),
             },

@@ -1,0 +1,51 @@
+//! The encoding of the built-in state machine: only MessagePack, with the same bytes as for the machine of a user.
+//!
+//! Its types refuse unknown fields by `deny_unknown_fields`. The general search for such fields would triple their code,
+//! which is a large part of the build. These functions are not generic, so only this crate compiles them.
+
+use std::io::Write;
+
+use bytes::Bytes;
+
+use super::state::{Command, Coordination, Reply};
+use crate::format::LogFormat;
+use crate::machine::{
+    CODEC_MESSAGE_PACK, CodecError, EncodedState, Encoding, encode_message_pack, encode_message_pack_reply, open_state,
+    read_plain_message_pack, write_message_pack,
+};
+use crate::storage;
+
+pub(super) const ENCODING: Encoding<Coordination> =
+    Encoding { encode_command, decode_command, encode_reply, decode_reply, write_state, read_state };
+
+fn encode_command(codec: u8, command: &Command) -> Result<Bytes, CodecError> {
+    check(codec)?;
+    encode_message_pack(command)
+}
+
+fn decode_command(_: LogFormat, codec: u8, bytes: &[u8]) -> Result<Command, CodecError> {
+    check(codec)?;
+    read_plain_message_pack(rmp_serde::Deserializer::from_read_ref(bytes))
+}
+
+fn encode_reply(_: u8, reply: &Reply) -> Result<storage::Reply, CodecError> {
+    encode_message_pack_reply(reply)
+}
+
+fn decode_reply(bytes: &[u8]) -> Result<Reply, CodecError> {
+    let (codec, bytes) = bytes.split_first().ok_or_else(|| CodecError("an empty reply".to_owned()))?;
+    check(*codec)?;
+    read_plain_message_pack(rmp_serde::Deserializer::from_read_ref(bytes))
+}
+
+fn write_state(state: &Coordination, out: &mut dyn Write) -> Result<(), CodecError> {
+    write_message_pack(out, state)
+}
+
+fn read_state(state: &dyn EncodedState) -> Result<Coordination, CodecError> {
+    read_plain_message_pack(open_state(state))
+}
+
+fn check(codec: u8) -> Result<(), CodecError> {
+    if codec == CODEC_MESSAGE_PACK { Ok(()) } else { Err(CodecError(format!("codec {codec} is not MessagePack"))) }
+}
