@@ -20,6 +20,7 @@ pub mod random;
 pub mod run;
 pub mod situations;
 pub mod snapshots;
+pub mod sorted;
 pub mod storage;
 pub mod swim;
 pub mod time;

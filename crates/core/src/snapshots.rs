@@ -1,7 +1,6 @@
 //! The snapshots of a storage. A snapshot is a stream of bytes. The storage keeps it in pieces, so that nobody has the
 //! whole snapshot in memory.
 
-use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,6 +8,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::Index;
+use crate::sorted::VecMap;
 use crate::storage::{StorageError, StoredSnapshot};
 
 /// The size of a piece. Only the last piece of a snapshot is shorter. It may be empty.
@@ -186,7 +186,7 @@ pub struct MemorySnapshots(Mutex<InMemory>);
 
 #[derive(Default)]
 struct InMemory {
-    snapshots: BTreeMap<Index, Vec<Bytes>>,
+    snapshots: VecMap<Index, Vec<Bytes>>,
     /// The newest snapshot that is kept.
     kept: Index,
     is_closed: bool,

@@ -59,6 +59,7 @@ mod rate;
 mod replicated;
 mod schedule;
 mod serialization;
+mod spawn;
 mod tasks;
 mod watch;
 

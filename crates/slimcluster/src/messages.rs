@@ -10,6 +10,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use crate::driver::{Mailbox, Refusal, Request};
+use crate::spawn::boxed;
 use crate::{Cluster, descriptors};
 
 impl Cluster {
@@ -88,7 +89,7 @@ impl Cluster {
         let (handler, runtime) = (Arc::new(handler), Handle::current());
         let start = move |from, bytes| {
             let handler = Arc::clone(&handler);
-            runtime.spawn(async move { handler(from, bytes).await.into() })
+            runtime.spawn(boxed(async move { handler(from, bytes).await.into() }))
         };
         self.shared().topics.answer(checked_topic(topic)?, Box::new(start))
     }

@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 
 use crate::driver::{Request, Shared};
 use crate::hold::Hold;
+use crate::spawn::boxed;
 use crate::{BoxError, Cluster};
 
 /// A task that the cluster runs on one node at a time. It continues if this handle is dropped.
@@ -191,7 +192,7 @@ impl Cluster {
         }
         let stop = watch::Sender::new(false);
         let runner = Runner { name: Arc::clone(&name), place, shared, stop: stop.subscribe() };
-        Ok(Task { name, stop, runner: runtime.spawn(runner.run(task)) })
+        Ok(Task { name, stop, runner: runtime.spawn(boxed(runner.run(task))) })
     }
 }
 

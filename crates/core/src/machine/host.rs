@@ -1,6 +1,6 @@
 //! The host runs the state machines of one Raft group. It applies committed runs in slices, each command at most once.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -21,6 +21,7 @@ use crate::mutants::mutant;
 use crate::run::{Cursor, EntryRef};
 use crate::situations::{Situation, sometimes};
 use crate::snapshots::{PieceReader, Received, SnapshotStore};
+use crate::sorted::VecMap;
 use crate::storage::{Baseline, Reply};
 use crate::{CommandId, Generation, Index, LogTime, MachineId, NodeId, Opening, Run, RunHeader, RunKind, SessionId};
 
@@ -40,10 +41,10 @@ pub struct Host {
     generation: Generation,
     /// The last session of this process. Kept after the session is closed, so that its late commands get an answer.
     own_session: Option<SessionId>,
-    registered: BTreeMap<String, (Arc<dyn Machine>, Dialect)>,
+    registered: VecMap<String, (Arc<dyn Machine>, Dialect)>,
     replicated: Replicated,
     /// The states in the snapshot that belong to machines which are not registered yet.
-    unclaimed: BTreeMap<String, StoredState>,
+    unclaimed: VecMap<String, StoredState>,
     snapshots: Arc<dyn SnapshotStore>,
     snapshot_after: u64,
     /// The last entry that a snapshot covers. 0 if that snapshot is damaged.
@@ -88,9 +89,9 @@ impl Host {
             owner,
             generation,
             own_session: None,
-            registered: BTreeMap::new(),
+            registered: VecMap::new(),
             replicated: Replicated::default(),
-            unclaimed: BTreeMap::new(),
+            unclaimed: VecMap::new(),
             snapshots,
             snapshot_after,
             snapshot_at: Index(0),
@@ -256,7 +257,7 @@ impl Host {
     }
 
     /// Copies the states if every machine offers a copy. Returns whether they are copies.
-    fn freeze(&mut self) -> Result<(BTreeMap<MachineId, Source>, bool), MachineError> {
+    fn freeze(&mut self) -> Result<(VecMap<MachineId, Source>, bool), MachineError> {
         if let Some(run) = self.newest.take() {
             self.baseline.advance(&run).map_err(|error| unwritable(io::Error::other(error)))?;
         }
@@ -330,7 +331,7 @@ impl Host {
     }
 
     /// Where the state of each machine is now. Machines without a command have no state.
-    fn sources(&self) -> BTreeMap<MachineId, Source> {
+    fn sources(&self) -> VecMap<MachineId, Source> {
         let source = |(id, named): (&MachineId, &Named)| {
             let source = match (self.unclaimed.get(&named.name), self.registered.get(&named.name)) {
                 (Some(stored), _) => Source::Snapshot(stored.clone()),
@@ -375,7 +376,7 @@ impl Host {
         let Contents { replicated, mut states, bytes } = snapshot::read(PieceReader::new(snapshot), applied)?;
         (self.replicated, self.snapshot_bytes) = (replicated, bytes);
         self.own_session = self.replicated.sessions.of(self.owner, self.generation).or(self.own_session);
-        for (id, named) in &self.replicated.machines {
+        for (id, named) in self.replicated.machines.iter() {
             let state = states.remove(id);
             match (self.registered.get(&named.name), state) {
                 (Some((machine, _)), state) => {
@@ -605,7 +606,7 @@ impl Host {
     /// Compares this build with what the log says about it. Returns what the log must still say. `agreed` gets the
     /// machines on which both agree.
     fn compare_dialects(&self, agreed: &mut Vec<(String, MachineId)>) -> Vec<MachineEntry> {
-        let announced: BTreeMap<&str, (MachineId, &Dialect)> = self
+        let announced: VecMap<&str, (MachineId, &Dialect)> = self
             .replicated
             .machines
             .iter()
@@ -614,7 +615,7 @@ impl Host {
         let format = (self.replicated.format == LogFormat::Postcard).then_some(FORMAT_CONVERTED);
         let entry = |name: &str, dialect| MachineEntry { name: name.to_owned(), node: self.owner, dialect, format };
         let mut unannounced = Vec::new();
-        for (name, (_, dialect)) in &self.registered {
+        for (name, (_, dialect)) in self.registered.iter() {
             match announced.get(name.as_str()) {
                 Some((id, announced))
                     if **announced == *dialect

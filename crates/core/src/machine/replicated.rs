@@ -1,6 +1,5 @@
 //! The state that the log gives every replica: sessions, the names of machines, and what each build can read.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::dialect::{Dialect, variant_of};
@@ -8,6 +7,7 @@ use super::entry::MachineEntry;
 use super::session::Sessions;
 use crate::format::{FORMAT_CONVERTED, LogFormat};
 use crate::mutants::mutant;
+use crate::sorted::{VecMap, VecSet};
 use crate::{Index, LogTime, MachineId, NodeId, RunHeader};
 
 /// An application registers its state machines one by one. A machine that is missing after this time is not part of its
@@ -22,9 +22,9 @@ pub const BUILT_IN: &str = "slimcluster/coordination";
 pub(super) struct Replicated {
     pub(super) applied: Index,
     pub(super) sessions: Sessions,
-    pub(super) machines: BTreeMap<MachineId, Named>,
+    pub(super) machines: VecMap<MachineId, Named>,
     /// When each node announced the first state machine of its application.
-    pub(super) nodes: BTreeMap<NodeId, LogTime>,
+    pub(super) nodes: VecMap<NodeId, LogTime>,
     /// The longest tenure of the leaders since the last one that ended its tenure in order.
     pub(super) tenure: Duration,
     pub(super) format: LogFormat,
@@ -34,7 +34,7 @@ impl Replicated {
     /// The entry at `index` gives the machine its id, unless it has one.
     fn name(&mut self, name: String, index: Index) -> &mut Named {
         let known = self.machines.iter().find(|(_, named)| named.name == name).map(|(id, _)| *id);
-        self.machines.entry(known.unwrap_or(MachineId(index.0))).or_insert_with(|| Named { name, ..Named::default() })
+        self.machines.get_or_insert_with(known.unwrap_or(MachineId(index.0)), || Named { name, ..Named::default() })
     }
 
     /// Applies a machine entry of release 82d91938. Commands are Postcard until a later build converts the log.
@@ -60,7 +60,7 @@ impl Replicated {
         }
         // A process may crash before it attaches the state machines of its application. It must not stop the others.
         if name != BUILT_IN {
-            self.nodes.entry(node).or_insert(log_time);
+            self.nodes.get_or_insert_with(node, || log_time);
         }
         let named = self.name(name, index);
         match dialect {
@@ -121,8 +121,8 @@ impl Replicated {
             Some(dialect) => !reads(dialect),
             None => self.nodes.get(node).is_some_and(|since| header.log_time > *since + REGISTERS_WITHIN),
         };
-        let nodes: BTreeSet<NodeId> = self.nodes.keys().chain(named.dialects.keys()).copied().collect();
-        nodes.into_iter().skip(usize::from(mutant!(NodeForgotten))).filter(is_unable).collect()
+        let nodes: VecSet<NodeId> = self.nodes.keys().chain(named.dialects.keys()).copied().collect();
+        nodes.iter().copied().skip(usize::from(mutant!(NodeForgotten))).filter(is_unable).collect()
     }
 }
 
@@ -133,7 +133,7 @@ pub(super) struct Named {
     /// that has not registered the machine cannot write this state.
     pub(super) touched: bool,
     /// The commands that each node can read.
-    pub(super) dialects: BTreeMap<NodeId, Dialect>,
+    pub(super) dialects: VecMap<NodeId, Dialect>,
     /// The machine's deadline after its last entry, and the version that was then in force.
     pub(super) deadline: Option<LogTime>,
     pub(super) asked_by: u32,

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::outcome::{CommandOutcome, Fate};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
+use crate::sorted::VecMap;
 use crate::storage::Reply;
 use crate::{CommandId, Generation, Index, NodeId, SessionId};
 
@@ -22,7 +23,7 @@ pub const SESSIONS_MAX: usize = 4_096;
 // Invariant: at most one session per node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sessions {
-    open: BTreeMap<SessionId, Session>,
+    open: VecMap<SessionId, Session>,
 }
 
 // Invariant: `replies` and `settled` share no number. Their numbers are in `acked_below..acked_below + WINDOW_NUMBERS`.

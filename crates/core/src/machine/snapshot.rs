@@ -21,6 +21,7 @@ use super::typed::{Machine, MachineError};
 use crate::format::{self, FORMAT_FIRST, LogFormat};
 use crate::mutants::mutant;
 use crate::snapshots::{PieceReader, PieceWriter, SnapshotStore};
+use crate::sorted::VecMap;
 use crate::storage::Baseline;
 use crate::{Generation, Index, LogTime, MachineId, NodeId, SessionId};
 
@@ -153,7 +154,7 @@ pub(super) enum Source {
 pub struct NewSnapshot {
     pub(super) baseline: Baseline,
     pub(super) replicated: Replicated,
-    pub(super) sources: Result<BTreeMap<MachineId, Source>, MachineError>,
+    pub(super) sources: Result<VecMap<MachineId, Source>, MachineError>,
     pub(super) store: Arc<dyn SnapshotStore>,
     pub(super) is_frozen: bool,
 }
@@ -187,7 +188,7 @@ impl NewSnapshot {
 pub(super) struct Contents {
     pub(super) replicated: Replicated,
     /// Only machines to which a command was applied have a state.
-    pub(super) states: BTreeMap<MachineId, StoredState>,
+    pub(super) states: VecMap<MachineId, StoredState>,
     /// The size of the snapshot.
     pub(super) bytes: u64,
 }
@@ -196,7 +197,7 @@ pub(super) struct Contents {
 pub(super) fn write(
     out: &mut dyn Write,
     replicated: &Replicated,
-    sources: &BTreeMap<MachineId, Source>,
+    sources: &VecMap<MachineId, Source>,
 ) -> Result<(), MachineError> {
     write_head(out, replicated, |id| sources.contains_key(&id)).map_err(unwritable)?;
     for source in sources.values() {
@@ -270,7 +271,7 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
         (_, None) => LogFormat::Postcard,
         (_, Some(at)) => LogFormat::Converted { at: Index(at) },
     };
-    let (mut machines, mut states) = (BTreeMap::new(), BTreeMap::new());
+    let (mut machines, mut states) = (VecMap::new(), VecMap::new());
     let mut with_state = Vec::new();
     for MachineRecord { id, name, has_state, dialects, deadline, asked_by } in head.machines {
         if machines.values().any(|named: &Named| named.name == name) {

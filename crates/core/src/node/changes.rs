@@ -2,7 +2,6 @@
 //!
 //! A request is a wish about the result, so it may be repeated. It is fulfilled when this node's own log says so.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use super::node::{ASK_AGAIN, Node};
 use super::reconcile::{Known, Presence, View};
 use crate::raft::{Configuration, Raft, Role};
 use crate::situations::{Situation, sometimes};
+use crate::sorted::VecMap;
 use crate::{Instant, NodeId};
 
 /// How often the leader looks for a change to make, and a node whether its wish is fulfilled.
@@ -299,7 +299,7 @@ impl Node {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader && !raft.configuration().is_joint())?;
         let consensus = self.options.consensus.as_ref()?;
         let bootstrap = self.bootstrap.as_ref()?;
-        let members: BTreeMap<NodeId, _> = self.members().into_iter().map(|member| (member.id, member)).collect();
+        let members: VecMap<NodeId, _> = self.members().into_iter().map(|member| (member.id, member)).collect();
         let is_alive = |id: NodeId| {
             let is_here = |m: &Member| m.state <= MemberState::Suspect && !m.restarting && m.meta.consensus;
             members.get(&id).is_some_and(is_here)
@@ -313,7 +313,7 @@ impl Node {
                 _ => Presence::SilentFor(silent),
             }
         };
-        let mut known: BTreeMap<NodeId, Known> = BTreeMap::new();
+        let mut known: VecMap<NodeId, Known> = VecMap::new();
         for node in raft.configuration().nodes() {
             let (name, durability) = (node.name.clone(), node.durability);
             let is_caught_up = raft.peer(node.id).is_some_and(|peer| peer.is_caught_up);

@@ -3,8 +3,6 @@
 //! Such a process has forgotten votes or acknowledgements of its id, so its peers refuse its links and say why. It then
 //! takes a new id, and joins as a new member. It keeps its log, which is only old.
 
-use std::collections::BTreeMap;
-
 use super::io::Event;
 use super::links::Sender;
 use super::message::Hello;
@@ -12,6 +10,7 @@ use super::node::Node;
 use crate::mutants::mutant;
 use crate::raft::{self, Raft};
 use crate::situations::{Situation, sometimes};
+use crate::sorted::VecMap;
 use crate::storage::KnownPeer;
 use crate::{ClusterUuid, Generation, NodeId, Nonce};
 
@@ -20,7 +19,7 @@ const PEERS_MAX: usize = 1_024;
 
 /// The latest process of each peer that has greeted this node.
 #[derive(Debug)]
-pub(super) struct Processes(BTreeMap<NodeId, (Generation, Nonce)>);
+pub(super) struct Processes(VecMap<NodeId, (Generation, Nonce)>);
 
 impl Processes {
     pub(super) fn new(peers: &[KnownPeer]) -> Self {

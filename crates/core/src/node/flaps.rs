@@ -2,10 +2,10 @@
 //!
 //! Only suspicions and their ends are held back. Applications act on deaths and restarts, so those always pass.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::io::{Event, Member, MemberState};
+use crate::sorted::VecMap;
 use crate::{Instant, NodeId};
 
 const PERIOD: Duration = Duration::from_secs(60);
@@ -15,7 +15,7 @@ const SUSPICIONS_MAX: u32 = 2;
 const MEMBERS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
-pub(super) struct Flaps(BTreeMap<NodeId, Flap>);
+pub(super) struct Flaps(VecMap<NodeId, Flap>);
 
 #[derive(Debug)]
 struct Flap {
@@ -31,7 +31,7 @@ impl Flaps {
         let Some(member) = event.member() else { return Some(event) };
         if matches!(event, Event::Suspected(_)) && self.0.len() < MEMBERS_MAX {
             let flap = Flap { member: member.clone(), period_ends: now + PERIOD, suspicions: 0, is_flapping: false };
-            self.0.entry(member.id).or_insert(flap);
+            self.0.get_or_insert_with(member.id, || flap);
         }
         let Some(flap) = self.0.get_mut(&member.id) else { return Some(event) };
         let before = std::mem::replace(&mut flap.member, member.clone());

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::message::{Forward, ForwardOutcome};
+use crate::sorted::VecMap;
 use crate::{NodeId, Nonce};
 
 /// The most remembered answers to one process of a peer. The process waits for about half as many answers at a time.
@@ -19,7 +20,7 @@ const PROCESSES_MAX: usize = 4;
 #[derive(Debug, Default)]
 pub(super) struct Forwards {
     /// The answers to each process of a peer. The process that was heard last is at the end.
-    peers: BTreeMap<NodeId, Vec<Answers>>,
+    peers: VecMap<NodeId, Vec<Answers>>,
 }
 
 // Invariant: no number below `below` is remembered, and no forward below it is appended any more.
@@ -42,7 +43,7 @@ impl Forwards {
     /// `nonce` identifies the process of the peer. Forwards of an earlier process may arrive late, or an attacker may
     /// repeat them. Such forwards do not remove the answers to the current process.
     pub(super) fn look_up(&mut self, from: NodeId, nonce: Nonce, forward: &Forward) -> Known {
-        let processes = self.peers.entry(from).or_default();
+        let processes = self.peers.get_or_default(from);
         let answers = match processes.iter().position(|answers| answers.nonce == nonce) {
             Some(at) => processes.remove(at),
             None => Answers { nonce, below: 0, outcomes: BTreeMap::new() },

@@ -8,7 +8,7 @@
 //! configuration is a *guest*. Guests, unproven links and dialled links each have a limit, at which an older link makes
 //! room. Nodes of the configuration are always let in and always dialled.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use super::warnings::Subject;
 use crate::mutants::mutant;
 use crate::random::Random;
 use crate::situations::{Situation, sometimes};
+use crate::sorted::{VecMap, VecSet};
 use crate::wire::{Assembler, Codec, MESSAGE_BYTES_MAX, decode_peer_message, encode_peer_message};
 use crate::{ClusterUuid, Generation, Instant, NodeId, Nonce};
 
@@ -138,20 +139,20 @@ pub(super) struct Links {
     strangers_max: usize,
     rng: Random,
     last_dialled: u64,
-    links: BTreeMap<LinkId, Link>,
-    outbound: BTreeMap<NodeId, LinkId>,
-    contacts: BTreeMap<NodeId, Contact>,
+    links: VecMap<LinkId, Link>,
+    outbound: VecMap<NodeId, LinkId>,
+    contacts: VecMap<NodeId, Contact>,
     /// The addresses of nodes in the latest reports of other members.
-    reported: BTreeMap<NodeId, SocketAddr>,
-    targets: BTreeSet<NodeId>,
-    configured: BTreeSet<NodeId>,
+    reported: VecMap<NodeId, SocketAddr>,
+    targets: VecSet<NodeId>,
+    configured: VecSet<NodeId>,
     /// The listed addresses, and the node that greeted there. A node may have several addresses, but only one link.
-    addresses: BTreeMap<SocketAddr, Option<NodeId>>,
-    attempts: BTreeMap<Target, Attempt>,
+    addresses: VecMap<SocketAddr, Option<NodeId>>,
+    attempts: VecMap<Target, Attempt>,
     outputs: VecDeque<Output>,
     events: VecDeque<LinkEvent>,
     /// Counts refused frames by reason.
-    pub(super) drops: BTreeMap<String, u64>,
+    pub(super) drops: VecMap<String, u64>,
 }
 
 impl Links {
@@ -161,17 +162,17 @@ impl Links {
             strangers_max,
             rng,
             last_dialled: 0,
-            links: BTreeMap::new(),
-            outbound: BTreeMap::new(),
-            contacts: BTreeMap::new(),
-            reported: BTreeMap::new(),
-            targets: BTreeSet::new(),
-            configured: BTreeSet::new(),
-            addresses: BTreeMap::new(),
-            attempts: BTreeMap::new(),
+            links: VecMap::new(),
+            outbound: VecMap::new(),
+            contacts: VecMap::new(),
+            reported: VecMap::new(),
+            targets: VecSet::new(),
+            configured: VecSet::new(),
+            addresses: VecMap::new(),
+            attempts: VecMap::new(),
             outputs: VecDeque::new(),
             events: VecDeque::new(),
-            drops: BTreeMap::new(),
+            drops: VecMap::new(),
         }
     }
 
@@ -208,7 +209,7 @@ impl Links {
         self.outbound.contains_key(&peer)
     }
 
-    pub(super) fn contacts(&self) -> &BTreeMap<NodeId, Contact> {
+    pub(super) fn contacts(&self) -> &VecMap<NodeId, Contact> {
         &self.contacts
     }
 
@@ -236,7 +237,7 @@ impl Links {
     }
 
     /// Sets the nodes that need a link. Links to other nodes stay until they end or must make room.
-    pub(super) fn set_targets(&mut self, targets: BTreeSet<NodeId>, configured: BTreeSet<NodeId>) {
+    pub(super) fn set_targets(&mut self, targets: VecSet<NodeId>, configured: VecSet<NodeId>) {
         (self.targets, self.configured) = (targets, configured);
         self.attempts.retain(|target, _| match target {
             Target::Node(id) => self.targets.contains(id),
@@ -318,7 +319,7 @@ impl Links {
         let mut wanted: Vec<_> = nodes.chain(addresses).collect();
         // This function runs at every step, so look at the links only if something is missing.
         if !wanted.is_empty() {
-            let (mut dialling, mut reached, mut awaited) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+            let (mut dialling, mut reached, mut awaited) = (VecSet::new(), VecSet::new(), VecSet::new());
             for link in self.links.values() {
                 match link.state {
                     State::Dialling { to, expected, .. } => {
@@ -426,7 +427,10 @@ impl Links {
         let is_crowd = alike.clone().count() >= alike_max && !source.is_loopback();
         let is_full = !has_opened && unproven.clone().count() >= self.strangers_max;
         // Accepted links have rising ids, so the lowest is the oldest.
-        let oldest = if is_crowd { alike.min() } else { unproven.min().filter(|_| is_full) };
+        let oldest = match (alike.min(), unproven.min()) {
+            (oldest, _) if is_crowd => oldest,
+            (_, oldest) => oldest.filter(|_| is_full),
+        };
         if let Some((_, oldest, _)) = oldest {
             sometimes(Situation::SilenceMadeRoom);
             self.count_drop("an unproven link that made room for a newer one");
@@ -526,7 +530,7 @@ impl Links {
         })
     }
 
-    pub(super) fn linked(&self) -> BTreeSet<NodeId> {
+    pub(super) fn linked(&self) -> VecSet<NodeId> {
         self.heard_from().chain(self.outbound.keys().copied()).collect()
     }
 
@@ -606,14 +610,14 @@ impl Links {
 
     /// Whether a peer that has greeted may stay. At the limit, the guest that has stayed longest makes room.
     fn has_room_for(&mut self, now: Instant, peer: NodeId) -> bool {
-        let mut guests = self.links.iter().filter_map(|(id, link)| match &link.state {
+        let guests = self.links.iter().filter_map(|(id, link)| match &link.state {
             State::Inbound { hello, since, .. } if !self.configured.contains(&hello.from) => Some((*id, *since)),
             _ => None,
         });
         if self.configured.contains(&peer) || guests.clone().count() < self.strangers_max {
             return true;
         }
-        let oldest = guests.next().filter(|(_, since)| now.since(*since) >= GUEST_STAYS);
+        let oldest = guests.min().filter(|(_, since)| now.since(*since) >= GUEST_STAYS);
         if let Some((oldest, _)) = oldest {
             sometimes(Situation::GuestMadeRoom);
             self.close(oldest);
@@ -752,7 +756,7 @@ impl Links {
     }
 
     fn count_drop(&mut self, reason: &str) {
-        *self.drops.entry(reason.to_owned()).or_default() += 1;
+        *self.drops.get_or_default(reason.to_owned()) += 1;
     }
 
     fn close(&mut self, link: LinkId) {

@@ -20,6 +20,7 @@ use super::io::{Member, MemberState, RequestId};
 use super::links::Links;
 use super::message::{Kind, Piece};
 use crate::mutants::mutant;
+use crate::sorted::{VecMap, VecSet};
 use crate::{Generation, Instant, NodeId};
 
 pub const TOPIC_BYTES_MAX: usize = 64;
@@ -181,26 +182,26 @@ struct Pending {
 #[derive(Debug, Default)]
 pub(super) struct Messages {
     /// The other members that are alive or suspect.
-    members: BTreeMap<NodeId, Generation>,
+    members: VecMap<NodeId, Generation>,
     /// The peers whose present link has carried a piece. They may need answers before they are known as members.
-    senders: BTreeMap<NodeId, Unfinished>,
+    senders: VecMap<NodeId, Unfinished>,
     /// Invariant: the bytes in `senders`.
     unfinished_bytes: usize,
     /// Invariant: one queue for each node in `members` or `senders`.
-    queues: BTreeMap<NodeId, Queue>,
+    queues: VecMap<NodeId, Queue>,
     /// Until the application sends something, no peer can miss anything.
     has_sent: bool,
     /// Any member may have missed a plain message, and needs a link to learn that.
     needs_all_links: bool,
     /// The peers in `queues` that this node has sent something to.
-    receivers: BTreeSet<NodeId>,
+    receivers: VecSet<NodeId>,
     /// The requests that wait for an answer, by peer and number.
-    pending: BTreeMap<NodeId, BTreeMap<u64, Pending>>,
+    pending: VecMap<NodeId, BTreeMap<u64, Pending>>,
     /// Invariant: one entry for each request in `pending`.
     deadlines: BTreeSet<(Instant, NodeId, u64)>,
     next_number: u64,
     outputs: VecDeque<Output>,
-    pub(super) drops: BTreeMap<String, u64>,
+    pub(super) drops: VecMap<String, u64>,
 }
 
 impl Messages {
@@ -223,7 +224,7 @@ impl Messages {
             Input::Request { request, to, topic, bytes, timeout } => {
                 let number = self.next_number;
                 self.next_number += 1;
-                let pending = self.pending.entry(to).or_default();
+                let pending = self.pending.get_or_default(to);
                 pending.insert(number, Pending { request, deadline: now + timeout });
                 self.deadlines.insert((now + timeout, to, number));
                 if pending.len() > REQUESTS_MAX {
@@ -370,7 +371,7 @@ impl Messages {
     fn review_queue(&mut self, peer: NodeId, links: &mut Links) {
         if self.members.contains_key(&peer) || self.senders.contains_key(&peer) {
             // The peer may have listened while this node did not know it.
-            self.queues.entry(peer).or_insert(Queue { has_gap: self.has_sent, ..Queue::default() });
+            self.queues.get_or_insert_with(peer, || Queue { has_gap: self.has_sent, ..Queue::default() });
             self.flush(peer, links);
         } else if self.queues.remove(&peer).is_some() {
             self.receivers.remove(&peer);
@@ -395,7 +396,7 @@ impl Messages {
     }
 
     fn count_drop(&mut self, reason: &str) {
-        *self.drops.entry(reason.to_owned()).or_default() += 1;
+        *self.drops.get_or_default(reason.to_owned()) += 1;
     }
 }
 

@@ -1,6 +1,6 @@
 //! One node as a value: it passes the results of each part to the others.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -32,6 +32,7 @@ use crate::machine::{Applied, MachineEntry, REGISTERS_WITHIN, Waiting};
 use crate::mutants::mutant;
 use crate::raft::{self, Raft, RecoveredLog};
 use crate::random::Random;
+use crate::sorted::VecMap;
 use crate::storage::{Baseline, Identity, KnownPeer, Phase, Recovered};
 use crate::swim::{self, Swim};
 use crate::wire::{Announcement, cluster_tag, decode_announcement, decode_datagram, encode_announcement, sizer};
@@ -148,7 +149,7 @@ pub struct Node {
     pub(super) stopping: Option<Stopping>,
     pub(super) stopped: bool,
     pub(super) failure: Option<String>,
-    pub(super) drops: BTreeMap<String, u64>,
+    pub(super) drops: VecMap<String, u64>,
     pub(super) warnings: Warnings,
     pub(super) flaps: Flaps,
 }
@@ -206,7 +207,7 @@ impl Node {
             stopping: None,
             stopped: false,
             failure: None,
-            drops: BTreeMap::new(),
+            drops: VecMap::new(),
             warnings: Warnings::default(),
             flaps: Flaps::default(),
             options,
@@ -493,7 +494,7 @@ impl Node {
                 let bytes = bytes.len();
                 swim.handle(self.now, swim::Input::Message { from, sender, generation, bytes, message });
             }
-            Err(reason) => *self.drops.entry(format!("datagram: {reason:?}")).or_default() += 1,
+            Err(reason) => *self.drops.get_or_default(format!("datagram: {reason:?}")) += 1,
         }
     }
 
@@ -507,7 +508,7 @@ impl Node {
                 }
             }
             Ok(_) => {}
-            Err(reason) => *self.drops.entry(format!("announcement: {reason:?}")).or_default() += 1,
+            Err(reason) => *self.drops.get_or_default(format!("announcement: {reason:?}")) += 1,
         }
     }
 

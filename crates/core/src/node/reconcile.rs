@@ -3,12 +3,12 @@
 //! A voter counts as gone only if neither Raft nor the list of members hears of it. Voters that are gone never reduce
 //! the number of voters: they stay until another node can take their place.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::changes::Refusal;
 use super::message::Change;
 use crate::raft::{Configuration, ConfigurationError, ConfiguredNode, NODES_MAX, Standing};
+use crate::sorted::VecMap;
 use crate::{Durability, NodeId};
 
 /// A node that comes back without its data replaces the voter of its own name after this time.
@@ -40,7 +40,7 @@ pub(super) struct View<'a> {
     pub(super) configuration: &'a Configuration,
     /// The leader.
     pub(super) own: NodeId,
-    pub(super) known: BTreeMap<NodeId, Known>,
+    pub(super) known: VecMap<NodeId, Known>,
     /// Any other node may take the place of a voter that is gone for this time.
     pub(super) replace_after: Duration,
 }
@@ -326,7 +326,7 @@ mod tests {
     /// Describes nodes by id, name, standing (`None`: wants to join) and presence. Node 1 leads.
     struct Case {
         configuration: Configuration,
-        known: BTreeMap<NodeId, Known>,
+        known: VecMap<NodeId, Known>,
     }
 
     fn case(nodes: &[(u128, &str, Option<Standing>, Presence)]) -> Case {

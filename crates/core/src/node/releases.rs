@@ -7,7 +7,6 @@
 //! * Otherwise the first message to such a peer is one that only 82d91938 cannot decode. That release then closes the
 //!   link, so it never gets another message.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::io::Lane;
@@ -16,6 +15,7 @@ use super::node::Node;
 use super::warnings::Subject;
 use crate::format::{FORMAT_CONVERTED, FORMAT_FIRST};
 use crate::raft::Raft;
+use crate::sorted::VecMap;
 use crate::{Instant, NodeId};
 
 /// A link that ends within this time counts as closed because of the probe.
@@ -29,7 +29,7 @@ const REMEDY: &str = "stop all nodes, then start all of them with the new build"
 
 /// The peers whose greetings name no format.
 #[derive(Debug, Default)]
-pub(super) struct Probes(BTreeMap<NodeId, Probe>);
+pub(super) struct Probes(VecMap<NodeId, Probe>);
 
 #[derive(Debug)]
 struct Probe {

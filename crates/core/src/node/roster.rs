@@ -1,10 +1,10 @@
 //! Membership by a static list of addresses, without SWIM. A member counts as alive while it has a link.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::io::{Event, Member, MemberState};
 use super::message::Hello;
+use crate::sorted::{VecMap, VecSet};
 use crate::{Instant, NodeId};
 
 /// A suspected member without a link is declared dead after this time.
@@ -14,7 +14,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Roster {
-    members: BTreeMap<NodeId, Member>,
+    members: VecMap<NodeId, Member>,
     /// There are always fewer links, so a member without a link can make room.
     members_max: usize,
     events: Vec<Event>,
@@ -30,7 +30,7 @@ impl Roster {
     }
 
     /// Handles a greeting. `linked` returns the nodes that have a link to this node or from it.
-    pub(super) fn heard(&mut self, now: Instant, hello: &Hello, linked: impl FnOnce() -> BTreeSet<NodeId>) {
+    pub(super) fn heard(&mut self, now: Instant, hello: &Hello, linked: impl FnOnce() -> VecSet<NodeId>) {
         if !self.members.contains_key(&hello.from)
             && self.members.len() >= self.members_max
             && !self.make_room(&linked())
@@ -77,7 +77,7 @@ impl Roster {
     }
 
     /// Forgets the unlinked member that has been silent longest. Returns false if all members have links.
-    fn make_room(&mut self, linked: &BTreeSet<NodeId>) -> bool {
+    fn make_room(&mut self, linked: &VecSet<NodeId>) -> bool {
         let gone =
             self.members.values().filter(|member| !linked.contains(&member.id)).min_by_key(|member| member.last_seen);
         let gone = gone.map(|member| member.id).and_then(|id| self.members.remove(&id));
@@ -164,7 +164,7 @@ mod tests {
                 meta: Meta::default(),
                 bootstrap: None,
             },
-            BTreeSet::new,
+            VecSet::new,
         );
         roster
     }

@@ -1,7 +1,5 @@
 //! Passes the outputs of each part of a node to the parts that need them.
 
-use std::collections::BTreeSet;
-
 use super::bootstrap::{self, Bootstrap};
 use super::io::{Event, Lane, LeaderInfo, Member, MemberState, Output};
 use super::links::{Contact, LinkEvent};
@@ -12,6 +10,7 @@ use super::warnings::Subject;
 use crate::format::LogFormat;
 use crate::mutants::mutant;
 use crate::raft::{self, Configuration, Raft, RecoveredLog};
+use crate::sorted::VecSet;
 use crate::storage::{KnownPeer, Phase, Write};
 use crate::swim::{self, Swim};
 use crate::wire::{Envelope, cluster_tag, encode_datagram};
@@ -369,9 +368,9 @@ impl Node {
     /// list, linked members keep their links. An application that sends messages needs links to all members.
     pub(super) fn update_targets(&mut self) {
         let configuration = self.raft.iter().flat_map(|raft| raft.configuration().nodes());
-        let configured: BTreeSet<NodeId> = configuration.map(|node| node.id).collect();
-        let mut targets: BTreeSet<NodeId> = self.links.heard_from().take(PEERS_MAX).collect();
-        targets.extend(&configured);
+        let configured: VecSet<NodeId> = configuration.map(|node| node.id).collect();
+        let mut targets: VecSet<NodeId> = self.links.heard_from().take(PEERS_MAX).collect();
+        targets.extend(configured.iter().copied());
         // One link stays free for a node that wants to join.
         targets.extend(self.messages.targets(self.options.strangers_max.saturating_sub(1)));
         if let (Some(swim), None, Some(_)) = (&self.swim, self.leader, &self.options.consensus) {

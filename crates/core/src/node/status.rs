@@ -45,13 +45,13 @@ impl Node {
     pub fn drops(&self) -> impl Iterator<Item = (&str, u64)> {
         self.drops
             .iter()
-            .chain(&self.links.drops)
-            .chain(&self.messages.drops)
+            .chain(self.links.drops.iter())
+            .chain(self.messages.drops.iter())
             .map(|(reason, count)| (reason.as_str(), *count))
     }
 
     pub(super) fn count_drop(&mut self, reason: &str) {
-        *self.drops.entry(reason.to_owned()).or_default() += 1;
+        *self.drops.get_or_default(reason.to_owned()) += 1;
     }
 
     /// Returns the Raft state, for the checks of the simulator.

@@ -4,7 +4,6 @@
 //! one. So the leader needs neither a window nor a timer. After an interruption, the leader offers the same snapshot
 //! again, although it may have a newer one by now, and the transfer continues where it stopped.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +16,7 @@ use crate::mutants::mutant;
 use crate::raft::Raft;
 use crate::situations::{Situation, sometimes};
 use crate::snapshots::{PIECE_BYTES, Received};
+use crate::sorted::VecMap;
 use crate::storage::{Baseline, StorageError};
 use crate::{Index, Instant, NodeId};
 
@@ -28,7 +28,7 @@ const CONTINUES_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
     receiving: Option<Receiving>,
-    sending: BTreeMap<NodeId, Sending>,
+    sending: VecMap<NodeId, Sending>,
 }
 
 #[derive(Debug)]

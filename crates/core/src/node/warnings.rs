@@ -1,11 +1,11 @@
 //! Warnings that other nodes can cause. A flood of them can neither fill the log nor hide other warnings.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::io::{Event, Output};
 use super::node::Node;
 use crate::Instant;
+use crate::sorted::VecMap;
 
 /// The same text is logged again after this time if its cause lasts.
 const AGAIN_AFTER: Duration = Duration::from_secs(600);
@@ -34,12 +34,12 @@ pub(super) enum Subject {
 
 #[derive(Debug, Default)]
 pub(super) struct Warnings {
-    said: BTreeMap<Subject, BTreeMap<String, Instant>>,
+    said: VecMap<Subject, VecMap<String, Instant>>,
 }
 
 impl Warnings {
     fn admit(&mut self, now: Instant, subject: Subject, text: &str) -> bool {
-        let said = self.said.entry(subject).or_default();
+        let said = self.said.get_or_default(subject);
         said.retain(|_, at| now.since(*at) < AGAIN_AFTER);
         let is_flood = said.len() >= AT_ONCE_MAX && said.values().any(|at| now.since(*at) < PAUSE);
         let is_admitted = !is_flood && !said.contains_key(text);

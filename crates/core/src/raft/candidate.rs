@@ -3,8 +3,6 @@
 //! A candidate starts a new term only after a quorum has granted its pre-vote. So a node that is cut off keeps its
 //! term, and deposes no leader when it comes back. Only the chosen successor of a resigned leader skips the pre-vote.
 
-use std::collections::BTreeSet;
-
 use super::io::{DropReason, Fatal};
 use super::message::{Message, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse};
 use super::quorum;
@@ -12,13 +10,14 @@ use super::raft::Transition;
 use super::state::State;
 use crate::NodeId;
 use crate::mutants::mutant;
+use crate::sorted::VecSet;
 use crate::types::COUNTER_MAX;
 
 pub(super) struct Candidate {
     phase: Phase,
     /// Whether a leader that resigned has chosen this node as its successor.
     released: bool,
-    granted: BTreeSet<NodeId>,
+    granted: VecSet<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +31,7 @@ impl Candidate {
     pub(super) fn pre_vote(state: &mut State) -> (Self, Transition) {
         state.set_leader(None);
         state.restart_election_timer();
-        let granted = BTreeSet::from([state.id]);
+        let granted = VecSet::from_iter([state.id]);
         let candidate = Candidate { phase: Phase::PreVote, released: false, granted };
         candidate.ask_all(state);
         let transition = candidate.tally(state);
@@ -46,7 +45,7 @@ impl Candidate {
         }
         state.open_term();
         state.restart_election_timer();
-        let mut candidate = Candidate { phase: Phase::Vote, released, granted: BTreeSet::new() };
+        let mut candidate = Candidate { phase: Phase::Vote, released, granted: VecSet::new() };
         candidate.ask_all(state);
         let transition = candidate.on_written(state);
         Ok((candidate, transition))

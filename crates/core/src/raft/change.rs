@@ -75,7 +75,7 @@ impl Leader {
         self.append_staged(state)?;
         let (next, floor, now) = (state.log.last().index.next(), state.log.base().index.next(), state.now);
         for node in configuration.nodes().iter().filter(|node| node.id != state.id) {
-            self.peers.entry(node.id).or_insert_with(|| Progress::new(next, floor, now));
+            self.peers.get_or_insert_with(node.id, || Progress::new(next, floor, now));
         }
         Ok(())
     }

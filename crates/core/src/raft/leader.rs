@@ -3,7 +3,7 @@
 //! A leader sends entries and writes them to its own disk at the same time. Its own copy of an entry counts toward a
 //! commit only after the copy is durable, like the copy of a peer.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 
@@ -19,11 +19,12 @@ use super::state::State;
 use super::{lease, quorum};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
+use crate::sorted::VecMap;
 use crate::{Index, Instant, LogId, LogTime, NodeId, Opening, Run, RunHeader, RunKind};
 
 pub(super) struct Leader {
     /// All other nodes of the configuration, voters and learners, and removed nodes that still answer.
-    pub(super) peers: BTreeMap<NodeId, Progress>,
+    pub(super) peers: VecMap<NodeId, Progress>,
     /// The latest round of messages to all peers. Each heartbeat and each batch of reads begins a new round.
     round: u64,
     /// The rounds that no quorum has answered yet, and when they began.
@@ -229,7 +230,7 @@ impl Leader {
     }
 
     pub(super) fn on_fetched(&mut self, state: &mut State, first: Index, runs: &[Run]) {
-        for (&to, progress) in &mut self.peers {
+        for (&to, progress) in self.peers.iter_mut() {
             if progress.next_index() == first && progress.allowance(&state.options) == Allowance::Entries {
                 let fitting = within(runs.iter().cloned(), state.options.append_bytes_max);
                 send(state, to, progress, self.round, first.prev(), fitting);
@@ -266,7 +267,7 @@ impl Leader {
         } else if self.reads.wants_round() {
             sometimes(Situation::ReadWaitedForNoop);
         }
-        for (&to, progress) in &mut self.peers {
+        for (&to, progress) in self.peers.iter_mut() {
             replicate(state, to, progress, self.round);
         }
         let heard = |round: u64| {

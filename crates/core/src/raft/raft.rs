@@ -1,7 +1,5 @@
 //! The interface of a Raft group on one node. Only this file adopts higher terms and changes the role.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use super::candidate::Candidate;
@@ -18,6 +16,7 @@ use super::options::Options;
 use super::state::State;
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
+use crate::sorted::VecMap;
 use crate::storage::Baseline;
 use crate::{GroupId, HardState, Index, Instant, LogId, LogTime, NodeId, Run, Term, WallTime};
 
@@ -336,7 +335,7 @@ impl Raft {
         }
     }
 
-    pub fn drops(&self) -> &BTreeMap<DropReason, u64> {
+    pub fn drops(&self) -> &VecMap<DropReason, u64> {
         self.state.drops()
     }
 

@@ -5,7 +5,7 @@
 //! this node's vote are durable. An acknowledgement also depends on entries, so [`State::flush`] computes it from the
 //! entries that are durable at that moment.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::io::{DropReason, Fatal, LeaderInfo, Output, ReadId, RecoveredLog};
@@ -16,6 +16,7 @@ use super::watermark::Watermark;
 use crate::mutants::mutant;
 use crate::random::Random;
 use crate::situations::{Situation, sometimes};
+use crate::sorted::VecMap;
 use crate::storage::Baseline;
 use crate::{GroupId, HardState, Index, Instant, LogId, NodeId, Run, Term, WallTime, WriteSeq};
 
@@ -71,7 +72,7 @@ pub(super) struct State {
     handed_bytes: usize,
     fetches: Vec<PendingFetch>,
 
-    drops: BTreeMap<DropReason, u64>,
+    drops: VecMap<DropReason, u64>,
 }
 
 /// The facts for the next answer to the leader of this term. They stay valid if this node changes its role.
@@ -155,7 +156,7 @@ impl State {
             handed_runs: VecDeque::new(),
             handed_bytes: 0,
             fetches: Vec::new(),
-            drops: BTreeMap::new(),
+            drops: VecMap::new(),
             options,
             log,
         };
@@ -572,10 +573,10 @@ impl State {
     }
 
     pub(super) fn drop_part(&mut self, reason: DropReason) {
-        *self.drops.entry(reason).or_default() += 1;
+        *self.drops.get_or_default(reason) += 1;
     }
 
-    pub(super) fn drops(&self) -> &BTreeMap<DropReason, u64> {
+    pub(super) fn drops(&self) -> &VecMap<DropReason, u64> {
         &self.drops
     }
 

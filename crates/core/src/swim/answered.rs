@@ -11,11 +11,12 @@
 //! Probes and gossip to the address of a member are limited only by their rate. Without a key, an attacker can invent
 //! such members.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use super::{Body, Seq};
 use crate::mutants::mutant;
+use crate::sorted::VecSet;
 
 /// The minimum length of a ping in bytes. Such a ping fits any network, and its answer has room for one or two updates.
 pub const QUESTION_BYTES_MIN: usize = 300;
@@ -26,7 +27,7 @@ const ANSWERED_MAX: usize = 16_384;
 
 #[derive(Debug, Default)]
 pub(super) struct Answered {
-    addresses: BTreeSet<SocketAddr>,
+    addresses: VecSet<SocketAddr>,
     /// The latest questions, and the addresses that they were sent to.
     asked: VecDeque<(Seq, SocketAddr)>,
     /// The source of the current datagram, the bytes that may still go back to it, and those that may go to others.

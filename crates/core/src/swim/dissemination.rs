@@ -11,16 +11,17 @@
 //! 3. another node's accusation against the receiver, or updates that refute the receiver's own accusations
 //! 4. all other updates, beginning with those that were sent least often
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::{Body, MemberState, Message, Output, Swim, Update};
 use crate::mutants::mutant;
+use crate::sorted::VecMap;
 use crate::{Instant, NodeId};
 
 /// Updates that are to be sent a few more times.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    slots: BTreeMap<NodeId, Slot>,
+    slots: VecMap<NodeId, Slot>,
     /// Sorted by the number of transmissions, then by age. Invariant: one entry per slot.
     order: BTreeSet<(u32, u64, NodeId)>,
     pushed: u64,

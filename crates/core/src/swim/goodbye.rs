@@ -1,18 +1,18 @@
 //! A node announces that it leaves or restarts. It stops when a few members have confirmed, or after a timeout.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::dissemination::Lanes;
 use super::{Body, MemberState, Output, RESTARTING_MAX, Seq, Swim};
 use crate::mutants::mutant;
+use crate::sorted::{VecMap, VecSet};
 use crate::{Instant, NodeId};
 
 #[derive(Debug)]
 pub(super) struct Goodbye {
     told: Vec<NodeId>,
-    pings: BTreeMap<Seq, NodeId>,
-    acknowledged: BTreeSet<NodeId>,
+    pings: VecMap<Seq, NodeId>,
+    acknowledged: VecSet<NodeId>,
     resend_at: Instant,
     ends_at: Instant,
 }
@@ -46,8 +46,8 @@ impl Swim {
         self.queue.push(self.own.id, true);
         self.goodbye = Some(Goodbye {
             told: self.probe.order.sample(TOLD_MAX, &mut self.rng),
-            pings: BTreeMap::new(),
-            acknowledged: BTreeSet::new(),
+            pings: VecMap::new(),
+            acknowledged: VecSet::new(),
             resend_at: self.now,
             ends_at: self.now + self.options.goodbye_timeout,
         });

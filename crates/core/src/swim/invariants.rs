@@ -1,18 +1,17 @@
 //! Invariants that must hold after every input. Tests and the simulator check them.
 
-use std::collections::BTreeSet;
-
 use super::{MemberState, Swim};
 use crate::NodeId;
+use crate::sorted::VecSet;
 
 impl Swim {
     /// Returns the first violated invariant. Walks over the whole table.
     pub fn check(&self) -> Result<(), String> {
         self.table.check()?;
         self.queue.check()?;
-        let present: BTreeSet<NodeId> =
+        let present: VecSet<NodeId> =
             self.table.iter().filter(|(_, entry)| entry.is_present()).map(|(id, _)| id).collect();
-        let order: BTreeSet<NodeId> = self.probe.order.members().iter().copied().collect();
+        let order: VecSet<NodeId> = self.probe.order.members().iter().copied().collect();
         if present != order || order.len() != self.probe.order.members().len() {
             return Err(format!("{present:?} take part, {:?} are probed", self.probe.order.members()));
         }

@@ -1,7 +1,6 @@
 //! The probe: a node pings one member per interval. Without an answer, it asks others to ping the member. If they get
 //! no answer either, it suspects the member (SWIM paper, 3.1 and 4.3).
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use super::table::Entry;
 use super::{Body, MemberState, Seq, Swim};
 use crate::mutants::mutant;
 use crate::random::Random;
+use crate::sorted::VecMap;
 use crate::{Generation, Instant, NodeId};
 
 /// The members that are alive or suspect, in random order. They are shuffled again after the last one. Every member is
@@ -102,7 +102,7 @@ pub(super) struct Probe {
     pub(super) round: Option<Round>,
     /// When the next round begins; `None` during a round, or without members.
     next_at: Option<Instant>,
-    relays: BTreeMap<Seq, Relay>,
+    relays: VecMap<Seq, Relay>,
     /// How many more probes have failed than succeeded lately (Lifeguard's local health).
     pub(super) awareness: u32,
 }
@@ -335,7 +335,7 @@ mod tests {
         for id in 0..n {
             order.insert(NodeId(id), &mut rng);
         }
-        let mut last: BTreeMap<NodeId, u128> = (0..n).map(|id| (NodeId(id), 0)).collect();
+        let mut last: std::collections::BTreeMap<NodeId, u128> = (0..n).map(|id| (NodeId(id), 0)).collect();
         for turn in 1..10_000 {
             let id = order.next(&mut rng).unwrap();
             assert!(turn - last[&id] < 2 * n);

@@ -5,7 +5,6 @@
 //! Later, a sync with a random member sometimes finds news that gossip has missed. Syncs with dead members and missing
 //! seeds heal partitions. They never stop, because nothing else heals a partition.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use super::answered::QUESTION_BYTES_MIN;
 use super::dissemination::Lanes;
 use super::{Body, Event, MemberState, Message, Seq, Swim, Update, is_usable};
 use crate::mutants::mutant;
+use crate::sorted::{VecMap, VecSet};
 use crate::{Instant, NodeId};
 
 #[derive(Debug)]
@@ -32,12 +32,12 @@ struct Exchange {
 
 #[derive(Debug)]
 pub(super) struct Sync {
-    exchanges: BTreeMap<Seq, Exchange>,
+    exchanges: VecMap<Seq, Exchange>,
     seeds: Vec<SocketAddr>,
     /// Addresses that were found to be this node's own, and when.
-    own_addresses: BTreeMap<SocketAddr, Instant>,
+    own_addresses: VecMap<SocketAddr, Instant>,
     /// Pings to announced addresses, and when they were sent.
-    introductions: BTreeMap<SocketAddr, (Seq, Instant)>,
+    introductions: VecMap<SocketAddr, (Seq, Instant)>,
     reconnect_at: Instant,
     /// The wait before a lone node asks its seeds again. It doubles each time.
     join_wait: Duration,
@@ -55,10 +55,10 @@ pub(super) struct Sync {
 impl Sync {
     pub(super) fn new(now: Instant, join_wait: Duration, sync_in: Duration) -> Self {
         Sync {
-            exchanges: BTreeMap::new(),
+            exchanges: VecMap::new(),
             seeds: Vec::new(),
-            own_addresses: BTreeMap::new(),
-            introductions: BTreeMap::new(),
+            own_addresses: VecMap::new(),
+            introductions: VecMap::new(),
             reconnect_at: now + join_wait,
             join_wait,
             sync_at: now + sync_in,
@@ -373,7 +373,7 @@ impl Swim {
         ))));
     }
 
-    fn present_addresses(&self) -> BTreeSet<SocketAddr> {
+    fn present_addresses(&self) -> VecSet<SocketAddr> {
         let present = self.table.iter().filter(|(_, entry)| entry.is_present());
         present.filter_map(|(_, entry)| entry.address()).chain([self.own.record.address]).collect()
     }

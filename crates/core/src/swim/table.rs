@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::member::{Changed, Known};
 use super::{Event, Key, Member, MemberState, Meta, Record, Update};
+use crate::sorted::VecMap;
 use crate::{Generation, Instant, NodeId};
 
 /// A member, a tombstone (a member that is Dead or Left), or a node whose record has not arrived yet.
@@ -121,7 +122,7 @@ pub(super) struct Table {
     /// Invariant: the number of entries with `is_present`.
     present: usize,
     /// The previous view of each entry that changed since the last `take_events`.
-    touched: BTreeMap<NodeId, Option<View>>,
+    touched: VecMap<NodeId, Option<View>>,
 }
 
 impl Table {
@@ -151,7 +152,7 @@ impl Table {
     /// Merges an opinion. An unknown node gets an entry. If it is Dead or Left, the entry is only a tombstone.
     pub(super) fn merge(&mut self, now: Instant, update: &Update) -> Changed {
         if !self.entries.contains_key(&update.id) {
-            self.touched.entry(update.id).or_insert(None);
+            self.touched.get_or_insert_with(update.id, || None);
             self.entries.insert(update.id, Entry::new(update, now));
             self.settle(update.id, now);
             return Changed { key: true, record: update.record.is_some() };
@@ -180,7 +181,7 @@ impl Table {
     /// Changes an entry and everything that is derived from it.
     pub(super) fn change<T>(&mut self, now: Instant, id: NodeId, change: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         let entry = self.entries.get_mut(&id)?;
-        self.touched.entry(id).or_insert_with(|| entry.view(now));
+        self.touched.get_or_insert_with(id, || entry.view(now));
         self.present -= usize::from(entry.is_present());
         let result = change(entry);
         self.settle(id, now);

@@ -1,8 +1,7 @@
 //! Tags: the names and values with which a member describes itself, such as `zone=a`.
 
-use std::collections::BTreeMap;
-
 use super::is_plain;
+use crate::sorted::VecMap;
 
 /// The most bytes of all tags of a member, written as `rack=7,zone=a`. They travel in every record of the member.
 pub const TAGS_BYTES_MAX: usize = 256;
@@ -31,7 +30,7 @@ impl Tags {
         if name.is_empty() || name.contains('=') || tag.contains(',') || !is_plain(&tag, usize::MAX) {
             return Err(TagError::Characters { tag });
         }
-        let all: BTreeMap<&str, &str> = self.iter().chain([(name, value)]).collect();
+        let all: VecMap<&str, &str> = self.iter().chain([(name, value)]).collect();
         let kept = all.into_iter().filter(|(_, value)| !value.is_empty());
         let text = kept.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(",");
         if text.len() > TAGS_BYTES_MAX {

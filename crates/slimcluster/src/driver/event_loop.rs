@@ -16,7 +16,6 @@ use slimcluster_core::node::{Node, messages};
 use slimcluster_core::write_queue::Job;
 use slimcluster_core::{Instant, WallTime};
 use slimcluster_wal::backup::Head;
-use tokio::task::spawn_local;
 
 use super::answers::Answers;
 use super::apply_thread::{self, ApplyThread};
@@ -33,6 +32,7 @@ use super::sleeper::Sleeper;
 use super::wal_thread::WalThread;
 use crate::discovery::Discover;
 use crate::hold::Hold;
+use crate::spawn::spawn_local;
 use crate::storage::{Phase, SnapshotStore};
 use crate::transport::{DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener};
 

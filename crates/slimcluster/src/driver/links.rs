@@ -23,6 +23,7 @@ use tokio::time::timeout;
 
 use super::event_loop::Arrivals;
 use super::gate::{Entered, Gate};
+use crate::spawn::spawn_local;
 use crate::transport::{Stream, StreamListener};
 
 pub(super) struct Links {
@@ -56,7 +57,7 @@ impl Links {
 
     pub fn connect(&mut self, link: LinkId, to: SocketAddr) {
         let (lanes, arrivals, dial) = (Rc::new(Lanes::default()), self.arrivals.clone(), self.listener.connect(to));
-        let task = tokio::task::spawn_local({
+        let task = spawn_local({
             let (lanes, gate) = (Rc::clone(&lanes), Rc::clone(&self.gate));
             async move {
                 let begin = async { gate.greet(dial.await?, to).await };
@@ -79,7 +80,7 @@ impl Links {
         let link = LinkId(self.next_accepted);
         self.next_accepted += 2;
         let (lanes, arrivals) = (Rc::new(Lanes::default()), self.arrivals.clone());
-        let task = tokio::task::spawn_local({
+        let task = spawn_local({
             let (lanes, gate) = (Rc::clone(&lanes), Rc::clone(&self.gate));
             async move {
                 // The core closes the link if the dialler does not prove itself in time.

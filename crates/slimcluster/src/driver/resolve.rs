@@ -11,6 +11,7 @@ use slimcluster_core::node::io::Input;
 use super::event_loop::Arrivals;
 use crate::MemberState;
 use crate::discovery::Discover;
+use crate::spawn::spawn_local;
 use crate::transport::StreamListener;
 
 pub(super) struct Sources {
@@ -41,7 +42,7 @@ impl Sources {
         }
         let (sources, running, arrivals) = (Rc::clone(&self.sources), Rc::clone(&self.running), self.arrivals.clone());
         let (streams, next_warning) = (Arc::clone(&self.streams), Rc::clone(&self.next_warning));
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             let _running = Running(running);
             let mut found: Vec<SocketAddr> = Vec::new();
             for source in sources.iter() {
@@ -56,7 +57,7 @@ impl Sources {
                 None => next_warning.set(Some(now + SILENT_FOR)),
                 Some(at) if at <= now => {
                     next_warning.set(Some(now + WARN_EVERY));
-                    tokio::task::spawn_local(async move { tracing::warn!("{}", explain(&silent, &*streams).await) });
+                    spawn_local(async move { tracing::warn!("{}", explain(&silent, &*streams).await) });
                 }
                 Some(_) => {}
             }

@@ -19,7 +19,6 @@ use slimcluster_core::wire::Codec;
 use slimcluster_core::{Durability, Generation, HardState, Index, Instant, NodeId, Nonce, Term, raft};
 use slimcluster_seal::{DATAGRAM_OVERHEAD, Keyring};
 use tokio::sync::oneshot;
-use tokio::task::spawn_local;
 
 use super::apply_thread::ApplyThread;
 use super::event_loop::{Arrivals, Clock, EventLoop, Io, Workers};
@@ -39,6 +38,7 @@ use crate::discovery::{Discover, Seeds};
 use crate::error::StartError;
 use crate::membership::{Membership, StaticMembers};
 use crate::serialization::Serialization;
+use crate::spawn::spawn_local;
 use crate::status::{Member, Stage, Status, StoredLog, tags_of};
 use crate::storage::{OpenOptions, Opened, Storage};
 use crate::transport::{BindOptions, Endpoint, Transport};

@@ -9,10 +9,11 @@ use slimcluster_core::NodeId;
 use slimcluster_core::node::io::Input;
 use slimcluster_core::node::messages::{self, BYTES_MAX, OVERHEAD_BYTES, QUEUE_BYTES_MAX, Unanswered};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::JoinHandle;
 
 use super::event_loop::Arrivals;
 use crate::messages::{Message, MessageError};
+use crate::spawn::spawn_local;
 
 /// The most bytes of all senders that wait in one subscription.
 const MAILBOX_BYTES_MAX: usize = 8 * QUEUE_BYTES_MAX;

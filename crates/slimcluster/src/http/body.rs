@@ -16,6 +16,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::client::Connection;
+use crate::spawn::boxed;
 
 /// A request body. A short body is kept, so that it can go to the next leader after a refusal.
 pub(super) enum Payload {
@@ -212,7 +213,7 @@ impl Drop for Upload {
         let rest = self.incoming.take().filter(|rest| self.is_coming && !rest.is_end_stream());
         if let (Some(mut rest), Ok(runtime)) = (rest, Handle::try_current()) {
             let all = async move { while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut rest).poll_frame(cx)).await {} };
-            runtime.spawn(timeout(REST_TIMEOUT, all));
+            runtime.spawn(boxed(async { drop(timeout(REST_TIMEOUT, all).await) }));
         }
     }
 }

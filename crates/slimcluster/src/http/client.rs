@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::body::Patience;
 use crate::descriptors;
+use crate::spawn::boxed;
 
 /// Keeps connections to one address only, because there is one leader.
 #[derive(Default)]
@@ -121,10 +122,10 @@ impl Client {
         );
         let handshake = http1::handshake(TokioIo::new(stream)).await;
         let (sender, connection) = handshake.map_err(|error| describe(authority, error))?;
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             // The task that waits for the answer also gets the error.
             let _ = connection.await;
-        });
+        }));
         Ok(Connection { sender, authority: authority.into(), pool: Arc::clone(&self.pool) })
     }
 }

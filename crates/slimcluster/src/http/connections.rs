@@ -24,6 +24,7 @@ use tokio::time::timeout;
 use super::body::{Observed, Upload};
 use super::{client, headers};
 use crate::descriptors;
+use crate::spawn::boxed;
 
 #[derive(Default)]
 pub(super) struct Connections {
@@ -55,7 +56,7 @@ impl Connections {
     }
 
     pub fn spawn(&mut self, turn: Arc<Turn>, task: impl Future<Output = ()> + Send + 'static) {
-        let task = self.tasks.spawn(task);
+        let task = self.tasks.spawn(boxed(task));
         self.turns.insert(task.id(), (task, turn));
     }
 

@@ -1,7 +1,7 @@
 //! The bootstrap of one node as a value: inputs change it, and outputs are polled. A *set* is the nodes that form the
 //! cluster together. The parent module explains when a node promises a set, and when a set is dead.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -11,6 +11,7 @@ use crate::mutants::mutant;
 use crate::raft::{Configuration, ConfiguredNode, Standing};
 use crate::random::Random;
 use crate::situations::{Situation, sometimes};
+use crate::sorted::{VecMap, VecSet};
 use crate::storage::{Abandoned, Identity, Phase};
 use crate::{ClusterUuid, Durability, Instant, NodeId};
 
@@ -27,13 +28,13 @@ pub struct Bootstrap {
     rng: Random,
     now: Instant,
     /// The self-descriptions of directly linked peers. This map is limited, because the node limits its links.
-    pub(super) peers: BTreeMap<NodeId, Hello>,
+    pub(super) peers: VecMap<NodeId, Hello>,
     /// In `Promised`: the members that are known to have promised the same set.
-    pub(super) promised: BTreeSet<NodeId>,
+    pub(super) promised: VecSet<NodeId>,
     /// In `Promised`: the members without which the cluster cannot form, and since when each is missing.
-    pub(super) missing: BTreeMap<NodeId, Instant>,
+    pub(super) missing: VecMap<NodeId, Instant>,
     /// Ids that their owners have given up, from sets that concern this node.
-    retired: BTreeSet<NodeId>,
+    retired: VecSet<NodeId>,
     /// In `Fresh`: the set to promise, and since when it has not changed.
     pub(super) settling: Option<(Configuration, Instant)>,
     /// In `JoinOnly` with state in memory: since when no node of the cluster answers.
@@ -64,10 +65,10 @@ impl Bootstrap {
             writing: None,
             rng: Random::new(rng_seed),
             now,
-            peers: BTreeMap::new(),
-            promised: BTreeSet::new(),
-            missing: BTreeMap::new(),
-            retired: BTreeSet::new(),
+            peers: VecMap::new(),
+            promised: VecSet::new(),
+            missing: VecMap::new(),
+            retired: VecSet::new(),
             settling: None,
             alone_since: None,
             is_alone: false,
@@ -236,7 +237,7 @@ impl Bootstrap {
         if self.uuid_of(set) != uuid {
             return;
         }
-        self.promised.extend(promised.iter().filter(|id| set.contains(**id)));
+        self.promised.extend(promised.iter().copied().filter(|id| set.contains(*id)));
         // Pass on promises that the peer does not know. Two nodes that know the same promises stop sending.
         if self.promised.iter().any(|id| !promised.contains(id)) {
             self.send(from, self.promises(uuid));
@@ -418,7 +419,7 @@ impl Bootstrap {
         if !options.admits(&options.name) {
             return Err(format!("this node is named {:?}, which is not among the initial names", options.name));
         }
-        for (id, peer) in &self.peers {
+        for (id, peer) in self.peers.iter() {
             let may_form = matches!(peer.claim, Claim::Fresh { .. } | Claim::Promised { .. }) && peer.node_count > 0;
             if !may_form || !options.admits(&peer.name) {
                 continue;
@@ -478,7 +479,7 @@ impl Bootstrap {
             if is_present {
                 self.missing.remove(&node.id);
             } else {
-                self.missing.entry(node.id).or_insert(self.now);
+                self.missing.get_or_insert_with(node.id, || self.now);
             }
         }
         self.check_single(uuid)?;
@@ -534,11 +535,11 @@ impl Bootstrap {
     }
 
     /// The clusters of directly linked peers: the members of each cluster, and how many of them are linked.
-    pub(super) fn formed_peers(&self) -> BTreeMap<ClusterUuid, (Vec<NodeId>, usize)> {
-        let mut formed: BTreeMap<ClusterUuid, (Vec<NodeId>, usize)> = BTreeMap::new();
+    pub(super) fn formed_peers(&self) -> VecMap<ClusterUuid, (Vec<NodeId>, usize)> {
+        let mut formed: VecMap<ClusterUuid, (Vec<NodeId>, usize)> = VecMap::new();
         for peer in self.peers.values() {
             if let Claim::Formed { uuid, members, .. } = &peer.claim {
-                formed.entry(*uuid).or_insert_with(|| (members.clone(), 0)).1 += 1;
+                formed.get_or_insert_with(*uuid, || (members.clone(), 0)).1 += 1;
             }
         }
         let uuids: Vec<ClusterUuid> = formed.keys().copied().collect();
@@ -550,7 +551,7 @@ impl Bootstrap {
     fn check_single(&self, uuid: ClusterUuid) -> Result<(), String> {
         let heard =
             self.other_cluster.filter(|(_, at)| self.now.since(*at) < self.options.release).map(|(other, _)| other);
-        let uuids: BTreeSet<ClusterUuid> = self.formed_peers().into_keys().chain(heard).chain([uuid]).collect();
+        let uuids: VecSet<ClusterUuid> = self.formed_peers().into_keys().chain(heard).chain([uuid]).collect();
         if uuids.len() > 1 { Err(two_clusters(&self.identity.cluster_id, uuids.iter())) } else { Ok(()) }
     }
 

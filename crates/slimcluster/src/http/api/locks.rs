@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::{Closing, Invalid, NoParameters, answers, parse};
 use crate::lock::NAME_BYTES_MAX;
+use crate::spawn::boxed;
 use crate::{Cluster, Error, Replicated, SubmitError};
 
 const TTL_MS: std::ops::RangeInclusive<u64> = 1_000..=30 * 86_400_000;
@@ -57,7 +58,7 @@ pub(super) async fn acquire(
     let (lasts, wait) = (Duration::from_millis(ttl_ms), Duration::from_millis(wait_ms));
     let (client, answer) = oneshot::channel();
     // This goes on if the client leaves. Otherwise, the client could have a lock that it does not know of.
-    tokio::spawn(Turn { cluster, state, lock: name, owner, lasts, wait }.run(client, closing));
+    tokio::spawn(boxed(Turn { cluster, state, lock: name, owner, lasts, wait }.run(client, closing)));
     Ok(answer.await.unwrap_or_else(|_| answers::not_applied(STOPPING)))
 }
 
