@@ -1,5 +1,8 @@
 //! The protocol code of SlimCluster: Raft, SWIM, and the node that combines them.
 //!
+//! **This is an inner crate, and its interface has no promises.** Any release may change any item. Depend on
+//! `slimcluster` instead: the items that it re-exports from here are stable under its paths.
+//!
 //! This crate performs no I/O, reads no clock, starts no thread and draws no unseeded random numbers. The same inputs
 //! always give the same outputs. Time, random seeds and all input are arguments. Everything to send or to write is
 //! returned as plain data. The driver of the `slimcluster` crate and the simulator run this same code.

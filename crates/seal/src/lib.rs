@@ -1,5 +1,8 @@
 //! Encrypts and authenticates everything that nodes send to each other, with one secret key for the whole cluster.
 //!
+//! **This is an inner crate, and its interface has no promises.** Any release may change any item. Depend on
+//! `slimcluster` instead: the items that it re-exports from here are stable under its paths.
+//!
 //! A node with the key is a member. A sender without it gets no answer. This crate is pure: it does no I/O, reads no
 //! clock and draws no random numbers. The driver and the simulator call the same code.
 //!

@@ -1,5 +1,8 @@
 //! The durable log of SlimCluster.
 //!
+//! **This is an inner crate, and its interface has no promises.** Any release may change any item. Depend on
+//! `slimcluster` instead: the items that it re-exports from here are stable under its paths.
+//!
 //! One directory holds everything that a node needs after a restart: its identity, its term and vote, and its log. One
 //! [`Wal`] writes the whole directory. A `Wal` belongs to one thread and is synchronous: when [`Wal::write`] returns,
 //! the batch is durable. Any thread can read through a [`WalReader`], which never waits for a sync of the writer.
