@@ -1,5 +1,6 @@
 //! `cargo xtask check` only reads, `cargo xtask fix` writes.
 
+mod interface;
 mod recording;
 mod rules;
 
@@ -7,20 +8,32 @@ use std::io;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
-const USAGE: &str = "usage: cargo xtask check    formatting, lints, documentation, repository rules; writes nothing
-       cargo xtask fix      formats the code, rewrites the golden scripts and the README's program
-       cargo xtask record   runs the demo and draws docs/demo.svg";
+use interface::Mode;
+
+const USAGE: &str = "\
+usage: cargo xtask check    formatting, lints, documentation, public items, repository rules; writes nothing
+       cargo xtask fix      formats the code, rewrites the golden scripts and the README's program, lists new interfaces
+       cargo xtask record   runs the demo and draws docs/demo.svg
+       cargo xtask interface [libraries | programs] [--add] [--built-in FOLDER]
+                            compares the interface with compatibility/interface; --add lists what is new, and
+                            --built-in takes the programs from a folder";
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 fn main() -> ExitCode {
-    let done = match std::env::args().nth(1).as_deref() {
-        Some("check") => check(),
-        Some("fix") => fix(),
-        Some("record") => record().map_err(|error| eprintln!("the demo was not recorded: {error}")).is_ok(),
-        _ => {
-            eprintln!("{USAGE}");
-            return ExitCode::from(2);
-        }
+    if let Some(code) = interface::run_in_place_of_rustdoc() {
+        return code;
+    }
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    let done = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["check"] => Some(check()),
+        ["fix"] => Some(fix()),
+        ["record"] => Some(record().map_err(|error| eprintln!("the demo was not recorded: {error}")).is_ok()),
+        ["interface", ref words @ ..] => interface::run(words),
+        _ => None,
+    };
+    let Some(done) = done else {
+        eprintln!("{USAGE}");
+        return ExitCode::from(2);
     };
     if done { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -30,9 +43,10 @@ fn check() -> bool {
     let formatted = cargo(&["fmt", "--all", "--check"], &[]);
     let linted = cargo(&["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"], &[]);
     let documented = cargo(&["doc", "--workspace", "--no-deps", "--quiet"], &[("RUSTDOCFLAGS", "-D warnings")]);
+    let offered = interface::libraries(Mode::Check);
     let violations = rules::check(&rules::repository());
     violations.iter().for_each(|violation| eprintln!("{violation}"));
-    formatted && linted && documented && violations.is_empty()
+    formatted && linted && documented && offered && violations.is_empty()
 }
 
 /// Formats first, so that the code is formatted even if a later step fails.
@@ -40,8 +54,9 @@ fn fix() -> bool {
     let formatted = cargo(&["fmt", "--all"], &[]);
     let shown = show_program().map_err(|error| eprintln!("{}: {error}", rules::README)).is_ok();
     let rewritten = cargo(&["test", "--package", "slimcluster-core", "--quiet"], &[("UPDATE_GOLDENFILES", "1")]);
+    let listed = interface::libraries(Mode::Add) & interface::programs(Mode::Add, None);
     println!("rewritten; read the difference before you commit it");
-    formatted && shown && rewritten
+    formatted && shown && rewritten && listed
 }
 
 fn show_program() -> io::Result<()> {
@@ -53,7 +68,7 @@ fn show_program() -> io::Result<()> {
 
 fn record() -> io::Result<()> {
     let demo = ["run", "--release", "-p", "counter", "--", "demo"];
-    let output = Command::new("cargo").args(demo).current_dir(ROOT).output()?;
+    let output = cargo_command(&demo).output()?;
     if !output.status.success() {
         return Err(io::Error::other(String::from_utf8_lossy(&output.stderr)));
     }
@@ -63,6 +78,22 @@ fn record() -> io::Result<()> {
 
 fn cargo(arguments: &[&str], environment: &[(&str, &str)]) -> bool {
     println!("cargo {}", arguments.join(" "));
-    let status = Command::new("cargo").args(arguments).envs(environment.iter().copied()).current_dir(ROOT).status();
+    let status = cargo_command(arguments).envs(environment.iter().copied()).status();
     status.map_err(|error| eprintln!("cargo cannot be started: {error}")).is_ok_and(|status| status.success())
+}
+
+fn cargo_command(arguments: &[&str]) -> Command {
+    let mut cargo = Command::new("cargo");
+    // `cargo run` sets these. The build script of `ring` watches them, so it would run again.
+    remove_variables(&mut cargo, &["CARGO_PKG_", "CARGO_MANIFEST_"]);
+    cargo.args(arguments).current_dir(ROOT);
+    cargo
+}
+
+fn remove_variables(command: &mut Command, prefixes: &[&str]) {
+    for (name, _) in std::env::vars_os() {
+        if prefixes.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            command.env_remove(name);
+        }
+    }
 }

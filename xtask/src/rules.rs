@@ -219,7 +219,7 @@ fn sources(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// The tests of a file are its last item.
-fn without_tests(text: &str) -> &str {
+pub fn without_tests(text: &str) -> &str {
     text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default()
 }
 

@@ -275,6 +275,21 @@ mod tests {
     use crate::Leader;
     use crate::status::StoredLog;
 
+    /// `cargo xtask interface` guards the other fields. Its nodes are healthy, so they never show these.
+    #[test]
+    fn the_rare_fields_keep_their_names() {
+        let mut view = ClusterView::of(&Cluster::unowned(Arc::new(crate::driver::shared())));
+        view.damage = Some("a snapshot".to_owned());
+        view.receiving = Some(ReceivingView { index: 1, bytes: 2, of: 3 });
+        let tags = BTreeMap::from([("zone".to_owned(), "a".to_owned())]);
+        let [id, name, address] = [const { String::new() }; 3];
+        view.members = vec![MemberView { id, name, address, http: None, state: "alive", tags }];
+        let json = serde_json::json!(view);
+        assert_eq!(json["damage"], "a snapshot");
+        assert_eq!(["index", "bytes", "of"].map(|field| &json["receiving"][field]), [1, 2, 3]);
+        assert_eq!(json["members"][0]["tags"]["zone"], "a");
+    }
+
     #[test]
     fn a_node_is_ready_once_caught_up_with_a_leader() {
         let leader =

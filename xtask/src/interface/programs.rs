@@ -1,0 +1,47 @@
+//! Builds our programs, and runs them without the variables of the caller.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
+
+use super::Result;
+use super::rustdoc::text;
+
+pub const TOOL: &str = "slimcluster";
+pub const SIMULATOR: &str = "slimcluster-sim";
+pub const EXAMPLES: [&str; 4] = ["cache", "counter", "jobs", "kv"];
+
+/// The executables, by their names.
+pub struct Programs(BTreeMap<String, PathBuf>);
+
+impl Programs {
+    /// Without a folder, this builds like `cargo test --workspace`. After that command, nothing is left to build.
+    pub fn find(folder: Option<&Path>) -> Result<Self> {
+        if let Some(folder) = folder {
+            let folder = std::path::absolute(folder)?;
+            let names = EXAMPLES.into_iter().chain([TOOL, SIMULATOR]);
+            return Ok(Programs(names.map(|name| (name.to_owned(), folder.join(name))).collect()));
+        }
+        let build = ["test", "--workspace", "--no-run", "--quiet", "--message-format=json-render-diagnostics"];
+        let output = crate::cargo_command(&build).stderr(Stdio::inherit()).output()?;
+        if !output.status.success() {
+            return Err("the programs cannot be built".into());
+        }
+        let messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>().flatten();
+        let built = messages.filter(|one| one["executable"].is_string() && one["profile"]["test"] == false);
+        Ok(Programs(built.map(|one| (text(&one["target"]["name"]).into(), text(&one["executable"]).into())).collect()))
+    }
+
+    /// Prepares a command. Its first word is the name of a program.
+    pub fn command(&self, line: &str) -> Result<Command> {
+        let mut words = line.split_whitespace();
+        let name = words.next().unwrap_or_default();
+        let path = self.0.get(name).filter(|path| path.exists());
+        let mut command = Command::new(path.ok_or_else(|| format!("the program {name} is gone: restore it"))?);
+        crate::remove_variables(&mut command, &["SLIMCLUSTER_", "RUST_LOG"]);
+        command.args(words).stdin(Stdio::null());
+        Ok(command)
+    }
+}

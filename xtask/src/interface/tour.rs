@@ -1,0 +1,205 @@
+//! Uses each program once, as a user does. The answers become the lines; this file holds only the questions.
+//!
+//! New routes, metrics and fields of these answers are found without a change here. Add a question for a new route that
+//! answers with JSON, a new command with `--json`, or a new exit code. A question is part of its lines, so keep it.
+
+use std::collections::BTreeSet;
+use std::mem::take;
+use std::net::TcpListener;
+
+use super::Result;
+use super::listing::Offer;
+use super::programs::{EXAMPLES, Programs, SIMULATOR, TOOL};
+use super::rustdoc::list;
+use super::session::{Node, Session, free_ports};
+
+const AGENT: &str = "slimcluster agent";
+const URL: &str = "SLIMCLUSTER_URL";
+
+pub fn offers(programs: &Programs) -> Result<Vec<(String, Offer)>> {
+    let mut session = Session::new(programs)?;
+    let paths = paths_in_the_code();
+    agent(&mut session, &paths)?;
+    data_directory(&mut session)?;
+    two_nodes(&mut session)?;
+    examples(&mut session, &paths)?;
+    failures(&mut session)?;
+    let offers = [("http", &mut session.http), ("metrics", &mut session.metrics), ("outputs", &mut session.outputs)];
+    Ok(offers.map(|(name, offer)| (name.to_owned(), take(offer))).into())
+}
+
+/// A router does not list its paths. So each program is asked for every path that the code gives to any router.
+fn paths_in_the_code() -> BTreeSet<String> {
+    let mut paths = BTreeSet::new();
+    for (file, code) in crate::rules::repository() {
+        if file.contains("/src/") && !file.contains("/tests/") {
+            let calls = code.split(".route(").skip(1);
+            let literals = calls.filter_map(|call| call.trim_start().strip_prefix("\"/")?.split('"').next());
+            paths.extend(literals.map(|path| format!("/{path}")));
+        }
+    }
+    paths
+}
+
+/// Starts a cluster of one node, which has no elections that could change an answer.
+fn alone(session: &Session<'_>, program: &'static str, name: &str) -> Result<Node> {
+    let mut node = session.start(program, name, "--nodes 1")?;
+    node.wait("GET /readyz", |answer| answer.status == 200)?;
+    Ok(node)
+}
+
+fn agent(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {
+    let mut node = alone(session, AGENT, "n1")?;
+    session.routes(&node, paths)?;
+    session.description(&node)?;
+    let wish = |owner: &str| format!(r#"{{"owner":"{owner}","ttl_ms":300000}}"#);
+    let token = session.request(&node, "POST /v1/locks/a/acquire", &wish("first"))?.json()["token"].take();
+    let lease = format!(r#"{{"owner":"first","token":{token}}}"#);
+    for (request, body) in [
+        ("POST /v1/locks/a/acquire", &*wish("second")),
+        ("POST /v1/locks/a/renew", &lease),
+        ("PUT /v1/kv/a", "value"),
+        ("PUT /v1/kv/a?if_revision=absent", "value"),
+        ("DELETE /v1/kv/b", ""),
+        ("POST /admin/voters?target=1", ""),
+        ("POST /admin/remove?name=nobody", ""),
+        ("POST /admin/snapshot?name=n1", ""),
+    ] {
+        session.request(&node, request, body)?;
+    }
+    node.wait("GET /cluster", |answer| answer.json()["snapshot"].is_object())?;
+    for path in ["/v1/kv/a", "/v1/kv/b", "/v1/kv", "/v1/watch", "/v1/locks", "/v1/members", "/v1/leader"] {
+        session.request(&node, &format!("GET {path}"), "")?;
+    }
+    for path in ["/cluster", "/cluster/live", "/cluster/ui", "/livez", "/readyz", "/commands/x", "/admin/backup"] {
+        session.request(&node, &format!("GET {path}"), "")?;
+    }
+    // A metric shows its label only while it has a value.
+    node.send_garbage()?;
+    node.wait("GET /metrics", |answer| answer.body.contains("refused_messages_total{"))?;
+    session.metrics(&node)?;
+
+    let url = [(URL, &*node.http)];
+    for question in ["status", "members", "voters", "voters 1", "locks", "snapshot"] {
+        session.command("a working node", &format!("{TOOL} {question} --json"), &url)?;
+    }
+    for question in ["put c value", "get c", "list", "delete c", "get missing", "put a value --if-revision absent"] {
+        session.command("a working node", &format!("{TOOL} kv {question} --json"), &url)?;
+    }
+    session.first_line("slimcluster top --json", &url)?;
+    session.first_line("slimcluster kv watch --json", &url)?;
+    let [port, http] = free_ports()?;
+    let (port, http) = (port.to_string(), format!("127.0.0.1:{http}"));
+    session
+        .first_line("slimcluster doctor --json", &[url[0], ("SLIMCLUSTER_PORT", &port), ("SLIMCLUSTER_HTTP", &http)])?;
+    session.command("a working node", "slimcluster backup saved", &url)?;
+    session.request(&node, "POST /v1/locks/a/release", &lease)?;
+    session.request(&node, "POST /admin/drain?name=n1", "")?;
+    session.command("the only voter", "slimcluster drain", &url)
+}
+
+/// Uses the directory and the backup that `agent` has left.
+fn data_directory(session: &mut Session<'_>) -> Result<()> {
+    for line in ["restore saved restored", "log inspect n1 --json", "log verify n1 --json"] {
+        session.command("sound data", &format!("{TOOL} {line}"), &[])?;
+    }
+    session.command("a quorum has survived", "slimcluster recover n1 --dry-run", &[])?;
+    for entry in std::fs::read_dir(session.folder.join("n1"))? {
+        let path = entry?.path();
+        if path.is_file() && path.to_string_lossy().contains("snapshot") {
+            let mut bytes = std::fs::read(&path)?;
+            bytes.last_mut().into_iter().for_each(|last| *last ^= 1);
+            std::fs::write(path, bytes)?;
+        }
+    }
+    for verb in ["inspect", "verify"] {
+        session.command("a damaged snapshot", &format!("{TOOL} log {verb} n1 --json"), &[])?;
+        session.command("no directory", &format!("{TOOL} log {verb} missing"), &[])?;
+    }
+    Ok(())
+}
+
+/// Asks for the changes that need another member.
+fn two_nodes(session: &mut Session<'_>) -> Result<()> {
+    let mut node = alone(session, AGENT, "n2")?;
+    session.request(&node, "POST /admin/transfer?to=n2", "")?;
+    session.command("a working node", "slimcluster transfer n2 --json", &[(URL, &node.http)])?;
+    for name in ["n3", "n4"] {
+        let mut other = session.start(AGENT, name, &format!("--nodes 1 --no-vote --seeds 127.0.0.1:{}", node.port))?;
+        node.wait("GET /cluster", |answer| list(&answer.json()["learners"]).any(|learner| learner == name))?;
+        other.wait("GET /cluster", |answer| answer.json()["leader"] == "n2")?;
+        session.request(&other, "POST /admin/drain", "")?;
+        session.request(&other, "GET /readyz", "")?;
+        session.command("a learner", "slimcluster drain --json", &[(URL, &other.http)])?;
+    }
+    // The end of each round has killed its learner.
+    let is_gone = |member: &serde_json::Value| member["name"] == "n2" || member["state"] == "dead";
+    node.wait("GET /cluster", |answer| list(&answer.json()["members"]).all(is_gone))?;
+    session.request(&node, "POST /admin/remove?name=n3", "")?;
+    session.command("a dead member", "slimcluster remove n4 --json", &[(URL, &node.http)])
+}
+
+fn examples(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {
+    for program in EXAMPLES {
+        let node = alone(session, program, program)?;
+        session.routes(&node, paths)?;
+        let requests: &[&str] = match program {
+            "cache" => &["PUT /prices/tea/3", "GET /prices/tea"],
+            "counter" => &["POST /counter/increment", "POST /counter/decrement", "POST /counter/reset", "GET /counter"],
+            "jobs" => &["POST /mails/ada", "POST /invoices"],
+            _ => &[
+                "PUT /kv/a",
+                "GET /kv/a?consistency=linearizable",
+                "GET /kv/a?consistency=local",
+                "POST /kv/a/cas?expect=",
+                "POST /kv/b/cas?absent=true",
+                "POST /kv/c/cas?expect=x",
+                "DELETE /kv/a",
+            ],
+        };
+        requests.iter().try_for_each(|request| session.request(&node, request, "").map(drop))?;
+        if program == "jobs" {
+            tasks(session, node)?;
+        }
+    }
+    Ok(())
+}
+
+fn tasks(session: &mut Session<'_>, mut node: Node) -> Result<()> {
+    let runs = |task: &serde_json::Value| task["state"] == "runs";
+    node.wait("GET /cluster", |answer| list(&answer.json()["tasks"]).all(runs))?;
+    node.ask("POST /admin/snapshot", "")?;
+    node.wait("GET /cluster", |answer| answer.json()["snapshot"].is_object())?;
+    session.request(&node, "GET /cluster", "")?;
+    session.metrics(&node)?;
+    session.command("a node with tasks", "slimcluster tasks --json", &[(URL, &node.http)])
+}
+
+fn failures(session: &mut Session<'_>) -> Result<()> {
+    for program in EXAMPLES.into_iter().chain([TOOL, SIMULATOR]) {
+        session.command("help", &format!("{program} --help"), &[])?;
+        session.command("no options", program, &[])?;
+        session.command("a wrong option", &format!("{program} --unknown"), &[])?;
+    }
+    for line in ["slimcluster key", "slimcluster token", "slimcluster-sim replay missing.toml"] {
+        session.command("no variables", line, &[])?;
+    }
+
+    // This server closes each connection after the request has begun.
+    let mute = TcpListener::bind("127.0.0.1:0")?;
+    let address = mute.local_addr()?.to_string();
+    std::thread::spawn(move || mute.incoming().flatten().for_each(|stream| drop(stream.peek(&mut [0]))));
+    session.command("no answer", "slimcluster status", &[(URL, &address)])?;
+    session.command("no answer", "slimcluster kv put a value", &[(URL, &address)])?;
+    let port = free_ports()?[0].to_string();
+    let taken = [(URL, &*address), ("SLIMCLUSTER_HTTP", &address), ("SLIMCLUSTER_PORT", &port)];
+    session.command("the HTTP address is in use", "slimcluster doctor", &taken)?;
+    for program in ["counter", AGENT] {
+        let line = format!("{program} --name n5 --cluster tour --nodes 1 --data n5");
+        session.command("the HTTP address is in use", &line, &taken)?;
+    }
+
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0")?;
+    let node = session.start(AGENT, "n6", &format!("--nodes 3 --seeds {}", silent.local_addr()?))?;
+    session.command("the node waits for others", "slimcluster status", &[(URL, &node.http)])
+}
