@@ -10,7 +10,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use slimcluster::{ClusterBuilder, StartError};
 use tracing_subscriber::EnvFilter;
 
@@ -194,7 +194,8 @@ fn failed(error: slimcluster::Error) -> ExitCode {
 }
 
 fn clap_command<C: Subcommand>(program: Program) -> clap::Command {
-    CommandLine::<C>::command().name(program.name).about(program.about)
+    let command = CommandLine::<C>::command().name(program.name).about(program.about);
+    command.mut_arg("seeds", |seeds| seeds.action(ArgAction::Append))
 }
 
 fn task<C: Subcommand>(program: Program, arguments: Vec<OsString>) -> Result<Task<C>, clap::Error> {
@@ -202,7 +203,11 @@ fn task<C: Subcommand>(program: Program, arguments: Vec<OsString>) -> Result<Tas
     let refused = |kind, reason| clap_command::<C>(program).error(kind, reason);
     match CommandLine::from_arg_matches(&matches)? {
         CommandLine { command: Some(command), .. } => Ok(Task::Command(command)),
-        CommandLine { options: Some(options), .. } => Ok(Task::Serve(Box::new(options))),
+        CommandLine { options: Some(options), .. } => {
+            // `--seeds` may be repeated, and the field has one list.
+            let seeds = matches.get_many::<String>("seeds").map(|all| all.cloned().collect::<Vec<_>>().join(","));
+            Ok(Task::Serve(Box::new(Options { seeds, ..options })))
+        }
         _ => Err(refused(ErrorKind::MissingRequiredArgument, "--name, --cluster, --nodes and --data are needed")),
     }
 }
@@ -253,6 +258,12 @@ mod tests {
         assert_eq!((options.bind.as_str(), options.port), ("127.0.0.1", 60_001));
         assert_eq!(options.http, "127.0.0.1:8081".parse().unwrap());
         assert_eq!(options.transport, "tcp");
+    }
+
+    #[test]
+    fn seeds_may_be_repeated() {
+        let options = options(&format!("{NODE} --seeds a:1,b:2 --seeds c:3")).unwrap();
+        assert_eq!(options.seeds.as_deref(), Some("a:1,b:2,c:3"));
     }
 
     #[test]
