@@ -24,52 +24,76 @@
 
 #![warn(missing_docs)]
 
-mod application;
-mod attacker;
-mod audit;
+// The hidden modules have no promises. They are public for the binary, and for programs for 82d91938.
+#[doc(hidden)]
+pub mod application;
+#[doc(hidden)]
+pub mod attacker;
+#[doc(hidden)]
+pub mod audit;
 mod builds;
-mod checkers;
-mod clock;
+#[doc(hidden)]
+pub mod checkers;
+#[doc(hidden)]
+pub mod clock;
 mod coordination;
 mod copies;
-mod damage;
-mod disk;
-mod event_loop;
-mod faults;
+#[doc(hidden)]
+pub mod damage;
+#[doc(hidden)]
+pub mod disk;
+#[doc(hidden)]
+pub mod event_loop;
+#[doc(hidden)]
+pub mod faults;
 mod gate;
-mod gossip;
-mod kit;
-mod lifecycle;
+#[doc(hidden)]
+pub mod gossip;
+pub mod kit;
+#[doc(hidden)]
+pub mod lifecycle;
 #[doc(hidden)]
 pub mod linearizability;
-mod load;
-mod majority;
+#[doc(hidden)]
+pub mod load;
+#[doc(hidden)]
+pub mod majority;
 #[doc(hidden)]
 pub mod membership;
 #[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub mod mutants;
-mod network;
+#[doc(hidden)]
+pub mod network;
 mod panics;
-mod phases;
-mod plan;
-mod process;
-mod registers;
+#[doc(hidden)]
+pub mod phases;
+#[doc(hidden)]
+pub mod plan;
+#[doc(hidden)]
+pub mod process;
+#[doc(hidden)]
+pub mod registers;
 #[doc(hidden)]
 pub mod report;
-mod run;
+#[doc(hidden)]
+pub mod run;
 #[doc(hidden)]
 pub mod shrink;
-mod strangers;
+#[doc(hidden)]
+pub mod strangers;
 #[doc(hidden)]
 pub mod strike;
 #[doc(hidden)]
 pub mod swarm;
-mod threads;
-mod trace;
+#[doc(hidden)]
+pub mod threads;
+#[doc(hidden)]
+pub mod trace;
 #[doc(hidden)]
 pub mod workload;
-mod world;
+#[doc(hidden)]
+pub mod world;
 
 pub use kit::{ApplyContext, Fault, Faults, Random, Runs, Sim, StateMachine, TestFailure};
 #[doc(hidden)]
@@ -77,6 +101,12 @@ pub use plan::{Plan, PlanError};
 #[doc(hidden)]
 pub use report::{Failure, FaultCounts, Report, Stats, Totals};
 #[doc(hidden)]
-pub use run::{RunOptions, registers, run_each, run_plan, run_seed, run_seeds, run_workload};
+pub use run::{RunOptions, median, registers, run_each, run_plan, run_seed, run_seeds, run_workload};
 #[doc(hidden)]
 pub use trace::Detail;
+
+#[doc(hidden)]
+pub mod totals {
+    #[deprecated(note = "use `slimcluster_sim::Totals`")]
+    pub type Totals = crate::Totals;
+}

@@ -31,12 +31,14 @@ use crate::phases::{Phase, replay_time};
 use crate::plan::{Concern, Plan, stream};
 use crate::process::Process;
 use crate::report::Stats;
-use crate::run::{RunOptions, Simulation};
+use crate::run::Simulation;
 use crate::strangers::Strangers;
 use crate::strike::Strike;
 use crate::swarm::Swarm;
 use crate::trace::{Trace, digest};
 use crate::workload::{Client, Workload};
+
+pub use crate::run::RunOptions;
 
 /// Virtual time is in microseconds.
 pub const SECOND: u64 = 1_000_000;

@@ -42,7 +42,7 @@ pub enum Weapon {
     Replay,
     /// Links that are silent, send invalid frames, or begin with a copied or invented greeting.
     Link,
-    /// Many pings and sync requests that seem to come from [`NOBODY`].
+    /// Many pings and sync requests that seem to come from `NOBODY`.
     Flood,
     /// Messages in the name of members. They would destroy a cluster without a key.
     Lie,
