@@ -364,6 +364,18 @@ impl LogSummary {
         let newest = self.configurations.iter().rev().find(|(at, _)| *at <= index);
         newest.map_or(&self.baseline.configuration, |(_, configuration)| configuration)
     }
+
+    /// The hash of everything up to and including the base.
+    #[deprecated(note = "use `baseline().chain`")]
+    pub fn base_chain(&self) -> u64 {
+        self.baseline.chain
+    }
+
+    /// The configurations after the base, with their indices, in order.
+    #[deprecated(note = "use `configuration_at` and `configured_at`")]
+    pub fn configurations(&self) -> &[(Index, Configuration)] {
+        &self.configurations
+    }
 }
 
 /// What a storage holds, for people.
@@ -476,11 +488,14 @@ pub trait StorageWriter: Send {
 
     /// Frees some space of the entries up to `baseline`. The storage has kept a snapshot at `baseline` or later.
     /// Returns whether there is more to free. Then the caller calls again after the next batch. The next open may still
-    /// return these entries.
+    /// return these entries. The default frees nothing.
     ///
     /// # Errors
     /// As [`StorageWriter::remember_peers`].
-    fn free_log(&mut self, baseline: &Baseline) -> Result<bool, StorageError>;
+    fn free_log(&mut self, baseline: &Baseline) -> Result<bool, StorageError> {
+        let _ = baseline;
+        Ok(false)
+    }
 
     /// Saves the addresses of the peers, so that a restarted node finds its cluster without seeds.
     ///

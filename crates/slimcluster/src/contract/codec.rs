@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use slimcluster_core::machine::{CODEC_USER_MIN, Codec};
-use slimcluster_core::random::Random;
 
 /// A command that a test can compare and print.
 pub trait Command: PartialEq + Debug + Sync {}
@@ -114,7 +113,7 @@ fn for_garbage<C: Command>(codec: &impl Codec<C>, samples: &[C], check: impl Fn(
         let _shown = ShownOnPanic(bytes);
         check(bytes);
     };
-    let mut random = Random::new(1);
+    let mut random = super::report::random();
     let encoded: Vec<Bytes> = samples.iter().map(|sample| encode(codec, sample)).collect();
     for bytes in &encoded {
         let step = (bytes.len() / PLACES_MAX).max(1);

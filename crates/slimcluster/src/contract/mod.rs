@@ -8,8 +8,8 @@
 //! }
 //! ```
 //!
-//! Each test calls the function with the same name in [`storage`], [`transport`] or [`codec`]. Its documentation says
-//! why the promise matters, and cites the rule in `docs/rules.md` if there is one.
+//! Each test calls the function with the same name in [`mod@storage`], [`mod@transport`] or [`mod@codec`]. Its
+//! documentation says why the promise matters, and cites the rule in `docs/rules.md` if there is one.
 //!
 //! Enable the feature `contract` in `[dev-dependencies]`. It adds no dependency.
 //!
@@ -25,4 +25,12 @@ pub mod transport;
 
 pub mod codec;
 
+mod report;
+mod suites;
+
 pub use crate::{codec_tests, storage_tests, transport_tests};
+#[allow(deprecated, reason = "programs for 82d91938 use them")]
+pub use report::{Breach, Finding, Report};
+pub use storage::Fault;
+#[allow(deprecated, reason = "programs for 82d91938 use them")]
+pub use suites::{CodecContract, Inject, StorageContract, TransportContract, codec, storage, transport};

@@ -17,7 +17,7 @@ pub struct Network(Box<BindNode>);
 
 type BindNode = dyn Fn(u16) -> BoxFuture<'static, Result<Endpoint, StartError>>;
 
-/// Runs one test of [`transport`](super::transport) on a single-threaded event loop like that of a node.
+/// Runs one test of [`transport`](mod@super::transport) on a single-threaded event loop like that of a node.
 ///
 /// # Panics
 /// If the test fails, or if it still waits after two minutes.
@@ -35,7 +35,7 @@ impl Network {
             Box::pin(async move {
                 transport.validate()?;
                 // Allow every address, because the author of the test has chosen it.
-                transport.bind(BindOptions { allow_other_hosts: true }).await
+                transport.bind(BindOptions::new(true, true)).await
             })
         }))
     }

@@ -277,7 +277,7 @@ pub fn a_run_that_leaves_a_hole_stops_the_storage(mut trial: Trial) {
 
 /// Random changes find cases that the other tests miss.
 pub fn random_changes_agree_with_a_plain_list(mut trial: Trial) {
-    let mut random = Random::new(1);
+    let mut random = super::report::random();
     for _ in 0..500 {
         match random.below(12) {
             0..=6 => {

@@ -144,8 +144,8 @@ async fn open(options: StartOptions) -> Result<EventLoop, StartError> {
         _ => (nothing_recovered(&options.cluster_id)?, None),
     };
     // A list with `none` and a key accepts plaintext explicitly, like `allow_insecure()`.
-    let allow_other_hosts = options.ring.keys().next().is_some() || options.allow_insecure;
-    let endpoint = options.transport.bind(BindOptions { allow_other_hosts }).await?;
+    let has_key = options.ring.keys().next().is_some();
+    let endpoint = options.transport.bind(BindOptions::new(has_key, options.allow_insecure)).await?;
     let address = advertised(&options, &endpoint).await?;
     say_what_runs(&options, &endpoint, address);
 
