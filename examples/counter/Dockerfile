@@ -5,7 +5,7 @@ WORKDIR /source
 COPY . .
 RUN rustup target add $(uname -m)-unknown-linux-musl
 # QUIC needs ring, which has some C. Plain gcc can compile it for musl, if it adds no calls that only glibc has.
-RUN TARGET_CC=gcc TARGET_CFLAGS=-U_FORTIFY_SOURCE CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked -p counter --target $(uname -m)-unknown-linux-musl
+RUN TARGET_CC=gcc TARGET_CFLAGS=-U_FORTIFY_SOURCE cargo build --release --locked -p counter --target $(uname -m)-unknown-linux-musl
 FROM scratch
 COPY --from=build /source/target/*-linux-musl/release/counter /counter
 ENV SLIMCLUSTER_BIND=0.0.0.0 SLIMCLUSTER_HTTP=0.0.0.0:8081 SLIMCLUSTER_DATA=/data

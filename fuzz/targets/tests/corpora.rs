@@ -45,7 +45,7 @@ fn regressions_stay_fixed() {
 
 /// Each input of this target is a simulated cluster.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes 30 seconds: .ci/run has it, in a release build")]
+#[cfg_attr(debug_assertions, ignore = "takes 30 seconds: .ci/deep has it, in a release build")]
 fn every_kept_plan_holds() {
     judge("corpus", |target| target.name == "simulator_plan");
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 use slimcluster_sim::swarm::Profile;
 use slimcluster_sim::{Plan, RunOptions, run_plan, run_seed, run_seeds};
 
-/// `.ci/run` also runs 1,000 seeds outside this test, and checks that they do enough work. A failure names its seed and
+/// `.ci/run` and `.ci/deep` run more seeds outside this test, and check that they do enough work. A failure names its seed and
 /// how to replay it.
 #[test]
 fn ordinary_seeds_hold_every_property() {

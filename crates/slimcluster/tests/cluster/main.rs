@@ -1,5 +1,7 @@
 //! Tests of running nodes through the public API. They are one program, because linking each program takes time.
 
+#[cfg(feature = "http")]
+mod archives;
 mod changing_nodes;
 #[path = "../common/mod.rs"]
 mod common;

@@ -396,11 +396,22 @@ async fn a_start_that_is_given_up_leaves_no_node_behind() {
             self.0.send(()).expect("the test waits");
         }
     }
-    let network = MemoryNetwork::new();
+    /// Without this wait, the node could start before the first poll has ended.
+    struct Waiting(MemoryTransport, Arc<tokio::sync::Notify>);
+    impl Transport for Waiting {
+        fn bind(&self, options: BindOptions) -> BoxFuture<'_, Result<Endpoint, StartError>> {
+            Box::pin(async move {
+                self.1.notified().await;
+                self.0.bind(options).await
+            })
+        }
+    }
+    let (network, polled) = (MemoryNetwork::new(), Arc::default());
     let (woken, has_started) = mpsc::channel();
     let waker = Waker::from(Arc::new(Woken(woken)));
-    let mut start = Box::pin(builder(&network, 1).start());
+    let mut start = Box::pin(builder(&network, 1).transport(Waiting(network.port(1), Arc::clone(&polled))).start());
     assert!(start.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    polled.notify_one();
     // Wait until the node has started, and do not poll the future again.
     has_started.recv_timeout(Duration::from_secs(20)).expect("the node starts");
     drop(start);

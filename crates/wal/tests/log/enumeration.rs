@@ -30,7 +30,7 @@ const FOLLOWED: &[(Tears, usize)] = &[(Tears::None, 1 << 8)];
 type Trace = Vec<Vec<Op>>;
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes a minute: .ci/run has it, in a release build")]
+#[cfg_attr(debug_assertions, ignore = "takes a minute: .ci/deep has it, in a release build")]
 pub fn every_crash_state_holds_what_was_acknowledged() {
     let mut explored = Explored::default();
     for trace in traces() {

@@ -245,7 +245,7 @@ impl Directory {
 
 /// If a record follows the last batch and the last vote, every flip is noticed or harmless.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes a minute: .ci/run has it, in a release build")]
+#[cfg_attr(debug_assertions, ignore = "takes a minute: .ci/deep has it, in a release build")]
 pub fn every_flipped_bit_is_noticed_or_harmless() {
     for ops in [&[Vote, Append, Batch, Peers, Fill, Fill, Prepare, Idle][..], &[Adopt, Append, Elect, Vote, Idle]] {
         let flipped = Directory::of(ops).open_flipped();
@@ -255,7 +255,7 @@ pub fn every_flipped_bit_is_noticed_or_harmless() {
 
 /// If no record follows the very last batch or vote, damage to it looks like a torn write.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes a minute: .ci/run has it, in a release build")]
+#[cfg_attr(debug_assertions, ignore = "takes a minute: .ci/deep has it, in a release build")]
 pub fn only_the_rot_of_the_very_last_write_goes_unnoticed() {
     // The last write is a batch, a vote, or a batch that starts a new segment.
     for ops in [&[Vote, Append, Batch][..], &[Vote, Append, Vote], &[Fill, Fill]] {

@@ -509,11 +509,11 @@ fn wander(mut world: World, rng_seed: u64, steps: usize, never_two: bool) -> Wor
     world
 }
 
-/// The number of states that a search with three nodes visits. `.ci/run` has a release build, which visits more.
+/// The number of states that a search with three nodes visits. `.ci/deep` has a release build, which visits more.
 const STATES: usize = if cfg!(debug_assertions) { 15_000 } else { 60_000 };
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes ten seconds: .ci/run has it, in a release build")]
+#[cfg_attr(debug_assertions, ignore = "takes ten seconds: .ci/deep has it, in a release build")]
 fn two_nodes() {
     let budget = Budget { crashes: 1, wipes: 0, cuts: 1, renewals: 2 };
     let found = explore(World::new(2, 2, budget), 60_000, 97, true);
@@ -539,7 +539,7 @@ fn three_nodes_from_promises_that_nobody_heard() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes ten seconds: .ci/run has it, in a release build")]
+#[cfg_attr(debug_assertions, ignore = "takes ten seconds: .ci/deep has it, in a release build")]
 fn long_random_paths_of_three_nodes() {
     let (mut formed, mut formed_twice, mut gave_up) = (0, 0, 0);
     for rng_seed in 0..1_000 {

@@ -1,0 +1,173 @@
+//! Opens the data that earlier builds wrote. `tests/archives` has it, for each format and each serialization.
+//!
+//! An archive holds the directories of three nodes that were killed, and the state as the old build saw it. Archives
+//! never change. `compatibility/write-archive` adds one, with the program in `writer.rs`.
+
+mod services;
+mod shop;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+
+use serde_json::Value;
+use slimcluster::{Cluster, MemoryNetwork, NodeId, Raft, Replicated, Serialization, WallTime};
+use slimcluster_core::format::FORMAT_MAX;
+use slimcluster_core::types::StoreId;
+use slimcluster_wal::backup::Backup;
+use slimcluster_wal::{FreshIds, StdDisk, make_only_voter};
+use tempfile::TempDir;
+use tokio::task::JoinSet;
+
+use crate::common::{status, within};
+use shop::Shop;
+
+type Node = (Cluster, Replicated<Shop>);
+
+/// An unpacked archive.
+struct Archive {
+    name: String,
+    directory: TempDir,
+}
+
+impl Archive {
+    fn all() -> Vec<Archive> {
+        let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/archives")).unwrap();
+        files.map(|file| Archive::unpack(&file.unwrap().path())).collect()
+    }
+
+    fn unpack(file: &Path) -> Archive {
+        let directory = TempDir::new().unwrap();
+        assert!(Command::new("tar").arg("-xzf").arg(file).arg("-C").arg(directory.path()).status().unwrap().success());
+        let name = file.file_name().unwrap().to_str().unwrap().trim_end_matches(".tar.gz").to_owned();
+        Archive { name, directory }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn expected(&self, name: &str) -> Option<Value> {
+        Some(serde_json::from_slice(&fs::read(self.path(name)).ok()?).unwrap())
+    }
+
+    /// The format version of the directory of a node.
+    fn version(&self, node: &str) -> u32 {
+        u32::from_le_bytes(fs::read(self.path(node).join("identity")).unwrap()[8..12].try_into().unwrap())
+    }
+
+    fn serialization(&self) -> Serialization {
+        if self.name.ends_with("json") { Serialization::Json } else { Serialization::Protobuf }
+    }
+
+    async fn start(&self, network: &MemoryNetwork, numbers: &[u16]) -> Vec<Node> {
+        let node = |number: &u16| shop::node(network, self.directory.path(), *number, self.serialization());
+        shop::start(numbers.iter().map(node)).await
+    }
+
+    async fn assert_whole(&self, (cluster, shop): &Node) {
+        let place = format!("{}, {}", self.name, cluster.node_name());
+        assert_eq!(Some(shop::state(shop).await), self.expected("shop.json"), "{place}");
+        assert_eq!(cluster.status().damage, None, "{place}");
+        let Some(expected) = self.expected("services.json") else { return };
+        assert_eq!(services::state(cluster).await, expected, "{place}");
+        for round in services::ROUNDS {
+            let has_permit = cluster.rate_limit(round, 1, services::MONTH).try_acquire().await;
+            assert_eq!(has_permit, Ok(false), "{place}: the permit of {round} is spent");
+        }
+    }
+}
+
+async fn kill(nodes: Vec<Node>) {
+    for (cluster, _) in nodes {
+        cluster.abort().await;
+    }
+}
+
+/// Runs `test` for all archives at the same time, because it mostly waits.
+async fn for_each<F: Future<Output = ()> + Send + 'static>(archives: Vec<Archive>, test: fn(Archive) -> F) {
+    assert!(archives.len() >= 2);
+    archives.into_iter().map(test).collect::<JoinSet<()>>().join_all().await;
+}
+
+#[test]
+fn each_format_has_an_archive_for_each_serialization() {
+    let found: Vec<_> = Archive::all().iter().map(|archive| (archive.version("n1"), archive.serialization())).collect();
+    for version in 1..=FORMAT_MAX {
+        for serialization in [Serialization::Protobuf, Serialization::Json] {
+            assert!(
+                found.contains(&(version, serialization)),
+                "add an archive of version {version}, {serialization:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_archive_opens_whole_and_goes_on() {
+    for_each(Archive::all(), |archive| async move {
+        // Two nodes are a majority. The third comes after they have converted the log, or continued it.
+        let (network, version) = (MemoryNetwork::new(), archive.version("n1"));
+        let mut nodes = archive.start(&network, &[1, 2]).await;
+        archive.assert_whole(&nodes[0]).await;
+        nodes.extend(archive.start(&network, &[3]).await);
+        for node in &nodes {
+            archive.assert_whole(node).await;
+        }
+        shop::trade(&nodes).await;
+        let state = shop::state(&nodes[0].1).await;
+        kill(nodes).await;
+        let is_converted = archive.name.starts_with("82d91938");
+        assert_eq!(archive.version("n1"), if is_converted { 2 } else { version }, "{}", archive.name);
+
+        let nodes = archive.start(&MemoryNetwork::new(), &[1, 2, 3]).await;
+        for (_, shop) in &nodes {
+            assert_eq!(shop::state(shop).await, state, "{}", archive.name);
+        }
+        kill(nodes).await;
+    })
+    .await;
+}
+
+/// Nobody reads a Postcard command after this, so the application may change its types.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_converted_node_saves_its_state_at_once() {
+    let archives = Archive::all().into_iter().filter(|archive| archive.name.starts_with("82d91938"));
+    for_each(archives.collect(), |archive| async move {
+        let nodes = archive.start(&MemoryNetwork::new(), &[1, 2, 3]).await;
+        let last = archive.expected("shop.json").unwrap()["seen"].as_array().unwrap().last().unwrap()[0].as_u64();
+        for (cluster, _) in &nodes {
+            status(cluster, "a log without old commands", |status| Some(status.log.first.0) > last).await;
+        }
+        kill(nodes).await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_backup_is_restored_whole_with_its_locks_and_schedules() {
+    let archives = Archive::all().into_iter().filter(|archive| archive.path("backup").exists());
+    for_each(archives.collect(), |archive| async move {
+        fs::remove_dir_all(archive.path("n1")).unwrap();
+        let disk = Arc::new(StdDisk::open(&archive.path("n1")).unwrap());
+        let fresh = FreshIds { node: NodeId(1), store: StoreId(2) };
+        let mut wal = Backup::open(&archive.path("backup")).unwrap().restore(disk, fresh).unwrap();
+        make_only_voter(&mut wal, NodeId(3), "n1", WallTime(0)).unwrap();
+        drop(wal);
+        let builder = shop::node(&MemoryNetwork::new(), archive.directory.path(), 1, archive.serialization());
+        let nodes = shop::start([builder.consensus(Raft::nodes(1))]).await;
+        archive.assert_whole(&nodes[0]).await;
+
+        let cluster = &nodes[0].0;
+        let (begun, mut runs) = tokio::sync::mpsc::unbounded_channel();
+        let run = move |_| std::future::ready(begun.send(()).map_err(Into::into));
+        let _task = cluster.schedule("third", "0 0 29 2 *", run).unwrap();
+        within("the run that was interrupted", runs.recv()).await;
+        assert!(cluster.lock("first").try_acquire().await.unwrap().is_none(), "{}", archive.name);
+        let token = within("a lock of a dead process", cluster.lock("first of a process").acquire()).await.unwrap();
+        assert!(token.fencing_token() > archive.expected("services.json").unwrap()["holders"][2][2].as_u64().unwrap());
+        kill(nodes).await;
+    })
+    .await;
+}

@@ -1,0 +1,39 @@
+//! The program that writes the contents of an archive. `compatibility/write-archive` builds it as an example of a
+//! release. It continues the data that it finds, and ends like a process that is killed.
+#![allow(unexpected_cfgs, reason = "the script sets `machines_only` for 82d91938")]
+
+#[cfg(not(machines_only))]
+mod services;
+mod shop;
+
+use std::path::PathBuf;
+
+use slimcluster::{MemoryNetwork, Serialization};
+
+#[tokio::main]
+async fn main() {
+    let directory = PathBuf::from(std::env::args().nth(1).expect("a directory"));
+    let is_json = std::env::args().nth(2).expect("json or protobuf") == "json";
+    let serialization = if is_json { Serialization::Json } else { Serialization::Protobuf };
+    let network = MemoryNetwork::new();
+    let nodes = shop::start((1..=3).map(|number| shop::node(&network, &directory, number, serialization))).await;
+    let save = |name: &str, bytes: &[u8]| std::fs::write(directory.join(name), bytes).unwrap();
+
+    #[cfg(not(machines_only))]
+    {
+        let clusters: Vec<_> = nodes.iter().map(|(cluster, _)| cluster.clone()).collect();
+        for (number, round) in services::ROUNDS.into_iter().enumerate() {
+            for cluster in clusters.iter().filter(|_| number > 0) {
+                services::call(cluster, "POST", "/admin/snapshot", String::new()).await;
+            }
+            shop::trade(&nodes).await;
+            services::fill(&clusters[0], &clusters[1..], round).await;
+        }
+        save("services.json", services::state(&clusters[0]).await.to_string().as_bytes());
+    }
+    shop::trade(&nodes).await;
+    save("shop.json", shop::state(&nodes[0].1).await.to_string().as_bytes());
+    #[cfg(not(machines_only))]
+    save("backup", &services::call(&nodes[0].0, "GET", "/admin/backup", String::new()).await);
+    std::process::exit(0);
+}
