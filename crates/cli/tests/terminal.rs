@@ -32,11 +32,12 @@ impl Terminal {
         let outside = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
         grantpt(&outside).unwrap();
         unlockpt(&outside).unwrap();
-        tcsetwinsize(&outside, Winsize { ws_row: LINES.get(), ws_col: COLUMNS.get(), ws_xpixel: 0, ws_ypixel: 0 })
-            .unwrap();
         let name = ptsname(&outside, Vec::new()).unwrap().into_string().unwrap();
-        let inside =
-            || Stdio::from(OwnedFd::from(std::fs::File::options().read(true).write(true).open(&name).unwrap()));
+        let inside = OwnedFd::from(std::fs::File::options().read(true).write(true).open(&name).unwrap());
+        // A terminal of macOS has a size only while its inner end is open.
+        tcsetwinsize(&inside, Winsize { ws_row: LINES.get(), ws_col: COLUMNS.get(), ws_xpixel: 0, ws_ypixel: 0 })
+            .unwrap();
+        let inside = || Stdio::from(inside.try_clone().unwrap());
         let mut command = Command::new(SLIMCLUSTER);
         let process = command.args(arguments).stdin(inside()).stdout(inside()).stderr(inside()).spawn().unwrap();
         let keys = std::fs::File::from(outside);
@@ -44,8 +45,8 @@ impl Terminal {
         let mut shown = keys.try_clone().unwrap();
         std::thread::spawn(move || {
             let mut piece = [0; 4096];
-            // Reading fails when the process has ended.
-            while let Ok(length) = shown.read(&mut piece)
+            // When the process has ended, reading fails on Linux and returns 0 on macOS.
+            while let Ok(length @ 1..) = shown.read(&mut piece)
                 && tell.send(piece[..length].to_vec()).is_ok()
             {}
         });

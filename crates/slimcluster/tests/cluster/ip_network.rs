@@ -183,6 +183,8 @@ async fn bad_bytes_hurt_nobody() {
     let target: SocketAddr = nodes[0].0.self_node().address;
 
     let udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    // The send buffer limits the length of a datagram on macOS, to 9,216 bytes by default.
+    socket2::SockRef::from(&udp).set_send_buffer_size(1 << 17).unwrap();
     for length in [0, 1, 7, 64, 1232, 1500, 1501, 9000, 65_507] {
         udp.send_to(&vec![0xa5; length], target).await.unwrap();
     }
