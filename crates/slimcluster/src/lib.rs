@@ -36,7 +36,7 @@ compile_error!("SlimCluster runs on Linux and macOS");
 #[doc = include_str!("../docs/messages.md")]
 #[doc = include_str!("../docs/membership.md")]
 #[doc = include_str!("../docs/operations.md")]
-#[doc = include_str!("../docs/plug-ins.md")]
+#[cfg_attr(feature = "contract", doc = include_str!("../docs/plug-ins.md"))]
 mod guides {}
 
 mod builder;

@@ -4,10 +4,9 @@ mod commands;
 mod contract;
 mod damage;
 mod histories;
-#[path = "../../../../examples/counter/src/demo/http.rs"]
+// `http.rs` and `nodes.rs` are links to files of the counter's demo. A package gets copies of them.
 #[expect(dead_code, reason = "the demo of the counter needs more of it")]
 mod http;
-#[path = "../../../../examples/counter/src/demo/nodes.rs"]
 #[expect(dead_code, reason = "the demo of the counter needs more of it")]
 mod nodes;
 

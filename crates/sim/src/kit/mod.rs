@@ -25,7 +25,7 @@ mod tests;
 
 /// Compiles and runs the examples of the guide.
 #[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
+#[doc = include_str!("../../guide.md")]
 mod guide {}
 
 pub use plan::{Fault, Faults};

@@ -1,5 +1,8 @@
 //! Runs the tests of `slimcluster::contract` on our own plug-ins, and shows that each fails for a plug-in with a flaw.
 
+// A package lacks the dependency of this crate on itself, which enables the feature in the repository.
+#![cfg(feature = "contract")]
+
 mod codec;
 mod earlier_programs;
 mod faulty_disk;

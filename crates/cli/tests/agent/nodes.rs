@@ -1,0 +1,1 @@
+../../../../examples/counter/src/demo/nodes.rs
