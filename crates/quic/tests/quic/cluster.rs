@@ -74,7 +74,7 @@ fn sealed_and_plain_datagrams_of_a_node_get_no_longer() {
         for is_sealed in [true, false] {
             let (port, _reserved) = reserve_port();
             let seed = UdpSocket::bind(("127.0.0.1", port)).await.unwrap();
-            let builder = Cluster::builder("test").transport(QuicTransport::new(IpTransport::port(0)));
+            let builder = Cluster::builder("test").node_name("n1").transport(QuicTransport::new(IpTransport::port(0)));
             let builder = builder.seeds([format!("127.0.0.1:{port}")]).handle_signals(false);
             let node = if is_sealed { builder.key(KEY) } else { builder }.start().await.unwrap();
             // The node may also dial its seed. Those packets have the highest bit set.
