@@ -2,6 +2,7 @@
 
 mod interface;
 mod recording;
+mod rolling;
 mod rules;
 
 use std::io;
@@ -29,6 +30,7 @@ fn main() -> ExitCode {
         ["fix"] => Some(fix()),
         ["record"] => Some(record().map_err(|error| eprintln!("the demo was not recorded: {error}")).is_ok()),
         ["interface", ref words @ ..] => interface::run(words),
+        ["rolling", ..] => Some(rolling::run(words[1..].to_vec())),
         _ => None,
     };
     let Some(done) = done else {
