@@ -357,11 +357,8 @@ fn check_advertise(advertise: &str) -> Result<(), StartError> {
 }
 
 fn host_name() -> Option<String> {
-    let read = |path| std::fs::read_to_string(path).ok();
-    let name = read("/proc/sys/kernel/hostname")
-        .or_else(|| read("/etc/hostname"))
-        .or_else(|| std::env::var("HOSTNAME").ok())?;
-    let name = name.trim();
+    let system = rustix::system::uname();
+    let name = system.nodename().to_str().ok()?.trim();
     (!name.is_empty()).then(|| name.to_owned())
 }
 
