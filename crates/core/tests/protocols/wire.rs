@@ -48,7 +48,7 @@ fn hello() -> Hello {
         generation: Generation(4),
         nonce: Nonce(77),
         last: LogId::new(Term(3), Index(9)),
-        format_max: Some(slimcluster_core::format::FORMAT_MAX),
+        format_max: None,
         meta: Meta { http: Some("127.0.0.1:8081".to_owned()), consensus: true, ..Meta::default() },
         bootstrap: Some(bootstrap::Hello {
             name: "n1".to_owned(),
@@ -71,6 +71,10 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
     let last = LogId::new(Term(2), Index(7));
     vec![
         ("hello", PeerMessage::Hello(Box::new(hello()))),
+        (
+            "hello with a format",
+            PeerMessage::Hello(Box::new(Hello { format_max: Some(2), bootstrap: None, ..hello() })),
+        ),
         ("welcome", PeerMessage::Welcome(Box::new(Hello { uuid: None, to: None, bootstrap: None, ..hello() }))),
         (
             "refused",

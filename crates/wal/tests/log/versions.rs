@@ -88,24 +88,30 @@ fn the_version_rises_before_the_entry_that_needs_it_whichever_call_is_the_last()
     wal.write(&[runs(&[plain])]).unwrap();
     drop(wal);
     let conversion = announcement(&author, Some(2));
-    for failing in 1.. {
+    let convert = |failure: Option<(usize, Failure)>| {
         let disk = disk.fork();
         let (mut wal, _) = open(&disk).unwrap();
         assert_eq!(version(&disk), 1, "an older build can still open the store");
-        disk.fail_at(disk.calls() + failing, Failure::DeviceHalf);
+        let before = disk.calls();
+        if let Some((call, failure)) = failure {
+            disk.fail_at(before + call, failure);
+        }
         let is_written = wal.write(&[runs(std::slice::from_ref(&conversion))]).is_ok();
-        drop(wal);
         for loses_power in [false, true] {
             let disk = disk.fork();
             if loses_power {
                 disk.lose_power();
             }
             let has_entry = open(&disk).unwrap().1.log.last() == conversion.last_id();
-            assert!(has_entry >= is_written && (version(&disk) == 2) >= has_entry, "call {failing}");
+            assert!(has_entry >= is_written && (version(&disk) == 2) >= has_entry, "{failure:?}");
         }
-        if is_written {
-            assert!(failing > 5, "the identity is replaced, and the log is synced");
-            break;
+        (is_written, disk.calls() - before)
+    };
+    let (is_written, calls) = convert(None);
+    assert!(is_written && calls > 5, "the identity is replaced, and the log is synced");
+    for call in 1..=calls {
+        for failure in [Failure::Device, Failure::DeviceHalf] {
+            convert(Some((call, failure)));
         }
     }
 }

@@ -20,7 +20,7 @@ use slimcluster_wal::{FreshIds, StdDisk, make_only_voter};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use crate::common::{status, within};
+use crate::common::within;
 use shop::Shop;
 
 type Node = (Cluster, Replicated<Shop>);
@@ -138,7 +138,13 @@ async fn a_converted_node_saves_its_state_at_once() {
         let nodes = archive.start(&MemoryNetwork::new(), &[1, 2, 3]).await;
         let last = archive.expected("shop.json").unwrap()["seen"].as_array().unwrap().last().unwrap()[0].as_u64();
         for (cluster, _) in &nodes {
-            status(cluster, "a log without old commands", |status| Some(status.log.first.0) > last).await;
+            // A watch of the status does not wake for the log.
+            let freed = async {
+                while Some(cluster.status().log.first.0) <= last {
+                    tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+                }
+            };
+            within("a log without old commands", freed).await;
         }
         kill(nodes).await;
     })
