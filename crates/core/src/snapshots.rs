@@ -17,7 +17,7 @@ pub const PIECE_BYTES: usize = 256 << 10;
 /// the log after the older of two snapshots, which is two or three times the size of one.
 pub const LOG_PER_SNAPSHOT: u64 = 4;
 /// Each piece begins with the hash of the piece before it. So pieces of two snapshots never pass for one.
-const LINK_BYTES: usize = 8;
+pub(crate) const LINK_BYTES: usize = 8;
 const DATA_BYTES: u64 = (PIECE_BYTES - LINK_BYTES) as u64;
 
 /// Writes and reads snapshots. Any thread may call the methods, and they block.

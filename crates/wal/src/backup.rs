@@ -6,6 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use slimcluster_core::ClusterUuid;
+use slimcluster_core::format::FORMAT_FIRST;
+use slimcluster_core::machine::version_of_snapshot;
 use slimcluster_core::raft::Configuration;
 use slimcluster_core::snapshots::{Received, Snapshot};
 use slimcluster_core::storage::{Baseline, Identity, Phase, StorageError};
@@ -55,7 +57,8 @@ pub fn encode(
         founders: head.founders.encode().to_vec(),
         baseline: head.baseline.encode(),
     };
-    let head = frame::encode(HEAD, &record.encode_to_vec())?.freeze();
+    let version = version_of_snapshot(&snapshot.read(0)?).unwrap_or(FORMAT_FIRST);
+    let head = frame::encode_in_version(version, HEAD, &record.encode_to_vec())?.freeze();
     let pieces = (0..snapshot.pieces()?).map(move |piece| Ok(frame::encode(PIECE, &snapshot.read(piece)?)?.freeze()));
     Ok(std::iter::once(Ok(head)).chain(pieces))
 }

@@ -297,7 +297,9 @@ impl<'a> Window<'a> {
         };
         if offset < self.start || wanted > self.start + self.bytes.len() as u64 {
             let reach = (length.max(self.reach) as u64).min(self.end - offset) as usize;
-            self.bytes.resize(reach, 0);
+            if self.bytes.len() != reach {
+                self.bytes = vec![0; reach];
+            }
             let count = self.file.read_full(&mut self.bytes, offset)?;
             self.bytes.truncate(count);
             self.start = offset;

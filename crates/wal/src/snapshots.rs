@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message as _;
 use slimcluster_core::Index;
+use slimcluster_core::machine::version_of_snapshot;
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::snapshots::{PIECE_BYTES, Snapshot, SnapshotStore};
 use slimcluster_core::storage::{self, Baseline, StorageError};
@@ -245,6 +246,12 @@ impl Snapshots {
             let _ = give_up(&directory, index);
         }
         result
+    }
+
+    /// The format version of the contents of a snapshot that is not kept yet. Returns `None` if it cannot be read.
+    pub(crate) fn version_of_unfinished(&self, index: Index) -> Option<u32> {
+        let file = self.directory.upgrade().ok()?.open(&unfinished_name(index)).ok()?;
+        version_of_snapshot(&StoredSnapshot { file, store: self.store, index }.piece(0).ok()??)
     }
 
     fn write_piece(&self, directory: &Directory, index: Index, piece: u64, bytes: &[u8]) -> Result<(), WalError> {

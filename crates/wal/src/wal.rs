@@ -268,6 +268,8 @@ impl Wal {
     /// lost. After that, this call fails like [`Wal::write`].
     pub fn keep_snapshot(&mut self, baseline: &Baseline) -> Result<(), WalError> {
         self.check_poison()?;
+        let raised = self.raise_format(self.snapshots().version_of_unfinished(baseline.last.index));
+        self.poison_on_error(raised)?;
         let parts = &mut self.parts;
         let is_ahead = parts.log.term_at(baseline.last.index) != Some(baseline.last.term);
         let completed = snapshots::complete(&parts.directory, baseline, is_ahead);
@@ -314,7 +316,7 @@ impl Wal {
     }
 
     fn write_batch(&mut self, batch: &[Write]) -> Result<(), WalError> {
-        self.raise_format(batch)?;
+        self.raise_format(batch.iter().flat_map(|write| &write.runs).filter_map(MachineEntry::format_raised_by).max())?;
         let mut hard_state = None;
         let mut bodies = Vec::new();
         for write in batch {
@@ -339,11 +341,10 @@ impl Wal {
         self.append(&bodies, hard_state)
     }
 
-    /// Raises the version of the store before it holds an entry that an older build would read wrongly.
-    fn raise_format(&mut self, batch: &[Write]) -> Result<(), WalError> {
-        let raised = batch.iter().flat_map(|write| &write.runs).filter_map(MachineEntry::format_raised_by).max();
-        // The store must not refuse its own build. Apply halts at an entry that asks for more.
-        if let Some(format) = raised.map(|format| format.min(FORMAT_MAX)).filter(|format| *format > self.parts.format) {
+    /// Raises the version of the store before it holds an entry or a snapshot that an older build would read wrongly.
+    fn raise_format(&mut self, needed: Option<u32>) -> Result<(), WalError> {
+        // The store must not refuse its own build. Apply halts at data that asks for more.
+        if let Some(format) = needed.filter(|format| (self.parts.format + 1..=FORMAT_MAX).contains(format)) {
             self.replace_identity(&self.parts.identity, format)?;
             self.parts.format = format;
         }

@@ -119,7 +119,9 @@ mod tests {
                 taken.push(got.count);
             }
             let late = (per.div_ceil(8)).min(1_000);
-            let most = taken.windows((per + late) as usize).map(|window| window.iter().sum::<u32>()).max();
+            let mut until = vec![0];
+            taken.iter().for_each(|count| until.push(until[until.len() - 1] + count));
+            let most = until.windows((per + late) as usize + 1).map(|sums| sums[sums.len() - 1] - sums[0]).max();
             assert!(most.unwrap() <= 2 * permits, "{permits} in {per} ms: {most:?}");
             assert!(taken.iter().sum::<u32>() >= 4 * permits, "{permits} in {per} ms");
         }

@@ -49,6 +49,6 @@ pub use host::{Budget, Host};
 pub use outcome::{Applied, CommandOutcome, Fate, Waiting};
 pub use replicated::{BUILT_IN, REGISTERS_WITHIN};
 pub use session::{REPLIES_BYTES_MAX, SESSIONS_MAX, WINDOW_NUMBERS};
-pub use snapshot::{EncodedState, NewSnapshot, Written};
+pub use snapshot::{EncodedState, NewSnapshot, Written, version_of_snapshot};
 pub use state_machine::{ApplyContext, StateMachine};
 pub use typed::{Command, Machine, MachineError, Typed};

@@ -20,7 +20,7 @@ use super::session::{Session, Sessions, WINDOW_NUMBERS};
 use super::typed::{Machine, MachineError};
 use crate::format::{self, FORMAT_FIRST, LogFormat};
 use crate::mutants::mutant;
-use crate::snapshots::{PieceReader, PieceWriter, SnapshotStore};
+use crate::snapshots::{LINK_BYTES, PieceReader, PieceWriter, SnapshotStore};
 use crate::sorted::VecMap;
 use crate::storage::Baseline;
 use crate::{Generation, Index, LogTime, MachineId, NodeId, SessionId};
@@ -260,6 +260,13 @@ fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(M
             .collect(),
     });
     sessions.try_for_each(|session| write_with_length(out, &session.encode_to_vec()))
+}
+
+/// The format version of the snapshot that begins with this piece. Returns `None` if the bytes name no version.
+pub fn version_of_snapshot(first_piece: &[u8]) -> Option<u32> {
+    // The head follows its length, and begins with field 1. It may be longer than the piece.
+    let mut head = first_piece.get(LINK_BYTES + 4..)?.strip_prefix(&[0x08])?;
+    prost::encoding::decode_varint(&mut head).ok()?.try_into().ok()
 }
 
 /// Reads everything but the states.

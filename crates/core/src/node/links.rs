@@ -68,6 +68,8 @@ pub(super) enum LinkEvent {
     Warning(Subject, String),
     /// A peer has proved that this process runs on an old copy of its data directory.
     Outdated(String),
+    /// This peer was refused, because its release cannot read the log.
+    TooOld(NodeId, String),
 }
 
 /// The sender of a message, with the data of its greeting. This is a copy, because another process with the same id may
@@ -385,6 +387,11 @@ impl Links {
         let pause = PAUSE_MIN.saturating_mul(1 << failures.min(10)).min(PAUSE_MAX);
         let next = now + self.rng.duration(pause / 2, pause);
         self.attempts.insert(target, Attempt { failures, next });
+    }
+
+    /// Makes the longest pause before this peer is dialled again.
+    pub(super) fn back_off(&mut self, now: Instant, peer: NodeId) {
+        self.pause(now, Target::Node(peer), FAILURES_IN_VAIN + 1);
     }
 
     pub(super) fn handle_connected(&mut self, link: LinkId, hello: Hello) {
@@ -714,7 +721,7 @@ impl Links {
                 Some(format!("node {} is already running elsewhere: was its data directory copied?", own.from))
             }
             Objection::TooOld(reason) => {
-                self.warn(Subject::Release, reason.clone());
+                self.events.push_back(LinkEvent::TooOld(hello.from, reason.clone()));
                 Some(reason)
             }
         }
@@ -805,5 +812,5 @@ fn judge(hello: &Hello, own: &Hello, format: u32) -> Result<(), Objection> {
     if hello.from == own.from {
         return Err(if hello.nonce == own.nonce { Objection::Myself } else { Objection::Clash });
     }
-    releases::too_old(hello, format).map(Objection::TooOld).map_or(Ok(()), Err)
+    releases::too_old(hello, own, format).map(Objection::TooOld).map_or(Ok(()), Err)
 }

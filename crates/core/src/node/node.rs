@@ -19,7 +19,7 @@ use super::messages::Messages;
 use super::options::{ConsensusOptions, Membership, NodeOptions};
 use super::proposals::Proposals;
 use super::reads::Reads;
-use super::releases::Probes;
+use super::releases::OlderPeers;
 use super::repair::Repair;
 use super::roster::Roster;
 use super::stopping::Stopping;
@@ -102,7 +102,7 @@ pub struct Node {
     pub(super) rng: Random,
     pub(super) links: Links,
     pub(super) processes: Processes,
-    pub(super) probes: Probes,
+    pub(super) older: OlderPeers,
     pub(super) swim: Option<Swim>,
     pub(super) roster: Option<Roster>,
     pub(super) bootstrap: Option<Bootstrap>,
@@ -170,7 +170,7 @@ impl Node {
             group,
             links: Links::new(options.codec, options.strangers_max, rng.fork(1)),
             processes: Processes::new(&recovered.peers),
-            probes: Probes::default(),
+            older: OlderPeers::default(),
             swim: None,
             roster: None,
             bootstrap: None,

@@ -147,6 +147,7 @@ impl Node {
                 self.on_peer_message(sender, *message);
             }
             LinkEvent::Warning(subject, text) => self.warn_of(subject, text),
+            LinkEvent::TooOld(peer, reason) => self.on_too_old(peer, reason),
             LinkEvent::Outdated(proof) => self.on_outdated(&proof),
         }
     }

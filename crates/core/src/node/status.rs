@@ -3,6 +3,7 @@
 use super::io::{Member, MemberState, Role, Stage, Status};
 use super::node::Node;
 use super::options::ConsensusOptions;
+use super::releases::REMEDY;
 use crate::machine::Waiting;
 use crate::raft::{self, Raft};
 use crate::storage::{Baseline, Identity};
@@ -151,6 +152,7 @@ impl Node {
         let missing: Vec<String> = missing
             .map(|node| match namesake(node.id, &node.name) {
                 Some(_) => format!("{} (it runs, but without its data)", node.name),
+                None if self.is_too_old(node.id) => format!("{} (it runs an older release)", node.name),
                 None => node.name.clone(),
             })
             .collect();
@@ -158,6 +160,12 @@ impl Node {
             return "an election is under way".to_owned();
         }
         let (reached, missing) = (voters.len() - missing.len(), missing.join(", "));
+        if voters.iter().any(|node| self.is_too_old(node.id)) {
+            return format!(
+                "{reached} of {} voters in contact; missing: {missing}. To upgrade, {REMEDY}",
+                voters.len()
+            );
+        }
         let remedy = match &self.options.consensus {
             Some(consensus) if consensus.bootstrap.is_ephemeral() && self.has_lost_the_majority() => {
                 ". Their data was in memory. If they have crashed, restart this node too, and an empty cluster forms"

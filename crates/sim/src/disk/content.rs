@@ -34,13 +34,20 @@ pub(super) struct Content {
     unreadable: BTreeMap<usize, bool>,
 }
 
+/// Adds zeros up to `length`. In a test build, `Vec::resize` writes each byte by itself.
+fn grow(bytes: &mut Vec<u8>, length: usize) {
+    while bytes.len() < length {
+        bytes.extend_from_slice(&[0; 4096][..(length - bytes.len()).min(4096)]);
+    }
+}
+
 impl Content {
     pub fn write(&mut self, bytes: &[u8], offset: usize) {
         let end = offset + bytes.len();
         if self.cache.len() < end {
             // A write beyond the end of the file fills the gap with zeros. They must be synced like the new bytes.
             self.dirty.extend(self.cache.len() / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES));
-            self.cache.resize(end, 0);
+            grow(&mut self.cache, end);
         }
         self.cache[offset..end].copy_from_slice(bytes);
         for sector in offset / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES) {
@@ -67,9 +74,7 @@ impl Content {
         if start >= end {
             return;
         }
-        if self.medium.len() < end {
-            self.medium.resize(end, 0);
-        }
+        grow(&mut self.medium, end);
         self.medium[start..end].copy_from_slice(&self.cache[start..end]);
         if bytes >= SECTOR_BYTES {
             self.unreadable.remove(&sector);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use slimcluster_core::format::LogFormat;
 use slimcluster_core::machine::Applied;
-use slimcluster_core::node::io::{Event, Input, LinkId, Output};
+use slimcluster_core::node::io::{Event, Input, LinkId, Output, Stage};
 use slimcluster_core::node::message::{Hello, PeerMessage};
 use slimcluster_core::storage::{Baseline, Phase};
 use slimcluster_core::{GroupId, HardState, Index, Run, RunHeader, RunKind, Term};
@@ -49,7 +49,17 @@ fn a_node_with_data_of_the_first_release_refuses_older_builds_and_writes_nothing
     assert_eq!(remedies(&host), 1);
     host.wait(30 * SECOND);
     assert_eq!(host.written, []);
+    let Stage::WaitingForLeader { waiting } = host.node.status().stage else { panic!("it has no majority") };
+    assert!(waiting.contains("n2 (it runs an older release). To upgrade, stop all nodes"), "{waiting}");
     assert!(!is_refused(&mut host, hello()));
+}
+
+/// Otherwise enough such nodes would form a second cluster.
+#[test]
+fn a_new_node_of_an_older_build_learns_that_the_cluster_exists() {
+    let mut host = upgraded(false);
+    let link = host.greet(Hello { uuid: None, ..released() });
+    assert!(matches!(&host.told[0], (on, PeerMessage::Welcome(own)) if *on == link && own.uuid == hello().uuid));
 }
 
 #[test]

@@ -54,7 +54,11 @@ impl Archive {
 
     /// The format version of the directory of a node.
     fn version(&self, node: &str) -> u32 {
-        u32::from_le_bytes(fs::read(self.path(node).join("identity")).unwrap()[8..12].try_into().unwrap())
+        self.version_of_file(&format!("{node}/identity"))
+    }
+
+    fn version_of_file(&self, name: &str) -> u32 {
+        u32::from_le_bytes(fs::read(self.path(name)).unwrap()[8..12].try_into().unwrap())
     }
 
     fn serialization(&self) -> Serialization {
@@ -119,7 +123,8 @@ async fn every_archive_opens_whole_and_goes_on() {
         let state = shop::state(&nodes[0].1).await;
         kill(nodes).await;
         let is_converted = archive.name.starts_with("82d91938");
-        assert_eq!(archive.version("n1"), if is_converted { 2 } else { version }, "{}", archive.name);
+        let expected = if is_converted { 2 } else { version };
+        assert_eq!(["n1", "n2", "n3"].map(|node| archive.version(node)), [expected; 3], "{}", archive.name);
 
         let nodes = archive.start(&MemoryNetwork::new(), &[1, 2, 3]).await;
         for (_, shop) in &nodes {
@@ -155,12 +160,14 @@ async fn a_converted_node_saves_its_state_at_once() {
 async fn every_backup_is_restored_whole_with_its_locks_and_schedules() {
     let archives = Archive::all().into_iter().filter(|archive| archive.path("backup").exists());
     for_each(archives.collect(), |archive| async move {
+        let version = archive.version("n1");
         fs::remove_dir_all(archive.path("n1")).unwrap();
         let disk = Arc::new(StdDisk::open(&archive.path("n1")).unwrap());
         let fresh = FreshIds { node: NodeId(1), store: StoreId(2) };
         let mut wal = Backup::open(&archive.path("backup")).unwrap().restore(disk, fresh).unwrap();
         make_only_voter(&mut wal, NodeId(3), "n1", WallTime(0)).unwrap();
         drop(wal);
+        assert_eq!([archive.version_of_file("backup"), archive.version("n1")], [version; 2], "{}", archive.name);
         let builder = shop::node(&MemoryNetwork::new(), archive.directory.path(), 1, archive.serialization());
         let nodes = shop::start([builder.consensus(Raft::nodes(1))]).await;
         archive.assert_whole(&nodes[0]).await;

@@ -360,7 +360,7 @@ impl DiskFile for OpenFile {
         }
         let length = length.max(end);
         let file = Arc::make_mut(&mut state.files[self.id]);
-        file.cache.resize(length, 0);
+        file.cache.extend_from_slice(&vec![0; length - file.cache.len()]);
         file.cache[start..end].copy_from_slice(&bytes[..count]);
         if failure != Some(Failure::Phantom) {
             file.lengths.push(length);
@@ -377,7 +377,9 @@ impl DiskFile for OpenFile {
         match failure {
             None => {
                 file.lengths.clear();
-                file.medium.resize(file.cache.len(), 0);
+                // In a test build, `resize` writes each new byte by itself.
+                file.medium.truncate(file.cache.len());
+                file.medium.extend_from_slice(&vec![0; file.cache.len() - file.medium.len()]);
                 file.write_back(|_| true);
             }
             Some(Failure::Death) => {}
