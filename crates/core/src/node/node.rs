@@ -138,8 +138,8 @@ pub struct Node {
     pub(super) last_write: WriteSeq,
     pub(super) writes: VecDeque<(WriteSeq, Source)>,
     pub(super) full: bool,
-    /// When to demand the next snapshot, if the storage is full. A log at its limit does not grow, so no snapshot
-    /// becomes due by itself.
+    /// When to demand the next snapshot: the storage is full, or the snapshot after the conversion has failed. A log at
+    /// its limit does not grow, so no snapshot becomes due by itself.
     pub(super) next_demand: Option<Instant>,
     pub(super) next_announce: Option<Instant>,
     pub(super) next_resolve: Option<Instant>,
@@ -352,7 +352,7 @@ impl Node {
             Input::StorageFailed(reason) => self.fail(format!("storage failed: {reason}")),
             Input::StorageFull(why) => {
                 self.full = why.is_some();
-                self.next_demand = why.map(|_| now);
+                self.next_demand = (self.full || self.lacks_converted_snapshot()).then_some(now);
             }
             Input::Fetched(fetched) => self.feed_raft(raft::Input::Fetched(fetched)),
             Input::Applied(applied) => self.handle_applied(applied),
@@ -475,7 +475,7 @@ impl Node {
         }
         if self.next_demand.is_some_and(|at| at <= now) {
             self.outputs.push_back(Output::TakeSnapshot { damaged: None });
-            self.next_demand = Some(now + DEMAND_EVERY);
+            self.next_demand = self.full.then(|| now + DEMAND_EVERY);
         }
         if self.next_release.is_some_and(|at| at <= now) {
             self.release_lost_cluster();

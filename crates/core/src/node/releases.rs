@@ -14,7 +14,7 @@ use super::io::Lane;
 use super::message::{Hello, PeerMessage};
 use super::node::Node;
 use super::warnings::Subject;
-use crate::format::{FORMAT_CONVERTED, FORMAT_FIRST};
+use crate::format::{FORMAT_CONVERTED, FORMAT_FIRST, LogFormat};
 use crate::raft::Raft;
 use crate::sorted::{VecMap, VecSet};
 use crate::{Instant, NodeId};
@@ -47,6 +47,11 @@ impl Node {
     pub(super) fn format_needed(&self) -> u32 {
         let has_postcard = self.raft.as_ref().is_some_and(Raft::has_postcard_entries);
         if has_postcard { FORMAT_CONVERTED } else { self.format.version() }
+    }
+
+    /// Whether a restart would read the Postcard commands again, although the log is converted.
+    pub(super) fn lacks_converted_snapshot(&self) -> bool {
+        matches!(self.format, LogFormat::Converted { at } if self.kept.back().is_none_or(|kept| kept.last.index < at))
     }
 
     /// Call this before any other message goes out on a new link.

@@ -24,6 +24,8 @@ use crate::{Index, Instant, NodeId};
 const PIECE_WITHIN: Duration = Duration::from_secs(5);
 /// A peer that asks for no piece for this time has probably failed permanently. A restart takes less time.
 const CONTINUES_WITHIN: Duration = Duration::from_secs(60);
+/// The pause before the snapshot of a converted log is tried again. Each attempt may hold up apply.
+const CONVERTED_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
@@ -188,6 +190,9 @@ impl Node {
     pub(super) fn on_snapshot_lost(&mut self, reason: String) {
         // If it came from another node, the next offer tries again.
         self.transfers.receiving = None;
+        if self.lacks_converted_snapshot() {
+            self.next_demand.get_or_insert(self.now + CONVERTED_AGAIN_AFTER);
+        }
         self.warn_of(Subject::Snapshot, reason);
     }
 

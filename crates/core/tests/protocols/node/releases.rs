@@ -108,3 +108,24 @@ fn any_other_node_works_with_an_older_build_unless_that_closes_its_links_at_the_
         assert_eq!(remedies(&host), warnings);
     }
 }
+
+#[test]
+fn the_snapshot_after_the_conversion_is_demanded_again_if_it_fails() {
+    let demands_after = |host: &mut Host, time: Duration, arrived: Vec<Input>| {
+        host.now = host.now + time;
+        turn(&mut host.node, host.now, arrived);
+        std::iter::from_fn(|| host.node.poll_output()).filter(|out| matches!(out, Output::TakeSnapshot { .. })).count()
+    };
+    let format = LogFormat::Converted { at: Index(2) };
+    let converted = || Input::Applied(Applied { through: Index(2), format, ..Applied::default() });
+    let failed = || Input::SnapshotTaken(Err("no file descriptor is free".to_owned()));
+    for (has_snapshot, demands) in [(false, 1), (true, 0)] {
+        let mut host = upgraded(has_snapshot);
+        host.turn([]);
+        assert_eq!(demands_after(&mut host, Duration::ZERO, vec![converted(), failed()]), 0, "not at once");
+        assert_eq!(demands_after(&mut host, 10 * SECOND, vec![]), demands);
+        assert_eq!(demands_after(&mut host, 10 * SECOND, vec![]), 0, "one demand for each failure");
+        let disk_has_room = vec![failed(), Input::StorageFull(None)];
+        assert_eq!(demands_after(&mut host, SECOND, disk_has_room), demands);
+    }
+}
