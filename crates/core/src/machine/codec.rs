@@ -76,7 +76,7 @@ pub(super) fn read_message_pack<'de, R: ReadSlice<'de>, T: Deserialize<'de>>(
     open: impl Fn() -> rmp_serde::Deserializer<R>,
 ) -> Result<T, CodecError> {
     let mut deserializer = open();
-    match check_fields(&mut deserializer, UnknownFields::Refused)? {
+    match without_unknown_fields(&mut deserializer)? {
         Ok(value) => check_end(&mut deserializer).map(|()| value),
         // The search for unknown fields fails at a map whose keys are not text or numbers, such as tuples.
         Err(_) => read_plain_message_pack(open()),
@@ -101,16 +101,15 @@ fn check_end<'de, R: ReadSlice<'de>>(deserializer: &mut rmp_serde::Deserializer<
 
 /// Refuses a field that `T` does not have. A newer build has written it, and serde alone would drop it silently. This
 /// does not work inside types that serde buffers: `#[serde(untagged)]`, `tag` and `flatten`.
-fn check_fields<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+fn without_unknown_fields<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
-    unknown_fields: UnknownFields,
 ) -> Result<Result<T, D::Error>, CodecError> {
     let mut unknown = None;
     let value = serde_ignored::deserialize(deserializer, |field| {
         unknown.get_or_insert_with(|| field.to_string());
     });
     match unknown {
-        Some(field) if unknown_fields == UnknownFields::Refused && !mutant!(FieldDropped) => {
+        Some(field) if !mutant!(FieldDropped) => {
             Err(CodecError(format!("this build does not know the field {field:?}")))
         }
         _ => Ok(value),
@@ -135,28 +134,19 @@ impl<C: Serialize + DeserializeOwned> Codec<C> for Json {
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<C, CodecError> {
-        read_json(bytes, UnknownFields::Refused)
+        let mut deserializer = serde_json::Deserializer::from_slice(bytes);
+        let value = without_unknown_fields(&mut deserializer)?.map_err(describe)?;
+        deserializer.end().map_err(describe)?;
+        Ok(value)
     }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum UnknownFields {
-    Refused,
-    Ignored,
-}
-
-fn read_json<T: DeserializeOwned>(bytes: &[u8], unknown: UnknownFields) -> Result<T, CodecError> {
-    let mut deserializer = serde_json::Deserializer::from_slice(bytes);
-    let value = check_fields(&mut deserializer, unknown)?.map_err(describe)?;
-    deserializer.end().map_err(describe)?;
-    Ok(value)
 }
 
 /// Decodes a command of release 82d91938 with one of the library's codecs. That release wrote Postcard where later ones
 /// write MessagePack, and it ignored unknown fields of JSON.
 pub(super) fn decode_postcard_era<C: DeserializeOwned>(codec: u8, bytes: &[u8]) -> Result<C, CodecError> {
     if codec == CODEC_JSON {
-        return read_json(bytes, UnknownFields::Ignored);
+        // The search for unknown fields fails at some keys that this release read, such as fractions.
+        return serde_json::from_slice(bytes).map_err(describe);
     }
     match postcard::take_from_bytes(bytes).map_err(describe)? {
         (command, []) => Ok(command),

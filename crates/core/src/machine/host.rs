@@ -287,7 +287,9 @@ impl Host {
                 if index > self.snapshot_at {
                     (self.snapshot_at, self.snapshot_bytes) = (index, bytes);
                 }
-                self.is_demanded = false;
+                // A snapshot from before the conversion leaves Postcard commands in the log.
+                self.is_demanded =
+                    matches!(self.replicated.format, LogFormat::Converted { at } if self.snapshot_at < at);
                 Some(Ok(baseline))
             }
             Err(_) if self.receiving.as_ref().is_some_and(|(newer, _)| *newer > index) => None,

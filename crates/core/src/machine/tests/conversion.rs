@@ -92,6 +92,7 @@ fn a_restart_from_a_snapshot_at_any_entry_ends_with_the_same_state() {
         work_off(&mut before, &log.runs[..count]);
         let store = Arc::default();
         let (mut after, _) = start(&store);
+        assert_eq!(format_of_snapshot(&serialised(&before).unwrap()), 2);
         restore(&mut after, &store, run.last(), &serialised(&before).unwrap()).unwrap();
         let format = if run.last() < converted { LogFormat::Postcard } else { LogFormat::Converted { at: converted } };
         assert_eq!(after.step(ALL).unwrap().format, format);
@@ -139,4 +140,44 @@ fn an_entry_or_a_snapshot_of_a_later_format_halts_with_both_versions() {
     for reason in [reason, restore(&mut host, &store, Index(2), &state).unwrap_err().to_string()] {
         assert!(reason.contains("format version 3, and this build reads versions up to 2: start"), "{reason}");
     }
+}
+
+#[test]
+fn json_of_the_first_release_may_have_any_key_that_json_can_write() {
+    #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(from = "f64", into = "f64")]
+    struct Price(i64);
+    impl From<f64> for Price {
+        fn from(price: f64) -> Self {
+            Price((price * 100.0) as i64)
+        }
+    }
+    impl From<Price> for f64 {
+        fn from(price: Price) -> Self {
+            price.0 as f64 / 100.0
+        }
+    }
+    let orders = std::collections::BTreeMap::from([(Price(150), 7u8)]);
+    let written = serde_json::to_vec(&orders).unwrap();
+    assert_eq!(serde_json::from_slice(&written).ok().as_ref(), Some(&orders), "as 82d91938 read it");
+    assert_eq!(codec::decode_postcard_era(CODEC_JSON, &written), Ok(orders));
+}
+
+#[test]
+fn a_snapshot_that_began_before_the_conversion_does_not_replace_the_one_after_it() {
+    let mut log = Log::new();
+    log.name_without_node("numbers");
+    let (mut host, _) = start(&Arc::default());
+    work_off(&mut host, &log.runs);
+    host.demand_snapshot(None);
+    let earlier = host.begin_snapshot().unwrap();
+    assert!(earlier.is_frozen(), "apply continues while it is written");
+
+    let converted = log.announce_numbers(Some(2));
+    assert_eq!(work_off(&mut host, &log.runs), []);
+    host.end_snapshot(earlier.write()).unwrap().unwrap();
+    let later = host.begin_snapshot().expect("a restart would read the Postcard commands again");
+    assert_eq!(host.end_snapshot(later.write()).unwrap().unwrap().last.index, Index(converted));
+    log.pass(1);
+    assert_eq!(work_off(&mut host, &log.runs), []);
 }
