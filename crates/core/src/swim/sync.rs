@@ -375,7 +375,11 @@ impl Swim {
 
     fn present_addresses(&self) -> VecSet<SocketAddr> {
         let present = self.table.iter().filter(|(_, entry)| entry.is_present());
-        present.filter_map(|(_, entry)| entry.address()).chain([self.own.record.address]).collect()
+        let mut addresses: Vec<_> =
+            present.filter_map(|(_, entry)| entry.address()).chain([self.own.record.address]).collect();
+        // In any other order, filling the set takes quadratic time: 70 ms for 16,384 members, at each announcement.
+        addresses.sort_unstable();
+        addresses.into_iter().collect()
     }
 
     /// A random time within 50 % of `mean`, so that nodes that were started together do not act together.
