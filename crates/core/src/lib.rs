@@ -10,8 +10,8 @@
 //! `docs/rules.md` has the safety rules.
 //!
 //! Reading order: [`time`] and [`types`] (newtypes), [`run`] (log entries), [`storage`] (durable data),
-//! [`mod@format`] (its versions), [`raft`], [`swim`], [`machine`], [`coordination`], [`wire`], [`node`] (combines them),
-//! [`write_queue`] (writes to the storage).
+//! [`mod@format`] (its versions), [`raft`], [`swim`], [`machine`], [`coordination`], [`wire`], [`node`] (combines
+//! them), [`write_queue`] (writes to the storage).
 
 pub mod coordination;
 pub mod format;

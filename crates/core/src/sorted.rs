@@ -1,7 +1,7 @@
 //! A map and a set in a sorted `Vec`, with the methods and the order of `BTreeMap` and `BTreeSet`.
 //!
 //! Use them for collections with one item per node, link or state machine. The compiler generates about 10,000 lines of
-//! LLVM IR for each type of B-tree, and a tenth of that for these. An insertion or a removal moves the later items, so a
+//! LLVM IR for each type of B-tree, and far fewer for these. An insertion or a removal moves the later items, so a
 //! collection with one item per command needs a B-tree.
 
 use std::borrow::Borrow;

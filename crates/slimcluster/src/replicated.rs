@@ -241,7 +241,8 @@ impl<S: StateMachine> CommandCodec<S> {
             CommandCodec::Own(codec) => codec.encode(command),
         };
         let bytes = bytes.map_err(|error| Refused::Codec(error.to_string()))?;
-        // Check this before the commit. A committed command that cannot be decoded would halt every replica permanently.
+        // Check this before the commit. A committed command that cannot be decoded would halt every replica
+        // permanently.
         let (decoded, remedy) = match self {
             CommandCodec::Library(id) => (
                 (S::ENCODING.decode_command)(LogFormat::MessagePack, *id, &bytes),

@@ -68,8 +68,8 @@ pub(crate) fn read_with_version(
     Ok(Some((version, body.to_vec())))
 }
 
-/// For a file that the store can do without: a failed read counts as a missing frame. But a frame of a newer build stays
-/// an error, because the store must not replace it like a damaged one.
+/// For a file that the store can do without: a failed read counts as a missing frame. But a frame of a newer build
+/// stays an error, because the store must not replace it like a damaged one.
 pub(crate) fn unless_newer<T>(read: Result<Option<T>, WalError>) -> Result<Option<T>, WalError> {
     match read {
         Err(error @ WalError::Version { .. }) => Err(error),

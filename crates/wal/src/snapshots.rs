@@ -302,7 +302,8 @@ struct StoredSnapshot {
 }
 
 impl StoredSnapshot {
-    /// Reads the whole snapshot. Returns the offset of the first damage, if there is one. Fails if a newer build wrote it.
+    /// Reads the whole snapshot. Returns the offset of the first damage, if there is one. Fails if a newer build wrote
+    /// it.
     fn verify(&self) -> Result<Result<Kept, u64>, WalError> {
         let head = frame::unless_newer(frame::read(&self.file, BASELINE, 0))?;
         let mut offset = BASELINE_BYTES;

@@ -463,7 +463,7 @@ impl Trial {
             generation: Generation(draw.edgy() >> 16),
             nonce: Nonce(draw.edgy()),
             last: LogId::ZERO,
-            format_max: (peer.0 % 2 == 0).then_some(slimcluster_core::format::FORMAT_MAX),
+            format_max: peer.0.is_multiple_of(2).then_some(slimcluster_core::format::FORMAT_MAX),
             meta: Meta { http: None, consensus: true, ..Meta::default() },
             bootstrap: Some(bootstrap),
         }

@@ -1,7 +1,7 @@
 //! The encoding of the built-in state machine: only MessagePack, with the same bytes as for the machine of a user.
 //!
-//! Its types refuse unknown fields by `deny_unknown_fields`. The general search for such fields would triple their code,
-//! which is a large part of the build. These functions are not generic, so only this crate compiles them.
+//! Its types refuse unknown fields by `deny_unknown_fields`. The general search for such fields would triple their
+//! code, which is a large part of the build. These functions are not generic, so only this crate compiles them.
 
 use std::io::Write;
 

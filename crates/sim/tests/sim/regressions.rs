@@ -1,9 +1,9 @@
 //! Runs every plan in `regressions/`. Each of them failed once because of a bug that is now fixed.
 //!
 //! Some failures need a coincidence. A later change of the code may alter the random choices of a run. The coincidence
-//! is then gone, and the plan proves nothing. So `.ci/deep` also runs each plan with 16 other seeds (`SIM_SEEDS=16`). To
-//! add a file, undo the fix, count the seeds that fail, and write the number into the file. If only one seed fails, add
-//! more faults of the relevant kind.
+//! is then gone, and the plan proves nothing. So `.ci/deep` also runs each plan with 16 other seeds (`SIM_SEEDS=16`).
+//! To add a file, undo the fix, count the seeds that fail, and write the number into the file. If only one seed fails,
+//! add more faults of the relevant kind.
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;

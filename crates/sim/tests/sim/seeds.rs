@@ -5,8 +5,8 @@ use std::time::Instant;
 use slimcluster_sim::swarm::Profile;
 use slimcluster_sim::{Plan, RunOptions, run_plan, run_seed, run_seeds};
 
-/// `.ci/run` and `.ci/deep` run more seeds outside this test, and check that they do enough work. A failure names its seed and
-/// how to replay it.
+/// `.ci/run` and `.ci/deep` run more seeds outside this test, and check that they do enough work. A failure names its
+/// seed and how to replay it.
 #[test]
 fn ordinary_seeds_hold_every_property() {
     let seeds = std::env::var("SIM_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(30);

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use slimcluster_core::coordination::{Owner, Watched};
+use slimcluster_core::format::LogFormat;
 use slimcluster_core::machine::{Applied, Budget, Fate, Host, Machine, NewSnapshot, Waiting, Written};
 use slimcluster_core::node::io::Input;
 use slimcluster_core::storage::Baseline;
@@ -244,6 +245,13 @@ impl Work {
     fn publish(&self, applier: &mut Applier, applied: Applied) {
         // A deadline may have changed keys before an entry that had to wait until now.
         let (keys, published) = (applier.watched.keys(), self.shared.applied.borrow().index);
+        // At the first slice, the state comes from a snapshot, so the conversion is no news.
+        if let LogFormat::Converted { at } = applied.format
+            && (Index(1)..at).contains(&published)
+        {
+            let node = &self.shared.node_name;
+            tracing::info!(node, "entry {at} has converted the data of release 82d91938; older builds cannot open it");
+        }
         if let Some(standing) = applier.watched.news() {
             self.shared.inbox.report(Input::Standing(standing));
         }

@@ -92,8 +92,8 @@ fn a_restart_from_a_snapshot_at_any_entry_ends_with_the_same_state() {
         work_off(&mut before, &log.runs[..count]);
         let store = Arc::default();
         let (mut after, _) = start(&store);
-        assert_eq!(format_of_snapshot(&serialised(&before).unwrap()), 2);
         restore(&mut after, &store, run.last(), &serialised(&before).unwrap()).unwrap();
+        assert_eq!(version_of_snapshot(&store.open(run.last()).unwrap().read(0).unwrap()), Some(2));
         let format = if run.last() < converted { LogFormat::Postcard } else { LogFormat::Converted { at: converted } };
         assert_eq!(after.step(ALL).unwrap().format, format);
         work_off(&mut after, &log.runs[count..]);

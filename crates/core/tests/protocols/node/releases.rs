@@ -112,7 +112,7 @@ fn any_other_node_works_with_an_older_build_unless_that_closes_its_links_at_the_
 #[test]
 fn the_snapshot_after_the_conversion_is_demanded_again_if_it_fails() {
     let demands_after = |host: &mut Host, time: Duration, arrived: Vec<Input>| {
-        host.now = host.now + time;
+        host.now += time;
         turn(&mut host.node, host.now, arrived);
         std::iter::from_fn(|| host.node.poll_output()).filter(|out| matches!(out, Output::TakeSnapshot { .. })).count()
     };

@@ -162,7 +162,7 @@ async fn every_backup_is_restored_whole_with_its_locks_and_schedules() {
     for_each(archives.collect(), |archive| async move {
         let version = archive.version("n1");
         fs::remove_dir_all(archive.path("n1")).unwrap();
-        let disk = Arc::new(StdDisk::open(&archive.path("n1")).unwrap());
+        let disk = Arc::new(StdDisk::open(archive.path("n1")).unwrap());
         let fresh = FreshIds { node: NodeId(1), store: StoreId(2) };
         let mut wal = Backup::open(&archive.path("backup")).unwrap().restore(disk, fresh).unwrap();
         make_only_voter(&mut wal, NodeId(3), "n1", WallTime(0)).unwrap();

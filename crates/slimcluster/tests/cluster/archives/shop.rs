@@ -1,5 +1,5 @@
-//! The cluster whose data the archives hold. Every release must be able to compile this file, and the archives depend on
-//! its types. So only add to them.
+//! The cluster whose data the archives hold. Every release must be able to compile this file, and the archives depend
+//! on its types. So only add to them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
