@@ -69,11 +69,11 @@ fn readyz(cluster: &Cluster) -> Response {
 
 pub(super) fn why_not_ready(cluster: &Cluster) -> Option<String> {
     let shared = cluster.shared();
-    let drained = || shared.drained.borrow().then(|| "drained: restart it to use it again".to_owned());
-    judge(&cluster.status(), cluster.has_consensus(), shared.ending.load(Ordering::Relaxed)).or_else(drained)
+    let (stopping, drained) = (shared.ending.load(Ordering::Relaxed), *shared.drained.borrow());
+    judge(&cluster.status(), cluster.has_consensus(), stopping, drained)
 }
 
-fn judge(status: &Status, has_consensus: bool, stopping: bool) -> Option<String> {
+fn judge(status: &Status, has_consensus: bool, stopping: bool, drained: bool) -> Option<String> {
     if let Stage::Stopped { reason } = &status.stage {
         return Some(format!("stopped: {reason}"));
     }
@@ -82,6 +82,10 @@ fn judge(status: &Status, has_consensus: bool, stopping: bool) -> Option<String>
     }
     if let Some(waiting) = status.waiting() {
         return Some(waiting.to_owned());
+    }
+    // A drained leader has just got a successor, and catches up with it in a moment.
+    if drained {
+        return Some("drained: restart it to use it again".to_owned());
     }
     if has_consensus && status.leader.is_none() {
         return Some("no leader is known".to_owned());
@@ -315,9 +319,11 @@ mod tests {
             keys_accepted: vec![],
             keys_heard: vec![],
         };
-        let why = |status: &Status| judge(status, true, false);
+        let why = |status: &Status| judge(status, true, false, false);
         assert_eq!(why(&working), None);
-        assert_eq!(judge(&working, true, true).as_deref(), Some("stopping"));
+        assert_eq!(judge(&working, true, true, true).as_deref(), Some("stopping"));
+        let drained = judge(&Status { ready: false, ..working.clone() }, true, false, true);
+        assert!(drained.unwrap().starts_with("drained"));
         assert!(why(&Status { ready: false, ..working.clone() }).is_some());
         let learner = Status { ready: false, role: Role::Learner, ..working.clone() };
         assert_eq!(why(&learner).as_deref(), Some("waiting for its vote"));
@@ -328,6 +334,6 @@ mod tests {
         assert!(why(&Status { stage: Stage::WaitingForMachine { waiting }, ..working.clone() }).is_some());
         let stopped = Status { stage: Stage::Stopped { reason: "disk".into() }, ..working.clone() };
         assert_eq!(why(&stopped).as_deref(), Some("stopped: disk"));
-        assert_eq!(judge(&Status { leader: None, ready: false, ..working }, false, false), None);
+        assert_eq!(judge(&Status { leader: None, ready: false, ..working }, false, false, false), None);
     }
 }
