@@ -121,7 +121,9 @@ fn every_node_keeps_the_contract() {
     assert_eq!(admin(0, "remove?name=n3").0, 200);
     let (_, _, cluster) = call(all[1], "GET /cluster", b"");
     assert!(text(&cluster).contains(r#""voters":["n1","n2"],"learners":[]"#), "{}", text(&cluster));
-    nodes.terminate_all(PATIENCE).unwrap();
+    // The removed node ends by itself.
+    nodes.iter_mut().filter(|node| node.name() != "n3").try_for_each(Node::terminate).unwrap();
+    nodes.iter_mut().try_for_each(|node| node.ended_well(PATIENCE)).unwrap();
     nodes.remove_data();
 }
 

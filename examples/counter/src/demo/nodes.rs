@@ -202,7 +202,7 @@ impl Node {
         killed.map(|_| ()).map_err(|error| format!("{} cannot be killed: {error}", self.name))
     }
 
-    fn terminate(&mut self) -> Result<(), String> {
+    pub fn terminate(&mut self) -> Result<(), String> {
         self.check_running()?;
         let pid = i32::try_from(self.pid()).ok().and_then(Pid::from_raw);
         let sent = pid.map(|pid| kill_process(pid, Signal::TERM));
@@ -212,7 +212,7 @@ impl Node {
         }
     }
 
-    fn ended_well(&mut self, patience: Duration) -> Result<(), String> {
+    pub fn ended_well(&mut self, patience: Duration) -> Result<(), String> {
         let start = std::time::Instant::now();
         while start.elapsed() < patience {
             match self.process.as_mut().map(Child::try_wait) {
