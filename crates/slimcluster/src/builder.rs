@@ -357,8 +357,13 @@ fn check_advertise(advertise: &str) -> Result<(), StartError> {
 }
 
 fn host_name() -> Option<String> {
-    let system = rustix::system::uname();
-    let name = system.nodename().to_str().ok()?.trim();
+    let read = |path| std::fs::read_to_string(path).ok();
+    let name = read("/proc/sys/kernel/hostname")
+        .or_else(|| read("/etc/hostname"))
+        .or_else(|| std::env::var("HOSTNAME").ok())
+        // macOS usually has none of these.
+        .or_else(|| rustix::system::uname().nodename().to_str().ok().map(str::to_owned))?;
+    let name = name.trim();
     (!name.is_empty()).then(|| name.to_owned())
 }
 

@@ -135,7 +135,7 @@ async fn every_archive_opens_whole_and_goes_on() {
     .await;
 }
 
-/// Nobody reads a Postcard command after this, so the application may change its types.
+/// A node reads no Postcard command after this snapshot, so the application may change its types.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_converted_node_saves_its_state_at_once() {
     let archives = Archive::all().into_iter().filter(|archive| archive.name.starts_with("82d91938"));
