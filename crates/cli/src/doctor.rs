@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 use clap::Args;
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
+use slimcluster_wal::file_system::{Caveat, caveat};
 
 use crate::node::Node;
 use crate::text::printable;
@@ -75,6 +76,10 @@ pub fn examine(patient: &Patient) -> ExitCode {
     for seed in patient.seeds.iter().filter(|seed| !seed.trim().is_empty()) {
         findings.push(("seed", seen(seed.trim())));
     }
+    findings.extend(caveat(nearest(&directory)).map(|caveat| {
+        let text = format!("{}: {caveat}", directory.display());
+        ("disk", if matches!(caveat, Caveat::LocalLock(_)) { Err(text) } else { Ok(text) })
+    }));
     findings.extend(patient.multicast.as_deref().and_then(given).map(|group| ("multicast", multicast(group))));
     let rows = findings.iter().map(|(what, finding @ (Ok(text) | Err(text)))| (what, finding.is_ok(), text));
     if patient.json {
@@ -105,10 +110,13 @@ fn disk(directory: &Path) -> Finding {
     if median > SYNC_MAX { Err(remedy) } else { Ok(found) }
 }
 
+/// The node creates its directory itself, with its own permissions. The nearest parent is on the same disk.
+fn nearest(directory: &Path) -> &Path {
+    directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."))
+}
+
 fn sync_times(directory: &Path) -> std::io::Result<Vec<Duration>> {
-    // The node creates its directory itself, with its own permissions. The nearest parent is on the same disk.
-    let existing = directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
-    let mut file = tempfile::NamedTempFile::new_in(existing)?;
+    let mut file = tempfile::NamedTempFile::new_in(nearest(directory))?;
     let timed = (0..SYNCS).map(|_| {
         let begin = Instant::now();
         file.write_all(&[0; 4_096])?;

@@ -28,7 +28,7 @@ use slimcluster_options::Options;
 
 use keys::KeyCommand;
 use node::{Failure, Node, encode};
-use view::ClusterView;
+use view::{ClusterView, Health};
 
 /// Shows and changes a running cluster, and reads the data of a node that is not running.
 #[derive(Parser)]
@@ -39,8 +39,9 @@ struct Arguments {
 }
 
 const EXIT_CODES: &str = "Exit codes: 0 if it is done; 1 if it is not, with the reason; 2 for wrong options; \
-                          3 if a change may have been applied, or may still be.";
+                          3 if a change may have been applied, or may still be; 4 if `status` finds the cluster at risk.";
 const OUTCOME_UNKNOWN: u8 = 3;
+const AT_RISK: u8 = 4;
 
 #[derive(Subcommand)]
 enum Command {
@@ -107,8 +108,8 @@ enum Command {
 /// The commands for a running cluster. Any node can answer them.
 #[derive(Subcommand)]
 enum Question {
-    /// Shows the state of the cluster, beginning with one line for people in a hurry. Exit code 1 if the node waits,
-    /// for example for a leader.
+    /// Shows the state of the cluster, beginning with one line for people in a hurry. Exit code 1 if the node takes
+    /// no writes, and 4 if it does, but some node has a problem.
     Status(Asked),
     /// Shows the cluster live, until you press q.
     Top(Asked),
@@ -125,10 +126,13 @@ enum Question {
         #[command(flatten)]
         asked: Asked,
     },
-    /// Shows the voters, or changes how many the leader keeps.
+    /// Shows the voters, names them, or changes how many the leader keeps.
     Voters {
         /// The new number. With 0, the leader leaves the voters alone.
         target: Option<u32>,
+        /// Makes exactly these nodes the voters, by their names or ids.
+        #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with = "target")]
+        only: Vec<String>,
         #[command(flatten)]
         asked: Asked,
     },
@@ -195,7 +199,7 @@ fn main() -> ExitCode {
 
 fn run(command: Command) -> Result<ExitCode, Failure> {
     let text = match command {
-        Command::Ask(question) => ask(question)?,
+        Command::Ask(question) => return ask(question),
         Command::Dev(options) => return Ok(dev::run(options)?),
         Command::Agent(options) => return Ok(options.serve(agent::serve)),
         Command::Doctor(patient) => return Ok(doctor::examine(&patient)),
@@ -221,28 +225,35 @@ fn print(text: &[u8]) {
     let _ = io::stdout().write_all(text);
 }
 
-/// Returns the text about the cluster, and whether the node waits for something.
-fn look(asked: &Asked, show: &dyn Fn(&[ClusterView]) -> String) -> Result<(Vec<u8>, bool), Failure> {
-    let answer = asked.node.send("GET", "/cluster", b"")?;
-    let own: ClusterView = asked.node.read(&answer, "/cluster")?;
-    let waits = own.waiting.is_some();
-    Ok((if asked.json { answer.body } else { show(&own.and_others()).into_bytes() }, waits))
+fn status(Asked { node, json }: &Asked) -> Result<ExitCode, Failure> {
+    let answer = node.send("GET", "/cluster", b"")?;
+    let own: ClusterView = node.read(&answer, "/cluster")?;
+    let mut all = if *json { vec![own] } else { own.and_others() };
+    // A node may have failed just now. The leader has noticed that while this command waited for it.
+    if let Some(Ok(newer)) = (!json && all[0].misses_answers(&all)).then(|| ClusterView::fetch(node)) {
+        all[0] = newer;
+    }
+    print(&if *json { answer.body } else { all[0].status(&all).into_bytes() });
+    match all[0].health(&all) {
+        Health::Good => Ok(ExitCode::SUCCESS),
+        Health::AtRisk => Ok(ExitCode::from(AT_RISK)),
+        Health::Failing => Err("the node does not work now, for the reason above".to_owned().into()),
+    }
 }
 
-fn ask(question: Question) -> Result<Vec<u8>, Failure> {
-    let view = |asked: &Asked, show: &dyn Fn(&[ClusterView]) -> String| Ok(look(asked, show)?.0);
+fn view(Asked { node, json }: &Asked, show: &dyn Fn(&[ClusterView]) -> String) -> Result<Vec<u8>, Failure> {
+    let answer = node.send("GET", "/cluster", b"")?;
+    let own: ClusterView = node.read(&answer, "/cluster")?;
+    Ok(if *json { answer.body } else { show(&own.and_others()).into_bytes() })
+}
+
+fn ask(question: Question) -> Result<ExitCode, Failure> {
     let change = |asked: &Asked, path: &str, field: &str, done: &str| {
         let body = asked.node.confirmed(&asked.node.send("POST", path, b"")?, path, field)?;
         Ok(if asked.json { text::line(&body) } else { format!("{done}\n").into_bytes() })
     };
-    match question {
-        Question::Status(asked) => match look(&asked, &|all| all[0].status(all))? {
-            (text, false) => Ok(text),
-            (text, true) => {
-                print(&text);
-                Err("the node does not work now, for the reason above".to_owned().into())
-            }
-        },
+    let text = match question {
+        Question::Status(asked) => return status(&asked),
         Question::Top(Asked { node, json: true }) => top::print(&node).map(|()| Vec::new()),
         Question::Top(Asked { node, .. }) => top::run(&node).map(|()| Vec::new()),
         Question::Members(asked) => view(&asked, &|all| all[0].members(all)),
@@ -250,10 +261,15 @@ fn ask(question: Question) -> Result<Vec<u8>, Failure> {
             Ok(text::line(&view::tasks_as_json(&ClusterView::fetch(&node)?.and_others())))
         }
         Question::Tasks(asked) => view(&asked, &view::tasks),
-        Question::Voters { target: None, asked } => view(&asked, &|all| all[0].voters(all)),
+        Question::Voters { only, asked, .. } if !only.is_empty() => {
+            let names: Vec<String> = only.iter().map(|name| format!("name={}", encode(name.trim()))).collect();
+            let done = format!("the voters are now {}", only.join(", "));
+            change(&asked, &format!("/admin/voters?{}", names.join("&")), "voters", &done)
+        }
+        Question::Voters { target: None, asked, .. } => view(&asked, &|all| all[0].voters(all)),
         Question::Locks(asked) => keys::locks(&asked.node, asked.json),
         Question::Kv { command, asked } => keys::run(&asked.node, command, asked.json),
-        Question::Voters { target: Some(target), asked } => change(
+        Question::Voters { target: Some(target), asked, .. } => change(
             &asked,
             &format!("/admin/voters?target={target}"),
             "target",
@@ -271,7 +287,9 @@ fn ask(question: Question) -> Result<Vec<u8>, Failure> {
         Question::Snapshot(Whom { name, asked }) => {
             change(&asked, &about("/admin/snapshot", name), "index", "the state is saved")
         }
-    }
+    };
+    print(&text?);
+    Ok(ExitCode::SUCCESS)
 }
 
 fn about(path: &str, name: Option<String>) -> String {

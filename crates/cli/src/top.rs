@@ -16,7 +16,7 @@ use serde::Deserialize;
 
 use crate::node::{Failure, Node};
 use crate::text::{age, number, printable, table};
-use crate::view::{ClusterView, tasks};
+use crate::view::{ClusterView, Health, tasks};
 
 /// How long a key may wait. The stream brings news once a second.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -165,8 +165,11 @@ impl Screen {
             Constraint::Min(1),
         ]);
         let [top, middle, pace, below, last] = areas.areas(frame.area());
-        let is_good = problem.is_empty() && !status.contains("no quorum") && !status.contains("no leader");
-        let colour = if is_good { Color::Green } else { Color::Red };
+        let colour = match own.health(&picture.nodes) {
+            Health::Good if problem.is_empty() => Color::Green,
+            Health::AtRisk if problem.is_empty() => Color::Yellow,
+            _ => Color::Red,
+        };
         frame.render_widget(list(&(problem + &status), Style::new().bold().fg(colour)), top);
         frame.render_widget(list(&members, HEAD), middle);
         let title = format!("LOG ENTRIES PER SECOND: {}", number(self.pace.front().copied().unwrap_or_default()));

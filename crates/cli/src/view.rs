@@ -18,7 +18,11 @@ pub struct ClusterView {
     leader_seconds: Option<u64>,
     pub commit: u64,
     applied: u64,
-    pub waiting: Option<String>,
+    waiting: Option<String>,
+    /// Releases 82d91938 and 4a616ad0 have neither this nor `tolerates`.
+    #[serde(default)]
+    problems: Vec<ProblemView>,
+    tolerates: Option<usize>,
     damage: Option<String>,
     #[serde(default)]
     drained: bool,
@@ -32,6 +36,7 @@ pub struct ClusterView {
     learners: Vec<String>,
     #[serde(default)]
     autopilot: AutopilotView,
+    #[serde(default)]
     log: SizeView,
     snapshot: Option<SizeView>,
     receiving: Option<ReceivingView>,
@@ -44,7 +49,25 @@ pub struct ClusterView {
     members: Vec<MemberView>,
 }
 
+/// The result of `status`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    Good,
+    /// The asked node takes writes, but some node reports a problem.
+    AtRisk,
+    /// The asked node takes no writes.
+    Failing,
+}
+
 #[derive(Debug, Deserialize)]
+struct ProblemView {
+    kind: String,
+    text: String,
+    remedy: String,
+    stops_writes: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
 struct SizeView {
     bytes: u64,
 }
@@ -114,14 +137,55 @@ impl ClusterView {
         serving.filter(|member| matches!(&*member.state, "alive" | "suspect"))
     }
 
-    /// Returns one line about the cluster, one about this node, and another one for each thing that it waits for.
-    /// `all` has the views of all nodes that answer.
-    pub fn status(&self, all: &[ClusterView]) -> String {
+    /// The other members that should be among `all`, but are not.
+    fn silent(&self, all: &[ClusterView]) -> Vec<&MemberView> {
+        self.others().filter(|member| all.iter().all(|view| view.node.id != member.id)).collect()
+    }
+
+    pub fn misses_answers(&self, all: &[ClusterView]) -> bool {
+        !self.silent(all).is_empty()
+    }
+
+    /// How many more voters may fail. `None` if there is no quorum.
+    fn spare(&self, all: &[ClusterView]) -> Option<usize> {
+        if let Some(spare) = self.tolerates {
+            return self.problems.iter().all(|problem| problem.kind != "no_quorum").then_some(spare);
+        }
         // A node that came back with an empty disk is a learner, but its former self is still a voter.
-        let is_alive = |name: &String| {
+        let is_alive = |name: &&String| {
             !self.learners.contains(name)
-                && self.members.iter().any(|one| one.name == *name && one.state == "alive" && self.votes(one))
+                && self.members.iter().any(|one| one.name == **name && one.state == "alive" && self.votes(one))
         };
+        let spare = self.voters.iter().filter(is_alive).count().checked_sub(self.voters.len() / 2 + 1)?;
+        // Gossip needs seconds to notice a crash. Meanwhile, the operator must not stop the next voter.
+        let doubtful = self.silent(all).iter().filter(|member| member.state == "alive" && self.votes(member)).count();
+        Some(if self.leader.is_some() { spare.saturating_sub(doubtful) } else { 0 })
+    }
+
+    /// `all` has the views of all nodes that answer.
+    pub fn health(&self, all: &[ClusterView]) -> Health {
+        let has_problem = |view: &ClusterView| view.waiting.is_some() || !view.problems.is_empty();
+        if self.waiting.is_some() || self.problems.iter().any(|problem| problem.stops_writes) {
+            Health::Failing
+        } else if has_problem(self)
+            || all.iter().any(has_problem)
+            || self.voters.len() > 1 && self.spare(all) != Some((self.voters.len() - 1) / 2)
+        {
+            Health::AtRisk
+        } else {
+            Health::Good
+        }
+    }
+
+    /// Each problem of this node with its remedy.
+    fn complaints(&self) -> Vec<String> {
+        let problems = self.problems.iter().map(|ProblemView { text, remedy, .. }| format!("{text}. {remedy}"));
+        problems.chain(self.waiting.clone().filter(|_| self.problems.is_empty())).collect()
+    }
+
+    /// Returns one line about the cluster, one about this node, and another one for each problem. `all` has the views
+    /// of all nodes that answer.
+    pub fn status(&self, all: &[ClusterView]) -> String {
         let expected = self.members.iter().filter(|member| member.state != "left").count();
         let alive = self.members.iter().filter(|member| member.state == "alive").count();
         let mut parts = vec![printable(&self.cluster_id), format!("{alive}/{expected} alive")];
@@ -130,14 +194,8 @@ impl ClusterView {
             Some(name) => format!("leader {} (term {}{known})", printable(name), self.term),
             None => format!("no leader (term {})", self.term),
         });
-        let has_answered = |member: &MemberView| all.iter().any(|view| view.node.id == member.id);
-        let silent: Vec<&MemberView> = self.others().filter(|member| !has_answered(member)).collect();
         if !self.voters.is_empty() {
-            // Gossip needs seconds to notice a crash. Meanwhile, the operator must not stop the next voter.
-            let doubtful = silent.iter().filter(|member| member.state == "alive" && self.votes(member)).count();
-            let (voting, majority) =
-                (self.voters.iter().filter(|name| is_alive(name)).count(), self.voters.len() / 2 + 1);
-            parts.extend(match voting.checked_sub(majority).map(|spare| spare.saturating_sub(doubtful)) {
+            parts.extend(match self.spare(all) {
                 None => vec!["no quorum".to_owned()],
                 Some(0) => vec!["quorum OK".to_owned(), "tolerates no failure".to_owned()],
                 Some(1) => vec!["quorum OK".to_owned(), "tolerates 1 failure".to_owned()],
@@ -159,20 +217,25 @@ impl ClusterView {
             mebibytes(self.log.bytes),
             self.snapshot.as_ref().map_or_else(|| "none".to_owned(), |snapshot| mebibytes(snapshot.bytes)),
         );
-        if let Some(waiting) = &self.waiting {
-            text += &format!("{}\n", printable(waiting));
+        let own = self.complaints();
+        text.extend(own.iter().map(|complaint| printable(complaint) + "\n"));
+        if self.voters.len() == 1 && self.autopilot.target <= 1 {
+            text += "one voter survives no failure: for that, run three nodes and `slimcluster voters 3`\n";
         }
         if self.drained {
             text += "drained: restart this node to use it again\n";
         }
         for other in all.iter().filter(|other| other.node.name != self.node.name) {
-            let problem = other.waiting.as_deref().or(other.drained.then_some("drained"));
-            text += &problem.map_or_else(String::new, |why| printable(&format!("{}: {why}", other.node.name)) + "\n");
+            // All nodes repeat what the leader says about the voters.
+            let is_news = |complaint: &String| !own.contains(complaint) || other.waiting.is_some();
+            let news =
+                other.complaints().into_iter().filter(is_news).chain(other.drained.then(|| "drained".to_owned()));
+            text.extend(news.map(|why| printable(&format!("{}: {why}", other.node.name)) + "\n"));
         }
         for (name, damage) in all.iter().filter_map(|view| Some((&view.node.name, view.damage.as_ref()?))) {
             text += &(printable(&format!("{name}: {damage}")) + "\n");
         }
-        let silent: Vec<&str> = silent.iter().map(|member| &*member.name).collect();
+        let silent: Vec<&str> = self.silent(all).iter().map(|member| &*member.name).collect();
         if !silent.is_empty() {
             text += &format!("no answer from {}: lag and tasks are unknown there\n", printable(&silent.join(", ")));
         }
@@ -296,6 +359,24 @@ mod tests {
         };
         assert!(status("null").contains("tolerates 1 failure"));
         assert!(status(r#""127.0.0.1:8083""#).contains("quorum OK · tolerates no failure"));
+    }
+
+    #[test]
+    fn the_leader_knows_best_what_the_cluster_tolerates() {
+        let view = |tolerates: usize, problems: &str| -> ClusterView {
+            let fields = format!(r#""tolerates": {tolerates}, "problems": [{problems}]"#);
+            let answer = ANSWER.replace(r#""feature": 1"#, &fields).replace(r#"["n1", "n2"]"#, r#"["n1", "n2", "n3"]"#);
+            serde_json::from_str(&answer).expect("an answer")
+        };
+        let problem = |kind: &str, stops: bool| {
+            format!(r#"{{"kind": "{kind}", "text": "it hurts", "remedy": "Rest", "stops_writes": {stops}}}"#)
+        };
+        let (sound, weak) = (view(1, ""), view(0, &problem("voter_behind", false)));
+        assert!(sound.status(&[]).contains("tolerates 1 failure") && sound.health(&[]) == Health::Good);
+        assert!(weak.status(&[]).contains("tolerates no failure") && weak.status(&[]).ends_with("\nit hurts. Rest\n"));
+        assert_eq!([weak.health(&[]), sound.health(&[weak])], [Health::AtRisk; 2]);
+        let stuck = view(0, &problem("no_quorum", true));
+        assert!(stuck.status(&[]).contains("no quorum") && stuck.health(&[]) == Health::Failing);
     }
 
     #[test]

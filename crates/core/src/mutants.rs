@@ -319,6 +319,22 @@ mutants! {
     PromiseForgottenAtStart = "promise-forgotten-at-start",
     /// Recovery: a node of the old cluster continues after it has met the recovered one.
     RecoveryIgnored = "recovery-ignored",
+    /// Recovery: a node does not dial a member that is said to belong to a later cluster.
+    SuccessorNotDialled = "successor-not-dialled",
+    /// Recovery: a node without data stops when it meets the recovered cluster, as a node with data does.
+    EmptyNodeRefused = "empty-node-refused",
+    /// Namesakes: a node keeps the members of another cluster in its list.
+    ForeignersAdmitted = "foreigners-admitted",
+    /// Namesakes: a new node joins the first cluster that calls, and not the cluster of its seeds.
+    SeedsIgnored = "seeds-ignored",
+    /// Memory: a node keeps a cluster whose voters have ended.
+    LostClusterKept = "lost-cluster-kept",
+    /// Memory: a node takes silent voters for ended ones.
+    SilenceTakenForLoss = "silence-taken-for-loss",
+    /// Stopping: the only voter keeps its vote, although a learner runs.
+    NeededVoteKept = "needed-vote-kept",
+    /// Health: a voter counts as sound although it stores no entries.
+    LagIgnored = "lag-ignored",
     /// Keys: a node accepts a datagram although its tag is wrong.
     TagNotChecked = "tag-not-checked",
     /// Keys: a node accepts the same datagram again.

@@ -143,9 +143,18 @@ impl ClusterUuid {
         ClusterUuid(((u128::from(random) << Self::TIME_BITS | time) << 64) | u128::from(self.0 as u64))
     }
 
-    /// Whether this cluster has taken the place of `other`, by a recovery or from a backup.
+    /// Whether this cluster has taken the place of `other`, by a recovery or from a backup. Of two clusters that were
+    /// recovered in the same second, the one with the higher random number wins.
     pub fn succeeds(self, other: ClusterUuid) -> bool {
-        self.0 as u64 == other.0 as u64 && (1..1 << (Self::TIME_BITS - 1)).contains(&self.seconds_after(other))
+        let seconds = self.seconds_after(other);
+        let is_later = if seconds == 0 { self > other } else { seconds < 1 << (Self::TIME_BITS - 1) };
+        is_later && !self.is_foreign_to(other)
+    }
+
+    /// Whether the two clusters were founded separately.
+    #[doc(hidden)]
+    pub fn is_foreign_to(self, other: ClusterUuid) -> bool {
+        self.0 as u64 != other.0 as u64
     }
 
     fn seconds_after(self, other: ClusterUuid) -> u64 {
@@ -242,9 +251,10 @@ mod tests {
             let recovered = founding.recovered(founding, 1_800_000_000, u32::MAX);
             let with_a_wrong_clock = recovered.recovered(founding, 0, 1);
             let from_an_old_backup = founding.recovered(founding, 1_800_000_009, 2);
-            let line = [founding, recovered, with_a_wrong_clock, from_an_old_backup];
+            let in_the_same_second = founding.recovered(founding, 1_800_000_009, 3);
+            let line = [founding, recovered, with_a_wrong_clock, from_an_old_backup, in_the_same_second];
             for (at, uuid) in line.iter().enumerate() {
-                assert_eq!(line.map(|other| uuid.succeeds(other)), [0, 1, 2, 3].map(|other| at > other));
+                assert_eq!(line.map(|other| uuid.succeeds(other)), [0, 1, 2, 3, 4].map(|other| at > other));
                 assert!(!uuid.succeeds(ClusterUuid(8)));
             }
         }

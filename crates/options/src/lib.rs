@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
@@ -103,7 +103,11 @@ pub struct Options {
 
 impl Options {
     /// Runs a node with these options, and prints its log. `serve` begins with [`Options::builder`].
-    pub fn serve(self, serve: impl FnOnce(Options) -> slimcluster::Result<()>) -> ExitCode {
+    pub fn serve(mut self, serve: impl FnOnce(Options) -> slimcluster::Result<()>) -> ExitCode {
+        if self.http.ip().is_unspecified() && TcpListener::bind((self.http.ip(), 0)).is_err() {
+            // The kernel has no IPv6.
+            self.http.set_ip(Ipv4Addr::UNSPECIFIED.into());
+        }
         if let Err(error) = self.builder() {
             return failed(error.into());
         }

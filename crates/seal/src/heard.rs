@@ -10,6 +10,10 @@ use crate::{Key, KeyName, Keyring, Refused};
 const LATELY: Duration = Duration::from_secs(60);
 /// So a flood from many addresses cannot fill the log.
 const CONFLICTS_MAX: usize = 8;
+/// A node that starts or stops may hang up, too. Only a wrong key makes it do so this often, and for this long.
+const HANG_UPS_MIN: (u32, Duration) = (3, Duration::from_secs(2));
+/// At this number of peers, all their hang-ups are forgotten.
+const HANGING_UP_MAX: usize = 1_024;
 
 /// All times are counted from the start of the process. The address of another node has port 0 if its port is unknown,
 /// because the node has dialled.
@@ -21,6 +25,8 @@ pub struct Heard {
     /// When a forged message was last logged.
     logged: Option<Duration>,
     conflicts: Vec<Conflict>,
+    /// How often each peer has hung up since its last handshake, and when it first did.
+    hang_ups: BTreeMap<SocketAddr, (u32, Duration)>,
 }
 
 /// Another node uses another key.
@@ -34,11 +40,12 @@ struct Conflict {
 impl Heard {
     pub fn opened(&mut self, now: Duration, from: SocketAddr, key: Option<KeyName>) {
         self.keys.insert(key, now);
-        self.agrees(from);
+        self.conflicts.retain(|conflict| conflict.with != from);
     }
 
-    /// The other node accepts the key of this one, or uses one that this node accepts.
+    /// The other node accepts the key of this one.
     pub fn agrees(&mut self, other: SocketAddr) {
+        self.hang_ups.remove(&other);
         self.conflicts.retain(|conflict| conflict.with != other);
     }
 
@@ -67,6 +74,14 @@ impl Heard {
 
     /// Another node has closed a connection as soon as this one had begun it. Returns a message for the log.
     pub fn hung_up(&mut self, now: Duration, peer: SocketAddr, ring: &Keyring) -> Option<String> {
+        if self.hang_ups.len() >= HANGING_UP_MAX {
+            self.hang_ups.clear();
+        }
+        let (count, first) = self.hang_ups.entry(peer).or_insert((0, now));
+        *count = count.saturating_add(1);
+        if *count < HANG_UPS_MIN.0 || now.saturating_sub(*first) < HANG_UPS_MIN.1 {
+            return None;
+        }
         self.conflict_with(
             now,
             peer,
@@ -162,7 +177,17 @@ mod tests {
             logged += usize::from(heard.refused(now, from, Refused::Plaintext, &ring).is_some());
         }
         assert_eq!(logged, CONFLICTS_MAX);
-        assert!(heard.hung_up(at(61), FROM, &ring).is_some());
+        assert!(heard.refused(at(61), FROM, Refused::Plaintext, &ring).is_some());
+    }
+
+    #[test]
+    fn only_a_peer_that_keeps_hanging_up_makes_the_key_suspect() {
+        let (ring, mut heard) = (Key::new(&[1; 32]).into(), Heard::default());
+        for second in [1, 1, 1, 1] {
+            assert_eq!(heard.hung_up(at(second), FROM, &ring), None);
+        }
+        heard.agrees(FROM);
+        assert_eq!([10, 20, 21].map(|second| heard.hung_up(at(second), FROM, &ring).is_some()), [false, false, true]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use slimcluster_core::node::io::LinkId;
+use slimcluster_core::node::io::{Problem, ProblemKind};
 use slimcluster_core::situations::uncounted;
 use slimcluster_core::types::StoreId;
 use slimcluster_core::wire::{Assembler, decode_peer_message};
@@ -127,6 +128,24 @@ impl World {
         let members = self.served.iter().enumerate().filter(|(place, _)| !is_lost[*place]);
         let mut waiting = members.filter_map(|(place, served)| Some((place, served.missing()?)));
         waiting.next().map(|(place, what)| format!("no fresh {what} was served at n{}", place + 1))
+    }
+
+    /// A minute after the last fault, a node may report only what is still true.
+    pub(crate) fn check_no_problem_is_left(&self) -> Verdict {
+        let has_lost_nodes = (0..self.swarm.nodes).any(|place| self.budget.is_lost(place));
+        let may_last = |problem: &&Problem| match problem.kind {
+            ProblemKind::FewVoters => true,
+            ProblemKind::OtherCluster => self.has_namesakes(),
+            ProblemKind::VoterSilent | ProblemKind::VoterStopped => has_lost_nodes,
+            _ => false,
+        };
+        for process in self.places.iter().flat_map(|place| &place.process) {
+            if let Some(problem) = process.node.status().problems.iter().find(|problem| !may_last(problem)) {
+                let detail = format!("n{} still reports: {problem}", process.endpoint.place + 1);
+                return Err(Violation::of("troubles leave no trace", detail));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that every node of the cluster holds all acknowledged entries, and that all nodes have the same state.

@@ -1,6 +1,8 @@
 //! Begins the faults of a plan, and schedules their ends. Each fault has a random generator, which decides its target
 //! and duration. Damaged disks are in [`crate::damage`], faults of the state machine in [`crate::application`].
 
+use std::collections::BTreeSet;
+
 use slimcluster_core::node::io::{Change, Input, RequestId};
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
@@ -222,6 +224,11 @@ impl World {
         };
         let change = match class {
             FaultClass::Remove => Change::Remove(node),
+            _ if rng.chance(1, 3) => {
+                let stores = self.checkers.stores[..self.swarm.nodes].iter().filter(|_| rng.chance(2, 3));
+                let voters: BTreeSet<_> = stores.filter_map(|store| store.node()).chain([node]).collect();
+                Change::Voters(voters.into_iter().collect())
+            }
             _ => Change::KeepVoters(rng.below(1 + self.swarm.nodes as u64) as u32),
         };
         process.changes += 1;

@@ -204,7 +204,10 @@ impl World {
                 }
                 Passage::End(link, reason) => {
                     self.network.close(self.now, endpoint, link);
-                    self.deliver(endpoint, Input::Disconnected { link, reason: reason.text().to_owned() });
+                    self.deliver(
+                        endpoint,
+                        Input::Disconnected { link, reason: reason.text().to_owned(), is_refused: false },
+                    );
                 }
             }
         }

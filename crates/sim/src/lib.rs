@@ -17,6 +17,7 @@
 //! * the checks: `checkers`, `audit`, and `linearizability` for the answers to the clients;
 //! * the phases of a run: `phases`, `majority`;
 //! * worlds that test the membership protocol alone: `gossip`; how quick and accurate it is: `membership`;
+//! * worlds in which an operator recovers, restores, scales or makes a mistake: `mishaps`, with the nodes of `steady`;
 //! * running and reporting: `run`, `panics`, `trace`, `report`, `shrink`, `mutants`;
 //! * the users' test kit: `kit`.
 //!
@@ -60,6 +61,8 @@ pub mod load;
 pub mod majority;
 #[doc(hidden)]
 pub mod membership;
+#[doc(hidden)]
+pub mod mishaps;
 #[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub mod mutants;
@@ -80,6 +83,7 @@ pub mod report;
 pub mod run;
 #[doc(hidden)]
 pub mod shrink;
+mod steady;
 #[doc(hidden)]
 pub mod strangers;
 #[doc(hidden)]

@@ -14,10 +14,12 @@ use crate::damage::Standing;
 use crate::faults::FOREVER;
 use crate::phases::Phase;
 use crate::plan::{Concern, stream};
-use crate::world::World;
+use crate::world::{SECOND, World};
 
 /// The number of changes of a permanently flapping connection. No run is long enough for all of them.
 const FLAPS: u32 = 1 << 30;
+/// A leader notices a broken node after an election timeout. Its clock and its event loop may be slow.
+const BREAKAGE_KNOWN_WITHIN: u64 = 2 * SECOND;
 
 /// How a node breaks permanently while the majority must go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +136,21 @@ impl World {
             to_break -= usize::from(std::mem::replace(&mut is_core[place], false));
         }
         Some(is_core)
+    }
+
+    /// Whether a change of the voters has taken the majority from the healthy nodes. The leader may give a vote to a
+    /// node that has just broken, because it cannot know that yet. Later, such a change is a fault of the leader.
+    pub(crate) fn has_lost_its_premise(&self) -> bool {
+        let stores = &self.checkers.stores[..self.swarm.nodes];
+        let core = stores.iter().zip(&self.is_core).filter(|(_, is_core)| **is_core);
+        let core: Vec<NodeId> = core.filter_map(|(store, _)| store.node()).collect();
+        let latest = stores.iter().filter_map(|store| {
+            let log = store.accepted_log();
+            Some((log.last().0, log.configuration()?))
+        });
+        let latest = latest.max_by_key(|(last, _)| *last);
+        self.now <= self.phase_began + BREAKAGE_KNOWN_WITHIN
+            && latest.is_some_and(|(_, configuration)| !configuration.is_quorum(|voter| core.contains(&voter)))
     }
 
     fn break_for_good(&mut self, place: usize, breakage: Breakage, rng: &mut Random) -> Verdict {

@@ -220,7 +220,7 @@ impl Members {
                 self.pairs -= 1;
                 self.deaths.push((at, seat_of(member.address)));
             }
-            Output::Event(_) | Output::GoodbyeAcknowledged => {}
+            _ => {}
         }
     }
 }

@@ -77,6 +77,14 @@ pub fn home(mutant: Mutant) -> Home {
         Mutant::StoreGivenUpEarly | Mutant::GenerationNotCompared | Mutant::NonceNotCompared => {
             Home::Worlds(Profile::Damage)
         }
+        Mutant::SuccessorNotDialled
+        | Mutant::EmptyNodeRefused
+        | Mutant::ForeignersAdmitted
+        | Mutant::SeedsIgnored
+        | Mutant::LostClusterKept
+        | Mutant::SilenceTakenForLoss
+        | Mutant::NeededVoteKept
+        | Mutant::LagIgnored => Home::Worlds(Profile::Mishaps),
         _ => Home::Worlds(Profile::General),
     }
 }

@@ -64,13 +64,14 @@ impl World {
             Phase::Faults => {
                 self.end_faults();
                 self.roll_out()?;
-                self.part_with_namesakes()?;
+                self.end_unformed_namesakes()?;
                 if self.begin_majority()? {
                     self.after(LOOK, Event::Phase);
                 } else {
                     self.heal_all()?;
                 }
             }
+            Phase::Majority if self.has_lost_its_premise() => self.heal_all()?,
             Phase::Majority => {
                 if self.majority_is_done()? {
                     if !self.stability.is_settled() {
@@ -121,6 +122,7 @@ impl World {
                 if self.deadline().is_some() {
                     return Err(Violation::of("deadlines come", "one is still to come after a minute"));
                 }
+                self.check_no_problem_is_left()?;
                 self.was_quiet = true;
                 self.enter(Phase::Settling);
                 self.after(LOOK, Event::Phase);

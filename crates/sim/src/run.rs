@@ -9,6 +9,7 @@ use slimcluster_core::situations;
 
 use crate::checkers::{Verdict, Violation};
 use crate::gossip::Cluster;
+use crate::mishaps::Fleet;
 use crate::panics;
 use crate::plan::Plan;
 use crate::registers::RegisterLoad;
@@ -103,6 +104,9 @@ pub fn registers(plan: &Plan) -> Box<dyn Workload> {
 pub(crate) fn run_once(plan: &Plan, options: RunOptions, workload: Box<dyn Workload>, until: u64) -> Outcome {
     if plan.swarm.members > 0 {
         return run_in(Cluster::new(plan, options), plan, options, until);
+    }
+    if let Some(mishap) = plan.swarm.mishap {
+        return run_in(Fleet::new(plan, mishap, options), plan, options, until);
     }
     run_in(World::new(plan.clone(), workload, options), plan, options, until)
 }

@@ -16,6 +16,7 @@ use crate::disk::DiskFaults;
 use crate::gossip::Act;
 use crate::lifecycle::LOG_BYTES_MAX;
 use crate::majority::Breakage;
+use crate::mishaps::Mishap;
 use crate::network::NetworkFaults;
 use crate::strike::FaultClass;
 
@@ -45,12 +46,15 @@ pub enum Profile {
     Churn,
     /// SWIM alone, with one disturbance after the other or many at the same time.
     Gossip,
+    /// One mishap of operation, such as lost disks, and the way back from it.
+    Mishaps,
 }
 
 impl Profile {
     /// Every profile with its name and its weight in percent.
     pub const ALL: &'static [(Profile, &'static str, u64)] = &[
-        (Profile::General, "general", 66),
+        (Profile::General, "general", 60),
+        (Profile::Mishaps, "mishaps", 6),
         (Profile::Formation, "formation", 8),
         (Profile::Damage, "damage", 10),
         (Profile::Ruin, "ruin", 4),
@@ -228,6 +232,8 @@ knobs! {
         patient_swim: bool = false,
         /// The members of a world of SWIM alone send messages to each other.
         has_messages: bool = false,
+        /// The world consists of this mishap and the way back from it.
+        mishap: Option<Mishap> = None,
     }
 }
 
@@ -249,6 +255,7 @@ impl Swarm {
             }
             Profile::Churn => Swarm::draw_churn(rng),
             Profile::Gossip => Swarm::draw_gossip(rng),
+            Profile::Mishaps => Swarm::draw_mishap(rng),
         }
     }
 
@@ -371,6 +378,7 @@ impl Swarm {
             acts: Vec::new(),
             patient_swim: false,
             has_messages: false,
+            mishap: None,
             command_bytes_max: 64 * 1024,
             forwarded_bytes_max: small(rng, 256, 64 * 1024, 4 << 20),
             inflight_bytes_max: small(rng, 1024, 64 * 1024, 8 << 20),
@@ -439,6 +447,20 @@ impl Swarm {
             ..Swarm::CALM
         }
     }
+
+    fn draw_mishap(rng: &mut Random) -> Self {
+        let nodes = if rng.chance(3, 4) { 3 } else { 5 };
+        let (latency, jitter) = (log_uniform(rng, 50, 5_000), log_uniform(rng, 50, 10_000));
+        Swarm {
+            nodes,
+            mishap: rng.pick(Mishap::ALL).copied(),
+            codecs: draw_codecs(rng, nodes),
+            network: NetworkFaults { latency, jitter, ..NetworkFaults::HEALTHY },
+            quick_swim: rng.chance(1, 4),
+            snapshot_after: log_uniform(rng, 1024, 16 * 1024),
+            ..Swarm::CALM
+        }
+    }
 }
 
 /// Draws the share of fault classes that a world has: a half, a quarter or an eighth. With most classes on, little work
@@ -451,7 +473,7 @@ pub fn draw_odds(rng: &mut Random) -> u64 {
 /// because a node that they hit takes no further part.
 pub fn draw_class(rng: &mut Random, class: FaultClass, profile: Profile, odds: u64) -> bool {
     match profile {
-        Profile::Gossip => false,
+        Profile::Gossip | Profile::Mishaps => false,
         Profile::Churn => class == FaultClass::ProcessCrash || !class.destroys() && rng.chance(1, 8),
         Profile::General if class.destroys() => rng.chance(1, 16),
         // Each of the four kinds of attack is on in a quarter of these worlds.

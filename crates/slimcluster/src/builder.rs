@@ -184,7 +184,8 @@ impl ClusterBuilder {
     }
 
     /// Whether SIGTERM and Ctrl-C stop only the node, not the process. Default: yes. If so, `main` must wait for
-    /// [`Cluster::stopped`] and return.
+    /// [`Cluster::stopped`] and return. After the last node of the process has stopped, both signals end the process
+    /// again. So say no if your program handles them itself.
     pub fn handle_signals(mut self, handle: bool) -> Self {
         self.handle_signals = handle;
         self

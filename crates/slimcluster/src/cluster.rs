@@ -1,6 +1,7 @@
 //! The handle of a running node.
 
 use std::any::{Any, TypeId};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, PoisonError};
 
@@ -14,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::StateMachine;
 use crate::builder::{ClusterBuilder, check_http};
-use crate::driver::{Request, Shared, Traced};
+use crate::driver::{Request, Shared, Traced, View};
 use crate::error::{ChangeError, LeaveError, ReplicateError, TransferError};
 use crate::events::Events;
 use crate::replicated::{CommandCodec, Replicated};
@@ -284,6 +285,25 @@ impl Cluster {
         self.change(Change::KeepVoters(count)).await
     }
 
+    /// Makes exactly these nodes the voters, by their names or ids. All other voters become learners. Returns once the
+    /// change is complete.
+    ///
+    /// The leader then keeps this number of voters, so it still replaces one that is lost. After `set_voters(0)`, it
+    /// does not.
+    ///
+    /// # Errors
+    /// A node is unknown, has not caught up or must not vote, or too few of them answer. The voters may still change if
+    /// no leader answered in time.
+    pub async fn change_voters(&self, names: &[impl AsRef<str>]) -> Result<(), ChangeError> {
+        let view = self.shared().view.load_full();
+        let voters = names.iter().map(|name| node_named(&view, name.as_ref(), |id| is_alive(&view, id)));
+        let voters: BTreeSet<NodeId> = voters.collect::<Result<_, _>>()?;
+        if voters.is_empty() {
+            return Err(ChangeError { reason: "a cluster needs a voter: name at least one".to_owned() });
+        }
+        self.change(Change::Voters(voters.into_iter().collect())).await
+    }
+
     /// Removes a node from the cluster, by its name or its id. If it runs, it leaves and stops. If it is lost, the
     /// cluster no longer waits for it. Another node takes its vote, if there is one.
     ///
@@ -292,27 +312,17 @@ impl Cluster {
     /// still be removed if no leader answered in time.
     pub async fn remove(&self, name: &str) -> Result<(), ChangeError> {
         let view = self.shared().view.load_full();
-        let is_alive =
-            |id: NodeId| view.members.iter().any(|member| member.id == id && member.state == MemberState::Alive);
-        let nodes = view.configuration.nodes();
-        let named = nodes.iter().filter(|node| node.name == name || node.id.to_string() == name);
         // A node that came back without its data has the name of its old self, which is the one to remove.
-        let Some(node) = named.min_by_key(|node| is_alive(node.id)) else {
-            let mut names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
-            names.sort_unstable();
-            let reason = format!("no node is named {name:?}; the cluster has {}", names.join(", "));
-            return Err(ChangeError { reason });
-        };
+        let id = node_named(&view, name, |id| !is_alive(&view, id))?;
         // Somebody who sees the former one in the list of members does not mean its successor.
-        let is_former = |member: &Member| member.name == name && member.id != node.id;
-        if is_alive(node.id) && view.members.iter().any(is_former) {
-            let id = node.id;
+        let is_former = |member: &Member| member.name == name && member.id != id;
+        if is_alive(&view, id) && view.members.iter().any(is_former) {
             let reason = format!(
                 "the former {name} is removed already, and another {name} works: give its id {id} to remove it"
             );
             return Err(ChangeError { reason });
         }
-        self.change(Change::Remove(node.id)).await
+        self.change(Change::Remove(id)).await
     }
 
     /// Makes the voter with this name the leader. Any node may ask. Returns when this node knows the new leader.
@@ -388,6 +398,21 @@ impl Cluster {
         self.stopped().await;
         Ok(())
     }
+}
+
+/// The node of the cluster with this name or id. Of two with the same name, `is_preferred` selects one.
+fn node_named(view: &View, name: &str, is_preferred: impl Fn(NodeId) -> bool) -> Result<NodeId, ChangeError> {
+    let nodes = view.configuration.nodes();
+    let named = nodes.iter().filter(|node| node.name == name || node.id.to_string() == name);
+    named.map(|node| node.id).min_by_key(|id| !is_preferred(*id)).ok_or_else(|| {
+        let mut names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
+        names.sort_unstable();
+        ChangeError { reason: format!("no node is named {name:?}; the cluster has {}", names.join(", ")) }
+    })
+}
+
+fn is_alive(view: &View, id: NodeId) -> bool {
+    view.members.iter().any(|member| member.id == id && member.state == MemberState::Alive)
 }
 
 impl fmt::Debug for Cluster {

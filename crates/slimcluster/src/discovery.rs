@@ -1,8 +1,14 @@
 //! Where a node looks for other members.
 
 use std::future::Future;
-use std::net::SocketAddr;
-use std::pin::Pin;
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use crate::error::StartError;
 
@@ -18,16 +24,58 @@ pub trait Discover: Send + Sync + 'static {
     fn describe(&self) -> String;
 }
 
-/// A list of addresses. Names are resolved again each time the node looks for members.
+/// A list of addresses. Names are resolved again each time the node looks for members. While a name gets no answer,
+/// its last one counts.
 #[derive(Clone, Debug)]
 pub struct Seeds {
     addresses: Vec<String>,
+    /// One for each address.
+    lookups: Vec<Arc<Mutex<Lookup>>>,
+    resolve: Resolve,
+}
+
+type Resolve = fn(&str) -> io::Result<Vec<SocketAddr>>;
+
+#[derive(Debug, Default)]
+struct Lookup {
+    found: Vec<SocketAddr>,
+    problem: Option<String>,
+    is_running: bool,
 }
 
 impl Seeds {
     /// The addresses, each `HOST:PORT`. An IPv6 address needs brackets.
     pub fn new<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Self {
-        Seeds { addresses: addresses.into_iter().map(Into::into).collect() }
+        let addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
+        let lookups = addresses.iter().map(|_| Arc::default()).collect();
+        Seeds { addresses, lookups, resolve: |name| Ok(name.to_socket_addrs()?.take(RESOLVED_MAX).collect()) }
+    }
+
+    /// Begins to resolve a name, unless that is under way. The channel closes at the end.
+    ///
+    /// A lookup cannot be cancelled, and may block for half a minute. So each name has a thread of its own.
+    fn look_up(&self, address: &str, lookup: &Arc<Mutex<Lookup>>) -> Option<oneshot::Receiver<()>> {
+        let mut state = lock(lookup);
+        if let Ok(literal) = address.parse() {
+            state.found = vec![literal];
+            return None;
+        } else if state.is_running {
+            return None;
+        }
+        let (end, ended) = oneshot::channel();
+        let (resolve, address, lookup) = (self.resolve, address.to_owned(), Arc::clone(lookup));
+        let thread = std::thread::Builder::new().name("lookup".to_owned()).spawn(move || {
+            let (answer, mut state) = (resolve(&address), lock(&lookup));
+            state.problem = answer.map(|found| state.found = found).err().map(|error| error.to_string());
+            state.is_running = false;
+            drop(end);
+        });
+        (state.is_running, state.problem) = (thread.is_ok(), thread.err().map(|error| error.to_string()));
+        Some(ended)
+    }
+
+    fn found(&self) -> Vec<SocketAddr> {
+        self.lookups.iter().flat_map(|lookup| lock(lookup).found.clone()).collect()
     }
 
     pub(crate) fn addresses(&self) -> &[String] {
@@ -49,16 +97,18 @@ impl Seeds {
 impl Discover for Seeds {
     fn discover(&self) -> BoxFuture<'_, Result<Vec<SocketAddr>, String>> {
         Box::pin(async move {
-            let mut found = Vec::new();
-            let mut problems = Vec::new();
-            for address in &self.addresses {
-                match tokio::net::lookup_host(address.as_str()).await {
-                    Ok(resolved) => found.extend(resolved.take(RESOLVED_MAX)),
-                    Err(error) => problems.push(format!("{address}: {error}")),
-                }
-            }
+            let all = || self.addresses.iter().zip(&self.lookups);
+            let running: Vec<_> = all().filter_map(|(address, lookup)| self.look_up(address, lookup)).collect();
+            wait_for_answers(running, || !self.found().is_empty()).await;
             // Some names may not resolve yet. In Kubernetes, for example, pods appear one after the other.
-            if found.is_empty() && !problems.is_empty() { Err(problems.join("; ")) } else { Ok(found) }
+            let found = self.found();
+            if !found.is_empty() || self.addresses.is_empty() {
+                return Ok(found);
+            }
+            let problem = |(address, lookup): (&String, &Arc<Mutex<Lookup>>)| {
+                format!("{address}: {}", lock(lookup).problem.as_deref().unwrap_or("the name server does not answer"))
+            };
+            Err(all().map(problem).collect::<Vec<_>>().join("; "))
         })
     }
 
@@ -67,6 +117,21 @@ impl Discover for Seeds {
     }
 }
 
+fn lock(lookup: &Mutex<Lookup>) -> MutexGuard<'_, Lookup> {
+    lookup.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Waits until all questions have their answer. A slow one holds up known addresses for at most about a second.
+pub(crate) async fn wait_for_answers(questions: Vec<impl Future>, has_addresses: impl Fn() -> bool) {
+    let mut all = pin!(async {
+        for question in questions {
+            question.await;
+        }
+    });
+    while timeout(SLOW_ANSWER, &mut all).await.is_err() && !has_addresses() {}
+}
+
+const SLOW_ANSWER: Duration = Duration::from_secs(1);
 // One seed that answers is enough, so hundreds of them are a mistake.
 const SEEDS_MAX: usize = 256;
 /// Large, because a headless Kubernetes service resolves to all its pods.
@@ -93,6 +158,8 @@ pub(crate) fn check_address_text(option: &'static str, address: &str) -> Result<
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use super::*;
 
     #[test]
@@ -104,5 +171,36 @@ mod tests {
             let error = check_address_text("seeds", bad).unwrap_err().to_string();
             assert!(error.contains("HOST:PORT"), "{bad}: {error}");
         }
+    }
+
+    fn address(port: u16) -> SocketAddr {
+        ([127, 0, 0, 1], port).into()
+    }
+
+    #[tokio::test]
+    async fn a_silent_name_hides_no_other_seed_and_takes_one_thread() {
+        static ASKED: AtomicUsize = AtomicUsize::new(0);
+        let resolve: Resolve = |name| {
+            while name == "silent:1" {
+                ASKED.fetch_add(1, Ordering::SeqCst);
+                std::thread::sleep(Duration::MAX);
+            }
+            Ok(vec![address(3)])
+        };
+        let seeds = Seeds { resolve, ..Seeds::new(["silent:1", "127.0.0.1:2", "sound:3"]) };
+        while seeds.discover().await != Ok(vec![address(2), address(3)]) || ASKED.load(Ordering::SeqCst) == 0 {}
+        assert_eq!(seeds.discover().await, Ok(vec![address(2), address(3)]));
+        assert_eq!(ASKED.load(Ordering::SeqCst), 1);
+    }
+
+    #[tokio::test]
+    async fn a_name_that_fails_keeps_its_last_answer() {
+        let failing = Seeds { resolve: |_| Err(io::Error::other("try again")), ..Seeds::new(["name:1"]) };
+        assert_eq!(failing.discover().await, Err("name:1: try again".to_owned()));
+        assert_eq!(
+            Seeds { resolve: |_| Ok(vec![address(1)]), ..failing.clone() }.discover().await,
+            Ok(vec![address(1)])
+        );
+        assert_eq!(failing.discover().await, Ok(vec![address(1)]));
     }
 }

@@ -147,7 +147,12 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
         let builder = builder.advertise(&host);
         let http: Option<SocketAddr> = self.parse("SLIMCLUSTER_HTTP", "give an IP address and a port")?;
         let Some(http) = http.filter(|http| http.ip().is_unspecified()) else { return Ok(builder) };
-        Ok(builder.advertise_http(with_port(&host, http.port())))
+        let advertised = with_port(&host, http.port());
+        if http.is_ipv4() && advertised.starts_with('[') {
+            let remedy = format!("this serves only IPv4, but {host} is advertised: give [::]:{}", http.port());
+            return Err(StartError::option("SLIMCLUSTER_HTTP", http, remedy));
+        }
+        Ok(builder.advertise_http(advertised))
     }
 }
 
@@ -208,6 +213,10 @@ mod tests {
             let reason = problem(&[&variables[..], &[wrong]].concat());
             assert!(reason.contains(wrong.0) && reason.contains(wrong.1), "{wrong:?}: {reason}");
         }
+        let on_ipv6 = |http| {
+            problem(&[&variables[..], &[("SLIMCLUSTER_ADVERTISE", "fd00::1"), ("SLIMCLUSTER_HTTP", http)]].concat())
+        };
+        assert!(on_ipv6("0.0.0.0:8081").contains("give [::]:8081") && on_ipv6("[::]:8081").is_empty());
         for missing in 0..3 {
             let (name, _) = variables[missing];
             let others: Vec<_> = variables.iter().copied().filter(|(other, _)| *other != name).collect();

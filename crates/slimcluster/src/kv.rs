@@ -320,7 +320,11 @@ impl IntoFuture for Write {
                 let (owner, lasts) = *shared.owner.lock().unwrap_or_else(PoisonError::into_inner);
                 write.lifetime = Lifetime::Process { owner, lasts };
             }
-            outcome(state.submit(Command::Write { writes: self.writes, fence: self.kv.fence }).await?)
+            let reply = state.submit(Command::Write { writes: self.writes, fence: self.kv.fence }).await?;
+            if matches!(reply, Reply::Full) {
+                state.cluster().shared().has_refused_a_key.store(true, Ordering::Relaxed);
+            }
+            outcome(reply)
         })
     }
 }

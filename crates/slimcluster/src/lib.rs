@@ -59,6 +59,7 @@ mod rate;
 mod replicated;
 mod schedule;
 mod serialization;
+mod signals;
 mod spawn;
 mod tasks;
 mod watch;
@@ -98,7 +99,9 @@ pub use slimcluster_core::machine::{ApplyContext, Codec, CodecError, MessagePack
 pub use slimcluster_core::node::messages::Unanswered;
 pub use slimcluster_core::swim::TagError;
 pub use slimcluster_core::{ClusterUuid, CommandId, Durability, Index, LogTime, NodeId, Term, WallTime};
-pub use status::{Leader, Member, MemberState, Receiving, Role, Stage, Status, StoredLog, StoredSnapshot};
+pub use status::{
+    Leader, Member, MemberState, Problem, ProblemKind, Receiving, Role, Stage, Status, StoredLog, StoredSnapshot,
+};
 pub use storage::{Memory, Storage, Wal};
 pub use tasks::{Task, TaskError};
 pub use transport::{IpTransport, MemoryNetwork, Transport};

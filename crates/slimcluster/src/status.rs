@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use slimcluster_core::node::io;
 use slimcluster_core::{ClusterUuid, Index, NodeId, Term};
 
-pub use slimcluster_core::node::io::{MemberState, Receiving, Role, Stage};
+pub use slimcluster_core::node::io::{MemberState, Problem, ProblemKind, Receiving, Role, Stage};
 pub use slimcluster_core::storage::{StoredLog, StoredSnapshot};
 
 /// A member of the cluster, as this node sees it.
@@ -84,7 +84,8 @@ pub struct Leader {
     pub http: Option<String>,
     /// Whether the leader is this node.
     pub is_self: bool,
-    /// When this node learned that this leader leads in this term.
+    /// When this leader was elected, by the clock of this node. Until the leader has said that, it is when this node
+    /// learned of the leader. A leader of release 4a616ad0 never says it.
     pub since: SystemTime,
 }
 
@@ -94,6 +95,11 @@ pub struct Leader {
 pub struct Status {
     /// Whether the node works, or what it waits for.
     pub stage: Stage,
+    /// Every reason why this node cannot take a write, or why the cluster is at risk. A healthy node has none.
+    pub problems: Vec<Problem>,
+    /// How many more voters may fail. Only voters that could complete a commit now count. `None` until a leader has
+    /// said it.
+    pub tolerates: Option<usize>,
     /// The role of the node in Raft.
     pub role: Role,
     /// The current Raft term. Each election begins a new term. The term is 0 if Raft is off.
@@ -136,6 +142,33 @@ pub struct Status {
 }
 
 impl Status {
+    /// The status of a node that knows no cluster.
+    pub(crate) fn in_stage(stage: Stage) -> Self {
+        Status {
+            problems: Problem::of_stage(&stage).into_iter().collect(),
+            stage,
+            tolerates: None,
+            role: Role::None,
+            term: Term(0),
+            leader: None,
+            uuid: None,
+            voters: Vec::new(),
+            learners: Vec::new(),
+            voters_wanted: 0,
+            next_change: None,
+            commit_index: Index(0),
+            applied_index: Index(0),
+            ready: false,
+            log: StoredLog::default(),
+            snapshot: None,
+            receiving: None,
+            damage: None,
+            key: None,
+            keys_accepted: Vec::new(),
+            keys_heard: Vec::new(),
+        }
+    }
+
     /// The reason why the node waits or has stopped. `None` if it works.
     pub fn waiting(&self) -> Option<&str> {
         match &self.stage {

@@ -1,7 +1,10 @@
-//! SIGTERM stops the node cleanly. The signal goes to the whole process, so this test is a program of its own.
+//! SIGTERM stops the node cleanly. The signal goes to the whole process, so these tests are a program of their own.
 #![cfg(unix)]
 
 mod common;
+
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::Command;
 
 use common::within;
 use slimcluster::MemoryNetwork;
@@ -22,7 +25,7 @@ async fn sigterm_stops_the_node_in_order() {
     let other = builder(2).handle_signals(false).start().await.unwrap();
     common::alive(&other, 2).await;
     let mut events = other.events();
-    let status = std::process::Command::new("kill").arg(std::process::id().to_string()).status().unwrap();
+    let status = Command::new("kill").arg(std::process::id().to_string()).status().unwrap();
     assert!(status.success());
     within("the end", stopped.stopped()).await;
     // The stopped node has announced that it will be back.
@@ -32,4 +35,31 @@ async fn sigterm_stops_the_node_in_order() {
     };
     assert_eq!(common::event(&mut events, "a farewell", restarting).await, "n1");
     assert!(!other.is_stopped(), "a node that was told not to care goes on");
+}
+
+/// The test runs itself in another process, which gets the signal.
+#[tokio::test]
+async fn a_signal_ends_the_process_again_after_the_node_has_stopped() {
+    let Ok(signal) = std::env::var("SIGNAL_AFTER_THE_STOP") else {
+        let mut again = Command::new(std::env::current_exe().unwrap());
+        let ended = again
+            .args(["ends_the_process_again", "--nocapture"])
+            .env("SIGNAL_AFTER_THE_STOP", "-TERM")
+            .output()
+            .unwrap();
+        assert!(String::from_utf8_lossy(&ended.stdout).contains("the node has stopped"), "{ended:?}");
+        return assert_eq!(ended.status.signal(), Some(15), "{ended:?}");
+    };
+    let network = MemoryNetwork::new();
+    let start = |port| Cluster::builder("test").node_name("n").transport(network.port(port)).start();
+    let kill = || {
+        assert!(Command::new("kill").args([signal.clone(), std::process::id().to_string()]).status().unwrap().success())
+    };
+    start(1).await.unwrap().shutdown().await;
+    let second = start(2).await.unwrap();
+    kill();
+    within("the end of the node", second.stopped()).await;
+    println!("the node has stopped");
+    kill();
+    within("the end of the process", std::future::pending::<()>()).await;
 }

@@ -79,7 +79,12 @@ impl Backup {
         let real = real.map_err(unopened)?;
         let disk = StdDisk::open_read_only(real.parent().unwrap_or(&real)).map_err(unopened)?;
         let name = real.file_name().unwrap_or_default().to_string_lossy();
-        let file = Directory::new(Arc::new(disk), Planted::default()).open(&name)?;
+        Backup::read(Arc::new(disk), &name, path)
+    }
+
+    /// Like [`Backup::open`], for the file `name` on any disk. Errors call the file `path`.
+    pub fn read(disk: Arc<dyn Disk>, name: &str, path: String) -> Result<Backup, BackupError> {
+        let file = Directory::new(disk, Planted::default()).open(name)?;
         let body = frame::read(&file, HEAD, 0)?.unwrap_or_default();
         let Some(head) = decode(&body) else { return Err(BackupError::Broken { path, offset: 0 }) };
         let backup = Backup { head, path, file, first_piece: (frame::HEADER_BYTES + body.len()) as u64 };

@@ -66,6 +66,11 @@ impl Directory {
         self.path.to_string()
     }
 
+    /// False only if the disk certainly lacks this many free bytes.
+    pub fn may_have_room(&self, bytes: u64) -> bool {
+        self.disk.free_bytes().is_none_or(|free| free >= bytes)
+    }
+
     pub fn lock(&self) -> Result<(), WalError> {
         match self.disk.lock() {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Err(WalError::InUse { directory: self.path() }),

@@ -32,6 +32,11 @@ pub trait Disk: Send + Sync + 'static {
     /// Makes creations, renames and removals durable.
     fn sync_directory(&self) -> io::Result<()>;
 
+    /// An upper bound of the free space, if the system tells one.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// The path of the directory, for messages.
     fn describe(&self) -> String;
 }

@@ -28,6 +28,7 @@ mod std_disk;
 
 mod device;
 mod error;
+pub mod file_system;
 mod frame;
 mod mutants;
 mod options;

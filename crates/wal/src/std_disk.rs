@@ -2,7 +2,6 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use crate::disk::{Disk, DiskFile};
 /// Files are opened relative to the directory's own handle, and symbolic links are refused. So the log cannot be
 /// redirected while it is open.
 pub struct StdDisk {
-    directory: OwnedFd,
+    directory: File,
     path: PathBuf,
     access: OFlags,
 }
@@ -39,7 +38,7 @@ impl StdDisk {
             return Err(io::Error::other("it is a symbolic link: name the directory that it leads to"));
         }
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let directory = rustix::fs::open(path, flags, Mode::empty())?;
+        let directory = File::from(rustix::fs::open(path, flags, Mode::empty())?);
         Ok(StdDisk { directory, path: path.to_path_buf(), access })
     }
 
@@ -145,7 +144,14 @@ impl Disk for StdDisk {
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        Ok(rustix::fs::fsync(&self.directory)?)
+        // On macOS, this uses F_FULLFSYNC. A plain fsync would leave the names in the cache of the drive.
+        self.directory.sync_all()
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        // Some file systems, such as many of FUSE, report no size at all.
+        let counts = rustix::fs::fstatvfs(&self.directory).ok().filter(|counts| counts.f_blocks > 0)?;
+        Some(counts.f_bfree.saturating_mul(counts.f_frsize))
     }
 
     fn describe(&self) -> String {

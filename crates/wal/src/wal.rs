@@ -215,14 +215,21 @@ impl Wal {
     }
 
     /// Once the current segment is half full, prepares the next one in small steps, so that no commit waits long. The
-    /// caller does this after each write, and about every second while the disk is full. A full disk is no error.
+    /// caller does this after each write, and about every second while the disk is full. A full disk is no error. It
+    /// counts as full until the whole segment fits, so that takes one step.
     pub fn prepare_segment(&mut self) -> Result<Space, WalError> {
         self.check_poison()?;
         let current = &self.parts.current;
         let beyond = current.used.saturating_sub(current.length / 2);
         let length = segment::length(current.number + 1, self.parts.options.segment_bytes);
         let done = self.parts.next.as_ref().map_or(0, |next| next.length);
-        if (beyond > 0 || self.full.is_some()) && done < length {
+        if self.full.is_some() {
+            // Each attempt fills the disk for other programs, so skip the hopeless ones. The spare needs no space.
+            if self.parts.has_spare || self.parts.directory.may_have_room(length) {
+                let result = self.extend_next(length);
+                self.poison_on_error(result)?;
+            }
+        } else if beyond > 0 && done < length {
             // The next segment must be ready when the current one is full, even if it is longer.
             let pace = (2 * length).div_ceil(current.length);
             let goal = length.min((pace * beyond).max(done + PREPARE_BYTES_MIN));
@@ -538,17 +545,15 @@ impl Wal {
                 self.parts.shared.live.write().unwrap_or_else(PoisonError::into_inner).files.remove(&number);
                 self.parts.directory.give_up(&segment::name(number))
             }
-            Ok(is_complete) => {
-                if is_complete {
-                    self.full = None;
-                }
+            Ok(()) => {
+                self.full = None;
                 Ok(())
             }
             Err(error) => Err(error),
         }
     }
 
-    fn claim_next(&mut self, goal: u64) -> Result<bool, WalError> {
+    fn claim_next(&mut self, goal: u64) -> Result<(), WalError> {
         let parts = &mut self.parts;
         let is_new = parts.next.is_none();
         let Next { number, file, length } = parts.next.take().map_or_else(|| parts.begin_next(), Ok)?;
@@ -562,9 +567,8 @@ impl Wal {
             }
             parts.shared.live.write().unwrap_or_else(PoisonError::into_inner).files.insert(number, file.clone());
         }
-        let length = length.max(goal);
-        parts.next = Some(Next { number, file, length });
-        Ok(length >= segment::length(number, parts.options.segment_bytes))
+        parts.next = Some(Next { number, file, length: length.max(goal) });
+        Ok(())
     }
 
     fn check_poison(&self) -> Result<(), WalError> {

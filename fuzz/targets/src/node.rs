@@ -174,7 +174,11 @@ impl Trial {
             8 => self.connect(draw),
             9 => {
                 let link = self.link(draw);
-                self.handle(Input::Disconnected { link, reason: "the input says so".to_owned() });
+                self.handle(Input::Disconnected {
+                    link,
+                    reason: "the input says so".to_owned(),
+                    is_refused: link.0 % 4 == 1,
+                });
             }
             10 => {
                 let (link, bytes) = (self.link(draw), Bytes::copy_from_slice(draw.piece()));
@@ -389,8 +393,9 @@ impl Trial {
                     Change::Remove(node),
                     Change::Replace(node),
                     Change::Lead(node),
+                    Change::Voters(vec![node]),
                 ];
-                let change = changes[draw.below(3)];
+                let change = changes[draw.below(changes.len())].clone();
                 if draw.bool() {
                     PeerMessage::Change { group, change }
                 } else {
@@ -464,6 +469,7 @@ impl Trial {
             nonce: Nonce(draw.edgy()),
             last: LogId::ZERO,
             format_max: peer.0.is_multiple_of(2).then_some(slimcluster_core::format::FORMAT_MAX),
+            protocol: peer.0.is_multiple_of(2).into(),
             meta: Meta { http: None, consensus: true, ..Meta::default() },
             bootstrap: Some(bootstrap),
         }

@@ -154,6 +154,7 @@ fn check_bounds(message: &PeerMessage) {
         PeerMessage::SnapshotOffer { baseline, .. } => assert!(baseline.last.index.0 <= COUNTER_MAX, "{baseline:?}"),
         PeerMessage::ChangeRefused { reason, .. } => assert!(reason.len() <= 1_024, "{reason}"),
         PeerMessage::Piece(piece) => assert!(piece.topic.len() <= 64, "{piece:?}"),
+        PeerMessage::Report(report) => assert!(report.hindered.len() <= 2 * raft::NODES_MAX, "{report:?}"),
         PeerMessage::Change { .. }
         | PeerMessage::Receipt(_)
         | PeerMessage::ForwardResponse(_)

@@ -62,6 +62,7 @@ fn agent(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {
         ("PUT /v1/kv/a?if_revision=absent", "value"),
         ("DELETE /v1/kv/b", ""),
         ("POST /admin/voters?target=1", ""),
+        ("POST /admin/voters?name=n1", ""),
         ("POST /admin/remove?name=nobody", ""),
         ("POST /admin/snapshot?name=n1", ""),
     ] {
@@ -80,7 +81,7 @@ fn agent(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {
     session.metrics(&node)?;
 
     let url = [(URL, &*node.http)];
-    for question in ["status", "members", "voters", "voters 1", "locks", "snapshot"] {
+    for question in ["status", "members", "voters", "voters 1", "voters --only n1", "locks", "snapshot"] {
         session.command("a working node", &format!("{TOOL} {question} --json"), &url)?;
     }
     for question in ["put c value", "get c", "list", "delete c", "get missing", "put a value --if-revision absent"] {
@@ -136,7 +137,10 @@ fn two_nodes(session: &mut Session<'_>) -> Result<()> {
     let is_gone = |member: &serde_json::Value| member["name"] == "n2" || member["state"] == "dead";
     node.wait("GET /cluster", |answer| list(&answer.json()["members"]).all(is_gone))?;
     session.request(&node, "POST /admin/remove?name=n3", "")?;
-    session.command("a dead member", "slimcluster remove n4 --json", &[(URL, &node.http)])
+    session.command("a dead member", "slimcluster remove n4 --json", &[(URL, &node.http)])?;
+    node.ask("POST /admin/voters?target=3", "")?;
+    node.wait("GET /cluster", |answer| list(&answer.json()["problems"]).next().is_some())?;
+    session.command("too few voters", "slimcluster status --json", &[(URL, &node.http)])
 }
 
 fn examples(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {

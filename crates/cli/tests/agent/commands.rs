@@ -5,6 +5,7 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
+use super::health::await_status;
 use super::{AGENT, Nodes, start};
 
 pub struct User {
@@ -40,7 +41,7 @@ impl User {
 fn every_node_answers_every_command() {
     let mut nodes = start();
     let user = User::new(&nodes);
-    let status = user.prints(0, "status");
+    let status = await_status(&nodes, 0, "tolerates 1 failure");
     for part in ["3/3 alive · leader n", " · quorum OK · tolerates 1 failure · commit ", "\nseen by n1, "] {
         assert!(status.contains(part), "{status}");
     }
@@ -71,6 +72,8 @@ fn every_node_answers_every_command() {
     assert!(user.fails(0, "remove n9").contains("n9"));
     assert!(user.prints(2, "drain").contains("drained"));
     assert_eq!(user.prints(2, "drain --json"), "{\"drained\":\"n3\"}\n");
+    assert!(user.fails(0, "voters --only n1,n9").contains("no node is named \"n9\""));
+    assert_eq!(user.prints(0, "voters --only n1,n2,n3"), "the voters are now n1, n2, n3\n");
     assert!(user.prints(0, "voters 1").contains("to keep is now 1"));
 
     nodes.kill_all();

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use slimcluster_sim::linearizability::{KeyAnswer, KeyCall, Model, Record, check, check_key};
 use ureq::Agent;
 
-use super::{Node, PATIENCE, signal, start};
+use super::{Node, PATIENCE, porcupine, signal, start};
 
 const KEYS: u64 = 4;
 const LOCKS: u64 = 3;
@@ -24,15 +24,15 @@ const TTL_MS: u64 = 60_000;
 const WORK_MAX: u64 = 50_000_000;
 
 #[derive(Clone, Debug, PartialEq)]
-enum LockCall {
+pub enum LockCall {
     Acquire { owner: u64 },
     Release { owner: u64, token: u64 },
 }
 
 /// The last token, and its owner if the lock is not free.
-type Holder = (u64, Option<u64>);
+pub type Holder = (u64, Option<u64>);
 
-struct OneLock;
+pub struct OneLock;
 
 impl Model for OneLock {
     type State = Holder;
@@ -277,10 +277,12 @@ fn one_order_explains_all_answers() {
     let revisions: BTreeMap<String, u64> = log.iter().map(|(revision, _, value)| (value.clone(), *revision)).collect();
     for key in 0..KEYS {
         check_key(&about(&keys, key), &revisions, WORK_MAX).unwrap_or_else(|why| panic!("key {key}: {why}"));
+        assert!(porcupine::accepts_key(&about(&keys, key)), "porcupine refuses key {key}: {:?}", about(&keys, key));
     }
     for lock in 0..LOCKS {
         let order = check(&OneLock, &mut Record::history(&about(&locks, lock)), &[], WORK_MAX);
         assert!(order.is_ok(), "lock {lock}: {}", order.unwrap_err());
+        assert!(porcupine::accepts_lock(&about(&locks, lock)), "porcupine refuses lock {lock}");
     }
     let (answered, unknown) = (keys.len(), keys.iter().filter(|(_, record)| record.answer.is_none()).count());
     let granted = locks.iter().filter(|(_, record)| matches!(record.answer, Some((_, Some(_))))).count();

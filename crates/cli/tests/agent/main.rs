@@ -3,12 +3,14 @@
 mod commands;
 mod contract;
 mod damage;
+mod health;
 mod histories;
 // `http.rs` and `nodes.rs` are links to files of the counter's demo. A package gets copies of them.
 #[expect(dead_code, reason = "the demo of the counter needs more of it")]
 mod http;
 #[expect(dead_code, reason = "the demo of the counter needs more of it")]
 mod nodes;
+mod porcupine;
 
 use std::path::Path;
 use std::time::{Duration, Instant};

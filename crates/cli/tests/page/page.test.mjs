@@ -59,6 +59,7 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
     await sees(page.locator('#events li'), new RegExp(`n[^${leader}] leads in term \\d+; n${leader} led before`));
     await sees(row('tasks', 'mails'), new RegExp(`mails\\s*n[^${leader}]`));
     await sees(state, 'works, tolerates no failure');
+    await sees(row('problems', `the voter n${leader} does not answer the leader`), 'Start it');
     dev.stdin.write('k');
     await sees(state, 'works, tolerates 1 failure');
     await page.waitForTimeout(process.env.SCREENSHOTS ? 20_000 : 0);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::io::{Lane, Member, MemberState, Output, RequestId, Unchanged};
 use super::message::{Change, PeerMessage};
 use super::node::{ASK_AGAIN, Node};
-use super::reconcile::{Known, Presence, View};
+use super::reconcile::{Intent, Known, Presence, View};
 use crate::raft::{Configuration, Raft, Role};
 use crate::situations::{Situation, sometimes};
 use crate::sorted::VecMap;
@@ -106,7 +106,7 @@ impl Node {
         }
     }
 
-    /// This voter stops and will not return. Another node should take its vote first.
+    /// This voter stops. Another node should take its vote first.
     pub(super) fn give_vote_away(&mut self) {
         self.set_leaving(true);
         self.wish(Change::Replace(self.identity.node), Purpose::Stop);
@@ -133,7 +133,7 @@ impl Node {
 
     pub(super) fn end_wishes(&mut self, reason: &str) {
         for wish in std::mem::take(&mut self.changes.wishes) {
-            let result = if self.is_fulfilled(wish.change) { Ok(()) } else { Err(wish.unanswered(reason.to_owned())) };
+            let result = if self.is_fulfilled(&wish.change) { Ok(()) } else { Err(wish.unanswered(reason.to_owned())) };
             self.end_wish(&wish, result);
         }
     }
@@ -182,7 +182,7 @@ impl Node {
         if self.raft.is_none() {
             return self.end_wish(&wish, Err(wish.unanswered("this node takes no part in a cluster".to_owned())));
         }
-        if self.is_fulfilled(wish.change) {
+        if self.is_fulfilled(&wish.change) {
             return self.end_wish(&wish, Ok(()));
         }
         if self.now >= wish.until {
@@ -197,9 +197,12 @@ impl Node {
         if let Some(leader) = self.leader.filter(|_| is_due) {
             wish.asked = Some(self.now);
             if leader.id != self.identity.node {
-                let message = PeerMessage::Change { group: self.group, change: wish.change };
-                self.links.send(leader.id, Lane::Control, &message);
-            } else if let Err(refusal) = self.fulfil(self.identity.node, wish.change) {
+                let message = PeerMessage::Change { group: self.group, change: wish.change.clone() };
+                if !self.links.send(leader.id, Lane::Control, &message) && self.links.is_up(leader.id) {
+                    let reason = "the leader runs an older release, which cannot do this: upgrade it first".to_owned();
+                    return self.end_wish(&wish, Err(Unchanged::Refused(reason)));
+                }
+            } else if let Err(refusal) = self.fulfil(self.identity.node, &wish.change) {
                 return self.keep_or_end(wish, refusal);
             }
         }
@@ -215,9 +218,13 @@ impl Node {
         }
     }
 
-    fn is_fulfilled(&self, change: Change) -> bool {
+    fn is_fulfilled(&self, change: &Change) -> bool {
         let Some(configuration) = self.raft.as_ref().and_then(Raft::committed_configuration) else { return false };
-        match change {
+        match *change {
+            Change::Voters(ref voters) => {
+                configuration.voters().eq(voters.iter().copied())
+                    && [0, voters.len()].contains(&configuration.voters_wanted())
+            }
             Change::KeepVoters(voters) => configuration.voters_wanted() == voters as usize,
             Change::Remove(node) => !configuration.contains(node),
             Change::Replace(node) => !configuration.is_voter(node),
@@ -229,14 +236,14 @@ impl Node {
         let is_led = self.leader.is_some_and(|leader| leader.id == from);
         if change == Change::Remove(self.identity.node) && is_led {
             self.leave_for_an_operator();
-        } else if let Err(refusal) = self.fulfil(from, change) {
+        } else if let Err(refusal) = self.fulfil(from, &change) {
             self.refuse_change(from, change, refusal);
         }
     }
 
     pub(super) fn refuse_change(&mut self, asker: NodeId, change: Change, refusal: Refusal) {
         if asker == self.identity.node {
-            return self.on_change_refused(asker, change, &refusal);
+            return self.on_change_refused(asker, &change, &refusal);
         }
         let Refusal { reason, may_pass } = refusal;
         let message = PeerMessage::ChangeRefused { group: self.group, change, reason, may_pass };
@@ -250,12 +257,12 @@ impl Node {
         }
     }
 
-    pub(super) fn on_change_refused(&mut self, from: NodeId, change: Change, refusal: &Refusal) {
+    pub(super) fn on_change_refused(&mut self, from: NodeId, change: &Change, refusal: &Refusal) {
         if self.leader.is_none_or(|leader| leader.id != from) {
             return self.count_drop("a refused change of a node that does not lead");
         }
         for wish in std::mem::take(&mut self.changes.wishes) {
-            if wish.change == change {
+            if wish.change == *change {
                 self.keep_or_end(wish, refusal.clone());
             } else {
                 self.changes.wishes.push(wish);
@@ -265,17 +272,18 @@ impl Node {
 
     /// Fulfils a wish of the node `from`, or fails with the reason why this is impossible. Does nothing if this node
     /// does not lead, or if an earlier change is under way. `from` asks again.
-    fn fulfil(&mut self, from: NodeId, change: Change) -> Result<(), Refusal> {
+    fn fulfil(&mut self, from: NodeId, change: &Change) -> Result<(), Refusal> {
         let Some(view) = self.view() else { return Ok(()) };
         let next = view.fulfil(change)?;
-        match change {
+        match *change {
             Change::Lead(node) => self.transfer_leadership(from, node)?,
             // The process itself must leave. Otherwise it would join again.
             Change::Remove(node) if node != from && view.is_present(node) => {
                 if node == self.identity.node {
                     self.leave_for_an_operator();
                 } else {
-                    self.links.send(node, Lane::Control, &PeerMessage::Change { group: self.group, change });
+                    let message = PeerMessage::Change { group: self.group, change: change.clone() };
+                    self.links.send(node, Lane::Control, &message);
                 }
             }
             _ => self.change_to(next),
@@ -317,23 +325,30 @@ impl Node {
         for node in raft.configuration().nodes() {
             let (name, durability) = (node.name.clone(), node.durability);
             let is_caught_up = raft.peer(node.id).is_some_and(|peer| peer.is_caught_up);
-            known.insert(
-                node.id,
-                Known { name, durability, may_vote: false, presence: presence(node.id), is_caught_up },
-            );
+            let restarts = members.get(&node.id).is_some_and(|member| member.restarting);
+            let (presence, intent) = (presence(node.id), if restarts { Intent::Restarts } else { Intent::Stays });
+            known.insert(node.id, Known { name, durability, may_vote: false, presence, is_caught_up, intent });
         }
-        for (id, hello) in bootstrap.formed_with().filter(|(_, hello)| !hello.is_leaving) {
+        for (id, hello) in bootstrap.formed_with() {
             if let Some(known) = known.get_mut(&id) {
                 known.may_vote = hello.may_vote;
-            } else if is_alive(id) {
-                let (name, durability, presence) = (hello.name.clone(), hello.durability, Presence::Here);
-                known.insert(id, Known { name, durability, may_vote: hello.may_vote, presence, is_caught_up: false });
+                if hello.is_leaving && known.intent == Intent::Stays {
+                    known.intent = Intent::Leaves;
+                }
+            } else if is_alive(id) && !hello.is_leaving {
+                let (name, durability, may_vote) = (hello.name.clone(), hello.durability, hello.may_vote);
+                let (presence, intent) = (Presence::Here, Intent::Stays);
+                known.insert(id, Known { name, durability, may_vote, presence, is_caught_up: false, intent });
             }
         }
         let own = self.identity.node;
         if let Some(own) = known.get_mut(&own) {
             own.name.clone_from(&self.options.name);
-            own.presence = if self.changes.delay_the_stop() { Presence::Left } else { Presence::Here };
+            (own.presence, own.intent) = match (self.changes.delay_the_stop(), self.options.returns) {
+                (false, _) => (Presence::Here, Intent::Stays),
+                (true, true) => (Presence::Here, Intent::Restarts),
+                (true, false) => (Presence::Left, Intent::Leaves),
+            };
         }
         Some(View { configuration: raft.configuration(), own, known, replace_after: consensus.replace_after })
     }

@@ -2,11 +2,13 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 pub use super::message::Change;
 use super::messages;
+pub use super::problem::{Problem, ProblemKind};
 use crate::coordination::{self, Standing, Wish};
 use crate::machine::Applied;
 pub use crate::raft::LeaderInfo;
@@ -56,6 +58,8 @@ pub enum Input {
     Disconnected {
         link: LinkId,
         reason: String,
+        /// The dialled host has answered that no process listens at the address.
+        is_refused: bool,
     },
 
     /// All writes up to and including this number are durable.
@@ -127,8 +131,7 @@ pub enum Input {
     HandOver {
         request: RequestId,
     },
-    /// Stops the node. The last output is [`Output::Stopped`]. A voter with its data in memory first gives its vote to
-    /// another node, if there is one.
+    /// Stops the node. The last output is [`Output::Stopped`]. A voter may first give its vote away (rule 30).
     Shutdown,
     /// Leaves the configuration and the membership, then stops. Answered by [`Output::Changed`]. If the cluster needs
     /// this node, it stays.
@@ -437,6 +440,12 @@ pub struct Status {
     pub receiving: Option<Receiving>,
     /// The latest news about damage in this process.
     pub damage: Option<Arc<str>>,
+    /// The problems beside the one that `stage` may state.
+    pub problems: Arc<[Problem]>,
+    /// How many more voters may fail. `None` until the leader has said it.
+    pub tolerates: Option<usize>,
+    /// At this time, the leader had led for this long. `None` until the leader has said it.
+    pub leader_age: Option<(Instant, Duration)>,
 }
 
 /// The progress of a snapshot that a node gets from the leader, because it needs deleted entries.

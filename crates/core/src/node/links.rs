@@ -101,7 +101,7 @@ enum State {
     /// `Hello` is sent when the connection is up.
     Dialling { expected: Option<NodeId>, to: SocketAddr, up: bool },
     /// The peer welcomed this node, and this node sends on the link. `unconfirmed` is the used part of the window.
-    Outbound { peer: NodeId, nonce: Nonce, to: SocketAddr, unconfirmed: usize },
+    Outbound { peer: NodeId, nonce: Nonce, protocol: u32, to: SocketAddr, unconfirmed: usize },
     /// The peer has not greeted yet. `has_opened` means that it has at least sent what only a member can send, or a
     /// copy of that.
     Accepted { source: IpAddr, has_opened: bool },
@@ -131,6 +131,14 @@ enum Target {
 struct Attempt {
     failures: u32,
     next: Instant,
+    /// The host of the address has answered the last dial, and no process listens there.
+    is_vacant: bool,
+}
+
+impl Attempt {
+    fn first(now: Instant) -> Self {
+        Attempt { failures: 0, next: now, is_vacant: false }
+    }
 }
 
 // Invariant: `outbound[peer]` names a link in state `Outbound { peer, .. }`, and every such link is named there.
@@ -186,11 +194,17 @@ impl Links {
         self.events.pop_front()
     }
 
-    /// Returns false if there is no outbound link to the peer.
+    /// Returns false if there is no outbound link to the peer, or if its build does not know the message.
     pub(super) fn send(&mut self, to: NodeId, lane: Lane, message: &PeerMessage) -> bool {
         let Some(&link) = self.outbound.get(&to) else {
             return false;
         };
+        if message.since() > 0
+            && let Some(Link { state: State::Outbound { protocol, .. }, .. }) = self.links.get(&link)
+            && *protocol < message.since()
+        {
+            return false;
+        }
         self.send_on(link, lane, message);
         true
     }
@@ -209,6 +223,13 @@ impl Links {
 
     pub(super) fn is_up(&self, peer: NodeId) -> bool {
         self.outbound.contains_key(&peer)
+    }
+
+    /// Whether the host of the peer says that no process listens at its address.
+    pub(super) fn is_vacant(&self, peer: NodeId) -> bool {
+        let address = self.contacts.get(&peer).map(|contact| Target::Address(contact.address));
+        let mut attempts = address.into_iter().chain([Target::Node(peer)]).filter_map(|to| self.attempts.get(&to));
+        attempts.any(|attempt| attempt.is_vacant)
     }
 
     pub(super) fn contacts(&self) -> &VecMap<NodeId, Contact> {
@@ -234,7 +255,7 @@ impl Links {
         }
         self.contacts.insert(id, contact);
         if moved && self.targets.contains(&id) && !self.is_up(id) {
-            self.attempts.insert(Target::Node(id), Attempt { failures: 0, next: now });
+            self.attempts.insert(Target::Node(id), Attempt::first(now));
         }
     }
 
@@ -265,7 +286,7 @@ impl Links {
                 self.attempts.remove(&Target::Address(vain));
             }
             self.addresses.insert(address, None);
-            self.attempts.insert(Target::Address(address), Attempt { failures: 0, next: now });
+            self.attempts.insert(Target::Address(address), Attempt::first(now));
         }
     }
 
@@ -276,7 +297,7 @@ impl Links {
             self.close(link);
         }
         for attempt in self.attempts.values_mut() {
-            *attempt = Attempt { failures: 0, next: now };
+            *attempt = Attempt::first(now);
         }
     }
 
@@ -386,7 +407,7 @@ impl Links {
     fn pause(&mut self, now: Instant, target: Target, failures: u32) {
         let pause = PAUSE_MIN.saturating_mul(1 << failures.min(10)).min(PAUSE_MAX);
         let next = now + self.rng.duration(pause / 2, pause);
-        self.attempts.insert(target, Attempt { failures, next });
+        self.attempts.insert(target, Attempt { failures, next, is_vacant: false });
     }
 
     /// Makes the longest pause before this peer is dialled again.
@@ -445,8 +466,11 @@ impl Links {
         }
     }
 
-    pub(super) fn handle_disconnected(&mut self, now: Instant, link: LinkId) {
+    pub(super) fn handle_disconnected(&mut self, now: Instant, link: LinkId, is_refused: bool) {
         self.failed(now, link);
+        if let Some(attempt) = self.target_of(link).and_then(|target| self.attempts.get_mut(&target)) {
+            attempt.is_vacant = is_refused;
+        }
         self.forget(link);
     }
 
@@ -593,7 +617,7 @@ impl Links {
         }
         self.note(now, &hello, &own);
         if self.targets.contains(&hello.from) {
-            self.attempts.insert(Target::Node(hello.from), Attempt { failures: 0, next: now });
+            self.attempts.insert(Target::Node(hello.from), Attempt::first(now));
         }
         if let Some(entry) = self.links.get_mut(&link) {
             entry.state = State::Inbound { hello: Box::new(hello.clone()), since: now, unconfirmed: 0 };
@@ -661,7 +685,8 @@ impl Links {
         self.attempts.remove(&Target::Address(to));
         self.outbound.insert(hello.from, link);
         if let Some(entry) = self.links.get_mut(&link) {
-            entry.state = State::Outbound { peer: hello.from, nonce: hello.nonce, to, unconfirmed: 0 };
+            entry.state =
+                State::Outbound { peer: hello.from, nonce: hello.nonce, protocol: hello.protocol, to, unconfirmed: 0 };
             entry.deadline = None;
         }
         self.events.push_back(LinkEvent::Up(Box::new(hello)));
@@ -679,20 +704,10 @@ impl Links {
     /// Notes what a proven peer says about itself. A peer of another cluster with the same cluster id gets a link too,
     /// but only its bootstrap messages count. They may show this node that its own cluster can never elect a leader.
     fn note(&mut self, now: Instant, hello: &Hello, own: &Hello) {
-        if let (Some(theirs), Some(ours)) = (hello.uuid, own.uuid)
-            && theirs != ours
-            && !theirs.succeeds(ours)
-        {
+        if own.uuid.zip(hello.uuid).is_some_and(|(ours, theirs)| ours.succeeds(theirs)) {
             let Hello { name, address, .. } = hello;
-            let text = if ours.succeeds(theirs) {
-                format!("node {name} at {address} knows this cluster from before its recovery; its data is refused")
-            } else {
-                format!(
-                    "node {name} at {address} belongs to another cluster that is also named {:?} ({theirs}, not \
-                     {ours}); the two do not mix",
-                    own.cluster_id
-                )
-            };
+            let text =
+                format!("node {name} at {address} knows this cluster from before its recovery; its data is refused");
             self.warn(Subject::Namesake, text);
         }
         let contact = Contact { name: hello.name.clone(), address: hello.address, generation: hello.generation };
@@ -752,7 +767,7 @@ impl Links {
             let next = now + self.rng.duration(PAUSE_STRANGER / 2, PAUSE_STRANGER);
             // Begin to count anew, but stay odd or even, because `address_of` takes turns.
             let failures = 2 - self.attempts.get(&target).map_or(1, |attempt| attempt.failures % 2);
-            self.attempts.insert(target, Attempt { failures, next });
+            self.attempts.insert(target, Attempt { failures, next, is_vacant: false });
         }
     }
 

@@ -80,6 +80,9 @@ impl Node {
     /// Takes the answers to the commands of the holder. All others are for the host.
     pub(super) fn on_submitted(&mut self, request: RequestId, outcome: Outcome) {
         if request.0 < OWN_REQUESTS {
+            if let Outcome::NotCommitted(refused) = &outcome {
+                self.note_refusal(refused);
+            }
             return self.outputs.push_back(Output::Submitted { request, outcome });
         }
         let (now, number) = (self.now, request.0 & !OWN_REQUESTS);

@@ -1,6 +1,7 @@
 //! Messages between nodes on links: plain data, which `wire` encodes.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -8,7 +9,10 @@ use super::bootstrap;
 use super::io::Meta;
 use super::messages::Unanswered;
 use crate::storage::Baseline;
-use crate::{ClusterUuid, Generation, GroupId, Index, LogId, NodeId, Nonce, Run, RunKind, raft};
+use crate::{ClusterUuid, Generation, GroupId, Index, LogId, NodeId, Nonce, Run, RunKind, Term, raft};
+
+/// The version of the messages on links that this build knows. Version 1 adds [`Report`] and [`Change::Voters`].
+pub const PROTOCOL: u32 = 1;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum PeerMessage {
@@ -74,6 +78,39 @@ pub enum PeerMessage {
     Piece(Piece),
     /// Pieces of this [cost](Piece::cost) have arrived. A receipt travels back on the link that carried them.
     Receipt(u32),
+    Report(Report),
+}
+
+impl PeerMessage {
+    /// The lowest protocol version that has this message. An older peer would close the link.
+    pub(super) fn since(&self) -> u32 {
+        match self {
+            PeerMessage::Report(_) | PeerMessage::Change { change: Change::Voters(_), .. } => 1,
+            _ => 0,
+        }
+    }
+}
+
+/// The leader tells the other nodes what only it knows about the health of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Report {
+    pub group: GroupId,
+    pub term: Term,
+    /// The time since the election.
+    pub leads_for: Duration,
+    /// The nodes of the configuration that are not in good order.
+    pub hindered: Vec<(NodeId, Hindrance)>,
+}
+
+/// Why the cluster cannot rely on a node now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hindrance {
+    /// The node does not answer the leader.
+    Silent,
+    /// The node answers, but entries do not reach its disk in time.
+    Behind,
+    /// The node still stores entries, but it is stopping, its storage is full, or its state machines have halted.
+    Unfit,
 }
 
 /// A part of a message between applications. The pieces of one message follow each other.
@@ -103,12 +140,14 @@ pub enum Kind {
 }
 
 /// A wish for another configuration or leader. A node repeats it until it sees the result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Sets how many voters the leader should keep. 0: it leaves them alone.
     KeepVoters(u32),
+    /// Exactly these nodes should vote. The ids are sorted. All other voters become learners.
+    Voters(Vec<NodeId>),
     Remove(NodeId),
-    /// This voter is about to stop and will not return. If another node can take its place, it should.
+    /// This voter is about to stop. If another node can take its place, it should.
     Replace(NodeId),
     /// This voter should be the leader.
     Lead(NodeId),
@@ -134,6 +173,8 @@ pub struct Hello {
     pub bootstrap: Option<bootstrap::Hello>,
     /// The highest format version that the sender reads. Releases 82d91938 and 4a616ad0 do not say it.
     pub format_max: Option<u32>,
+    /// The sender's [`PROTOCOL`]. It is 0 in releases 82d91938 and 4a616ad0.
+    pub protocol: u32,
 }
 
 /// Why a `Hello` was refused, in words that help an operator.

@@ -29,24 +29,29 @@
 //! Deliberately absent: sockets, retries of lost datagrams, host names (the driver resolves them) and the state
 //! machines themselves (their host applies commands on its own thread).
 
+mod belonging;
 pub mod bootstrap;
 mod changes;
 mod clones;
 mod flaps;
 mod forwards;
+mod health;
 pub mod io;
 mod links;
 mod locks;
+mod loss;
 pub mod message;
 pub mod messages;
 #[expect(clippy::module_inception, reason = "the node itself, named as the chapter is")]
 mod node;
 mod numbered;
 mod options;
+mod problem;
 mod proposals;
 mod reads;
 mod reconcile;
 mod releases;
+mod removed;
 mod repair;
 mod requests;
 mod roster;

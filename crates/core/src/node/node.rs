@@ -6,20 +6,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::belonging::Belonging;
 use super::bootstrap::{self, Bootstrap};
 use super::changes::Changes;
 use super::clones::Processes;
 use super::flaps::Flaps;
 use super::forwards::Forwards;
+use super::health::Health;
 use super::io::{Event, Input, Lane, LeaderInfo, Meta, Output, Refused};
 use super::links::{Contact, Links, WINDOW_BYTES};
 use super::locks::Locks;
-use super::message::Hello;
+use super::loss::Loss;
+use super::message::{Hello, PROTOCOL};
 use super::messages::Messages;
 use super::options::{ConsensusOptions, Membership, NodeOptions};
 use super::proposals::Proposals;
 use super::reads::Reads;
 use super::releases::OlderPeers;
+use super::removed::Removed;
 use super::repair::Repair;
 use super::roster::Roster;
 use super::stopping::Stopping;
@@ -133,18 +137,19 @@ pub struct Node {
     pub(super) repair: Repair,
     pub(super) succession: Succession,
     pub(super) locks: Locks,
+    pub(super) belonging: Belonging,
+    pub(super) loss: Loss,
+    pub(super) removed: Removed,
+    pub(super) health: Health,
     /// Since when this node is [ready](super::io::Status::ready).
     pub(super) caught_up: Option<Instant>,
     pub(super) last_write: WriteSeq,
     pub(super) writes: VecDeque<(WriteSeq, Source)>,
-    pub(super) full: bool,
     /// When to demand the next snapshot: the storage is full, or the snapshot after the conversion has failed. A log at
     /// its limit does not grow, so no snapshot becomes due by itself.
     pub(super) next_demand: Option<Instant>,
     pub(super) next_announce: Option<Instant>,
     pub(super) next_resolve: Option<Instant>,
-    /// When to give up a cluster in memory that has no leader.
-    pub(super) next_release: Option<Instant>,
     pub(super) remembered: Vec<KnownPeer>,
     pub(super) stopping: Option<Stopping>,
     pub(super) stopped: bool,
@@ -195,14 +200,16 @@ impl Node {
             repair: Repair::default(),
             succession: Succession::default(),
             locks,
+            belonging: Belonging::default(),
+            loss: Loss::default(),
+            removed: Removed::default(),
+            health: Health::default(),
             caught_up: None,
             last_write: WriteSeq(0),
             writes: VecDeque::new(),
-            full: false,
             next_demand: None,
             next_announce: options.announce.then_some(now),
             next_resolve: None,
-            next_release: None,
             remembered: recovered.peers.clone(),
             stopping: None,
             stopped: false,
@@ -221,7 +228,7 @@ impl Node {
         match &node.options.membership {
             Membership::Swim(_) => {
                 node.start_swim();
-                if let Some(swim) = &mut node.swim {
+                if let Some(swim) = node.swim.as_mut().filter(|_| !known.is_empty()) {
                     swim.handle(now, swim::Input::Discovered(known));
                 }
             }
@@ -247,6 +254,7 @@ impl Node {
             let identity = node.identity.clone();
             node.bootstrap = Some(Bootstrap::new(consensus.bootstrap, identity, node.rng.next(), now));
         }
+        node.state_cluster();
         node.update_targets();
         Ok(node)
     }
@@ -262,7 +270,9 @@ impl Node {
             };
             let rng_seed = self.rng.next();
             self.messages.forget_members(&mut self.links);
-            self.swim = Some(Swim::new(options.clone(), local, sizer(self.options.codec), rng_seed, self.now));
+            let mut swim = Swim::new(options.clone(), local, sizer(self.options.codec), rng_seed, self.now);
+            swim.handle(self.now, swim::Input::SetCluster(self.belonging.stated));
+            self.swim = Some(swim);
         }
     }
 
@@ -275,27 +285,8 @@ impl Node {
         let raft = Raft::new(consensus.raft.clone(), id, self.group, log, rng_seed, self.now);
         self.raft = Some(raft.map_err(|fatal| fatal.to_string())?);
         self.outputs.push_back(Output::Restore(state));
-        self.await_release();
+        self.watch_for_loss();
         Ok(())
-    }
-
-    /// Without a leader, a cluster in memory may be lost.
-    pub(super) fn await_release(&mut self) {
-        let bootstrap = self.options.consensus.as_ref().map(|consensus| &consensus.bootstrap);
-        let ephemeral = bootstrap.filter(|bootstrap| bootstrap.is_ephemeral() && self.leader.is_none());
-        self.next_release = ephemeral.map(|bootstrap| self.now + bootstrap.release);
-    }
-
-    /// If the voters of a cluster in memory are gone, its data is lost. A node without a vote then stops its consensus.
-    /// Otherwise it would keep new nodes in the lost cluster.
-    fn release_lost_cluster(&mut self) {
-        let own = self.identity.node;
-        if self.has_lost_the_majority() && self.raft.as_ref().is_some_and(|raft| !raft.configuration().is_voter(own)) {
-            let reason =
-                "most voters are gone, and the data was in memory; a new cluster forms once all nodes have restarted";
-            return self.fail(reason.to_owned());
-        }
-        self.await_release();
     }
 
     /// Begins a turn at `now`. `wall` is only written into log entries.
@@ -321,13 +312,7 @@ impl Node {
         match input {
             Input::Datagram { from, bytes } => self.handle_datagram(from, &bytes),
             Input::Announcement { from, bytes } => self.handle_announcement(from, &bytes),
-            Input::Discovered(addresses) => match &mut self.swim {
-                Some(swim) => swim.handle(now, swim::Input::Discovered(addresses)),
-                None => {
-                    let own = self.options.address;
-                    self.links.add_addresses(now, addresses.into_iter().filter(|address| *address != own));
-                }
-            },
+            Input::Discovered(addresses) => self.handle_discovered(addresses),
             Input::Connected(link) => {
                 let hello = self.hello();
                 self.links.handle_connected(link, hello);
@@ -347,12 +332,13 @@ impl Node {
                 // Do this now: a heartbeat must reach Raft before `end_turn` checks the election timeout.
                 self.take_link_events();
             }
-            Input::Disconnected { link, .. } => self.links.handle_disconnected(now, link),
+            Input::Disconnected { link, is_refused, .. } => self.links.handle_disconnected(now, link, is_refused),
             Input::Written(seq) => self.handle_written(seq),
             Input::StorageFailed(reason) => self.fail(format!("storage failed: {reason}")),
             Input::StorageFull(why) => {
-                self.full = why.is_some();
-                self.next_demand = (self.full || self.lacks_converted_snapshot()).then_some(now);
+                self.health.full = why;
+                self.health.look_now();
+                self.next_demand = (self.is_full() || self.lacks_converted_snapshot()).then_some(now);
             }
             Input::Fetched(fetched) => self.feed_raft(raft::Input::Fetched(fetched)),
             Input::Applied(applied) => self.handle_applied(applied),
@@ -425,7 +411,7 @@ impl Node {
             self.flaps.poll_timeout(),
             self.next_announce,
             self.next_resolve,
-            self.next_release,
+            self.loss.next_look,
             self.next_demand,
             self.next_ask(),
             self.next_tick(),
@@ -475,14 +461,25 @@ impl Node {
         }
         if self.next_demand.is_some_and(|at| at <= now) {
             self.outputs.push_back(Output::TakeSnapshot { damaged: None });
-            self.next_demand = self.full.then(|| now + DEMAND_EVERY);
+            self.next_demand = self.is_full().then(|| now + DEMAND_EVERY);
         }
-        if self.next_release.is_some_and(|at| at <= now) {
-            self.release_lost_cluster();
+        if self.loss.next_look.is_some_and(|at| at <= now) {
+            self.look_for_loss();
         }
         if self.next_resolve.is_some_and(|at| at <= now) {
             self.outputs.push_back(Output::Discover);
             self.next_resolve = Some(now + RESOLVE_EVERY);
+        }
+    }
+
+    fn handle_discovered(&mut self, addresses: Vec<SocketAddr>) {
+        self.note_listed(&addresses);
+        match &mut self.swim {
+            Some(swim) => swim.handle(self.now, swim::Input::Discovered(addresses)),
+            None => {
+                let own = self.options.address;
+                self.links.add_addresses(self.now, addresses.into_iter().filter(|address| *address != own));
+            }
         }
     }
 
@@ -619,6 +616,10 @@ impl Node {
         }
     }
 
+    pub(super) fn is_full(&self) -> bool {
+        self.health.full.is_some()
+    }
+
     pub(super) fn cannot_apply(&self) -> bool {
         match &self.waiting {
             Some(Waiting::Halted(_)) => true,
@@ -633,7 +634,7 @@ impl Node {
         } else if self.stopping.is_some_and(|stopping| !stopping.lets_work_end) {
             // While leader tasks and the holders of locks end their work, they may still save it.
             Some(Refused::ShuttingDown)
-        } else if self.full {
+        } else if self.is_full() {
             Some(Refused::Overloaded)
         } else if self.has_lost_the_majority() {
             Some(Refused::NoLeader)
@@ -650,6 +651,7 @@ impl Node {
         self.bootstrap = None;
         self.leader = None;
         self.caught_up = None;
+        self.health.on_leader_changed();
         self.proposals.shut_down(&Refused::Failed);
         self.reads.shut_down(&Refused::Failed);
         self.outputs.push_back(Output::Event(Event::LeaderChanged(None)));
@@ -686,6 +688,7 @@ impl Node {
             meta: options.meta.clone(),
             bootstrap: bootstrap.map(Bootstrap::hello),
             format_max: Some(FORMAT_MAX),
+            protocol: PROTOCOL,
         }
     }
 

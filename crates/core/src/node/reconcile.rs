@@ -1,7 +1,8 @@
 //! Decides how the leader should change the configuration next. It makes one change at a time.
 //!
 //! A voter counts as gone only if neither Raft nor the list of members hears of it. Voters that are gone never reduce
-//! the number of voters: they stay until another node can take their place.
+//! the number of voters: they stay until another node can take their place. Only a voter in memory that stops in order
+//! may ask for its removal without a replacement.
 
 use std::time::Duration;
 
@@ -23,6 +24,17 @@ pub(super) struct Known {
     pub(super) presence: Presence,
     /// The node answers, and its disk keeps up with the commits.
     pub(super) is_caught_up: bool,
+    pub(super) intent: Intent,
+}
+
+/// What a node has said about its near future.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Intent {
+    Stays,
+    /// The node stops, and comes back with its data.
+    Restarts,
+    /// The node has asked to give up its place.
+    Leaves,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,11 +85,9 @@ impl View<'_> {
     }
 
     /// The configuration that fulfils a wish, or `None` if it is fulfilled or must wait.
-    pub(super) fn fulfil(&self, change: Change) -> Result<Option<Configuration>, Refusal> {
-        let never = |reason: String| Refusal { reason, may_pass: false };
-        let named = |id| self.configuration.get(id).map_or("", |node| &node.name);
+    pub(super) fn fulfil(&self, change: &Change) -> Result<Option<Configuration>, Refusal> {
         let wanted = self.configuration.voters_wanted();
-        match change {
+        match *change {
             Change::KeepVoters(voters) if voters as usize > NODES_MAX => {
                 Err(never(format!("{voters} voters are wanted, but a cluster has at most {NODES_MAX} nodes")))
             }
@@ -85,25 +95,67 @@ impl View<'_> {
                 let next = self.configuration.clone().with_voters_wanted(voters);
                 Ok(Some(next).filter(|next| next != self.configuration))
             }
+            Change::Voters(ref voters) => self.with_voters(voters),
             Change::Lead(_) => Ok(None),
             Change::Remove(node) if !self.configuration.contains(node) => Ok(None),
             Change::Remove(node) => {
                 let next = self.filled(Some(node), wanted.max(1), |_| true).map_err(|_| {
-                    never(format!("{} is the last voter: without it, the cluster would have no leader", named(node)))
+                    never(format!(
+                        "{} is the last voter: without it, the cluster would have no leader",
+                        self.name(node)
+                    ))
                 })?;
-                self.check_majority(&next).map_err(|reason| Refusal { reason, may_pass: true })?;
-                Ok(Some(next))
+                self.workable(next)
             }
             Change::Replace(node) if !self.configuration.is_voter(node) => Ok(None),
-            Change::Replace(node) if self.heirs(Some(node)).next().is_none() => {
-                Err(never(format!("no other node can take the place of {}", named(node))))
-            }
-            Change::Replace(node) => {
-                let voters = self.voters().count();
-                let next = self.filled(Some(node), voters, |_| true);
-                Ok(next.ok().filter(|next| next.voters().count() >= voters))
+            Change::Replace(node) if self.heirs(Some(node)).next().is_none() => self.without_heir(node),
+            Change::Replace(node) => self.with_heir(node),
+        }
+    }
+
+    fn with_voters(&self, voters: &[NodeId]) -> Result<Option<Configuration>, Refusal> {
+        for &id in voters.iter().filter(|id| !self.configuration.is_voter(**id)) {
+            let name = self.name(id);
+            if !self.configuration.contains(id) {
+                return Err(never(format!("the node {id} is not part of the cluster any more")));
+            } else if !self.works(id) {
+                return Err(Refusal { reason: format!("{name} has not caught up with the leader"), may_pass: true });
+            } else if self.heirs(None).all(|(heir, _)| heir != id) {
+                let reason = format!("{name} cannot vote: it never votes, is stopping, or has another kind of storage");
+                return Err(Refusal { reason, may_pass: true });
             }
         }
+        let standing = |id| if voters.contains(&id) { Standing::Voter } else { Standing::Learner };
+        let next =
+            self.configuration.edited(|nodes| nodes.iter_mut().for_each(|node| node.standing = standing(node.id)));
+        let wanted = if self.configuration.voters_wanted() == 0 { 0 } else { voters.len() as u32 };
+        let next = next.map_err(|error| never(error.to_string()))?.with_voters_wanted(wanted);
+        if next == *self.configuration { Ok(None) } else { self.workable(next) }
+    }
+
+    /// A learner takes the vote of a node that stops. A node that comes back stays as a learner.
+    fn with_heir(&self, node: NodeId) -> Result<Option<Configuration>, Refusal> {
+        let voters = self.voters().count();
+        let next = self.filled(Some(node), voters, |_| true).ok().filter(|next| next.voters().count() >= voters);
+        let stays = self.configuration.get(node).filter(|_| self.intent(node) == Intent::Restarts);
+        let learner = stays.map(|node| ConfiguredNode { standing: Standing::Learner, ..node.clone() });
+        next.and_then(|next| next.edited(|nodes| nodes.extend(learner)).ok())
+            .map_or(Ok(None), |next| self.workable(next))
+    }
+
+    /// Voters in memory never come back. If they kept their votes, the rest would soon be no majority.
+    fn without_heir(&self, node: NodeId) -> Result<Option<Configuration>, Refusal> {
+        let goes = |id: NodeId| id == node || self.intent(id) == Intent::Leaves;
+        let is_in_memory = self.voters().all(|voter| voter.durability == Durability::Ephemeral);
+        match self.configuration.edited(|nodes| nodes.retain(|node| !goes(node.id))) {
+            Ok(next) if is_in_memory => self.workable(next),
+            _ => Err(never(format!("no other node can take the place of {}", self.name(node)))),
+        }
+    }
+
+    fn workable(&self, next: Configuration) -> Result<Option<Configuration>, Refusal> {
+        self.check_majority(&next).map_err(|reason| Refusal { reason, may_pass: true })?;
+        Ok(Some(next))
     }
 
     /// Whether the node may still run.
@@ -147,7 +199,8 @@ impl View<'_> {
             let (name, durability) = (known.name.clone(), known.durability);
             let node = ConfiguredNode { id, name, durability, standing: Standing::Learner };
             if let Ok(next) = self.configuration.edited(|nodes| nodes.push(node)) {
-                return Step::Change(next, format!("{} joins as a learner", known.name));
+                // Without a majority, the new node would only get data that a recovery makes void.
+                return self.change(Ok(next), format!("{} joins as a learner", known.name));
             }
         }
         waits
@@ -273,7 +326,7 @@ impl View<'_> {
         let known = learners.filter_map(|node| Some((node.id, self.known.get(&node.id)?)));
         known.filter(move |(id, known)| {
             let is_fit = known.may_vote && known.presence == Presence::Here && Some(known.durability) == durability;
-            is_fit && Some(*id) != instead_of
+            is_fit && known.intent == Intent::Stays && Some(*id) != instead_of
         })
     }
 
@@ -283,6 +336,14 @@ impl View<'_> {
 
     fn presence(&self, id: NodeId) -> Presence {
         self.known.get(&id).map_or(Presence::Doubtful, |known| known.presence)
+    }
+
+    fn intent(&self, id: NodeId) -> Intent {
+        self.known.get(&id).map_or(Intent::Stays, |known| known.intent)
+    }
+
+    fn name(&self, id: NodeId) -> &str {
+        self.configuration.get(id).map_or("", |node| &node.name)
     }
 
     /// Whether the node can commit entries now.
@@ -313,6 +374,10 @@ impl View<'_> {
     }
 }
 
+fn never(reason: String) -> Refusal {
+    Refusal { reason, may_pass: false }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -337,7 +402,17 @@ mod tests {
         let known = nodes.iter().map(|&(id, name, _, presence)| {
             // A node that said goodbye still answers for a while.
             let is_caught_up = matches!(presence, HERE | Presence::Left);
-            (NodeId(id), Known { name: name.to_owned(), durability, may_vote: true, presence, is_caught_up })
+            (
+                NodeId(id),
+                Known {
+                    name: name.to_owned(),
+                    durability,
+                    may_vote: true,
+                    presence,
+                    is_caught_up,
+                    intent: Intent::Stays,
+                },
+            )
         });
         Case { configuration: Configuration::new(configured.collect()).unwrap(), known: known.collect() }
     }
@@ -436,7 +511,7 @@ mod tests {
     fn wishes_are_fulfilled_or_refused_with_a_reason() {
         let three = case(&[(1, "a", VOTER, HERE), (2, "b", VOTER, HERE), (3, "c", VOTER, silent(5))]);
         let fulfil = |case: &Case, change| {
-            case.view().fulfil(change).map(|next| next.map(|next| text(&next))).map_err(|refusal| refusal.reason)
+            case.view().fulfil(&change).map(|next| next.map(|next| text(&next))).map_err(|refusal| refusal.reason)
         };
         assert_eq!(fulfil(&three, Change::Remove(NodeId(3))), Ok(Some("1 2 | ".to_owned())));
         assert_eq!(fulfil(&three, Change::Remove(NodeId(9))), Ok(None));
@@ -453,6 +528,53 @@ mod tests {
         assert_eq!(fulfil(&spare, Change::Remove(NodeId(3))), Ok(Some("1 2 | ".to_owned())));
     }
 
+    impl Case {
+        fn after(&self, change: Change) -> String {
+            match self.view().fulfil(&change) {
+                Ok(next) => next.map_or("nothing".to_owned(), |next| text(&next)),
+                Err(refusal) => refusal.reason,
+            }
+        }
+
+        fn with(mut self, id: u128, change: impl FnOnce(&mut Known)) -> Self {
+            change(self.known.get_mut(&NodeId(id)).unwrap());
+            self
+        }
+    }
+
+    #[test]
+    fn an_operator_names_the_voters() {
+        let nodes =
+            [(1, "a", VOTER, HERE), (2, "b", VOTER, silent(5)), (3, "c", LEARNER, HERE), (4, "d", LEARNER, HERE)];
+        let voters = |ids: &[u128]| Change::Voters(ids.iter().copied().map(NodeId).collect());
+        assert_eq!(case(&nodes).after(voters(&[1, 3, 4])), "1 3 4 | 2");
+        assert_eq!(case(&nodes).after(voters(&[4])), "4 | 1 2 3");
+        assert_eq!(case(&nodes).wanted(2).after(voters(&[1, 2])), "nothing");
+        let wanted = |case: Case| case.view().fulfil(&voters(&[4])).unwrap().unwrap().voters_wanted();
+        assert_eq!((wanted(case(&nodes)), wanted(case(&nodes).wanted(0))), (1, 0));
+        assert!(case(&nodes).after(voters(&[2, 3])).ends_with("the cluster would stop"));
+        assert!(case(&nodes).after(voters(&[9])).contains("not part of the cluster"));
+        assert!(case(&nodes).after(voters(&[])).contains("no voter"));
+        assert!(case(&nodes).with(3, |c| c.may_vote = false).after(voters(&[3])).starts_with("c cannot vote"));
+        assert!(case(&nodes).with(3, |c| c.is_caught_up = false).after(voters(&[3])).starts_with("c has not caught"));
+    }
+
+    #[test]
+    fn a_voter_that_restarts_gives_its_vote_to_a_learner_that_stays() {
+        let nodes = [(1, "c", VOTER, HERE), (2, "a", LEARNER, HERE), (3, "b", LEARNER, HERE)];
+        let restarts = |known: &mut Known| known.intent = Intent::Restarts;
+        assert_eq!(case(&nodes).with(1, restarts).after(Change::Replace(NodeId(1))), "2 | 1 3");
+        assert_eq!(case(&nodes).with(1, restarts).with(2, restarts).after(Change::Replace(NodeId(1))), "3 | 1 2");
+    }
+
+    #[test]
+    fn no_node_joins_or_gets_a_vote_if_the_voters_could_not_commit() {
+        let lost = [(1, "a", VOTER, HERE), (2, "b", VOTER, silent(1)), (3, "c", VOTER, silent(1))];
+        assert!(case(&[&lost[..], &[(4, "d", None, HERE)]].concat()).next().ends_with("the cluster would stop"));
+        let with_learner = case(&[&lost[..], &[(4, "d", LEARNER, HERE)]].concat());
+        assert!(with_learner.after(Change::Replace(NodeId(1))).ends_with("the cluster would stop"));
+    }
+
     #[test]
     fn a_taken_name_keeps_no_other_node_out() {
         let voters = [(1, "a", VOTER, HERE), (2, "b", VOTER, HERE), (3, "c", VOTER, HERE)];
@@ -462,7 +584,7 @@ mod tests {
 
     #[test]
     fn votes_move_although_other_nodes_come_back_or_leave() {
-        let text = |case: &Case, change| case.view().fulfil(change).unwrap().map(|next| text(&next)).unwrap();
+        let text = |case: &Case, change| case.view().fulfil(&change).unwrap().map(|next| text(&next)).unwrap();
         // c has crashed and came back as 4 without its data. b wants to leave, and e could take its place.
         let nodes = [
             (1, "a", VOTER, HERE),

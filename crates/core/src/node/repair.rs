@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use super::io::{Event, Output};
-use super::message::Hello;
 use super::node::Node;
 use crate::NodeId;
 use crate::mutants::mutant;
@@ -77,19 +76,6 @@ impl Node {
             let report =
                 format!("this node is repaired, and you may delete the old store, {kept_in}. The reason was: {reason}");
             self.report_damage(Event::Repaired, report);
-        }
-    }
-
-    /// Stops consensus if the peer's cluster has taken the place of this one (rule 46). Otherwise lost nodes that
-    /// return together would elect a leader of their own.
-    pub(super) fn yield_to_recovered(&mut self, hello: &Hello) {
-        let is_replaced = hello.uuid.zip(self.uuid()).is_some_and(|(theirs, ours)| theirs.succeeds(ours));
-        if is_replaced && self.raft.is_some() && !mutant!(RecoveryIgnored) {
-            let Hello { name, address, .. } = hello;
-            self.fail(format!(
-                "the cluster was recovered or restored without this node, so {name} at {address} refuses its data. \
-                 If that was intended, move the data directory aside. If not, stop {name}. Then start this node again"
-            ));
         }
     }
 

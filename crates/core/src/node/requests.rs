@@ -19,9 +19,7 @@ impl Node {
     pub(super) fn on_peer_message(&mut self, sender: Sender, message: PeerMessage) {
         let from = sender.id;
         if let PeerMessage::Bootstrap(message) = message {
-            // An entry after entry 1 proves that a leader was elected, so a majority has formed the cluster.
-            let had_leader = self.raft.as_ref().is_some_and(|raft| raft.last().index > Index(1));
-            let has_leader = self.leader.is_some();
+            let (had_leader, has_leader) = (self.has_had_a_leader(), self.leader.is_some());
             if let Some(bootstrap) = &mut self.bootstrap {
                 bootstrap.set_has_leader(has_leader);
                 if had_leader {
@@ -74,8 +72,9 @@ impl Node {
             }
             PeerMessage::Change { group, change } if group == self.group => self.on_change(from, change),
             PeerMessage::ChangeRefused { group, change, reason, may_pass } if group == self.group => {
-                self.on_change_refused(from, change, &Refusal { reason, may_pass });
+                self.on_change_refused(from, &change, &Refusal { reason, may_pass });
             }
+            PeerMessage::Report(report) if report.group == self.group => self.on_report(from, report),
             _ => self.count_drop("a message of an unknown group, or out of place on its link"),
         }
     }
@@ -150,7 +149,7 @@ impl Node {
         let leads = |raft: &&mut Raft| raft.term() == header.term && raft.role() == raft::Role::Leader;
         let Some(raft) = self.raft.as_mut().filter(leads) else { return ForwardOutcome::NotLeading };
         // While its storage is full, this node refuses commands from peers, as it refuses its own.
-        if header.kind == RunKind::Command && self.full {
+        if header.kind == RunKind::Command && self.health.full.is_some() {
             return ForwardOutcome::Overloaded;
         }
         match raft.propose(self.now, run) {

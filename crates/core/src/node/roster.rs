@@ -87,6 +87,12 @@ impl Roster {
         gone.is_some()
     }
 
+    /// The node belongs to another cluster.
+    pub(super) fn forget(&mut self, id: NodeId) {
+        let member = self.members.remove(&id).filter(|member| member.state != MemberState::Dead);
+        self.events.extend(member.map(|member| Event::Left(Member { state: MemberState::Left, ..member })));
+    }
+
     pub(super) fn seen(&mut self, now: Instant, id: NodeId) {
         if let Some(member) = self.members.get_mut(&id) {
             member.last_seen = now;
@@ -161,6 +167,7 @@ mod tests {
                 nonce: Nonce(1),
                 last: LogId::default(),
                 format_max: None,
+                protocol: 0,
                 meta: Meta::default(),
                 bootstrap: None,
             },

@@ -22,6 +22,7 @@ const PEERS_MAX: usize = 64;
 impl Node {
     /// Passes outputs on between the parts until no part has more.
     pub(super) fn settle(&mut self) {
+        self.consult_seeds();
         self.drain_parts();
         self.ask_leader();
         self.drain_parts();
@@ -29,6 +30,8 @@ impl Node {
         self.look_after_repair();
         self.look_after_tenure();
         self.look_after_succession();
+        self.state_cluster();
+        self.look_after_health();
         self.go_on_stopping();
     }
 
@@ -37,7 +40,8 @@ impl Node {
         let durable = self.raft.as_ref().map(Raft::durable_index).unwrap_or_default();
         let older = self.kept.front().filter(|_| self.kept.len() == SNAPSHOTS);
         // The storage would delete the older snapshot. A peer may still need it, and the log after it.
-        let is_needed = older.is_some_and(|older| self.transfers.is_sending(older.last.index, self.now)) && !self.full;
+        let is_needed =
+            older.is_some_and(|older| self.transfers.is_sending(older.last.index, self.now)) && !self.is_full();
         if let Some(baseline) = self.snapshot.take_if(|baseline| baseline.last.index <= durable && !is_needed) {
             self.outputs.push_back(Output::KeepSnapshot(baseline));
         }
@@ -45,7 +49,7 @@ impl Node {
         // full, only the log after the newest one stays. The same holds until no Postcard command is left.
         let has_postcard =
             matches!(self.format, LogFormat::Converted { at } if older.is_none_or(|older| older.last.index < at));
-        let covered = if self.full || has_postcard { self.kept.back() } else { older };
+        let covered = if self.is_full() || has_postcard { self.kept.back() } else { older };
         if let Some(covered) = covered
             && self.raft.as_mut().is_some_and(|raft| raft.forget(covered))
         {
@@ -105,6 +109,7 @@ impl Node {
                 self.probe_release(&hello);
                 self.meet(&hello);
                 self.messages.flush(hello.from, &mut self.links);
+                self.health.look_now();
                 self.feed_raft(raft::Input::PeerConnected(hello.from));
                 if let (Some(bootstrap), Some(peer)) = (&mut self.bootstrap, &hello.bootstrap) {
                     bootstrap.handle(now, bootstrap::Input::PeerHello { id: hello.from, hello: peer.clone() });
@@ -120,6 +125,7 @@ impl Node {
             }
             LinkEvent::Down(peer) => {
                 self.on_probed_link_lost(peer);
+                self.health.look_now();
                 if let Some(roster) = &mut self.roster {
                     roster.lost(now, peer);
                 }
@@ -155,8 +161,15 @@ impl Node {
     fn meet(&mut self, hello: &Hello) {
         self.note_process(hello);
         self.yield_to_recovered(hello);
-        if let Some(roster) = &mut self.roster {
-            roster.heard(self.now, hello, || self.links.linked());
+        self.consult_seeds();
+        let foreign = hello.uuid.filter(|_| self.is_foreigner(hello));
+        match (&mut self.roster, foreign) {
+            (Some(roster), None) => roster.heard(self.now, hello, || self.links.linked()),
+            (Some(roster), Some(_)) => roster.forget(hello.from),
+            (None, _) => {}
+        }
+        if let Some(cluster) = foreign {
+            self.on_foreigner(hello.address, cluster);
         }
         self.update_targets();
         self.remember_peers();
@@ -179,6 +192,8 @@ impl Node {
                     stopping.said_goodbye = true;
                 }
             }
+            swim::Output::Foreigner { address, cluster } => self.on_foreigner(address, cluster),
+            swim::Output::Successor(member) => self.on_successor(member),
             swim::Output::Event(event) => self.on_swim_event(event),
         }
     }
@@ -206,7 +221,8 @@ impl Node {
         self.remember_peers();
     }
 
-    fn on_member_event(&mut self, event: Event) {
+    pub(super) fn on_member_event(&mut self, event: Event) {
+        let Some(event) = self.removed.filter(event) else { return };
         if let Some(member) = event.member() {
             self.messages.on_member(member, &mut self.links);
         }
@@ -240,7 +256,7 @@ impl Node {
         }
     }
 
-    fn on_bootstrap_output(&mut self, output: bootstrap::Output) {
+    pub(super) fn on_bootstrap_output(&mut self, output: bootstrap::Output) {
         match output {
             bootstrap::Output::Send { to, message } => {
                 self.links.send(to, Lane::Control, &PeerMessage::Bootstrap(message));
@@ -269,7 +285,7 @@ impl Node {
                 self.outputs.push_back(Output::Renamed { node, generation });
                 self.links.restart(self.now);
                 self.start_swim();
-                if let Some(swim) = self.swim.as_mut().filter(|_| self.raft.is_some()) {
+                if let Some(swim) = self.swim.as_mut().filter(|_| self.identity.phase != Phase::Fresh) {
                     // A node without seeds knows only these addresses.
                     swim.handle(
                         self.now,
@@ -282,8 +298,8 @@ impl Node {
         }
     }
 
-    /// This node gives up its id. Its cluster never had a majority of formed nodes, so no data is lost. Consensus stops
-    /// immediately, because its later writes would belong to the new id.
+    /// This node gives up its id. It has no entry after the founding, so no data is lost. Consensus stops immediately,
+    /// because its later writes would belong to the new id.
     fn end_membership(&mut self) {
         self.raft = None;
         if self.leader.is_some() {
@@ -296,7 +312,8 @@ impl Node {
         self.leader = leader;
         self.caught_up = None;
         self.changes.next_look = Some(self.now);
-        self.await_release();
+        self.watch_for_loss();
+        self.health.on_leader_changed();
         if let Some(leader) = leader.filter(|_| mutant!(EarlierCopyForgotten)) {
             self.proposals.settle(leader.term);
         }
@@ -371,7 +388,7 @@ impl Node {
         let configuration = self.raft.iter().flat_map(|raft| raft.configuration().nodes());
         let configured: VecSet<NodeId> = configuration.map(|node| node.id).collect();
         let mut targets: VecSet<NodeId> = self.links.heard_from().take(PEERS_MAX).collect();
-        targets.extend(configured.iter().copied());
+        targets.extend(configured.iter().copied().chain(self.belonging.successor.filter(|_| self.raft.is_some())));
         // One link stays free for a node that wants to join.
         targets.extend(self.messages.targets(self.options.strangers_max.saturating_sub(1)));
         if let (Some(swim), None, Some(_)) = (&self.swim, self.leader, &self.options.consensus) {

@@ -1,5 +1,7 @@
 //! The state of a node, for its host and for people.
 
+use std::sync::Arc;
+
 use super::io::{Member, MemberState, Role, Stage, Status};
 use super::node::Node;
 use super::options::ConsensusOptions;
@@ -16,7 +18,7 @@ impl Node {
     /// Returns all members, including this node.
     pub fn members(&self) -> Vec<Member> {
         if let Some(swim) = &self.swim {
-            return swim.members().collect();
+            return swim.members().map(|member| self.removed.show(member)).collect();
         }
         let own = Member {
             id: self.identity.node,
@@ -29,7 +31,8 @@ impl Node {
             joined_at: Instant::ZERO,
             last_seen: self.now,
         };
-        self.roster.iter().flat_map(|roster| roster.members().cloned()).chain([own]).collect()
+        let others = self.roster.iter().flat_map(|roster| roster.members().cloned());
+        others.map(|member| self.removed.show(member)).chain([own]).collect()
     }
 
     /// The id changes only if an attempt to form the cluster fails, or if the data directory turns out to be a copy.
@@ -68,17 +71,24 @@ impl Node {
             leader: self.leader,
             commit: raft.map_or(Index(0), Raft::commit_index),
             applied: self.applied,
-            ready: self.caught_up.is_some()
-                && self.leader.is_some_and(|leader| self.reaches(leader.id))
-                && self.is_announced()
-                && !self.awaits_its_vote(),
+            ready: self.is_ready(),
             stage: self.stage(),
             uuid: self.uuid(),
             configured_at: raft.map(Raft::configured_at).unwrap_or_default(),
             outlook: self.changes.outlook.clone(),
             receiving: self.transfers.progress(),
             damage: self.repair.report.clone(),
+            problems: Arc::clone(&self.health.problems),
+            tolerates: self.health.tolerates,
+            leader_age: self.health.leader_age,
         }
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.caught_up.is_some()
+            && self.leader.is_some_and(|leader| self.reaches(leader.id))
+            && self.is_announced()
+            && !self.awaits_its_vote()
     }
 
     /// Whether this learner is about to become a voter, because votes are missing. Until then, the next node of a
@@ -166,14 +176,12 @@ impl Node {
                 voters.len()
             );
         }
-        let remedy = match &self.options.consensus {
-            Some(consensus) if consensus.bootstrap.is_ephemeral() && self.has_lost_the_majority() => {
+        let remedy = match (self.has_lost_the_majority(), self.is_in_memory()) {
+            (true, true) => {
                 ". Their data was in memory. If they have crashed, restart this node too, and an empty cluster forms"
             }
-            _ if self.has_lost_the_majority() => {
-                ". If their data is lost permanently, see `slimcluster recover --help`"
-            }
-            _ => "",
+            (true, false) => ". If their data is lost permanently, see `slimcluster recover --help`",
+            (false, _) => "",
         };
         format!("{reached} of {} voters in contact; missing: {missing}{remedy}", voters.len())
     }

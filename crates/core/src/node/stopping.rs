@@ -1,9 +1,10 @@
-//! Stopping a node. The configuration changes only if the node will not return.
+//! Stopping a node. The configuration changes only if the node will not return, or if the others need its vote.
 
 use std::time::Duration;
 
 use super::io::{Output, Refused};
 use super::node::Node;
+use crate::mutants::mutant;
 use crate::raft::Raft;
 use crate::{Instant, raft, swim};
 
@@ -17,8 +18,8 @@ pub(super) struct Stopping {
     since: Instant,
     /// Leader tasks still run, or the application still holds locks.
     pub(super) lets_work_end: bool,
-    /// This voter will not return, so another node should take its vote first.
-    gives_vote: bool,
+    /// This node has decided whether it gives its vote away.
+    has_judged_vote: bool,
     /// This node has tried to hand the leadership over.
     hands_over: bool,
     resigned: bool,
@@ -37,12 +38,10 @@ impl Node {
         if self.stopping.is_some() {
             return;
         }
-        let configuration = self.raft.as_ref().map(Raft::configuration).filter(|found| found.is_voter(self.id()));
-        let has_heir = configuration.is_some_and(|found| found.learners().next().is_some());
         self.stopping = Some(Stopping {
             since: self.now,
             lets_work_end: true,
-            gives_vote: !self.options.returns && has_heir,
+            has_judged_vote: false,
             hands_over: false,
             resigned: self.raft.is_none(),
             said_goodbye: self.swim.is_none(),
@@ -55,6 +54,21 @@ impl Node {
                 swim::Input::Restarting { for_: self.options.restart_within }
             };
             swim.handle(self.now, goodbye);
+        }
+    }
+
+    /// Whether this node gives up its vote before it stops (rule 30).
+    fn gives_vote(&self) -> bool {
+        let own = self.id();
+        let Some(configuration) = self.raft.as_ref().map(Raft::configuration).filter(|found| found.is_voter(own))
+        else {
+            return false;
+        };
+        let has_heir = configuration.learners().next().is_some();
+        let is_needed = !configuration.is_quorum(|voter| voter != own);
+        match self.options.returns {
+            true => has_heir && is_needed && configuration.voters_wanted() > 0 && !mutant!(NeededVoteKept),
+            false => has_heir || self.is_in_memory() && self.leader.is_some() && configuration.voters().count() > 1,
         }
     }
 
@@ -71,7 +85,7 @@ impl Node {
         self.drain_parts();
         let Some(mut stopping) = self.stopping else { return };
         stopping.lets_work_end = !(has_ended_tenure && has_ended_locks);
-        if !stopping.lets_work_end && std::mem::take(&mut stopping.gives_vote) {
+        if !stopping.lets_work_end && !std::mem::replace(&mut stopping.has_judged_vote, true) && self.gives_vote() {
             self.stopping = Some(stopping);
             self.give_vote_away();
         }

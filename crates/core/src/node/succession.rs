@@ -84,7 +84,7 @@ impl Node {
 
     pub(super) fn look_after_succession(&mut self) {
         // A full leader still serves reads. A successor that needs this node's disk could not.
-        let can_go = if self.full { Raft::is_dispensable } else { Raft::has_successor };
+        let can_go = if self.is_full() { Raft::is_dispensable } else { Raft::has_successor };
 
         if let Some(trouble) = self.lasting_trouble()
             && self.now >= self.succession.paused_until
@@ -114,7 +114,7 @@ impl Node {
     /// it (rule 29). So a cluster in which all disks are slow keeps its leader.
     fn lasting_trouble(&mut self) -> Option<&'static str> {
         let (now, leads, raft) = (self.now, self.leads(), self.raft.as_ref()?);
-        let is_full = self.full && !mutant!(FullLeaderStays);
+        let is_full = self.is_full() && !mutant!(FullLeaderStays);
         let has_halted = self.cannot_apply() && !mutant!(HaltedLeaderStays);
         let Succession { unwritten, troubled_since, .. } = &mut self.succession;
         *troubled_since = (is_full || has_halted).then(|| troubled_since.unwrap_or(now));

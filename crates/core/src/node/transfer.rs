@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::io::{self, Lane, Output};
 use super::message::PeerMessage;
 use super::node::{Node, SNAPSHOTS};
+use super::problem::{Problem, ProblemKind};
 use super::warnings::Subject;
 use crate::mutants::mutant;
 use crate::raft::Raft;
@@ -61,6 +62,10 @@ impl Transfers {
         let receiving = self.receiving.as_ref().filter(|receiving| receiving.of > 0)?;
         let index = receiving.baseline.last.index;
         Some(io::Receiving { index, bytes: bytes(receiving.pieces), of: bytes(receiving.of) })
+    }
+
+    pub(super) fn is_receiving(&self) -> bool {
+        self.receiving.is_some()
     }
 
     /// Whether a peer has begun to receive the snapshot at `index`, and may continue.
@@ -193,13 +198,14 @@ impl Node {
         if self.lacks_converted_snapshot() {
             self.next_demand.get_or_insert(self.now + CONVERTED_AGAIN_AFTER);
         }
-        self.warn_of(Subject::Snapshot, reason);
+        self.warn_of_problem(Subject::Snapshot, Problem::new(ProblemKind::SnapshotFailed, reason));
     }
 
     /// The storage has kept a snapshot. If it came from another node, this node continues with it.
     pub(super) fn on_snapshot_kept(&mut self, baseline: Baseline) {
         // Raft may have entries ready to apply. They come before the new state, not after it.
         self.drain_parts();
+        self.health.forget(ProblemKind::SnapshotFailed);
         if self.raft.as_mut().is_some_and(|raft: &mut Raft| raft.begin_after(&baseline)) {
             sometimes(Situation::SnapshotInstalled);
             if !mutant!(StateNotReplaced) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Tags;
 use crate::mutants::mutant;
-use crate::{Generation, Instant, NodeId};
+use crate::{ClusterUuid, Generation, Instant, NodeId};
 
 /// The data that a node advertises to all members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -87,12 +87,19 @@ pub struct Record {
     pub meta: Meta,
     /// If the member has announced a restart, the time until it is back.
     pub restarting: Option<Duration>,
+    /// The formed cluster of the member. Release 4a616ad0 does not state it, and drops it from the records of others.
+    pub cluster: Option<ClusterUuid>,
 }
 
 impl Record {
     /// Of two records of one member, the one with the greater order wins.
     pub fn order(&self) -> (Generation, u64) {
         (self.generation, self.version)
+    }
+
+    /// Like [`Record::order`], but a complete record also wins against a copy that has lost its cluster.
+    fn precedence(&self) -> ((Generation, u64), bool) {
+        (self.order(), self.cluster.is_some())
     }
 }
 
@@ -112,8 +119,8 @@ pub(super) struct Changed {
 
 impl Known {
     pub(super) fn equals(&self, update: &Update) -> bool {
-        let held = self.record.as_ref().map(Record::order);
-        self.key == update.key && update.record.as_ref().is_none_or(|record| Some(record.order()) == held)
+        let held = self.record.as_ref().map(Record::precedence);
+        self.key == update.key && update.record.as_ref().is_none_or(|record| Some(record.precedence()) == held)
     }
 
     /// Keeps the greater key and the newer record. A greater key is a change even if the state stays the same, because
@@ -124,7 +131,7 @@ impl Known {
             self.key = key;
             changed.key = true;
         }
-        let newer = |new: &&Record| self.record.as_ref().is_none_or(|held| new.order() > held.order());
+        let newer = |new: &&Record| self.record.as_ref().is_none_or(|held| new.precedence() > held.precedence());
         if let Some(record) = record.filter(newer) {
             self.record = Some(record.clone());
             changed.record = true;
@@ -181,6 +188,7 @@ mod tests {
             record: record.map(|(generation, version)| Record {
                 generation: Generation(generation),
                 version,
+                cluster: None,
                 name: format!("{generation}.{version}"),
                 address: SocketAddr::from(([10, 0, 0, 1], 1)),
                 meta: Meta::default(),

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::Update;
-use crate::{Generation, NodeId};
+use crate::{ClusterUuid, Generation, NodeId};
 
 /// Identifies a question; the answer repeats it. It is random, so only a node that has seen the question can answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,6 +39,12 @@ pub enum Body {
     Gone {
         /// The number of the ping.
         seq: Seq,
+    },
+    /// Answers a question of a member of another cluster. The receiver forgets the sender.
+    Apart {
+        cluster: ClusterUuid,
+        /// The version of the sender's record.
+        version: u64,
     },
     /// Carries only updates, and gets no answer.
     Gossip,

@@ -49,7 +49,7 @@
 //! `member` (which opinion wins, the record), `message`, `options`, `table` (and its events), `swim` (inputs, outputs,
 //! dispatch), `probe`, `suspicion` (and refutation), `isolation`, `dissemination` (the content of a datagram),
 //! `answered` (limits on what is sent to addresses that never answered), `sync` (join, anti-entropy, reconnection),
-//! `goodbye`, `tags`, `invariants`.
+//! `foreigners` (members of other clusters), `goodbye`, `tags`, `invariants`.
 //!
 //! # Deliberately absent
 //!
@@ -58,6 +58,7 @@
 
 mod answered;
 mod dissemination;
+mod foreigners;
 mod goodbye;
 mod invariants;
 mod isolation;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::answered::{Answered, QUESTION_BYTES_MIN};
 use super::dissemination::{Lanes, Queue};
+use super::foreigners::Foreigners;
 use super::goodbye::Goodbye;
 use super::probe::Probe;
 use super::sync::Sync;
@@ -14,7 +15,7 @@ use super::table::{Allowance, Entry, Table};
 use super::{Body, Incarnation, Key, Member, MemberState, Message, Meta, Options, Record, Seq, Update};
 use crate::mutants::mutant;
 use crate::random::Random;
-use crate::{Generation, Instant, NodeId};
+use crate::{ClusterUuid, Generation, Instant, NodeId};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Local {
@@ -57,6 +58,8 @@ pub enum Input {
     /// How late the event loop was. Probes and suspicions get this time back, because unread answers may be waiting.
     Lateness(Duration),
     SetMeta(Meta),
+    /// This node belongs to this formed cluster, or to none any more.
+    SetCluster(Option<ClusterUuid>),
     /// This node stops and will be back. It may stop after [`Output::GoodbyeAcknowledged`].
     Restarting {
         /// The time until the node is back, at most 10 min.
@@ -77,6 +80,13 @@ pub enum Output {
     /// Ask every discovery source, then answer with [`Input::Discovered`].
     Discover,
     Event(Event),
+    /// A member of another cluster with the same cluster id has spoken to this node.
+    Foreigner {
+        address: SocketAddr,
+        cluster: ClusterUuid,
+    },
+    /// This member is said to belong to a cluster that has taken the place of this node's cluster.
+    Successor(NodeId),
     /// Enough members know that this node leaves or restarts, or the time to tell them is over.
     GoodbyeAcknowledged,
 }
@@ -148,6 +158,7 @@ pub struct Swim {
     pub(super) sync: Sync,
     pub(super) goodbye: Option<Goodbye>,
     pub(super) answered: Answered,
+    pub(super) foreigners: Foreigners,
     /// All senders outside the table share this message limit.
     strangers: Allowance,
     /// When this node last got an answer to a question of its own, or started.
@@ -177,7 +188,7 @@ impl Swim {
             own: Own {
                 id,
                 key: Key::alive(generation, Incarnation(0)),
-                record: Record { generation, version: 0, name, address, meta, restarting: None },
+                record: Record { generation, version: 0, name, address, meta, restarting: None, cluster: None },
                 restarting_until: None,
                 left_at: None,
                 joined_at: now,
@@ -188,6 +199,7 @@ impl Swim {
             sync: Sync::new(now, join_wait, sync_in),
             goodbye: None,
             answered: Answered::default(),
+            foreigners: Foreigners::default(),
             strangers: Allowance::new(now),
             answered_at: now,
             joined_last_at: now,
@@ -214,6 +226,7 @@ impl Swim {
             }
             Input::Lateness(lateness) => self.on_lateness(lateness),
             Input::SetMeta(meta) => self.on_set_meta(meta),
+            Input::SetCluster(cluster) => self.on_set_cluster(cluster),
             Input::Restarting { for_ } => self.on_restarting(for_),
             Input::Leave => self.on_leave(),
         }
@@ -301,6 +314,9 @@ impl Swim {
             self.refused += 1;
             return;
         }
+        if self.turns_away(from, (sender, generation), &message) {
+            return;
+        }
         let Message { body, updates } = message;
         // Learn first, so that the answer includes the news.
         match body {
@@ -309,7 +325,7 @@ impl Swim {
                     return;
                 }
                 self.on_answer();
-                self.on_sync_response(seq, next, observed, &updates);
+                self.on_sync_response(sender, seq, next, observed, &updates);
             }
             _ => updates.iter().for_each(|update| self.learn(update)),
         }
@@ -349,7 +365,7 @@ impl Swim {
             Body::Ack { seq } => self.on_ack(sender, seq),
             Body::PingReq { seq, target } => self.on_ping_req(from, seq, target),
             Body::Gone { seq } => self.on_gone(sender, seq),
-            Body::SyncResponse { .. } | Body::Gossip => {}
+            Body::SyncResponse { .. } | Body::Apart { .. } | Body::Gossip => {}
         }
     }
 
@@ -414,6 +430,9 @@ impl Swim {
         let Update { id, key, age, .. } = *update;
         if id == self.own.id {
             self.hear_about_self(update);
+            return false;
+        }
+        if self.keeps_out(update) {
             return false;
         }
         let is_tombstone = key.rank >= MemberState::Dead;

@@ -13,7 +13,7 @@ use super::dissemination::Lanes;
 use super::{Body, Event, MemberState, Message, Seq, Swim, Update, is_usable};
 use crate::mutants::mutant;
 use crate::sorted::{VecMap, VecSet};
-use crate::{Instant, NodeId};
+use crate::{ClusterUuid, Instant, NodeId};
 
 #[derive(Debug)]
 struct Exchange {
@@ -34,6 +34,10 @@ struct Exchange {
 pub(super) struct Sync {
     exchanges: VecMap<Seq, Exchange>,
     seeds: Vec<SocketAddr>,
+    /// Discovery has answered.
+    has_seeds: bool,
+    /// The members that have answered at the address of a seed. They may advertise another address.
+    seed_members: VecSet<NodeId>,
     /// Addresses that were found to be this node's own, and when.
     own_addresses: VecMap<SocketAddr, Instant>,
     /// Pings to announced addresses, and when they were sent.
@@ -57,6 +61,8 @@ impl Sync {
         Sync {
             exchanges: VecMap::new(),
             seeds: Vec::new(),
+            has_seeds: false,
+            seed_members: VecSet::new(),
             own_addresses: VecMap::new(),
             introductions: VecMap::new(),
             reconnect_at: now + join_wait,
@@ -74,6 +80,10 @@ impl Sync {
         !self.has_joined && self.exchanges.is_empty()
     }
 
+    pub(super) fn reconnect_now(&mut self, now: Instant) {
+        self.reconnect_at = now;
+    }
+
     pub(super) fn deadline(&self) -> Instant {
         let exchange = self.exchanges.values().map(|exchange| exchange.deadline).min();
         exchange.into_iter().fold(self.reconnect_at.min(self.sync_at), Instant::min)
@@ -81,6 +91,18 @@ impl Sync {
 }
 
 impl Swim {
+    /// The clusters of the members that are seeds of this node. `None` if it has seeds, and none of them has answered.
+    pub fn clusters_of_seeds(&self) -> Option<Vec<ClusterUuid>> {
+        let Sync { seeds, has_seeds, seed_members, .. } = &self.sync;
+        let present = self.table.iter().filter(|(_, entry)| entry.is_present());
+        let records = present.filter_map(|(id, entry)| {
+            entry.known.record.as_ref().filter(|record| seed_members.contains(&id) || seeds.contains(&record.address))
+        });
+        let stated: Vec<Option<ClusterUuid>> = records.map(|record| record.cluster).collect();
+        let is_alone = *has_seeds && seeds.iter().all(|seed| *seed == self.own.record.address || self.is_own(*seed));
+        (is_alone || !stated.is_empty()).then(|| stated.into_iter().flatten().collect())
+    }
+
     pub(super) fn on_sync_timeout(&mut self) {
         let now = self.now;
         let late: Vec<Seq> =
@@ -145,6 +167,7 @@ impl Swim {
     }
 
     pub(super) fn on_discovered(&mut self, found: Vec<SocketAddr>) {
+        self.sync.has_seeds = true;
         let mut seeds: Vec<SocketAddr> = Vec::new();
         for address in found {
             if is_usable(address) && !seeds.contains(&address) && seeds.len() < SEEDS_MAX {
@@ -290,8 +313,18 @@ impl Swim {
         self.outputs.push_back(super::Output::Send { to: from, message, bytes_min: 0 });
     }
 
-    pub(super) fn on_sync_response(&mut self, seq: Seq, next: Option<NodeId>, observed: SocketAddr, page: &[Update]) {
+    pub(super) fn on_sync_response(
+        &mut self,
+        sender: NodeId,
+        seq: Seq,
+        next: Option<NodeId>,
+        observed: SocketAddr,
+        page: &[Update],
+    ) {
         let Some(exchange) = self.sync.exchanges.remove(&seq) else { return };
+        if exchange.member.is_none() && self.sync.seed_members.len() < SEEDS_MAX {
+            self.sync.seed_members.insert(sender);
+        }
         // If the answer came from another address, it proves nothing about the address that was asked.
         let has_answered = exchange.member.is_none() || self.answered.contains(exchange.to);
         if exchange.is_short && page.is_empty() && has_answered {

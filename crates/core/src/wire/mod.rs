@@ -12,6 +12,7 @@ mod frame;
 mod hex;
 mod lists;
 mod peer;
+mod report;
 mod stream;
 mod swim;
 

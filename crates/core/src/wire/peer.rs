@@ -12,13 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use super::frame::{Assembled, FrameError, split};
 use super::lists::{Field, Lists};
+use super::report::ReportRecord;
 use super::{Codec, bootstrap, hex};
 use crate::node::io::Meta;
 use crate::node::message::{
     self, Change, Forward, ForwardOutcome, ForwardResponse, Hello, PeerMessage, Piece, Refusal,
 };
 use crate::node::messages::{PIECE_BYTES_MAX, TOPIC_BYTES_MAX, Unanswered};
-use crate::raft::{self, AppendEntries, AppendEntriesResponse, Conflict, Fitness};
+use crate::raft::{self, AppendEntries, AppendEntriesResponse, Conflict, Fitness, NODES_MAX};
 use crate::storage::Baseline;
 use crate::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, Tags, is_plain};
 use crate::types::COUNTER_MAX;
@@ -69,7 +70,10 @@ fn decode_head(codec: Codec, bytes: &[u8]) -> Option<Head> {
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
 #[serde(default)]
 struct Head {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22")]
+    #[prost(
+        oneof = "Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
+    )]
     message: Option<Kind>,
 }
 
@@ -120,6 +124,8 @@ enum Kind {
     Piece(PieceRecord),
     #[prost(uint32, tag = "22")]
     Receipt(u32),
+    #[prost(message, tag = "23")]
+    Report(ReportRecord),
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -158,6 +164,9 @@ struct HelloRecord {
     #[prost(uint32, optional, tag = "14")]
     #[serde(skip_serializing_if = "is_default")]
     format_max: Option<u32>,
+    #[prost(uint32, tag = "15")]
+    #[serde(skip_serializing_if = "is_default")]
+    protocol: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -354,7 +363,7 @@ struct SnapshotPieceRecord {
 struct ChangeRecord {
     #[prost(uint64, tag = "1")]
     group: u64,
-    // Exactly one of the next four fields is set.
+    // Exactly one of the next five fields is set.
     #[prost(uint32, optional, tag = "2")]
     voters: Option<u32>,
     #[prost(bytes = "vec", tag = "3")]
@@ -366,6 +375,10 @@ struct ChangeRecord {
     #[prost(bytes = "vec", tag = "7")]
     #[serde(with = "hex", skip_serializing_if = "is_default")]
     lead: Vec<u8>,
+    /// The ids of the voters, one after the other.
+    #[prost(bytes = "vec", tag = "8")]
+    #[serde(with = "hex", skip_serializing_if = "is_default")]
+    exactly: Vec<u8>,
     /// Why the change is refused.
     #[prost(string, tag = "5")]
     reason: String,
@@ -451,6 +464,7 @@ fn to_head(message: &PeerMessage) -> (Head, &[Run]) {
             Kind::Piece(PieceRecord { kind, number, topic: topic.clone(), is_last: *is_last })
         }
         PeerMessage::Receipt(bytes) => Kind::Receipt(*bytes),
+        PeerMessage::Report(report) => Kind::Report(report.into()),
     };
     (Head { message: Some(kind) }, runs)
 }
@@ -459,6 +473,9 @@ fn change_record(group: GroupId, change: &Change) -> ChangeRecord {
     let record = ChangeRecord { group: group.0, ..Default::default() };
     match change {
         Change::KeepVoters(voters) => ChangeRecord { voters: Some(*voters), ..record },
+        Change::Voters(nodes) => {
+            ChangeRecord { exactly: nodes.iter().flat_map(|node| node.to_bytes()).collect(), ..record }
+        }
         Change::Remove(node) => ChangeRecord { remove: node.to_bytes().to_vec(), ..record },
         Change::Lead(node) => ChangeRecord { lead: node.to_bytes().to_vec(), ..record },
         Change::Replace(node) => ChangeRecord { replace: node.to_bytes().to_vec(), ..record },
@@ -467,11 +484,14 @@ fn change_record(group: GroupId, change: &Change) -> ChangeRecord {
 
 fn change(record: &ChangeRecord) -> Option<Change> {
     let node = |bytes: &[u8]| Some(NodeId::from_bytes(bytes.try_into().ok()?));
-    match (record.voters, &record.remove[..], &record.replace[..], &record.lead[..]) {
-        (Some(voters), [], [], []) => Some(Change::KeepVoters(voters)),
-        (None, remove, [], []) => node(remove).map(Change::Remove),
-        (None, [], replace, []) => node(replace).map(Change::Replace),
-        (None, [], [], lead) => node(lead).map(Change::Lead),
+    match (record.voters, &record.remove[..], &record.replace[..], &record.lead[..], &record.exactly[..]) {
+        (Some(voters), [], [], [], []) => Some(Change::KeepVoters(voters)),
+        (None, remove, [], [], []) => node(remove).map(Change::Remove),
+        (None, [], replace, [], []) => node(replace).map(Change::Replace),
+        (None, [], [], lead, []) => node(lead).map(Change::Lead),
+        (None, [], [], [], ids) if ids.len() <= 16 * NODES_MAX => {
+            ids.chunks(16).map(node).collect::<Option<_>>().map(Change::Voters)
+        }
         _ => None,
     }
 }
@@ -619,6 +639,7 @@ fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
             may_pass: m.may_pass,
         }),
         Kind::Receipt(bytes) => Some(PeerMessage::Receipt(bytes)),
+        Kind::Report(record) => record.report().map(PeerMessage::Report),
         // Their bodies are no lists of runs, so they were decoded above.
         Kind::SnapshotPiece(_) | Kind::Piece(_) => None,
     }
@@ -640,6 +661,7 @@ fn hello_record(hello: &Hello) -> HelloRecord {
         tags: hello.meta.tags.as_text().to_owned(),
         bootstrap: hello.bootstrap.as_ref().map(Into::into),
         format_max: hello.format_max,
+        protocol: hello.protocol,
     }
 }
 
@@ -668,6 +690,7 @@ fn hello(record: HelloRecord) -> Option<Hello> {
         },
         bootstrap: record.bootstrap.map(TryInto::try_into).transpose().ok()?,
         format_max: record.format_max,
+        protocol: record.protocol,
     })
 }
 

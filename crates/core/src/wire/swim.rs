@@ -11,13 +11,13 @@ use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
 use super::lists::{Field, Lists};
-use super::{Codec, Drop};
+use super::{Codec, Drop, hex};
 use crate::swim::{
     Body, HTTP_BYTES_MAX, Incarnation, Key, MemberState, Message, Meta, NAME_BYTES_MAX, RESTARTING_MAX, Record, Seq,
     Tags, Update, is_plain, is_usable,
 };
 use crate::types::COUNTER_MAX;
-use crate::{Generation, NodeId};
+use crate::{ClusterUuid, Generation, NodeId};
 
 pub(super) fn encode(codec: Codec, message: &Message) -> Vec<u8> {
     let mirror = MessageMirror {
@@ -119,7 +119,10 @@ struct MessageMirror {
     #[prost(bool, tag = "7")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     gossip: bool,
-    // Tags 8 to 13 are free for further messages. Tags up to 15 take one byte.
+    #[prost(message, optional, tag = "8")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    apart: Option<ApartMirror>,
+    // Tags 9 to 13 are free for further messages. Tags up to 15 take one byte.
     #[prost(message, repeated, tag = "15")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     updates: Vec<UpdateMirror>,
@@ -177,6 +180,16 @@ struct SyncResponseMirror {
     observed: Vec<u8>,
 }
 
+#[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
+#[serde(default)]
+struct ApartMirror {
+    #[prost(bytes = "vec", tag = "1")]
+    #[serde(with = "hex")]
+    cluster: Vec<u8>,
+    #[prost(uint64, tag = "2")]
+    version: u64,
+}
+
 // Keep this struct small and its id required. Otherwise a short datagram of an unknown sender takes much memory.
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
 struct UpdateMirror {
@@ -223,6 +236,9 @@ struct RecordMirror {
     #[prost(string, tag = "8")]
     #[serde(skip_serializing_if = "String::is_empty")]
     tags: String,
+    #[prost(bytes = "vec", tag = "9")]
+    #[serde(with = "hex", skip_serializing_if = "Vec::is_empty")]
+    cluster: Vec<u8>,
 }
 
 fn is_zero(value: &u64) -> bool {
@@ -244,6 +260,9 @@ impl From<&Body> for MessageMirror {
             Body::Ack { seq } => mirror.ack = Some(SeqMirror { seq: seq.0 }),
             Body::PingReq { seq, target } => mirror.ping_req = Some(PingReqMirror { seq: seq.0, target: id(target) }),
             Body::Gone { seq } => mirror.gone = Some(SeqMirror { seq: seq.0 }),
+            Body::Apart { cluster, version } => {
+                mirror.apart = Some(ApartMirror { cluster: cluster.to_bytes().to_vec(), version: *version });
+            }
             Body::Gossip => mirror.gossip = true,
             Body::SyncRequest { seq, after } => {
                 mirror.sync_request = Some(SyncRequestMirror { seq: seq.0, after: after.as_ref().map(id) });
@@ -281,6 +300,7 @@ impl From<&Record> for RecordMirror {
             consensus: record.meta.consensus,
             restarting_ms: record.restarting.map(millis),
             tags: record.meta.tags.as_text().to_owned(),
+            cluster: record.cluster.map(|cluster| cluster.to_bytes().to_vec()).unwrap_or_default(),
         }
     }
 }
@@ -289,10 +309,17 @@ impl TryFrom<MessageMirror> for Message {
     type Error = Drop;
 
     fn try_from(mirror: MessageMirror) -> Result<Self, Drop> {
-        let MessageMirror { ping, ack, ping_req, gone, sync_request, sync_response, gossip, updates } = mirror;
+        let MessageMirror { ping, ack, ping_req, gone, sync_request, sync_response, gossip, apart, updates } = mirror;
         let body = match (ping, ack, ping_req, gone, sync_request, sync_response) {
-            (None, None, None, None, None, None) if gossip => Body::Gossip,
-            _ if gossip => return Err(Drop::Malformed),
+            (None, None, None, None, None, None) => match (gossip, apart) {
+                (true, None) => Body::Gossip,
+                (false, Some(apart)) => {
+                    Body::Apart { cluster: uuid(&apart.cluster)?, version: counter(apart.version)? }
+                }
+                (false, None) => return Err(Drop::UnknownMessage),
+                (true, Some(_)) => return Err(Drop::Malformed),
+            },
+            _ if gossip || apart.is_some() => return Err(Drop::Malformed),
             (Some(ping), None, None, None, None, None) => {
                 let generation = Generation(counter(ping.generation)?);
                 let target = ping.target.map(|id| node(&id)).transpose()?.map(|id| (id, generation));
@@ -312,7 +339,6 @@ impl TryFrom<MessageMirror> for Message {
                 next: response.next.map(|id| node(&id)).transpose()?,
                 observed: unpack(&response.observed).ok_or(Drop::Malformed)?,
             },
-            (None, None, None, None, None, None) => return Err(Drop::UnknownMessage),
             _ => return Err(Drop::Malformed),
         };
         let updates = updates.into_iter().map(Update::try_from).collect::<Result<_, _>>()?;
@@ -358,6 +384,7 @@ impl TryFrom<RecordMirror> for Record {
                 tags: Tags::from_text(mirror.tags).ok_or(Drop::Malformed)?,
             },
             restarting,
+            cluster: (!mirror.cluster.is_empty()).then(|| uuid(&mirror.cluster)).transpose()?,
         })
     }
 }
@@ -368,6 +395,10 @@ fn counter(value: u64) -> Result<u64, Drop> {
 
 fn node(bytes: &[u8]) -> Result<NodeId, Drop> {
     bytes.try_into().map(NodeId::from_bytes).map_err(|_| Drop::Malformed)
+}
+
+fn uuid(bytes: &[u8]) -> Result<ClusterUuid, Drop> {
+    bytes.try_into().map(ClusterUuid::from_bytes).map_err(|_| Drop::Malformed)
 }
 
 fn millis(duration: Duration) -> u64 {

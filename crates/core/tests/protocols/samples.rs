@@ -44,6 +44,7 @@ pub fn alive(id: u128, address: SocketAddr) -> Update {
         address,
         meta: Meta { http: Some(format!("{}:8080", address.ip())), consensus: true, ..Meta::default() },
         restarting: None,
+        cluster: None,
     };
     let key = Key::alive(Generation(1), Incarnation(0));
     Update { id: NodeId(id), key, record: Some(record), age: Duration::ZERO }

@@ -2,12 +2,14 @@
 //!
 //! `UPDATE_GOLDEN=1 cargo test -p slimcluster-core` rewrites the pinned bytes.
 
+use std::time::Duration;
+
 use crate::samples::{assert_pinned, hex};
 use bytes::Bytes;
 use slimcluster_core::node::bootstrap;
 use slimcluster_core::node::io::Meta;
 use slimcluster_core::node::message::{
-    Change, Forward, ForwardOutcome, ForwardResponse, Hello, Kind, PeerMessage, Piece, Refusal,
+    Change, Forward, ForwardOutcome, ForwardResponse, Hello, Hindrance, Kind, PeerMessage, Piece, Refusal, Report,
 };
 use slimcluster_core::node::messages::Unanswered;
 use slimcluster_core::raft::{self, Configuration, ConfiguredNode, Standing};
@@ -49,6 +51,7 @@ fn hello() -> Hello {
         nonce: Nonce(77),
         last: LogId::new(Term(3), Index(9)),
         format_max: None,
+        protocol: 0,
         meta: Meta { http: Some("127.0.0.1:8081".to_owned()), consensus: true, ..Meta::default() },
         bootstrap: Some(bootstrap::Hello {
             name: "n1".to_owned(),
@@ -165,6 +168,17 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
                 reason: "no other node can take the place of \"n2\"".to_owned(),
                 may_pass: true,
             },
+        ),
+        ("hello with a protocol", PeerMessage::Hello(Box::new(Hello { protocol: 1, bootstrap: None, ..hello() }))),
+        ("voters", PeerMessage::Change { group: GROUP, change: Change::Voters(vec![NodeId(0xa1), NodeId(0xa2)]) }),
+        (
+            "report",
+            PeerMessage::Report(Report {
+                group: GROUP,
+                term: Term(3),
+                leads_for: Duration::from_secs(61),
+                hindered: vec![(NodeId(0xa2), Hindrance::Behind)],
+            }),
         ),
     ]
 }

@@ -149,6 +149,7 @@ pub(super) fn gossip(rng: &mut Random, tape: &Tape, hello: &Hello) -> Bytes {
         address: NOBODY,
         meta: victim.meta.clone(),
         restarting: None,
+        cluster: None,
     };
     let rank = rng.pick(&[MemberState::Alive, MemberState::Dead, MemberState::Left]).copied();
     let key = Key::alive(victim.generation, Incarnation(COUNTER_MAX)).seen_as(rank.unwrap_or(MemberState::Left));

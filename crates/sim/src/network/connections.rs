@@ -8,7 +8,7 @@ use slimcluster_core::node::io::{Lane, LinkId};
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
 
-use super::network::{Arrival, ConnectionId, Endpoint, Network, Packet};
+use super::network::{Arrival, ConnectionId, Endpoint, Network, Packet, REFUSED};
 
 /// The keep-alive of the transport: it probes a connection after 5 s of silence and gives up 10 s later.
 const KEEPALIVE: u64 = 15_000_000;
@@ -218,7 +218,7 @@ impl Network {
             // Either a machine at this address refuses, or no machine has the address and nothing answers.
             if self.rng.chance(1, 2) {
                 let at = now + self.latency();
-                self.sent.push((at, Packet::Broken(id, 0, "refused")));
+                self.sent.push((at, Packet::Broken(id, 0, REFUSED)));
             }
             return None;
         };

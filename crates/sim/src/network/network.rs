@@ -43,6 +43,9 @@ pub enum Packet {
     Broken(ConnectionId, usize, &'static str),
 }
 
+/// The reason for the end of a dial that has reached a machine without a listener.
+pub(super) const REFUSED: &str = "refused";
+
 #[derive(Clone, Debug)]
 pub enum Arrival {
     Datagram(SocketAddr, Bytes),
@@ -59,7 +62,9 @@ impl Arrival {
             Arrival::Connected(link) => Input::Connected(link),
             Arrival::Accepted(link, from) => Input::Accepted { link, from },
             Arrival::Frame(link, bytes) => Input::Frame { link, bytes },
-            Arrival::Disconnected(link, reason) => Input::Disconnected { link, reason: reason.to_owned() },
+            Arrival::Disconnected(link, reason) => {
+                Input::Disconnected { link, reason: reason.to_owned(), is_refused: reason == REFUSED }
+            }
         }
     }
 }

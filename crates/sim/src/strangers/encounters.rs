@@ -2,24 +2,24 @@
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Duration;
 
 use bytes::Bytes;
+use slimcluster_core::node::Node;
 use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{Event as NodeEvent, Input, LinkId, Meta, Output, Stage};
+use slimcluster_core::node::io::{Event as NodeEvent, Input, LinkId, MemberState, Output, Stage};
 use slimcluster_core::node::message::PeerMessage;
-use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions};
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::wire::{Assembler, decode_peer_message};
-use slimcluster_core::{Durability, NodeId, Nonce, raft, swim};
+use slimcluster_core::{Durability, NodeId};
 
-use super::stranger::Stranger;
 use crate::checkers::{Verdict, Violation};
 use crate::damage::Standing;
 use crate::lifecycle::CLUSTER_ID;
 use crate::network::Endpoint;
+use crate::phases::Phase;
 use crate::plan::{Concern, Plan, stream};
+use crate::steady::SteadyNode;
 use crate::strike::FaultClass;
 use crate::trace::digest;
 use crate::world::{MILLISECOND, World};
@@ -50,7 +50,7 @@ enum Presence {
 pub struct Strangers {
     kind: Kind,
     presence: Presence,
-    nodes: Vec<Stranger>,
+    nodes: Vec<SteadyNode>,
     /// All ids that the nodes of the second cluster have had.
     ids: BTreeSet<NodeId>,
 }
@@ -62,12 +62,11 @@ impl Strangers {
         comes.then(|| {
             let mut rng = stream(plan.seed, Concern::Strangers, 0);
             let count = 1 + rng.below(NODES_MAX);
-            // With a fixed membership, namesakes would stay members even after they have left.
-            let is_namesake = rng.chance(1, 3) && !plan.swarm.static_members;
+            let is_namesake = rng.chance(1, 3);
             let nodes = (0..count).map(|number| {
                 let address = SocketAddr::from((Ipv4Addr::new(10, 77, 0, number as u8 + 1), 7_000));
                 let place = plan.swarm.nodes + 1 + number as usize;
-                Stranger::new(place, address, stream(plan.seed, Concern::Strangers, 1 + number))
+                SteadyNode::new(place, address, stream(plan.seed, Concern::Strangers, 1 + number))
             });
             Box::new(Strangers {
                 kind: if is_namesake { Kind::Namesakes } else { Kind::Foreigners },
@@ -93,14 +92,14 @@ impl Strangers {
     }
 
     fn running(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().filter_map(Stranger::node)
+        self.nodes.iter().filter_map(SteadyNode::node)
     }
 
     fn are_working(&self) -> bool {
         self.nodes.iter().all(|node| node.node().is_some_and(|node| node.status().stage == Stage::Working))
     }
 
-    fn find(&mut self, endpoint: Endpoint) -> Option<&mut Stranger> {
+    fn find(&mut self, endpoint: Endpoint) -> Option<&mut SteadyNode> {
         self.nodes.iter_mut().find(|node| node.endpoint == endpoint && node.node().is_some())
     }
 
@@ -186,11 +185,11 @@ impl World {
         strangers.is_some_and(|strangers| strangers.kind == Kind::Namesakes && strangers.presence != Presence::Gone)
     }
 
-    /// The faults are over, so namesakes leave. Otherwise the members of both clusters would still see each other.
-    pub(crate) fn part_with_namesakes(&mut self) -> Verdict {
+    /// The faults are over. Namesakes that have no cluster yet leave, because they would join ours.
+    pub(crate) fn end_unformed_namesakes(&mut self) -> Verdict {
         self.check_strangers()?;
         let World { strangers: Some(strangers), network, now, .. } = self else { return Ok(()) };
-        if strangers.kind == Kind::Namesakes {
+        if strangers.kind == Kind::Namesakes && strangers.presence != Presence::Met {
             strangers.presence = Presence::Gone;
             for node in strangers.nodes.iter_mut().filter(|node| node.node().is_some()) {
                 node.end();
@@ -205,9 +204,16 @@ impl World {
         strangers.check_voters(self.places.iter().flat_map(|place| &place.process).map(|process| &process.node))
     }
 
-    /// Returns the reason why the foreigners do not work. They must work after the last fault.
+    /// After the last fault, the second cluster must work, and no node may list a member of the other cluster.
     pub(crate) fn missing_to_strangers(&self) -> Option<String> {
         let strangers = self.strangers.as_ref().filter(|strangers| strangers.presence == Presence::Met)?;
+        let ours = self.places.iter().flat_map(|place| &place.process).map(|process| (&process.node, false));
+        for (node, is_theirs) in ours.chain(strangers.running().map(|node| (node, true))) {
+            let mut members = node.members().into_iter().filter(|member| member.state <= MemberState::Suspect);
+            if let Some(member) = members.find(|member| strangers.ids.contains(&member.id) != is_theirs) {
+                return Some(format!("node {} lists {}, which is of another cluster", node.id(), member.name));
+            }
+        }
         let stage = |node: &Node| format!("{:?}", node.status().stage);
         (!strangers.are_working()).then(|| {
             format!(
@@ -217,9 +223,11 @@ impl World {
         })
     }
 
-    /// Returns the addresses of the second cluster that our nodes find among their seeds.
+    /// Returns the addresses of the second cluster that our nodes find among their seeds. After the faults, the
+    /// operator removes those of namesakes.
     pub(crate) fn stranger_addresses(&self) -> Vec<SocketAddr> {
-        self.strangers.iter().flat_map(|strangers| strangers.addresses()).collect()
+        let listed = self.strangers.iter().filter(|_| self.phase == Phase::Faults || !self.has_namesakes());
+        listed.flat_map(|strangers| strangers.addresses()).collect()
     }
 
     /// Checks a message of one of our processes, if it goes to a stranger.
@@ -320,28 +328,9 @@ impl World {
         let (cluster_id, count) = (strangers.cluster_id(), strangers.places());
         let Some(stranger) = strangers.nodes.get_mut(number) else { return Ok(()) };
         let name = format!("s{}", number + 1);
-        let swim = if swarm.quick_swim { swim::Options::local() } else { swim::Options::lan() };
-        let bootstrap = BootstrapOptions::new(name.clone(), count, Durability::Fsync);
-        let options = NodeOptions {
-            name,
-            address: stranger.address,
-            meta: Meta::default(),
-            codec: swarm.codecs.get(number).copied().unwrap_or_default(),
-            nonce: Nonce(stranger.rng.next()),
-            membership: if swarm.static_members { Membership::Static } else { Membership::Swim(swim) },
-            announce: false,
-            consensus: Some(ConsensusOptions {
-                raft: raft::Options::lan(),
-                bootstrap,
-                proposals: ProposalOptions::default(),
-                replace_after: Duration::from_secs(60),
-            }),
-            strangers_max: 256,
-            returns: true,
-            restart_within: Duration::from_secs(10),
-        };
-        trace.event(*now, [34, number as u64, 0], || format!("{} of cluster {cluster_id:?} starts", stranger.name()));
-        stranger.start(*now, cluster_id, options)?;
+        trace
+            .event(*now, [34, number as u64, 0], || format!("{name} of {cluster_id:?} starts at {}", stranger.address));
+        stranger.start(*now, cluster_id, BootstrapOptions::new(name, count, Durability::Fsync), swarm)?;
         network.listen(stranger.address, stranger.endpoint);
         let endpoint = stranger.endpoint;
         self.on_stranger(endpoint, None)

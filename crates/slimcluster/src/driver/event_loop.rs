@@ -50,7 +50,8 @@ struct ArrivalsInner {
 pub(super) enum Arrival {
     Input(Input),
     Stream(Box<dyn Stream>, SocketAddr),
-    Ended(LinkId, String),
+    /// The flag says that the dialled host has refused the connection.
+    Ended(LinkId, String, bool),
 }
 
 // The limit for the bytes that wait for the next turn. Beyond it, stream readers wait and datagrams are dropped.
@@ -71,8 +72,8 @@ impl Arrivals {
         self.add(Arrival::Input(input));
     }
 
-    pub fn push_ended(&self, link: LinkId, reason: String) {
-        self.add(Arrival::Ended(link, reason));
+    pub fn push_ended(&self, link: LinkId, reason: String, is_refused: bool) {
+        self.add(Arrival::Ended(link, reason, is_refused));
     }
 
     pub fn push_datagram(&self, input: Input) {
@@ -293,10 +294,10 @@ impl EventLoop {
                 let link = links.accept(stream, from);
                 self.node.handle(Input::Accepted { link, from });
             }
-            Arrival::Ended(link, reason) => {
+            Arrival::Ended(link, reason, is_refused) => {
                 if links.ended(link) {
                     tracing::debug!("connection {} ended: {reason}", link.0);
-                    self.node.handle(Input::Disconnected { link, reason });
+                    self.node.handle(Input::Disconnected { link, reason, is_refused });
                 }
             }
         }

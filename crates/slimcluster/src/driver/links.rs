@@ -61,7 +61,9 @@ impl Links {
             let (lanes, gate) = (Rc::clone(&lanes), Rc::clone(&self.gate));
             async move {
                 let begin = async { gate.greet(dial.await?, to).await };
-                let reason = match timeout(CONNECT_TIMEOUT, begin).await {
+                let begun = timeout(CONNECT_TIMEOUT, begin).await;
+                let is_refused = matches!(&begun, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused);
+                let reason = match begun {
                     Ok(Ok(entered)) => {
                         lanes.connected.set(true);
                         arrivals.push(Input::Connected(link));
@@ -70,7 +72,7 @@ impl Links {
                     Ok(Err(error)) => format!("{to} cannot be reached: {error}"),
                     Err(_) => format!("{to} did not answer within {CONNECT_TIMEOUT:?}"),
                 };
-                arrivals.push_ended(link, reason);
+                arrivals.push_ended(link, reason, is_refused);
             }
         });
         self.links.insert(link, Link { lanes, task });
@@ -94,7 +96,7 @@ impl Links {
                     }
                     Err(error) => error.to_string(),
                 };
-                arrivals.push_ended(link, reason);
+                arrivals.push_ended(link, reason, false);
             }
         });
         self.links.insert(link, Link { lanes, task });
@@ -118,7 +120,7 @@ impl Links {
     fn fail(&mut self, id: LinkId, reason: String) {
         if let Some(link) = self.links.remove(&id) {
             link.task.abort();
-            self.arrivals.push(Input::Disconnected { link: id, reason });
+            self.arrivals.push(Input::Disconnected { link: id, reason, is_refused: false });
         }
     }
 

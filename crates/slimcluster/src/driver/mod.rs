@@ -24,6 +24,7 @@
 //! * `watchers` tells those who watch keys what has changed; `topics` hands on the messages of other members.
 //! * `publish` turns events and status into snapshots and log lines.
 
+mod address;
 mod answers;
 mod apply_thread;
 mod datagrams;
@@ -32,6 +33,7 @@ mod gate;
 mod inbox;
 mod links;
 mod locks;
+mod problem_log;
 mod publish;
 mod read_thread;
 mod resolve;
@@ -48,7 +50,7 @@ pub(crate) use inbox::{Refusal, Request};
 pub(crate) use locks::NoLock;
 #[cfg(test)]
 pub(crate) use shared::tests::shared;
-pub(crate) use shared::{Note, Shared};
+pub(crate) use shared::{Note, Shared, View};
 pub(crate) use start::{StartOptions, start};
 pub(crate) use topics::Mailbox;
 pub(crate) use traced::Traced;

@@ -9,9 +9,10 @@ use slimcluster_core::raft::Raft;
 use slimcluster_core::{Instant, NodeId};
 
 use super::gate::Gate;
+use super::problem_log::ProblemLog;
 use super::shared::{Shared, View};
 use crate::events::{Event, EventKind};
-use crate::status::{Leader, Member, MemberState, Receiving, Stage, Status, StoredLog};
+use crate::status::{Leader, Member, MemberState, Problem, ProblemKind, Receiving, Stage, Status, StoredLog};
 
 pub(super) struct Publisher {
     shared: Arc<Shared>,
@@ -23,19 +24,20 @@ pub(super) struct Publisher {
     events: Vec<Event>,
     /// The leader that was last known.
     led: Option<NodeId>,
-    /// When the log gets the next warning, if this node still waits for a leader then.
-    warn_at: Option<Instant>,
+    problems: ProblemLog,
+    /// The keys count as full until then.
+    keys_full_until: Instant,
 }
 
 // `last_seen` is only for people, so it may be this old.
 const MEMBERS_REFRESH: Duration = Duration::from_millis(500);
-// An election takes much less time, so a longer wait needs an operator.
-const LEADERLESS_MAX: Duration = Duration::from_secs(5);
-const WARN_INTERVAL: Duration = Duration::from_secs(60);
+/// A refused key is a problem for as long as the core counts a refused command as one.
+const KEYS_FULL_FOR: Duration = Duration::from_secs(3);
 
 impl Publisher {
     pub fn new(shared: Arc<Shared>) -> Self {
-        Publisher { shared, last: None, members_at: Instant::ZERO, events: Vec::new(), led: None, warn_at: None }
+        let (members_at, keys_full_until, problems) = (Instant::ZERO, Instant::ZERO, ProblemLog::default());
+        Publisher { shared, last: None, members_at, events: Vec::new(), led: None, problems, keys_full_until }
     }
 
     pub fn event(&mut self, now: Instant, node: &Node, event: io::Event) {
@@ -61,7 +63,7 @@ impl Publisher {
         {
             *waiting = format!("{waiting}; {conflict}");
         }
-        self.warn_without_leader(now, &status.stage);
+        self.add_full_keys(now, &mut status);
         self.shared.commit_index.store(status.commit.0, Ordering::Relaxed);
         // These change all the time. So they alone are no reason for a new view.
         let (commit, applied) = (std::mem::take(&mut status.commit), std::mem::take(&mut status.applied));
@@ -96,6 +98,7 @@ impl Publisher {
             tracing::info!(node = self.shared.node_name, "{text}");
             self.shared.note(text, None);
         }
+        self.problems.look(now, &self.shared.node_name, &view.status.problems);
         let differs = changed || !same_members(&before.members, &view.members);
         drop(before);
         self.shared.view.store(Arc::new(view));
@@ -118,6 +121,8 @@ impl Publisher {
             tracing::error!(node = self.shared.node_name, "{reason}");
         }
         view.status.stage = Stage::Stopped { reason };
+        view.status.problems = Problem::of_stage(&view.status.stage).into_iter().collect();
+        view.status.tolerates = None;
         view.status.role = io::Role::None;
         view.status.leader = None;
         view.status.ready = false;
@@ -143,7 +148,7 @@ impl Publisher {
             io::Event::Reconnected => EventKind::Reconnected,
             io::Event::LeaderChanged(leader) => {
                 let members = make_members(node, &self.shared);
-                EventKind::LeaderChanged(leader.map(|leader| make_leader(node, &self.shared, &members, leader)))
+                EventKind::LeaderChanged(leader.map(|leader| make_leader(node, &self.shared, &members, leader, None)))
             }
             io::Event::Formed(uuid) => EventKind::Formed(uuid),
             io::Event::Damaged(text) => EventKind::Damaged(text),
@@ -177,17 +182,15 @@ impl Publisher {
         self.shared.view.load().members.iter().any(|other| other.name == member.name && other.id != member.id)
     }
 
-    fn warn_without_leader(&mut self, now: Instant, stage: &Stage) {
-        let Stage::WaitingForLeader { waiting } = stage else {
-            self.warn_at = None;
-            return;
-        };
-        if now >= *self.warn_at.get_or_insert(now + LEADERLESS_MAX) {
-            self.warn_at = Some(now + WARN_INTERVAL);
-            tracing::warn!(
-                node = self.shared.node_name,
-                "commands fail, because this node waits for a leader: {waiting}"
-            );
+    /// The core does not read the replies of the state machine that has the keys.
+    fn add_full_keys(&mut self, now: Instant, status: &mut io::Status) {
+        if self.shared.has_refused_a_key.load(Ordering::Relaxed) {
+            self.shared.has_refused_a_key.store(false, Ordering::Relaxed);
+            self.keys_full_until = now + KEYS_FULL_FOR;
+        }
+        if now < self.keys_full_until {
+            let full = Problem::new(ProblemKind::KeysFull, "new keys are refused, because the limit is reached");
+            status.problems = status.problems.iter().cloned().chain([full]).collect();
         }
     }
 
@@ -216,11 +219,7 @@ impl Publisher {
             Stage::Working => "working".to_owned(),
             Stage::Stopped { reason } => format!("stopped: {reason}"),
         };
-        let node = self.shared.node_name.as_str();
-        match stage {
-            Stage::WaitingForMachine { .. } => tracing::warn!(node, "{text}"),
-            _ => tracing::info!(node, "{text}"),
-        }
+        tracing::info!(node = self.shared.node_name, "{text}");
         self.shared.note(text, None);
     }
 }
@@ -236,13 +235,16 @@ pub(super) fn make_view(node: &Node, shared: &Shared, status: io::Status) -> Vie
         names
     };
     let (voters, learners) = (names(&mut configuration.voters()), names(&mut configuration.learners()));
+    let elected = status.leader_age.and_then(|(at, age)| (shared.started + at.since(Instant::ZERO)).checked_sub(age));
     View {
         own,
         status: Status {
+            problems: Problem::of_stage(&status.stage).into_iter().chain(status.problems.iter().cloned()).collect(),
+            tolerates: status.tolerates,
             stage: status.stage,
             role: status.role,
             term: status.term,
-            leader: status.leader.map(|leader| make_leader(node, shared, &members, leader)),
+            leader: status.leader.map(|leader| make_leader(node, shared, &members, leader, elected)),
             uuid: status.uuid,
             voters,
             learners,
@@ -274,7 +276,13 @@ fn make_members(node: &Node, shared: &Shared) -> Vec<Member> {
     members
 }
 
-fn make_leader(node: &Node, shared: &Shared, members: &[Member], leader: io::LeaderInfo) -> Leader {
+fn make_leader(
+    node: &Node,
+    shared: &Shared,
+    members: &[Member],
+    leader: io::LeaderInfo,
+    elected: Option<SystemTime>,
+) -> Leader {
     let member = members.iter().find(|member| member.id == leader.id);
     let before = shared.view.load();
     let known = before.status.leader.as_ref().filter(|known| (known.id, known.term) == (leader.id, leader.term));
@@ -284,7 +292,7 @@ fn make_leader(node: &Node, shared: &Shared, members: &[Member], leader: io::Lea
         term: leader.term,
         http: member.and_then(|member| member.http.clone()),
         is_self: leader.id == node.id(),
-        since: known.map_or_else(SystemTime::now, |known| known.since),
+        since: elected.or(known.map(|known| known.since)).unwrap_or_else(SystemTime::now),
     }
 }
 

@@ -10,13 +10,13 @@ use slimcluster_core::node::io::Input;
 
 use super::event_loop::Arrivals;
 use crate::MemberState;
-use crate::discovery::Discover;
+use crate::discovery::{Discover, wait_for_answers};
 use crate::spawn::spawn_local;
 use crate::transport::StreamListener;
 
 pub(super) struct Sources {
-    sources: Rc<[Source]>,
-    running: Rc<RefCell<bool>>,
+    sources: Rc<[Rc<Source>]>,
+    running: Rc<Cell<bool>>,
     streams: Arc<dyn StreamListener>,
     arrivals: Arrivals,
     /// When to name the addresses at which no node answers. `None` while this node is not alone.
@@ -25,17 +25,26 @@ pub(super) struct Sources {
 
 struct Source {
     discover: Arc<dyn Discover>,
-    /// The last problem. It is logged once, and again only when it changes.
-    problem: RefCell<Option<String>>,
+    running: Rc<Cell<bool>>,
+    /// The last answer. It counts while the source is slow or fails.
+    found: RefCell<Vec<SocketAddr>>,
+    /// When the source began to fail, and the problem of the last warning.
+    failing: RefCell<Option<(Instant, Option<String>)>>,
 }
 
 impl Sources {
     pub fn new(sources: Vec<Arc<dyn Discover>>, streams: Arc<dyn StreamListener>, arrivals: Arrivals) -> Self {
-        let sources = sources.into_iter().map(|discover| Source { discover, problem: RefCell::new(None) }).collect();
+        let source = |discover| Source {
+            discover,
+            running: Rc::default(),
+            found: RefCell::default(),
+            failing: RefCell::default(),
+        };
+        let sources = sources.into_iter().map(source).map(Rc::new).collect();
         Sources { sources, running: Rc::default(), streams, arrivals, next_warning: Rc::default() }
     }
 
-    /// Asks all sources. Their answers arrive together, as one input. Does nothing if an earlier call still waits.
+    /// Asks all sources at once. Their answers arrive as one input. Does nothing if an earlier call still waits.
     pub fn ask(&self) {
         if self.running.replace(true) {
             return;
@@ -44,10 +53,11 @@ impl Sources {
         let (streams, next_warning) = (Arc::clone(&self.streams), Rc::clone(&self.next_warning));
         spawn_local(async move {
             let _running = Running(running);
-            let mut found: Vec<SocketAddr> = Vec::new();
-            for source in sources.iter() {
-                found.extend(source.ask().await);
-            }
+            let idle = sources.iter().filter(|source| !source.running.replace(true));
+            let asked = idle.map(|source| spawn_local(Rc::clone(source).ask())).collect();
+            let all = || sources.iter().flat_map(|source| source.found.borrow().clone());
+            wait_for_answers(asked, || all().next().is_some()).await;
+            let mut found: Vec<SocketAddr> = all().collect();
             found.sort_unstable();
             found.dedup();
             found.truncate(ADDRESSES_MAX);
@@ -89,32 +99,44 @@ async fn explain(silent: &[SocketAddr], streams: &dyn StreamListener) -> String 
     format!("no other node answers at {}: is the address right, and does a node run there?", silent.join(", "))
 }
 
-/// Clears `Sources::running` when it is dropped, even if a custom source panics.
-struct Running(Rc<RefCell<bool>>);
+/// Clears a flag when it is dropped, even if a custom source panics.
+struct Running(Rc<Cell<bool>>);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.0.replace(false);
+        self.0.set(false);
     }
 }
 
 impl Source {
-    async fn ask(&self) -> Vec<SocketAddr> {
+    async fn ask(self: Rc<Self>) {
+        let _running = Running(Rc::clone(&self.running));
         let answer = tokio::time::timeout(ANSWER_WAIT_MAX, self.discover.discover()).await;
-        let (found, problem) = match answer {
-            Ok(Ok(found)) => (found, None),
-            Ok(Err(problem)) => (Vec::new(), Some(problem)),
-            Err(_) => (Vec::new(), Some(format!("no answer within {ANSWER_WAIT_MAX:?}"))),
-        };
-        let before = self.problem.replace(problem.clone());
-        match problem {
-            Some(problem) if before.as_ref() != Some(&problem) => {
-                tracing::warn!("{} gave no address: {problem}; trying again", self.discover.describe());
+        match answer.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_WAIT_MAX:?}"))) {
+            Ok(found) => {
+                self.found.replace(found);
+                if self.failing.take().is_some() {
+                    tracing::info!("{} answers again", self.discover.describe());
+                }
             }
-            None if before.is_some() => tracing::info!("{} answers again", self.discover.describe()),
-            _ => {}
+            Err(problem) => self.log(problem),
         }
-        found
+    }
+
+    /// The name of a new service often appears a moment after its first node has started.
+    fn log(&self, problem: String) {
+        let text = format!("{} gave no address: {problem}; trying again", self.discover.describe());
+        match &mut *self.failing.borrow_mut() {
+            Some((since, warned)) if since.elapsed() >= SILENT_FOR && warned.as_ref() != Some(&problem) => {
+                tracing::warn!("{text}");
+                *warned = Some(problem);
+            }
+            Some(_) => {}
+            failing @ None => {
+                tracing::info!("{text}");
+                *failing = Some((Instant::now(), None));
+            }
+        }
     }
 }
 

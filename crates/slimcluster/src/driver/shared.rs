@@ -95,6 +95,8 @@ pub(crate) struct Shared {
     pub drained: watch::Sender<bool>,
     /// How many times the log was written and synced, and the microseconds that this has taken.
     pub log_writes: (AtomicU64, AtomicU64),
+    /// A key was refused for lack of room, since the event loop has last looked.
+    pub has_refused_a_key: AtomicBool,
     /// How many administrative requests were refused.
     pub admin_refusals: AtomicU64,
     events: Mutex<Option<broadcast::Sender<Event>>>,
@@ -170,6 +172,7 @@ impl Shared {
             ending: AtomicBool::new(false),
             drained: watch::Sender::new(false),
             log_writes: (AtomicU64::new(0), AtomicU64::new(0)),
+            has_refused_a_key: AtomicBool::new(false),
             admin_refusals: AtomicU64::new(0),
             events: Mutex::new(Some(broadcast::Sender::new(EVENTS_KEPT))),
             history: Mutex::default(),
@@ -270,11 +273,8 @@ pub(crate) struct SharedParts {
 pub mod tests {
     use std::net::SocketAddr;
 
-    use slimcluster_core::Term;
-    use slimcluster_core::node::io::{MemberState, Role};
-
     use super::*;
-    use crate::status::{Stage, StoredLog};
+    use crate::status::Stage;
 
     /// Lets tests run a thread of a node without the node.
     pub fn shared() -> Shared {
@@ -291,27 +291,7 @@ pub mod tests {
             joined_at: started,
             last_seen: started,
         };
-        let status = Status {
-            stage: Stage::Working,
-            role: Role::None,
-            term: Term(0),
-            leader: None,
-            uuid: None,
-            voters: Vec::new(),
-            learners: Vec::new(),
-            voters_wanted: 0,
-            next_change: None,
-            commit_index: Index(0),
-            applied_index: Index(0),
-            ready: false,
-            log: StoredLog::default(),
-            snapshot: None,
-            receiving: None,
-            damage: None,
-            key: None,
-            keys_accepted: Vec::new(),
-            keys_heard: Vec::new(),
-        };
+        let status = Status::in_stage(Stage::Working);
         let parts = SharedParts {
             cluster_id: "test".to_owned(),
             node_name: "n1".to_owned(),

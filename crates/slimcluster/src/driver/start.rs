@@ -1,7 +1,7 @@
 //! Starts a node. The order of the steps ensures that a failed start leaves nothing behind.
 
 use std::cell::RefCell;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -11,15 +11,16 @@ use rand::rngs::SysRng;
 use slimcluster_core::coordination::{Holder, Owner, Watched};
 use slimcluster_core::machine::{BUILT_IN, Host};
 use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{MemberState, Meta, Role};
+use slimcluster_core::node::io::{MemberState, Meta};
 use slimcluster_core::node::{ConsensusOptions, Membership as CoreMembership, Node, NodeOptions, ProposalOptions};
 use slimcluster_core::storage::{Identity, LogSummary, Phase, Recovered};
 use slimcluster_core::types::StoreId;
 use slimcluster_core::wire::Codec;
-use slimcluster_core::{Durability, Generation, HardState, Index, Instant, NodeId, Nonce, Term, raft};
+use slimcluster_core::{Durability, Generation, HardState, Instant, NodeId, Nonce, raft};
 use slimcluster_seal::{DATAGRAM_OVERHEAD, Keyring};
 use tokio::sync::oneshot;
 
+use super::address::advertised;
 use super::apply_thread::ApplyThread;
 use super::event_loop::{Arrivals, Clock, EventLoop, Io, Workers};
 use super::gate::Gate;
@@ -27,7 +28,6 @@ use super::inbox::Request;
 use super::locks::Locks;
 use super::publish::Publisher;
 use super::read_thread::ReadThread;
-use super::resolve::ANSWER_WAIT_MAX;
 use super::shared::{Shared, SharedParts, View};
 use super::wal_thread::WalThread;
 use super::watchers::Watchers;
@@ -38,8 +38,9 @@ use crate::discovery::{Discover, Seeds};
 use crate::error::StartError;
 use crate::membership::{Membership, StaticMembers};
 use crate::serialization::Serialization;
+use crate::signals::Signals;
 use crate::spawn::spawn_local;
-use crate::status::{Member, Stage, Status, StoredLog, tags_of};
+use crate::status::{Member, Stage, Status, tags_of};
 use crate::storage::{OpenOptions, Opened, Storage};
 use crate::transport::{BindOptions, Endpoint, Transport};
 
@@ -79,7 +80,7 @@ fn run(options: StartOptions, report: oneshot::Sender<Result<Cluster, StartError
     let ended = Ended::default();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        // Name resolution uses these threads. Each query to a name server that hangs blocks one of them.
+        // Custom sources of addresses may resolve names on these threads.
         .max_blocking_threads(8)
         // Unlike a `LocalSet`, this runtime needs no system call to wake its own tasks.
         .build_local(tokio::runtime::LocalOptions::default());
@@ -146,7 +147,8 @@ async fn open(options: StartOptions) -> Result<EventLoop, StartError> {
     // A list with `none` and a key accepts plaintext explicitly, like `allow_insecure()`.
     let has_key = options.ring.keys().next().is_some();
     let endpoint = options.transport.bind(BindOptions::new(has_key, options.allow_insecure)).await?;
-    let address = advertised(&options, &endpoint).await?;
+    let sources = sources(&options);
+    let address = advertised(options.advertise.as_deref(), endpoint.address, &sources).await?;
     say_what_runs(&options, &endpoint, address);
 
     let clock = Clock::start();
@@ -182,7 +184,7 @@ async fn open(options: StartOptions) -> Result<EventLoop, StartError> {
         stop_on_signals(&shared)?;
     }
     let gate = Gate::new(options.ring.clone()).map_err(StartError::Thread)?;
-    let io = Io::new(endpoint, gate, sources(&options), Arrivals::new(Arc::clone(&shared)));
+    let io = Io::new(endpoint, gate, sources, Arrivals::new(Arc::clone(&shared)));
     Ok(EventLoop { node, clock, shared, io, workers, locks: Locks::default() })
 }
 
@@ -297,27 +299,8 @@ fn make_shared(options: &StartOptions, own: NodeId, address: SocketAddr) -> Shar
         joined_at: started,
         last_seen: started,
     };
-    let status = Status {
-        stage: Stage::Forming { waiting: "starting".to_owned() },
-        role: Role::None,
-        term: Term(0),
-        leader: None,
-        uuid: None,
-        voters: Vec::new(),
-        learners: Vec::new(),
-        voters_wanted: 0,
-        next_change: None,
-        commit_index: Index(0),
-        applied_index: Index(0),
-        ready: false,
-        log: StoredLog::default(),
-        snapshot: None,
-        receiving: None,
-        damage: None,
-        key: options.ring.sealing().map(|key| key.name().to_string()),
-        keys_accepted: Vec::new(),
-        keys_heard: Vec::new(),
-    };
+    let key = options.ring.sealing().map(|key| key.name().to_string());
+    let status = Status { key, ..Status::in_stage(Stage::Forming { waiting: "starting".to_owned() }) };
     let parts = SharedParts {
         cluster_id: options.cluster_id.clone(),
         node_name: options.node_name.clone(),
@@ -333,82 +316,6 @@ fn make_shared(options: &StartOptions, own: NodeId, address: SocketAddr) -> Shar
     let members = Arc::new([self_node.clone()]);
     let configuration = raft::Configuration::default();
     Shared::new(parts, View { own, status, members, self_node, dropped: Arc::default(), configuration })
-}
-
-/// The address at which other nodes reach this one.
-async fn advertised(options: &StartOptions, endpoint: &Endpoint) -> Result<SocketAddr, StartError> {
-    let bound = endpoint.address;
-    if let Some(advertise) = &options.advertise {
-        return resolve_advertise(advertise, bound).await;
-    }
-    if !bound.ip().is_unspecified() {
-        return Ok(bound);
-    }
-    // Ask the system which of its addresses it would use to reach a seed. Many hosts have a loopback address for their
-    // own name, so this counts only if no seed is on another host.
-    let mut loopback = None;
-    for source in sources(options) {
-        let found = tokio::time::timeout(ANSWER_WAIT_MAX, source.discover()).await;
-        for seed in found.ok().and_then(Result::ok).unwrap_or_default() {
-            match local_address_towards(seed).filter(|ip| bound.is_ipv6() || ip.is_ipv4()) {
-                Some(ip) if ip.is_loopback() => loopback = Some(ip),
-                Some(ip) => return Ok(SocketAddr::new(ip, bound.port())),
-                None => {}
-            }
-        }
-    }
-    if let Some(ip) = loopback {
-        return Ok(SocketAddr::new(ip, bound.port()));
-    }
-    let any = if_addrs::get_if_addrs().unwrap_or_default().into_iter().map(|interface| interface.ip());
-    let mut usable: Vec<IpAddr> = any
-        .filter(|ip| !ip.is_loopback() && (ip.is_ipv4() || bound.is_ipv6()))
-        .filter(|ip| !matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local()))
-        .collect();
-    usable.sort_by_key(IpAddr::is_ipv6);
-    let ip = usable.first().copied().unwrap_or(Ipv4Addr::LOCALHOST.into());
-    if usable.len() > 1 {
-        tracing::warn!(
-            "bound to every interface, and no seed tells which address others reach: advertising {ip}; \
-             call .advertise(..) if that is wrong"
-        );
-    }
-    Ok(SocketAddr::new(ip, bound.port()))
-}
-
-async fn resolve_advertise(advertise: &str, bound: SocketAddr) -> Result<SocketAddr, StartError> {
-    let bare = advertise.trim_start_matches('[').trim_end_matches(']');
-    if let Ok(ip) = bare.parse::<IpAddr>() {
-        return Ok(SocketAddr::new(ip, bound.port()));
-    }
-    let with_port =
-        if advertise.contains(':') { advertise.to_owned() } else { format!("{advertise}:{}", bound.port()) };
-    let found = tokio::net::lookup_host(&with_port).await.map_err(|error| {
-        StartError::address(
-            advertise,
-            format!("the advertised name does not resolve ({error}); call .advertise(..) with one that does"),
-        )
-    })?;
-    let usable = |address: &SocketAddr| !address.ip().is_unspecified() && !address.ip().is_multicast();
-    let mut usable: Vec<SocketAddr> = found.filter(usable).collect();
-    // Prefer the IP version of the bound address.
-    usable.sort_by_key(|address| address.is_ipv4() != bound.is_ipv4());
-    usable.first().copied().ok_or_else(|| {
-        StartError::address(
-            advertise,
-            "the advertised name has no address that others could reach; call .advertise(..) with one that has",
-        )
-    })
-}
-
-/// The local address from which the system would reach `to`. Connecting a UDP socket sends nothing.
-fn local_address_towards(to: SocketAddr) -> Option<IpAddr> {
-    let from: SocketAddr =
-        if to.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (std::net::Ipv6Addr::UNSPECIFIED, 0).into() };
-    let socket = UdpSocket::bind(from).ok()?;
-    socket.connect(to).ok()?;
-    let ip = socket.local_addr().ok()?.ip();
-    (!ip.is_unspecified()).then_some(ip)
 }
 
 fn say_what_runs(options: &StartOptions, endpoint: &Endpoint, address: SocketAddr) {
@@ -452,40 +359,18 @@ fn say_what_runs(options: &StartOptions, endpoint: &Endpoint, address: SocketAdd
 }
 
 fn stop_on_signals(shared: &Arc<Shared>) -> Result<(), StartError> {
-    let shared = Arc::clone(shared);
-    #[cfg(unix)]
-    {
-        use tokio::signal::unix::{SignalKind, signal};
-        let mut terminate = signal(SignalKind::terminate()).map_err(StartError::Thread)?;
-        let mut interrupt = signal(SignalKind::interrupt()).map_err(StartError::Thread)?;
-        spawn_local(async move {
-            loop {
-                let signal = tokio::select! {
-                    _ = terminate.recv() => "SIGTERM",
-                    _ = interrupt.recv() => "SIGINT",
-                };
-                stop_on(signal, &shared);
+    let (shared, mut signals) = (Arc::clone(shared), Signals::listen().map_err(StartError::Thread)?);
+    spawn_local(async move {
+        loop {
+            let signal = signals.next().await;
+            if !shared.signals_taken.load(Ordering::SeqCst) {
+                tracing::info!(node = shared.node_name, "{signal}: stopping");
+                // The push fails only if the node has already stopped.
+                let _ = shared.inbox.push(Request::Shutdown);
             }
-        });
-    }
-    #[cfg(not(unix))]
-    {
-        spawn_local(async move {
-            while tokio::signal::ctrl_c().await.is_ok() {
-                stop_on("Ctrl-C", &shared);
-            }
-        });
-    }
+        }
+    });
     Ok(())
-}
-
-fn stop_on(signal: &str, shared: &Shared) {
-    if shared.signals_taken.load(Ordering::SeqCst) {
-        return;
-    }
-    tracing::info!(node = shared.node_name, "{signal}: stopping");
-    // The push fails only if the node has already stopped.
-    let _ = shared.inbox.push(Request::Shutdown);
 }
 
 fn random_u64() -> Result<u64, StartError> {

@@ -30,12 +30,6 @@ const PASSED_ON: [HeaderName; 3] = [FROM, FORWARDED, HeaderName::from_static("x-
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Target {
-    target: u32,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
 struct Name {
     name: String,
 }
@@ -59,6 +53,7 @@ impl Cluster {
     /// Routes for operators, to merge into the application's router. Any node answers them:
     ///
     /// * `POST /admin/voters?target=N`: like [`Cluster::set_voters`]. 200, or 409 with the reason.
+    /// * `POST /admin/voters?name=A&name=B`: like [`Cluster::change_voters`]. 200, or 409 with the reason.
     /// * `POST /admin/remove?name=NAME`: like [`Cluster::remove`]. 200, or 409 with the reason.
     /// * `POST /admin/transfer?to=NAME`: like [`Cluster::transfer_leadership`]. 200, 409, 503 or 504.
     /// * `GET /admin/backup`: a file for `slimcluster restore`, with every write that was acknowledged before.
@@ -75,10 +70,7 @@ impl Cluster {
     /// this host get an answer. A proxy on this host must not pass these paths on, unless it sets `x-forwarded-for`.
     pub fn admin_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         let [resized, removed, moved, drained, saved, copied] = [(); 6].map(|()| self.clone());
-        let resize = |Query(Target { target }): Query<Target>| async move {
-            let changed = resized.set_voters(target).await;
-            changed.map(|()| Json(json!({ "target": target })))
-        };
+        let resize = |Query(pairs): Query<Vec<(String, String)>>| async move { voters(&resized, &pairs).await };
         let remove = |Query(Name { name }): Query<Name>| async move {
             removed.remove(&name).await.map(|()| Json(json!({ "removed": name })))
         };
@@ -153,6 +145,23 @@ async fn pass_on(cluster: Cluster, request: Request, next: Next) -> Response {
             answers::unknown(format_args!("{name} may have done it, or not: {reason}"))
         }
     }
+}
+
+/// Changes the number of voters, or names them.
+async fn voters(cluster: &Cluster, query: &[(String, String)]) -> Response {
+    let names: Vec<&String> = query.iter().filter(|(key, _)| key == "name").map(|(_, name)| name).collect();
+    let changed = if let [(key, value)] = query
+        && let ("target", Ok(target)) = (key.as_str(), value.parse())
+    {
+        cluster.set_voters(target).await.map(|()| json!({ "target": target }))
+    } else if !names.is_empty() && names.len() == query.len() {
+        cluster.change_voters(&names).await.map(|()| json!({ "voters": names }))
+    } else {
+        let given: String = query.iter().map(|(key, value)| format!("`{key}` is {value:?}; ")).collect();
+        let text = format_args!("{given}give either target=NUMBER, or name=NAME for each voter");
+        return answers::text(StatusCode::BAD_REQUEST, text);
+    };
+    changed.map(Json).into_response()
 }
 
 /// Saves the state, and waits for the end for a while.

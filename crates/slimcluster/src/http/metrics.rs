@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 
 use super::ops::{state_name, tasks, why_not_ready};
-use crate::{Cluster, MemberState, Role};
+use crate::{Cluster, MemberState, ProblemKind, Role};
 
 pub(super) fn response(cluster: &Cluster) -> Response {
     ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text(cluster)).into_response()
@@ -21,6 +21,14 @@ fn text(cluster: &Cluster) -> String {
     page.gauge("leads", "Whether this node leads.", u8::from(status.role == Role::Leader));
     page.gauge("has_leader", "Whether this node knows a leader.", u8::from(status.leader.is_some()));
     page.gauge("term", "The number of elections in the life of the cluster.", status.term.0);
+
+    let kinds: Vec<ProblemKind> = status.problems.iter().map(|problem| problem.kind).collect();
+    let problems = ProblemKind::ALL.iter().map(|kind| (kind.name(), u8::from(kinds.contains(kind))));
+    page.family("problem", "gauge", "Whether this node reports a problem of this kind.", "kind", problems);
+    let can_write = !kinds.iter().any(|kind| kind.stops_writes());
+    page.gauge("can_write", "Whether no problem stops writes on this node.", u8::from(can_write));
+    page.head("failures_tolerated", "gauge", "How many more voters may fail, if a leader has said it.");
+    status.tolerates.iter().for_each(|tolerates| page.line("failures_tolerated", "", tolerates));
 
     let mut members =
         BTreeMap::from([MemberState::Alive, MemberState::Suspect, MemberState::Dead].map(|state| (state, 0)));

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::{answers, metrics, page};
 use crate::driver::Request;
 use crate::tasks::Progress;
-use crate::{Cluster, Member, MemberState, Role, Stage, Status};
+use crate::{Cluster, Member, MemberState, Problem, ProblemKind, Role, Stage, Status};
 
 impl Cluster {
     /// Routes for health checks, to merge into the application's router:
@@ -94,7 +94,7 @@ fn judge(status: &Status, has_consensus: bool, stopping: bool, drained: bool) ->
         let has_all = status.role == Role::Learner && status.applied_index == status.commit_index;
         return Some(if has_all { "waiting for its vote" } else { "not caught up with the leader yet" }.to_owned());
     }
-    None
+    status.problems.iter().find(|problem| problem.kind == ProblemKind::Behind).map(Problem::to_string)
 }
 
 /// The JSON of `GET /cluster`. Tools read it, so the names must not change.
@@ -107,11 +107,14 @@ pub(super) struct ClusterView {
     role: &'static str,
     term: u64,
     leader: Option<String>,
-    /// For how many seconds this node has known that the leader leads in this term.
+    /// The seconds since the election of the leader.
     leader_seconds: Option<u64>,
     commit: u64,
     applied: u64,
     waiting: Option<String>,
+    problems: Vec<ProblemView>,
+    /// How many more voters may fail, if a leader has said it.
+    tolerates: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     damage: Option<String>,
     /// An operator has taken the work from this node.
@@ -130,6 +133,14 @@ pub(super) struct ClusterView {
     keys_accepted: Vec<String>,
     keys_heard: Vec<String>,
     members: Vec<MemberView>,
+}
+
+#[derive(Serialize)]
+struct ProblemView {
+    kind: &'static str,
+    text: String,
+    remedy: &'static str,
+    stops_writes: bool,
 }
 
 #[derive(Serialize)]
@@ -204,6 +215,8 @@ impl ClusterView {
             commit: status.commit_index.0,
             applied: status.applied_index.0,
             waiting: status.waiting().map(str::to_owned),
+            problems: status.problems.into_iter().map(ProblemView::of).collect(),
+            tolerates: status.tolerates,
             drained: *cluster.shared().drained.borrow(),
             tasks: tasks(cluster).map(TaskView::of).collect(),
             leader_seconds: status.leader.as_ref().map(|leader| leader.since.elapsed().unwrap_or_default().as_secs()),
@@ -240,6 +253,12 @@ pub(super) fn tasks(cluster: &Cluster) -> impl Iterator<Item = (Arc<str>, Progre
     cluster.shared().tasks.lock().unwrap_or_else(PoisonError::into_inner).clone().into_iter()
 }
 
+impl ProblemView {
+    fn of(Problem { kind, text, .. }: Problem) -> Self {
+        ProblemView { kind: kind.name(), text, remedy: kind.remedy(), stops_writes: kind.stops_writes() }
+    }
+}
+
 impl TaskView {
     fn of((name, progress): (Arc<str>, Progress)) -> Self {
         let Progress { stage, failures, last_error } = progress;
@@ -273,11 +292,10 @@ pub(super) fn state_name(state: MemberState) -> &'static str {
 mod tests {
     use std::time::UNIX_EPOCH;
 
-    use slimcluster_core::{Index, NodeId, Term};
+    use slimcluster_core::{NodeId, Term};
 
     use super::*;
     use crate::Leader;
-    use crate::status::StoredLog;
 
     /// `cargo xtask interface` guards the other fields. Its nodes are healthy, so they never show these.
     #[test]
@@ -298,33 +316,16 @@ mod tests {
     fn a_node_is_ready_once_caught_up_with_a_leader() {
         let leader =
             Leader { id: NodeId(1), name: "n1".into(), term: Term(3), http: None, is_self: false, since: UNIX_EPOCH };
-        let working = Status {
-            stage: Stage::Working,
-            role: Role::Follower,
-            term: Term(3),
-            leader: Some(leader),
-            uuid: None,
-            voters: vec![],
-            learners: vec![],
-            voters_wanted: 0,
-            next_change: None,
-            commit_index: Index(0),
-            applied_index: Index(0),
-            ready: true,
-            log: StoredLog::default(),
-            snapshot: None,
-            receiving: None,
-            damage: None,
-            key: None,
-            keys_accepted: vec![],
-            keys_heard: vec![],
-        };
+        let working =
+            Status { role: Role::Follower, leader: Some(leader), ready: true, ..Status::in_stage(Stage::Working) };
         let why = |status: &Status| judge(status, true, false, false);
         assert_eq!(why(&working), None);
         assert_eq!(judge(&working, true, true, true).as_deref(), Some("stopping"));
         let drained = judge(&Status { ready: false, ..working.clone() }, true, false, true);
         assert!(drained.unwrap().starts_with("drained"));
         assert!(why(&Status { ready: false, ..working.clone() }).is_some());
+        let problems = vec![Problem::new(ProblemKind::Behind, "it lags")];
+        assert!(why(&Status { problems, ..working.clone() }).is_some_and(|why| why.starts_with("it lags. ")));
         let learner = Status { ready: false, role: Role::Learner, ..working.clone() };
         assert_eq!(why(&learner).as_deref(), Some("waiting for its vote"));
         assert!(why(&Status { leader: None, ..working.clone() }).is_some());

@@ -13,15 +13,15 @@ use axum::extract::ConnectInfo;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
-#[cfg(unix)]
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::net::{TcpListener, TcpStream, ToSocketAddrs, lookup_host};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tower::ServiceExt as _;
 
 use super::api::Closing;
 use super::connections::{Connections, Socket};
+use crate::signals::Signals;
+use crate::transport::bindable;
 use crate::{Cluster, Error, Result, descriptors, driver};
 
 impl Cluster {
@@ -38,8 +38,8 @@ impl Cluster {
     /// [`Error::Io`] if the address cannot be bound. [`Error::Failed`] if the storage or consensus has failed: a
     /// supervisor should start the process again. The node is stopped, too.
     pub async fn serve(&self, address: impl ToSocketAddrs + Display, app: Router) -> Result<()> {
-        let bound = TcpListener::bind(&address).await;
-        match bound {
+        let bind = async { TcpListener::bind(&*lookup_host(&address).await?.map(bindable).collect::<Vec<_>>()).await };
+        match bind.await {
             Ok(listener) => self.serve_on(listener, app).await,
             Err(error) => {
                 self.shutdown().await;
@@ -117,66 +117,46 @@ impl Cluster {
         }
     }
 
-    fn prepare(&self, listener: &TcpListener) -> io::Result<Signals> {
+    fn prepare(&self, listener: &TcpListener) -> io::Result<TakenSignals> {
         let bound = listener.local_addr()?;
         let own = self.self_node();
         let advertised = own.http.unwrap_or_else(|| {
             let ip = if bound.ip().is_unspecified() { own.address.ip() } else { bound.ip() };
+            if bound.is_ipv4() && ip.is_ipv6() {
+                tracing::warn!("other nodes cannot reach the HTTP server, which has only IPv4: serve on [::] instead");
+            }
             let authority = SocketAddr::new(ip, bound.port()).to_string();
             self.advertise_http(Some(authority.clone()));
             authority
         });
         let node = self.node_name();
         tracing::info!(node, "serving HTTP on {bound}, advertised as {advertised}");
-        Signals::take_over(self.shared())
+        TakenSignals::new(self.shared())
     }
 }
 
 /// This value lets `serve` handle SIGTERM and Ctrl-C instead of the node, because requests must end before the node.
-struct Signals {
+struct TakenSignals {
     shared: Arc<driver::Shared>,
-    #[cfg(unix)]
-    streams: Option<[Signal; 2]>,
+    /// `None` if the application handles the signals.
+    signals: Option<Signals>,
 }
 
-impl Signals {
-    fn take_over(shared: &Arc<driver::Shared>) -> io::Result<Self> {
-        // If the application handles signals, do not register, because a registration changes how the process reacts.
-        #[cfg(unix)]
-        let streams = match shared.handle_signals {
-            true => Some([signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?]),
-            false => None,
-        };
+impl TakenSignals {
+    fn new(shared: &Arc<driver::Shared>) -> io::Result<Self> {
+        let signals = shared.handle_signals.then(Signals::listen).transpose()?;
         shared.signals_taken.store(true, Ordering::SeqCst);
-        Ok(Signals {
-            shared: Arc::clone(shared),
-            #[cfg(unix)]
-            streams,
-        })
+        Ok(TakenSignals { shared: Arc::clone(shared), signals })
     }
 
-    #[cfg(unix)]
     async fn stop(&mut self) {
-        let Some([terminate, interrupt]) = &mut self.streams else {
-            return std::future::pending().await;
-        };
-        let name = tokio::select! {
-            _ = terminate.recv() => "SIGTERM",
-            _ = interrupt.recv() => "SIGINT",
-        };
+        let Some(signals) = &mut self.signals else { return std::future::pending().await };
+        let name = signals.next().await;
         tracing::info!(node = self.shared.node_name, "{name}: stopping");
     }
-
-    #[cfg(not(unix))]
-    async fn stop(&mut self) {
-        if !self.shared.handle_signals || tokio::signal::ctrl_c().await.is_err() {
-            return std::future::pending().await;
-        }
-        tracing::info!(node = self.shared.node_name, "Ctrl-C: stopping");
-    }
 }
 
-impl Drop for Signals {
+impl Drop for TakenSignals {
     fn drop(&mut self) {
         self.shared.signals_taken.store(false, Ordering::SeqCst);
     }

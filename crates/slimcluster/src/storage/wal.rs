@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use slimcluster_core::Durability;
+use slimcluster_wal::file_system::{Caveat, caveat};
 use slimcluster_wal::{Disk, FreshIds, Options, StdDisk};
 
 use super::{OpenOptions, Opened, Storage, StorageError};
@@ -40,6 +41,11 @@ impl Storage for Wal {
                 "the data directory {path} cannot be opened ({error}): name one that this user may write"
             ))
         })?;
+        match caveat(&self.directory) {
+            Some(caveat @ Caveat::LocalLock(_)) => tracing::warn!("the data directory {path}: {caveat}"),
+            Some(caveat) => tracing::info!("the data directory {path}: {caveat}"),
+            None => {}
+        }
         open_log_on(Arc::new(disk), Options::default(), options)
     }
 

@@ -1,7 +1,7 @@
 //! UDP and TCP on one port number.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -41,8 +41,8 @@ impl IpTransport {
         IpTransport { host: "127.0.0.1".to_owned(), port, group: None }
     }
 
-    /// Listens on `host`: a name, an IPv4 address, or an IPv6 address with or without brackets. `0.0.0.0` and `::`
-    /// listen on every interface.
+    /// Listens on `host`: a name, an IPv4 address, or an IPv6 address with or without brackets. `::` listens on every
+    /// address of the host, and `0.0.0.0` on those of IPv4.
     ///
     /// Every address except loopback needs a key (see [`ClusterBuilder::key`](crate::ClusterBuilder::key)).
     #[must_use]
@@ -96,7 +96,7 @@ impl IpTransport {
     async fn resolve(&self) -> Result<SocketAddr, StartError> {
         let host = self.host.trim_start_matches('[').trim_end_matches(']');
         if let Ok(ip) = host.parse::<IpAddr>() {
-            return Ok(SocketAddr::new(ip, self.port));
+            return Ok(bindable(SocketAddr::new(ip, self.port)));
         }
         let mut found = tokio::net::lookup_host((host, self.port)).await.map_err(|error| {
             StartError::address(
@@ -135,6 +135,16 @@ impl Transport for IpTransport {
                 multicast: group,
             })
         })
+    }
+}
+
+/// `::` stands for all addresses, also on a host whose kernel has no IPv6.
+pub(crate) fn bindable(address: SocketAddr) -> SocketAddr {
+    let is_without_ipv6 = || Socket::new(Domain::IPV6, Type::DGRAM, None).is_err();
+    if address.ip().is_unspecified() && is_without_ipv6() {
+        (Ipv4Addr::UNSPECIFIED, address.port()).into()
+    } else {
+        address
     }
 }
 

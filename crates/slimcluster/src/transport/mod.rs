@@ -9,5 +9,7 @@ mod memory;
 mod multicast;
 
 pub use contract::{BindOptions, DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener, Transport};
+#[cfg(feature = "http")]
+pub(crate) use ip::bindable;
 pub use ip::{IpTransport, UdpEndpoint};
 pub use memory::{MemoryNetwork, MemoryTransport};

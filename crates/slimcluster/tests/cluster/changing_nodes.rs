@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use slimcluster::prelude::*;
-use slimcluster::{ClusterBuilder, MemoryNetwork, Role, StaticMembers, TransferError};
+use slimcluster::{ClusterBuilder, MemoryNetwork, ProblemKind, Role, StaticMembers, TransferError};
 
-use crate::common::{Command, Counter, within};
+use crate::common::{Command, Counter, status, within};
 
 type Node = (Cluster, Replicated<Counter>);
 
@@ -226,4 +226,54 @@ async fn the_leadership_moves_only_to_a_voter_that_answers_and_lease_reads_follo
         assert!(matches!(&result, Err(TransferError::Refused { name, .. }) if name == wanted), "{result:?}");
     }
     add(&nodes[1], 6).await;
+}
+
+#[tokio::test]
+async fn an_operator_names_the_voters() {
+    let data = tempfile::tempdir().unwrap();
+    let (network, mut nodes) = founders(data.path()).await;
+    nodes.push(on_disk(&network, data.path(), 4).await);
+    let fourth = &nodes[3].0;
+    status(fourth, "a learner", |status| status.ready).await;
+    for (sum, names) in (1..).zip([&["n4", "n2", "n1"][..], &["n3"]]) {
+        within("the change", fourth.change_voters(names)).await.unwrap();
+        let now =
+            status(fourth, "the voters", |status| names.iter().all(|name| status.voters.contains(&name.to_string())))
+                .await;
+        assert_eq!(
+            (now.voters.len(), now.learners.len(), now.voters_wanted),
+            (names.len(), 4 - names.len(), names.len())
+        );
+        add(&nodes[0], sum).await;
+    }
+    assert!(fourth.change_voters(&["n3", "n9"]).await.unwrap_err().reason.contains("no node is named \"n9\""));
+    assert!(fourth.change_voters(&[""; 0]).await.unwrap_err().reason.contains("at least one"));
+}
+
+#[tokio::test]
+async fn the_only_voter_gives_its_vote_to_a_learner_before_it_stops() {
+    let data = tempfile::tempdir().unwrap();
+    let (_network, nodes) = founders(data.path()).await;
+    status(&nodes[2].0, "a sound cluster", |status| status.tolerates == Some(1)).await;
+    within("the change", nodes[2].0.change_voters(&["n3"])).await.unwrap();
+    for (sum, (cluster, _)) in (1..).zip(nodes[1..].iter().rev()) {
+        within("a stop", cluster.shutdown()).await;
+        add(&nodes[0], sum).await;
+    }
+}
+
+#[tokio::test]
+async fn a_stopped_voter_is_a_problem_until_it_is_removed_and_then_no_member() {
+    let data = tempfile::tempdir().unwrap();
+    let (_network, nodes) = founders(data.path()).await;
+    let kinds = |status: &Status| status.problems.iter().map(|problem| problem.kind).collect::<Vec<_>>();
+    let first = &nodes[0].0;
+    status(first, "health", |status| status.problems.is_empty() && status.tolerates == Some(1)).await;
+    within("a stop", nodes[2].0.shutdown()).await;
+    assert_eq!(kinds(&nodes[2].0.status()), [ProblemKind::Stopped]);
+    let seen = status(first, "the problem", |status| kinds(status) == [ProblemKind::VoterStopped]).await;
+    assert!(seen.tolerates == Some(0) && seen.problems[0].text.contains("n3"), "{seen:?}");
+    within("a removal", first.remove("n3")).await.unwrap();
+    let has_left = || first.members().iter().any(|member| member.name == "n3" && member.state == MemberState::Left);
+    status(first, "the end of n3", |status| has_left() && kinds(status) == [ProblemKind::FewVoters]).await;
 }

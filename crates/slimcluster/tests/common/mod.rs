@@ -135,6 +135,7 @@ pub fn greeting(cluster_id: &str) -> Vec<u8> {
         nonce: Nonce(1),
         last: LogId::default(),
         format_max: Some(slimcluster_core::format::FORMAT_MAX),
+        protocol: 0,
         meta: Meta::default(),
         bootstrap: None,
     };

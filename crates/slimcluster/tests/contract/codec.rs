@@ -228,6 +228,7 @@ fn datagrams() -> Vec<Message> {
         address: "[::1]:60001".parse().unwrap(),
         meta: Meta { http: Some("127.0.0.1:8080".to_owned()), consensus: true, ..Meta::default() },
         restarting: None,
+        cluster: None,
     };
     let key = Key::alive(Generation(4), Incarnation(1));
     let age = std::time::Duration::ZERO;

@@ -341,6 +341,18 @@ fn a_full_disk_is_back_pressure() {
     author.check(&wal).unwrap();
 }
 
+/// No command is written while the disk counts as full, so no write helps to prepare the next segment.
+#[test]
+fn one_step_ends_a_lack_of_space_that_is_over() {
+    let (disk, mut author, mut wal) = create(slimcluster_wal::Options { segment_bytes: 4 << 20, ..options() });
+    disk.state().quota = Some(0);
+    while wal.prepare_segment().unwrap() == Space::Free {
+        wal.write(&[runs(&[author.append(&[&[7; 3_000]])])]).unwrap();
+    }
+    disk.state().quota = None;
+    assert_eq!(wal.prepare_segment().unwrap(), Space::Free);
+}
+
 #[test]
 fn an_identity_without_space_is_back_pressure() {
     let disk = MemoryDisk::default();

@@ -19,6 +19,9 @@ use crate::{ClusterUuid, Durability, Instant, NodeId};
 /// needs more.
 const ABANDONED_MAX: usize = 16;
 
+/// The founders of a cluster, and how many of its nodes are linked.
+type Linked = (Vec<NodeId>, usize);
+
 // Invariant: `identity` is durable. While `writing` is `Some`, no new phase is decided.
 #[derive(Clone, Debug)]
 pub struct Bootstrap {
@@ -44,6 +47,8 @@ pub struct Bootstrap {
     majority_formed: bool,
     /// Another cluster with the same cluster id, and when this node last heard of it.
     other_cluster: Option<(ClusterUuid, Instant)>,
+    /// The clusters that the seeds of this node belong to. `None` while the node waits for their answer.
+    seeded: Option<Vec<ClusterUuid>>,
     resend_at: Instant,
     revision: u64,
     is_leaving: bool,
@@ -74,6 +79,7 @@ impl Bootstrap {
             is_alone: false,
             majority_formed: false,
             other_cluster: None,
+            seeded: Some(Vec::new()),
             resend_at,
             revision: 0,
             is_leaving: false,
@@ -92,6 +98,7 @@ impl Bootstrap {
             Input::PeerHello { id, hello } => self.on_peer_hello(id, hello),
             Input::PeerGone(id) => drop(self.peers.remove(&id)),
             Input::Message { from, message } => self.on_message(from, message),
+            Input::Seeded(clusters) => self.seeded = clusters,
             Input::MajorityFormed => self.majority_formed = true,
             Input::IdentityWritten => self.on_identity_written(),
             Input::Timeout => self.on_timeout(),
@@ -162,6 +169,22 @@ impl Bootstrap {
         };
         self.start_write(Identity { node, phase, ..self.identity.clone() });
         Some(node)
+    }
+
+    /// Gives up a cluster of which this node has no data, and waits under a new id to join the cluster `uuid`. Does
+    /// nothing while another write is under way.
+    pub fn join_anew(&mut self, uuid: ClusterUuid) {
+        if self.writing.is_none() {
+            let node = NodeId(self.rng.next_u128());
+            self.start_write(Identity { node, phase: Phase::JoinOnly { uuid }, ..self.identity.clone() });
+        }
+    }
+
+    /// Whether this node and its linked peers are enough to form a cluster, once all of them are fresh.
+    pub fn could_found_anew(&self) -> bool {
+        let counts = self.peers.values().map(|peer| peer.node_count).chain([self.options.node_count]);
+        let counts = counts.filter(|count| *count > 0);
+        counts.clone().max().is_some_and(|needed| counts.count() >= needed)
     }
 
     pub fn identity(&self) -> &Identity {
@@ -363,11 +386,8 @@ impl Bootstrap {
     }
 
     fn look_for_set(&mut self, before: &Option<(Configuration, Instant)>) -> Result<(), String> {
-        let formed = self.formed_peers();
-        if formed.len() > 1 {
-            return Err(two_clusters(&self.identity.cluster_id, formed.keys()));
-        }
-        if let Some((uuid, (members, count))) = formed.into_iter().next() {
+        if !self.formed_peers().is_empty() {
+            let Some((uuid, (members, count))) = self.cluster_to_join()? else { return Ok(()) };
             if members.contains(&self.identity.node) {
                 return Err(format!(
                     "cluster {uuid} counts this node in, but this node's data does not know it: the data is an older copy. \
@@ -391,9 +411,29 @@ impl Bootstrap {
             return Ok(());
         }
         let set = Configuration::new(nodes).map_err(|error| error.to_string())?;
+        if !set.contains(self.identity.node) {
+            return Ok(());
+        }
         let unchanged = before.as_ref().filter(|(settled, _)| *settled == set);
         self.settling = Some((set, unchanged.map_or(self.now, |(_, since)| *since)));
         Ok(())
+    }
+
+    /// The linked cluster that the seeds belong to, or any linked cluster if they belong to none. Another cluster may
+    /// call first, because one of its members had the address of this node.
+    pub(super) fn cluster_to_join(&self) -> Result<Option<(ClusterUuid, Linked)>, String> {
+        let Some(seeded) = &self.seeded else { return Ok(None) };
+        let mut formed = self.formed_peers();
+        if let Some(first) = seeded.first() {
+            if let Some(other) = seeded.iter().find(|other| other.is_foreign_to(*first)) {
+                return Err(two_clusters(&self.identity.cluster_id, [first.min(other), first.max(other)].into_iter()));
+            }
+            formed.retain(|uuid, _| !uuid.is_foreign_to(*first));
+        }
+        if formed.len() > 1 {
+            return Err(two_clusters(&self.identity.cluster_id, formed.keys()));
+        }
+        Ok(formed.pop_first())
     }
 
     /// Whether all members of `set` report that they would form exactly this set. Otherwise two groups could promise
@@ -409,7 +449,7 @@ impl Bootstrap {
         })
     }
 
-    /// The nodes that could form the cluster now, including this one. Fails when a person must change something first.
+    /// The nodes that could form the cluster now. Fails when a person must change something first.
     fn eligible(&self) -> Result<Vec<ConfiguredNode>, String> {
         let options = &self.options;
         if options.node_count == 0 {
@@ -444,8 +484,12 @@ impl Bootstrap {
             }
             nodes.push(self.configured(*id, &peer.name));
         }
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        if options.is_ephemeral() {
+            // A cluster in memory forms again after each loss, when no operator is there. The other nodes join it.
+            nodes.truncate(options.node_count);
+        }
         if nodes.len() > options.node_count {
-            nodes.sort_by(|a, b| a.name.cmp(&b.name));
             let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
             return Err(format!(
                 "{} nodes are here, {} are expected: {}. Start the surplus ones later, and they join; or give the initial names",
@@ -509,17 +553,16 @@ impl Bootstrap {
             self.write(Phase::JoinOnly { uuid });
             return Ok(());
         }
-        self.check_single(uuid)?;
         if !self.options.is_ephemeral() {
-            return Ok(());
+            return self.check_single(uuid);
         }
-        if !self.formed_peers().is_empty() {
+        if self.formed_peers().contains_key(&uuid) {
             self.alone_since = None;
             if std::mem::take(&mut self.is_alone) {
                 self.revision += 1;
                 self.broadcast();
             }
-            return Ok(());
+            return self.check_single(uuid);
         }
         self.alone_since.get_or_insert(self.now);
         let forgets = |peer: &Hello| match peer.claim {
@@ -528,15 +571,17 @@ impl Bootstrap {
             Claim::Formed { .. } => false,
         };
         let agreeing = self.peers.values().filter(|peer| peer.durability == Durability::Ephemeral && forgets(peer));
-        if self.is_alone && 1 + agreeing.count() >= self.options.node_count {
+        // The other nodes may have formed a new cluster already.
+        let is_over = 1 + agreeing.count() >= self.options.node_count || !self.formed_peers().is_empty();
+        if self.is_alone && is_over {
             self.write(Phase::Fresh);
         }
         Ok(())
     }
 
-    /// The clusters of directly linked peers: the members of each cluster, and how many of them are linked.
-    pub(super) fn formed_peers(&self) -> VecMap<ClusterUuid, (Vec<NodeId>, usize)> {
-        let mut formed: VecMap<ClusterUuid, (Vec<NodeId>, usize)> = VecMap::new();
+    /// The clusters of directly linked peers.
+    pub(super) fn formed_peers(&self) -> VecMap<ClusterUuid, Linked> {
+        let mut formed: VecMap<ClusterUuid, Linked> = VecMap::new();
         for peer in self.peers.values() {
             if let Claim::Formed { uuid, members, .. } = &peer.claim {
                 formed.get_or_insert_with(*uuid, || (members.clone(), 0)).1 += 1;
@@ -556,9 +601,10 @@ impl Bootstrap {
     }
 
     /// The last promise that this node gave up, unless its set is dead. The sets of earlier promises are always dead.
+    /// In memory, a crash erases a promise anyway, and a member that has crashed can never give it up.
     pub(super) fn unresolved_promise(&self) -> Option<&Abandoned> {
         let last = self.identity.abandoned.iter().rev().find(|abandoned| !abandoned.set.is_empty());
-        last.filter(|abandoned| !self.is_dead(&abandoned.set))
+        last.filter(|abandoned| !self.is_dead(&abandoned.set) && !self.options.is_ephemeral())
     }
 
     /// A set is dead when at least half of its ids were given up, because the other ids are no majority.

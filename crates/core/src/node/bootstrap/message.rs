@@ -77,6 +77,8 @@ pub enum Input {
         from: NodeId,
         message: Message,
     },
+    /// The clusters that the seeds of this node belong to. `None`: no seed has answered yet.
+    Seeded(Option<Vec<ClusterUuid>>),
     /// This node's cluster has had a leader. Only formed nodes vote, so a majority has formed the set.
     MajorityFormed,
     /// The last [`Output::WriteIdentity`] is durable.

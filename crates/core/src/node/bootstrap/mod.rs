@@ -42,6 +42,7 @@
 //!   way, ceil(N/2) ids are given up even if only one member had promised the set.
 //! * A node that meets members of a formed set becomes `JoinOnly` only after a majority has formed this set. Until then
 //!   the members may give the set up, and a node with a disk never leaves `JoinOnly`.
+//! * If more nodes than expected keep their state in memory, those with the first names form the cluster.
 //!
 //! Known limit: before a majority has formed the cluster, one member may form it while another gives up and a third
 //! loses its disk. The first member cannot learn that its set is dead. Delete its data directory by hand; it holds no

@@ -30,8 +30,11 @@ impl Bootstrap {
     }
 
     fn waiting_fresh(&self) -> String {
-        if let Some(uuid) = self.formed_peers().into_keys().next() {
+        if let Ok(Some((uuid, _))) = self.cluster_to_join() {
             return joins(uuid);
+        }
+        if let Some(uuid) = self.formed_peers().into_keys().next() {
+            return format!("cluster {uuid} has found this node, which first waits for the cluster of its seeds");
         }
         let node_count = self.options.node_count;
         if node_count == 0 {
@@ -74,7 +77,7 @@ impl Bootstrap {
                 promise.set.len()
             );
         }
-        format!("all {node_count} are here: {}; forming", here.join(", "))
+        format!("all {node_count} are here: {}; forming", here[..node_count].join(", "))
     }
 
     fn waiting_promised(&self, set: &Configuration) -> String {

@@ -22,7 +22,7 @@ fn dials(host: &mut Host) -> usize {
         host.turn([]);
         for (link, to) in std::mem::take(&mut host.dialled) {
             dials += usize::from(to == guest(1).address);
-            host.turn([Input::Disconnected { link, reason: "refused".to_owned() }]);
+            host.turn([Input::Disconnected { link, reason: "refused".to_owned(), is_refused: true }]);
         }
         host.now += Duration::from_millis(50);
     }

@@ -72,7 +72,7 @@ fn a_new_link_does_not_carry_the_rest_of_a_message() {
     let link = host.dialled.last().unwrap().0;
     host.turn([io::Input::Connected(link)]);
     let bytes = encode_peer_message(Codec::Protobuf, &PeerMessage::Welcome(Box::new(hello()))).remove(0);
-    let lost = |link| io::Input::Disconnected { link, reason: String::new() };
+    let lost = |link| io::Input::Disconnected { link, reason: String::new(), is_refused: false };
     host.turn([lost(inbound), lost(outbound), io::Input::Frame { link, bytes }]);
     assert_eq!(finished(&host), [Kind::Gap]);
 }

@@ -157,7 +157,7 @@ impl Host {
 
     pub fn hang_up(&mut self, link: LinkId) {
         self.open.remove(&link);
-        self.turn([Input::Disconnected { link, reason: "closed by peer".to_owned() }]);
+        self.turn([Input::Disconnected { link, reason: "closed by peer".to_owned(), is_refused: false }]);
     }
 
     pub fn settle(&mut self) {
@@ -212,7 +212,8 @@ impl Host {
                 let older = self.open.iter().copied().find(|other| *other != link && other.0 % 2 == 1);
                 if let Some(older) = older {
                     self.open.remove(&older);
-                    let closed = Input::Disconnected { link: older, reason: "closed by peer".to_owned() };
+                    let closed =
+                        Input::Disconnected { link: older, reason: "closed by peer".to_owned(), is_refused: false };
                     turn(&mut self.node, self.now, [closed]);
                 }
                 self.say(link, &welcome);
@@ -267,6 +268,7 @@ pub fn hello() -> Hello {
         nonce: Nonce(2),
         last: LogId::default(),
         format_max: Some(slimcluster_core::format::FORMAT_MAX),
+        protocol: 0,
         meta: Meta::default(),
         bootstrap: None,
     }

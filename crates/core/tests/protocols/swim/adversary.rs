@@ -55,6 +55,7 @@ fn update(rng: &mut Random) -> Update {
     let record = rng.chance(2, 3).then(|| Record {
         generation: if rng.chance(1, 2) { generation } else { generation.prev() },
         version: counter(rng),
+        cluster: None,
         name: "m".repeat(rng.below(NAME_BYTES_MAX as u64 + 1) as usize),
         address: address(rng.below(14)),
         meta: Meta {

@@ -16,7 +16,7 @@ use slimcluster_core::wire::{
     Announcement, Codec, Drop, Envelope, cluster_tag, decode_announcement, decode_datagram, encode_announcement,
     encode_datagram, sizer,
 };
-use slimcluster_core::{Generation, NodeId};
+use slimcluster_core::{ClusterUuid, Generation, NodeId};
 
 const CODECS: [Codec; 2] = [Codec::Protobuf, Codec::Json];
 
@@ -32,6 +32,7 @@ fn record(address: &str) -> Record {
         address: address.parse().unwrap(),
         meta: Meta { http: Some("10.1.2.3:8080".into()), consensus: true, ..Meta::default() },
         restarting: None,
+        cluster: None,
     }
 }
 
@@ -52,6 +53,7 @@ fn samples() -> Vec<(&'static str, Message)> {
         update(4, MemberState::Left, None),
         update(5, MemberState::Alive, Some(restarting)),
     ];
+    let formed = Record { cluster: Some(ClusterUuid(0xc1)), ..record("10.1.2.3:60001") };
     let bare = |body| Message { body, updates: Vec::new() };
     vec![
         ("ping", bare(Body::Ping { seq, target: Some((target, Generation(4))) })),
@@ -68,6 +70,11 @@ fn samples() -> Vec<(&'static str, Message)> {
                 body: Body::SyncResponse { seq, next: Some(target), observed: "10.1.2.3:4567".parse().unwrap() },
                 updates,
             },
+        ),
+        ("apart", bare(Body::Apart { cluster: ClusterUuid(0xc1), version: 2 })),
+        (
+            "record with a cluster",
+            Message { body: Body::Gossip, updates: vec![update(1, MemberState::Alive, Some(formed))] },
         ),
     ]
 }
@@ -122,6 +129,7 @@ fn the_largest_member_fits_three_times_over_small_updates() {
         address: "[1111:2222:3333:4444:5555:6666:7777:8888]:60001".parse().unwrap(),
         meta: Meta { http: Some("h".repeat(HTTP_BYTES_MAX)), consensus: true, ..Meta::default() },
         restarting: Some(RESTARTING_MAX),
+        cluster: Some(ClusterUuid(u128::MAX)),
     };
     let key = Key::alive(Generation(COUNTER_MAX), Incarnation(COUNTER_MAX));
     let full = Update { id: NodeId(u128::MAX), key, record: Some(largest), age: Duration::ZERO };
@@ -236,7 +244,7 @@ fn a_message_or_field_of_a_later_version_is_told_from_garbage() {
     let tag = cluster_tag("sample");
     let decode = |codec, body: &[u8]| decode_datagram(tag, &with_body(codec, body)).map(|(_, message)| message.body);
     assert_eq!(decode(Codec::Json, br#"{"query":{"seq":1}}"#), Err(Drop::UnknownMessage));
-    assert_eq!(decode(Codec::Protobuf, &[0x42, 0x00]), Err(Drop::UnknownMessage));
+    assert_eq!(decode(Codec::Protobuf, &[0x4a, 0x00]), Err(Drop::UnknownMessage));
     let ack = Ok(Body::Ack { seq: Seq(1) });
     assert_eq!(decode(Codec::Json, br#"{"ack":{"seq":1,"rtt":5},"hint":7}"#), ack);
     assert_eq!(decode(Codec::Protobuf, &[0x12, 11, 0x09, 1, 0, 0, 0, 0, 0, 0, 0, 0x10, 5, 0x60, 7]), ack);

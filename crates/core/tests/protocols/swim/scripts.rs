@@ -97,7 +97,15 @@ impl Runner for Script {
                 let age = args.take_key("age").map(time).transpose()?.unwrap_or_default();
                 let record = net.member(from, about).filter(|_| rank == MemberState::Alive).map(|member| {
                     let (name, address, meta) = (member.name, member.address, member.meta);
-                    slimcluster_core::swim::Record { generation, version: 0, name, address, meta, restarting: None }
+                    slimcluster_core::swim::Record {
+                        generation,
+                        version: 0,
+                        name,
+                        address,
+                        meta,
+                        restarting: None,
+                        cluster: None,
+                    }
                 });
                 let key = Key::alive(generation, incarnation).seen_as(rank);
                 let updates = vec![Update { id: NodeId(about), key, record, age }];

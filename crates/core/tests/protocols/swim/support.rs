@@ -245,6 +245,7 @@ impl Net {
                     self.note(line);
                     self.events.push((now, id, event));
                 }
+                Output::Foreigner { .. } | Output::Successor(_) => self.note(format!("n{id}: {output:?}")),
                 Output::GoodbyeAcknowledged => {
                     node.goodbye_acknowledged = true;
                     self.note(format!("n{id}: good-bye acknowledged"));
@@ -314,6 +315,7 @@ fn describe_message(message: &Message) -> String {
         Body::PingReq { target, .. } => format!("ping-req {target:?}"),
         Body::Gossip => "gossip".into(),
         Body::Gone { .. } => "gone".into(),
+        Body::Apart { .. } => "apart".into(),
         Body::SyncRequest { after, .. } => format!("sync request after {after:?}"),
         Body::SyncResponse { next, .. } => format!("sync response, next {next:?}"),
     };

@@ -75,12 +75,15 @@ function render({ now, nodes, events, locks }) {
   // A node that came back with an empty disk is a learner, but its former self is still a voter.
   const votes = name => alive.some(member => member.name === name && own.voter_ids.includes(member.id));
   const voting = own.voters.filter(votes).length;
-  const spare = voting - Math.floor(voters / 2) - 1;
+  // A leader of release 4a616ad0 does not say how many voters may fail.
+  const spare = own.tolerates ?? voting - Math.floor(voters / 2) - 1;
   const tolerates = spare > 0 ? `tolerates ${spare} failure${spare > 1 ? 's' : ''}` : 'tolerates no failure';
+  const problems = showProblems(nodes);
   if (!voters) show($('state'), own.waiting ?? 'working', own.waiting ? 'warn' : 'good');
   else if (spare < 0) show($('state'), 'no majority: nothing can be written', 'bad');
   else if (!own.leader) show($('state'), 'no leader yet', 'bad');
-  else show($('state'), `works, ${tolerates}`, spare ? 'good' : 'warn');
+  else if (own.problems.some(problem => problem.stops_writes)) show($('state'), 'writes fail on this node', 'bad');
+  else show($('state'), `works, ${tolerates}`, spare && !problems ? 'good' : 'warn');
 
   show($('leader'), own.leader ?? 'none');
   const since = own.leader_seconds === null ? '' : ` for ${age(own.leader_seconds)}`;
@@ -121,6 +124,18 @@ function render({ now, nodes, events, locks }) {
     item.append(time, element('span', event.text));
     return item;
   }, () => {});
+}
+
+/** Shows each problem once, with the nodes that report it. Returns their number. */
+function showProblems(nodes) {
+  const problems = new Map();
+  for (const { node, problems: own = [] } of nodes) {
+    for (const problem of own) problems.set(problem.text, { ...problem, names: [...(problems.get(problem.text)?.names ?? []), node.name] });
+  }
+  $('problems').parentElement.hidden = !problems.size;
+  const cells = ({ names, text, remedy, stops_writes }) => [names.join(', '), [text, stops_writes ? 'bad' : 'warn'], remedy];
+  rows('problems', [...problems.values()], problem => problem.text, cells, '');
+  return problems.size;
 }
 
 function showNodes(own, nodes, commit) {

@@ -1,0 +1,257 @@
+//! The health of a node and its cluster: the problems, and how many more voters may fail (rule 49).
+//!
+//! A voter that answers probes may still be unable to commit: its disk may hang, or large packets may get lost. Only
+//! the leader sees that. So the leader judges all nodes by their acknowledgements, and reports to the others.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::io::{Lane, MemberState, Refused};
+use super::message::{Hindrance, PeerMessage, Report};
+use super::node::Node;
+use super::problem::{Problem, ProblemKind};
+use super::warnings::Subject;
+use crate::mutants::mutant;
+use crate::raft::{Configuration, Fitness, Raft};
+use crate::situations::{Situation, sometimes};
+use crate::sorted::VecMap;
+use crate::{Index, Instant, NodeId};
+
+/// The node looks when it wakes anyway, for a heartbeat or an election.
+const LOOK_EVERY: Duration = Duration::from_millis(40);
+/// A report is repeated after this time, in case it was lost.
+const REPORT_EVERY: Duration = Duration::from_secs(5);
+/// A node is behind if an entry takes longer than this many of the longest election timeouts: 2 s by default.
+const BEHIND_AFTER_TIMEOUTS: u32 = 5;
+
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    pub(super) problems: Arc<[Problem]>,
+    pub(super) tolerates: Option<usize>,
+    /// At this time, the leader had led for this long.
+    pub(super) leader_age: Option<(Instant, Duration)>,
+    /// Why the storage is full.
+    pub(super) full: Option<String>,
+    /// The judgement of the present leader.
+    hindered: Option<Vec<(NodeId, Hindrance)>>,
+    /// On the leader: how the disk of each node follows the log.
+    disks: VecMap<NodeId, Lag>,
+    apply: Lag,
+    /// The problems that show only as single events, and until when each one counts.
+    recent: VecMap<ProblemKind, (Instant, String)>,
+    next_look: Instant,
+    next_report: Instant,
+}
+
+/// Whether one index follows another one in time.
+#[derive(Clone, Copy, Debug, Default)]
+struct Lag {
+    awaited: Option<(Index, Instant)>,
+    is_behind: bool,
+}
+
+impl Lag {
+    /// A follower that is behind stays so until it reaches an index in time.
+    fn is_behind(&mut self, now: Instant, has: Index, wanted: Index, patience: Duration) -> bool {
+        let is_late = |(_, since): (Index, Instant)| now.since(since) >= patience;
+        match self.awaited {
+            Some(awaited) if has < awaited.0 => self.is_behind |= is_late(awaited),
+            reached => {
+                self.is_behind &= has < wanted && reached.is_none_or(is_late);
+                self.awaited = (has < wanted).then_some((wanted, now));
+            }
+        }
+        self.is_behind
+    }
+}
+
+impl Health {
+    /// A problem has just shown itself. It counts until it has not done so for a while.
+    fn note(&mut self, now: Instant, kind: ProblemKind, text: impl FnOnce() -> String) {
+        // Seeds are asked about every 10 s, and snapshots are rare. Commands come often.
+        let seconds = if kind.stops_writes() { 3 } else { 30 };
+        self.recent.get_or_insert_with(kind, || (now, text())).0 = now + Duration::from_secs(seconds);
+    }
+
+    pub(super) fn forget(&mut self, kind: ProblemKind) {
+        self.recent.remove(&kind);
+    }
+
+    pub(super) fn on_leader_changed(&mut self) {
+        (self.hindered, self.leader_age) = (None, None);
+        self.disks.clear();
+        self.look_now();
+    }
+
+    /// A new link needs the report, and a lost one changes it.
+    pub(super) fn look_now(&mut self) {
+        (self.next_look, self.next_report) = (Instant::ZERO, Instant::ZERO);
+    }
+}
+
+impl Node {
+    pub(super) fn on_report(&mut self, from: NodeId, report: Report) {
+        if self.leader.is_some_and(|leader| (leader.id, leader.term) == (from, report.term)) {
+            self.health.leader_age.get_or_insert((self.now, report.leads_for));
+            self.health.hindered = Some(report.hindered);
+            self.health.look_now();
+        }
+    }
+
+    pub(super) fn warn_of_problem(&mut self, subject: Subject, problem: Problem) {
+        self.warn_of(subject, problem.to_string());
+        self.health.note(self.now, problem.kind, || problem.text);
+    }
+
+    pub(super) fn note_refusal(&mut self, refused: &Refused) {
+        let (kind, text) = match refused {
+            Refused::Overloaded if self.health.full.is_none() => {
+                (ProblemKind::Overloaded, "this node refuses commands")
+            }
+            Refused::Unreadable(_) => (ProblemKind::OlderBuild, "some nodes cannot read the commands of this build"),
+            _ => return,
+        };
+        self.health.note(self.now, kind, || text.to_owned());
+    }
+
+    pub(super) fn look_after_health(&mut self) {
+        // A node that has caught up must not show a problem beside `ready`.
+        let has_caught_up = || self.health.problems.iter().any(|p| p.kind == ProblemKind::Behind) && self.is_ready();
+        if self.now < self.health.next_look && !has_caught_up() {
+            return;
+        }
+        self.health.next_look = self.now + LOOK_EVERY;
+        self.look_for_removed();
+        self.judge_nodes();
+        let now = self.now;
+        self.health.recent.retain(|_, (until, _)| now < *until);
+        let mut problems = self.own_problems();
+        self.health.tolerates = None;
+        if let (Some(raft), Some(hindered)) = (&self.raft, &self.health.hindered) {
+            problems.extend(self.problems_of_voters(raft.configuration(), hindered));
+            self.health.tolerates = Some(spare(raft.configuration(), |id| hindrance(hindered, id).is_none()));
+        }
+        problems.extend(self.health.recent.iter().map(|(kind, (_, text))| Problem::new(*kind, text)));
+        problems.sort_by_key(|problem| problem.kind);
+        if *self.health.problems != *problems {
+            self.health.problems = problems.into();
+        }
+        self.drain_parts();
+    }
+
+    /// The leader judges all nodes, and reports each change.
+    fn judge_nodes(&mut self) {
+        let Some((raft, leadership)) = self.raft.as_ref().and_then(|raft| Some((raft, raft.leadership()?))) else {
+            return;
+        };
+        let (now, timeout, configuration) = (self.now, raft.options().election_timeout_max, raft.configuration());
+        self.health.leader_age = Some((leadership.elected, Duration::ZERO));
+        self.health.disks.retain(|id, _| configuration.contains(*id));
+        let mut hindered = Vec::new();
+        for id in configuration.nodes().iter().map(|node| node.id) {
+            let (answers, has, fitness) = match raft.peer(id) {
+                Some(peer) => {
+                    (self.links.is_up(id) && now.since(peer.contact) < timeout, peer.match_index, peer.fitness)
+                }
+                None => (true, raft.durable_index(), raft.fitness()),
+            };
+            let disk = self.health.disks.get_or_insert_with(id, || Lag { awaited: None, is_behind: true });
+            let is_behind = disk.is_behind(now, has, raft.last().index, timeout * BEHIND_AFTER_TIMEOUTS);
+            hindered.extend(match (answers, is_behind && !mutant!(LagIgnored), fitness) {
+                (false, ..) => Some((id, Hindrance::Silent)),
+                (true, true, _) => Some((id, Hindrance::Behind)),
+                (true, false, Fitness::Unfit) => Some((id, Hindrance::Unfit)),
+                (true, false, _) => None,
+            });
+        }
+        let leads_for = now.since(leadership.elected);
+        // The nodes need a moment to answer a new leader.
+        let is_early = self.health.hindered.is_none() && !hindered.is_empty() && leads_for < timeout;
+        if is_early || self.health.hindered.as_ref() == Some(&hindered) && now < self.health.next_report {
+            return;
+        }
+        let report = Report { group: self.group, term: raft.term(), leads_for, hindered: hindered.clone() };
+        let report = PeerMessage::Report(report);
+        for node in configuration.nodes() {
+            self.links.send(node.id, Lane::Control, &report);
+        }
+        (self.health.hindered, self.health.next_report) = (Some(hindered), now + REPORT_EVERY);
+    }
+
+    fn own_problems(&mut self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        if self.stopping.is_some() && self.failure.is_none() {
+            problems.push(Problem::new(ProblemKind::Stopped, "this node is stopping"));
+        }
+        let Some(raft) = &self.raft else { return problems };
+        if let Some(reason) = &self.health.full {
+            problems.push(Problem::new(ProblemKind::StorageFull, format!("the storage is full: {reason}")));
+        }
+        let patience = raft.options().election_timeout_max * BEHIND_AFTER_TIMEOUTS;
+        // Apply stays close to the disk, so it is not to blame for entries that are not written.
+        let due = raft.commit_index().min(raft.durable_index());
+        let applies_late = self.health.apply.is_behind(self.now, self.applied, due, patience) && self.waiting.is_none();
+        let has_leader = self.leader.is_some_and(|leader| self.reaches(leader.id));
+        if has_leader && self.waiting.is_none() && !(self.caught_up.is_some() && self.is_announced()) {
+            problems.push(Problem::new(ProblemKind::Behind, "this node has not caught up with the leader yet"));
+        } else if has_leader && self.is_left_behind(raft) {
+            problems.push(Problem::new(ProblemKind::Behind, "this node does not store the leader's entries in time"));
+        } else if applies_late && self.caught_up.is_some() {
+            problems.push(Problem::new(ProblemKind::SlowApply, "this node needs seconds to apply a command"));
+        }
+        problems
+    }
+
+    /// Whether the other voters commit without this node.
+    fn is_left_behind(&self, raft: &Raft) -> bool {
+        let hindered = self.health.hindered.as_deref().unwrap_or_default();
+        hindrance(hindered, raft.id()) == Some(Hindrance::Behind) && can_commit(raft.configuration(), hindered)
+    }
+
+    fn problems_of_voters(&self, configuration: &Configuration, hindered: &[(NodeId, Hindrance)]) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        if !can_commit(configuration, hindered) {
+            problems.push(Problem::new(ProblemKind::NoQuorum, "most voters do not store the leader's entries"));
+        }
+        for &(id, hindrance) in hindered.iter().filter(|(id, _)| configuration.is_voter(*id)) {
+            let member = self.swim.as_ref().and_then(|swim| swim.member(id));
+            let has_stopped = member.is_some_and(|member| member.restarting || member.state == MemberState::Left);
+            let (kind, text) = match hindrance {
+                _ if has_stopped => (ProblemKind::VoterStopped, "has stopped"),
+                Hindrance::Silent => (ProblemKind::VoterSilent, "does not answer the leader"),
+                Hindrance::Behind => {
+                    sometimes(Situation::VoterBehind);
+                    (ProblemKind::VoterBehind, "does not store the leader's entries in time")
+                }
+                Hindrance::Unfit => (ProblemKind::VoterUnfit, "has trouble with its storage or a state machine"),
+            };
+            let name = configuration.get(id).map_or("", |node| &node.name);
+            problems.push(Problem::new(kind, format!("the voter {name} {text}")));
+        }
+        let (voters, wanted) = (configuration.voters().count(), configuration.voters_wanted());
+        if voters < wanted {
+            problems.push(Problem::new(ProblemKind::FewVoters, format!("the cluster has {voters} of {wanted} voters")));
+        } else if voters == 2 {
+            problems.push(Problem::new(ProblemKind::FewVoters, "the cluster has 2 voters, and needs both"));
+        }
+        problems
+    }
+}
+
+fn hindrance(hindered: &[(NodeId, Hindrance)], node: NodeId) -> Option<Hindrance> {
+    hindered.iter().find(|(id, _)| *id == node).map(|(_, hindrance)| *hindrance)
+}
+
+fn can_commit(configuration: &Configuration, hindered: &[(NodeId, Hindrance)]) -> bool {
+    configuration.is_quorum(|id| hindrance(hindered, id).is_none_or(|hindrance| hindrance == Hindrance::Unfit))
+}
+
+/// How many of the sound voters may fail. During a change, the old and the new voters each need a majority.
+fn spare(configuration: &Configuration, is_sound: impl Fn(NodeId) -> bool) -> usize {
+    let of = |voters: &mut dyn Iterator<Item = NodeId>| {
+        let (all, sound) = voters.fold((0, 0), |(all, sound), id| (all + 1, sound + usize::from(is_sound(id))));
+        (all > 0).then(|| sound.saturating_sub(all / 2 + 1))
+    };
+    let halves = [of(&mut configuration.voters()), of(&mut configuration.outgoing_voters())];
+    halves.into_iter().flatten().min().unwrap_or_default()
+}

@@ -1,0 +1,113 @@
+//! Keeps clusters apart that share their cluster id and key, but were founded separately (rule 47).
+//!
+//! The record of a member names its cluster. A member of another cluster is a *foreigner*: this node forgets it,
+//! ignores all news about it, and answers its questions only with [`Body::Apart`]. A node without a cluster has no
+//! foreigners and is none. So it may know two clusters, but cannot introduce them to each other.
+
+use std::net::SocketAddr;
+
+use super::{Body, Event, Member, MemberState, Message, Output, Swim, Update};
+use crate::mutants::mutant;
+use crate::situations::{Situation, sometimes};
+use crate::sorted::VecMap;
+use crate::{ClusterUuid, Generation, NodeId};
+
+/// At this number, all foreigners are forgotten. Their records then show them again.
+const FOREIGNERS_MAX: usize = 4_096;
+
+#[derive(Debug, Default)]
+pub(super) struct Foreigners(VecMap<NodeId, Foreigner>);
+
+#[derive(Clone, Copy, Debug)]
+struct Foreigner {
+    cluster: ClusterUuid,
+    /// Only a later record can make the node a member again.
+    order: (Generation, u64),
+}
+
+impl Swim {
+    pub(super) fn on_set_cluster(&mut self, cluster: Option<ClusterUuid>) {
+        let before = std::mem::replace(&mut self.own.record.cluster, cluster);
+        if before == cluster {
+            return;
+        }
+        self.own.record.version += 1;
+        self.queue.push(self.own.id, true);
+        if before.is_some() {
+            self.foreigners.0.clear();
+            self.sync.reconnect_now(self.now);
+        }
+        let stated = self.table.iter().filter_map(|(id, entry)| {
+            let record = entry.known.record.as_ref()?;
+            Some((id, Foreigner { cluster: record.cluster?, order: record.order() }))
+        });
+        for (id, foreigner) in stated.collect::<Vec<_>>() {
+            self.judge(id, foreigner);
+        }
+    }
+
+    /// Whether the update is about a foreigner.
+    pub(super) fn keeps_out(&mut self, update: &Update) -> bool {
+        if let Some(record) = &update.record {
+            if self.foreigners.0.get(&update.id).is_some_and(|known| known.order < record.order()) {
+                self.foreigners.0.remove(&update.id);
+            }
+            if let Some(cluster) = record.cluster {
+                self.judge(update.id, Foreigner { cluster, order: record.order() });
+            }
+        }
+        self.foreigners.0.contains_key(&update.id)
+    }
+
+    /// Handles a message if it comes from a foreigner, or says that this node is one. Returns false for all others.
+    pub(super) fn turns_away(&mut self, from: SocketAddr, sender: (NodeId, Generation), message: &Message) -> bool {
+        let (sender, generation) = sender;
+        if let Body::Apart { cluster, version } = message.body {
+            self.judge(sender, Foreigner { cluster, order: (generation, version) });
+        } else if let Some(own_word) = message.updates.iter().find(|update| update.id == sender) {
+            self.keeps_out(own_word);
+        }
+        let foreigner = self.foreigners.0.get(&sender).copied();
+        let (Some(Foreigner { cluster, .. }), Some(own)) = (foreigner, self.own.record.cluster) else {
+            let is_outdated = matches!(message.body, Body::Apart { .. });
+            if is_outdated {
+                // The sender knows an earlier cluster of this node.
+                self.queue.push(self.own.id, true);
+            }
+            return is_outdated;
+        };
+        self.outputs.push_back(Output::Foreigner { address: from, cluster });
+        let body = Body::Apart { cluster: own, version: self.own.record.version };
+        let bytes = (self.sizer.head)(&body);
+        if matches!(message.body, Body::Ping { .. } | Body::SyncRequest { .. }) && bytes <= self.answered.room(from) {
+            self.answered.spend(from, bytes);
+            let message = Message { body, updates: Vec::new() };
+            self.outputs.push_back(Output::Send { to: from, message, bytes_min: 0 });
+        }
+        true
+    }
+
+    /// Forgets a node that states another cluster, unless this node has a later record of it.
+    fn judge(&mut self, id: NodeId, stated: Foreigner) {
+        let Some(own) = self.own.record.cluster.filter(|own| *own != stated.cluster) else { return };
+        if stated.cluster.succeeds(own) {
+            self.outputs.push_back(Output::Successor(id));
+        }
+        let record = self.table.get(id).and_then(|entry| entry.known.record.as_ref());
+        let held = record.map(super::Record::order).or(self.foreigners.0.get(&id).map(|known| known.order));
+        if !own.is_foreign_to(stated.cluster) || held > Some(stated.order) || mutant!(ForeignersAdmitted) {
+            return;
+        }
+        if let Some(member) = self.member(id).filter(|member| member.state <= MemberState::Suspect) {
+            sometimes(Situation::ForeignerForgotten);
+            self.outputs.push_back(Output::Event(Event::Left(Member { state: MemberState::Left, ..member })));
+        }
+        self.probe.order.remove(id);
+        self.queue.remove_member(id);
+        self.table.forget(id);
+        if self.foreigners.0.len() >= FOREIGNERS_MAX {
+            self.foreigners.0.clear();
+        }
+        self.foreigners.0.insert(id, stated);
+    }
+}

@@ -1,0 +1,69 @@
+//! The encodable form of a leader's report about the health of its cluster.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::hex;
+use crate::node::message::{Hindrance, Report};
+use crate::raft::NODES_MAX;
+use crate::{GroupId, NodeId, Term};
+
+/// A hindrance on the wire is its position here, from 0.
+const HINDRANCES: [Hindrance; 3] = [Hindrance::Silent, Hindrance::Behind, Hindrance::Unfit];
+/// The id of a node, and its hindrance.
+const ITEM_BYTES: usize = 17;
+/// A joint configuration also has the nodes that it removes.
+const ITEMS_MAX: usize = 2 * NODES_MAX;
+/// 35 years. The receiver subtracts the time from its wall clock.
+const LEADS_FOR_MS_MAX: u64 = 1 << 40;
+
+#[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ReportRecord {
+    #[prost(uint64, tag = "1")]
+    group: u64,
+    #[prost(uint64, tag = "2")]
+    term: u64,
+    #[prost(uint64, tag = "3")]
+    leads_for_ms: u64,
+    #[prost(bytes = "vec", tag = "4")]
+    #[serde(with = "hex")]
+    hindered: Vec<u8>,
+}
+
+impl From<&Report> for ReportRecord {
+    fn from(report: &Report) -> Self {
+        let item = |(node, hindrance): &(NodeId, Hindrance)| {
+            let number = HINDRANCES.iter().take_while(|other| *other != hindrance).count() as u8;
+            node.to_bytes().into_iter().chain([number])
+        };
+        ReportRecord {
+            group: report.group.0,
+            term: report.term.0,
+            leads_for_ms: report.leads_for.as_millis() as u64,
+            hindered: report.hindered.iter().flat_map(item).collect(),
+        }
+    }
+}
+
+impl ReportRecord {
+    /// `None` if the record is malformed.
+    pub(super) fn report(&self) -> Option<Report> {
+        let item = |bytes: &[u8]| {
+            let (number, node) = bytes.split_last()?;
+            // A later build may know further hindrances.
+            let hindrance = HINDRANCES.get(usize::from(*number)).copied().unwrap_or(Hindrance::Unfit);
+            Some((NodeId::from_bytes(node.try_into().ok()?), hindrance))
+        };
+        if self.hindered.len() > ITEMS_MAX * ITEM_BYTES || self.leads_for_ms > LEADS_FOR_MS_MAX {
+            return None;
+        }
+        Some(Report {
+            group: GroupId(self.group),
+            term: Term(self.term),
+            leads_for: Duration::from_millis(self.leads_for_ms),
+            hindered: self.hindered.chunks(ITEM_BYTES).map(item).collect::<Option<_>>()?,
+        })
+    }
+}

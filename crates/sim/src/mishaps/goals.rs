@@ -1,0 +1,90 @@
+//! What a script can wait for. A condition returns what is still missing.
+
+use std::collections::BTreeSet;
+
+use slimcluster_core::node::io::{Member, MemberState, ProblemKind};
+use slimcluster_core::{ClusterUuid, Index};
+
+use super::Fleet;
+use crate::checkers::{Verdict, Violation};
+use crate::world::{MILLISECOND, SECOND};
+
+/// A node in memory may wait for 30 s before it gives up a cluster, and a loss can take two such rounds.
+const BACK_WITHIN: u64 = 150 * SECOND;
+
+impl Fleet {
+    pub(super) fn wait(
+        &mut self,
+        goal: &'static str,
+        limit: u64,
+        missing: impl Fn(&Fleet) -> Option<String>,
+    ) -> Verdict {
+        let end = self.now + limit;
+        while let Some(missing) = missing(self) {
+            if self.now >= end {
+                return Err(Violation::of(goal, missing));
+            }
+            self.run_for(100 * MILLISECOND)?;
+        }
+        Ok(())
+    }
+
+    /// Waits until these pods are one healthy cluster, in which each of them has served a new write. Checks that they
+    /// have everything that this cluster has acknowledged, and the appends `kept`.
+    pub(super) fn serve(&mut self, pods: &[usize], kept: &[u64]) -> Result<ClusterUuid, Violation> {
+        let before = self.stats.operations;
+        self.wait("a way back", BACK_WITHIN, |fleet| {
+            pods.iter().find_map(|&pod| Some(format!("p{pod} {}", fleet.trouble(pod, pods, before)?)))
+        })?;
+        let uuid = self.uuid(pods[0]).ok_or_else(|| Violation::of("a way back", "there is no cluster"))?;
+        let acknowledged = self.acknowledged.get(&uuid).into_iter().flatten().filter(|id| **id <= before);
+        let due: Vec<u64> = acknowledged.chain(kept).copied().collect();
+        self.wait("no acknowledged write is lost", SECOND, |fleet| {
+            pods.iter().find_map(|&pod| {
+                let applied: BTreeSet<u64> = fleet.pods[pod].steady.appends().into_iter().collect();
+                due.iter().find(|id| !applied.contains(id)).map(|id| format!("p{pod} lacks the append {id}"))
+            })
+        })?;
+        Ok(uuid)
+    }
+
+    fn trouble(&self, pod: usize, pods: &[usize], before: u64) -> Option<String> {
+        let Some(status) = self.status(pod) else { return Some("is down".to_owned()) };
+        // A warning about a namesake stays for a while, and the number of voters is the choice of the script.
+        let lasting = [ProblemKind::OtherCluster, ProblemKind::FewVoters];
+        if !status.ready || self.pods[pod].served <= before {
+            Some(format!("serves no write: {:?}", status.stage))
+        } else if status.uuid != self.uuid(pods[0]) {
+            Some(format!("serves another cluster than p{}", pods[0]))
+        } else if let Some(problem) = status.problems.iter().find(|problem| !lasting.contains(&problem.kind)) {
+            Some(format!("reports: {problem}"))
+        } else {
+            let ids: Vec<_> = pods.iter().filter_map(|&pod| Some(self.node(pod)?.id())).collect();
+            let mut members = self.members(pod).into_iter().filter(|member| member.state == MemberState::Alive);
+            let stray = members.find(|member| !member.restarting && !ids.contains(&member.id));
+            stray.map(|member| format!("lists {}", member.name))
+        }
+    }
+
+    pub(super) fn uuid(&self, pod: usize) -> Option<ClusterUuid> {
+        self.status(pod)?.uuid
+    }
+
+    pub(super) fn members(&self, pod: usize) -> Vec<Member> {
+        self.node(pod).map(|node| node.members()).unwrap_or_default()
+    }
+
+    /// The pods among these that vote, in the view of the first one.
+    pub(super) fn voters(&self, pods: &[usize]) -> Vec<usize> {
+        let raft = self.node(pods[0]).and_then(|node| node.raft());
+        let votes = |pod: &usize| {
+            raft.zip(self.node(*pod)).is_some_and(|(raft, node)| raft.configuration().is_voter(node.id()))
+        };
+        pods.iter().copied().filter(votes).collect()
+    }
+
+    /// Whether the log of a running pod has more than the founding.
+    pub(super) fn has_entries(&self, pod: usize) -> bool {
+        self.node(pod).and_then(|node| node.raft()).is_some_and(|raft| raft.last().index > Index(1))
+    }
+}

@@ -1,0 +1,16 @@
+//! Worlds with one mishap of operation, and the way back from it that the book describes.
+//!
+//! The checkers of the other worlds follow one log for a whole run. Here, a cluster may lose its data, begin anew from
+//! a backup, or have a namesake. So these worlds have no random faults. Each [`Mishap`] is a script with random choices
+//! and times, which says what must hold afterwards. Clients write to all nodes all the time.
+//!
+//! Reading order: `fleet` (the machines, the network and the clock), `goals` (what a script can wait for), `operator`
+//! (recovery and backups), `play` (the scripts).
+
+mod fleet;
+mod goals;
+mod operator;
+mod play;
+
+pub(crate) use fleet::Fleet;
+pub use play::Mishap;

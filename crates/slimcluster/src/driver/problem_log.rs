@@ -1,0 +1,89 @@
+//! Writes the problems that last into the log. Each start, stop and election has some for a moment.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use slimcluster_core::Instant;
+
+use crate::status::{Problem, ProblemKind};
+
+#[derive(Default)]
+pub(super) struct ProblemLog(BTreeMap<ProblemKind, Course>);
+
+#[derive(Default)]
+struct Course {
+    /// `None` while there is no problem of this kind.
+    since: Option<Instant>,
+    warned: Option<Instant>,
+}
+
+impl ProblemLog {
+    pub fn look(&mut self, now: Instant, node: &str, problems: &[Problem]) {
+        for problem in self.due(now, problems) {
+            let effect = if problem.kind.stops_writes() { "commands fail" } else { "the cluster is at risk" };
+            tracing::warn!(node, problem = problem.kind.name(), "{effect}, because {problem}");
+        }
+        for (kind, course) in self.0.iter_mut().filter(|(kind, _)| problems.iter().all(|other| other.kind != **kind)) {
+            if course.since.take().is_some_and(|since| course.warned >= Some(since)) {
+                tracing::info!(node, problem = kind.name(), "the problem is over");
+            }
+        }
+    }
+
+    /// The problems that need a warning now.
+    fn due<'a>(&mut self, now: Instant, problems: &'a [Problem]) -> Vec<&'a Problem> {
+        let mut due = Vec::new();
+        for same in problems.chunk_by(|a, b| a.kind == b.kind) {
+            let (kind, course) = (same[0].kind, self.0.entry(same[0].kind).or_default());
+            let since = *course.since.get_or_insert(now);
+            // A risk may last for days. A problem that comes and goes must not fill the log either.
+            let is_known_risk = !kind.stops_writes() && course.warned >= Some(since);
+            let pause = Duration::from_secs(if is_known_risk { 600 } else { 60 });
+            if patience(kind).is_some_and(|patience| now.since(since) >= patience)
+                && course.warned.is_none_or(|warned| now.since(warned) >= pause)
+            {
+                course.warned = Some(now);
+                due.extend(same);
+            }
+        }
+        due
+    }
+}
+
+/// How long a problem may last in a healthy cluster. `None`: it is intended, or the core has warned of it.
+fn patience(kind: ProblemKind) -> Option<Duration> {
+    use ProblemKind::*;
+    let seconds = match kind {
+        Stopped | VoterStopped | SnapshotFailed | OtherCluster => return None,
+        Overloaded | OlderBuild | KeysFull => 0,
+        VoterUnfit => 15,
+        NoCluster | Behind | VoterBehind => 30,
+        FewVoters => 60,
+        _ => 5,
+    };
+    Some(Duration::from_secs(seconds))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds at which a problem gets a warning, if it exists while `exists` holds.
+    fn warnings(kind: ProblemKind, exists: impl Fn(u64) -> bool) -> Vec<u64> {
+        let (mut log, problem) = (ProblemLog::default(), [Problem::new(kind, "it hurts")]);
+        let is_warned = |second: &u64| {
+            let now = Instant::from_micros(second * 1_000_000);
+            log.look(now, "n1", if exists(*second) { &problem } else { &[] });
+            log.0.get(&kind).is_some_and(|course| course.warned == Some(now))
+        };
+        (0..700).filter(is_warned).collect()
+    }
+
+    #[test]
+    fn only_a_problem_that_lasts_is_a_warning() {
+        assert_eq!(warnings(ProblemKind::NoLeader, |second| second % 10 < 4), [0; 0]);
+        assert_eq!(warnings(ProblemKind::NoLeader, |second| second < 130), [5, 65, 125]);
+        assert_eq!(warnings(ProblemKind::VoterSilent, |_| true), [5, 605]);
+        assert_eq!(warnings(ProblemKind::Overloaded, |second| second < 100 && second % 2 == 0), [0, 60]);
+    }
+}

@@ -1,0 +1,71 @@
+//! SIGTERM and Ctrl-C.
+//!
+//! tokio never removes a handler. So a process would ignore both signals permanently, once a node has listened for them.
+//! A second handler therefore ends the process whenever no [`Signals`] exists.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag::{register_conditional_default, register_conditional_shutdown};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// The number of [`Signals`], and the flag that the second handler reads. It is set while the number is 0.
+static LISTENERS: Mutex<(usize, Option<Arc<AtomicBool>>)> = Mutex::new((0, None));
+
+/// The signals do not end the process while such a value exists.
+pub(crate) struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl Signals {
+    pub fn listen() -> io::Result<Self> {
+        let (count, is_unheard) = &mut *LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_unheard = match is_unheard {
+            Some(is_unheard) => is_unheard,
+            None => is_unheard.insert(install()?),
+        };
+        let (terminate, interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+        *count += 1;
+        is_unheard.store(false, Ordering::SeqCst);
+        Ok(Signals { terminate, interrupt })
+    }
+
+    /// Waits for a signal, and returns its name.
+    pub async fn next(&mut self) -> &'static str {
+        tokio::select! {
+            _ = self.terminate.recv() => "SIGTERM",
+            _ = self.interrupt.recv() => "SIGINT",
+        }
+    }
+}
+
+impl Drop for Signals {
+    fn drop(&mut self) {
+        let (count, is_unheard) = &mut *LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
+        *count -= 1;
+        is_unheard.iter().for_each(|is_unheard| is_unheard.store(*count == 0, Ordering::SeqCst));
+    }
+}
+
+/// Installs the second handler for each signal that would end the process now.
+fn install() -> io::Result<Arc<AtomicBool>> {
+    let (is_unheard, taken) = (Arc::new(AtomicBool::new(true)), taken_signals());
+    for number in [SIGTERM, SIGINT].into_iter().filter(|number| taken >> (number - 1) & 1 == 0) {
+        // No signal ends the first process of a container by default.
+        match std::process::id() {
+            1 => register_conditional_shutdown(number, 128 + number, Arc::clone(&is_unheard))?,
+            _ => register_conditional_default(number, Arc::clone(&is_unheard))?,
+        };
+    }
+    Ok(is_unheard)
+}
+
+/// A bit for each signal that the application handles or ignores. Only Linux tells that without unsafe code.
+fn taken_signals() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let masks = status.lines().filter_map(|line| line.strip_prefix("SigCgt:").or(line.strip_prefix("SigIgn:")));
+    masks.filter_map(|mask| u64::from_str_radix(mask.trim(), 16).ok()).fold(0, |all, mask| all | mask)
+}

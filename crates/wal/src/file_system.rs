@@ -1,0 +1,49 @@
+//! The file systems on which an assumption of the log does not hold.
+
+use std::path::Path;
+
+/// How a file system differs from what the log assumes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Caveat {
+    #[error(
+        "it is on {0}, where the lock of a directory holds only on one host: use a local disk, or make sure that no \
+         other host ever starts a node on this directory"
+    )]
+    LocalLock(&'static str),
+    #[error(
+        "it is on {0}, where the log cannot reserve space: if the disk becomes full, the node stops instead of refusing \
+         writes, so watch the free space"
+    )]
+    NoReserve(&'static str),
+}
+
+/// The caveat of the file system that has this path. Only Linux is asked.
+pub fn caveat(path: &Path) -> Option<Caveat> {
+    let kind = rustix::fs::statfs(path).ok().filter(|_| cfg!(target_os = "linux"))?.f_type;
+    // The field is signed on some platforms, and the numbers have 32 bits.
+    of_kind(i128::from(kind) as u32)
+}
+
+/// The numbers are those of statfs(2).
+fn of_kind(kind: u32) -> Option<Caveat> {
+    match kind {
+        0x6969 => Some(Caveat::LocalLock("NFS")),
+        0xff53_4d42 | 0xfe53_4d42 => Some(Caveat::LocalLock("SMB")),
+        0x9123_683e => Some(Caveat::NoReserve("btrfs")),
+        0x2fc1_2fc1 => Some(Caveat::NoReserve("ZFS")),
+        _ => None,
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nfs_has_a_caveat_and_proc_has_none() {
+        assert_eq!(of_kind(rustix::fs::NFS_SUPER_MAGIC as u32), Some(Caveat::LocalLock("NFS")));
+        assert_eq!(caveat(Path::new("/proc")), None);
+        assert_eq!(caveat(Path::new("/no/such/path")), None);
+    }
+}

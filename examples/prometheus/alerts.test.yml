@@ -1,0 +1,45 @@
+# promtool test rules examples/prometheus/alerts.test.yml
+rule_files:
+  - alerts.yml
+tests:
+  - name: a rolling update, and a cluster of one
+    interval: 1m
+    input_series:
+      - { series: 'up{job="slimcluster", instance="n1"}', values: 1x4 0 1x20 }
+      - { series: 'slimcluster_can_write{instance="n1"}', values: 1x5 0 1x20 }
+      - { series: 'slimcluster_failures_tolerated{instance="n1"}', values: 1x4 0 0 0 1x20 }
+      - { series: 'slimcluster_voters_wanted{instance="n1"}', values: 3x30 }
+      - { series: 'slimcluster_problem{instance="n1", kind="voter_stopped"}', values: 0x4 1 1 1 0x20 }
+      - { series: 'slimcluster_term{instance="n1"}', values: 1x4 2 3 4x20 }
+      - { series: 'slimcluster_failures_tolerated{instance="alone"}', values: 0x30 }
+      - { series: 'slimcluster_voters_wanted{instance="alone"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[20m])
+        eval_time: 20m
+        exp_samples: []
+  - name: everything goes wrong
+    interval: 1m
+    input_series:
+      - { series: 'up{job="slimcluster", instance="n2"}', values: 0x20 }
+      - { series: 'slimcluster_can_write{instance="n1"}', values: 0x20 }
+      - { series: 'slimcluster_failures_tolerated{instance="n1"}', values: 0x20 }
+      - { series: 'slimcluster_voters_wanted{instance="n1"}', values: 3x20 }
+      - { series: 'slimcluster_problem{instance="n1", kind="voter_silent"}', values: 1x20 }
+      - { series: 'slimcluster_term{instance="n1"}', values: 1+2x20 }
+      - { series: 'slimcluster_log_write_seconds_total{instance="n1"}', values: 0+20x20 }
+      - { series: 'slimcluster_log_writes_total{instance="n1"}', values: 0+100x20 }
+      - { series: 'slimcluster_keys_bytes{instance="n1"}', values: 250000000x20 }
+      - { series: 'slimcluster_task_failures_total{instance="n1", task="report"}', values: 0+1x20 }
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertstate="firing"}))
+        eval_time: 20m
+        exp_samples:
+          - value: 8
+    alert_rule_test:
+      - alertname: SlimClusterProblem
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: n1, kind: voter_silent }
+            exp_annotations:
+              summary: n1 reports voter_silent
+              description: "`slimcluster status` names the remedy."

@@ -1,0 +1,67 @@
+# Alert rules for the metrics at /metrics. Add this file to `rule_files`. The first rule needs the name of your job.
+# A rolling update sets off none of them. docs/operations.md of SlimCluster explains the metrics.
+groups:
+  - name: slimcluster
+    rules:
+      - alert: SlimClusterNodeDown
+        expr: up{job="slimcluster"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not answer Prometheus"
+          description: Start the node, or check the network.
+      - alert: SlimClusterCannotWrite
+        expr: slimcluster_can_write == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Writes fail on {{ $labels.instance }}"
+          description: "`slimcluster status` names the reason and the remedy."
+      - alert: SlimClusterToleratesNoFailure
+        expr: slimcluster_failures_tolerated == 0 and slimcluster_voters_wanted != 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The cluster of {{ $labels.instance }} stops if one more voter fails
+          description: Stop no voter. `slimcluster status` names the missing ones.
+      - alert: SlimClusterProblem
+        expr: avg_over_time(slimcluster_problem[10m]) > 0.5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.kind }}"
+          description: "`slimcluster status` names the remedy."
+      - alert: SlimClusterFrequentElections
+        expr: delta(slimcluster_term[10m]) > 8
+        labels:
+          severity: warning
+        annotations:
+          summary: The cluster of {{ $labels.instance }} elects leaders often
+          description: Look for nodes that restart, lack processor time, or lose packets.
+      - alert: SlimClusterSlowDisk
+        expr: rate(slimcluster_log_write_seconds_total[5m]) / rate(slimcluster_log_writes_total[5m]) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A write to the disk of {{ $labels.instance }} takes more than 100 ms
+          description: Take a faster disk, or one that no other program uses.
+      - alert: SlimClusterKeysAlmostFull
+        expr: slimcluster_keys_bytes > 0.9 * 268435456
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The keys on {{ $labels.instance }} have 90 % of their limit
+          description: Delete keys, or let them expire.
+      - alert: SlimClusterTaskFails
+        expr: increase(slimcluster_task_failures_total[15m]) > 3
+        labels:
+          severity: warning
+        annotations:
+          summary: The task {{ $labels.task }} keeps failing on {{ $labels.instance }}
+          description: "`slimcluster tasks` shows its last error."
