@@ -1,5 +1,6 @@
 # Three copies of `counter` without disks: the state is lost if most copies stop at the same time.
 # docs/kubernetes.md of SlimCluster explains it.
+# It needs Kubernetes 1.30 or later.
 # First create the key: kubectl create secret generic counter-key --from-literal=key="$(openssl rand -hex 32)"
 # For clients. It leads only to copies that are ready.
 apiVersion: v1
@@ -7,6 +8,7 @@ kind: Service
 metadata:
   name: counter
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector:
     app: counter
   ports:
@@ -103,10 +105,11 @@ spec:
               value: "3"
             - name: SLIMCLUSTER_SEEDS
               value: counter-nodes:60001
+            # All addresses of the pod, of IPv4 and IPv6.
             - name: SLIMCLUSTER_BIND
-              value: 0.0.0.0
+              value: "::"
             - name: SLIMCLUSTER_HTTP
-              value: 0.0.0.0:8081
+              value: "[::]:8081"
             - name: SLIMCLUSTER_EPHEMERAL
               value: "true"
           ports:
@@ -117,6 +120,13 @@ spec:
             - name: node-udp
               containerPort: 60001
               protocol: UDP
+          # The liveness probe begins when the copy first answers.
+          startupProbe:
+            httpGet:
+              path: /livez
+              port: http
+            periodSeconds: 1
+            failureThreshold: 120
           # Never /readyz: without a majority, a restart would not help.
           livenessProbe:
             httpGet:

@@ -1,4 +1,5 @@
 # Three copies of `counter`, each with a disk. docs/kubernetes.md of SlimCluster explains it.
+# It needs Kubernetes 1.30 or later.
 # First create the key: kubectl create secret generic counter-key --from-literal=key="$(openssl rand -hex 32)"
 # For clients. It leads only to copies that are ready.
 apiVersion: v1
@@ -6,6 +7,7 @@ kind: Service
 metadata:
   name: counter
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector:
     app: counter
   ports:
@@ -51,6 +53,10 @@ spec:
   replicas: 3
   # The first copy is ready only when the others run, so all must start at the same time.
   podManagementPolicy: Parallel
+  # A rolling update would stop a second copy while one is down. So a change of this file replaces no copy by itself:
+  # run the script examples/kubernetes/roll-out of SlimCluster after each one.
+  updateStrategy:
+    type: OnDelete
   selector:
     matchLabels:
       app: counter
@@ -101,10 +107,11 @@ spec:
               value: "3"
             - name: SLIMCLUSTER_SEEDS
               value: counter-nodes:60001
+            # All addresses of the pod, of IPv4 and IPv6.
             - name: SLIMCLUSTER_BIND
-              value: 0.0.0.0
+              value: "::"
             - name: SLIMCLUSTER_HTTP
-              value: 0.0.0.0:8081
+              value: "[::]:8081"
             - name: SLIMCLUSTER_DATA
               value: /data
           ports:
@@ -115,6 +122,13 @@ spec:
             - name: node-udp
               containerPort: 60001
               protocol: UDP
+          # A copy reads its data before it answers. It gets ten minutes for that.
+          startupProbe:
+            httpGet:
+              path: /livez
+              port: http
+            periodSeconds: 1
+            failureThreshold: 600
           # Never /readyz: without a majority, a restart would not help.
           livenessProbe:
             httpGet:
