@@ -181,7 +181,7 @@ mod tests {
     async fn a_silent_name_hides_no_other_seed_and_takes_one_thread() {
         static ASKED: AtomicUsize = AtomicUsize::new(0);
         let resolve: Resolve = |name| {
-            while name == "silent:1" {
+            if name == "silent:1" {
                 ASKED.fetch_add(1, Ordering::SeqCst);
                 std::thread::sleep(Duration::MAX);
             }
