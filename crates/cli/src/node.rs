@@ -123,6 +123,7 @@ impl Node {
                 format!("{url} refuses this token: print it anew with `slimcluster token` and the key of this cluster")
             }
             401 => format!("{url} refuses the request: give the token with --token or SLIMCLUSTER_TOKEN ({text})"),
+            400 if text.contains("unknown field") => format!("{url} runs an older release: upgrade it first ({text})"),
             404 if path == "/cluster" => format!("{url}{path} answers 404; is this a SlimCluster node?"),
             404 if text.is_empty() => {
                 let router = if path.starts_with("/v1") { "api_router" } else { "admin_router" };

@@ -219,6 +219,9 @@ impl ClusterView {
         );
         let own = self.complaints();
         text.extend(own.iter().map(|complaint| printable(complaint) + "\n"));
+        if self.health(all) == Health::AtRisk && all.iter().all(|view| view.complaints().is_empty()) && own.is_empty() {
+            text += "a voter is missing: `slimcluster members` shows which one. Start it, and stop no other\n";
+        }
         if self.voters.len() == 1 && self.autopilot.target <= 1 {
             text += "one voter survives no failure: for that, run three nodes and `slimcluster voters 3`\n";
         }

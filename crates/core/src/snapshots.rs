@@ -103,6 +103,8 @@ pub struct PieceWriter<'a> {
     written: Received,
     /// The next piece.
     buffer: Vec<u8>,
+    /// Why the store has refused a piece. An encoder may hide that behind an error of its own.
+    pub(crate) failure: Option<String>,
 }
 
 impl<'a> PieceWriter<'a> {
@@ -110,7 +112,7 @@ impl<'a> PieceWriter<'a> {
     pub fn new(store: &'a dyn SnapshotStore, index: Index) -> Self {
         let mut buffer = Vec::with_capacity(PIECE_BYTES);
         buffer.extend(Received::default().link.to_le_bytes());
-        PieceWriter { store, index, written: Received::default(), buffer }
+        PieceWriter { store, index, written: Received::default(), buffer, failure: None }
     }
 
     /// Writes the last piece. Returns the size of the snapshot.
@@ -124,7 +126,8 @@ impl<'a> PieceWriter<'a> {
     }
 
     fn write_piece(&mut self) -> io::Result<()> {
-        self.store.write(self.index, self.written.pieces, &self.buffer).map_err(io::Error::other)?;
+        let written = self.store.write(self.index, self.written.pieces, &self.buffer);
+        written.inspect_err(|error| self.failure = Some(error.to_string())).map_err(io::Error::other)?;
         self.written.add(&self.buffer);
         self.buffer.clear();
         self.buffer.extend(self.written.link.to_le_bytes());

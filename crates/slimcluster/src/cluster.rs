@@ -298,8 +298,8 @@ impl Cluster {
         let view = self.shared().view.load_full();
         let voters = names.iter().map(|name| node_named(&view, name.as_ref(), |id| is_alive(&view, id)));
         let voters: BTreeSet<NodeId> = voters.collect::<Result<_, _>>()?;
-        if voters.is_empty() {
-            return Err(ChangeError { reason: "a cluster needs a voter: name at least one".to_owned() });
+        if voters.is_empty() || voters.len() < names.len() {
+            return Err(ChangeError { reason: "name at least one voter, and each of them only once".to_owned() });
         }
         self.change(Change::Voters(voters.into_iter().collect())).await
     }

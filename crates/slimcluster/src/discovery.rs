@@ -131,7 +131,7 @@ pub(crate) async fn wait_for_answers(questions: Vec<impl Future>, has_addresses:
     while timeout(SLOW_ANSWER, &mut all).await.is_err() && !has_addresses() {}
 }
 
-const SLOW_ANSWER: Duration = Duration::from_secs(1);
+pub(crate) const SLOW_ANSWER: Duration = Duration::from_secs(1);
 // One seed that answers is enough, so hundreds of them are a mistake.
 const SEEDS_MAX: usize = 256;
 /// Large, because a headless Kubernetes service resolves to all its pods.

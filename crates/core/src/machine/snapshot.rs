@@ -178,7 +178,8 @@ impl NewSnapshot {
         let NewSnapshot { baseline, replicated, sources, store, .. } = self;
         let bytes = sources.and_then(|sources| {
             let mut writer = PieceWriter::new(&*store, baseline.last.index);
-            write(&mut writer, &replicated, &sources)?;
+            let written = write(&mut writer, &replicated, &sources);
+            writer.failure.take().map_or(written, |failure| Err(unwritable(io::Error::other(failure))))?;
             writer.finish().map_err(unwritable)
         });
         Written { baseline, bytes }

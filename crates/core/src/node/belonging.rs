@@ -21,6 +21,8 @@ const SEEDS_ANSWER_BY: Instant = Instant::from_micros(6_000_000);
 pub(super) struct Belonging {
     /// The cluster that this node names in its gossip.
     pub(super) stated: Option<ClusterUuid>,
+    /// This node has a cluster, or waits to join a certain one.
+    is_bound: bool,
     /// A member that is said to belong to a recovered cluster. Only its greeting proves that, so it needs a link.
     pub(super) successor: Option<NodeId>,
 }
@@ -37,20 +39,26 @@ impl Node {
     }
 
     /// Names the cluster in gossip, once its founders can no longer give it up. Until then, they must hear all nodes.
+    /// A node that only waits to join names none. Otherwise it would hide a living cluster from new nodes.
     pub(super) fn state_cluster(&mut self) {
         let Some(bootstrap) = &self.bootstrap else { return };
-        let is_founder = || matches!(&bootstrap.identity().phase, Phase::Formed { founders, .. } if founders.contains(self.identity.node));
-        let cluster = bootstrap.uuid().filter(|_| self.has_had_a_leader() || !is_founder());
-        if cluster == self.belonging.stated {
-            return;
-        }
-        self.belonging.stated = cluster;
-        if let Some(swim) = &mut self.swim {
-            swim.handle(self.now, swim::Input::SetCluster(cluster));
-        }
-        if cluster.is_none() {
+        let cluster = match &bootstrap.identity().phase {
+            Phase::Formed { uuid, founders } if self.has_had_a_leader() || !founders.contains(self.identity.node) => {
+                Some(*uuid)
+            }
+            _ => None,
+        };
+        let is_bound = bootstrap.uuid().is_some();
+        let is_released = std::mem::replace(&mut self.belonging.is_bound, is_bound) && !is_bound && self.is_in_memory();
+        if is_released {
             // This node has ignored the greetings of other clusters, and may now join one of them.
             self.links.restart(self.now);
+        }
+        if std::mem::replace(&mut self.belonging.stated, cluster) == cluster && !is_released {
+            return;
+        }
+        if let Some(swim) = &mut self.swim {
+            swim.handle(self.now, swim::Input::SetCluster(cluster));
         }
         self.drain_parts();
     }
@@ -70,6 +78,7 @@ impl Node {
 
     pub(super) fn on_foreigner(&mut self, address: SocketAddr, theirs: ClusterUuid) {
         let Some(ours) = self.uuid() else { return };
+        self.note_foreign(address);
         let text = format!(
             "the node at {address} belongs to another cluster that is also named {:?} ({theirs}, not {ours}); the two do \
              not mix",

@@ -26,6 +26,8 @@ const WISHES_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     wishes: Vec<Wish>,
+    /// Since when this node waits for another one to take its vote, before it stops.
+    gives_vote_since: Option<Instant>,
     pub(super) next_look: Option<Instant>,
     /// What this leader does or waits for.
     pub(super) outlook: Option<Arc<str>>,
@@ -73,7 +75,7 @@ impl Changes {
 
     /// Whether this node must not stop yet.
     pub(super) fn delay_the_stop(&self) -> bool {
-        self.wishes.iter().any(|wish| wish.purpose == Purpose::Stop)
+        self.gives_vote_since.is_some()
     }
 
     fn is_leaving(&self) -> bool {
@@ -109,6 +111,7 @@ impl Node {
     /// This voter stops. Another node should take its vote first.
     pub(super) fn give_vote_away(&mut self) {
         self.set_leaving(true);
+        self.changes.gives_vote_since = Some(self.now);
         self.wish(Change::Replace(self.identity.node), Purpose::Stop);
     }
 
@@ -142,6 +145,7 @@ impl Node {
         let request = match wish.purpose {
             Purpose::Answer(request) => Some(request),
             Purpose::Stop => {
+                self.changes.gives_vote_since = None;
                 if result.is_ok() {
                     sometimes(Situation::VoteGivenAway);
                 }
@@ -307,6 +311,7 @@ impl Node {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader && !raft.configuration().is_joint())?;
         let consensus = self.options.consensus.as_ref()?;
         let bootstrap = self.bootstrap.as_ref()?;
+        let restarts_since = self.changes.gives_vote_since.filter(|_| self.options.returns);
         let members: VecMap<NodeId, _> = self.members().into_iter().map(|member| (member.id, member)).collect();
         let is_alive = |id: NodeId| {
             let is_here = |m: &Member| m.state <= MemberState::Suspect && !m.restarting && m.meta.consensus;
@@ -324,7 +329,10 @@ impl Node {
         let mut known: VecMap<NodeId, Known> = VecMap::new();
         for node in raft.configuration().nodes() {
             let (name, durability) = (node.name.clone(), node.durability);
-            let is_caught_up = raft.peer(node.id).is_some_and(|peer| peer.is_caught_up);
+            // A leader that restarts could not take its vote back from a learner that has just failed.
+            let restart = restarts_since.filter(|_| !raft.configuration().is_voter(node.id));
+            let has_answered = |contact| restart.is_none_or(|since| contact > since);
+            let is_caught_up = raft.peer(node.id).is_some_and(|peer| peer.is_caught_up && has_answered(peer.contact));
             let restarts = members.get(&node.id).is_some_and(|member| member.restarting);
             let (presence, intent) = (presence(node.id), if restarts { Intent::Restarts } else { Intent::Stays });
             known.insert(node.id, Known { name, durability, may_vote: false, presence, is_caught_up, intent });

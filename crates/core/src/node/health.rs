@@ -32,6 +32,8 @@ pub(super) struct Health {
     pub(super) leader_age: Option<(Instant, Duration)>,
     /// Why the storage is full.
     pub(super) full: Option<String>,
+    /// The latest report, until it is read, with its sender and the time of its arrival.
+    report: Option<(NodeId, Instant, Report)>,
     /// The judgement of the present leader.
     hindered: Option<Vec<(NodeId, Hindrance)>>,
     /// On the leader: how the disk of each node follows the log.
@@ -91,10 +93,18 @@ impl Health {
 
 impl Node {
     pub(super) fn on_report(&mut self, from: NodeId, report: Report) {
-        if self.leader.is_some_and(|leader| (leader.id, leader.term) == (from, report.term)) {
-            self.health.leader_age.get_or_insert((self.now, report.leads_for));
+        self.health.report = Some((from, self.now, report));
+        self.health.look_now();
+    }
+
+    /// A report may arrive before the first entry that shows its sender as the leader.
+    fn read_report(&mut self) {
+        let leader = self.leader.map(|leader| (leader.id, leader.term));
+        if let Some((_, at, report)) =
+            self.health.report.take_if(|(from, _, report)| leader == Some((*from, report.term)))
+        {
+            self.health.leader_age.get_or_insert((at, report.leads_for));
             self.health.hindered = Some(report.hindered);
-            self.health.look_now();
         }
     }
 
@@ -122,6 +132,7 @@ impl Node {
         }
         self.health.next_look = self.now + LOOK_EVERY;
         self.look_for_removed();
+        self.read_report();
         self.judge_nodes();
         let now = self.now;
         self.health.recent.retain(|_, (until, _)| now < *until);

@@ -61,6 +61,8 @@ kinds! {
     NoQuorum = "no_quorum", true, "Check the disks of the voters and the network between them";
     /// This node is stopping, or its consensus has stopped.
     Stopped = "stopped", true, "If that is not intended, remove the cause and start the node again";
+    /// The thread that runs this node stands still.
+    Stalled = "stalled", true, "Check that the log output of the process is read, and that no plug-in blocks";
     /// A state machine is missing on this node, or has failed.
     StateMachine = "state_machine", true, "Deploy a build that can apply the command";
     /// This node needs seconds to apply a command.

@@ -223,6 +223,9 @@ impl Node {
 
     pub(super) fn on_member_event(&mut self, event: Event) {
         let Some(event) = self.removed.filter(event) else { return };
+        if let Event::Joined(member) | Event::AddressChanged(member) = &event {
+            self.note_arrival(member.address);
+        }
         if let Some(member) = event.member() {
             self.messages.on_member(member, &mut self.links);
         }

@@ -178,7 +178,7 @@ impl Node {
         }
         let remedy = match (self.has_lost_the_majority(), self.is_in_memory()) {
             (true, true) => {
-                ". Their data was in memory. If they have crashed, restart this node too, and an empty cluster forms"
+                ". Their data was in memory. If they have crashed, an empty cluster forms once new nodes run. If it does not, restart this node too"
             }
             (true, false) => ". If their data is lost permanently, see `slimcluster recover --help`",
             (false, _) => "",

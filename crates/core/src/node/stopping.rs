@@ -68,7 +68,9 @@ impl Node {
         let is_needed = !configuration.is_quorum(|voter| voter != own);
         match self.options.returns {
             true => has_heir && is_needed && configuration.voters_wanted() > 0 && !mutant!(NeededVoteKept),
-            false => has_heir || self.is_in_memory() && self.leader.is_some() && configuration.voters().count() > 1,
+            false => {
+                has_heir || self.is_in_memory() && !self.has_lost_the_majority() && configuration.voters().count() > 1
+            }
         }
     }
 

@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::ops::Range;
 
 use slimcluster_core::machine::{CODEC_MESSAGE_PACK, Codec as _, MessagePack};
 use slimcluster_core::node::Node;
 use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{Event as NodeEvent, Input, Outcome, Output, RequestId, Status, Submit};
+use slimcluster_core::node::io::{Event as NodeEvent, Input, LinkId, Outcome, Output, RequestId, Status, Submit};
 use slimcluster_core::random::Random;
 use slimcluster_core::{ClusterUuid, Durability};
 
@@ -34,6 +33,7 @@ enum Event {
     Packet(Packet),
     Wake(Endpoint),
     Discovered(Endpoint),
+    Rejected(Endpoint, LinkId),
     Start(usize),
     Write,
 }
@@ -44,7 +44,7 @@ pub(super) struct Settings {
     pub node_count: usize,
     pub durability: Durability,
     /// Discovery returns the addresses of these pods.
-    pub seeds: Range<usize>,
+    pub seeds: Vec<usize>,
     /// Discovery returns only running pods, as the DNS name of a Kubernetes service does.
     pub follows_pods: bool,
 }
@@ -69,6 +69,8 @@ pub(crate) struct Fleet {
     /// The appends that each cluster has acknowledged.
     pub(super) acknowledged: BTreeMap<ClusterUuid, BTreeSet<u64>>,
     pub(super) warnings: Vec<String>,
+    /// A cut is a firewall that refuses connections.
+    pub(super) rejects: bool,
     schedule: Schedule<Event>,
 }
 
@@ -87,6 +89,7 @@ impl Fleet {
             pods: Vec::new(),
             acknowledged: BTreeMap::new(),
             warnings: Vec::new(),
+            rejects: false,
             schedule,
         }
     }
@@ -181,9 +184,12 @@ impl Fleet {
             Event::Wake(endpoint) => self.step(endpoint, None),
             Event::Discovered(endpoint) => {
                 let Settings { seeds, follows_pods, .. } = &self.pods[endpoint.place].settings;
-                let seeds = self.pods.iter().take(seeds.end).skip(seeds.start).map(|pod| &pod.steady);
+                let seeds = seeds.iter().map(|seed| &self.pods[*seed].steady);
                 let found = seeds.filter(|seed| !follows_pods || seed.node().is_some()).map(|seed| seed.address);
                 self.step(endpoint, Some(Input::Discovered(found.collect())))
+            }
+            Event::Rejected(endpoint, link) => {
+                self.step(endpoint, Some(Input::Disconnected { link, reason: String::new(), is_refused: true }))
             }
             Event::Start(pod) if self.node(pod).is_none() => self.on_start(pod),
             Event::Start(_) => Ok(()),
@@ -236,7 +242,12 @@ impl Fleet {
         match output {
             Output::Datagram { to, bytes } => self.network.send_datagram(now, place, pod.steady.address, to, bytes),
             Output::Discover => self.schedule.push(now + self.rng.below(50 * MILLISECOND), Event::Discovered(endpoint)),
-            Output::Connect { link, to } => self.network.connect(now, endpoint, link, to),
+            Output::Connect { link, to } => match self.pods.iter().position(|pod| pod.steady.address == to) {
+                Some(other) if self.rejects && self.network.is_cut_between(place, other) => {
+                    self.schedule.push(now + MILLISECOND, Event::Rejected(endpoint, link));
+                }
+                _ => self.network.connect(now, endpoint, link, to),
+            },
             Output::Frame { link, lane, bytes } => self.network.send_frame(now, endpoint, link, lane, bytes),
             Output::Close(link) => self.network.close(now, endpoint, link),
             Output::Submitted { request, outcome: Outcome::Committed { .. } } => {

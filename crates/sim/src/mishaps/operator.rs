@@ -82,8 +82,12 @@ impl Fleet {
         self.tell(pod, Input::Change { request: RequestId(0), change })
     }
 
-    /// Stops the pods in order, at the same time.
+    /// Stops the pods in order, at the same time. An HTTP server first lets its node hand the leadership over.
     pub(super) fn stop(&mut self, pods: &[usize]) -> Verdict {
+        if self.rng.chance(1, 2) {
+            pods.iter().try_for_each(|&pod| self.tell(pod, Input::HandOver { request: RequestId(0) }))?;
+            self.pause(SECOND / 100)?;
+        }
         pods.iter().try_for_each(|&pod| self.tell(pod, Input::Shutdown))?;
         self.wait("a node stops", 30 * SECOND, |fleet| {
             pods.iter().find(|&&pod| fleet.node(pod).is_some()).map(|pod| format!("p{pod} still runs"))

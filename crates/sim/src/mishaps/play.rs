@@ -82,7 +82,7 @@ impl Simulation for Fleet {
 impl Fleet {
     /// Starts a cluster of `node_count` voters and `surplus` learners. No node may warn.
     fn found(&mut self, node_count: usize, surplus: usize, durability: Durability) -> Result<Vec<usize>, Violation> {
-        let seeds = self.pods.len()..self.pods.len() + node_count + surplus;
+        let seeds = (self.pods.len()..).take(node_count + surplus).collect();
         let settings = Settings { node_count, durability, seeds, follows_pods: self.rng.chance(1, 2) };
         let pods = self.add(node_count + surplus, &settings);
         if durability != Durability::Ephemeral {
@@ -200,15 +200,31 @@ impl Fleet {
             }
             self.start(&crashed, 15 * SECOND);
             let has_majority = 2 * voters.iter().filter(|voter| crashed.contains(voter)).count() < voters.len();
+            let survivor = self.shuffled(&pods).into_iter().find(|pod| !crashed.contains(pod));
+            // A node that expects no other one would form a cluster behind the cut.
+            if let Some(survivor) = survivor.filter(|_| node_count > 1 && !has_majority && self.rng.chance(1, 2)) {
+                // This node may miss that the others form a new cluster.
+                self.cut(&[survivor], &pods);
+                self.pause(55 * SECOND)?;
+                self.network.heal(self.now);
+            }
             self.serve(&pods, if has_majority { &appends } else { &[] })?;
         }
         Ok(())
     }
 
     fn partition_in_memory(&mut self, nodes: usize) -> Verdict {
-        let pods = self.found(nodes, nodes, Durability::Ephemeral)?;
-        let (voters, kept) = (self.voters(&pods), self.pods[0].steady.appends());
-        let majority = self.shuffled(&voters).split_off(voters.len() / 2);
+        let mut pods = self.found(nodes, 0, Durability::Ephemeral)?;
+        let (mut seeds, kept) = (self.shuffled(&pods), self.pods[0].steady.appends());
+        let majority = seeds.split_off(nodes / 2);
+        // The discovery of the learners never lists the majority. It drops the address of a node that never starts.
+        seeds.extend(nodes..=2 * nodes);
+        let settings = Settings { seeds, follows_pods: false, ..self.pods[0].settings.clone() };
+        pods.extend(&self.add(nodes + 1, &settings)[..nodes]);
+        self.start(&pods, SECOND);
+        self.serve(&pods, &kept)?;
+        self.pods[nodes..].iter_mut().for_each(|pod| pod.settings.seeds.retain(|seed| *seed != 2 * nodes));
+        self.rejects = self.rng.chance(1, 2);
         self.cut(&majority, &pods);
         self.pause(55 * SECOND)?;
         self.network.heal(self.now);
@@ -232,6 +248,16 @@ impl Fleet {
                 Some(fleet.voters(&pods)).filter(|voters| voters.len() > 1).map(|voters| format!("{voters:?} vote"))
             })?;
             self.pause(SECOND)?;
+        }
+        if durability == Durability::Fsync && self.rng.chance(1, 3) {
+            // The only voter restarts just when all learners have failed.
+            let (voter, learners): (Vec<usize>, Vec<usize>) =
+                pods.iter().partition(|pod| self.voters(&pods).contains(pod));
+            learners.iter().for_each(|&pod| self.end(pod, true));
+            self.run_for(SECOND / 20)?;
+            self.stop(&voter)?;
+            self.start(&voter, SECOND);
+            return self.serve(&voter, &kept).map(drop);
         }
         let at_once = if self.rng.chance(1, 2) { nodes } else { 1 };
         pods[1..].rchunks(at_once).try_for_each(|stopped| self.stop(stopped))?;

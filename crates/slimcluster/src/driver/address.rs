@@ -2,10 +2,15 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::time::{sleep, timeout};
 
 use super::resolve::ANSWER_WAIT_MAX;
-use crate::discovery::Discover;
+use crate::discovery::{Discover, SLOW_ANSWER};
 use crate::error::StartError;
+
+const ASK_EVERY: Duration = Duration::from_millis(100);
 
 /// The address at which other nodes reach this one.
 pub(super) async fn advertised(
@@ -22,16 +27,23 @@ pub(super) async fn advertised(
     }
     // Ask the system which of its addresses it would use to reach a seed. Many hosts have a loopback address for their
     // own name, so this counts only if no seed is on another host.
-    let mut loopback = None;
-    for source in sources {
-        let found = tokio::time::timeout(ANSWER_WAIT_MAX, source.discover()).await;
-        for seed in found.ok().and_then(Result::ok).unwrap_or_default() {
-            match local_address_towards(seed).filter(|ip| bound.is_ipv6() || ip.is_ipv4()) {
-                Some(ip) if ip.is_loopback() => loopback = Some(ip),
-                Some(ip) => return Ok(SocketAddr::new(ip, bound.port())),
-                None => {}
+    let (mut loopback, began) = (None, Instant::now());
+    loop {
+        for source in sources {
+            let found = timeout(ANSWER_WAIT_MAX, source.discover()).await;
+            for seed in found.ok().and_then(Result::ok).unwrap_or_default() {
+                match local_address_towards(seed).filter(|ip| bound.is_ipv6() || ip.is_ipv4()) {
+                    Some(ip) if ip.is_loopback() => loopback = Some(ip),
+                    Some(ip) => return Ok(SocketAddr::new(ip, bound.port())),
+                    None => {}
+                }
             }
         }
+        // A slow answer may lack the names that are still being resolved.
+        if !(SLOW_ANSWER..ANSWER_WAIT_MAX).contains(&began.elapsed()) {
+            break;
+        }
+        sleep(ASK_EVERY).await;
     }
     if let Some(ip) = loopback {
         return Ok(SocketAddr::new(ip, bound.port()));

@@ -223,13 +223,18 @@ impl EventLoop {
                 Turn::Wait => {}
                 end => break end,
             }
-            if stop_by.is_some_and(|at| at <= self.clock.now()) {
+            let now = self.clock.now();
+            if stop_by.is_some_and(|at| at <= now) {
                 tracing::warn!(node = self.shared.node_name, "the node did not stop in order within {STOP_MAX:?}");
                 break Turn::Stopped;
             }
             let deadline = self.node.poll_timeout().into_iter().chain(stop_by).min();
+            if self.shared.pulse.beat(now, deadline) {
+                self.shared.changes.send_modify(|count| *count += 1);
+            }
             sleeper.wait(&self.shared.inbox, deadline).await;
         };
+        self.shared.pulse.beat(self.clock.now(), None);
         let held = self.end(end).await;
         publisher.stopped("the node was shut down", held);
     }

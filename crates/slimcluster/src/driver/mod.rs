@@ -35,6 +35,7 @@ mod links;
 mod locks;
 mod problem_log;
 mod publish;
+mod pulse;
 mod read_thread;
 mod resolve;
 mod shared;

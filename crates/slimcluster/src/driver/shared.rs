@@ -18,13 +18,14 @@ use tokio::sync::{broadcast, watch};
 
 use super::gate::key_name;
 use super::inbox::Inbox;
+use super::pulse::Pulse;
 use super::topics::Topics;
 use super::watchers::Watchers;
 use crate::events::{EVENTS_KEPT, Event, EventKind, Events};
 use crate::hold::Hold;
 use crate::rate::Budget;
 use crate::serialization::Serialization;
-use crate::status::{Member, MemberState, Status};
+use crate::status::{Member, MemberState, Problem, ProblemKind, Stage, Status};
 use crate::tasks::Progress;
 
 pub(crate) struct Shared {
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     pub request_timeout: Duration,
     pub started: SystemTime,
     pub inbox: Inbox,
+    pub pulse: Pulse,
     pub view: ArcSwap<View>,
     /// Counts the changes of the snapshot. New indices, counters or `last_seen` alone do not count.
     pub changes: watch::Sender<u64>,
@@ -144,6 +146,7 @@ impl Shared {
             request_timeout: parts.request_timeout,
             started: parts.started,
             inbox: Inbox::default(),
+            pulse: Pulse::new(),
             view: ArcSwap::from_pointee(view),
             changes: watch::Sender::new(0),
             applied: watch::Sender::default(),
@@ -188,6 +191,11 @@ impl Shared {
         status.commit_index = Index(self.commit_index.load(Ordering::Relaxed)).max(status.applied_index);
         let stored = *self.stored.lock().unwrap_or_else(PoisonError::into_inner);
         (status.log, status.snapshot) = (stored.log, stored.snapshot);
+        if self.pulse.is_stalled() && !matches!(status.stage, Stage::Stopped { .. }) {
+            // All other problems are as old as the last turn.
+            status.problems = vec![Problem::new(ProblemKind::Stalled, "this node has stood still for seconds")];
+            status.tolerates = None;
+        }
         status
     }
 
@@ -274,7 +282,6 @@ pub mod tests {
     use std::net::SocketAddr;
 
     use super::*;
-    use crate::status::Stage;
 
     /// Lets tests run a thread of a node without the node.
     pub fn shared() -> Shared {

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 
 use super::address::advertised;
 use super::apply_thread::ApplyThread;
-use super::event_loop::{Arrivals, Clock, EventLoop, Io, Workers};
+use super::event_loop::{Arrivals, EventLoop, Io, Workers};
 use super::gate::Gate;
 use super::inbox::Request;
 use super::locks::Locks;
@@ -151,9 +151,9 @@ async fn open(options: StartOptions) -> Result<EventLoop, StartError> {
     let address = advertised(options.advertise.as_deref(), endpoint.address, &sources).await?;
     say_what_runs(&options, &endpoint, address);
 
-    let clock = Clock::start();
     let (own, generation) = (recovered.identity.node, recovered.identity.generation);
     let shared = Arc::new(make_shared(&options, own, address));
+    let clock = shared.pulse.clock;
     let node_options = node_options(&options, &endpoint, address)?;
     let node = Node::new(node_options, recovered, random_u64()?, Instant::ZERO).map_err(StartError::State)?;
     let workers = match storage {

@@ -23,7 +23,7 @@ use super::backup::backup;
 use super::client::{SendError, ask};
 use super::headers::{FROM, strip_hop_by_hop};
 use crate::driver::Request as Order;
-use crate::{ChangeError, Cluster};
+use crate::{ChangeError, Cluster, ProblemKind};
 
 /// With one of these, the request comes from a proxy or another node, not from the client itself.
 const PASSED_ON: [HeaderName; 3] = [FROM, FORWARDED, HeaderName::from_static("x-forwarded-for")];
@@ -181,7 +181,12 @@ async fn save(cluster: &Cluster) -> Response {
     }
     match timeout(cluster.shared().request_timeout, saved).await {
         Ok(saved) => Json(json!({ "index": saved.index.0, "bytes": saved.bytes })).into_response(),
-        Err(_) => answers::text(StatusCode::ACCEPTED, "the node still saves its state; /cluster shows the result"),
+        Err(_) => match cluster.status().problems.iter().find(|problem| problem.kind == ProblemKind::SnapshotFailed) {
+            Some(problem) => {
+                answers::text(StatusCode::ACCEPTED, format_args!("the last attempt has failed: {problem}"))
+            }
+            None => answers::text(StatusCode::ACCEPTED, "the node still saves its state; /cluster shows the result"),
+        },
     }
 }
 

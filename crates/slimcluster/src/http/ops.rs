@@ -94,7 +94,8 @@ fn judge(status: &Status, has_consensus: bool, stopping: bool, drained: bool) ->
         let has_all = status.role == Role::Learner && status.applied_index == status.commit_index;
         return Some(if has_all { "waiting for its vote" } else { "not caught up with the leader yet" }.to_owned());
     }
-    status.problems.iter().find(|problem| problem.kind == ProblemKind::Behind).map(Problem::to_string)
+    let serves_old_data = |problem: &&Problem| matches!(problem.kind, ProblemKind::Behind | ProblemKind::Stalled);
+    status.problems.iter().find(serves_old_data).map(Problem::to_string)
 }
 
 /// The JSON of `GET /cluster`. Tools read it, so the names must not change.

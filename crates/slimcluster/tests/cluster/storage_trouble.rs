@@ -13,7 +13,7 @@ use slimcluster::storage::{
     Baseline, Fetched, GroupId, KnownPeer, OpenOptions, Opened, Storage, StorageError, StorageReader, StorageWriter,
     Stored, Write,
 };
-use slimcluster::{ClusterBuilder, Discover, Durability, Index, MemoryNetwork};
+use slimcluster::{ClusterBuilder, Discover, Durability, Index, MemoryNetwork, ProblemKind};
 
 type Hook = Arc<dyn Fn() + Send + Sync>;
 
@@ -231,4 +231,36 @@ async fn a_disk_that_stands_still_holds_up_neither_a_shutdown_nor_an_abort() {
         .await;
     };
     tokio::join!(end(false), end(true));
+}
+
+/// It blocks the thread of the node, as a log does whose output is not read.
+struct Blocking(Arc<Gate>);
+
+impl Discover for Blocking {
+    fn discover(&self) -> BoxFuture<'_, Result<Vec<SocketAddr>, String>> {
+        self.0.pass();
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn describe(&self) -> String {
+        "a source that blocks".to_owned()
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_stands_still_does_not_look_healthy() {
+    let (root, gate) = (tempfile::tempdir().unwrap(), Arc::new(Gate::default()));
+    let cluster =
+        alone(root.path(), nothing(), nothing()).discovery(Blocking(Arc::clone(&gate))).start().await.unwrap();
+    status(&cluster, "health", |status| status.ready && status.problems.is_empty()).await;
+    gate.close(true);
+    within("the problem", async {
+        while cluster.status().problems.iter().all(|problem| problem.kind != ProblemKind::Stalled) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    assert_eq!(cluster.status().tolerates, None);
+    gate.close(false);
+    status(&cluster, "health again", |status| status.problems.is_empty() && status.tolerates == Some(0)).await;
 }

@@ -187,6 +187,11 @@ impl Bootstrap {
         counts.clone().max().is_some_and(|needed| counts.count() >= needed)
     }
 
+    /// How many linked peers belong to no cluster yet.
+    pub fn newcomers(&self) -> usize {
+        self.peers.values().filter(|peer| !matches!(peer.claim, Claim::Formed { .. })).count()
+    }
+
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -411,9 +416,6 @@ impl Bootstrap {
             return Ok(());
         }
         let set = Configuration::new(nodes).map_err(|error| error.to_string())?;
-        if !set.contains(self.identity.node) {
-            return Ok(());
-        }
         let unchanged = before.as_ref().filter(|(settled, _)| *settled == set);
         self.settling = Some((set, unchanged.map_or(self.now, |(_, since)| *since)));
         Ok(())
@@ -437,16 +439,17 @@ impl Bootstrap {
     }
 
     /// Whether all members of `set` report that they would form exactly this set. Otherwise two groups could promise
-    /// and give up sets in turns, forever.
+    /// and give up sets in turns, forever. A surplus node only reports the set, so that no promise waits for it.
     fn all_see(&self, set: &Configuration) -> bool {
         let uuid = self.uuid_of(set);
-        set.nodes().iter().filter(|node| node.id != self.identity.node).all(|node| {
-            match self.peers.get(&node.id).map(|peer| &peer.claim) {
-                Some(Claim::Fresh { sees }) => *sees == Some(uuid),
-                Some(Claim::Promised { uuid: theirs }) => *theirs == uuid,
-                _ => false,
-            }
-        })
+        set.contains(self.identity.node)
+            && set.nodes().iter().filter(|node| node.id != self.identity.node).all(|node| {
+                match self.peers.get(&node.id).map(|peer| &peer.claim) {
+                    Some(Claim::Fresh { sees }) => *sees == Some(uuid),
+                    Some(Claim::Promised { uuid: theirs }) => *theirs == uuid,
+                    _ => false,
+                }
+            })
     }
 
     /// The nodes that could form the cluster now. Fails when a person must change something first.

@@ -6,7 +6,7 @@ use super::support::{Host, SECOND, hello, turn};
 use crate::samples::{command, formed_by};
 use bytes::Bytes;
 use slimcluster_core::node::io::{Input, Output, Receiving};
-use slimcluster_core::node::message::PeerMessage;
+use slimcluster_core::node::message::{PeerMessage, Report};
 use slimcluster_core::raft::{AppendEntries, Message, RequestVote};
 use slimcluster_core::snapshots::Received;
 use slimcluster_core::storage::Baseline;
@@ -159,4 +159,16 @@ fn a_voter_that_has_just_started_votes_for_nobody() {
 fn the_mutant_is_caught() {
     let mutant = slimcluster_core::mutants::Mutant::PromiseForgottenAtStart;
     crate::samples::assert_caught(&[(mutant, a_voter_that_has_just_started_votes_for_nobody)]);
+}
+
+#[test]
+fn a_report_counts_although_it_arrives_before_the_first_entry_of_its_leader() {
+    let mut host = Host::formed();
+    let link = host.greet(hello());
+    let report = Report { group: GroupId::DEFAULT, term: Term(2), leads_for: 70 * SECOND, hindered: Vec::new() };
+    host.say(link, &PeerMessage::Report(report));
+    assert_eq!(host.node.status().tolerates, None);
+    host.say(link, &append(LogId::new(Term(1), Index(1)), Index(1), 1, Vec::new()));
+    let status = host.node.status();
+    assert_eq!((status.tolerates, status.leader_age), (Some(0), Some((host.now, 70 * SECOND))));
 }
