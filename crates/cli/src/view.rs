@@ -338,7 +338,8 @@ mod tests {
     fn a_cluster_in_one_line() {
         let view: ClusterView = serde_json::from_str(ANSWER).expect("an answer");
         let expected = "counter · 1/2 alive · leader n2 (term 7, 12m) · no quorum · commit 12 · max lag 1\n\
-            seen by n1, follower, applied 11, log 4.5 MiB, snapshot none\n";
+            seen by n1, follower, applied 11, log 4.5 MiB, snapshot none\n\
+            a voter is missing: `slimcluster members` shows which one. Start it, and stop no other\n";
         assert_eq!(view.status(std::slice::from_ref(&view)), expected);
         let healed = view.members.into_iter().map(|member| MemberView { state: "alive".to_owned(), ..member });
         let view = ClusterView { members: healed.collect(), ..view };
@@ -397,7 +398,9 @@ mod tests {
         let answer =
             answer.replace(r#""receiving": null"#, r#""receiving": {"index": 90, "bytes": 524288, "of": 3145728}"#);
         let view: ClusterView = serde_json::from_str(&answer).expect("an answer");
-        assert!(view.status(&[]).ends_with(", snapshot 1.0 MiB\nreceiving a snapshot: 0.5 MiB of 3.0 MiB\n"));
+        let status = view.status(&[]);
+        assert!(status.contains(", snapshot 1.0 MiB\n"), "{status}");
+        assert!(status.ends_with("\nreceiving a snapshot: 0.5 MiB of 3.0 MiB\n"), "{status}");
     }
 
     #[test]
