@@ -1,7 +1,7 @@
 //! SIGTERM and Ctrl-C.
 //!
-//! tokio never removes a handler. So a process would ignore both signals permanently, once a node has listened for them.
-//! A second handler therefore ends the process whenever no [`Signals`] exists.
+//! tokio never removes a handler. So a process would ignore both signals permanently, once a node has listened for
+//! them. A second handler therefore ends the process whenever no [`Signals`] exists.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
