@@ -111,6 +111,8 @@ impl World {
                     self.look_again(missing, self.phase_began + SETTLED_WITHIN + replay_time(self.applied_before))?
                 }
             },
+            // After short faults, the deadline for forming the cluster may come only now.
+            Phase::Quiet if self.now < self.phase_began + QUIET_FOR => {}
             Phase::Quiet => {
                 // The leader may still remove nodes that no longer exist, and a deadline may pass. It may have waited
                 // for a node that lacked the state machine, until the leader removed this node.
