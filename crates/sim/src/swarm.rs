@@ -53,13 +53,14 @@ pub enum Profile {
 impl Profile {
     /// Every profile with its name and its weight in percent.
     pub const ALL: &'static [(Profile, &'static str, u64)] = &[
-        (Profile::General, "general", 60),
-        (Profile::Mishaps, "mishaps", 6),
+        (Profile::General, "general", 66),
         (Profile::Formation, "formation", 8),
         (Profile::Damage, "damage", 10),
         (Profile::Ruin, "ruin", 4),
         (Profile::Churn, "churn", 4),
-        (Profile::Gossip, "gossip", 8),
+        // These two have no phase of faults under load. With a larger share, a run would miss the medians of rule 43.
+        (Profile::Gossip, "gossip", 4),
+        (Profile::Mishaps, "mishaps", 4),
     ];
 
     pub fn draw(rng: &mut Random) -> Self {
