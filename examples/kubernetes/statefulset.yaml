@@ -101,6 +101,9 @@ spec:
                 secretKeyRef:
                   name: counter-key
                   key: key
+            # A side-car looks like a client in the pod, so these need the token, too.
+            - name: SLIMCLUSTER_REQUIRE_TOKEN
+              value: "true"
             - name: SLIMCLUSTER_CLUSTER
               value: counter
             - name: SLIMCLUSTER_NODES

@@ -1,11 +1,16 @@
 //! A node for services in other languages. They use it over HTTP.
 
 use axum::Router;
+use axum::http::StatusCode;
 use slimcluster_options::Options;
 
 #[tokio::main]
-pub async fn serve(options: Options) -> slimcluster::Result<()> {
-    let cluster = options.builder()?.start().await?;
+pub async fn serve(options: Options, requires_token: bool) -> slimcluster::Result<()> {
+    let builder = options.builder()?;
+    // Without the flag, the variable may still say no explicitly.
+    let cluster = if requires_token { builder.require_token(true) } else { builder }.start().await?;
+    let unknown =
+        || async { (StatusCode::NOT_FOUND, "this path does not exist: GET /v1/openapi.json lists the routes\n") };
     let app = Router::new().merge(cluster.api_router()).merge(cluster.ops_router()).merge(cluster.admin_router());
-    cluster.serve(options.http, app).await
+    cluster.serve(options.http, app.fallback(unknown)).await
 }

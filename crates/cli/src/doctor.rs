@@ -9,10 +9,12 @@ use std::time::{Duration, Instant, SystemTime};
 use clap::Args;
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
+use slimcluster::settings::{self, unless_empty};
 use slimcluster_wal::file_system::{Caveat, caveat};
 
 use crate::node::Node;
 use crate::text::printable;
+use crate::values;
 
 /// Each HTTP connection needs a file, and so do the log and the links to the other nodes.
 const FILES_MIN: u64 = 4_096;
@@ -31,22 +33,22 @@ const HTTP: &str = "127.0.0.1:8081";
 #[derive(Args)]
 pub struct Patient {
     /// The data directory of the node.
-    #[arg(long, value_name = "DIR", env = "SLIMCLUSTER_DATA")]
+    #[arg(long, value_name = "DIR", env = unless_empty("SLIMCLUSTER_DATA"), value_parser = values::path())]
     data: Option<PathBuf>,
     /// The address to listen on for other nodes.
-    #[arg(long, value_name = "ADDRESS", env = "SLIMCLUSTER_BIND", default_value = BIND)]
+    #[arg(long, value_name = "ADDRESS", env = unless_empty("SLIMCLUSTER_BIND"), default_value = BIND)]
     bind: String,
     /// The port to listen on for other nodes, UDP and TCP.
-    #[arg(long, env = "SLIMCLUSTER_PORT", default_value_t = 60_001)]
+    #[arg(long, env = unless_empty("SLIMCLUSTER_PORT"), default_value_t = 60_001, value_parser = settings::port)]
     port: u16,
     /// The address of the HTTP server.
-    #[arg(long, value_name = "ADDRESS:PORT", env = "SLIMCLUSTER_HTTP", default_value = HTTP)]
+    #[arg(long, value_name = "ADDRESS:PORT", env = unless_empty("SLIMCLUSTER_HTTP"), default_value = HTTP)]
     http: String,
     /// Addresses of other nodes.
-    #[arg(long, value_name = "HOST:PORT,...", env = "SLIMCLUSTER_SEEDS", value_delimiter = ',')]
+    #[arg(long, value_name = "HOST:PORT,...", env = unless_empty("SLIMCLUSTER_SEEDS"))]
     seeds: Vec<String>,
     /// The multicast group of the nodes, if they use one.
-    #[arg(long, value_name = "GROUP[:PORT]", env = "SLIMCLUSTER_MULTICAST")]
+    #[arg(long, value_name = "GROUP[:PORT]", env = unless_empty("SLIMCLUSTER_MULTICAST"))]
     multicast: Option<String>,
     /// Prints JSON, for scripts.
     #[arg(long)]
@@ -56,9 +58,9 @@ pub struct Patient {
     node: Node,
 }
 
-/// An empty variable counts as missing, as it does for a node.
+/// An empty value counts as missing, as it does for a node.
 fn given(text: &str) -> Option<&str> {
-    Some(text.trim()).filter(|text| !text.is_empty())
+    Some(settings::clean(text)).filter(|text| !text.is_empty())
 }
 
 /// A good result, or the problem with its remedy.
@@ -73,9 +75,7 @@ pub fn examine(patient: &Patient) -> ExitCode {
         ("http", http(given(&patient.http).unwrap_or(HTTP))),
         ("clock", clock(&patient.node)),
     ];
-    for seed in patient.seeds.iter().filter(|seed| !seed.trim().is_empty()) {
-        findings.push(("seed", seen(seed.trim())));
-    }
+    findings.extend(patient.seeds.iter().flat_map(|seeds| settings::list(seeds)).map(|seed| ("seed", seen(seed))));
     findings.extend(caveat(nearest(&directory)).map(|caveat| {
         let text = format!("{}: {caveat}", directory.display());
         ("disk", if matches!(caveat, Caveat::LocalLock(_)) { Err(text) } else { Ok(text) })

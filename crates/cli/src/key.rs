@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use rand::TryRng as _;
 use rand::rngs::SysRng;
-use slimcluster_seal::{Key, KeyName, Keyring};
+use slimcluster::settings;
+use slimcluster_seal::{Key, KeyName};
 
 /// Returns a new random key, as text, and the name that shows it in messages.
 pub fn generate() -> Result<(String, KeyName), String> {
@@ -16,18 +17,16 @@ pub fn generate() -> Result<(String, KeyName), String> {
 
 /// Returns the token of the first key in the list.
 pub fn token(key: Option<String>, file: Option<PathBuf>) -> Result<String, String> {
-    let text = match (key, file) {
-        (Some(key), _) => key,
+    let ring = match (key, file) {
+        (Some(key), _) => settings::keys(&key).map_err(|problem| format!("the key is refused: {problem}"))?,
         // Somebody may have given the key itself instead of a path. No message may show it.
-        (None, Some(file)) if file.to_string_lossy().parse::<Keyring>().is_ok() => {
+        (None, Some(file)) if settings::keys(&file.to_string_lossy()).is_ok() => {
             return Err("SLIMCLUSTER_KEY_FILE has a key, not the path of a file: use SLIMCLUSTER_KEY".to_owned());
         }
-        (None, Some(file)) => {
-            std::fs::read_to_string(&file).map_err(|error| format!("{} cannot be read: {error}", file.display()))?
-        }
+        (None, Some(file)) => settings::keys_in(&file)
+            .map_err(|problem| format!("the key file {} is refused: {problem}", file.display()))?,
         (None, None) => return Err("no key: set SLIMCLUSTER_KEY or SLIMCLUSTER_KEY_FILE, as for a node".to_owned()),
     };
-    let ring: Keyring = text.parse().map_err(|error| format!("the key is refused: {error}"))?;
     let token = ring.keys().next().map(|key| key.admin_token() + "\n");
     token.ok_or_else(|| "the list has no key".to_owned())
 }

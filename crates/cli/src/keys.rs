@@ -21,9 +21,9 @@ pub enum KeyCommand {
         key: String,
         /// The value. `-` stands for the standard input.
         value: String,
-        /// The key expires after this time.
-        #[arg(long, value_name = "SECONDS")]
-        ttl: Option<u64>,
+        /// The key expires after this time, such as 90 or 15m.
+        #[arg(long, value_name = "SECONDS", value_parser = slimcluster::settings::duration)]
+        ttl: Option<Duration>,
         /// Only if the key has this revision, or does not exist.
         #[arg(long, value_name = "REVISION|absent")]
         if_revision: Option<String>,
@@ -94,7 +94,7 @@ pub fn run(node: &Node, command: KeyCommand, as_json: bool) -> Result<Vec<u8>, F
                 bytes.clear();
                 io::stdin().read_to_end(&mut bytes).map_err(|error| format!("the standard input: {error}"))?;
             }
-            let ttl = ttl.map(|seconds| format!("ttl_ms={}", seconds.saturating_mul(1_000)));
+            let ttl = ttl.map(|ttl| format!("ttl_ms={}", u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)));
             write(node, "PUT", &key, ttl.into_iter().chain(condition(if_revision)), &bytes, as_json)
         }
         KeyCommand::Delete { key, if_revision } => write(node, "DELETE", &key, condition(if_revision), b"", as_json),
@@ -160,8 +160,12 @@ fn watch(node: &Node, prefix: &str, from: Option<u64>, as_json: bool) -> Result<
             Ok(Entry { key, value, revision }) => {
                 format!("{event} {} {revision} {}", printable(&key), printable(&shown(&value)))
             }
-            Err(_) if as_json => json!({ "event": event }).to_string(),
-            Err(_) => event,
+            Err(_) => match serde_json::from_str::<Value>(&data).unwrap_or_default()["reason"].as_str() {
+                Some(reason) if as_json => json!({ "event": event, "reason": reason }).to_string(),
+                Some(reason) => format!("{event}: {}", printable(reason)),
+                None if as_json => json!({ "event": event }).to_string(),
+                None => event,
+            },
         };
         // The write fails if the reader has gone.
         if writeln!(out, "{}", text.trim_end()).is_err() {

@@ -1,6 +1,7 @@
 //! Manifests for Kubernetes.
 
 use clap::Args;
+use slimcluster::settings::clean;
 
 /// Kubernetes adds up to 22 characters to the name, and allows 63.
 const NAME_MAX: usize = 40;
@@ -8,7 +9,7 @@ const NAME_MAX: usize = 40;
 #[derive(Args)]
 pub struct Wanted {
     /// The image of your service.
-    #[arg(long)]
+    #[arg(long, value_parser = image)]
     image: String,
     /// The name of your service.
     #[arg(long, value_parser = name)]
@@ -20,10 +21,18 @@ pub struct Wanted {
 
 /// A name that Kubernetes accepts for a service.
 fn name(text: &str) -> Result<String, String> {
+    let text = clean(text);
     let is_label = text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
     let is_right = text.starts_with(|first: char| first.is_ascii_lowercase()) && !text.ends_with('-');
     let wanted = "give up to 40 lower-case letters, digits and hyphens, beginning with a letter";
     if is_label && is_right && text.len() <= NAME_MAX { Ok(text.to_owned()) } else { Err(wanted.to_owned()) }
+}
+
+/// The name of an image, or a placeholder for a template.
+fn image(text: &str) -> Result<String, String> {
+    let text = clean(text);
+    let is_right = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
+    if is_right { Ok(text.to_owned()) } else { Err("give one line of ASCII, such as example.org/shop:1.2".to_owned()) }
 }
 
 /// The manifest of the example, with another name and another image.
@@ -32,8 +41,24 @@ pub fn manifest(Wanted { image, name, without_disks }: &Wanted) -> String {
         true => include_str!("kubernetes/deployment.yaml"),
         false => include_str!("kubernetes/statefulset.yaml"),
     };
-    let parts: Vec<String> = example.split("counter:latest").map(|part| part.replace("counter", name)).collect();
-    parts.join(image)
+    let line = |line: &str| match line.split_once(": ") {
+        Some((field, "counter:latest")) => format!("{field}: {}\n", scalar(image)),
+        Some((field, value)) if value.starts_with("counter") => {
+            format!("{field}: {}\n", scalar(&value.replace("counter", name)))
+        }
+        _ => line.replace("counter", name) + "\n",
+    };
+    example.lines().map(line).collect()
+}
+
+/// Text that YAML reads as exactly this text. It gets quotes unless it is certainly safe without.
+fn scalar(text: &str) -> String {
+    let is_word = text.starts_with(|first: char| first.is_ascii_alphabetic())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"./_@:-".contains(&byte))
+        && !text.ends_with(':');
+    // Kubernetes reads YAML 1.1, in which these words are no text.
+    let is_value = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"].contains(&&*text.to_lowercase());
+    if is_word && !is_value { text.to_owned() } else { serde_json::Value::from(text).to_string() }
 }
 
 #[cfg(test)]
@@ -49,5 +74,19 @@ mod tests {
             assert_eq!(manifest.matches("counter").count(), 1, "{manifest}");
         }
         assert!(["", "Shop", "shop-", "9shop", "a.b"].iter().all(|wrong| name(wrong).is_err()));
+    }
+
+    #[test]
+    fn the_text_of_the_user_stays_text() {
+        let images = ["shop:", "{{ .Values.image }}", "a #b", "a\"b\\", "*a", "1.0", "1:30", "No", "[a]", "a: b"];
+        for (name, image) in ["no", "null", "y", "on", "true"].into_iter().cycle().zip(images) {
+            let manifest = manifest(&Wanted { image: image.to_owned(), name: name.to_owned(), without_disks: false });
+            // The parser of this test reads YAML 1.2, in which `no` is text anyway.
+            assert!(!manifest.contains(&format!(": {name}\n  ")) || name == "true", "{manifest}");
+            let set: serde_yaml_ng::Value = serde_yaml_ng::from_str(manifest.rsplit("---\n").next().unwrap()).unwrap();
+            let container = &set["spec"]["template"]["spec"]["containers"][0];
+            assert_eq!((container["name"].as_str(), container["image"].as_str()), (Some(name), Some(image)));
+        }
+        assert!(["", "a\n  command: [x]", "a\u{2028}b"].iter().all(|wrong| image(wrong).is_err()));
     }
 }

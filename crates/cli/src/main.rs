@@ -4,7 +4,7 @@
 //! Reading order: [`node`] (requests to a node), [`view`] (what the nodes know about their cluster), [`top`] (the same,
 //! live), [`keys`] (keys and locks), [`log`] (a data directory), [`key`] (the cluster's key and tokens), [`agent`] (a
 //! node with the HTTP API), [`dev`] (several copies of a program), [`kubernetes`] (manifests), [`doctor`] (checks of a
-//! machine), [`recover`] (a lost quorum, and backups).
+//! machine), [`recover`] (a lost quorum, and backups), [`values`] (parsers of options).
 
 mod agent;
 mod dev;
@@ -17,14 +17,16 @@ mod node;
 mod recover;
 mod text;
 mod top;
+mod values;
 mod view;
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
-use slimcluster_options::Options;
+use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use slimcluster::settings::{self, unless_empty};
+use slimcluster_options::{Options, explained};
 
 use keys::KeyCommand;
 use node::{Failure, Node, encode};
@@ -46,7 +48,13 @@ const AT_RISK: u8 = 4;
 #[derive(Subcommand)]
 enum Command {
     /// Runs a node with keys, locks and a watch over HTTP, for services in other languages.
-    Agent(Box<Options>),
+    Agent {
+        #[command(flatten)]
+        options: Box<Options>,
+        /// Clients on this host need the token, too. Set it if a proxy or a side-car runs on this host.
+        #[arg(long, env = unless_empty("SLIMCLUSTER_REQUIRE_TOKEN"), value_parser = settings::flag)]
+        require_token: bool,
+    },
     /// Starts several copies of your program on this machine, and lets you kill, pause and cut them off.
     Dev(dev::Options),
     #[command(flatten)]
@@ -60,15 +68,16 @@ enum Command {
     /// Prints the token for administrative requests, for --token and the header `Authorization: Bearer TOKEN`.
     Token {
         /// The key of the cluster, or the list of keys.
-        #[arg(long, env = "SLIMCLUSTER_KEY", hide_env_values = true)]
+        #[arg(long, env = unless_empty("SLIMCLUSTER_KEY"), hide_env_values = true)]
         key: Option<String>,
         /// A file with the key.
-        #[arg(long, env = "SLIMCLUSTER_KEY_FILE", conflicts_with = "key")]
+        #[arg(long, env = unless_empty("SLIMCLUSTER_KEY_FILE"), conflicts_with = "key", value_parser = values::path())]
         key_file: Option<PathBuf>,
     },
     /// Saves the state of a running cluster in a file.
     Backup {
         /// The file. It is replaced only by a complete backup.
+        #[arg(value_parser = values::path())]
         file: PathBuf,
         #[command(flatten)]
         node: Node,
@@ -79,8 +88,10 @@ enum Command {
     /// backup, use another network or another key.
     Restore {
         /// The file that `slimcluster backup` has written.
+        #[arg(value_parser = values::path())]
         file: PathBuf,
         /// The new data directory.
+        #[arg(value_parser = values::path())]
         directory: PathBuf,
     },
     /// Continues a cluster whose majority is lost permanently. Writes that only the lost nodes had are gone.
@@ -89,7 +100,7 @@ enum Command {
     /// ones. Nodes that return with their old data are refused.
     Recover {
         /// The data directories of all surviving nodes, or copies of them.
-        #[arg(required = true)]
+        #[arg(required = true, value_parser = values::path())]
         directories: Vec<PathBuf>,
         /// Only says what each directory holds, and what would happen.
         #[arg(long)]
@@ -115,8 +126,15 @@ enum Question {
     Top(Asked),
     /// Lists the members of the cluster.
     Members(Asked),
-    /// Lists the tasks of the application, and the node that runs each of them.
+    /// Lists the tasks of the application, the node that runs each of them, and the last and next run of schedules.
     Tasks(Asked),
+    /// Lets the leader run a schedule now, beside its due times.
+    Run {
+        /// The name of the schedule.
+        name: String,
+        #[command(flatten)]
+        asked: Asked,
+    },
     /// Lists the locks that somebody holds.
     Locks(Asked),
     /// Reads, writes and watches keys.
@@ -178,17 +196,20 @@ enum LogCommand {
     /// Prints identity, term, vote and every record. Exit code 1 on damage, 2 if the directory cannot be read.
     Inspect {
         /// The data directory.
+        #[arg(value_parser = values::path())]
         directory: PathBuf,
     },
     /// Verifies every record. Exit code 1 on damage, 2 if the directory cannot be read.
     Verify {
         /// The data directory.
+        #[arg(value_parser = values::path())]
         directory: PathBuf,
     },
 }
 
 fn main() -> ExitCode {
-    match run(Arguments::parse().command) {
+    let arguments = Arguments::try_parse().unwrap_or_else(|error| explained(error, &Arguments::command()).exit());
+    match run(arguments.command) {
         Ok(code) => code,
         Err(Failure { reason, is_unknown }) => {
             eprintln!("{reason}");
@@ -201,7 +222,9 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
     let text = match command {
         Command::Ask(question) => return ask(question),
         Command::Dev(options) => return Ok(dev::run(options)?),
-        Command::Agent(options) => return Ok(options.serve(agent::serve)),
+        Command::Agent { options, require_token } => {
+            return Ok(options.serve(|options| agent::serve(options, require_token)));
+        }
         Command::Doctor(patient) => return Ok(doctor::examine(&patient)),
         Command::Backup { file, node } => recover::backup(&node, &file)?.into_bytes(),
         Command::Restore { file, directory } => recover::restore(&file, &directory)?.into_bytes(),
@@ -261,6 +284,9 @@ fn ask(question: Question) -> Result<ExitCode, Failure> {
             Ok(text::line(&view::tasks_as_json(&ClusterView::fetch(&node)?.and_others())))
         }
         Question::Tasks(asked) => view(&asked, &view::tasks),
+        Question::Run { name, asked } => {
+            change(&asked, &about("/admin/run", Some(name)), "requested", "the leader runs it as soon as possible")
+        }
         Question::Voters { only, asked, .. } if !only.is_empty() => {
             let names: Vec<String> = only.iter().map(|name| format!("name={}", encode(name.trim()))).collect();
             let done = format!("the voters are now {}", only.join(", "));

@@ -9,10 +9,12 @@ use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use slimcluster::settings::unless_empty;
 use ureq::http::{Request, Response};
 use ureq::{Agent, Body, Timeout};
 
 use crate::text::printable;
+use crate::values;
 
 /// A node answers questions about itself at once.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
@@ -30,27 +32,13 @@ const ANSWER_BYTES_MAX: u64 = 512 << 20;
 #[derive(Args, Clone, Debug)]
 pub struct Node {
     /// The HTTP address of any node of the cluster.
-    #[arg(long, env = "SLIMCLUSTER_URL", default_value = "http://127.0.0.1:8081", value_parser = url, global = true)]
+    #[arg(long, env = unless_empty("SLIMCLUSTER_URL"), default_value = "http://127.0.0.1:8081", global = true)]
+    #[arg(value_parser = values::url)]
     url: String,
     /// The token for administrative requests. `slimcluster token` prints it.
-    #[arg(long, env = "SLIMCLUSTER_TOKEN", hide_env_values = true, global = true)]
+    #[arg(long, env = unless_empty("SLIMCLUSTER_TOKEN"), hide_env_values = true, global = true)]
+    #[arg(value_parser = values::token)]
     token: Option<String>,
-}
-
-fn url(text: &str) -> Result<String, String> {
-    if text.starts_with("https://") {
-        return Err(
-            "TLS is not supported; give the address that the node itself serves, as http://host:port".to_owned()
-        );
-    }
-    let url = format!("http://{}", text.strip_prefix("http://").unwrap_or(text).trim_end_matches('/'));
-    let wrong = || format!("{url:?} is no address of a node; expected http://host:port");
-    let parsed: ureq::http::Uri = url.parse().map_err(|_| wrong())?;
-    let authority = parsed.authority().map(|authority| (authority.host(), authority.as_str(), authority.port_u16()));
-    match authority {
-        Some((host, all, port)) if !host.is_empty() && (port.is_some() || host == all) => Ok(url),
-        _ => Err(wrong()),
-    }
 }
 
 /// The reason why a command has not succeeded.
@@ -70,6 +58,8 @@ pub struct Answer {
     pub status: u16,
     pub revision: Option<u64>,
     pub body: Vec<u8>,
+    /// The request was a change, and the answer does not rule out that it was applied.
+    may_be_applied: bool,
 }
 
 impl Answer {
@@ -129,10 +119,14 @@ impl Node {
                 let router = if path.starts_with("/v1") { "api_router" } else { "admin_router" };
                 format!("{url} does not serve this: its program must merge cluster.{router}() into its router")
             }
+            _ if answer.may_be_applied && status != 504 => {
+                let said = text.lines().next().filter(|line| line.len() == text.len()).unwrap_or("no reason");
+                format!("{url}{path} answers {status} ({said}); the change may have been applied, or may still be")
+            }
             _ if text.is_empty() || text.lines().count() > 1 => format!("{url}{path} answers {status}"),
             _ => format!("{url}: {text}"),
         };
-        Failure { reason: printable(&reason), is_unknown: matches!(status, 202 | 502 | 504) }
+        Failure { reason: printable(&reason), is_unknown: answer.may_be_applied || matches!(status, 202 | 502 | 504) }
     }
 
     /// Sends a request, and tells the user if that takes long.
@@ -148,9 +142,13 @@ impl Node {
         let answer = self.open(method, path, body, Some(patience)).and_then(|answer| {
             let revision = answer.headers().get("x-revision").and_then(|value| value.to_str().ok()?.parse().ok());
             let (status, mut read) = (answer.status().as_u16(), Vec::new());
+            // A proxy says 503, too, if the node dies after the change.
+            let is_refused =
+                answer.headers().get("slimcluster-outcome").is_some_and(|outcome| outcome == "not-applied");
+            let may_be_applied = method != "GET" && status >= 502 && !is_refused;
             let mut body = answer.into_body().into_reader().take(ANSWER_BYTES_MAX);
             body.read_to_end(&mut read).map_err(|error| self.failed(method, &error.into()))?;
-            Ok(Answer { status, revision, body: read })
+            Ok(Answer { status, revision, body: read, may_be_applied })
         });
         drop(done);
         // The thread cannot panic, and ends at once.
@@ -220,7 +218,7 @@ impl Node {
             return Ok(body);
         }
         let body = body.read_to_vec().unwrap_or_default();
-        Err(self.refused(&Answer { status: head.status.as_u16(), revision: None, body }, path))
+        Err(self.refused(&Answer { status: head.status.as_u16(), revision: None, body, may_be_applied: false }, path))
     }
 
     fn silent(&self) -> String {
@@ -252,20 +250,4 @@ pub fn ask_all<T: Send>(nodes: &[Node], ask: impl Fn(&Node) -> T + Sync) -> Vec<
         let asked: Vec<_> = nodes.iter().map(|node| scope.spawn(move || ask(node))).collect();
         asked.into_iter().filter_map(|thread| thread.join().ok()).collect()
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn addresses() {
-        assert_eq!(url("http://127.0.0.1:8081/").as_deref(), Ok("http://127.0.0.1:8081"));
-        assert_eq!(url("n1:8081").as_deref(), Ok("http://n1:8081"));
-        assert_eq!(url("http://[::1]").as_deref(), Ok("http://[::1]"));
-        assert_eq!(url("http://proxy/n1").as_deref(), Ok("http://proxy/n1"));
-        for wrong in ["https://n1", "http://", "http://n1:port", "http://a b:1", "n1:70000"] {
-            assert!(url(wrong).is_err(), "{wrong}");
-        }
-    }
 }

@@ -1,6 +1,6 @@
 //! Turns the nodes' answers to `GET /cluster` into text.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::node::{Failure, Node, ask_all};
@@ -84,6 +84,15 @@ struct TaskView {
     state: String,
     failures: u64,
     last_error: Option<String>,
+    schedule: Option<ScheduleView>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+struct ScheduleView {
+    cron: String,
+    last_run: Option<String>,
+    next_run: Option<String>,
+    set_back_seconds: Option<u64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -290,7 +299,7 @@ impl ClusterView {
 
 /// The tasks of all these nodes, and where they run.
 pub fn tasks(all: &[ClusterView]) -> String {
-    let mut rows = Vec::new();
+    let (mut rows, mut schedules, mut warnings) = (Vec::new(), Vec::new(), String::new());
     for (view, task) in all.iter().flat_map(|view| view.tasks.iter().map(move |task| (view, task))) {
         let runs_elsewhere =
             || all.iter().flat_map(|view| &view.tasks).any(|other| other.name == task.name && other.state != "waits");
@@ -300,17 +309,33 @@ pub fn tasks(all: &[ClusterView]) -> String {
             let node = if task.state == "waits" { "-".to_owned() } else { view.node.name.clone() };
             let error = task.last_error.clone().unwrap_or_else(|| "-".to_owned());
             rows.push([task.name.clone(), task.state.clone(), node, task.failures.to_string(), error]);
+            if let Some(ScheduleView { cron, last_run, next_run, set_back_seconds }) = &task.schedule {
+                let [last, next] = [last_run, next_run].map(|run| run.clone().unwrap_or_else(|| "-".to_owned()));
+                schedules.push([task.name.clone(), cron.clone(), last, next]);
+                if let Some(seconds) = set_back_seconds {
+                    let (name, time) = (printable(&task.name), age(*seconds));
+                    warnings += &format!("The date went back by {time} for {name}: let NTP set all clocks.\n");
+                }
+            }
         }
     }
     rows.sort();
-    table(["TASK", "STATE", "NODE", "FAILURES", "LAST ERROR"], rows)
+    schedules.sort();
+    let mut text = table(["TASK", "STATE", "NODE", "FAILURES", "LAST ERROR"], rows);
+    if !schedules.is_empty() {
+        text += &format!("\n{}{warnings}", table(["SCHEDULE", "TIMES", "LAST RUN", "NEXT RUN"], schedules));
+    }
+    text
 }
 
 /// One object for each task on each of these nodes.
 pub fn tasks_as_json(all: &[ClusterView]) -> Value {
     let tasks = all.iter().flat_map(|view| view.tasks.iter().map(|task| (&view.node.name, task)));
-    let objects = tasks.map(|(node, TaskView { name, state, failures, last_error })| {
-        json!({ "name": name, "node": node, "state": state, "failures": failures, "last_error": last_error })
+    let objects = tasks.map(|(node, TaskView { name, state, failures, last_error, schedule })| {
+        json!({
+            "name": name, "node": node, "state": state, "failures": failures, "last_error": last_error,
+            "schedule": schedule,
+        })
     });
     objects.collect()
 }

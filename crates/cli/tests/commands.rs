@@ -207,3 +207,25 @@ fn the_doctor_takes_the_options_of_a_node_and_leaves_nothing_behind() {
     }
     assert_eq!(root.path().read_dir().expect("a folder").count(), 0);
 }
+
+#[test]
+fn only_the_header_of_a_node_proves_that_nothing_was_applied() {
+    for (status, header, code) in [(503, "slimcluster-outcome: not-applied\r\n", 1), (503, "", 3), (520, "", 3)] {
+        let url = serve_once(format!("HTTP/1.1 {status} Sorry\r\n{header}\r\nupstream connect error"));
+        let output = slimcluster(&["kv", "put", "k", "v", "--url", &url]);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!((output.status.code(), said.contains("may have been applied")), (Some(code), code == 3), "{said}");
+    }
+    let url = serve_once("HTTP/1.1 503 Sorry\r\n\r\nupstream connect error");
+    assert_eq!(slimcluster(&["kv", "get", "k", "--url", &url]).status.code(), Some(1));
+}
+
+#[test]
+fn the_variables_of_the_client_may_be_untidy() {
+    let url =
+        serve_with(|request| if request.contains("Bearer ab12\r\n") { ANSWER } else { "HTTP/1.1 401 No\r\n\r\n" });
+    let variables =
+        [("SLIMCLUSTER_URL", format!("\"{}\"\r", url.to_uppercase())), ("SLIMCLUSTER_TOKEN", "AB12\r\n".into())];
+    let output = Command::new(env!("CARGO_BIN_EXE_slimcluster")).arg("status").envs(variables).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}

@@ -263,8 +263,14 @@ mutants! {
     FenceIgnored = "fence-ignored",
     /// Schedules: a due time counts as done as soon as its run has begun.
     BegunCountsAsDone = "begun-counts-as-done",
+    /// Schedules: a changed expression runs the due times that have passed since the last run of the old one.
+    ChangedScheduleCatchesUp = "changed-schedule-catches-up",
+    /// Rate limits: a process spends a permit before its turn.
+    TurnTakenEarly = "turn-taken-early",
     /// Rate limits: a process may spend its permits at any later time.
     PermitsKept = "permits-kept",
+    /// Watches: the list of the present keys counts as complete after its first page.
+    ListCountsAsWhole = "list-counts-as-whole",
     /// Watches: a revision counts as seen after its first change.
     RevisionSeenEarly = "revision-seen-early",
     /// Watches: a watcher whose keys have not changed for long counts as too far behind.

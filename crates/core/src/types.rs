@@ -157,7 +157,7 @@ impl ClusterUuid {
         self.0 as u64 != other.0 as u64
     }
 
-    fn seconds_after(self, other: ClusterUuid) -> u64 {
+    pub(crate) fn seconds_after(self, other: ClusterUuid) -> u64 {
         (self.0 >> 64).wrapping_sub(other.0 >> 64) as u64 % (1 << Self::TIME_BITS)
     }
 }

@@ -3,6 +3,8 @@
 //! The examples and `slimcluster agent` use it. Your service can, too: [`run`] parses the command line of a program
 //! that is one node, and [`Options`] is a part for a larger command line of `clap`.
 
+mod values;
+
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
@@ -11,8 +13,13 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use slimcluster::settings::{self, unless_empty};
 use slimcluster::{ClusterBuilder, StartError};
 use tracing_subscriber::EnvFilter;
+
+#[doc(hidden)]
+pub use values::explained;
+use values::{Words, data, seconds};
 
 /// The exit code for wrong options and for a node that does not start.
 const REFUSED: u8 = 2;
@@ -44,60 +51,66 @@ struct CommandLine<C: Subcommand> {
 #[derive(Args, Clone, Debug)]
 pub struct Options {
     /// The name of this node, unique in its cluster.
-    #[arg(long, env = "SLIMCLUSTER_NAME")]
+    #[arg(long, env = unless_empty("SLIMCLUSTER_NAME"), value_parser = settings::text)]
     pub name: String,
     /// The cluster to form or join.
-    #[arg(long, value_name = "ID", env = "SLIMCLUSTER_CLUSTER")]
+    #[arg(long, value_name = "ID", env = unless_empty("SLIMCLUSTER_CLUSTER"))]
     pub cluster: String,
     /// The number of nodes that form the cluster.
-    #[arg(long, value_name = "COUNT", env = "SLIMCLUSTER_NODES")]
+    #[arg(long, value_name = "COUNT", env = unless_empty("SLIMCLUSTER_NODES"), value_parser = settings::nodes)]
     pub nodes: usize,
     /// The data directory, which keeps everything that a restart needs.
-    #[arg(long, value_name = "DIR", env = "SLIMCLUSTER_DATA", required_unless_present = "ephemeral")]
+    #[arg(long, value_name = "DIR", env = unless_empty("SLIMCLUSTER_DATA"), required_unless_present = "ephemeral")]
+    #[arg(value_parser = data)]
     pub data: Option<String>,
     /// The address to listen on for other nodes.
-    #[arg(long, value_name = "ADDRESS", env = "SLIMCLUSTER_BIND", default_value = "127.0.0.1")]
+    #[arg(long, value_name = "ADDRESS", env = unless_empty("SLIMCLUSTER_BIND"), default_value = "127.0.0.1")]
+    #[arg(value_parser = settings::text)]
     pub bind: String,
     /// The port to listen on for other nodes.
-    #[arg(long, env = "SLIMCLUSTER_PORT", default_value_t = 60_001)]
+    #[arg(long, env = unless_empty("SLIMCLUSTER_PORT"), default_value_t = 60_001, value_parser = settings::port)]
     pub port: u16,
     /// The transport, the same for all nodes: tcp uses the port with UDP and TCP, quic only with UDP.
-    #[arg(long, env = "SLIMCLUSTER_TRANSPORT", default_value = "tcp", value_parser = ["tcp", "quic"])]
+    #[arg(long, env = unless_empty("SLIMCLUSTER_TRANSPORT"), default_value = "tcp")]
+    #[arg(value_parser = Words(&["tcp", "quic"]))]
     pub transport: String,
     /// The address of the HTTP server.
-    #[arg(long, value_name = "ADDRESS:PORT", env = "SLIMCLUSTER_HTTP", default_value = "127.0.0.1:8081", value_parser = http)]
+    #[arg(long, value_name = "ADDRESS:PORT", env = unless_empty("SLIMCLUSTER_HTTP"), default_value = "127.0.0.1:8081")]
+    #[arg(value_parser = settings::address)]
     pub http: SocketAddr,
     /// The host at which other nodes reach this one, if it is not the bound address.
-    #[arg(long, value_name = "HOST", env = "SLIMCLUSTER_ADVERTISE")]
+    #[arg(long, value_name = "HOST", env = unless_empty("SLIMCLUSTER_ADVERTISE"), value_parser = settings::text)]
     pub advertise: Option<String>,
     /// Addresses of other nodes; names are resolved at every attempt, and this node's own address may be included.
-    #[arg(long, value_name = "HOST:PORT,...", env = "SLIMCLUSTER_SEEDS")]
+    #[arg(long, value_name = "HOST:PORT,...", env = unless_empty("SLIMCLUSTER_SEEDS"), value_parser = settings::text)]
     pub seeds: Option<String>,
     /// A multicast group through which the nodes of one network find each other; the default port is 60000.
-    #[arg(long, value_name = "GROUP[:PORT]", env = "SLIMCLUSTER_MULTICAST")]
+    #[arg(long, value_name = "GROUP[:PORT]", env = unless_empty("SLIMCLUSTER_MULTICAST"))]
+    #[arg(value_parser = settings::text)]
     pub multicast: Option<String>,
     /// The encoding of messages between the nodes.
-    #[arg(long, env = "SLIMCLUSTER_SERIALIZATION", default_value = "protobuf", value_parser = ["json", "protobuf"])]
+    #[arg(long, env = unless_empty("SLIMCLUSTER_SERIALIZATION"), default_value = "protobuf")]
+    #[arg(value_parser = Words(&["json", "protobuf"]))]
     pub serialization: String,
-    /// The state is saved after this many bytes of log, or after its own size if that is more; 64 MiB by default, at
-    /// most 256 MiB.
-    #[arg(long, value_name = "N", env = "SLIMCLUSTER_SNAPSHOT_BYTES")]
+    /// The state is saved after this many bytes of log, or after its own size if that is more; 64MiB by default, at
+    /// most 256MiB.
+    #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_SNAPSHOT_BYTES"), value_parser = settings::bytes)]
     pub snapshot_bytes: Option<u64>,
     /// This node never forms a cluster; it only joins one.
-    #[arg(long, env = "SLIMCLUSTER_JOIN")]
+    #[arg(long, env = unless_empty("SLIMCLUSTER_JOIN"), value_parser = settings::flag)]
     pub join: bool,
     /// This node keeps its data in memory, and gives its vote to another one before it stops.
-    #[arg(long, env = "SLIMCLUSTER_EPHEMERAL")]
+    #[arg(long, env = unless_empty("SLIMCLUSTER_EPHEMERAL"), value_parser = settings::flag)]
     pub ephemeral: bool,
     /// This node joins a cluster and never votes.
-    #[arg(long, env = "SLIMCLUSTER_NO_VOTE")]
+    #[arg(long, env = unless_empty("SLIMCLUSTER_NO_VOTE"), value_parser = settings::flag)]
     pub no_vote: bool,
-    /// Another node takes the place of a voter that does not answer for this time; 60 s by default. A node of the same
+    /// Another node takes the place of a voter that does not answer for this time; 60s by default. A node of the same
     /// name takes it after 10 s, or earlier if this is less.
-    #[arg(long, value_name = "SECONDS", env = "SLIMCLUSTER_REPLACE_AFTER")]
+    #[arg(long, value_name = "SECONDS", env = unless_empty("SLIMCLUSTER_REPLACE_AFTER"), value_parser = seconds)]
     pub replace_after: Option<f64>,
     /// Allows lease reads. No clock may run faster or slower by more than this share, such as 0.1.
-    #[arg(long, value_name = "DRIFT", env = "SLIMCLUSTER_LEASES")]
+    #[arg(long, value_name = "DRIFT", env = unless_empty("SLIMCLUSTER_LEASES"), value_parser = settings::share)]
     pub leases: Option<f64>,
 }
 
@@ -181,7 +194,7 @@ pub fn run_or<C: Subcommand>(
             ExitCode::SUCCESS
         }
         Err(error) => {
-            eprintln!("{}", in_one_line(&error));
+            eprintln!("{}", in_one_line(&explained(error, &clap_command::<C>(program))));
             ExitCode::from(REFUSED)
         }
     }
@@ -221,11 +234,6 @@ fn in_one_line(error: &clap::Error) -> String {
     let text = error.to_string();
     let first = text.split("\n\n").next().unwrap_or_default();
     first.lines().map(str::trim).collect::<Vec<_>>().join(" ")
-}
-
-/// Host names are refused, because a name may have several addresses.
-fn http(text: &str) -> Result<SocketAddr, String> {
-    text.parse().map_err(|_| "expected an IP address and a port, such as 127.0.0.1:8081 or [::1]:8081".to_owned())
 }
 
 #[cfg(test)]

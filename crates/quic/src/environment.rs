@@ -1,6 +1,6 @@
 //! Selects the transport by an environment variable.
 
-use slimcluster::{Cluster, ClusterBuilder, IpTransport, StartError};
+use slimcluster::{Cluster, ClusterBuilder, IpTransport, StartError, settings};
 
 use crate::QuicTransport;
 
@@ -9,7 +9,7 @@ use crate::QuicTransport;
 /// # Errors
 /// A variable is missing or wrong. The error names it, its value and the remedy.
 pub fn from_env() -> Result<ClusterBuilder, StartError> {
-    from_variables(|name| std::env::var(name).ok())
+    from_variables(settings::variable)
 }
 
 /// Like [`from_env`], but the variables come from elsewhere, for example from a command line.
@@ -17,7 +17,7 @@ pub fn from_env() -> Result<ClusterBuilder, StartError> {
 /// # Errors
 /// Like [`from_env`].
 pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Result<ClusterBuilder, StartError> {
-    if variable(TRANSPORT).as_deref() != Some("quic") {
+    if variable(TRANSPORT).is_none_or(|text| settings::word(&text, &["quic"]).is_err()) {
         return Cluster::from_variables(variable);
     }
     let builder = Cluster::from_variables(|name| variable(name).filter(|_| name != TRANSPORT))?;

@@ -12,9 +12,11 @@ use crate::cluster::Cluster;
 use crate::consensus::Raft;
 use crate::discovery::{Discover, Seeds, check_address_text};
 use crate::driver::{self, StartOptions};
+use crate::environment::{self, REQUIRE_TOKEN};
 use crate::error::StartError;
 use crate::membership::{Membership, Swim};
 use crate::serialization::Serialization;
+use crate::settings;
 use crate::storage::Storage;
 use crate::transport::{IpTransport, Transport};
 
@@ -38,12 +40,15 @@ use crate::transport::{IpTransport, Transport};
 #[must_use = "nothing runs before start()"]
 pub struct ClusterBuilder {
     cluster_id: String,
+    /// `SLIMCLUSTER_CLUSTER` as it was given, if the options come from variables.
+    variable: Option<String>,
     node_name: Option<String>,
     transport: Arc<dyn Transport>,
     advertise: Option<String>,
     advertise_http: Option<String>,
     tags: Vec<(String, String)>,
     key: Option<KeySource>,
+    requires_token: Option<bool>,
     allow_insecure: bool,
     serialization: Serialization,
     storage: Option<Arc<dyn Storage>>,
@@ -60,12 +65,14 @@ impl ClusterBuilder {
     pub(crate) fn new(cluster_id: String) -> Self {
         ClusterBuilder {
             cluster_id,
+            variable: None,
             node_name: None,
             transport: Arc::new(IpTransport::port(PORT_DEFAULT)),
             advertise: None,
             advertise_http: None,
             tags: Vec::new(),
             key: None,
+            requires_token: None,
             allow_insecure: false,
             serialization: Serialization::default(),
             storage: None,
@@ -77,6 +84,10 @@ impl ClusterBuilder {
             handle_signals: true,
             stable_identity: true,
         }
+    }
+
+    pub(crate) fn of_variables(self, cluster: Option<String>) -> Self {
+        ClusterBuilder { variable: cluster, ..self }
     }
 
     /// The name of this node. It must be unique in the cluster, and the same after a restart. Default: the host name.
@@ -129,6 +140,16 @@ impl ClusterBuilder {
     /// Like [`ClusterBuilder::key`], but reads the key from a file when the node starts.
     pub fn key_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.key = Some(KeySource::File(path.into()));
+        self
+    }
+
+    /// Whether HTTP clients on this host need the token of the key, too. Say yes if a proxy or a side-car runs on this
+    /// host: the node cannot always tell it from a local client.
+    ///
+    /// Default: the environment variable `SLIMCLUSTER_REQUIRE_TOKEN`. Without either, local clients need no token, and
+    /// a node with a key that other hosts can reach logs a warning.
+    pub fn require_token(mut self, required: bool) -> Self {
+        self.requires_token = Some(required);
         self
     }
 
@@ -204,7 +225,9 @@ impl ClusterBuilder {
     /// # Errors
     /// The error names the wrong value and the remedy. Nothing runs.
     pub async fn start(self) -> Result<Cluster, StartError> {
-        let options = self.validated()?;
+        let has_variables = self.variable.is_some();
+        let options =
+            self.validated().map_err(|error| if has_variables { environment::with_variable(error) } else { error })?;
         driver::start(options).await
     }
 
@@ -252,9 +275,20 @@ impl ClusterBuilder {
         }
         let mut tags = Tags::default();
         self.tags.iter().try_for_each(|(name, value)| tags.set(name, value))?;
-        let ring = self.key.map_or_else(KeySource::from_environment, |source| Ok(Some(source)))?;
+        let key = self.key.map_or_else(|| KeySource::from_environment(self.allow_insecure), |key| Ok(Some(key)))?;
+        let ring = key.map_or_else(|| Ok(Keyring::plaintext()), KeySource::read)?;
+        let requires_token = self.requires_token.map_or_else(environment::requires_token, |given| Ok(Some(given)))?;
+        if requires_token == Some(true) && ring.keys().next().is_none() {
+            return Err(StartError::option(
+                REQUIRE_TOKEN,
+                true,
+                format!("the token comes from the key: set {KEY}, too"),
+            ));
+        }
         Ok(StartOptions {
-            ring: ring.map_or_else(|| Ok(Keyring::plaintext()), KeySource::read)?,
+            ring,
+            requires_token,
+            cluster_id_as_typed: self.variable.filter(|typed| *typed != self.cluster_id),
             cluster_id: self.cluster_id,
             node_name,
             transport: self.transport,
@@ -290,30 +324,34 @@ enum KeySource {
 }
 
 impl KeySource {
-    fn from_environment() -> Result<Option<Self>, StartError> {
-        let text = || std::env::var_os(KEY).map(|key| KeySource::Text(KEY, key.to_string_lossy().into_owned()));
-        match std::env::var_os(KEY_FILE) {
-            Some(_) if std::env::var_os(KEY).is_some() => {
+    fn from_environment(allows_insecure: bool) -> Result<Option<Self>, StartError> {
+        let given = |name| std::env::var_os(settings::unless_empty(name)?);
+        let text = || settings::variable(KEY).map(|key| KeySource::Text(KEY, key));
+        match (given(KEY), given(KEY_FILE)) {
+            (Some(_), Some(_)) => {
                 let problem = format!("{KEY_FILE} is set too; set only one of them");
                 Err(StartError::Key { origin: KEY.to_owned(), problem })
             }
-            Some(path) => Ok(Some(KeySource::File(path.into()))),
-            None => Ok(text()),
+            (None, Some(path)) => {
+                let refused = |problem| StartError::Key { origin: KEY_FILE.to_owned(), problem };
+                Ok(Some(KeySource::File(settings::path(path).map_err(refused)?)))
+            }
+            // An empty key counts as missing only where that cannot open the node to other hosts.
+            (None, None) if !allows_insecure => Ok(None),
+            (_, None) => Ok(text()),
         }
     }
 
     fn read(self) -> Result<Keyring, StartError> {
-        let (origin, text) = match self {
-            KeySource::Text(source, text) => (source.to_owned(), Ok(text)),
+        let (origin, ring) = match self {
+            KeySource::Text(source, text) => (source.to_owned(), settings::keys(&text)),
             // Somebody may have given the key itself instead of a path.
-            KeySource::File(path) if path.to_string_lossy().parse::<Keyring>().is_ok() => {
+            KeySource::File(path) if settings::keys(&path.to_string_lossy()).is_ok() => {
                 let problem = format!("this is a key, not the path of a file: use {KEY} or .key(..)");
-                return Err(StartError::Key { origin: "the key file".to_owned(), problem });
+                ("the key file".to_owned(), Err(problem))
             }
-            KeySource::File(path) => (format!("the file {}", path.display()), std::fs::read_to_string(path)),
+            KeySource::File(path) => (format!("the file {}", path.display()), settings::keys_in(&path)),
         };
-        let keys = text.map_err(|error| error.to_string());
-        let ring = keys.and_then(|text| text.parse::<Keyring>().map_err(|error| error.to_string()));
         ring.map_err(|problem| StartError::Key { origin, problem })
     }
 }

@@ -17,6 +17,12 @@ pub(crate) fn clients_may_keep(socket: &impl AsRawFd) -> bool {
     number(socket) < limit() - reserved()
 }
 
+/// The most descriptors of HTTP clients, if the process had no others.
+#[cfg(feature = "http")]
+pub(crate) fn clients_max() -> usize {
+    usize::try_from(limit() - reserved()).unwrap_or(usize::MAX)
+}
+
 /// Whether a connection with another node may keep its descriptor. If that descriptor is in the reserve, HTTP clients
 /// are disconnected.
 pub(crate) fn nodes_may_keep(socket: &impl AsRawFd) -> bool {

@@ -1,12 +1,10 @@
 //! Reads the options of a node from environment variables.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::str::FromStr;
-use std::time::Duration;
 
 use crate::builder::PORT_DEFAULT;
 use crate::error::StartError;
-use crate::{Cluster, ClusterBuilder, IpTransport, Memory, Raft, Serialization, Wal};
+use crate::{Cluster, ClusterBuilder, IpTransport, Memory, Raft, Serialization, Wal, settings};
 
 impl Cluster {
     /// Describes a node by environment variables, so that the same program runs as every copy:
@@ -25,12 +23,16 @@ impl Cluster {
     /// | `SLIMCLUSTER_ADVERTISE` | the host at which others reach this node, if it is not the bound address |
     /// | `SLIMCLUSTER_HTTP` | the address of the HTTP server. Pass it to [`Cluster::serve`](crate::Cluster::serve) |
     /// | `SLIMCLUSTER_KEY`, `SLIMCLUSTER_KEY_FILE` | the secret key of the cluster, or a file with it |
+    /// | `SLIMCLUSTER_REQUIRE_TOKEN` | `true`: HTTP clients on this host need the token, too. Set it behind a proxy |
     /// | `SLIMCLUSTER_SERIALIZATION` | `protobuf`, or the readable `json` |
     /// | `SLIMCLUSTER_JOIN` | `true`: the node never forms a cluster; it only joins one |
     /// | `SLIMCLUSTER_NO_VOTE` | `true`: the node joins a cluster and never votes |
-    /// | `SLIMCLUSTER_SNAPSHOT_BYTES` | the state is saved after this many bytes of log |
-    /// | `SLIMCLUSTER_REPLACE_AFTER` | another node takes the place of a voter after this many seconds of silence |
+    /// | `SLIMCLUSTER_SNAPSHOT_BYTES` | the state is saved after this much log, such as `64MiB` |
+    /// | `SLIMCLUSTER_REPLACE_AFTER` | another node takes the place of a voter after this much silence, such as `60s` |
     /// | `SLIMCLUSTER_LEASES` | allows lease reads, if no clock drifts by more than this share, such as 0.1 |
+    ///
+    /// White space and quotes around a value do not count, and an empty value counts as missing. `yes`, `on` and `1`
+    /// mean `true`. A path may begin with `~`.
     ///
     /// ```no_run
     /// # use slimcluster::prelude::*;
@@ -45,7 +47,7 @@ impl Cluster {
     /// # Errors
     /// A variable is missing or wrong. The error names it, its value and the remedy.
     pub fn from_env() -> Result<ClusterBuilder, StartError> {
-        Cluster::from_variables(|name| std::env::var(name).ok())
+        Cluster::from_variables(settings::variable)
     }
 
     /// Like [`Cluster::from_env`], but the variables come from elsewhere, for example from a command line.
@@ -54,15 +56,14 @@ impl Cluster {
     /// Like [`Cluster::from_env`].
     pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Result<ClusterBuilder, StartError> {
         let variables = Variables(&variable);
-        if let Some(other) = variables.get("SLIMCLUSTER_TRANSPORT").filter(|name| name != "tcp") {
-            let remedy = "give tcp, or quic to a program that calls slimcluster_quic::from_env()";
-            return Err(StartError::option("SLIMCLUSTER_TRANSPORT", other, remedy));
-        }
-        let remedy = "give the number of nodes that form the cluster";
-        let nodes = required("SLIMCLUSTER_NODES", variables.parse("SLIMCLUSTER_NODES", remedy)?, remedy)?;
+        let remedy = "give tcp, or quic to a program that calls slimcluster_quic::from_env()";
+        variables
+            .read("SLIMCLUSTER_TRANSPORT", |text| settings::word(text, &["tcp"]).map_err(|_| remedy.to_owned()))?;
+        let nodes = variables.read("SLIMCLUSTER_NODES", settings::nodes)?;
+        let nodes = required("SLIMCLUSTER_NODES", nodes, "give the number of nodes that form the cluster")?;
         let (joins, never_votes) = (variables.flag("SLIMCLUSTER_JOIN")?, variables.flag("SLIMCLUSTER_NO_VOTE")?);
         let seeds = variables.get("SLIMCLUSTER_SEEDS").unwrap_or_default();
-        let seeds: Vec<&str> = seeds.split(',').map(str::trim).filter(|seed| !seed.is_empty()).collect();
+        let seeds = settings::list(&seeds);
         let transport = IpTransport::from_variables(&variable)?;
         let is_alone = nodes == 1 && !joins && !never_votes;
         if seeds.is_empty() && variables.get("SLIMCLUSTER_MULTICAST").is_none() && !is_alone {
@@ -71,14 +72,13 @@ impl Cluster {
         }
 
         let mut raft = Raft::nodes(nodes);
-        if let Some(bytes) = variables.parse("SLIMCLUSTER_SNAPSHOT_BYTES", "give a number of bytes")? {
+        if let Some(bytes) = variables.read("SLIMCLUSTER_SNAPSHOT_BYTES", settings::bytes)? {
             raft = raft.snapshot_after(bytes);
         }
-        if let Some(seconds) = variables.parse("SLIMCLUSTER_REPLACE_AFTER", "give a number of seconds")? {
-            // A negative or absurd number becomes zero, which the builder refuses.
-            raft = raft.replace_after(Duration::try_from_secs_f64(seconds).unwrap_or_default());
+        if let Some(time) = variables.read("SLIMCLUSTER_REPLACE_AFTER", settings::duration)? {
+            raft = raft.replace_after(time);
         }
-        if let Some(drift) = variables.parse("SLIMCLUSTER_LEASES", "give the largest drift of a clock, such as 0.1")? {
+        if let Some(drift) = variables.read("SLIMCLUSTER_LEASES", settings::share)? {
             raft = raft.leases(drift);
         }
         raft = if joins { raft.never_founds() } else { raft };
@@ -87,24 +87,49 @@ impl Cluster {
         let cluster = variables.get("SLIMCLUSTER_CLUSTER");
         let cluster = required("SLIMCLUSTER_CLUSTER", cluster, "give the cluster a name that all its nodes share")?;
         let mut builder = Cluster::builder(cluster).transport(transport).consensus(raft).seeds(seeds);
-        builder = match variables.get("SLIMCLUSTER_DATA") {
-            _ if variables.flag("SLIMCLUSTER_EPHEMERAL")? => builder.storage(Memory),
-            Some(data) => builder.storage(Wal::at(data)),
-            None => {
-                let remedy = "set it to a directory, or SLIMCLUSTER_EPHEMERAL to true to keep nothing";
-                return Err(missing("SLIMCLUSTER_DATA", remedy));
-            }
+        builder = if variables.flag("SLIMCLUSTER_EPHEMERAL")? {
+            builder.storage(Memory)
+        } else {
+            let data = variables.read("SLIMCLUSTER_DATA", |text| settings::path(text))?;
+            let remedy = "set it to a directory, or SLIMCLUSTER_EPHEMERAL to true to keep nothing";
+            builder.storage(Wal::at(required("SLIMCLUSTER_DATA", data, remedy)?))
         };
         if let Some(name) = variables.get("SLIMCLUSTER_NAME") {
             builder = builder.node_name(name);
         }
-        let serialization = match variables.get("SLIMCLUSTER_SERIALIZATION").as_deref() {
-            None | Some("protobuf") => Serialization::Protobuf,
-            Some("json") => Serialization::Json,
-            Some(other) => return Err(StartError::option("SLIMCLUSTER_SERIALIZATION", other, "give protobuf or json")),
-        };
-        variables.advertised(builder.serialization(serialization))
+        if let Some(required) = variables.read(REQUIRE_TOKEN, settings::flag)? {
+            builder = builder.require_token(required);
+        }
+        let serialization =
+            variables.read("SLIMCLUSTER_SERIALIZATION", |text| settings::word(text, &["protobuf", "json"]))?;
+        if serialization.as_deref() == Some("json") {
+            builder = builder.serialization(Serialization::Json);
+        }
+        variables.advertised(builder.of_variables(variable("SLIMCLUSTER_CLUSTER")))
     }
+}
+
+/// Names the variable instead of the option that it has set.
+pub(crate) fn with_variable(error: StartError) -> StartError {
+    let StartError::Option { option, value, problem } = error else { return error };
+    let option = match option {
+        "cluster id" => "SLIMCLUSTER_CLUSTER",
+        "node_name" => "SLIMCLUSTER_NAME",
+        "seeds" => "SLIMCLUSTER_SEEDS",
+        "bind" => "SLIMCLUSTER_BIND",
+        "advertise" => "SLIMCLUSTER_ADVERTISE",
+        "multicast" => "SLIMCLUSTER_MULTICAST",
+        "Raft::nodes" => "SLIMCLUSTER_NODES",
+        "Raft::leases" => "SLIMCLUSTER_LEASES",
+        "Raft::replace_after" => "SLIMCLUSTER_REPLACE_AFTER",
+        other => other,
+    };
+    StartError::Option { option, value, problem }
+}
+
+/// Reads `SLIMCLUSTER_REQUIRE_TOKEN`. Like the key, it counts for every node of the process.
+pub(crate) fn requires_token() -> Result<Option<bool>, StartError> {
+    Variables(settings::variable).read(REQUIRE_TOKEN, settings::flag)
 }
 
 impl IpTransport {
@@ -115,7 +140,7 @@ impl IpTransport {
     pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Result<Self, StartError> {
         let variables = Variables(variable);
         let group = variables.get("SLIMCLUSTER_MULTICAST").map(|text| multicast(&text)).transpose()?;
-        let port = variables.parse("SLIMCLUSTER_PORT", "give a port from 1 to 65535")?.unwrap_or(PORT_DEFAULT);
+        let port = variables.read("SLIMCLUSTER_PORT", settings::port)?.unwrap_or(PORT_DEFAULT);
         let transport = IpTransport::port(port).bind(variables.get("SLIMCLUSTER_BIND").unwrap_or(BIND.to_owned()));
         Ok(match group {
             Some(group) => transport.multicast_on(group.ip(), group.port()),
@@ -129,23 +154,23 @@ struct Variables<F>(F);
 
 impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
     fn get(&self, name: &'static str) -> Option<String> {
-        self.0(name).filter(|value| !value.trim().is_empty())
+        self.0(name).map(|text| settings::clean(&text).to_owned()).filter(|text| !text.is_empty())
     }
 
-    fn parse<T: FromStr>(&self, name: &'static str, remedy: &str) -> Result<Option<T>, StartError> {
-        let Some(text) = self.get(name) else { return Ok(None) };
-        text.trim().parse().map(Some).map_err(|_| StartError::option(name, text, remedy))
+    fn read<T>(&self, name: &'static str, read: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>, StartError> {
+        let Some(text) = self.0(name).filter(|text| !settings::clean(text).is_empty()) else { return Ok(None) };
+        read(&text).map(Some).map_err(|remedy| StartError::option(name, text, remedy))
     }
 
     fn flag(&self, name: &'static str) -> Result<bool, StartError> {
-        Ok(self.parse(name, "give true or false")?.unwrap_or_default())
+        Ok(self.read(name, settings::flag)?.unwrap_or_default())
     }
 
     /// Advertises the host at which other nodes reach this one, if it is not the bound address.
     fn advertised(&self, builder: ClusterBuilder) -> Result<ClusterBuilder, StartError> {
         let Some(host) = self.get("SLIMCLUSTER_ADVERTISE") else { return Ok(builder) };
         let builder = builder.advertise(&host);
-        let http: Option<SocketAddr> = self.parse("SLIMCLUSTER_HTTP", "give an IP address and a port")?;
+        let http = self.read("SLIMCLUSTER_HTTP", settings::address)?;
         let Some(http) = http.filter(|http| http.ip().is_unspecified()) else { return Ok(builder) };
         let advertised = with_port(&host, http.port());
         if http.is_ipv4() && advertised.starts_with('[') {
@@ -177,12 +202,12 @@ fn multicast(text: &str) -> Result<SocketAddr, StartError> {
         let remedy = "give a multicast group such as 239.1.1.1 or ff02::1, perhaps with a port";
         StartError::option("SLIMCLUSTER_MULTICAST", text, remedy)
     };
-    let bare = text.trim().trim_matches(['[', ']']);
-    let address =
-        text.trim().parse().ok().or_else(|| Some(SocketAddr::new(bare.parse::<IpAddr>().ok()?, MULTICAST_PORT)));
+    let bare = text.trim_matches(['[', ']']);
+    let address = text.parse().ok().or_else(|| Some(SocketAddr::new(bare.parse::<IpAddr>().ok()?, MULTICAST_PORT)));
     address.filter(|group: &SocketAddr| group.ip().is_multicast()).ok_or_else(wrong)
 }
 
+pub(crate) const REQUIRE_TOKEN: &str = "SLIMCLUSTER_REQUIRE_TOKEN";
 const BIND: &str = "127.0.0.1";
 /// The default port of multicast announcements, shared by all nodes of a host.
 const MULTICAST_PORT: u16 = 60_000;

@@ -9,11 +9,15 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use slimcluster_core::coordination::{self, Command, Condition, Coordination, Fence, KeyWrite, Lifetime, Owner, Reply};
+use slimcluster_core::coordination::{
+    self, Command, Condition, Coordination, Fence, KeyWrite, Keys, Lifetime, Owner, Reply,
+};
+use slimcluster_core::node::io;
 use slimcluster_core::{CommandId, Generation, Index, NodeId};
 use tokio::time::Instant;
 
 use crate::error::{ReadError, Refused, SubmitError};
+use crate::excerpt::Excerpt;
 use crate::replicated::Replicated;
 use crate::watch::Watch;
 use crate::{Cluster, Hold};
@@ -170,16 +174,10 @@ impl Kv {
         self.state.as_ref().and_then(|state| state.read_local(|state| state.keys().bytes()).ok()).unwrap_or_default()
     }
 
-    /// All keys, and the revision from which a watch continues after them.
+    /// See [`Replicated::latest_keys`].
     #[cfg(feature = "http")]
-    pub(crate) async fn copy(&self) -> Result<(coordination::Keys, u64), ReadError> {
-        let state = self.state()?;
-        let applied = &state.cluster().shared().applied;
-        // The last entry may not be applied as a whole yet.
-        let copy = |state: &Coordination| (state.keys().clone(), applied.borrow().index);
-        let (keys, through) = state.read(copy).await?;
-        let revision = keys.position().revision.min(through);
-        Ok((keys, revision.0))
+    pub(crate) async fn copy(&self) -> Result<(Keys, Index), ReadError> {
+        self.state()?.latest_keys().await
     }
 
     /// Writes count only while somebody holds this lock with this token.
@@ -194,6 +192,43 @@ impl Kv {
 
     fn state(&self) -> Result<&Replicated<Coordination>, ReadError> {
         self.state.as_ref().ok_or_else(|| ReadError::Failed { reason: NO_CONSENSUS.to_owned() })
+    }
+}
+
+impl Replicated<Coordination> {
+    /// The latest keys, and the last log entry that they contain as a whole.
+    pub(crate) async fn latest_keys(&self) -> Result<(Keys, Index), ReadError> {
+        self.rebase().await.map_err(|refused| ReadError::new(refused, self.cluster().shared()))?;
+        self.read(|state| self.keys_of(state)).await
+    }
+
+    /// The same, as this node has them.
+    pub(crate) fn local_keys(&self) -> Result<(Keys, Index), ReadError> {
+        self.read_applied(|state| self.keys_of(state))
+    }
+
+    fn keys_of(&self, state: &Coordination) -> (Keys, Index) {
+        (state.keys().clone(), self.cluster().shared().applied.borrow().index)
+    }
+
+    /// Waits until the cluster has formed. After a recovery, also until the revisions have their new base (rule 50).
+    async fn rebase(&self) -> Result<(), io::Refused> {
+        let shared = self.cluster().shared();
+        self.machine_id(shared, Instant::now() + shared.request_timeout).await?;
+        let base = shared.view.load().revision_base;
+        if base == 0 || self.read_applied(|state| state.keys().base() >= base) == Ok(true) {
+            return Ok(());
+        }
+        match Box::pin(self.submit(Command::Rebase { base })).await {
+            // A node of release 4a616ad0 must not stop the keys. The base follows after its upgrade.
+            Ok(_) | Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) => Ok(()),
+            Err(SubmitError::NotCommitted(Refused::Overloaded)) => Err(io::Refused::Overloaded),
+            Err(SubmitError::NotCommitted(Refused::ShuttingDown)) => Err(io::Refused::ShuttingDown),
+            Err(SubmitError::NotCommitted(Refused::Failed { .. }) | SubmitError::Halted { .. }) => {
+                Err(io::Refused::Failed)
+            }
+            Err(_) => Err(io::Refused::NoLeader),
+        }
     }
 }
 
@@ -254,7 +289,8 @@ impl Write {
 
     fn add(mut self, key: &str, value: Option<Bytes>) -> Self {
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            self.problem.get_or_insert(format!("the key {key:?} is refused; give it 1 to {KEY_BYTES_MAX} bytes"));
+            self.problem
+                .get_or_insert(format!("the key {} is refused; give it 1 to {KEY_BYTES_MAX} bytes", Excerpt(key)));
         }
         let (key, lifetime) = (key.to_owned(), Lifetime::Unlimited);
         self.writes.push(KeyWrite { key, value, condition: None, lifetime });
@@ -308,21 +344,20 @@ impl IntoFuture for Write {
         Box::pin(async move {
             self.check()?;
             let state = self.kv.state.as_ref().ok_or_else(no_consensus)?;
+            let shared = state.cluster().shared();
+            state.rebase().await.map_err(|refused| SubmitError::from(Refused::new(refused, shared)))?;
             let of_process = |write: &&mut KeyWrite| matches!(write.lifetime, Lifetime::Process { .. });
             for write in self.writes.iter_mut().filter(of_process) {
-                let shared = state.cluster().shared();
                 if shared.stopping.load(Ordering::Relaxed) {
                     // The key would outlive the process.
                     return Err(SubmitError::NotCommitted(Refused::ShuttingDown).into());
                 }
-                let formed = state.machine_id(shared, Instant::now() + shared.request_timeout).await;
-                formed.map_err(|refused| SubmitError::from(Refused::new(refused, shared)))?;
                 let (owner, lasts) = *shared.owner.lock().unwrap_or_else(PoisonError::into_inner);
                 write.lifetime = Lifetime::Process { owner, lasts };
             }
             let reply = state.submit(Command::Write { writes: self.writes, fence: self.kv.fence }).await?;
             if matches!(reply, Reply::Full) {
-                state.cluster().shared().has_refused_a_key.store(true, Ordering::Relaxed);
+                shared.has_refused_a_key.store(true, Ordering::Relaxed);
             }
             outcome(reply)
         })
@@ -343,7 +378,7 @@ impl fmt::Debug for Write {
 
 pub(crate) const KEY_BYTES_MAX: usize = 512;
 const WRITES_MAX: usize = 128;
-const VALUES_BYTES_MAX: usize = 1 << 20;
+pub(crate) const VALUES_BYTES_MAX: usize = 1 << 20;
 const TIME_MIN: Duration = Duration::from_secs(1);
 const TIME_MAX: Duration = Duration::from_secs(30 * 86_400);
 const NO_CONSENSUS: &str = "it has no consensus, so it has no keys; call .consensus(..) on the builder";

@@ -42,6 +42,7 @@ mod guides {}
 mod builder;
 mod cluster;
 mod consensus;
+mod cron;
 mod descriptors;
 #[cfg_attr(
     not(feature = "http"),
@@ -50,6 +51,7 @@ mod descriptors;
 mod driver;
 mod environment;
 mod error;
+mod excerpt;
 mod hold;
 mod kv;
 mod lock;
@@ -71,6 +73,8 @@ pub mod events;
 #[cfg(feature = "http")]
 pub mod http;
 pub mod prelude;
+#[doc(hidden)]
+pub mod settings;
 pub mod status;
 pub mod storage;
 pub mod transport;

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::driver::{NoLock, Request, Shared};
 use crate::error::{ReadError, Refused};
+use crate::excerpt::Excerpt;
 use crate::{Cluster, Hold};
 
 /// A lock that all nodes share, or a semaphore. Clones are cheap. Creating one does nothing; acquire it.
@@ -40,7 +41,7 @@ pub enum LockError {
     #[error("this node has no consensus, so it has no locks: call .consensus(..) on the builder")]
     NoConsensus,
     /// The name is empty or too long.
-    #[error("the lock name {name:?} is refused: give it 1 to {bytes_max} bytes")]
+    #[error("the lock name {} is refused: give it 1 to {bytes_max} bytes", Excerpt(name))]
     Name {
         /// The name.
         name: String,
@@ -54,7 +55,7 @@ pub enum LockError {
         name: String,
     },
     /// Too many callers of the whole cluster hold or await a lock.
-    #[error("too many callers hold or await a lock: wait in fewer tasks at the same time")]
+    #[error("65,536 callers hold or await a lock, which is the limit: wait in fewer tasks at the same time")]
     TooMany,
     /// The lock was not acquired. Try again.
     #[error("the lock was not acquired: {0}")]

@@ -219,7 +219,7 @@ impl<S: StateMachine> Replicated<S> {
         self.read_applied(read)
     }
 
-    fn read_applied<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
+    pub(crate) fn read_applied<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
         let readers = &self.cluster.shared().readers;
         // The lock guards no data, so a panic under it does no harm.
         let _reading = readers.read().unwrap_or_else(PoisonError::into_inner);

@@ -2,18 +2,15 @@
 
 use std::fmt;
 use std::ops::Deref;
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chrono::{DateTime, Utc};
-use croner::Cron;
-use croner::errors::CronError;
 use slimcluster_core::WallTime;
-use slimcluster_core::coordination::{DueTimes, Schedule, Step};
+use slimcluster_core::coordination::{Notes, Schedule, Step};
 
+use crate::cron::Times;
 use crate::tasks::{NAME_BYTES_MAX, Task, TaskError};
-use crate::{BoxError, Cluster, Hold, Kv};
+use crate::{BoxError, Cluster, Entry, Hold};
 
 /// One due time of a schedule. It derefs to [`Hold`], which knows when another node may take over.
 #[derive(Clone)]
@@ -25,11 +22,13 @@ pub struct Tick {
 impl Cluster {
     /// Runs `task` at the times of `cron`, on one node at a time. Call this on every node.
     ///
-    /// `cron` has the five usual fields, in UTC: minute, hour, day of the month, month, day of the week. A sixth field
-    /// before them gives the second. `@hourly` and `@daily` work, too.
+    /// `cron` has the five usual fields: minute, hour, day of the month, month, day of the week. A sixth field before
+    /// them gives the second. `@hourly` and `@daily` work, too. The times are UTC, unless the expression begins with a
+    /// time zone: `CRON_TZ=Europe/Berlin 0 3 * * *`.
     ///
     /// No change of the leader skips a due time. If a run fails or its process dies, another run follows for the same
-    /// due time. If several due times have passed meanwhile, only the last one is run.
+    /// due time. If several due times have passed meanwhile, only the last one is run. A changed expression waits for
+    /// its next due time.
     ///
     /// ```no_run
     /// # use slimcluster::prelude::*;
@@ -50,28 +49,33 @@ impl Cluster {
         F: Fn(Tick) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        let invalid = |error: CronError| {
-            let problem = match wrong_field(cron) {
-                _ if matches!(error, CronError::TimeSearchLimitExceeded) => "this date never comes".to_owned(),
-                Some(problem) => problem,
-                None => error.to_string().trim_end_matches('.').to_owned(),
-            };
-            TaskError::Cron { cron: cron.to_owned(), problem }
-        };
-        let times = Cron::from_str(cron).map_err(invalid)?;
-        // Some expressions can be read, but never come true.
-        times.find_next_occurrence(&Utc::now(), false).map_err(invalid)?;
-        let (name, bytes_max) = (name.into(), NAME_BYTES_MAX - KEYS.len());
+        let times = Times::read(cron, now()).map_err(|problem| TaskError::Cron { cron: cron.to_owned(), problem })?;
+        let (name, bytes_max) = (name.into(), NAME_BYTES_MAX - PROGRESS.len());
         if name.len() > bytes_max {
             return Err(TaskError::Name { name, bytes_max });
         }
-        let key = format!("{KEYS}{name}");
-        let (times, task) = (Arc::new(Times(times)), Arc::new(task));
-        self.run_on_leader(name, move |hold| {
-            let runner = Runner { key: key.clone(), kv: hold.kv(), hold, times: Arc::clone(&times) };
-            let task = Arc::clone(&task);
-            async move { runner.run(&*task).await }
-        })
+        let (runner, task) = (Runner { name: name.clone(), times: Arc::new(times) }, Arc::new(task));
+        let times = Arc::clone(&runner.times);
+        let running = self.run_on_leader(name.clone(), move |hold| {
+            let (runner, task) = (runner.clone(), Arc::clone(&task));
+            async move { runner.run(hold, &*task).await }
+        })?;
+        self.shared().change_task(&name, |progress| progress.times = Some(times));
+        Ok(running)
+    }
+
+    /// The last and the next run of a schedule, as far as this node knows.
+    #[cfg(feature = "http")]
+    pub(crate) fn runs_of(&self, name: &str, times: &Times) -> [Option<WallTime>; 2] {
+        let kv = self.kv();
+        let schedule = continued([PROGRESS, PLAN].map(|keys| kv.get_local(&format!("{keys}{name}"))));
+        [schedule.last_run(times), schedule.next_run(times, now())]
+    }
+
+    /// Lets the leader run a schedule as soon as possible.
+    #[cfg(feature = "http")]
+    pub(crate) async fn request_run(&self, name: &str) -> Result<u64, crate::WriteError> {
+        self.kv().put(&format!("{REQUEST}{name}"), "").await
     }
 }
 
@@ -96,98 +100,65 @@ impl fmt::Debug for Tick {
     }
 }
 
+#[derive(Clone)]
 struct Runner {
-    key: String,
-    kv: Kv,
-    hold: Hold,
+    name: String,
     times: Arc<Times>,
 }
 
 impl Runner {
-    async fn run<F, Fut>(&self, task: &F) -> Result<(), BoxError>
+    async fn run<F, Fut>(&self, hold: Hold, task: &F) -> Result<(), BoxError>
     where
         F: Fn(Tick) -> Fut,
         Fut: Future<Output = Result<(), BoxError>>,
     {
-        let note = self.kv.get(&self.key).await?;
-        let mut schedule = Schedule::new(note.as_ref().map(|entry| &*entry.value));
+        let [progress_key, plan_key, request_key] =
+            [PROGRESS, PLAN, REQUEST].map(|keys| format!("{keys}{}", self.name));
+        // Only the leader can write through this.
+        let kv = hold.kv();
+        let mut schedule = continued([kv.get(&progress_key).await?, kv.get(&plan_key).await?]);
+        let mut requests = kv.watch(&request_key);
         loop {
-            match schedule.step(&*self.times, now()) {
-                // Only the leader can write this.
-                Step::Note(note) => drop(self.kv.put(&self.key, note).await?),
-                Step::Run(due) => task(Tick { hold: self.hold.clone(), due }).await?,
-                Step::Wait(time) => self.hold.sleep(time).await?,
+            match schedule.step(&*self.times, now(), kv.get_local(&request_key).is_some()) {
+                Step::Note(Notes { progress, plan, ends_request }) => {
+                    let notes = kv.put(&progress_key, progress).put(&plan_key, plan);
+                    if ends_request { notes.delete(&request_key) } else { notes }.await?;
+                }
+                Step::Run(due) => {
+                    hold.node().change_task(&self.name, |progress| progress.set_back = None);
+                    task(Tick { hold: hold.clone(), due }).await?;
+                }
+                Step::SetBack(time) => self.report(&hold, time),
+                Step::Wait(time) => tokio::select! {
+                    slept = hold.sleep(time) => slept?,
+                    Some(_) = requests.next() => {}
+                },
             }
         }
     }
+
+    fn report(&self, hold: &Hold, set_back: Duration) {
+        let (shared, seconds) = (hold.node(), set_back.as_secs());
+        let text =
+            format!("the date went back by {seconds} s for the schedule {:?}: let NTP set all clocks", self.name);
+        tracing::warn!(node = shared.node_name, "{text}");
+        shared.note(text, None);
+        shared.change_task(&self.name, |progress| progress.set_back = Some(set_back));
+    }
 }
 
-/// Names the first wrong field of a schedule, because the parser does not.
-fn wrong_field(cron: &str) -> Option<String> {
-    let fields: Vec<&str> = cron.split_whitespace().collect();
-    let names = match fields.len() {
-        5 => &FIELDS[1..],
-        6 => &FIELDS[..],
-        _ => return None,
-    };
-    let is_wrong = |at: &usize| {
-        let mut alone = vec!["*"; fields.len()];
-        alone[*at] = fields[*at];
-        Cron::from_str(&alone.join(" ")).is_err()
-    };
-    (0..fields.len()).find(is_wrong).map(|at| format!("{:?} is no valid {}", fields[at], names[at]))
+fn continued(notes: [Option<Entry>; 2]) -> Schedule {
+    let [progress, plan] = notes.map(|note| note.map(|entry| entry.value));
+    Schedule::new(progress.as_deref(), plan.as_deref())
 }
-
-const FIELDS: [&str; 6] = ["second", "minute", "hour", "day of the month", "month", "day of the week"];
 
 fn now() -> WallTime {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     WallTime(u64::try_from(now.as_micros()).unwrap_or(u64::MAX))
 }
 
-struct Times(Cron);
-
-impl DueTimes for Times {
-    fn last(&self, now: WallTime) -> Option<WallTime> {
-        self.0.find_previous_occurrence(&date(now)?, true).ok().map(wall_time)
-    }
-
-    fn next(&self, time: WallTime) -> Option<WallTime> {
-        self.0.find_next_occurrence(&date(time)?, false).ok().map(wall_time)
-    }
-}
-
-fn date(time: WallTime) -> Option<DateTime<Utc>> {
-    DateTime::from_timestamp_micros(i64::try_from(time.0).ok()?)
-}
-
-fn wall_time(date: DateTime<Utc>) -> WallTime {
-    WallTime(u64::try_from(date.timestamp_micros()).unwrap_or_default())
-}
-
-/// The keys with the last due time of each schedule.
-const KEYS: &str = "slimcluster/schedule/";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_wrong_field_is_named() {
-        assert_eq!(wrong_field("0 25 * * x").as_deref(), Some("\"25\" is no valid hour"));
-        assert_eq!(wrong_field("60 0 0 * * *").as_deref(), Some("\"60\" is no valid second"));
-        for other in ["0 3 * * *", "0 3 * *", "@daily", ""] {
-            assert_eq!(wrong_field(other), None, "{other}");
-        }
-    }
-
-    #[test]
-    fn the_times_of_an_expression_are_found_in_both_directions() {
-        let (hourly, at) = (Times(Cron::from_str("0 * * * *").unwrap()), |minute: u64| WallTime(minute * 60_000_000));
-        assert_eq!(
-            (hourly.last(at(59)), hourly.last(at(60)), hourly.last(at(61))),
-            (Some(at(0)), Some(at(60)), Some(at(60)))
-        );
-        assert_eq!((hourly.next(at(59)), hourly.next(at(60))), (Some(at(60)), Some(at(120))));
-    }
-}
+// The keys of each schedule: its last due time, its expression, and the request of an operator. The first prefix is
+// the longest.
+const PROGRESS: &str = "slimcluster/schedule/";
+const PLAN: &str = "slimcluster/cron/";
+const REQUEST: &str = "slimcluster/run/";

@@ -14,7 +14,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::cron::Times;
 use crate::driver::{Request, Shared};
+use crate::excerpt::Excerpt;
 use crate::hold::Hold;
 use crate::spawn::boxed;
 use crate::{BoxError, Cluster};
@@ -34,7 +36,7 @@ pub enum TaskError {
     #[error("this node has no consensus, so it runs no tasks: call .consensus(..) on the builder")]
     NoConsensus,
     /// The name is empty or too long.
-    #[error("the task name {name:?} is refused: give it 1 to {bytes_max} bytes")]
+    #[error("the task name {} is refused: give it 1 to {bytes_max} bytes", Excerpt(name))]
     Name {
         /// The name.
         name: String,
@@ -66,6 +68,10 @@ pub(crate) struct Progress {
     pub stage: TaskStage,
     pub failures: u64,
     pub last_error: Option<String>,
+    /// The due times, if the task is a schedule.
+    pub times: Option<Arc<Times>>,
+    /// How far the date went back since the last run of a schedule.
+    pub set_back: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -196,6 +202,12 @@ impl Cluster {
     }
 }
 
+impl Shared {
+    pub(crate) fn change_task(&self, name: &str, change: impl FnOnce(&mut Progress)) {
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).get_mut(name).map(change);
+    }
+}
+
 impl Task {
     /// Ends the task on this node, and waits for its end. If the task runs here, it is dropped where it waits. The
     /// other nodes still run it when they lead.
@@ -314,7 +326,7 @@ impl Runner {
     }
 
     fn note(&self, change: impl FnOnce(&mut Progress)) {
-        self.shared.tasks.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&self.name).map(change);
+        self.shared.change_task(&self.name, change);
     }
 
     async fn run_until_done<F, Fut>(&self, task: &F, hold: &Hold)
@@ -355,7 +367,7 @@ impl Runner {
                     tracing::error!(node, "{text}");
                     self.shared.note(text, None);
                     let error = Some(error.to_string());
-                    self.note(|Progress { stage, failures, last_error }| {
+                    self.note(|Progress { stage, failures, last_error, .. }| {
                         (*stage, *failures, *last_error) = (TaskStage::Failed, *failures + 1, error);
                     });
                 }

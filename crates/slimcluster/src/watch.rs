@@ -8,6 +8,7 @@ use slimcluster_core::Index;
 use slimcluster_core::coordination::{Batch, Changed, Coordination, Position, Seen, Watcher};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::ReadError;
 use crate::kv::Entry;
@@ -29,7 +30,15 @@ pub struct Watch {
     /// `None` on a node without consensus.
     state: Option<Replicated<Coordination>>,
     watcher: Watcher,
+    /// `None` until a majority has confirmed that this node is up to date.
     events: Option<Receiver<Batch>>,
+    /// Since when the watch waits for that.
+    unconfirmed_since: Option<Instant>,
+    is_stale: bool,
+    /// When to look whether this node is still up to date.
+    next_look: Instant,
+    /// The uuid of the cluster that the revision to continue from belongs to, if the client has said it.
+    origin: Option<String>,
 }
 
 /// A change of a key.
@@ -52,23 +61,44 @@ pub enum Change {
         /// The revision that deleted it.
         revision: u64,
     },
-    /// Some changes are missing, because this watch was too far behind. The present keys follow, and all others are
-    /// deleted.
+    /// Some changes are missing, because this watch was too far behind, or because the cluster has gone back to a
+    /// backup. The present keys follow, and all others are deleted.
     Compacted,
+    /// The keys may change without news, because this node has not reached a majority for some seconds.
+    Stale {
+        /// The reason, in plain words.
+        reason: String,
+    },
+    /// The watch has caught up after [`Change::Stale`].
+    Current,
 }
 
 impl Watch {
     pub(crate) fn new(state: Option<Replicated<Coordination>>, prefix: &str) -> Self {
-        Watch { state, watcher: Watcher::new(prefix), events: None }
+        let (watcher, next_look) = (Watcher::new(prefix), Instant::now() + LOOK_EVERY);
+        Watch { state, watcher, events: None, unconfirmed_since: None, is_stale: false, next_look, origin: None }
     }
 
-    /// Continues after this revision, on any node, instead of beginning with the present keys.
+    /// Continues after this revision, on any node, instead of beginning with the present keys. If the cluster does not
+    /// know the changes since then, the watch begins with [`Change::Compacted`].
     #[must_use]
     pub fn from(self, revision: u64) -> Self {
         Watch { watcher: self.watcher.after(Index(revision)), ..self }
     }
 
-    /// A revision to continue from: all changes up to it were returned. 0 before the first change.
+    /// The revision to continue from counts only in the cluster with this uuid.
+    #[cfg(feature = "http")]
+    pub(crate) fn only_in(self, uuid: &str) -> Self {
+        Watch { origin: Some(uuid.to_owned()), ..self }
+    }
+
+    /// Whether a majority has confirmed that this node is up to date.
+    #[cfg(feature = "http")]
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.events.is_some()
+    }
+
+    /// A revision to continue from: all changes up to it were returned. It is 0 until all present keys were returned.
     pub fn revision(&self) -> u64 {
         let told = self.told();
         let has_heard_all = self.events.as_ref().is_some_and(Receiver::is_empty);
@@ -86,42 +116,65 @@ impl Watch {
             if let Some(seen) = self.watcher.poll_seen() {
                 return Some(seen.into());
             }
-            let told = self.told();
-            let Some(events) = &mut self.events else {
-                self.begin().await?;
-                continue;
-            };
-            if events.is_empty() {
-                self.watcher.heard_all(told);
-            }
-            let continues = match events.recv().await {
-                Ok(batch) => self.watcher.hear(&batch),
-                Err(RecvError::Lagged(_)) => false,
-                Err(RecvError::Closed) => return None,
-            };
-            if !continues {
-                // The next step begins anew after the last change that was seen, also if this future is dropped.
-                self.events = None;
+            if self.events.is_none() {
+                let since = *self.unconfirmed_since.get_or_insert_with(Instant::now);
+                match self.begin().await {
+                    Ok(()) => self.unconfirmed_since = None,
+                    Err(ReadError::ShuttingDown | ReadError::Failed { .. }) => return None,
+                    Err(error) if !self.is_stale && since.elapsed() >= STALE_AFTER => {
+                        self.is_stale = true;
+                        return Some(Change::Stale { reason: error.to_string() });
+                    }
+                    Err(_) => sleep(PAUSE).await,
+                }
+            } else if self.watcher.must_read() {
+                tokio::task::coop::consume_budget().await;
+                let (keys, through) = self.state.as_ref()?.local_keys().ok()?;
+                self.watcher.read(&keys, through);
+            } else if std::mem::take(&mut self.is_stale) {
+                return Some(Change::Current);
+            } else {
+                self.hear().await?;
             }
         }
     }
 
-    /// Reads the changes that this watch has missed, or the present keys. Returns `None` if the node has stopped.
-    async fn begin(&mut self) -> Option<()> {
-        let state = self.state.as_ref()?;
+    /// Reads the first page of the changes that this watch has missed, or of the present keys.
+    async fn begin(&mut self) -> Result<(), ReadError> {
+        let state = self.state.as_ref().ok_or(ReadError::ShuttingDown)?;
         let shared = state.cluster().shared();
         // Subscribe first, so that no change is missed in between.
         let events = shared.watchers.subscribe(self.watcher.prefix());
-        let through = shared.applied.borrow().index;
-        let keys = loop {
-            match state.read(|state| state.keys().clone()).await {
-                Ok(keys) => break keys,
-                Err(ReadError::ShuttingDown | ReadError::Failed { .. }) => return None,
-                Err(_) => tokio::time::sleep(PAUSE).await,
-            }
-        };
+        let (keys, through) = state.latest_keys().await?;
+        let is_own = |origin: String| shared.view.load().status.uuid.is_some_and(|own| own.to_string() == origin);
+        if !self.origin.take().is_none_or(is_own) {
+            self.watcher.lose();
+        }
         self.watcher.read(&keys, through);
         self.events = Some(events);
+        Ok(())
+    }
+
+    /// Waits for news, but not beyond the next look. Returns `None` if the node has stopped.
+    async fn hear(&mut self) -> Option<()> {
+        let told = self.told();
+        let events = self.events.as_mut()?;
+        if events.is_empty() {
+            self.watcher.heard_all(told);
+        }
+        let continues = match timeout_at(self.next_look, events.recv()).await {
+            Ok(Ok(batch)) => self.watcher.hear(&batch),
+            Ok(Err(RecvError::Lagged(_))) => false,
+            Ok(Err(RecvError::Closed)) => return None,
+            Err(_) => {
+                self.next_look = Instant::now() + LOOK_EVERY;
+                !self.state.as_ref()?.cluster().shared().may_be_outdated()
+            }
+        };
+        if !continues {
+            // The next step begins anew after the last change that was seen.
+            self.events = None;
+        }
         Some(())
     }
 }
@@ -146,3 +199,7 @@ impl fmt::Debug for Watch {
 
 /// Before another attempt to read the keys, for example without a leader.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Each watch looks by itself, because the node's own thread may stand still.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// An election takes less time.
+const STALE_AFTER: Duration = Duration::from_secs(4);

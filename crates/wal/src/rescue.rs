@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use slimcluster_core::coordination::time_of_recovery;
 use slimcluster_core::node::bootstrap::founding_uuid;
 use slimcluster_core::raft::{ConfiguredNode, Standing};
 use slimcluster_core::storage::{Identity, Phase, Write};
@@ -21,7 +22,8 @@ pub fn make_only_voter(wal: &mut Wal, id: NodeId, name: &str, now: WallTime) -> 
     let Phase::Formed { uuid, founders } = identity.phase else {
         return Err(WalError::NoStore { directory: wal.parts.directory.path() });
     };
-    let uuid = uuid.recovered(founding_uuid(&identity.cluster_id, &founders), now.0 / 1_000_000, id.0 as u32);
+    let time = time_of_recovery(now.0 / 1_000_000);
+    let uuid = uuid.recovered(founding_uuid(&identity.cluster_id, &founders), time, id.0 as u32);
     let name = name.to_owned();
     let voter = ConfiguredNode { id, name, durability: Durability::Fsync, standing: Standing::Voter };
     let configuration = log.configuration_at(log.last().index).edited(|nodes| *nodes = vec![voter]);

@@ -172,6 +172,10 @@ fn examples(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {
 fn tasks(session: &mut Session<'_>, mut node: Node) -> Result<()> {
     let runs = |task: &serde_json::Value| task["state"] == "runs";
     node.wait("GET /cluster", |answer| list(&answer.json()["tasks"]).all(runs))?;
+    session.request(&node, "POST /admin/run?name=report", "")?;
+    session.command("a node with tasks", "slimcluster run report --json", &[(URL, &node.http)])?;
+    let has_run = |task: &serde_json::Value| task["schedule"]["last_run"].is_string();
+    node.wait("GET /cluster", |answer| list(&answer.json()["tasks"]).any(has_run))?;
     node.ask("POST /admin/snapshot", "")?;
     node.wait("GET /cluster", |answer| answer.json()["snapshot"].is_object())?;
     session.request(&node, "GET /cluster", "")?;

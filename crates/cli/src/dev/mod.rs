@@ -45,7 +45,7 @@ pub struct Options {
     #[arg(long, value_name = "PORT", default_value_t = 8081)]
     http_port: u16,
     /// The directory for the data of the copies. Without it, a new cluster begins each time.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = crate::values::path())]
     data: Option<PathBuf>,
     /// The program and its arguments. It must read its options with `Cluster::from_env()`.
     #[arg(last = true, required = true, value_name = "PROGRAM")]

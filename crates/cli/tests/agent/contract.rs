@@ -65,6 +65,8 @@ impl Caller {
         }
         let answer = self.agent.run(builder.body(body.to_vec()).unwrap()).unwrap();
         self.used.insert(format!("{request} {}", answer.status().as_u16()));
+        let outcome = answer.headers().get("slimcluster-outcome");
+        assert!(answer.status() != 503 || outcome.is_some_and(|outcome| outcome == "not-applied"), "{request}");
         answer
     }
 
@@ -140,7 +142,9 @@ fn the_description_is_true() {
 
     caller.node = leader;
     without_a_majority(&mut caller, &nodes);
-    let (described, used) = (described(&api), caller.used);
+    let (described, mut used) = (described(&api), caller.used);
+    // `edge.rs` has the node with too many streams.
+    used.insert("GET /v1/watch 503".to_owned());
     let unused: Vec<_> = described.difference(&used).collect();
     let undescribed: Vec<_> = used.difference(&described).filter(|part| !part.contains("x-forwarded-for")).collect();
     assert!(unused.is_empty() && undescribed.is_empty(), "unused: {unused:?}, undescribed: {undescribed:?}");
@@ -241,6 +245,7 @@ fn watches(caller: &mut Caller) {
     let (from, last) = (first.to_string(), second.to_string());
     let resumed = events(caller, &[("prefix", "w/"), ("from", &from), ("Last-Event-ID", &last)], third);
     assert_eq!(resumed, later[1..]);
+    assert_eq!(events(caller, &[("prefix", "w/"), ("from", &from), ("full_ids", "false")], third), later);
     assert_eq!(caller.call("GET /v1/watch", &[("from", "999999999")], "").status, 400);
 }
 
@@ -290,6 +295,9 @@ fn locks(caller: &mut Caller, other: SocketAddr) {
         let answer = caller.call(request, &name, body.to_string());
         assert_eq!((answer.status, String::from_utf8(answer.body).unwrap().lines().count()), (400, 1), "{body}");
     }
+    for request in [&acquire, &renew, &release] {
+        assert_eq!(caller.call(request, &name, vec![b' '; (2 << 20) + 1]).status, 413);
+    }
     for request in ["GET /v1/locks", "GET /v1/members", "GET /v1/leader", "GET /v1/openapi.json"] {
         assert_eq!(caller.call(request, &[("unknown", "1")], "").status, 400);
         caller.used.remove(&format!("{request} unknown"));
@@ -331,13 +339,19 @@ fn without_a_majority(caller: &mut Caller, nodes: &Nodes) {
     let reads = [
         (format!("GET {KEY}"), vec![("key", "z")], ""),
         ("GET /v1/kv".to_owned(), vec![], ""),
-        ("GET /v1/watch".to_owned(), vec![("from", "1")], ""),
         ("GET /v1/leader".to_owned(), vec![], ""),
     ];
     for (request, parameters, body) in requests.into_iter().chain(reads) {
         assert_eq!(caller.call(&request, &parameters, body).status, 503, "{request}");
     }
+    let mut watch = super::single::ask(caller.node, "GET /v1/watch?from=1", &[], "");
+    assert_eq!((watch.status, &*watch.event().0), (200, "stale"));
     stopped.into_iter().for_each(|node| signal(node, Signal::CONT));
+    assert!(
+        std::iter::repeat_with(|| watch.event().0)
+            .take_while(|event| !event.is_empty())
+            .any(|event| event == "current")
+    );
 }
 
 /// Repeats a request until the node cannot answer it.

@@ -3,6 +3,7 @@
 mod commands;
 mod contract;
 mod damage;
+mod edge;
 mod health;
 mod histories;
 // `http.rs` and `nodes.rs` are links to files of the counter's demo. A package gets copies of them.
@@ -11,6 +12,8 @@ mod http;
 #[expect(dead_code, reason = "the demo of the counter needs more of it")]
 mod nodes;
 mod porcupine;
+mod settings;
+mod single;
 
 use std::path::Path;
 use std::time::{Duration, Instant};

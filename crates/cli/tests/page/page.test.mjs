@@ -93,6 +93,14 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
     await sees(row('nodes', `n${leader}`), 'drained');
   });
 
+  await t.test('it shows a schedule, and runs it now', async () => {
+    await sees(row('schedules', 'report'), /(\d{4}-\d\d-\d\d [\d:]+ \+00:00){2}/);
+    await page.getByRole('button', { name: 'Run report now' }).click();
+    const answered = page.waitForResponse(/admin\/run\?name=report/);
+    await page.getByRole('dialog').getByRole('button', { name: 'Run' }).click();
+    assert.equal((await answered).status(), 200);
+  });
+
   await t.test('Enter in the field keeps the token, and Cancel does not', async () => {
     const field = page.getByRole('dialog').getByLabel('Token');
     const cancel = page.getByRole('button', { name: 'Cancel' });

@@ -2,14 +2,72 @@
 
 use std::time::Duration;
 
+use super::limit::Limit;
 use super::rates::{Permits, spent_within};
+use super::state::Command;
+use super::turns::Turns;
 use crate::Instant;
 use crate::mutants::mutant;
 
-/// The permits that a process has, and when to ask the cluster for more. If permits are spent quickly, the process
-/// takes several at once.
+/// The permits that a process has, and how it asks the cluster for more.
 #[derive(Clone, Debug)]
-pub struct Allowance {
+pub struct Allowance(Kind);
+
+#[derive(Clone, Debug)]
+enum Kind {
+    Stock(Stock),
+    Turns(Turns),
+}
+
+impl Allowance {
+    pub fn new(limit: Limit, now: Instant) -> Self {
+        let Limit { permits, per, burst } = limit.workable();
+        Allowance(match burst {
+            None => Kind::Stock(Stock { permits, per, left: 0, lapses: now, empty_until: now, spent: 0, asked: now }),
+            Some(burst) => Kind::Turns(Turns::new(permits, per, burst, now)),
+        })
+    }
+
+    /// Spends a permit, or tells how long there is none. `None` if only the cluster knows. `waits`: the caller stays
+    /// until it has a permit.
+    pub fn take(&mut self, now: Instant, waits: bool) -> Option<Result<(), Duration>> {
+        match &mut self.0 {
+            Kind::Stock(stock) => stock.take(now),
+            Kind::Turns(turns) => turns.take(now, waits),
+        }
+    }
+
+    /// The command that asks the budget `rate` for the permits of this many callers.
+    pub fn question(&self, rate: String, now: Instant, callers: u32, waits: bool) -> Command {
+        match &self.0 {
+            Kind::Stock(stock @ Stock { permits, per, .. }) => {
+                Command::Take { rate, permits: *permits, per: *per, wanted: stock.wanted(now, callers) }
+            }
+            Kind::Turns(turns) => Command::Book { rate, booking: turns.booking(callers, waits) },
+        }
+    }
+
+    /// Handles the answer to a question that was sent at `asked`, and then works like [`Allowance::take`].
+    pub fn answered(
+        &mut self,
+        asked: Instant,
+        now: Instant,
+        permits: Permits,
+        waits: bool,
+    ) -> Option<Result<(), Duration>> {
+        match &mut self.0 {
+            Kind::Stock(stock) => Some(stock.answered(asked, now, permits)),
+            Kind::Turns(turns) => {
+                turns.answered(asked, now, permits);
+                turns.take(now, waits)
+            }
+        }
+    }
+}
+
+/// The permits of a limit without a burst. If they are spent quickly, the process takes several at once.
+#[derive(Clone, Debug)]
+struct Stock {
     permits: u32,
     per: Duration,
     left: u32,
@@ -22,13 +80,8 @@ pub struct Allowance {
     asked: Instant,
 }
 
-impl Allowance {
-    pub fn new(permits: u32, per: Duration, now: Instant) -> Self {
-        Allowance { permits, per, left: 0, lapses: now, empty_until: now, spent: 0, asked: now }
-    }
-
-    /// Spends a permit, or tells how long there is none. `None` if only the cluster knows.
-    pub fn take(&mut self, now: Instant) -> Option<Result<(), Duration>> {
+impl Stock {
+    fn take(&mut self, now: Instant) -> Option<Result<(), Duration>> {
         if self.left > 0 && (now < self.lapses || mutant!(PermitsKept)) {
             self.left -= 1;
             self.spent += 1;
@@ -37,17 +90,19 @@ impl Allowance {
         (now < self.empty_until).then(|| Err(self.empty_until - now))
     }
 
-    /// How many permits to ask for: as many as callers wait, or as are soon spent at the present pace. What is not
-    /// spent is lost for the other processes, so this grows only with what was spent.
-    pub fn wanted(&self, now: Instant, waiting: u32) -> u32 {
-        let time = now.since(self.asked).max(Duration::from_micros(1));
-        let soon = f64::from(self.spent) * spent_within(self.per).as_secs_f64() / time.as_secs_f64();
+    /// How many permits to ask for: one for each caller, or as many as are soon spent at the present pace.
+    fn wanted(&self, now: Instant, callers: u32) -> u32 {
+        let within = spent_within(self.per).as_secs_f64();
+        let soon = f64::from(self.spent) * within / now.since(self.asked).as_secs_f64().max(1e-6);
+        // A permit that lapses is lost. So a process risks only an eighth of what the budget gains in that time.
+        let risked = f64::from(self.permits) * within / self.per.as_secs_f64() / 8.0;
         // The cast saturates.
-        waiting.max((soon as u32).min(self.spent.saturating_mul(2))).clamp(1, self.permits.max(1))
+        let ahead = (soon.min(risked) as u32).min(self.spent.saturating_mul(2));
+        callers.max(ahead).clamp(1, self.permits)
     }
 
-    /// Handles the answer to a question that was sent at `asked`. The caller spends the first permit at once.
-    pub fn answered(&mut self, asked: Instant, now: Instant, Permits { count, wait }: Permits) -> Result<(), Duration> {
+    /// The caller spends the first permit at once.
+    fn answered(&mut self, asked: Instant, now: Instant, Permits { count, wait }: Permits) -> Result<(), Duration> {
         (self.spent, self.asked) = (0, asked);
         if count == 0 {
             self.empty_until = now + wait;
@@ -64,22 +119,47 @@ mod tests {
     use super::*;
     use crate::LogTime;
 
+    const SECOND: Duration = Duration::from_secs(1);
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    fn at(millis: u64) -> Instant {
+        Instant::from_micros(millis * 1_000)
+    }
+
+    fn allowance(permits: u32, per: Duration, burst: Option<u32>) -> Allowance {
+        Allowance::new(Limit { permits, per, burst }, at(0))
+    }
+
+    fn apply(rates: &mut Rates, now: Instant, command: Command) -> Permits {
+        let now = LogTime(now.as_micros());
+        match command {
+            Command::Take { rate, permits, per, wanted } => rates.take(now, &rate, permits, per, wanted).unwrap(),
+            Command::Book { rate, booking } => rates.book(now, &rate, booking).unwrap(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// One caller that does not wait, in a cluster that answers at once.
+    fn tries(allowance: &mut Allowance, rates: &mut Rates, now: Instant) -> bool {
+        let known = allowance.take(now, false).or_else(|| {
+            let permits = apply(rates, now, allowance.question("x".to_owned(), now, 1, false));
+            allowance.answered(now, now, permits, false)
+        });
+        known == Some(Ok(()))
+    }
+
     #[test]
     fn permits_are_spent_here_until_they_lapse() {
-        let at = |millis: u64| Instant::from_micros(millis * 1_000);
-        let mut allowance = Allowance::new(80, Duration::from_secs(1), at(0));
-        assert_eq!((allowance.take(at(0)), allowance.wanted(at(0), 3)), (None, 3));
-        assert_eq!(allowance.answered(at(0), at(5), Permits { count: 3, wait: Duration::ZERO }), Ok(()));
-        assert_eq!(
-            (allowance.take(at(10)), allowance.take(at(20)), allowance.take(at(25))),
-            (Some(Ok(())), Some(Ok(())), None)
-        );
-        assert_eq!(allowance.wanted(at(25), 1), 6);
-        assert_eq!(allowance.answered(at(25), at(30), Permits { count: 6, wait: Duration::ZERO }), Ok(()));
-        assert_eq!(allowance.take(at(150)), None, "the others have lapsed");
+        let Allowance(Kind::Stock(mut stock)) = allowance(800, SECOND, None) else { unreachable!() };
+        assert_eq!((stock.take(at(0)), stock.wanted(at(0), 3)), (None, 3));
+        assert_eq!(stock.answered(at(0), at(5), Permits { count: 3, wait: Duration::ZERO }), Ok(()));
+        assert_eq!((stock.take(at(10)), stock.take(at(20)), stock.take(at(25))), (Some(Ok(())), Some(Ok(())), None));
+        assert_eq!(stock.wanted(at(25), 1), 6);
+        assert_eq!(stock.answered(at(25), at(30), Permits { count: 6, wait: Duration::ZERO }), Ok(()));
+        assert_eq!(stock.take(at(150)), None, "the others have lapsed");
         let wait = Duration::from_millis(40);
-        assert_eq!(allowance.answered(at(150), at(160), Permits { count: 0, wait }), Err(wait));
-        assert_eq!((allowance.take(at(190)), allowance.take(at(200))), (Some(Err(Duration::from_millis(10))), None));
+        assert_eq!(stock.answered(at(150), at(160), Permits { count: 0, wait }), Err(wait));
+        assert_eq!((stock.take(at(190)), stock.take(at(200))), (Some(Err(Duration::from_millis(10))), None));
     }
 
     #[test]
@@ -87,23 +167,85 @@ mod tests {
     fn the_mutant_spends_a_permit_that_has_lapsed() {
         for (mutant, taken) in [(None, None), (Some(crate::mutants::Mutant::PermitsKept), Some(Ok(())))] {
             let _planted = crate::mutants::plant(mutant);
-            let (asked, per) = (Instant::from_micros(0), Duration::from_secs(1));
-            let mut allowance = Allowance::new(80, per, asked);
-            assert_eq!(allowance.answered(asked, asked, Permits { count: 2, wait: Duration::ZERO }), Ok(()));
-            assert_eq!(allowance.take(asked + per), taken, "{mutant:?}");
+            for burst in [None, Some(2)] {
+                let mut allowance = allowance(80, SECOND, burst);
+                let two = Permits { count: 2, wait: Duration::ZERO };
+                assert_eq!(allowance.answered(at(0), at(0), two, false), Some(Ok(())));
+                assert_eq!(allowance.take(at(1_000), false), taken, "{mutant:?}");
+            }
         }
     }
 
     #[test]
     fn a_process_does_not_hoard_the_permits_of_the_others() {
-        let (hour, at) = (Duration::from_secs(3_600), |second: u64| Instant::from_micros(second * 1_000_000));
-        let mut rates = Rates::default();
-        let mut copies = [Allowance::new(5, hour, at(0)), Allowance::new(5, hour, at(0))];
+        let (mut rates, mut copies) = (Rates::default(), [allowance(5, HOUR, None), allowance(5, HOUR, None)]);
         for (copy, second) in [(0, 600), (0, 660), (1, 720)] {
-            let (copy, now) = (&mut copies[copy], at(second));
-            assert_eq!(copy.take(now), None);
-            let permits = rates.take(LogTime(now.as_micros()), "mails", 5, hour, copy.wanted(now, 1));
-            assert_eq!(copy.answered(now, now, permits.unwrap()), Ok(()), "after {second} s");
+            assert!(tries(&mut copies[copy], &mut rates, at(second * 1_000)), "after {second} s");
         }
+    }
+
+    #[test]
+    fn no_permit_of_a_slow_limit_lapses() {
+        for (permits, group) in [(10, 2), (30, 3), (1_000, 5)] {
+            let (mut rates, mut here) = (Rates::default(), allowance(permits, HOUR, None));
+            let times = (0..u64::from(permits)).map(|call| at(call / group * 1_200 + call % group));
+            assert_eq!(times.filter(|now| tries(&mut here, &mut rates, *now)).count(), permits as usize);
+        }
+    }
+
+    #[test]
+    fn any_period_but_zero_works() {
+        for (per, after) in [(HOUR * 24 * 31, 0), (Duration::MAX, 0), (Duration::from_millis(2), 2)] {
+            let (mut rates, mut here) = (Rates::default(), allowance(1, per, None));
+            while tries(&mut here, &mut rates, at(0)) {}
+            assert_eq!(tries(&mut here, &mut rates, at(2)), after > 0, "{per:?}");
+        }
+    }
+
+    /// Three processes spend permits for a minute, each in one loop. Returns the times in milliseconds.
+    fn spend_in_turns(permits: u32, burst: u32, round_trip: impl Fn(u64) -> u64) -> Vec<u64> {
+        let (mut rates, mut spent) = (Rates::default(), Vec::new());
+        let mut processes = [(); 3].map(|()| (allowance(permits, SECOND, Some(burst)), None));
+        for now in 0..60_000 {
+            for (allowance, question) in &mut processes {
+                let taken = match question.take() {
+                    Some((asked, answer)) if now >= asked + round_trip(asked) => {
+                        allowance.answered(at(asked), at(now), answer, true)
+                    }
+                    Some(open) => {
+                        *question = Some(open);
+                        continue;
+                    }
+                    None => allowance.take(at(now), true),
+                };
+                if taken.is_none() {
+                    let command = allowance.question("x".to_owned(), at(now), 1, true);
+                    *question = Some((now, apply(&mut rates, at(now), command)));
+                }
+                spent.extend((taken == Some(Ok(()))).then_some(now));
+            }
+        }
+        spent
+    }
+
+    fn most_in_a_second(spent: &[u64]) -> usize {
+        let within =
+            |(first, at): (usize, &u64)| spent[first..].iter().take_while(|later| **later < at + 1_000).count();
+        spent.iter().enumerate().map(within).max().unwrap()
+    }
+
+    #[test]
+    fn a_burst_of_one_keeps_the_limit_in_any_period_and_nearly_reaches_it() {
+        let spent = spend_in_turns(20, 1, |asked| 1 + asked % 29);
+        assert!(most_in_a_second(&spent) <= 20 && spent.len() >= 18 * 60, "{}", spent.len());
+        let spent = spend_in_turns(20, 5, |_| 2);
+        assert!(spent[4] < 10 && most_in_a_second(&spent) <= 24, "{:?}", &spent[..30]);
+    }
+
+    #[test]
+    fn slow_commits_cost_permits_but_never_the_limit() {
+        let spent = spend_in_turns(20, 1, |asked| if asked < 30_000 { 70 + asked % 400 } else { 2 });
+        let (slow, later) = (spent.iter().filter(|at| **at < 30_000), spent.iter().filter(|at| **at >= 35_000));
+        assert!(most_in_a_second(&spent) <= 20 && slow.count() > 20 && later.count() >= 18 * 25, "{spent:?}");
     }
 }

@@ -21,7 +21,7 @@ const BYTES_OF_A_KEY: usize = 300;
 #[serde(deny_unknown_fields)]
 pub struct Entry {
     pub value: Bytes,
-    /// The entry of the log that wrote the value.
+    /// The revision that wrote the value.
     pub revision: Index,
     /// When the key expires.
     pub until: Option<LogTime>,
@@ -67,8 +67,15 @@ pub struct Keys {
     bytes: usize,
     changes: RedBlackTreeMapSync<Position, Change>,
     changes_bytes: usize,
-    /// The last change that `changes` no longer has.
+    /// A watcher cannot continue from an earlier position.
     forgotten: Position,
+    /// A revision is the index of its log entry plus this. Release 4a616ad0 reads the state as long as it is 0.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    base: u64,
+}
+
+fn is_zero(base: &u64) -> bool {
+    *base == 0
 }
 
 impl Keys {
@@ -93,15 +100,37 @@ impl Keys {
         self.bytes
     }
 
+    pub fn base(&self) -> u64 {
+        self.base
+    }
+
+    /// The revision of the changes that this log entry makes.
+    pub fn revision_at(&self, entry: Index) -> Index {
+        Index(entry.0.saturating_add(self.base))
+    }
+
     /// The last change so far.
     pub fn position(&self) -> Position {
-        self.changes.last().map_or(self.forgotten, |(position, _)| *position)
+        self.changes.last().map_or(self.forgotten, |(position, _)| self.forgotten.max(*position))
     }
 
     /// The changes after `after` up to the entry `through`, or `None` if some are forgotten.
     pub fn changes(&self, after: Position, through: Index) -> Option<impl Iterator<Item = (&Position, &Change)>> {
-        let last = Position::end_of(through);
-        (after >= self.forgotten).then(|| self.changes.range((Excluded(after), Included(last.max(after)))))
+        (after >= self.forgotten).then(|| self.kept_changes(after, through))
+    }
+
+    /// The same, even if some are forgotten.
+    pub fn kept_changes(&self, after: Position, through: Index) -> impl Iterator<Item = (&Position, &Change)> {
+        let last = Position::end_of(self.revision_at(through));
+        self.changes.range((Excluded(after), Included(last.max(after))))
+    }
+
+    /// Raises the base. All watchers begin anew, because they may have seen changes that this log has lost.
+    pub(super) fn rebase(&mut self, entry: Index, base: u64) {
+        if base > self.base {
+            self.base = base;
+            self.forgotten = Position { revision: self.revision_at(entry), number: 0 };
+        }
     }
 
     pub(super) fn bytes_of(key: &str, value: &Bytes) -> usize {
@@ -118,9 +147,9 @@ impl Keys {
     }
 
     /// Ends the first key whose time is over, if there is one.
-    pub(super) fn expire(&mut self, revision: Index, now: LogTime) {
+    pub(super) fn expire(&mut self, entry: Index, now: LogTime) {
         if let Some((_, key)) = self.by_end.first().filter(|(end, _)| *end <= now).cloned() {
-            self.remove(revision, &key, KeyEvent::Expire);
+            self.remove(entry, &key, KeyEvent::Expire);
         }
     }
 
@@ -137,9 +166,9 @@ impl Keys {
     }
 
     /// Returns the entry before. Without one, nothing changes.
-    pub(super) fn remove(&mut self, revision: Index, key: &str, event: KeyEvent) -> Option<Entry> {
+    pub(super) fn remove(&mut self, entry: Index, key: &str, event: KeyEvent) -> Option<Entry> {
         let before = self.take(key)?;
-        self.note(revision, Change { key: key.to_owned(), event });
+        self.note(self.revision_at(entry), Change { key: key.to_owned(), event });
         Some(before)
     }
 
@@ -171,7 +200,7 @@ impl Keys {
         if let Some((position, bytes)) = first.map(|(position, change)| (*position, change.bytes())) {
             self.changes.remove_mut(&position);
             self.changes_bytes -= bytes;
-            self.forgotten = position;
+            self.forgotten = self.forgotten.max(position);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::presence::{Lease, Owner, Presence};
-use super::state::{Coordination, Reply, Wish};
+use super::state::{Command, Coordination, Reply, Wish};
 use crate::machine::ApplyContext;
 use crate::{Generation, Index, NodeId};
 
@@ -23,6 +23,16 @@ fn id_of(lock: &str, owner: &str) -> Owner {
 
 /// A client that has waited must take its lock within this time.
 pub(super) const CLAIMED_WITHIN: Duration = Duration::from_secs(10);
+/// A node repeats the command of a waiting client this often.
+pub const WAIT_RENEWED_EVERY: Duration = Duration::from_secs(3);
+
+impl Command {
+    /// Asks for a lock for a client. A client that `waits` keeps its place for 10 s only, so all clients of a dead node
+    /// lose their places together (rule 45).
+    pub fn lease(lock: String, owner: String, lasts: Duration, waits: bool) -> Self {
+        Command::Lease { lock, owner, lasts, wait: Duration::from_micros(waits.into()) }
+    }
+}
 
 impl Coordination {
     pub(super) fn lease(

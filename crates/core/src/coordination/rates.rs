@@ -25,12 +25,25 @@ pub(super) struct Rates {
     by_time: RedBlackTreeSetSync<(LogTime, String)>,
 }
 
+/// The turns that a process wants in the budget of a limit with a burst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Booking {
+    pub wanted: u32,
+    /// The time between two turns.
+    pub interval: Duration,
+    /// No turn is booked further ahead.
+    pub ahead_max: Duration,
+    /// No other turn follows for this time after the last one.
+    pub pause: Duration,
+}
+
 /// The permits that a process gets from a budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Permits {
     pub count: u32,
-    /// If there are none, the time until the next one.
+    /// If there are none, the time until the next one. After a booking: how far ahead the budget was booked before.
     pub wait: Duration,
 }
 
@@ -58,14 +71,36 @@ impl Rates {
             let wait = (used + time_of(1)).saturating_sub(room);
             return Some(Permits { count: 0, wait: Duration::from_micros(u64::try_from(wait).unwrap_or(u64::MAX)) });
         }
-        if self.full_at.size() >= RATES_MAX && !self.full_at.contains_key(name) {
+        self.keep(name, now + Duration::from_micros(u64::try_from(used + time_of(count)).unwrap_or(u64::MAX)))?;
+        Some(Permits { count: u32::try_from(count).unwrap_or(u32::MAX), wait: Duration::ZERO })
+    }
+
+    /// Books the next free turns. Returns `None` if there are too many budgets.
+    pub(super) fn book(&mut self, now: LogTime, name: &str, booking: Booking) -> Option<Permits> {
+        self.forget_full(now);
+        let Booking { wanted, interval, ahead_max, pause } = booking;
+        let ahead = self.full_at.get(name).map_or(Duration::ZERO, |full| full.since(now));
+        let free = ahead_max.checked_sub(ahead).map_or(0, |free| free.as_micros() / interval.as_micros().max(1) + 1);
+        let count = wanted.min(u32::try_from(free).unwrap_or(u32::MAX));
+        if count > 0 {
+            self.keep(name, now + ahead + interval.saturating_mul(count) + pause)?;
+        }
+        Some(Permits { count, wait: ahead })
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.full_at.contains_key(name)
+    }
+
+    /// Notes when a budget will be full. Returns `None` if there are too many budgets.
+    fn keep(&mut self, name: &str, full: LogTime) -> Option<()> {
+        if self.full_at.size() >= RATES_MAX && !self.has(name) {
             return None;
         }
-        let full = now + Duration::from_micros(u64::try_from(used + time_of(count)).unwrap_or(u64::MAX));
         self.remove(name);
         self.by_time.insert_mut((full, name.to_owned()));
         self.full_at.insert_mut(name.to_owned(), full);
-        Some(Permits { count: u32::try_from(count).unwrap_or(u32::MAX), wait: Duration::ZERO })
+        Some(())
     }
 
     fn forget_full(&mut self, now: LogTime) {

@@ -9,9 +9,20 @@ use crate::mutants::mutant;
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 /// A note from further in the future was written by a node with a wrong date.
 const AHEAD_MAX: Duration = Duration::from_secs(3_600);
+/// The dates of two nodes may differ by this time without a report.
+const SET_BACK_MIN: Duration = Duration::from_secs(5);
+/// A due time of a changed expression may pass while the leader changes. It still runs if it is no older than this.
+const CHANGE_OF_LEADER: Duration = Duration::from_secs(30);
+const MICROS: u64 = 1_000_000;
 
 /// The due times of a schedule, in whole seconds.
 pub trait DueTimes {
+    /// The expression that they come from.
+    fn text(&self) -> &str;
+
+    /// When this process has got the expression.
+    fn known_since(&self) -> WallTime;
+
     /// The last one that is not after `now`.
     fn last(&self, now: WallTime) -> Option<WallTime>;
 
@@ -19,12 +30,15 @@ pub trait DueTimes {
     fn next(&self, time: WallTime) -> Option<WallTime>;
 }
 
-/// A schedule on the node that runs it. The cluster keeps a note about the last due time, so that the next node can
-/// continue.
+/// A schedule on the node that runs it. The cluster keeps its [`Notes`], so that the next node can continue.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     due: WallTime,
     stage: Stage,
+    /// `None` if only release 4a616ad0 has run the schedule.
+    plan: Option<Plan>,
+    /// The date of the last step.
+    date: WallTime,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,65 +53,156 @@ enum Stage {
     Done,
 }
 
+/// The expression that is in force.
+#[derive(Clone, Debug)]
+struct Plan {
+    text: String,
+    /// Only later due times count.
+    since: WallTime,
+    /// The last run up to then.
+    last_run: Option<WallTime>,
+}
+
+/// The two values that the cluster keeps for a schedule. Release 4a616ad0 knows only the first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Notes {
+    /// `DUE begun` or `DUE done`, in Unix seconds.
+    pub progress: String,
+    /// `SINCE LAST_RUN EXPRESSION`, with `-` if there was no run.
+    pub plan: String,
+    /// The run that begins fulfils the request of an operator.
+    pub ends_request: bool,
+}
+
 /// A step of a schedule. The caller takes it before it asks for the next one. If the step fails, a new schedule begins
-/// with the latest note.
+/// with the latest notes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Replace the note. This must fail if another node may run the schedule.
-    Note(String),
+    /// Replace both notes together. This must fail if another node may run the schedule.
+    Note(Notes),
     /// Do the work of this due time.
     Run(WallTime),
+    /// Report that the date went back by this time.
+    SetBack(Duration),
+    /// Wait for this time, or for the request of an operator.
     Wait(Duration),
 }
 
 impl Schedule {
-    /// Continues after the latest note.
-    pub fn new(note: Option<&[u8]>) -> Self {
-        read(note.unwrap_or_default()).unwrap_or(Schedule { due: WallTime(0), stage: Stage::New })
+    /// Continues after the latest notes.
+    pub fn new(progress: Option<&[u8]>, plan: Option<&[u8]>) -> Self {
+        let Some((due, stage)) = progress.and_then(read_progress) else {
+            return Schedule { due: WallTime(0), stage: Stage::New, plan: None, date: WallTime(0) };
+        };
+        let mut schedule = Schedule { due, stage, plan: plan.and_then(read_plan), date: due };
+        schedule.date = schedule.passed();
+        schedule
     }
 
-    /// Whether nobody has noted anything yet.
-    pub fn is_new(&self) -> bool {
-        self.stage == Stage::New
+    /// Whether the notes are about these due times.
+    pub fn follows(&self, times: &impl DueTimes) -> bool {
+        self.plan.as_ref().is_some_and(|plan| plan.text == times.text())
     }
 
-    pub fn step(&mut self, times: &impl DueTimes, now: WallTime) -> Step {
+    /// The due time of the last run that has begun.
+    pub fn last_run(&self, times: &impl DueTimes) -> Option<WallTime> {
+        match &self.plan {
+            Some(plan) if self.due <= plan.since => plan.last_run,
+            Some(_) => Some(self.due),
+            // The first note of a schedule has the time of its start instead of a due time.
+            None => Some(self.due).filter(|due| self.stage == Stage::Interrupted || self.was_due(times, *due)),
+        }
+    }
+
+    /// The next due time that will run.
+    pub fn next_run(&self, times: &impl DueTimes, now: WallTime) -> Option<WallTime> {
+        times.next(if self.passed() > now + AHEAD_MAX { now } else { now.max(self.passed()) })
+    }
+
+    /// `is_requested`: an operator wants a run now.
+    pub fn step(&mut self, times: &impl DueTimes, now: WallTime, is_requested: bool) -> Step {
+        let set_back = std::mem::replace(&mut self.date, now).since(now);
+        if set_back >= SET_BACK_MIN {
+            return Step::SetBack(set_back);
+        }
+        let second = whole_second(now);
         match self.stage {
-            Stage::New => return self.note(now, Stage::Done),
             Stage::Noted => {
                 self.stage = Stage::Ran;
                 return Step::Run(self.due);
             }
-            Stage::Ran => return self.note(self.due, Stage::Done),
-            Stage::Interrupted | Stage::Done => {}
+            Stage::Ran => return self.note(self.due, Stage::Done, false),
+            Stage::New | Stage::Interrupted | Stage::Done => {}
         }
-        if self.due > now + AHEAD_MAX {
-            // The schedule must not stand still until then.
-            return self.note(now, Stage::Done);
+        // After a date that was far ahead, the schedule must not stand still until then.
+        if self.stage == Stage::New || self.passed() > now + AHEAD_MAX {
+            self.adopt(times, second);
+            return self.note(second, Stage::Done, false);
+        }
+        if !self.follows(times) {
+            // Release 4a616ad0 has not noted its expression. It was the same one if it explains the last run.
+            let is_same = self.plan.is_none() && self.was_due(times, self.due) || mutant!(ChangedScheduleCatchesUp);
+            let lately = WallTime(now.0.saturating_sub(CHANGE_OF_LEADER.as_secs() * MICROS));
+            let since = if is_same { self.due } else { whole_second(times.known_since().clamp(lately, now)) };
+            self.adopt(times, since.max(self.passed()));
+            return self.note(self.due, self.stage, false);
         }
         // Of several missed due times, only the last one runs.
-        let latest = times.last(now).filter(|latest| *latest > self.due);
+        let latest = times.last(now).filter(|latest| *latest > self.passed());
         let interrupted = (self.stage == Stage::Interrupted && !mutant!(BegunCountsAsDone)).then_some(self.due);
         if let Some(due) = latest.or(interrupted.filter(|due| *due <= now)) {
-            return self.note(due, Stage::Noted);
+            return self.note(due, Stage::Noted, is_requested);
         }
-        let next = interrupted.or_else(|| times.next(now.max(self.due)));
+        // Each run has a due time of its own, so a request may have to wait for the next second.
+        let requested = is_requested.then(|| second.max(self.passed() + Duration::from_secs(1)));
+        if requested == Some(second) {
+            return self.note(second, Stage::Noted, true);
+        }
+        let next = interrupted.or(requested).or_else(|| self.next_run(times, now));
         Step::Wait(next.map_or(LOOK_EVERY, |next| next.since(now).min(LOOK_EVERY)))
     }
 
-    fn note(&mut self, due: WallTime, stage: Stage) -> Step {
+    /// No due time up to this one begins its first run.
+    fn passed(&self) -> WallTime {
+        self.plan.as_ref().map_or(self.due, |plan| plan.since.max(self.due))
+    }
+
+    fn was_due(&self, times: &impl DueTimes, time: WallTime) -> bool {
+        self.stage != Stage::New && times.last(time) == Some(time)
+    }
+
+    fn adopt(&mut self, times: &impl DueTimes, since: WallTime) {
+        self.plan = Some(Plan { text: times.text().to_owned(), since, last_run: self.last_run(times) });
+    }
+
+    fn note(&mut self, due: WallTime, stage: Stage, ends_request: bool) -> Step {
         (self.due, self.stage) = (due, stage);
-        Step::Note(format!("{} {}", due.0 / MICROS, if stage == Stage::Done { "done" } else { "begun" }))
+        let progress = format!("{} {}", due.0 / MICROS, if stage == Stage::Done { "done" } else { "begun" });
+        let plan = self.plan.as_ref().map(|Plan { text, since, last_run }| {
+            let last_run = last_run.map_or("-".to_owned(), |last| (last.0 / MICROS).to_string());
+            format!("{} {last_run} {text}", since.0 / MICROS)
+        });
+        Step::Note(Notes { progress, plan: plan.unwrap_or_default(), ends_request })
     }
 }
 
-fn read(note: &[u8]) -> Option<Schedule> {
+fn read_progress(note: &[u8]) -> Option<(WallTime, Stage)> {
     let (due, stage) = std::str::from_utf8(note).ok()?.split_once(' ')?;
-    let due = WallTime(due.parse::<u64>().ok()?.checked_mul(MICROS)?);
-    Some(Schedule { due, stage: if stage == "done" { Stage::Done } else { Stage::Interrupted } })
+    Some((read_time(due)?, if stage == "done" { Stage::Done } else { Stage::Interrupted }))
 }
 
-const MICROS: u64 = 1_000_000;
+fn read_plan(note: &[u8]) -> Option<Plan> {
+    let mut words = std::str::from_utf8(note).ok()?.splitn(3, ' ');
+    Some(Plan { since: read_time(words.next()?)?, last_run: read_time(words.next()?), text: words.next()?.to_owned() })
+}
+
+fn read_time(seconds: &str) -> Option<WallTime> {
+    Some(WallTime(seconds.parse::<u64>().ok()?.checked_mul(MICROS)?))
+}
+
+fn whole_second(time: WallTime) -> WallTime {
+    WallTime(time.0 - time.0 % MICROS)
+}
 
 #[cfg(test)]
 mod tests {
@@ -105,11 +210,22 @@ mod tests {
 
     const HOUR: u64 = 3_600;
 
-    struct Hourly;
+    /// Each hour, at this minute.
+    struct Hourly(u64, &'static str, WallTime);
+
+    const HOURLY: Hourly = Hourly(0, "0 * * * *", WallTime(0));
 
     impl DueTimes for Hourly {
+        fn text(&self) -> &str {
+            self.1
+        }
+
+        fn known_since(&self) -> WallTime {
+            self.2
+        }
+
         fn last(&self, now: WallTime) -> Option<WallTime> {
-            Some(WallTime(now.0 / (HOUR * MICROS) * (HOUR * MICROS)))
+            Some(at(now.0.checked_sub(at(0, self.0).0)? / (HOUR * MICROS), self.0))
         }
 
         fn next(&self, time: WallTime) -> Option<WallTime> {
@@ -125,31 +241,117 @@ mod tests {
         format!("{} {state}", due.0 / MICROS)
     }
 
+    /// The notes in the cluster, and what the leaders have done.
+    #[derive(Default)]
+    struct Kept {
+        progress: Option<String>,
+        plan: Option<String>,
+        is_requested: bool,
+        set_back: Vec<Duration>,
+    }
+
+    impl Kept {
+        /// The note of release 4a616ad0.
+        fn of(due: WallTime, state: &str) -> Self {
+            Kept { progress: Some(note(due, state)), ..Kept::default() }
+        }
+
+        fn schedule(&self) -> Schedule {
+            Schedule::new(self.progress.as_ref().map(String::as_bytes), self.plan.as_ref().map(String::as_bytes))
+        }
+
+        /// A new leader takes all steps that are possible at this time. Returns the runs.
+        fn lead(&mut self, times: &Hourly, now: WallTime) -> Vec<WallTime> {
+            let (mut schedule, mut runs) = (self.schedule(), Vec::new());
+            loop {
+                match schedule.step(times, now, self.is_requested) {
+                    Step::Note(Notes { progress, plan, ends_request }) => {
+                        (self.progress, self.plan) = (Some(progress), Some(plan));
+                        self.is_requested &= !ends_request;
+                    }
+                    Step::Run(due) => {
+                        assert_eq!(self.progress, Some(note(due, "begun")));
+                        runs.push(due);
+                    }
+                    Step::SetBack(time) => self.set_back.push(time),
+                    Step::Wait(_) => return runs,
+                }
+            }
+        }
+    }
+
     #[test]
     fn a_run_is_noted_before_and_after() {
-        let mut schedule = Schedule::new(None);
-        let mut step = |hour, minute| schedule.step(&Hourly, at(hour, minute));
-        assert_eq!(step(3, 10), Step::Note(note(at(3, 10), "done")), "earlier due times do not count");
-        assert_eq!(step(3, 59), Step::Wait(LOOK_EVERY));
-        assert_eq!(step(4, 0), Step::Note(note(at(4, 0), "begun")));
-        assert_eq!(step(4, 0), Step::Run(at(4, 0)));
-        assert_eq!(step(5, 30), Step::Note(note(at(4, 0), "done")));
-        assert_eq!(step(5, 30), Step::Note(note(at(5, 0), "begun")));
+        let mut kept = Kept::default();
+        assert_eq!(kept.lead(&HOURLY, at(3, 10)), [], "earlier due times do not count");
+        assert_eq!(kept.schedule().step(&HOURLY, at(3, 59), false), Step::Wait(LOOK_EVERY));
+        assert_eq!(kept.schedule().last_run(&HOURLY), None);
+        assert_eq!(kept.lead(&HOURLY, at(4, 0)), [at(4, 0)]);
+        assert_eq!(kept.progress, Some(note(at(4, 0), "done")));
+        let schedule = kept.schedule();
+        assert_eq!(
+            (schedule.last_run(&HOURLY), schedule.next_run(&HOURLY, at(4, 0))),
+            (Some(at(4, 0)), Some(at(5, 0)))
+        );
     }
 
     #[test]
     fn another_node_continues_with_the_last_due_time() {
-        let step = |due, state, now| Schedule::new(Some(note(due, state).as_bytes())).step(&Hourly, now);
-        let runs = |due| Step::Note(note(due, "begun"));
-        assert_eq!(step(at(3, 0), "done", at(7, 30)), runs(at(7, 0)));
-        assert_eq!(step(at(3, 0), "begun", at(3, 10)), runs(at(3, 0)));
-        assert_eq!(step(at(3, 0), "begun", at(4, 10)), runs(at(4, 0)));
-        // The clock of the last leader was ahead, by a little or by far.
+        let runs = |due, state, now| Kept::of(due, state).lead(&HOURLY, now);
+        assert_eq!(runs(at(3, 0), "done", at(7, 30)), [at(7, 0)]);
+        assert_eq!(runs(at(3, 0), "begun", at(3, 10)), [at(3, 0)]);
+        assert_eq!(runs(at(3, 0), "begun", at(4, 10)), [at(4, 0)]);
+        assert_eq!(runs(at(4, 0), "begun", at(4, 0)), [at(4, 0)]);
+        assert_eq!(Kept { progress: Some("garbage".to_owned()), ..Kept::default() }.lead(&HOURLY, at(1, 0)), []);
+    }
+
+    #[test]
+    fn a_date_that_went_back_is_reported() {
         for state in ["begun", "done"] {
-            assert_eq!(step(at(4, 0), state, at(3, 59)), Step::Wait(LOOK_EVERY));
-            assert_eq!(step(at(23, 0), state, at(3, 59)), Step::Note(note(at(3, 59), "done")));
+            // The clock of the last leader was ahead, by a little or by far.
+            for (due, then) in [(at(4, 0), note(at(4, 0), state)), (at(23, 0), note(at(3, 59), "done"))] {
+                let mut kept = Kept::of(due, state);
+                assert_eq!(kept.lead(&HOURLY, at(3, 59)), []);
+                assert_eq!((&kept.progress, &kept.set_back[..]), (&Some(then), &[due.since(at(3, 59))][..]));
+                assert_eq!(kept.lead(&HOURLY, at(5, 0)), [at(5, 0)]);
+            }
         }
-        assert_eq!(step(at(4, 0), "begun", at(4, 0)), runs(at(4, 0)));
-        assert!(matches!(Schedule::new(Some(b"garbage")).step(&Hourly, at(1, 0)), Step::Note(_)));
+        let mut schedule = Schedule::new(None, None);
+        let steps = [10, 50, 40, 40].map(|minute| schedule.step(&HOURLY, at(3, minute), false));
+        assert_eq!(steps[2..], [Step::SetBack(Duration::from_secs(600)), Step::Wait(LOOK_EVERY)]);
+    }
+
+    #[test]
+    fn a_changed_expression_does_not_run_at_once() {
+        let changed = |known_since| Hourly(20, "20 * * * *", known_since);
+        let ran = || {
+            let mut kept = Kept::of(at(2, 0), "done");
+            assert_eq!(kept.lead(&HOURLY, at(3, 0)), [at(3, 0)]);
+            kept
+        };
+        // The new build leads at once, or it has waited for long. The old one may be release 4a616ad0.
+        for (mut kept, known_since) in [(ran(), at(3, 40)), (ran(), at(1, 0)), (Kept::of(at(3, 0), "done"), at(3, 40))]
+        {
+            assert_eq!(kept.lead(&changed(known_since), at(3, 40)), []);
+            assert_eq!(kept.lead(&changed(known_since), at(4, 10)), []);
+            assert_eq!(kept.lead(&changed(known_since), at(4, 30)), [at(4, 20)]);
+        }
+        let (mut kept, just_after) = (ran(), at(3, 20) + Duration::from_secs(2));
+        assert_eq!(kept.lead(&changed(just_after), just_after), []);
+        assert_eq!(kept.schedule().last_run(&changed(just_after)), Some(at(3, 0)));
+        assert_eq!(ran().lead(&changed(at(3, 19)), just_after), [at(3, 20)], "it was due while the leader changed");
+        assert_eq!(Kept::of(at(3, 0), "begun").lead(&changed(at(3, 40)), at(3, 40)), [at(3, 0)], "a run is repeated");
+    }
+
+    #[test]
+    fn a_request_causes_one_run() {
+        let mut kept = Kept::of(at(3, 0), "done");
+        let next_second = at(3, 10) + Duration::from_secs(1);
+        for (now, runs) in [(at(3, 10), &[at(3, 10)][..]), (at(3, 10), &[]), (next_second, &[next_second])] {
+            kept.is_requested = true;
+            assert_eq!((kept.lead(&HOURLY, now), kept.is_requested), (runs.to_vec(), runs.is_empty()));
+        }
+        kept.is_requested = true;
+        assert_eq!(kept.lead(&HOURLY, at(4, 1)), [at(4, 0)], "a run that begins anyway fulfils it");
     }
 }

@@ -11,7 +11,7 @@ use super::keys::{Entry, KeyEvent, Keys, Position};
 use super::leases::CLAIMED_WITHIN;
 use super::locks::{Lock, Seat};
 use super::presence::{Owner, Place, Presence, Presences};
-use super::rates::{Permits, Rates};
+use super::rates::{Booking, Permits, Rates};
 use crate::machine::{ApplyContext, BUILT_IN, Encoding, Host, MachineError, StateMachine, Typed};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
@@ -68,6 +68,10 @@ pub enum Command {
     Write { writes: Vec<KeyWrite>, fence: Option<Fence> },
     /// Takes permits from the budget of this name, which gets `permits` in each `per`.
     Take { rate: String, permits: u32, per: Duration, wanted: u32 },
+    /// Books turns in the budget of this name. Release 4a616ad0 cannot read it.
+    Book { rate: String, booking: Booking },
+    /// Raises the base of the revisions after a recovery. Release 4a616ad0 cannot read it.
+    Rebase { base: u64 },
     /// Takes a lock for a client of the HTTP API, or makes its lease longer.
     Lease { lock: String, owner: String, lasts: Duration, wait: Duration },
     /// Makes a lease longer, if it still has this token. A client that has waited gets its lock only with this.
@@ -109,7 +113,7 @@ pub struct KeyWrite {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
     Absent,
-    /// The key was last written by this entry of the log.
+    /// The key was last written with this revision.
     Revision(Index),
 }
 
@@ -218,6 +222,10 @@ impl StateMachine for Coordination {
                 let taken = self.rates.take(cx.log_time(), &rate, permits, per, wanted);
                 return taken.map_or(Reply::Full, Reply::Permits);
             }
+            Command::Book { rate, booking } => {
+                return self.rates.book(cx.log_time(), &rate, booking).map_or(Reply::Full, Reply::Permits);
+            }
+            Command::Rebase { base } => self.keys.rebase(cx.index(), base),
             Command::Lease { lock, owner, lasts, wait } => return self.lease(cx, lock, owner, lasts, wait),
             Command::Extend { lock, owner, token } => return self.extend(cx, &lock, &owner, token),
             Command::Return { lock, owner, token } => return self.end_lease(cx, &lock, &owner, token),
@@ -260,6 +268,11 @@ impl StateMachine for Coordination {
 impl Coordination {
     pub fn keys(&self) -> &Keys {
         &self.keys
+    }
+
+    /// Whether the budget of this name is in use.
+    pub fn has_budget(&self, name: &str) -> bool {
+        self.rates.has(name)
     }
 
     /// Whether nothing in this state ends by itself.
@@ -496,7 +509,7 @@ impl Coordination {
                 None => self.remove(cx, &key, KeyEvent::Delete),
             }
         }
-        Reply::Written(cx.index())
+        Reply::Written(self.keys.revision_at(cx.index()))
     }
 
     fn put(&mut self, cx: &ApplyContext, key: &str, value: Bytes, lifetime: Lifetime) {
@@ -513,7 +526,8 @@ impl Coordination {
                 self.presences.put(owner, presence);
             }
         }
-        let before = self.keys.put(key, Entry { value, revision: cx.index(), until, presence: with });
+        let revision = self.keys.revision_at(cx.index());
+        let before = self.keys.put(key, Entry { value, revision, until, presence: with });
         let before = before.and_then(|entry| entry.presence).filter(|before| Some(*before) != with);
         self.leave_key(before, key);
     }
@@ -541,7 +555,7 @@ pub struct Watched {
     machine: Typed<Coordination>,
     owner: Owner,
     last: Standing,
-    keys: Position,
+    keys: (Position, Index),
     leased: Index,
 }
 
@@ -554,7 +568,7 @@ impl Watched {
     }
 
     pub(super) fn new(machine: Typed<Coordination>, owner: Owner) -> Self {
-        Watched { machine, owner, last: Standing::default(), keys: Position::default(), leased: Index(0) }
+        Watched { machine, owner, last: Standing::default(), keys: Default::default(), leased: Index(0) }
     }
 
     pub fn machine(&self) -> Typed<Coordination> {
@@ -569,8 +583,8 @@ impl Watched {
         self.owner = owner;
     }
 
-    /// The latest change of a key, as of the last call of [`Watched::news`].
-    pub fn keys(&self) -> Position {
+    /// The latest change of a key and the log entry that made it, as of the last call of [`Watched::news`].
+    pub fn keys(&self) -> (Position, Index) {
         self.keys
     }
 
@@ -589,7 +603,8 @@ impl Watched {
     pub fn news(&mut self) -> Option<Standing> {
         let news = |state: &Coordination| {
             let standing = state.standing(self.owner, &self.last);
-            (standing, state.keys.position(), state.leased)
+            let position = state.keys.position();
+            (standing, (position, Index(position.revision.0.saturating_sub(state.keys.base()))), state.leased)
         };
         let standing;
         (standing, self.keys, self.leased) = self.machine.read(news).ok()?;

@@ -668,3 +668,52 @@ fn a_client_that_has_gone_blocks_a_lock_for_ten_seconds_at_most() {
     log.wait(10 * SECOND);
     assert_eq!(log.holders("x"), []);
 }
+
+/// The node of three clients dies while they wait. Another node repeats the command of its client.
+#[test]
+fn the_waiters_of_a_dead_node_cost_one_delay_together() {
+    let mut log = Log::default();
+    let waits = |owner: &str| Command::lease("x".to_owned(), owner.to_owned(), 30 * SECOND, true);
+    log.acquire(owner(1, 1), 1, "x", 1, true);
+    for dead in ["a", "b", "c"] {
+        log.apply(waits(dead));
+    }
+    log.apply(Command::Release { owner: owner(1, 1), place: 1 });
+    while !matches!(log.apply(waits("alive")), Reply::Leased { token: Some(_), .. }) {
+        log.wait(super::WAIT_RENEWED_EVERY);
+    }
+    assert_eq!(log.time, LogTime(0) + 12 * SECOND);
+}
+
+#[test]
+fn revisions_continue_above_their_new_base() {
+    let mut log = Log::default();
+    log.write(vec![write("old", Some("1")), put("short", Lifetime::Time(SECOND))]);
+    assert!(!log.machine.snapshot().unwrap().windows(4).any(|bytes| bytes == b"base"), "4a616ad0 refuses the field");
+    for base in [1_000, 1_000, 7] {
+        log.apply(Command::Rebase { base });
+    }
+    assert_eq!(log.changes(Position::end_of(Index(4))), None);
+    let unchanged = KeyWrite { condition: Some(Condition::Revision(Index(1))), ..write("old", None) };
+    assert_eq!(log.write(vec![unchanged]), Reply::Written(Index(1_005)));
+    log.wait(SECOND);
+    assert_eq!(log.changes(Position::end_of(Index(1_005))).unwrap(), [("short".to_owned(), false)]);
+}
+
+#[test]
+fn a_limit_continues_the_budget_of_the_last_release() {
+    let (mut log, hour) = (Log::default(), 3_600 * SECOND);
+    let limit = |permits, per| super::Limit { permits, per, burst: None };
+    let take = |log: &mut Log, rate: String, super::Limit { permits, per, .. }| {
+        let Reply::Permits(permits) = log.apply(Command::Take { rate, permits, per, wanted: 5 }) else { panic!() };
+        permits
+    };
+    let continues = |log: &Log, limit: super::Limit| log.machine.read(|state| limit.continues_plain_budget("x", state));
+    let (slow, fast) = (limit(5, hour), limit(100, SECOND));
+    assert!(!continues(&log, slow).unwrap());
+    assert_eq!(take(&mut log, "x".to_owned(), slow).count, 5);
+    assert!(continues(&log, slow).unwrap() && slow.explains(take(&mut log, "x".to_owned(), slow)));
+    assert!(!fast.explains(take(&mut log, "x".to_owned(), fast)));
+    assert_eq!(take(&mut log, fast.budget("x"), fast).count, 5);
+    assert!(!continues(&log, fast).unwrap());
+}

@@ -1,58 +1,49 @@
-//! Watching keys: what the watchers of a node are told, and how each of them notices that it has missed something.
+//! One watcher of keys, and how it notices that it has missed something.
 //!
 //! A watcher is only a position among the changes. The state keeps the latest changes, so a watcher that was cut off or
 //! too slow reads there what it has missed.
+//!
+//! A watcher reads one page at a time, each from the latest state, so it never holds on to a copy of all keys. Its list
+//! of the present keys leaves out those that have changed since the list began. They follow as changes.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
-use bytes::Bytes;
-
-use super::keys::{Change, KeyEvent, Keys, Position};
+use super::keys::{Keys, Position};
+use super::teller::{Batch, Changed};
 use crate::Index;
 use crate::mutants::mutant;
 
-/// The most changes of one step. Other work comes in between.
-const CHANGES_AT_ONCE: usize = 1_000;
+/// A page ends after this many keys or changes, or after this many bytes of values.
+const PAGE: usize = 512;
+const PAGE_BYTES: usize = 256 << 10;
 
-/// A change for all watchers of a prefix. Copies share key and value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Changed {
-    pub position: Position,
-    pub key: Arc<str>,
-    /// `None` if the key was deleted or has expired.
-    pub value: Option<Bytes>,
-    pub has_expired: bool,
-}
-
-/// News for the watchers.
-#[derive(Clone, Debug)]
-pub enum Batch {
-    /// All changes of some revisions, or those that concern a prefix.
-    Changes(Arc<[Changed]>),
-    /// This node has skipped changes after this one, because it continued with a snapshot.
-    Gap(Position),
-}
-
-/// Tells the watchers of one node about each change.
-#[derive(Debug, Default)]
-pub struct Teller {
-    told: Position,
-}
-
-/// One watcher: the changes of all keys that begin with a prefix, each one once, in order.
+/// The changes of all keys that begin with a prefix, each one once, in order.
 #[derive(Debug)]
 pub struct Watcher {
     prefix: String,
-    pending: VecDeque<(Position, Seen)>,
-    /// The last change that was put into `pending`.
-    seen: Option<Position>,
-    /// The last change that was returned.
-    returned: Position,
-    /// All changes up to this revision were returned. There may be later ones.
-    complete: Index,
-    /// The watcher knows all changes of all revisions up to this one.
+    page: usize,
+    stage: Stage,
+    pending: VecDeque<Seen>,
+    /// All changes up to this one are in `pending`, or were returned.
+    seen: Position,
+    /// The same for all changes of all revisions up to this one.
     whole: Index,
+    /// The list of the present keys has no gaps from this revision on.
+    listed: Index,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Stage {
+    New,
+    /// The copy of the application may have anything.
+    Lost,
+    Lists {
+        after: String,
+    },
+    /// The watcher reads its changes from the state.
+    CatchesUp,
+    /// The watcher is told its changes.
+    Hears,
 }
 
 /// News from a watcher.
@@ -63,68 +54,28 @@ pub enum Seen {
     Compacted,
 }
 
-impl Changed {
-    fn new(position: Position, change: &Change) -> Self {
-        let value = if let KeyEvent::Put(value) = &change.event { Some(value.clone()) } else { None };
-        let has_expired = change.event == KeyEvent::Expire;
-        Changed { position, key: change.key.as_str().into(), value, has_expired }
-    }
-}
-
-impl Batch {
-    /// The part that concerns the keys with this prefix. `None` if there is none.
-    pub fn about(&self, prefix: &str) -> Option<Batch> {
-        let Batch::Changes(changes) = self else { return Some(self.clone()) };
-        let concerned: Arc<[Changed]> =
-            changes.iter().filter(|change| change.key.starts_with(prefix)).cloned().collect();
-        (!concerned.is_empty()).then_some(Batch::Changes(concerned))
-    }
-}
-
-impl Teller {
-    /// The last change that all watchers were told.
-    pub fn told(&self) -> Position {
-        self.told
-    }
-
-    /// Skips the changes up to the entry `through`, because nobody watches.
-    pub fn skip(&mut self, keys: &Keys, through: Index) {
-        self.told = self.told.max(keys.position().min(Position::end_of(through)));
-    }
-
-    /// Takes the next changes up to the entry `through`. Later ones may belong to an entry that is not applied as a
-    /// whole yet. The flag tells whether there is more to tell.
-    pub fn next(&mut self, keys: &Keys, through: Index) -> (Batch, bool) {
-        let Some(changes) = keys.changes(self.told, through) else {
-            let gap = Batch::Gap(self.told);
-            self.skip(keys, through);
-            return (gap, false);
-        };
-        let mut changes = changes.map(|(position, change)| Changed::new(*position, change)).peekable();
-        let mut batch: Vec<Changed> = Vec::new();
-        // A revision is never split.
-        while let Some(next) = changes.peek()
-            && (batch.len() < CHANGES_AT_ONCE
-                || batch.last().is_some_and(|last| last.position.revision == next.position.revision))
-        {
-            batch.extend(changes.next());
-        }
-        self.told = batch.last().map_or(self.told, |last| last.position);
-        (Batch::Changes(batch.into()), changes.peek().is_some())
-    }
-}
-
 impl Watcher {
     /// Begins with the present keys.
     pub fn new(prefix: &str) -> Self {
-        let (prefix, returned) = (prefix.to_owned(), Position::default());
-        Watcher { prefix, pending: VecDeque::new(), seen: None, returned, complete: Index(0), whole: Index(0) }
+        let (prefix, pending, seen) = (prefix.to_owned(), VecDeque::new(), Position::default());
+        Watcher { prefix, page: PAGE, stage: Stage::New, pending, seen, whole: Index(0), listed: Index(0) }
     }
 
     /// Continues after this revision, on any node.
     #[must_use]
     pub fn after(self, revision: Index) -> Self {
-        Watcher { seen: Some(Position::end_of(revision)), complete: revision, ..self }
+        Watcher { stage: Stage::CatchesUp, seen: Position::end_of(revision), whole: revision, ..self }
+    }
+
+    /// Reads fewer keys at a time, so that the simulator needs only a few.
+    #[must_use]
+    pub fn with_page(self, page: usize) -> Self {
+        Watcher { page, ..self }
+    }
+
+    /// Begins anew with [`Seen::Compacted`], because the revision to continue from is not one of this cluster.
+    pub fn lose(&mut self) {
+        self.stage = Stage::Lost;
     }
 
     pub fn prefix(&self) -> &str {
@@ -132,31 +83,38 @@ impl Watcher {
     }
 
     pub fn poll_seen(&mut self) -> Option<Seen> {
-        let (position, seen) = self.pending.pop_front()?;
-        self.returned = self.returned.max(position);
-        Some(seen)
+        self.pending.pop_front()
     }
 
-    /// A revision to continue from: all changes up to it were returned. `told` is the last change that this node had
-    /// told before it was known whether this watcher `has_heard_all`.
+    /// Whether the watcher must [`read`](Watcher::read) another page. Until then, it must not hear anything.
+    pub fn must_read(&self) -> bool {
+        self.stage != Stage::Hears
+    }
+
+    /// A revision to continue from: all changes up to it were returned. It is 0 while the list of the present keys has
+    /// gaps. `told` is the last change that this node had told before `has_heard_all` was known.
     pub fn revision(&self, told: Position, has_heard_all: bool) -> Index {
-        // A revision may have several changes.
-        let whole = if has_heard_all { self.whole.max(told.revision) } else { self.whole };
-        let is_whole = self.returned.revision <= whole || mutant!(RevisionSeenEarly);
-        let returned = if is_whole { self.returned.revision } else { self.returned.revision.prev() };
-        let revision = match self.pending.front() {
-            Some((next, _)) if !mutant!(RevisionSeenEarly) => returned.min(next.revision.prev()),
-            None if has_heard_all => returned.max(told.revision),
-            _ => returned,
+        let whole = match self.stage {
+            Stage::Hears if has_heard_all => self.whole.max(told.revision),
+            Stage::Hears | Stage::CatchesUp => self.whole,
+            Stage::Lists { .. } if mutant!(ListCountsAsWhole) => self.seen.revision,
+            Stage::New | Stage::Lost | Stage::Lists { .. } => Index(0),
         };
-        revision.max(self.complete)
+        let revision = match self.pending.front() {
+            Some(Seen::Compacted) => Index(0),
+            Some(Seen::Change(next)) if mutant!(RevisionSeenEarly) => whole.min(next.position.revision),
+            // A revision may have several changes.
+            Some(Seen::Change(next)) => whole.min(next.position.revision.prev()),
+            None => whole,
+        };
+        if revision < self.listed { Index(0) } else { revision }
     }
 
     /// The watcher has heard everything that this node had told up to this change. So it is not behind, although
     /// nothing has happened to its keys for long.
     pub fn heard_all(&mut self, told: Position) {
         if !mutant!(QuietWatcherLeftBehind) {
-            self.seen = self.seen.max(Some(told));
+            self.seen = self.seen.max(told);
             self.whole = self.whole.max(told.revision);
         }
     }
@@ -165,57 +123,87 @@ impl Watcher {
     pub fn hear(&mut self, batch: &Batch) -> bool {
         match batch {
             Batch::Changes(changes) => {
-                let seen = self.seen.unwrap_or_default();
-                let new = changes.iter().filter(|change| change.position > seen);
-                self.pending.extend(new.map(|change| (change.position, Seen::Change(change.clone()))));
-                self.seen = changes.last().map(|last| last.position.max(seen));
-                self.whole = changes.last().map_or(self.whole, |last| self.whole.max(last.position.revision));
+                let new = changes.iter().filter(|change| change.position > self.seen);
+                self.pending.extend(new.cloned().map(Seen::Change));
+                if let Some(last) = changes.last() {
+                    (self.seen, self.whole) = (self.seen.max(last.position), self.whole.max(last.position.revision));
+                }
                 true
             }
             Batch::Gap(after) => {
                 // Everything before the gap has arrived.
-                self.seen = self.seen.max(Some(*after));
+                self.seen = self.seen.max(*after);
                 false
             }
         }
     }
 
-    /// Reads the changes that this watcher has missed, or the present keys. The watcher must already hear what is told
-    /// from now on. All entries up to `through` were applied before `keys` was read. Of a later one, `keys` may have
-    /// only a part.
+    /// Reads a page of the present keys, or of the changes that this watcher has missed. The node must already collect
+    /// what it tells from now on, and must be as far as any revision that its cluster has shown. All entries up to
+    /// `through` were applied before `keys` was read. Of a later one, `keys` may have only a part.
     pub fn read(&mut self, keys: &Keys, through: Index) {
-        self.whole = self.whole.max(through);
-        if let Some(seen) = self.seen {
-            if let Some(changes) = keys.changes(seen, through) {
-                for (position, change) in changes {
-                    self.seen = Some(*position);
-                    if change.key.starts_with(&self.prefix) {
-                        self.pending.push_back((*position, Seen::Change(Changed::new(*position, change))));
-                    }
-                }
+        let is_unknown = self.seen.revision > keys.revision_at(through).max(keys.position().revision);
+        let is_lost = match self.stage {
+            Stage::New => false,
+            Stage::Lost => true,
+            _ => is_unknown || keys.changes(self.seen, through).is_none(),
+        };
+        if is_lost || self.stage == Stage::New {
+            self.pending.extend(is_lost.then_some(Seen::Compacted));
+            (self.stage, self.seen, self.whole) = (Stage::Lists { after: String::new() }, keys.position(), Index(0));
+        }
+        if let Stage::Lists { after } = std::mem::replace(&mut self.stage, Stage::CatchesUp) {
+            self.list(keys, &after);
+        }
+        if self.stage == Stage::CatchesUp {
+            self.catch_up(keys, through);
+        }
+    }
+
+    fn list(&mut self, keys: &Keys, after: &str) {
+        let (mut last, mut bytes) = (after, 0);
+        for (count, (key, entry)) in keys.list_after(&self.prefix, after).enumerate() {
+            if count == self.page || bytes >= PAGE_BYTES {
+                self.stage = Stage::Lists { after: last.to_owned() };
                 return;
             }
-            self.pending.push_back((Position::default(), Seen::Compacted));
+            if entry.revision <= self.seen.revision {
+                let (position, value) = (Position { revision: entry.revision, number: 0 }, Some(entry.value.clone()));
+                let listed = Changed { position, key: key.as_str().into(), value, has_expired: false };
+                self.pending.push_back(Seen::Change(listed));
+                bytes += entry.value.len();
+            }
+            last = key;
         }
-        for (key, entry) in keys.list(&self.prefix) {
-            let position = Position { revision: entry.revision, number: 0 };
-            let (key, value) = (key.as_str().into(), Some(entry.value.clone()));
-            let seen = Seen::Change(Changed { position, key, value, has_expired: false });
-            self.pending.push_back((Position::default(), seen));
+        self.listed = keys.position().revision;
+    }
+
+    fn catch_up(&mut self, keys: &Keys, through: Index) {
+        let mut bytes = 0;
+        for (count, (position, change)) in keys.kept_changes(self.seen, through).enumerate() {
+            // A page never ends inside a revision.
+            if (count >= self.page || bytes >= PAGE_BYTES) && position.revision > self.seen.revision {
+                self.whole = self.seen.revision;
+                return;
+            }
+            self.seen = *position;
+            if change.key.starts_with(&self.prefix) {
+                let changed = Changed::new(*position, change);
+                bytes += changed.value.as_ref().map_or(0, |value| value.len());
+                self.pending.push_back(Seen::Change(changed));
+            }
         }
-        // Only after the last of these, the watcher can continue from here.
-        let position = keys.position();
-        self.seen = Some(position);
-        match self.pending.back_mut() {
-            Some((last, _)) => *last = position,
-            None => self.returned = position,
-        }
+        self.whole = self.whole.max(keys.position().revision.min(keys.revision_at(through)));
+        self.stage = Stage::Hears;
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::keys::Entry;
+    use std::collections::BTreeMap;
+
+    use super::super::keys::{Entry, KeyEvent};
+    use super::super::teller::Teller;
     use super::*;
 
     /// Writes large values, so that only the latest changes are kept.
@@ -239,7 +227,7 @@ mod tests {
         write(&mut keys, 7, &["a1"]);
         let (batch, has_more) = teller.next(&keys, Index(7));
         assert!(!has_more && watcher.hear(&batch.about("a").unwrap()));
-        revisions(&mut watcher, teller.told()) == [4, 5, 7]
+        revisions(&mut watcher, teller.told()) == [4, 6, 7]
     }
 
     fn a_quiet_watcher_is_not_left_behind() -> bool {
@@ -277,6 +265,71 @@ mod tests {
             watcher.hear(&batch);
             assert_eq!(revisions(watcher, teller.told()).last(), Some(&5));
         }
+    }
+
+    fn put(keys: &mut Keys, entry: u64, key: &str) {
+        let revision = keys.revision_at(Index(entry));
+        keys.put(key, Entry { value: entry.to_string().into(), revision, until: None, presence: None });
+    }
+
+    /// Reads a page into `copy`. Returns whether it began with `Compacted`.
+    fn read_page(watcher: &mut Watcher, keys: &Keys, through: u64, copy: &mut BTreeMap<String, Index>) -> bool {
+        watcher.read(keys, Index(through));
+        assert!(watcher.pending.len() <= 2 * PAGE + 1, "{} changes at once", watcher.pending.len());
+        let was_compacted = watcher.pending.front() == Some(&Seen::Compacted);
+        while let Some(seen) = watcher.poll_seen() {
+            match seen {
+                Seen::Compacted => copy.clear(),
+                Seen::Change(Changed { key, value: None, .. }) => drop(copy.remove(&*key)),
+                Seen::Change(Changed { key, position, .. }) => drop(copy.insert(key.to_string(), position.revision)),
+            }
+        }
+        was_compacted
+    }
+
+    fn all(keys: &Keys) -> BTreeMap<String, Index> {
+        keys.list("").map(|(key, entry)| (key.clone(), entry.revision)).collect()
+    }
+
+    /// Keys before and behind the end of each page change, and the connection breaks after one of the pages.
+    #[test]
+    fn a_long_list_comes_in_pages_and_may_break_anywhere() {
+        for breaks_after in 0..12 {
+            let (mut keys, mut watcher, mut copy) = (Keys::default(), Watcher::new(""), BTreeMap::new());
+            (1..=5_000).for_each(|entry| put(&mut keys, entry, &format!("{entry:04}")));
+            let mut entry = 5_000;
+            for page in 0.. {
+                read_page(&mut watcher, &keys, entry, &mut copy);
+                let revision = watcher.revision(Position::default(), false);
+                if !watcher.must_read() {
+                    assert_eq!(revision, Index(entry));
+                    break;
+                }
+                if page == breaks_after {
+                    watcher = Watcher::new("").after(revision);
+                }
+                put(&mut keys, entry + 1, &format!("{:04}", 4_999 - page));
+                keys.remove(Index(entry + 2), &format!("{:04}", page + 1), KeyEvent::Delete);
+                entry += 2;
+            }
+            assert!(copy == all(&keys), "a break after page {breaks_after}");
+        }
+    }
+
+    #[test]
+    fn a_watcher_of_lost_entries_begins_anew() {
+        let mut keys = Keys::default();
+        put(&mut keys, 5, "kept");
+        // The backup ends here. A watcher has seen the entries 6 and 7, which are lost.
+        let mut restored = keys.clone();
+        restored.rebase(Index(6), 1_000);
+        put(&mut restored, 7, "new");
+        for (keys, through, from) in [(&keys, 5, 7), (&restored, 7, 7), (&restored, 7, 5)] {
+            let (mut watcher, mut copy) = (Watcher::new("").after(Index(from)), [("lost".to_owned(), Index(7))].into());
+            assert!(read_page(&mut watcher, keys, through, &mut copy) && copy == all(keys), "from {from}");
+        }
+        assert_eq!(all(&restored).into_values().collect::<Vec<_>>(), [Index(5), Index(1_007)]);
+        assert!(!read_page(&mut Watcher::new("").after(Index(1_006)), &restored, 7, &mut BTreeMap::new()));
     }
 
     #[test]

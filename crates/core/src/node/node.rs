@@ -696,6 +696,12 @@ impl Node {
     pub(super) fn uuid(&self) -> Option<ClusterUuid> {
         uuid_of(&self.identity, self.bootstrap.as_ref())
     }
+
+    /// The base that the revisions of keys must have in this cluster (rule 50).
+    pub fn revision_base(&self) -> u64 {
+        let Phase::Formed { uuid, founders } = &self.identity.phase else { return 0 };
+        crate::coordination::revision_base(*uuid, bootstrap::founding_uuid(&self.identity.cluster_id, founders))
+    }
 }
 
 pub(super) fn uuid_of(identity: &Identity, bootstrap: Option<&Bootstrap>) -> Option<ClusterUuid> {

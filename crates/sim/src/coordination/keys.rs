@@ -87,31 +87,29 @@ impl World {
         let callers = places[endpoint.place].process.as_mut().and_then(|process| process.callers.as_mut());
         let Some(Callers { watched, keys: copy, told, .. }) = callers else { return Ok(()) };
         let Ok(keys) = watched.machine().read(|state| state.keys().clone()) else { return Ok(()) };
-        if let Some(changes) = keys.changes(copy.position, through) {
-            for (position, change) in changes {
-                copy.position = *position;
-                if let KeyEvent::Put(value) = &change.event
-                    && change.key == SEARCHED
-                {
-                    let value = String::from_utf8_lossy(value).into_owned();
-                    records.searched.revisions.insert(value, position.revision.0);
-                }
-                let first = records.changes.entry(*position).or_insert_with(|| change.clone());
-                if first != change && !is_lost {
-                    let detail = format!("at {position:?}: {change:?} here and {first:?} elsewhere");
-                    return Err(Violation::of("equal replicas", detail));
-                }
-                let value = if let KeyEvent::Put(value) = &change.event { Some(value) } else { None };
-                if value.is_none() && !copy.values.contains_key(&change.key) {
-                    let detail = format!("{:?} was deleted at {position:?}, and did not exist", change.key);
-                    return Err(Violation::of("each change once", detail));
-                }
-                apply(&mut copy.values, &change.key, value);
+        for (position, change) in keys.kept_changes(copy.position, through) {
+            copy.position = *position;
+            if let KeyEvent::Put(value) = &change.event
+                && change.key == SEARCHED
+            {
+                let value = String::from_utf8_lossy(value).into_owned();
+                records.searched.revisions.insert(value, position.revision.0);
             }
+            let first = records.changes.entry(*position).or_insert_with(|| change.clone());
+            if first != change && !is_lost {
+                let detail = format!("at {position:?}: {change:?} here and {first:?} elsewhere");
+                return Err(Violation::of("equal replicas", detail));
+            }
+            let value = if let KeyEvent::Put(value) = &change.event { Some(value) } else { None };
+            if value.is_none() && !copy.values.contains_key(&change.key) {
+                let detail = format!("{:?} was deleted at {position:?}, and did not exist", change.key);
+                return Err(Violation::of("each change once", detail));
+            }
+            apply(&mut copy.values, &change.key, value);
         }
         told.tell(&keys, through);
         // A deadline may have passed before an entry that this replica cannot apply yet.
-        let is_whole = keys.position() <= copy.position;
+        let is_whole = keys.kept_changes(copy.position, Index(u64::MAX)).next().is_none();
         let is_equal = || keys.list("").map(|(key, entry)| (key, &entry.value)).eq(&copy.values);
         if is_whole && !is_equal() {
             return Err(Violation::of("the changes tell everything", format!("{:?}", copy.position)));
@@ -140,7 +138,9 @@ impl World {
         if rng.chance(1, 4) {
             writes.extend(own);
         }
-        self.ask(endpoint, &Command::Write { writes, fence: None }, Question::Write);
+        // This command follows a recovery. Here, it makes all watchers begin anew.
+        let rebase = rng.chance(1, 50).then_some(Command::Rebase { base: self.now });
+        self.ask(endpoint, &rebase.unwrap_or(Command::Write { writes, fence: None }), Question::Write);
     }
 
     /// A key that lives as long as the process.

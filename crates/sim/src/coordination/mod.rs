@@ -15,7 +15,7 @@ mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use slimcluster_core::coordination::{Command, Coordination, Owner, Schedule, Watched};
+use slimcluster_core::coordination::{Command, Coordination, Limit, Owner, Watched};
 use slimcluster_core::machine::{Applied, BUILT_IN, CODEC_MESSAGE_PACK, Host, StateMachine as _};
 use slimcluster_core::node::io::{Input, Outcome, RequestId, Submit};
 use slimcluster_core::{Generation, Index, Instant, MachineId, NodeId};
@@ -58,6 +58,8 @@ pub struct Records {
     due_times: schedules::DueTimes,
     /// When permits of the rate limit were spent.
     spent: Vec<u64>,
+    /// The first caller draws the rate limit.
+    limit: Option<Limit>,
     changes: watches::Changes,
     watches: Vec<watches::Watch>,
     /// The calls about one key, as their callers saw them.
@@ -69,12 +71,8 @@ enum Question {
     Write,
     /// A write through a hold, with the fence and its token.
     Fenced(String, Index),
-    /// The note of a schedule that runs in the tenure with this token.
-    Note {
-        token: Index,
-        note: String,
-        schedule: Schedule,
-    },
+    /// The note about the progress of a schedule.
+    Note(String, schedules::Running),
     Permits {
         asked: Instant,
     },
@@ -184,9 +182,7 @@ impl World {
         Some(match question {
             None | Some(Question::Write) => Ok(()),
             Some(Question::Fenced(name, token)) => self.on_fenced(name, token, reply.as_ref()),
-            Some(Question::Note { token, note, schedule }) => {
-                self.on_noted(endpoint, (token, &note), schedule, reply.as_ref())
-            }
+            Some(Question::Note(note, running)) => self.on_noted(endpoint, &note, running, reply.as_ref()),
             Some(Question::Permits { asked }) => self.on_permits(endpoint, asked, reply),
             Some(Question::Searched(call)) => {
                 self.records.searched.on_written(self.now, call, outcome, reply);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use slimcluster_core::Instant;
-use slimcluster_core::coordination::{Allowance, Command, Reply};
+use slimcluster_core::coordination::{Allowance, Limit, Reply};
 
 use super::{Question, STEADY_FOR};
 use crate::checkers::{Verdict, Violation};
@@ -30,7 +30,13 @@ pub struct Spenders {
 impl World {
     /// Some callers of the process want a permit each.
     pub(super) fn use_rate(&mut self, endpoint: Endpoint) -> Verdict {
-        let more = 1 + self.places[endpoint.place].rng.below(u64::from(PERMITS)) as u32;
+        let rng = &mut self.places[endpoint.place].rng;
+        let more = 1 + rng.below(u64::from(PERMITS)) as u32;
+        self.records.limit.get_or_insert_with(|| Limit {
+            permits: PERMITS,
+            per: PER,
+            burst: [None, None, Some(1), Some(3)][rng.below(4) as usize],
+        });
         if let Some(callers) = self.callers(endpoint) {
             callers.spenders.wanted = (callers.spenders.wanted + more).min(PERMITS);
         }
@@ -38,7 +44,7 @@ impl World {
     }
 
     fn spend(&mut self, endpoint: Endpoint) -> Verdict {
-        let has_load = self.phase == Phase::Faults;
+        let (has_load, Some(limit)) = (self.phase == Phase::Faults, self.records.limit) else { return Ok(()) };
         loop {
             let Place { clock, process: Some(process), .. } = &mut self.places[endpoint.place] else { return Ok(()) };
             let time = process.time(clock, self.now);
@@ -47,8 +53,8 @@ impl World {
             let is_wanted = |spenders: &Spenders| spenders.wanted > 0 && (has_load || !spenders.is_served);
             let callers = process.callers.as_mut().filter(|callers| is_awake && is_wanted(&callers.spenders));
             let Some(spenders) = callers.map(|callers| &mut callers.spenders) else { return Ok(()) };
-            let allowance = spenders.allowance.get_or_insert_with(|| Allowance::new(PERMITS, PER, time));
-            match allowance.take(time) {
+            let allowance = spenders.allowance.get_or_insert_with(|| Allowance::new(limit, time));
+            match allowance.take(time, true) {
                 Some(Ok(())) => {
                     (spenders.wanted, spenders.is_served) = (spenders.wanted - 1, true);
                     self.check_rate()?;
@@ -59,8 +65,7 @@ impl World {
                 }
                 None if spenders.is_asking => return Ok(()),
                 None => {
-                    let wanted = allowance.wanted(time, spenders.wanted);
-                    let command = Command::Take { rate: "rate".to_owned(), permits: PERMITS, per: PER, wanted };
+                    let command = allowance.question(limit.budget("rate"), time, spenders.wanted, true);
                     spenders.is_asking = true;
                     if !self.ask(endpoint, &command, Question::Permits { asked: time }) {
                         self.give_up_permits(endpoint);
@@ -110,26 +115,36 @@ impl World {
             // The other callers do not wait any more, so some permits are left.
             spenders.wanted = 1;
         }
-        let answer = spenders.allowance.as_mut().map(|allowance| allowance.answered(asked, time, permits));
+        let answer = spenders.allowance.as_mut().and_then(|allowance| allowance.answered(asked, time, permits, true));
         if answer == Some(Ok(())) {
             (spenders.wanted, spenders.is_served) = (spenders.wanted.saturating_sub(1), true);
-            // A process that stood still may spend one permit late.
-            if time.since(asked) <= PER / 8 {
+            // Without a burst, a process that stood still may spend one permit late.
+            if time.since(asked) <= PER / 8 || self.records.limit.is_some_and(|limit| limit.burst.is_some()) {
                 self.check_rate()?;
             }
         }
         self.spend(endpoint)
     }
 
-    /// A permit was spent. Checks that there were at most twice the permits in the last period.
+    /// A permit was spent. Checks that the last period had at most the permits and one burst.
     fn check_rate(&mut self) -> Verdict {
         let (now, spent) = (self.now, &mut self.records.spent);
         spent.push(now);
         spent.retain(|at| at + SECOND > now);
         // The log's time may run too fast, and the time in which a process spends its permits too slowly.
         let drift = self.swarm.clock_drift.min(DRIFT_MAX) as f64 / MILLION;
-        let late = (0.125 + 2.0 * self.swarm.clock_grain as f64 / MILLION) / (1.0 - drift);
-        let most = (f64::from(PERMITS) * (0.875 + (1.0 + drift) * (1.0 + late))).ceil() as usize;
+        let grain = self.swarm.clock_grain as f64 / MILLION;
+        let most = match self.records.limit.and_then(|limit| limit.burst) {
+            None => {
+                let late = (0.125 + 2.0 * grain) / (1.0 - drift);
+                (f64::from(PERMITS) * (0.875 + (1.0 + drift) * (1.0 + late))).ceil() as usize
+            }
+            Some(burst) => {
+                // One process may wait too briefly for its turn, and another one too long.
+                let period = (1.0 + drift) * (1.0 + (4.0 * drift + 4.0 * grain) / (1.0 - drift));
+                (f64::from(PERMITS) * period / 1.0625).ceil() as usize + burst as usize - 1
+            }
+        };
         let is_steady = self.places.iter().all(|place| place.clock.was_steady(now, STEADY_FOR));
         if is_steady && self.records.spent.len() > most {
             let detail = format!("{} permits in a second, {most} are the most", self.records.spent.len());

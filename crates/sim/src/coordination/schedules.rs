@@ -1,17 +1,18 @@
-//! A schedule on the leader. Two checks: the leader never waits while a due time has not run, and a due time that is
-//! done never runs again.
+//! A schedule on the leader. Three checks: the leader never waits while a due time has not run, a due time that is done
+//! never runs again, and a changed expression runs no due time of the past.
 
 use bytes::Bytes;
-use slimcluster_core::coordination::{self as core, Command, Fence, Lifetime, Reply, Schedule, Step};
+use slimcluster_core::coordination::{self as core, Command, Fence, Lifetime, Notes, Reply, Schedule, Step};
 use slimcluster_core::{Index, WallTime};
 
 use super::{Question, keys};
 use crate::checkers::{Verdict, Violation};
 use crate::network::Endpoint;
-use crate::world::{Place, SECOND, World};
+use crate::world::{SECOND, World};
 
-/// The key with the note of the schedule.
-const NOTE: &str = "schedule";
+/// The keys with the notes of the schedule.
+const PROGRESS: &str = "schedule";
+const PLAN: &str = "plan";
 const PERIOD: u64 = 3 * SECOND;
 const RUNS_WITHIN: u64 = 2 * SECOND;
 /// A failed run begins again after this time.
@@ -28,19 +29,40 @@ pub struct DueTimes {
     done: WallTime,
 }
 
+/// The schedule on the process that runs it.
+pub struct Running {
+    schedule: Schedule,
+    /// The tenure of the process.
+    token: Index,
+    began: WallTime,
+    /// If the expression has changed, this due time of the old one may still run.
+    changed_after: Option<WallTime>,
+}
+
 /// Every [`PERIOD`], until the faults end.
 struct Times {
+    /// The first node has another expression, as during a deployment.
+    offset: u64,
+    known_since: WallTime,
     end: WallTime,
 }
 
 impl core::DueTimes for Times {
+    fn text(&self) -> &str {
+        if self.offset == 0 { "usual" } else { "changed" }
+    }
+
+    fn known_since(&self) -> WallTime {
+        self.known_since
+    }
+
     fn last(&self, now: WallTime) -> Option<WallTime> {
         let now = now.min(self.end).0;
-        Some(WallTime(now - now % PERIOD))
+        now.checked_sub((now + self.offset) % PERIOD).map(WallTime)
     }
 
     fn next(&self, time: WallTime) -> Option<WallTime> {
-        let next = WallTime(time.0 - time.0 % PERIOD + PERIOD);
+        let next = WallTime(time.0 + PERIOD - (time.0 + self.offset) % PERIOD);
         (next <= self.end).then_some(next)
     }
 }
@@ -52,55 +74,57 @@ impl World {
         is_right.then(|| WallTime(self.places[0].clock.wall(self.now)))
     }
 
-    fn due_times(&self, now: WallTime) -> Times {
+    fn due_times(&self, place: usize, known_since: WallTime, now: WallTime) -> Times {
         let left = self.faults_until.saturating_sub(self.now).min(1_000 * PERIOD);
-        Times { end: WallTime(now.0 + left - self.now.saturating_sub(self.faults_until)) }
+        let end = WallTime(now.0 + left - self.now.saturating_sub(self.faults_until));
+        Times { offset: if place == 0 { SECOND } else { 0 }, known_since, end }
     }
 
-    fn schedule(&self, place: &Place) -> Option<Schedule> {
-        let callers = place.process.as_ref()?.callers.as_ref()?;
-        let note = callers.read(|state| state.keys().get(NOTE).map(|entry| entry.value.clone()))?;
-        Some(Schedule::new(note.as_deref()))
+    /// The notes about the progress and the plan.
+    fn notes(&self, place: usize) -> Option<[Option<Bytes>; 2]> {
+        let callers = self.places[place].process.as_ref()?.callers.as_ref()?;
+        callers.read(|state| [PROGRESS, PLAN].map(|key| state.keys().get(key).map(|entry| entry.value.clone())))
     }
 
     /// Begins when the process begins its tenure, and again after a failure.
     pub(super) fn begin_schedule(&mut self, endpoint: Endpoint, token: Index) -> Verdict {
-        let (Some(now), Some(schedule)) = (self.date(), self.schedule(&self.places[endpoint.place])) else {
-            return Ok(());
-        };
-        if schedule.is_new() {
-            self.records.due_times.began = now;
-        }
-        self.go_on_with_schedule(endpoint, token, schedule)
+        let (Some(now), Some([progress, plan])) = (self.date(), self.notes(endpoint.place)) else { return Ok(()) };
+        let schedule = Schedule::new(progress.as_deref(), plan.as_deref());
+        let times = self.due_times(endpoint.place, now, now);
+        let is_changed = plan.is_some_and(|plan| !plan.ends_with(core::DueTimes::text(&times).as_bytes()));
+        let changed_after = progress.filter(|_| is_changed).and_then(|note| due_of(&String::from_utf8_lossy(&note)));
+        self.go_on_with_schedule(endpoint, Running { schedule, token, began: now, changed_after })
     }
 
-    fn go_on_with_schedule(&mut self, endpoint: Endpoint, token: Index, mut schedule: Schedule) -> Verdict {
+    fn go_on_with_schedule(&mut self, endpoint: Endpoint, mut running: Running) -> Verdict {
+        let token = running.token;
         let frozen = self.process(endpoint).map_or(0, |process| process.frozen_until).saturating_sub(self.now);
         if frozen > 0 {
-            self.try_later(frozen, move |world| world.go_on_with_schedule(endpoint, token, schedule));
+            self.try_later(frozen, move |world| world.go_on_with_schedule(endpoint, running));
             return Ok(());
         }
         let Some(now) = self.date().filter(|_| self.has_tenure(endpoint, token)) else { return Ok(()) };
-        let times = self.due_times(now);
-        match schedule.step(&times, now) {
-            Step::Note(note) => {
-                let write = keys::write(NOTE.to_owned(), Some(Bytes::from(note.clone())), Lifetime::Unlimited);
+        let times = self.due_times(endpoint.place, running.began, now);
+        if !running.schedule.follows(&times) {
+            self.records.due_times.began = now;
+        }
+        let is_requested = self.now < self.faults_until && self.places[endpoint.place].rng.chance(1, 16);
+        match running.schedule.step(&times, now, is_requested) {
+            Step::Note(Notes { progress, plan, .. }) => {
+                let note =
+                    |(key, note): (&str, String)| keys::write(key.to_owned(), Some(note.into()), Lifetime::Unlimited);
+                let writes = [(PROGRESS, progress.clone()), (PLAN, plan)].map(note).into();
                 let Some(term) = self.process(endpoint).and_then(|process| process.tenure).map(|tenure| tenure.term)
                 else {
                     return Ok(());
                 };
-                let command = Command::Write { writes: vec![write], fence: Some(Fence::Leader(term)) };
-                if !self.ask(endpoint, &command, Question::Note { token, note, schedule }) {
+                let command = Command::Write { writes, fence: Some(Fence::Leader(term)) };
+                if !self.ask(endpoint, &command, Question::Note(progress, running)) {
                     self.try_later(PAUSE, move |world| world.begin_schedule(endpoint, token));
                 }
             }
             Step::Run(due) => {
-                if due <= self.records.due_times.done && self.budget.exceeded_at().is_none() {
-                    return Err(Violation::of("each due time once", format!("{due:?} runs again after it was done")));
-                }
-                if due > now {
-                    return Err(Violation::of("no run before its time", format!("{due:?} runs at {now:?}")));
-                }
+                self.check_run(&running, due, now)?;
                 let rng = &mut self.places[endpoint.place].rng;
                 let (time, fails) = (rng.below(RUNS_WITHIN), rng.chance(1, 8));
                 self.try_later(time, move |world| {
@@ -111,8 +135,14 @@ impl World {
                     if world.has_tenure(endpoint, token) {
                         world.records.due_times.ran = world.records.due_times.ran.max(due);
                     }
-                    world.go_on_with_schedule(endpoint, token, schedule)
+                    world.go_on_with_schedule(endpoint, running)
                 });
+            }
+            Step::SetBack(time) => {
+                return Err(Violation::of(
+                    "true reports",
+                    format!("the date went back by {time:?}, but all are right"),
+                ));
             }
             Step::Wait(time) => {
                 let DueTimes { began, ran, .. } = self.records.due_times;
@@ -121,8 +151,22 @@ impl World {
                     return Err(Violation::of("no due time is skipped", format!("{due:?} has not run, only {ran:?}")));
                 }
                 let time = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-                self.try_later(time, move |world| world.go_on_with_schedule(endpoint, token, schedule));
+                self.try_later(time, move |world| world.go_on_with_schedule(endpoint, running));
             }
+        }
+        Ok(())
+    }
+
+    fn check_run(&self, running: &Running, due: WallTime, now: WallTime) -> Verdict {
+        if due <= self.records.due_times.done && self.budget.exceeded_at().is_none() {
+            return Err(Violation::of("each due time once", format!("{due:?} runs again after it was done")));
+        }
+        if due > now {
+            return Err(Violation::of("no run before its time", format!("{due:?} runs at {now:?}")));
+        }
+        if due < running.began && running.changed_after.is_some_and(|repeated| due != repeated) {
+            let detail = format!("{due:?} runs, but the expression has changed at {:?}", running.began);
+            return Err(Violation::of("a changed schedule waits", detail));
         }
         Ok(())
     }
@@ -139,25 +183,31 @@ impl World {
     pub(super) fn on_noted(
         &mut self,
         endpoint: Endpoint,
-        (token, note): (Index, &str),
-        schedule: Schedule,
+        note: &str,
+        running: Running,
         reply: Option<&Reply>,
     ) -> Verdict {
         if !matches!(reply, Some(Reply::Written(_))) {
-            self.try_later(PAUSE, move |world| world.begin_schedule(endpoint, token));
+            self.try_later(PAUSE, move |world| world.begin_schedule(endpoint, running.token));
             return Ok(());
         }
-        if let Some(done) = note.strip_suffix(" done").and_then(|due| due.parse::<u64>().ok()) {
-            self.records.due_times.done = self.records.due_times.done.max(WallTime(done * SECOND));
+        if let Some(done) = due_of(note).filter(|_| note.ends_with(" done")) {
+            self.records.due_times.done = self.records.due_times.done.max(done);
         }
-        self.go_on_with_schedule(endpoint, token, schedule)
+        self.go_on_with_schedule(endpoint, running)
     }
 
     /// After the faults, the leader has nothing left to run.
     pub(crate) fn missing_due_time(&self) -> Option<String> {
         let now = self.date().filter(|_| self.swarm.has_tasks)?;
-        let leader = self.places.iter().find(|place| place.leads().is_some());
-        let step = leader.and_then(|place| self.schedule(place))?.step(&self.due_times(now), now);
+        let leader = self.places.iter().position(|place| place.leads().is_some())?;
+        let [progress, plan] = self.notes(leader)?;
+        let mut schedule = Schedule::new(progress.as_deref(), plan.as_deref());
+        let step = schedule.step(&self.due_times(leader, now, now), now, false);
         (!matches!(step, Step::Wait(_))).then(|| format!("the schedule is not done: {step:?}"))
     }
+}
+
+fn due_of(progress: &str) -> Option<WallTime> {
+    Some(WallTime(progress.split(' ').next()?.parse::<u64>().ok()? * SECOND))
 }

@@ -16,6 +16,8 @@ pub const PREFIX: &str = "k";
 /// With so few, watchers are often too slow.
 const BATCHES_KEPT: usize = 2;
 const SEEN_AT_ONCE: u64 = 8;
+/// With so few, the keys often change between two pages.
+const PAGE: usize = 2;
 
 type Values = BTreeMap<String, Bytes>;
 
@@ -36,6 +38,8 @@ pub struct Watch {
     watcher: Watcher,
     is_reading: bool,
     copy: Values,
+    /// The revision to continue from, as the watcher has last said.
+    revision: Index,
     /// The latest revision in `copy`.
     latest: Index,
     /// What the copy must be, and the revision of that.
@@ -45,7 +49,8 @@ pub struct Watch {
 impl Default for Watch {
     fn default() -> Self {
         let (copy, right) = Default::default();
-        Watch { at: None, watcher: Watcher::new(PREFIX), is_reading: false, copy, latest: Index(0), right }
+        let watcher = Watcher::new(PREFIX).with_page(PAGE);
+        Watch { at: None, watcher, is_reading: false, copy, revision: Index(0), latest: Index(0), right }
     }
 }
 
@@ -84,6 +89,10 @@ impl Watch {
             if let Some(seen) = self.watcher.poll_seen() {
                 self.see(seen);
                 continue;
+            }
+            if self.watcher.must_read() {
+                self.is_reading = true;
+                return;
             }
             let last = told.teller.told();
             let Some(Some(queue)) = told.queues.get_mut(&number) else {
@@ -146,10 +155,9 @@ impl World {
                 let left = places[left.place].process.as_mut().filter(|process| process.endpoint == left);
                 left.and_then(|process| process.callers.as_mut()).map(|callers| callers.told.queues.remove(&number));
             }
-            if watch.right.0 == Index(0) {
-                *watch = Watch { at: watch.at, ..Watch::default() };
-            } else {
-                watch.watcher = Watcher::new(PREFIX).after(watch.right.0);
+            watch.watcher = Watcher::new(PREFIX).with_page(PAGE);
+            if watch.revision > Index(0) || !watch.copy.is_empty() {
+                watch.watcher = Watcher::new(PREFIX).with_page(PAGE).after(watch.revision);
             }
             return Ok(());
         }
@@ -160,17 +168,15 @@ impl World {
         }
         if watch.is_reading {
             // A linearizable read waits until the replica is as far as any revision that somebody knows.
-            let keys = callers.read(|state| state.keys().clone()).filter(|_| applied >= watch.right.0);
-            if let Some(keys) = keys {
-                watch.watcher.read(&keys, applied);
-                watch.is_reading = false;
-            }
-            return Ok(());
+            let is_current = |keys: &Keys| keys.revision_at(applied) >= watch.right.0.max(watch.latest);
+            let Some(keys) = callers.read(|state| state.keys().clone()).filter(is_current) else { return Ok(()) };
+            watch.watcher.read(&keys, applied);
+            watch.is_reading = false;
         }
         watch.hear(&mut callers.told, number, most);
         let has_heard_all = matches!(callers.told.queues.get(&number), Some(Some(queue)) if queue.is_empty());
-        let revision = watch.watcher.revision(callers.told.teller.told(), has_heard_all);
-        if is_lost { Ok(()) } else { watch.check(revision, &records.changes) }
+        watch.revision = watch.watcher.revision(callers.told.teller.told(), has_heard_all);
+        if is_lost || watch.revision == Index(0) { Ok(()) } else { watch.check(watch.revision, &records.changes) }
     }
 
     fn runs(&self, endpoint: Endpoint) -> bool {

@@ -262,7 +262,8 @@ impl Work {
             _ => None,
         };
         self.shared.applied.send_replace(AppliedState { index: applied.through, halted });
-        if applier.watched.keys() != keys || keys.revision > published {
+        let (_, changed_by) = keys;
+        if applier.watched.keys() != keys || changed_by > published {
             self.shared.watchers.wake();
         }
         let machines = applied.machines.clone();

@@ -266,6 +266,7 @@ pub(super) fn make_view(node: &Node, shared: &Shared, status: io::Status) -> Vie
         members: members.into(),
         dropped: Arc::default(),
         configuration,
+        revision_base: node.revision_base(),
     }
 }
 

@@ -3,11 +3,11 @@
 use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, Once, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
-use slimcluster_core::coordination::Owner;
+use slimcluster_core::coordination::{Limit, Owner};
 use slimcluster_core::machine::{StateMachine, Typed};
 use slimcluster_core::node::io::Meta;
 use slimcluster_core::raft::Configuration;
@@ -37,6 +37,9 @@ pub(crate) struct Shared {
     /// The tokens that allow administrative requests. Empty without a key.
     #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only HTTP requests need them"))]
     pub admin_tokens: Vec<String>,
+    /// Whether clients on this host need the token, too. `None` if the user has not decided it.
+    pub requires_token: Option<bool>,
+    pub warning_about_token: Once,
     pub consensus: bool,
     pub has_leases: bool,
     pub serialization: Serialization,
@@ -68,8 +71,8 @@ pub(crate) struct Shared {
     pub meta: Mutex<Meta>,
     /// The last entry that gave a lock to a client of the HTTP API.
     pub leased: watch::Sender<Index>,
-    /// The part of this process in each rate limit, by name.
-    pub budgets: Mutex<BTreeMap<String, Arc<Budget>>>,
+    /// The part of this process in each rate limit.
+    pub budgets: Mutex<BTreeMap<(String, Limit), Arc<Budget>>>,
     /// This process as the owner of locks and keys, and the length of its presence.
     pub owner: Mutex<(Owner, Duration)>,
     /// The application's tasks, by name.
@@ -130,6 +133,8 @@ pub(crate) struct View {
     pub self_node: Member,
     pub dropped: Arc<[(String, u64)]>,
     pub configuration: Configuration,
+    /// The base that the revisions of keys must have. It is 0 unless the cluster was recovered.
+    pub revision_base: u64,
 }
 
 impl Shared {
@@ -140,6 +145,8 @@ impl Shared {
             key: parts.ring.sealing().map(|key| key.name().to_string()),
             keys_accepted: parts.ring.accepted().map(key_name).collect(),
             admin_tokens: parts.ring.keys().map(Key::admin_token).collect(),
+            requires_token: parts.requires_token,
+            warning_about_token: Once::new(),
             consensus: parts.consensus,
             has_leases: parts.has_leases,
             serialization: parts.serialization,
@@ -197,6 +204,13 @@ impl Shared {
             status.tolerates = None;
         }
         status
+    }
+
+    /// Whether this node has a reason to think that it misses commands.
+    pub fn may_be_outdated(&self) -> bool {
+        let status = &self.view.load().status;
+        let is_behind = status.problems.iter().any(|problem| problem.kind == ProblemKind::Behind);
+        is_behind || status.leader.is_none() || status.waiting().is_some() || self.pulse.is_stalled()
     }
 
     /// Why consensus or apply has stopped on this node.
@@ -268,6 +282,7 @@ pub(crate) struct SharedParts {
     pub cluster_id: String,
     pub node_name: String,
     pub ring: Keyring,
+    pub requires_token: Option<bool>,
     pub meta: Meta,
     pub consensus: bool,
     pub has_leases: bool,
@@ -303,6 +318,7 @@ pub mod tests {
             cluster_id: "test".to_owned(),
             node_name: "n1".to_owned(),
             ring: Keyring::plaintext(),
+            requires_token: None,
             meta: Meta::default(),
             consensus: true,
             has_leases: false,
@@ -312,9 +328,7 @@ pub mod tests {
             handle_signals: false,
         };
         let members = Arc::new([self_node.clone()]);
-        Shared::new(
-            parts,
-            View { own, status, members, self_node, dropped: Arc::default(), configuration: Configuration::default() },
-        )
+        let (dropped, configuration, revision_base) = Default::default();
+        Shared::new(parts, View { own, status, members, self_node, dropped, configuration, revision_base })
     }
 }

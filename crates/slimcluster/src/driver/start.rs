@@ -46,11 +46,14 @@ use crate::transport::{BindOptions, Endpoint, Transport};
 
 pub(crate) struct StartOptions {
     pub cluster_id: String,
+    /// The variable with its white space and quotes. Release 4a616ad0 stored it in that form.
+    pub cluster_id_as_typed: Option<String>,
     pub node_name: String,
     pub transport: Arc<dyn Transport>,
     pub advertise: Option<String>,
     pub meta: Meta,
     pub ring: Keyring,
+    pub requires_token: Option<bool>,
     pub allow_insecure: bool,
     pub serialization: Serialization,
     pub storage: Option<Arc<dyn Storage>>,
@@ -129,7 +132,7 @@ impl Drop for Ended {
     }
 }
 
-async fn open(options: StartOptions) -> Result<EventLoop, StartError> {
+async fn open(mut options: StartOptions) -> Result<EventLoop, StartError> {
     let (recovered, storage) = match (&options.consensus, &options.storage) {
         (Some(_), Some(storage)) => {
             let ids = OpenOptions {
@@ -139,7 +142,11 @@ async fn open(options: StartOptions) -> Result<EventLoop, StartError> {
             };
             // Verifying a large store takes seconds, and a silent start looks like a hang.
             tracing::info!(node = options.node_name, "reading the storage: {}", storage.describe());
-            let Opened { recovered, writer, reader, snapshots } = storage.open(&ids)?;
+            let Opened { recovered, writer, reader, snapshots } = storage.open(&ids).or_else(|error| {
+                let Some(cluster_id) = options.cluster_id_as_typed.take() else { return Err(error) };
+                options.cluster_id.clone_from(&cluster_id);
+                storage.open(&OpenOptions { cluster_id, ..ids }).map_err(|_| error)
+            })?;
             (recovered, Some((writer, reader, snapshots, storage.describe())))
         }
         _ => (nothing_recovered(&options.cluster_id)?, None),
@@ -305,6 +312,7 @@ fn make_shared(options: &StartOptions, own: NodeId, address: SocketAddr) -> Shar
         cluster_id: options.cluster_id.clone(),
         node_name: options.node_name.clone(),
         ring: options.ring.clone(),
+        requires_token: options.requires_token,
         meta: options.meta.clone(),
         consensus: options.consensus.is_some(),
         has_leases: options.consensus.as_ref().is_some_and(|raft| raft.lease_drift.is_some()),
@@ -314,8 +322,8 @@ fn make_shared(options: &StartOptions, own: NodeId, address: SocketAddr) -> Shar
         handle_signals: options.handle_signals,
     };
     let members = Arc::new([self_node.clone()]);
-    let configuration = raft::Configuration::default();
-    Shared::new(parts, View { own, status, members, self_node, dropped: Arc::default(), configuration })
+    let (dropped, configuration, revision_base) = Default::default();
+    Shared::new(parts, View { own, status, members, self_node, dropped, configuration, revision_base })
 }
 
 fn say_what_runs(options: &StartOptions, endpoint: &Endpoint, address: SocketAddr) {

@@ -1,32 +1,28 @@
 //! Routes with which an operator changes a running cluster.
 
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{ConnectInfo, OriginalUri, Query, Request};
+use axum::extract::{OriginalUri, Query, Request};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use http::header::{AUTHORIZATION, FORWARDED, HOST, ORIGIN};
-use http::uri::Authority;
-use http::{HeaderName, HeaderValue, Method, StatusCode};
+use http::header::{AUTHORIZATION, HOST};
+use http::{HeaderValue, Method, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;
 
+use super::access::Access;
 use super::answers;
 use super::backup::backup;
 use super::client::{SendError, ask};
-use super::headers::{FROM, strip_hop_by_hop};
+use super::headers::strip_hop_by_hop;
+use super::ops::tasks;
 use crate::driver::Request as Order;
-use crate::{ChangeError, Cluster, ProblemKind};
-
-/// With one of these, the request comes from a proxy or another node, not from the client itself.
-const PASSED_ON: [HeaderName; 3] = [FROM, FORWARDED, HeaderName::from_static("x-forwarded-for")];
+use crate::excerpt::Excerpt;
+use crate::{ChangeError, Cluster, Error, ProblemKind};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -56,6 +52,7 @@ impl Cluster {
     /// * `POST /admin/voters?name=A&name=B`: like [`Cluster::change_voters`]. 200, or 409 with the reason.
     /// * `POST /admin/remove?name=NAME`: like [`Cluster::remove`]. 200, or 409 with the reason.
     /// * `POST /admin/transfer?to=NAME`: like [`Cluster::transfer_leadership`]. 200, 409, 503 or 504.
+    /// * `POST /admin/run?name=NAME`: the leader runs that [schedule](Cluster::schedule) now. 200, 409, 503 or 504.
     /// * `GET /admin/backup`: a file for `slimcluster restore`, with every write that was acknowledged before.
     /// * `POST /admin/drain?name=NAME`: like [`Cluster::drain`] on that node. 200, or 409 with the reason.
     /// * `POST /admin/snapshot?name=NAME`: that node saves its state now. 200 with the log position and the size, or
@@ -69,7 +66,7 @@ impl Cluster {
     /// from the key of the cluster. Over plain HTTP, everybody on the way can read it. Without a key, only clients on
     /// this host get an answer. A proxy on this host must not pass these paths on, unless it sets `x-forwarded-for`.
     pub fn admin_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
-        let [resized, removed, moved, drained, saved, copied] = [(); 6].map(|()| self.clone());
+        let [resized, removed, moved, drained, saved, copied, scheduled] = [(); 7].map(|()| self.clone());
         let resize = |Query(pairs): Query<Vec<(String, String)>>| async move { voters(&resized, &pairs).await };
         let remove = |Query(Name { name }): Query<Name>| async move {
             removed.remove(&name).await.map(|()| Json(json!({ "removed": name })))
@@ -84,25 +81,11 @@ impl Cluster {
             .route("/admin/snapshot", post(|| async move { save(&saved).await }))
             .route_layer(from_fn(move |request, next| pass_on(this.clone(), request, next)))
             .route("/admin/voters", post(resize))
+            .route("/admin/run", post(|Query(Name { name })| async move { run(&scheduled, &name).await }))
             .route("/admin/backup", get(|| backup(copied)))
             .route("/admin/transfer", post(transfer))
             .route("/admin/remove", post(remove));
-        self.guard(routes, check)
-    }
-
-    /// Refuses and counts the requests that `check` does not accept.
-    pub(super) fn guard<S: Clone + Send + Sync + 'static>(&self, routes: Router<S>, check: Check) -> Router<S> {
-        let shared = Arc::clone(self.shared());
-        routes.route_layer(from_fn(move |request: Request, next: Next| {
-            let refused = check(&shared.admin_tokens, &request).err();
-            shared.admin_refusals.fetch_add(u64::from(refused.is_some()), Ordering::Relaxed);
-            async move {
-                match refused {
-                    None => next.run(request).await,
-                    Some((status, reason)) => answers::text(status, reason),
-                }
-            }
-        }))
+        self.guard(routes, Access::Operators)
     }
 }
 
@@ -164,6 +147,15 @@ async fn voters(cluster: &Cluster, query: &[(String, String)]) -> Response {
     changed.map(Json).into_response()
 }
 
+/// Asks for a run of a schedule. The request is durable, so it outlasts a change of the leader.
+async fn run(cluster: &Cluster, name: &str) -> Response {
+    if !tasks(cluster).any(|(known, progress)| *known == *name && progress.times.is_some()) {
+        let text = format_args!("{} is no schedule of this node: `slimcluster tasks` lists them", Excerpt(name));
+        return answers::text(StatusCode::CONFLICT, text);
+    }
+    cluster.request_run(name).await.map(|_| Json(json!({ "requested": name }))).map_err(Error::from).into_response()
+}
+
 /// Saves the state, and waits for the end for a while.
 async fn save(cluster: &Cluster) -> Response {
     let wanted = cluster.status().applied_index;
@@ -190,45 +182,6 @@ async fn save(cluster: &Cluster) -> Response {
     }
 }
 
-/// Judges a request by the tokens that allow it.
-type Check = fn(&[String], &Request) -> Result<(), (StatusCode, &'static str)>;
-
-/// Whether the client is on this host, and no page of another site in the client's browser.
-pub(super) fn is_local(request: &Request) -> bool {
-    let client = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0.ip().to_canonical());
-    let is_passed_on = PASSED_ON.iter().any(|header| request.headers().contains_key(header));
-    let text = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
-    let host = text(HOST).unwrap_or_default();
-    // The name of another site may lead to this host. Such names have a dot.
-    let is_own = host
-        .parse::<Authority>()
-        .is_ok_and(|own| !own.host().contains('.') || own.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok());
-    let is_same = text(ORIGIN).is_none_or(|origin| origin.split_once("://").is_some_and(|(_, from)| from == host));
-    client.is_some_and(|client| client.is_loopback()) && !is_passed_on && is_same && (is_own || host.is_empty())
-}
-
-/// Whether the request comes from an operator.
-pub(super) fn check(tokens: &[String], request: &Request) -> Result<(), (StatusCode, &'static str)> {
-    if tokens.is_empty() {
-        let reason = "without a key, only clients on the host of this node may do this, by 127.0.0.1 or localhost: set \
-                      SLIMCLUSTER_KEY";
-        return if is_local(request) { Ok(()) } else { Err((StatusCode::FORBIDDEN, reason)) };
-    }
-    let header = request.headers().get(AUTHORIZATION).and_then(|header| header.to_str().ok());
-    let given = header.and_then(|header| header.strip_prefix("Bearer ")).unwrap_or_default();
-    if tokens.iter().any(|token| is_equal(token, given)) {
-        return Ok(());
-    }
-    let reason = "this needs the header `Authorization: Bearer TOKEN`; `slimcluster token` prints the token";
-    Err((StatusCode::UNAUTHORIZED, reason))
-}
-
-/// Takes the same time wherever the texts differ, so that nobody can guess a token digit by digit.
-fn is_equal(token: &str, given: &str) -> bool {
-    let differences = token.bytes().zip(given.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
-    token.len() == given.len() && std::hint::black_box(differences) == 0
-}
-
 impl IntoResponse for ChangeError {
     fn into_response(self) -> Response {
         answers::text(StatusCode::CONFLICT, self)
@@ -239,29 +192,3 @@ impl IntoResponse for ChangeError {
 const PASSED_ON_MAX: Duration = Duration::from_secs(25);
 /// While the state is saved.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn without_a_key_only_this_host_may_change_the_nodes() {
-        let status = |client: [u8; 4], header: &str| {
-            let info = ConnectInfo(SocketAddr::from((client, 1)));
-            let request = Request::builder().extension(info).header(header, "somebody").body(Body::empty()).unwrap();
-            check(&[], &request).map_err(|(status, _)| status)
-        };
-        assert_eq!(status([127, 0, 0, 1], "accept"), Ok(()));
-        assert_eq!(status([10, 0, 0, 1], "accept"), Err(StatusCode::FORBIDDEN));
-        // Another node or a proxy on this host has passed the request on.
-        for header in ["slimcluster-from", "x-forwarded-for", "forwarded"] {
-            assert_eq!(status([127, 0, 0, 1], header), Err(StatusCode::FORBIDDEN), "{header}");
-        }
-        // A page of another site is open in a browser on this host.
-        for (header, value) in [("origin", "http://evil.example"), ("host", "evil.example")] {
-            let info = ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 1)));
-            let request = Request::builder().extension(info).header(header, value).body(Body::empty()).unwrap();
-            assert!(!is_local(&request), "{header}");
-        }
-    }
-}

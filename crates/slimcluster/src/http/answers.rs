@@ -12,12 +12,19 @@ use super::headers::{COMMAND, OUTCOME};
 
 /// In seconds. An election takes less time.
 static RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
+/// The characters at each end of a long answer.
+const ENDS_KEPT: usize = 400;
 
 /// 503: the request was certainly not applied. `sentence` must say so.
 pub(super) fn not_applied(sentence: impl Display) -> Response {
-    let mut response = text(StatusCode::SERVICE_UNAVAILABLE, sentence);
+    let mut response = refused(StatusCode::SERVICE_UNAVAILABLE, sentence);
     response.headers_mut().insert(header::RETRY_AFTER, RETRY_AFTER.clone());
     response
+}
+
+/// The request was certainly not applied. The header says so, because a proxy may give the same status afterwards.
+pub(super) fn refused(status: StatusCode, sentence: impl Display) -> Response {
+    with_outcome(text(status, sentence), "not-applied")
 }
 
 /// 504: the request was perhaps applied. `sentence` must say so.
@@ -45,26 +52,32 @@ pub(super) fn not_from_the_leader(authority: &str) -> Response {
 
 /// 421: the request names another cluster, node or term. No handler has seen it.
 pub(super) fn misdirected() -> Response {
-    text(StatusCode::MISDIRECTED_REQUEST, "not applied: this node is not the leader that was asked, in that term")
+    refused(StatusCode::MISDIRECTED_REQUEST, "not applied: this node is not the leader that was asked, in that term")
 }
 
 pub(super) fn not_delegable() -> Response {
-    text(
+    refused(
         StatusCode::NOT_IMPLEMENTED,
         "not applied: tunnels and WebSockets are not delegated; connect to the leader itself",
     )
 }
 
 pub(super) fn broken_request(reason: impl Display) -> Response {
-    text(StatusCode::BAD_REQUEST, format_args!("not applied: the body cannot be read: {reason}"))
+    refused(StatusCode::BAD_REQUEST, format_args!("not applied: the body cannot be read: {reason}"))
 }
 
 pub(super) fn slow_request() -> Response {
-    text(StatusCode::REQUEST_TIMEOUT, "not applied: the body did not arrive in time")
+    refused(StatusCode::REQUEST_TIMEOUT, "not applied: the body did not arrive in time")
 }
 
+/// Leaves out the middle of a long text, because the errors of parsers repeat their input.
 pub(super) fn text(status: StatusCode, text: impl Display) -> Response {
-    (status, format!("{text}\n")).into_response()
+    let mut text = format!("{text}\n");
+    let mut starts = text.char_indices().map(|(at, _)| at);
+    if let (Some(from), Some(to)) = (starts.nth(ENDS_KEPT), starts.nth_back(ENDS_KEPT)) {
+        text.replace_range(from..to, &format!("... ({} bytes) ...", to - from));
+    }
+    (status, text).into_response()
 }
 
 pub(super) fn with_outcome(mut response: Response, outcome: &'static str) -> Response {

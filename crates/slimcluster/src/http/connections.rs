@@ -1,7 +1,8 @@
 //! The connections of the HTTP server. A slow or silent client keeps its connection until another client needs room.
 //!
 //! At the limit, a new client replaces the client for which the server has waited longest. If the server waits for no
-//! client, each connection closes after its current answer, so that clients take turns.
+//! client, each connection closes after its current answer, so that clients take turns. If no answer ends either, a
+//! stream of events is closed, because its client can continue.
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
@@ -22,7 +23,7 @@ use tokio::task::{AbortHandle, Id, JoinSet};
 use tokio::time::timeout;
 
 use super::body::{Observed, Upload};
-use super::{client, headers};
+use super::{client, headers, streams};
 use crate::descriptors;
 use crate::spawn::boxed;
 
@@ -51,7 +52,8 @@ impl Connections {
         // Without this option, small answers wait until the client has acknowledged earlier ones.
         let _ = stream.set_nodelay(true);
         let wait = Wait { for_client: true, since: Instant::now(), patience: Duration::ZERO, bytes: 0 };
-        let turn = Turn { wait: Mutex::new(wait), crowded: Arc::clone(&self.crowded) };
+        let turn =
+            Turn { wait: Mutex::new(wait), crowded: Arc::clone(&self.crowded), has_events: AtomicBool::new(false) };
         Ok(Socket { stream, turn: Arc::new(turn) })
     }
 
@@ -60,7 +62,7 @@ impl Connections {
         self.turns.insert(task.id(), (task, turn));
     }
 
-    /// Closes connections that wait for their clients. Returns `false` if no connection ends within 100 ms.
+    /// Closes connections that wait for their clients. Returns `false` if no connection ends within 150 ms.
     pub async fn make_room(&mut self) -> bool {
         // First close connections that have waited for 1 s. After a shorter pause, the next request may be on its way.
         for (patience, share) in [(PATIENCE, 64), (PATIENCE_MIN, 2)] {
@@ -70,7 +72,11 @@ impl Connections {
                 return true;
             }
         }
-        false
+        let Some((stream, _)) = self.turns.values().find(|(_, turn)| turn.has_events.load(Ordering::Relaxed)) else {
+            return false;
+        };
+        stream.abort();
+        timeout(MOMENT, self.one_ended()).await.is_ok()
     }
 
     fn warn(&mut self) {
@@ -111,6 +117,7 @@ impl Connections {
 pub(super) struct Turn {
     wait: Mutex<Wait>,
     crowded: Arc<AtomicBool>,
+    has_events: AtomicBool,
 }
 
 struct Wait {
@@ -124,6 +131,7 @@ struct Wait {
 impl Turn {
     pub fn ask(self: &Arc<Self>, request: http::Request<Incoming>) -> http::Request<Body> {
         self.wait(false, PATIENCE);
+        self.has_events.store(false, Ordering::Relaxed);
         let turn = Arc::clone(self);
         // Do not change `since`, because only transferred bytes count as progress.
         let tell = move |_: &Upload, waits| turn.lock().for_client = waits;
@@ -137,6 +145,7 @@ impl Turn {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         self.wait(true, PATIENCE);
+        self.has_events.store(streams::has_events(&response), Ordering::Relaxed);
         // Keep a node's connection longer, because a request that meets a closing connection has an unknown outcome.
         let is_node = response.headers().contains_key(&headers::FROM);
         let idle_patience = if is_node { client::IDLE_TIMEOUT } else { Duration::ZERO };

@@ -32,7 +32,7 @@ use crate::Leader;
 ///
 /// | status | meaning |
 /// |---|---|
-/// | 503 with `Retry-After` | certainly not handled: no leader was found, or it could not be reached, or it refused |
+/// | 503 with `slimcluster-outcome: not-applied` | certainly not handled: no leader was reached, or it refused |
 /// | 504 with `slimcluster-outcome: unknown` | the leader may have handled the request, but its answer did not come |
 /// | 502 with `slimcluster-outcome: unknown` | the answer did not come from the leader that was asked |
 /// | 501 | WebSockets and tunnels cannot be delegated: connect to the leader directly. Other upgrades are ignored |
@@ -40,6 +40,8 @@ use crate::Leader;
 ///
 /// If the asked node refuses, a request with a body of up to 64 KiB goes to the next leader. Longer bodies are sent
 /// only once. Safe methods such as GET are repeated once if the connection breaks. Trailers are dropped.
+///
+/// The handler sees the client's `Host` on every node. A delegated request also has `Via` and `X-Forwarded-For`.
 ///
 /// Use the same layer on every node, outside of all layers that read the body.
 #[derive(Clone)]
@@ -310,7 +312,9 @@ fn outgoing(parts: &Parts, authority: &str) -> Option<http::Request<Body>> {
     let asked = asked.or_else(|| uri.authority().map(|authority| authority.as_str()));
     let client = parts.extensions.get::<ConnectInfo<std::net::SocketAddr>>().map(|info| info.0.ip().to_canonical());
     headers::note_origin(headers, client, asked);
-    headers.insert(header::HOST, HeaderValue::from_str(authority).ok()?);
+    headers::note_hop(headers, parts.version);
+    // A client of HTTP/1.0 may have named no host.
+    headers.insert(header::HOST, HeaderValue::from_str(asked.unwrap_or(authority)).ok()?);
     Some(request)
 }
 

@@ -1,4 +1,5 @@
-//! The errors of this crate as HTTP responses. A 503 always means that nothing was applied.
+//! The errors of this crate as HTTP responses. A 503 with `slimcluster-outcome: not-applied` means that nothing was
+//! applied.
 
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
@@ -10,8 +11,10 @@ use crate::{Error, MessageError, ReadError, Refused, SubmitError, TransferError,
 impl IntoResponse for SubmitError {
     fn into_response(self) -> Response {
         match &self {
-            SubmitError::NotCommitted(Refused::TooLarge { .. }) => answers::text(StatusCode::PAYLOAD_TOO_LARGE, &self),
-            SubmitError::NotCommitted(Refused::Codec(_)) => answers::text(StatusCode::INTERNAL_SERVER_ERROR, &self),
+            SubmitError::NotCommitted(Refused::TooLarge { .. }) => {
+                answers::refused(StatusCode::PAYLOAD_TOO_LARGE, &self)
+            }
+            SubmitError::NotCommitted(Refused::Codec(_)) => answers::refused(StatusCode::INTERNAL_SERVER_ERROR, &self),
             SubmitError::NotCommitted(_) => answers::not_applied(&self),
             // The text of this error recommends `resubmit`, which an HTTP client cannot call.
             SubmitError::Unknown { id } => answers::unknown_command(*id, "the outcome is unknown"),
@@ -91,10 +94,10 @@ mod tests {
     fn the_status_says_what_became_of_the_command() {
         let id = CommandId { session: SessionId(1), number: 2 };
         for (error, status, outcome) in [
-            (SubmitError::NotCommitted(Refused::NoLeader { reason: "x".into() }), 503, None),
-            (SubmitError::NotCommitted(Refused::Overloaded), 503, None),
-            (SubmitError::NotCommitted(Refused::ShuttingDown), 503, None),
-            (SubmitError::NotCommitted(Refused::TooLarge { bytes: 2, bytes_max: 1 }), 413, None),
+            (SubmitError::NotCommitted(Refused::NoLeader { reason: "x".into() }), 503, Some("not-applied")),
+            (SubmitError::NotCommitted(Refused::Overloaded), 503, Some("not-applied")),
+            (SubmitError::NotCommitted(Refused::ShuttingDown), 503, Some("not-applied")),
+            (SubmitError::NotCommitted(Refused::TooLarge { bytes: 2, bytes_max: 1 }), 413, Some("not-applied")),
             (SubmitError::Unknown { id }, 504, Some("unknown")),
             (SubmitError::Forgotten { id }, 504, Some("unknown")),
             (SubmitError::NodeStopped, 504, Some("unknown")),

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
+use http::Version;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::uri::Authority;
 use slimcluster_core::{ClusterUuid, NodeId, Term};
@@ -11,8 +12,9 @@ use slimcluster_core::{ClusterUuid, NodeId, Term};
 pub(super) static TO: HeaderName = HeaderName::from_static("slimcluster-to");
 /// On the answer to a delegated request: the node that gave it, as `NODEID/TERM`.
 pub(super) const FROM: HeaderName = HeaderName::from_static("slimcluster-from");
-/// On an answer: what happened to the request, if the status code alone does not say it.
+/// On an answer: the id of a command whose outcome is unknown.
 pub(super) static COMMAND: HeaderName = HeaderName::from_static("slimcluster-command");
+/// On an answer: what happened to the request.
 pub(super) static OUTCOME: HeaderName = HeaderName::from_static("slimcluster-outcome");
 
 static X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -89,6 +91,17 @@ pub(super) fn note_origin(headers: &mut HeaderMap, client: Option<IpAddr>, asked
         }
         append_to_list(headers, &header::FORWARDED, &element);
     }
+}
+
+/// Adds this node to `Via`, with the version in which it has got the request (RFC 9110, 7.6.3).
+pub(super) fn note_hop(headers: &mut HeaderMap, received: Version) {
+    let version = match received {
+        Version::HTTP_10 => "1.0",
+        Version::HTTP_2 => "2",
+        Version::HTTP_3 => "3",
+        _ => "1.1",
+    };
+    append_to_list(headers, &header::VIA, &format!("{version} slimcluster"));
 }
 
 /// Appends `element` to a header that holds a list. Merges repeated headers into one, because many programs read only

@@ -3,26 +3,33 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http::header::{self, HeaderValue};
+use slimcluster_core::coordination::Limit;
 use tower::{Layer, Service};
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::answers;
-use crate::Cluster;
+use crate::rate::NAME_BYTES_MAX;
+use crate::{Cluster, RateError};
+
+/// A layer logs that it cannot count at most this often.
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Cluster {
     /// Returns a tower layer that lets through `permits` requests in each `per`, for all nodes together and for each
     /// name separately. `name` takes the name from the request, for example from a header with the customer. Requests
-    /// without a name are not limited.
+    /// without a name are not limited. Layers share a budget if they have the same name and the same numbers.
     ///
     /// Other requests get 429 with `Retry-After`. If the limit cannot be asked, for example because there is no leader,
-    /// requests pass; see [`LimitRequests::refuse_if_unknown`].
+    /// requests pass; see [`LimitRequests::refuse_if_unknown`]. If it can never be asked, for example with a period of
+    /// zero, requests get 500 with the reason.
     ///
     /// ```
     /// # async fn example(cluster: slimcluster::Cluster) {
@@ -46,7 +53,8 @@ impl Cluster {
     ) -> LimitRequests {
         // A layer must not keep the node running.
         let cluster = Cluster::unowned(Arc::clone(self.shared()));
-        LimitRequests { cluster, permits, per, name: Arc::new(name), passes_if_unknown: true }
+        let limit = Limit { permits, per, burst: None };
+        LimitRequests { cluster, limit, name: Arc::new(name), passes_if_unknown: true, warned: Arc::default() }
     }
 }
 
@@ -56,10 +64,10 @@ type NameOf = dyn Fn(&Request) -> Option<String> + Send + Sync;
 #[derive(Clone)]
 pub struct LimitRequests {
     cluster: Cluster,
-    permits: u32,
-    per: Duration,
+    limit: Limit,
     name: Arc<NameOf>,
     passes_if_unknown: bool,
+    warned: Arc<Mutex<Option<Instant>>>,
 }
 
 impl LimitRequests {
@@ -70,26 +78,56 @@ impl LimitRequests {
         self
     }
 
+    /// Lets at most this many requests of one name through at once, like [`RateLimit::burst`](crate::RateLimit::burst).
+    #[must_use]
+    pub fn burst(mut self, burst: u32) -> Self {
+        self.limit.burst = Some(burst);
+        self
+    }
+
     /// Returns the answer to a request that may not pass.
     async fn refusal(&self, name: Option<String>) -> Option<Response> {
-        match self.cluster.rate_limit(name?, self.permits, self.per).take().await {
-            Ok(Ok(())) => None,
+        let (name, Limit { permits, per, .. }) = (usable(name?), self.limit);
+        if permits == 0 {
+            return Some(answers::refused(StatusCode::TOO_MANY_REQUESTS, "too many requests: the limit is 0"));
+        }
+        let error = match self.cluster.limit(name, self.limit).take().await {
+            Ok(Ok(())) => return None,
             Ok(Err(wait)) => {
                 let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
-                let sentence = format_args!("too many requests: try again in {seconds} s");
-                let mut response = answers::text(StatusCode::TOO_MANY_REQUESTS, sentence);
+                let sentence =
+                    format_args!("too many requests: the limit is {permits} in {per:?}; try again in {seconds} s");
+                let mut response = answers::refused(StatusCode::TOO_MANY_REQUESTS, sentence);
                 response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
-                Some(response)
+                return Some(response);
             }
-            Err(_) if self.passes_if_unknown => None,
-            Err(error) => Some(answers::not_applied(format_args!("not applied: {error}"))),
+            Err(error) => error,
+        };
+        self.warn(&error);
+        match error {
+            RateError::Invalid { .. } => Some(answers::refused(StatusCode::INTERNAL_SERVER_ERROR, error)),
+            _ if self.passes_if_unknown => None,
+            _ => Some(answers::not_applied(format_args!("not applied: {error}"))),
+        }
+    }
+
+    fn warn(&self, error: &RateError) {
+        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
+            *warned = Some(Instant::now());
+            tracing::warn!(node = self.cluster.node_name(), "limit_requests cannot count the requests: {error}");
         }
     }
 }
 
+/// The client chooses the name, so an empty or long one must have a budget like any other.
+fn usable(name: String) -> String {
+    if (1..=NAME_BYTES_MAX).contains(&name.len()) { name } else { format!("\0{:032x}", xxh3_128(name.as_bytes())) }
+}
+
 impl fmt::Debug for LimitRequests {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LimitRequests").field("permits", &self.permits).field("per", &self.per).finish_non_exhaustive()
+        f.debug_struct("LimitRequests").field("limit", &self.limit).finish_non_exhaustive()
     }
 }
 

@@ -17,7 +17,8 @@
 //!
 //! # What the status code says
 //!
-//! * 503 with `Retry-After`: certainly not handled. The request was not sent, or the asked node refused it.
+//! * 503 with `slimcluster-outcome: not-applied`: certainly not handled. The request was not sent, or the asked node
+//!   refused it. A 503 without this header may come from a proxy, and promises nothing.
 //! * 504 with `slimcluster-outcome: unknown`: perhaps handled. The connection broke, or the answer came too late.
 //!
 //! The errors of this crate become the same responses.
@@ -31,8 +32,9 @@
 // leader), `body` (streamed bodies) and `headers` (forwarded headers). `answers` and `errors` create responses. `serve`
 // is the server, and `connections` decides which clients lose their connection. `ops` has the health checks, `metrics`
 // the numbers for Prometheus, `admin` the routes for operators, and `api` those for services in other languages.
-// `limit` is the tower layer with a rate limit.
+// `access` decides who may use those, `streams` limits long answers, and `limit` is the tower layer with a rate limit.
 
+mod access;
 mod admin;
 mod answers;
 mod api;
@@ -50,6 +52,7 @@ mod ops;
 mod page;
 mod serve;
 mod standing;
+mod streams;
 #[cfg(test)]
 mod tests;
 

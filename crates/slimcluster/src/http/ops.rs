@@ -11,6 +11,7 @@ use axum::{Json, Router};
 use http::StatusCode;
 use serde::Serialize;
 
+use slimcluster_core::coordination::DueTimes as _;
 use slimcluster_core::machine::Fate;
 use tokio::sync::oneshot;
 
@@ -30,7 +31,7 @@ impl Cluster {
     ///   be applied) or `forgotten`, as far as this node knows.
     /// * `GET /metrics`: the state of this node for Prometheus. `docs/operations.md` explains each metric.
     /// * `GET /cluster/ui`: a page about the whole cluster, for people. `GET /cluster/live` feeds it with server-sent
-    ///   events, for up to 32 operators and 32 other viewers. Further viewers get a 503.
+    ///   events, for up to 32 operators and 32 other viewers. Further viewers are refused.
     pub fn ops_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         let [cluster, readiness, commands, metrics] = [(); 4].map(|()| self.clone());
         Router::new()
@@ -151,6 +152,18 @@ struct TaskView {
     state: &'static str,
     failures: u64,
     last_error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<ScheduleView>,
+}
+
+#[derive(Serialize)]
+struct ScheduleView {
+    cron: String,
+    /// Due times in the zone of the schedule, as RFC 3339.
+    last_run: Option<String>,
+    next_run: Option<String>,
+    /// How far the date of this node went back since the last run.
+    set_back_seconds: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -219,7 +232,7 @@ impl ClusterView {
             problems: status.problems.into_iter().map(ProblemView::of).collect(),
             tolerates: status.tolerates,
             drained: *cluster.shared().drained.borrow(),
-            tasks: tasks(cluster).map(TaskView::of).collect(),
+            tasks: tasks(cluster).map(|(name, progress)| TaskView::of(cluster, &name, progress)).collect(),
             leader_seconds: status.leader.as_ref().map(|leader| leader.since.elapsed().unwrap_or_default().as_secs()),
             leader: status.leader.map(|leader| leader.name),
             voters: status.voters,
@@ -261,9 +274,13 @@ impl ProblemView {
 }
 
 impl TaskView {
-    fn of((name, progress): (Arc<str>, Progress)) -> Self {
-        let Progress { stage, failures, last_error } = progress;
-        TaskView { name: name.to_string(), state: stage.name(), failures, last_error }
+    fn of(cluster: &Cluster, name: &str, Progress { stage, failures, last_error, times, set_back }: Progress) -> Self {
+        let schedule = times.map(|times| {
+            let [last_run, next_run] = cluster.runs_of(name, &times).map(|run| times.show(run?));
+            let set_back_seconds = set_back.map(|time| time.as_secs());
+            ScheduleView { cron: times.text().to_owned(), last_run, next_run, set_back_seconds }
+        });
+        TaskView { name: name.to_owned(), state: stage.name(), failures, last_error, schedule }
     }
 }
 

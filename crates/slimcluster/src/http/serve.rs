@@ -18,11 +18,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tower::ServiceExt as _;
 
-use super::api::Closing;
 use super::connections::{Connections, Socket};
+use super::streams::Closing;
 use crate::signals::Signals;
 use crate::transport::bindable;
-use crate::{Cluster, Error, Result, descriptors, driver};
+use crate::{Cluster, Error, Result, descriptors, driver, settings};
 
 impl Cluster {
     /// Serves `app` over HTTP/1.1 at `address` until SIGTERM, Ctrl-C, or the end of the node. Then hands the
@@ -32,13 +32,22 @@ impl Cluster {
     /// `handle_signals(false)`. Handlers may extract `ConnectInfo<SocketAddr>`.
     ///
     /// Each connection needs a file descriptor (`ulimit -n`). A quarter of the descriptors, at most 256, is reserved
-    /// for the log and other nodes. When the rest is in use, new clients replace idle and slow ones.
+    /// for the log and other nodes. When the rest is in use, new clients replace idle and slow ones, and
+    /// then streams of server-sent events.
     ///
     /// # Errors
     /// [`Error::Io`] if the address cannot be bound. [`Error::Failed`] if the storage or consensus has failed: a
     /// supervisor should start the process again. The node is stopped, too.
     pub async fn serve(&self, address: impl ToSocketAddrs + Display, app: Router) -> Result<()> {
-        let bind = async { TcpListener::bind(&*lookup_host(&address).await?.map(bindable).collect::<Vec<_>>()).await };
+        let bind = async {
+            // The address often comes straight from a variable.
+            let text = address.to_string();
+            let found: Vec<SocketAddr> = match settings::clean(&text) {
+                cleaned if cleaned != text => lookup_host(cleaned).await?.map(bindable).collect(),
+                _ => lookup_host(&address).await?.map(bindable).collect(),
+            };
+            TcpListener::bind(&*found).await
+        };
         match bind.await {
             Ok(listener) => self.serve_on(listener, app).await,
             Err(error) => {
@@ -120,6 +129,8 @@ impl Cluster {
     fn prepare(&self, listener: &TcpListener) -> io::Result<TakenSignals> {
         let bound = listener.local_addr()?;
         let own = self.self_node();
+        self.warn_of_proxies(bound.ip());
+        self.warn_of_proxies(own.address.ip());
         let advertised = own.http.unwrap_or_else(|| {
             let ip = if bound.ip().is_unspecified() { own.address.ip() } else { bound.ip() };
             if bound.is_ipv4() && ip.is_ipv6() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use slimcluster::{Change, MemoryNetwork, Watch, WriteError};
+use slimcluster::{Change, MemoryNetwork, Wal, Watch, WriteError};
 
 use crate::common::{Counter, start, within};
 use crate::memory_network::{alone, three};
@@ -127,4 +127,60 @@ async fn a_watch_that_is_behind_loses_nothing_if_its_future_is_dropped() {
     assert_eq!(next(&mut watch).await, "n=0");
     let again = kv.watch("n").from(first);
     assert_eq!(next(&mut kv.watch("n").from(again.revision())).await, "n=0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_says_that_its_node_has_lost_the_majority() {
+    let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let builders =
+        || three(&network).zip(0..).map(|(node, at)| node.storage(Wal::at(folder.path().join(format!("{at}")))));
+    let mut nodes = start::<Counter>(builders()).await;
+    let kv = nodes[0].0.kv();
+    within("a write", kv.put("k", "1").into_future()).await.unwrap();
+    let mut old = kv.watch("");
+    assert_eq!(next(&mut old).await, "k=1");
+    for (cluster, _) in nodes.drain(1..) {
+        within("a stop", cluster.shutdown()).await;
+    }
+    let mut new = kv.watch("");
+    let told = tokio::join!(next(&mut old), next(&mut new));
+    assert!(told.0.starts_with("Stale") && told.1.starts_with("Stale"), "{told:?}");
+
+    let _others = start::<Counter>(builders().skip(1)).await;
+    within("a write", kv.put("k", "2").into_future()).await.unwrap();
+    assert_eq!([next(&mut old).await, next(&mut old).await], ["k=2", "Current"]);
+    assert_eq!([next(&mut new).await, next(&mut new).await], ["k=2", "Current"]);
+}
+
+#[tokio::test]
+async fn a_new_watch_does_not_copy_all_keys() {
+    let cluster = alone(&MemoryNetwork::new()).start().await.unwrap();
+    let kv = cluster.kv();
+    for first in (0..20_000).step_by(100) {
+        (first + 1..first + 100)
+            .fold(kv.put(&first.to_string(), "v"), |all, key| all.put(&key.to_string(), "v"))
+            .await
+            .unwrap();
+    }
+    let (mut watch, mut count) = (kv.watch(""), 0);
+    let runtime = tokio::runtime::Handle::current();
+    let kept = tokio::task::spawn_blocking(move || {
+        allocation_counter::measure(|| {
+            while runtime.block_on(watch.next()).is_some() && watch.revision() == 0 {
+                count += 1;
+            }
+            assert_eq!(count, 19_999, "the last key completes the list");
+        })
+    });
+    let bytes = within("all keys", kept).await.unwrap().bytes_max;
+    assert!(bytes < 200_000, "{bytes} bytes at once");
+}
+
+#[tokio::test]
+async fn a_watch_from_a_revision_of_the_future_begins_anew() {
+    let cluster = alone(&MemoryNetwork::new()).start().await.unwrap();
+    let last = cluster.kv().put("k", "1").await.unwrap();
+    let mut watch = cluster.kv().watch("").from(last + 1_000);
+    assert_eq!([next(&mut watch).await, next(&mut watch).await], ["Compacted", "k=1"]);
+    assert_eq!(watch.revision(), last);
 }

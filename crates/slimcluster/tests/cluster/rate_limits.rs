@@ -6,7 +6,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::routing::get;
-use slimcluster::{MemoryNetwork, RateError};
+use slimcluster::{Cluster, MemoryNetwork, RateError};
 use tower::ServiceExt as _;
 
 use crate::common::{Counter, start, within};
@@ -73,4 +73,87 @@ async fn a_request_beyond_the_limit_is_told_when_to_come_back() {
     assert_eq!(ask(&app, Some("c")).await.status(), 200, "nobody knows, so it passes");
     let strict = Router::new().route("/", get(async || "found")).layer(limit.refuse_if_unknown());
     assert_eq!(ask(&strict, Some("d")).await.status(), 503);
+}
+
+const HOUR: Duration = Duration::from_secs(3_600);
+const SECOND: Duration = Duration::from_secs(1);
+
+fn limited(cluster: &Cluster, permits: u32, per: Duration) -> Router {
+    let name = |request: &Request| Some(request.headers().get("x-customer")?.to_str().ok()?.to_owned());
+    Router::new().route("/", get(async || "found")).layer(cluster.limit_requests(permits, per, name))
+}
+
+async fn statuses(app: &Router, customer: &str, count: usize) -> Vec<u16> {
+    let mut statuses = Vec::new();
+    for _ in 0..count {
+        let request = http::Request::get("/").header("x-customer", customer).body(Body::empty()).unwrap();
+        statuses.push(app.clone().oneshot(request).await.unwrap().status().as_u16());
+    }
+    statuses
+}
+
+#[tokio::test]
+async fn other_numbers_have_another_budget() {
+    let cluster = alone(&MemoryNetwork::new()).start().await.unwrap();
+    let (export, search) = (limited(&cluster, 5, HOUR), limited(&cluster, 100, SECOND));
+    for expected in [200, 200, 200, 200, 200, 429] {
+        assert_eq!([statuses(&export, "a", 1).await, statuses(&search, "a", 1).await], [[expected], [200]]);
+    }
+    // The same numbers share a budget, and a changed limit counts at once.
+    assert_eq!(cluster.rate_limit("a", 5, HOUR).try_acquire().await, Ok(false));
+    assert_eq!(cluster.rate_limit("a", 100, SECOND).try_acquire().await, Ok(true));
+}
+
+#[tokio::test]
+async fn no_name_and_no_number_lets_all_requests_pass() {
+    let cluster = alone(&MemoryNetwork::new()).start().await.unwrap();
+    let app = limited(&cluster, 2, HOUR);
+    for name in [String::new(), "x".repeat(513), "x".repeat(514)] {
+        assert_eq!(statuses(&app, &name, 3).await, [200, 200, 429], "{} bytes", name.len());
+    }
+    assert_eq!(statuses(&limited(&cluster, 0, HOUR), "a", 1).await, [429]);
+    assert_eq!(statuses(&limited(&cluster, 1, HOUR * 24 * 31), "a", 2).await, [200, 429]);
+    assert_eq!(statuses(&limited(&cluster, 1, Duration::ZERO), "a", 1).await, [500]);
+}
+
+#[tokio::test]
+async fn every_permit_of_a_slow_limit_is_spent() {
+    let cluster = alone(&MemoryNetwork::new()).start().await.unwrap();
+    let limit = cluster.rate_limit("x", 6, HOUR);
+    for pair in 0..3 {
+        assert_eq!([limit.try_acquire().await, limit.try_acquire().await], [Ok(true), Ok(true)], "pair {pair}");
+        // A permit that was taken ahead would lapse meanwhile.
+        tokio::time::sleep(Duration::from_millis(1_200)).await;
+    }
+    assert_eq!(limit.try_acquire().await, Ok(false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_bounds_the_permits_of_all_nodes() {
+    let nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
+    let mut passed = 0;
+    for (cluster, _) in nodes.iter().cycle().take(9) {
+        passed += usize::from(cluster.rate_limit("slow", 100, HOUR).burst(4).try_acquire().await.unwrap());
+    }
+    assert_eq!(passed, 4);
+    let (began, mut callers) = (Instant::now(), tokio::task::JoinSet::new());
+    for (cluster, _) in nodes.iter().cycle().take(21) {
+        let limit = cluster.rate_limit("partner", 20, SECOND).burst(1);
+        callers.spawn(async move { limit.acquire().await.unwrap() });
+    }
+    within("21 permits", callers.join_all()).await;
+    assert!(began.elapsed() > SECOND, "{:?}", began.elapsed());
+    let none = nodes[0].0.rate_limit("x", 1, SECOND).burst(0).try_acquire().await;
+    assert!(matches!(none, Err(RateError::Invalid { .. })), "{none:?}");
+}
+
+/// One after the other, the callers would take a quarter of an hour.
+#[tokio::test]
+async fn callers_without_a_leader_share_one_failure() {
+    let lonely = three(&MemoryNetwork::new()).next().unwrap().request_timeout(Duration::from_millis(200));
+    let cluster = lonely.start().await.unwrap();
+    let limit = cluster.rate_limit("x", 5, SECOND);
+    let callers: tokio::task::JoinSet<_> =
+        std::iter::repeat_n(limit, 5_000).map(|limit| async move { limit.try_acquire().await }).collect();
+    assert!(within("the failures", callers.join_all()).await.iter().all(Result::is_err));
 }

@@ -5,30 +5,28 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::body::Body;
-use axum::extract::{Path, Query, State};
-use axum::response::sse::{Event, Sse};
+use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::stream;
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderName, StatusCode};
+use http::{HeaderName, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
-use super::{Closing, Invalid, NoParameters};
+use super::input::{Content, Invalid, NoParameters, Parameters, check_name};
+use crate::excerpt::Excerpt;
 use crate::kv::KEY_BYTES_MAX;
-use crate::{Change, Cluster, Entry, Error, Kv, Watch, WriteError};
+use crate::{Cluster, Entry, Error, WriteError};
 
 const REVISION: HeaderName = HeaderName::from_static("x-revision");
 /// Tells a lost lock from a wrong revision.
 const FAILED: HeaderName = HeaderName::from_static("x-failed");
-const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+/// Whether keys follow after a page.
+const MORE: HeaderName = HeaderName::from_static("x-more");
 const LISTED_MAX: usize = 1_000;
-/// A watcher learns this often how far it has come.
-const TELL_EVERY: Duration = Duration::from_secs(15);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -49,18 +47,8 @@ pub(super) struct Page {
     limit: Option<usize>,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct From {
-    #[serde(default)]
-    prefix: String,
-    from: Option<u64>,
-}
-
 pub(super) async fn get(State(cluster): State<Cluster>, Path(key): Path<String>, _: NoParameters) -> Result<Response> {
-    if key.len() > KEY_BYTES_MAX {
-        return Err(Invalid(format!("the key has {} bytes; it may have up to {KEY_BYTES_MAX}", key.len())).into());
-    }
+    check_name("key", &key, KEY_BYTES_MAX)?;
     match cluster.kv().get(&key).await? {
         Some(Entry { value, revision, .. }) => Ok(([(REVISION, revision.to_string())], value).into_response()),
         None => Err((StatusCode::NOT_FOUND, format!("there is no key {key:?}\n")).into()),
@@ -70,8 +58,8 @@ pub(super) async fn get(State(cluster): State<Cluster>, Path(key): Path<String>,
 pub(super) async fn put(
     State(cluster): State<Cluster>,
     Path(key): Path<String>,
-    Query(conditions): Query<Conditions>,
-    value: Bytes,
+    Parameters(conditions): Parameters<Conditions>,
+    Content(value): Content,
 ) -> Result<Response> {
     write(&cluster, &key, conditions, Some(value)).await
 }
@@ -79,7 +67,7 @@ pub(super) async fn put(
 pub(super) async fn delete(
     State(cluster): State<Cluster>,
     Path(key): Path<String>,
-    Query(conditions): Query<Conditions>,
+    Parameters(conditions): Parameters<Conditions>,
 ) -> Result<Response> {
     write(&cluster, &key, conditions, None).await
 }
@@ -103,7 +91,9 @@ async fn write(cluster: &Cluster, key: &str, conditions: Conditions, value: Opti
         Some(("absent", _)) => write.if_absent(),
         Some((_, Ok(revision))) => write.if_revision(revision),
         Some((text, Err(_))) => {
-            return Err(Invalid(format!("if_revision={text} is refused: give a revision, or `absent`")).into());
+            return Err(
+                Invalid(format!("if_revision={} is refused: give a revision, or `absent`", Excerpt(text))).into()
+            );
         }
     };
     let conflict =
@@ -119,112 +109,37 @@ async fn write(cluster: &Cluster, key: &str, conditions: Conditions, value: Opti
     }
 }
 
-/// The keys are written one by one, because all of them together may take 256 MiB.
 pub(super) async fn list(
     State(cluster): State<Cluster>,
-    Query(Page { prefix, after, limit }): Query<Page>,
+    Parameters(Page { prefix, after, limit }): Parameters<Page>,
 ) -> Result<Response> {
-    let left = limit.unwrap_or(LISTED_MAX);
-    if left == 0 || left > LISTED_MAX {
+    let limit = limit.unwrap_or(LISTED_MAX);
+    if limit == 0 || limit > LISTED_MAX {
         return Err(
-            Invalid(format!("limit={left} is refused: give 1 to {LISTED_MAX}, and go on with after=KEY")).into()
+            Invalid(format!("limit={limit} is refused: give 1 to {LISTED_MAX}, and go on with after=KEY")).into()
         );
     }
-    let (keys, revision) = cluster.kv().copy().await?;
-    let pieces = stream::unfold(Some((after, left, "[")), move |next| {
-        let piece = next.map(|(after, left, before)| {
-            let found = keys.list_after(&prefix, &after).next().filter(|_| left > 0);
-            match found {
-                Some((key, entry)) => {
-                    let entry = json!({ "key": key, "value": json_of(&entry.value), "revision": entry.revision.0 });
-                    (format!("{before}{entry}"), Some((key.clone(), left - 1, ",")))
-                }
-                None => ((if before == "[" { "[]" } else { "]" }).to_owned(), None),
-            }
-        });
-        std::future::ready(piece.map(|(text, next)| (Ok::<_, Infallible>(text), next)))
+    let (keys, through) = cluster.kv().copy().await?;
+    let revision = keys.position().revision.min(keys.revision_at(through));
+    // A slow client must not keep all keys of this moment in memory, so only its page is kept.
+    let mut found = keys.list_after(&prefix, &after);
+    let page: Vec<_> = found.by_ref().take(limit).map(|(key, entry)| (key.clone(), entry.clone())).collect();
+    let headers = [
+        (REVISION, revision.to_string()),
+        (MORE, found.next().is_some().to_string()),
+        (CONTENT_TYPE, "application/json".to_owned()),
+    ];
+    // The keys are written one by one, because a page may take 256 MiB.
+    let entries = page.into_iter().enumerate().map(|(number, (key, entry))| {
+        let entry = json!({ "key": key, "value": json_of(&entry.value), "revision": entry.revision.0 });
+        format!("{}{entry}", if number == 0 { "" } else { "," })
     });
-    let headers = [(REVISION, revision.to_string()), (CONTENT_TYPE, "application/json".to_owned())];
-    Ok((headers, Body::from_stream(pieces)).into_response())
-}
-
-pub(super) async fn watch(
-    State(cluster): State<Cluster>,
-    Query(From { prefix, from }): Query<From>,
-    headers: HeaderMap,
-    closing: Closing,
-) -> Result<Response> {
-    let kv = cluster.kv();
-    // A browser that connects again sends the last id, beside the old address.
-    let last = headers.get(LAST_EVENT_ID).and_then(|id| id.to_str().ok()?.parse().ok());
-    let mut changes = kv.watch(&prefix);
-    if let Some(from) = last.or(from) {
-        let current = current_revision(&kv, &cluster).await?;
-        if from > current {
-            return Err(Invalid(format!("from={from} is refused: the present revision is {current}")).into());
-        }
-        changes = changes.from(from);
-    }
-    let is_state = last.or(from).is_none();
-    let watcher = Watcher { changes, is_state, told: last.or(from).unwrap_or(0), closing };
-    let events = stream::unfold(watcher, |mut watcher| async {
-        let event = watcher.next().await?;
-        Some((Ok::<_, Infallible>(event), watcher))
-    });
-    Ok(Sse::new(events).into_response())
-}
-
-async fn current_revision(kv: &Kv, cluster: &Cluster) -> Result<u64> {
-    let (_, revision) = kv.copy().await?;
-    Ok(cluster.status().applied_index.0.max(revision))
-}
-
-struct Watcher {
-    changes: Watch,
-    /// The present keys come first. They say nothing about how far the watch has come, except for the last one.
-    is_state: bool,
-    told: u64,
-    closing: Closing,
-}
-
-impl Watcher {
-    async fn next(&mut self) -> Option<Event> {
-        let change = tokio::select! {
-            change = timeout(TELL_EVERY, self.changes.next()) => change,
-            () = self.closing.wait() => return None,
-        };
-        let Ok(change) = change else {
-            self.told = self.changes.revision();
-            return Some(Event::default().id(self.told.to_string()));
-        };
-        let (name, data, revision) = match change? {
-            Change::Put(Entry { key, value, revision }) => {
-                ("put", json!({ "key": &*key, "value": json_of(&value), "revision": revision }), revision)
-            }
-            Change::Delete { key, revision } => ("delete", gone(&key, revision), revision),
-            Change::Expire { key, revision } => ("expire", gone(&key, revision), revision),
-            Change::Compacted => {
-                self.is_state = true;
-                ("compacted", json!({ "key": null, "value": null, "revision": null }), 0)
-            }
-        };
-        let event = Event::default().event(name).data(data.to_string());
-        let (seen, is_state) = (self.changes.revision(), self.is_state);
-        if seen <= self.told || !is_state && seen < revision || name == "compacted" {
-            return Some(event);
-        }
-        self.told = if is_state { seen } else { revision };
-        self.is_state = false;
-        Some(event.id(self.told.to_string()))
-    }
-}
-
-fn gone(key: &str, revision: u64) -> Value {
-    json!({ "key": key, "value": null, "revision": revision })
+    let pieces = std::iter::once("[".to_owned()).chain(entries).chain(["]".to_owned()]);
+    Ok((headers, Body::from_stream(stream::iter(pieces.map(Ok::<_, Infallible>)))).into_response())
 }
 
 /// The value as text, or as base64 if it is not UTF-8.
-fn json_of(value: &Bytes) -> Value {
+pub(super) fn json_of(value: &Bytes) -> Value {
     match std::str::from_utf8(value) {
         Ok(text) => text.into(),
         Err(_) => json!({ "base64": STANDARD.encode(value) }),

@@ -5,19 +5,21 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response, Result};
-use bytes::Bytes;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use slimcluster_core::Index;
-use slimcluster_core::coordination::{Command, Coordination, Held, Reply};
+use slimcluster_core::coordination::{Command, Coordination, Held, Reply, WAIT_RENEWED_EVERY};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
-use super::{Closing, Invalid, NoParameters, answers, parse};
+use super::answers;
+use super::input::{Content, Invalid, NoParameters, check_name};
+use crate::excerpt::Excerpt;
+use crate::http::streams::{Closing, Place};
 use crate::lock::NAME_BYTES_MAX;
 use crate::spawn::boxed;
-use crate::{Cluster, Error, Replicated, SubmitError};
+use crate::{Cluster, Error, LockError, Replicated, SubmitError};
 
 const TTL_MS: std::ops::RangeInclusive<u64> = 1_000..=30 * 86_400_000;
 const WAIT_MS_MAX: u64 = 60_000;
@@ -39,14 +41,31 @@ struct Lease {
     token: u64,
 }
 
-pub(super) async fn acquire(
+/// The name of a lock may have slashes, so the last part of the path is the verb.
+pub(super) async fn change(
     State(cluster): State<Cluster>,
-    Path(name): Path<String>,
+    Path(path): Path<String>,
     _: NoParameters,
     closing: Closing,
-    body: Bytes,
+    body: Content,
 ) -> Result<Response> {
-    let Wish { owner, ttl_ms, wait_ms } = parse(&body)?;
+    match path.rsplit_once('/').map(|(name, verb)| (name.to_owned(), verb)) {
+        Some((name, "acquire")) => acquire(cluster, name, &body, closing).await,
+        Some((name, "renew")) => {
+            with_lease(&cluster, name, &body, |lock, owner, token| Command::Extend { lock, owner, token }).await
+        }
+        Some((name, "release")) => {
+            with_lease(&cluster, name, &body, |lock, owner, token| Command::Return { lock, owner, token }).await
+        }
+        _ => {
+            let text = format_args!("{} has no verb: give /v1/locks/NAME/acquire, /renew or /release", Excerpt(&path));
+            Ok(answers::text(StatusCode::NOT_FOUND, text))
+        }
+    }
+}
+
+async fn acquire(cluster: Cluster, name: String, body: &Content, closing: Closing) -> Result<Response> {
+    let Wish { owner, ttl_ms, wait_ms } = body.parse(r#"{"owner":"worker-1","ttl_ms":10000}"#)?;
     check_names(&name, &owner)?;
     if !TTL_MS.contains(&ttl_ms) {
         return Err(Invalid(format!("ttl_ms {ttl_ms} is refused: give 1000 to 2592000000, which is 30 days")).into());
@@ -74,30 +93,39 @@ struct Turn {
 
 impl Turn {
     async fn run(self, mut client: oneshot::Sender<Response>, mut closing: Closing) {
-        let (lock, owner) = (self.lock.clone(), self.owner.clone());
-        let mut reply = self.state.submit(Command::Lease { lock, owner, lasts: self.lasts, wait: self.wait }).await;
-        let mut is_closing = false;
-        if let Ok(Reply::Leased { token: None, since, .. }) = reply {
-            let token = tokio::select! {
-                token = timeout(self.wait, self.granted()) => token.ok(),
+        // Without a place, the client can still get a lock that is free.
+        let place = (!self.wait.is_zero()).then(Place::take);
+        let waits = matches!(place, Some(Ok(_)));
+        let mut reply = self.ask(waits).await;
+        let mut refusal =
+            place.as_ref().and_then(|place| place.as_ref().err()).map(|reason| format!("not acquired: {reason}"));
+        let until = Instant::now() + self.wait;
+        // A request that does not wait must leave the place of another request of its client alone.
+        while waits && let Ok(Reply::Leased { token: None, since, .. }) = reply {
+            let waited = tokio::select! {
+                token = timeout_at(until.min(Instant::now() + WAIT_RENEWED_EVERY), self.granted()) => Some(token),
                 () = client.closed() => None,
                 () = closing.wait() => {
-                    is_closing = true;
+                    refusal = Some(STOPPING.to_owned());
                     None
                 }
             };
             let (lock, owner) = (self.lock.clone(), self.owner.clone());
-            reply = match token {
+            reply = match waited {
                 // The lease may have ended, because this node was slow.
-                Some(token) => self.state.submit(Command::Extend { lock, owner, token }).await,
-                None => self.give_up(since).await.map(|_| Reply::Busy),
+                Some(Ok(token)) => self.state.submit(Command::Extend { lock, owner, token }).await,
+                Some(Err(_)) if Instant::now() < until => match self.ask(true).await {
+                    // The place outlasts some refusals, for example during an election.
+                    Err(SubmitError::NotCommitted(_)) => continue,
+                    renewed => renewed,
+                },
+                _ => self.give_up(since).await.map(|_| Reply::Busy),
             };
         }
         let (response, undo) = match reply {
             Ok(Reply::Leased { token: Some(token), since, is_new }) => (with_token(token), is_new.then_some(since)),
-            Ok(Reply::Full) => (answers::not_applied("too many clients hold or await a lock: try again later"), None),
-            Ok(_) if is_closing => (answers::not_applied(STOPPING), None),
-            Ok(_) => (busy(&self.cluster, &self.state, &self.lock), None),
+            Ok(Reply::Full) => (answers::not_applied(LockError::TooMany), None),
+            Ok(_) => (refusal.map_or_else(|| busy(&self.cluster, &self.state, &self.lock), answers::not_applied), None),
             Err(error) => (error.into_response(), None),
         };
         if client.send(response).is_err()
@@ -106,6 +134,10 @@ impl Turn {
             // If this fails, the lock is free when its time is over.
             let _ = self.give_up(since).await;
         }
+    }
+
+    async fn ask(&self, waits: bool) -> std::result::Result<Reply, SubmitError> {
+        self.state.submit(Command::lease(self.lock.clone(), self.owner.clone(), self.lasts, waits)).await
     }
 
     /// Waits until this client has the lock.
@@ -127,31 +159,14 @@ impl Turn {
     }
 }
 
-pub(super) async fn renew(
-    State(cluster): State<Cluster>,
-    Path(name): Path<String>,
-    _: NoParameters,
-    body: Bytes,
-) -> Result<Response> {
-    change(&cluster, name, &body, |lock, owner, token| Command::Extend { lock, owner, token }).await
-}
-
-pub(super) async fn release(
-    State(cluster): State<Cluster>,
-    Path(name): Path<String>,
-    _: NoParameters,
-    body: Bytes,
-) -> Result<Response> {
-    change(&cluster, name, &body, |lock, owner, token| Command::Return { lock, owner, token }).await
-}
-
-async fn change(
+/// Renews or releases a lock.
+async fn with_lease(
     cluster: &Cluster,
     name: String,
-    body: &[u8],
+    body: &Content,
     command: impl FnOnce(String, String, Index) -> Command,
 ) -> Result<Response> {
-    let Lease { owner, token } = parse(body)?;
+    let Lease { owner, token } = body.parse(r#"{"owner":"worker-1","token":7}"#)?;
     check_names(&name, &owner)?;
     let state = cluster.coordination().map_err(Error::from)?;
     match state.submit(command(name.clone(), owner, Index(token))).await? {
@@ -176,12 +191,7 @@ pub(super) async fn list(State(cluster): State<Cluster>, _: NoParameters) -> Res
 }
 
 fn check_names(lock: &str, owner: &str) -> std::result::Result<(), Invalid> {
-    for (what, name) in [("lock", lock), ("owner", owner)] {
-        if name.is_empty() || name.len() > NAME_BYTES_MAX {
-            return Err(Invalid(format!("the {what} {name:?} is refused: give it 1 to {NAME_BYTES_MAX} bytes")));
-        }
-    }
-    Ok(())
+    check_name("lock", lock, NAME_BYTES_MAX).and(check_name("owner", owner, NAME_BYTES_MAX))
 }
 
 fn with_token(token: Index) -> Response {

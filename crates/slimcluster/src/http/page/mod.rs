@@ -2,15 +2,14 @@
 //!
 //! While somebody watches, this node asks all others for their `/cluster` once a second. All viewers share the answers.
 
-use std::convert::Infallible;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::response::sse::{Event, Sse};
-use axum::response::{Html, IntoResponse, Response};
+use axum::response::sse::Event;
+use axum::response::{Html, Response};
 use axum::routing::get;
 use futures_util::stream;
 use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HOST};
@@ -19,11 +18,11 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::admin::{check, is_local};
-use super::answers;
-use super::api::{Closing, owner_of};
+use super::access::Access;
+use super::api::owner_of;
 use super::client::ask;
 use super::ops::ClusterView;
+use super::streams::{self, Closing};
 use crate::{Cluster, EventKind};
 
 const PAGE: &str = concat!(
@@ -67,10 +66,11 @@ struct Picture {
 
 fn live(picture: Arc<Picture>, closing: Closing, request: &Request) -> Response {
     // The names of locks may tell about the data of the service, so they need the same token as `/v1/locks`.
-    let sees_locks = is_local(request) || check(&picture.cluster.shared().admin_tokens, request).is_ok();
+    let sees_locks = Access::Clients.check(picture.cluster.shared(), request).is_ok();
     let places = if sees_locks { &picture.operators } else { &picture.guests };
     let Ok(place) = Arc::clone(places).try_acquire_owned() else {
-        return answers::not_applied(format_args!("this node has {VIEWERS_MAX} viewers already: ask another node"));
+        let reason = format_args!("this node has {VIEWERS_MAX} viewers already: ask another node");
+        return streams::refused(request.headers(), reason);
     };
     let mut ticks = interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -81,9 +81,9 @@ fn live(picture: Arc<Picture>, closing: Closing, request: &Request) -> Response 
             () = closing.wait() => return None,
         }
         let data = picture.look(sees_locks).await;
-        Some((Ok::<_, Infallible>(Event::default().data(data.to_string())), (picture, closing, ticks, place)))
+        Some((Event::default().data(data.to_string()), (picture, closing, ticks, place)))
     });
-    Sse::new(events).into_response()
+    streams::events(events)
 }
 
 impl Picture {

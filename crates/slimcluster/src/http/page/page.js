@@ -189,6 +189,26 @@ function showTasks(nodes) {
   const kinds = { runs: 'good', failed: 'bad', done: 'none', waits: 'warn' };
   const state = task => [task.failures ? `${task.state}, ${task.failures} failures, last: ${task.last_error}` : task.state, kinds[task.state]];
   rows('tasks', tasks, task => `${task.name} ${task.node}`, task => [task.name, task.state === 'waits' ? 'none' : task.node, state(task)], 'This service has no tasks.');
+  showSchedules(tasks.filter(task => task.schedule));
+}
+
+function showSchedules(tasks) {
+  $('schedules').parentElement.hidden = !tasks.length;
+  const create = ({ name }) => {
+    const [row, button] = [element('tr'), element('button', 'Run now')];
+    button.type = 'button';
+    button.setAttribute('aria-label', `Run ${name} now`);
+    button.onclick = () => act('Run', { name }, 'run', 'runs once on the leader, beside its due times.');
+    [0, 1, 2, 3].forEach(() => row.insertCell());
+    row.insertCell().append(button);
+    return row;
+  };
+  const date = text => text?.replace('T', ' ').replace(/([+-]\d\d:\d\d)$/, ' $1') ?? '-';
+  list($('schedules').tBodies[0], tasks, task => `${task.name} ${task.node}`, create, (row, { name, schedule }) => {
+    const setBack = schedule.set_back_seconds ? ` (the date went back by ${age(schedule.set_back_seconds)})` : '';
+    [name, schedule.cron, date(schedule.last_run)].forEach((text, at) => show(row.cells[at], text));
+    show(row.cells[3], date(schedule.next_run) + setBack, setBack ? 'warn' : '');
+  });
 }
 
 function showLeaders(own, events, now) {

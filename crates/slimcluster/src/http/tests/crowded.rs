@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::super::connections::CONNECTIONS_MAX;
+use super::super::streams;
 use super::world::stream;
 use crate::{Cluster, MemoryNetwork};
 
@@ -39,6 +40,7 @@ async fn served() -> Served {
         .route("/quick", get(|| async { "quick" }))
         .route("/slow", get(slow))
         .route("/long", get(|| async { Body::from_stream(stream(vec![vec![0; 1 << 20]; 64])) }))
+        .route("/events", get(|| async { streams::events(futures_util::stream::pending()) }))
         .route("/sum", post(|body: Bytes| async move { body.len().to_string() }));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -133,4 +135,16 @@ async fn clients_that_wait_for_room_do_not_keep_the_server_from_stopping() {
     served.asked.acquire_many(CONNECTIONS_MAX as u32).await.unwrap().forget();
     served.cluster.shutdown().await;
     timeout(Duration::from_secs(10), served.serving).await.expect("the end in time").unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn streams_of_the_application_leave_room_for_health_checks() {
+    let served = served().await;
+    let mut watchers = Vec::new();
+    for _ in 0..CONNECTIONS_MAX {
+        let mut watcher = served.client("GET /events HTTP/1.1\r\nhost: x\r\n\r\n").await;
+        assert!(answer(&mut watcher).await.contains("x-accel-buffering: no"));
+        watchers.push(watcher);
+    }
+    assert!(served.quick().await.ends_with("quick"));
 }

@@ -132,7 +132,7 @@ pub fn verdict(response: &Response) -> (u16, bool, Option<&str>) {
     (response.status().as_u16(), response.headers().contains_key("retry-after"), outcome)
 }
 
-pub const NOT_APPLIED: (u16, bool, Option<&str>) = (503, true, None);
+pub const NOT_APPLIED: (u16, bool, Option<&str>) = (503, true, Some("not-applied"));
 pub const UNKNOWN: (u16, bool, Option<&str>) = (504, false, Some("unknown"));
 
 pub fn stream(pieces: Vec<Vec<u8>>) -> Pieces {

@@ -1,0 +1,44 @@
+//! The numbers of a rate limit, and the budget that belongs to them.
+
+use std::time::Duration;
+
+use super::rates::Permits;
+use super::state::Coordination;
+
+/// A shorter period is multiplied, together with its permits, because a commit may take as long.
+const PER_MIN: Duration = Duration::from_millis(10);
+/// A longer period counts as this one.
+const PER_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Limit {
+    pub permits: u32,
+    pub per: Duration,
+    /// How many permits may be spent at once. `None`: those of a whole period.
+    pub burst: Option<u32>,
+}
+
+impl Limit {
+    /// The same rate, with a period that budgets can work with.
+    pub(super) fn workable(self) -> Self {
+        let factor = u32::try_from(PER_MIN.as_nanos().div_ceil(self.per.as_nanos().max(1))).unwrap_or(u32::MAX);
+        let per = self.per.saturating_mul(factor).clamp(PER_MIN, PER_MAX);
+        Limit { permits: self.permits.saturating_mul(factor).max(1), per, ..self }
+    }
+
+    /// The name of the budget. It contains the numbers, because a budget is a time that means nothing without them.
+    pub fn budget(&self, name: &str) -> String {
+        format!("{name}\0{}/{}/{}", self.permits, self.per.as_nanos(), self.burst.unwrap_or(0))
+    }
+
+    /// Whether this limit continues the budget of release 4a616ad0, whose name has no numbers.
+    pub fn continues_plain_budget(&self, name: &str, state: &Coordination) -> bool {
+        !name.contains('\0') && state.has_budget(name) && !state.has_budget(&self.budget(name))
+    }
+
+    /// Whether a budget that only this limit has used could give this answer.
+    pub fn explains(&self, answer: Permits) -> bool {
+        let Limit { permits, per, .. } = self.workable();
+        answer.wait <= per / permits + Duration::from_micros(2)
+    }
+}

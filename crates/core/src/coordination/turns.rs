@@ -1,0 +1,87 @@
+//! The permits of one process in a limit with a burst. Each permit is a turn: a short time in which it may be spent.
+//!
+//! The log books the turns of all processes one after the other. A process does not know when its booking was made,
+//! only that it was between the question and the answer. So a turn begins by the time of the answer, and ends by the
+//! time of the question. The turns are so far apart that their length cannot add a permit to any period (rule 51).
+
+use std::time::Duration;
+
+use super::rates::{Booking, Permits};
+use crate::Instant;
+use crate::mutants::mutant;
+
+/// A caller that waits books a turn at most this far ahead. The turn is lost if the caller leaves.
+const BOOKED_AHEAD: Duration = Duration::from_secs(1);
+/// A turn lasts for a sixteenth of the period, but at most this time. An election takes less.
+const LENGTH_MAX: Duration = Duration::from_secs(60);
+/// A timer may fire this late.
+const TIMER_MARGIN: Duration = Duration::from_millis(4);
+
+#[derive(Clone, Debug)]
+pub(super) struct Turns {
+    permits: u32,
+    interval: Duration,
+    /// A turn that is booked no further ahead begins at once.
+    burst: Duration,
+    /// The length of a turn that the interval allows for.
+    usual_length: Duration,
+    /// The length of the next turns. Slow commits need longer ones, and the booking then pays with a pause.
+    length: Duration,
+    booked: Option<Booked>,
+    /// The cluster has said that no turn begins before this time.
+    empty_until: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Booked {
+    left: u32,
+    /// How far ahead the first of them was booked.
+    ahead: Duration,
+    /// A turn that was not booked ahead begins and ends at these times.
+    begins: Instant,
+    ends: Instant,
+}
+
+impl Turns {
+    pub(super) fn new(permits: u32, per: Duration, burst: u32, now: Instant) -> Self {
+        let length = (per / 16).min(LENGTH_MAX);
+        let interval = (per + length).as_micros().div_ceil(permits.into());
+        let interval = Duration::from_micros(u64::try_from(interval).unwrap_or(u64::MAX));
+        let burst = interval.saturating_mul(burst.saturating_sub(1));
+        Turns { permits, interval, burst, usual_length: length, length, booked: None, empty_until: now }
+    }
+
+    pub(super) fn take(&mut self, now: Instant, waits: bool) -> Option<Result<(), Duration>> {
+        while let Some(booked) = self.booked.as_mut().filter(|booked| booked.left > 0) {
+            let delay = booked.ahead.saturating_sub(self.burst);
+            if now < booked.begins + delay && !mutant!(TurnTakenEarly) {
+                return Some(Err(booked.begins + delay - now));
+            }
+            (booked.left, booked.ahead) = (booked.left - 1, booked.ahead.saturating_add(self.interval));
+            if now < booked.ends + delay || mutant!(PermitsKept) {
+                return Some(Ok(()));
+            }
+        }
+        let wait = self.empty_until.since(now).saturating_sub(if waits { BOOKED_AHEAD } else { Duration::ZERO });
+        (!wait.is_zero()).then_some(Err(wait))
+    }
+
+    pub(super) fn booking(&self, callers: u32, waits: bool) -> Booking {
+        Booking {
+            // The pause follows the last turn, so it must come within one period.
+            wanted: callers.clamp(1, self.permits),
+            interval: self.interval,
+            ahead_max: self.burst.saturating_add(if waits { BOOKED_AHEAD } else { Duration::ZERO }),
+            pause: self.length - self.usual_length,
+        }
+    }
+
+    pub(super) fn answered(&mut self, asked: Instant, now: Instant, Permits { count, wait: ahead }: Permits) {
+        self.booked = Some(Booked { left: count, ahead, begins: now, ends: asked + self.length });
+        if count == 0 {
+            self.empty_until = now + ahead.saturating_sub(self.burst);
+        }
+        // One slow answer, as during an election, must not cause a long pause. So the length at most doubles.
+        self.length = (2 * now.since(asked) + TIMER_MARGIN).min(2 * self.length).max(self.usual_length);
+    }
+}

@@ -1,0 +1,179 @@
+//! Reads the expression of a schedule, and finds its due times in its time zone.
+
+use croner::Cron;
+use croner::errors::CronError;
+use croner::parser::{CronParser, FixedTimeRule};
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
+use slimcluster_core::WallTime;
+use slimcluster_core::coordination::DueTimes;
+
+use crate::settings::clean;
+
+const FIELDS: [&str; 6] = ["second", "minute", "hour", "day of the month", "month", "day of the week"];
+
+#[derive(Debug)]
+pub(crate) struct Times {
+    text: String,
+    cron: Cron,
+    zone: TimeZone,
+    known_since: WallTime,
+}
+
+impl Times {
+    /// Returns the problem if the expression cannot be read, or has no due time after `now`.
+    pub fn read(expression: &str, now: WallTime) -> Result<Self, String> {
+        let words: Vec<&str> = clean(expression).split_whitespace().collect();
+        let named = words.first().and_then(|first| first.split_once('='));
+        let (zone, fields) = match named {
+            Some((variable, zone)) => (read_zone(variable, clean(zone))?, &words[1..]),
+            None => (TimeZone::UTC, &words[..]),
+        };
+        let cron = parse(fields).map_err(|error| {
+            wrong_field(fields).unwrap_or_else(|| error.to_string().trim_end_matches('.').to_owned())
+        })?;
+        let times = Times { text: words.join(" "), cron, zone, known_since: now };
+        if times.next(now).is_some() { Ok(times) } else { Err("this date never comes".to_owned()) }
+    }
+
+    /// The time in the zone of the schedule, as RFC 3339.
+    #[cfg(any(feature = "http", test))]
+    pub fn show(&self, time: WallTime) -> Option<String> {
+        Some(self.date(time)?.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string())
+    }
+
+    fn date(&self, time: WallTime) -> Option<ZonedDateTime> {
+        let second = Timestamp::from_second(i64::try_from(time.0 / 1_000_000).ok()?).ok()?;
+        Some(ZonedDateTime::new(second, self.zone.clone()))
+    }
+}
+
+impl DueTimes for Times {
+    fn text(&self) -> &str {
+        &self.text
+    }
+
+    fn known_since(&self) -> WallTime {
+        self.known_since
+    }
+
+    fn last(&self, now: WallTime) -> Option<WallTime> {
+        self.cron.find_previous_occurrence(&self.date(now)?, true).ok().map(wall_time)
+    }
+
+    fn next(&self, time: WallTime) -> Option<WallTime> {
+        self.cron.find_next_occurrence(&self.date(time)?, false).ok().map(wall_time)
+    }
+}
+
+fn wall_time(date: ZonedDateTime) -> WallTime {
+    WallTime(u64::try_from(date.timestamp().as_microsecond()).unwrap_or_default())
+}
+
+fn read_zone(variable: &str, name: &str) -> Result<TimeZone, String> {
+    if !["CRON_TZ", "TZ"].iter().any(|known| known.eq_ignore_ascii_case(variable)) {
+        return Err(format!("{variable}= is unknown; a time zone is given as CRON_TZ=Europe/Berlin"));
+    }
+    TimeZone::get(name).map_err(|_| format!("{name:?} is no known time zone; give a name such as Europe/Berlin"))
+}
+
+fn parse(fields: &[&str]) -> Result<Cron, CronError> {
+    // Days and months begin at 1, so the parser would refuse `0/8` there.
+    let from_start = |part: &str| part.strip_prefix("0/").map_or(part.to_owned(), |step| format!("*/{step}"));
+    let fields: Vec<String> =
+        fields.iter().map(|field| field.split(',').map(from_start).collect::<Vec<_>>().join(",")).collect();
+    let hour = fields.get(if fields.len() == 5 { 1 } else { 2 });
+    // A job for every hour keeps its pace when the clocks change. Any other time runs once, even if it is skipped or
+    // repeated.
+    let is_hourly = hour.is_some_and(|hour| ["*", "*/1", "0-23"].contains(&hour.as_str()));
+    let is_hourly = is_hourly || fields.iter().any(|field| field.eq_ignore_ascii_case("@hourly"));
+    let rule = if is_hourly { FixedTimeRule::SingleValue } else { FixedTimeRule::All };
+    CronParser::builder().sloppy_ranges(true).fixed_time_rule(rule).build().parse(&fields.join(" "))
+}
+
+/// Names the first wrong field of a schedule, because the parser does not.
+fn wrong_field(fields: &[&str]) -> Option<String> {
+    let names = match fields.len() {
+        5 => &FIELDS[1..],
+        6 => &FIELDS[..],
+        _ => return None,
+    };
+    let is_wrong = |at: &usize| {
+        let mut alone = vec!["*"; fields.len()];
+        alone[*at] = fields[*at];
+        parse(&alone).is_err()
+    };
+    (0..fields.len()).find(is_wrong).map(|at| format!("{:?} is no valid {}", fields[at], names[at]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(text: &str) -> WallTime {
+        WallTime(text.parse::<Timestamp>().unwrap().as_microsecond() as u64)
+    }
+
+    /// The next due times. A schedule waits for `next` and then runs `last`, so both must agree at every minute.
+    fn runs(expression: &str, after: &str, count: usize) -> Vec<String> {
+        let times = Times::read(expression, at(after)).unwrap();
+        let all: Vec<WallTime> =
+            std::iter::successors(times.next(at(after)), |due| times.next(*due)).take(count).collect();
+        for pair in all.windows(2) {
+            for now in (pair[0].0..pair[1].0).step_by(60_000_000).take(200).chain([pair[1].0 - 1]).map(WallTime) {
+                let found = (times.last(now), times.next(now));
+                assert_eq!(found, (Some(pair[0]), Some(pair[1])), "{expression} at {:?}", times.show(now));
+            }
+        }
+        all.into_iter().map(|due| times.show(due).unwrap()[5..].replace(":00+", "+")).collect()
+    }
+
+    #[test]
+    fn a_time_that_is_skipped_or_repeated_runs_once() {
+        let (spring, autumn) = ("2027-03-27T22:00:00Z", "2027-10-30T22:00:00Z");
+        let berlin = |fields: &str, after, count| runs(&format!("CRON_TZ=Europe/Berlin {fields}"), after, count);
+        assert_eq!(berlin("0 3 * * *", "2027-03-27T00:00:00Z", 2), ["03-27T03:00+01:00", "03-28T03:00+02:00"]);
+        assert_eq!(berlin("30 2 * * *", spring, 2), ["03-28T03:00+02:00", "03-29T02:30+02:00"]);
+        assert_eq!(berlin("30 2 * * *", autumn, 2), ["10-31T02:30+02:00", "11-01T02:30+01:00"]);
+        assert_eq!(berlin("30 2,14 * * *", spring, 2), ["03-28T03:00+02:00", "03-28T14:30+02:00"]);
+        assert_eq!(berlin("0 2,3 * * *", spring, 2), ["03-28T03:00+02:00", "03-29T02:00+02:00"]);
+        assert_eq!(berlin("0 */2 * * *", autumn, 2), ["10-31T02:00+02:00", "10-31T04:00+01:00"]);
+        assert_eq!(berlin("*/30 2 * * *", autumn, 3), ["10-31T02:00+02:00", "10-31T02:30+02:00", "11-01T02:00+01:00"]);
+        let midnight = runs("TZ=america/santiago @daily", "2027-09-04T12:00:00Z", 2);
+        assert_eq!(midnight, ["09-05T01:00:00-03:00", "09-06T00:00:00-03:00"]);
+    }
+
+    #[test]
+    fn a_job_for_every_hour_keeps_its_pace() {
+        for fields in ["0 * * * *", "@hourly", "0 0 * * * *"] {
+            let berlin = |after| runs(&format!("CRON_TZ=Europe/Berlin {fields}"), after, 2);
+            assert_eq!(berlin("2027-03-27T23:30:00Z"), ["03-28T01:00+01:00", "03-28T03:00+02:00"]);
+            assert_eq!(berlin("2027-10-30T23:30:00Z"), ["10-31T02:00+02:00", "10-31T02:00+01:00"]);
+        }
+    }
+
+    #[test]
+    fn a_step_may_name_its_start() {
+        let after = "2027-01-01T00:00:00Z";
+        for field in 0..6 {
+            let with = |step| (0..6).map(move |at| if at == field { step } else { ["0", "*"][usize::from(at > 2)] });
+            let [zero, star] = ["0/2", "*/2"].map(|step| runs(&with(step).collect::<Vec<_>>().join(" "), after, 4));
+            assert_eq!(zero, star, "field {field}");
+        }
+        assert_eq!(runs(" \"0 5/8  * * *\"\r\n", after, 2), ["01-01T05:00+00:00", "01-01T13:00+00:00"]);
+    }
+
+    #[test]
+    fn the_wrong_part_is_named() {
+        for (expression, problem) in [
+            ("0 25 * * x", "\"25\" is no valid hour"),
+            ("CRON_TZ=UTC 60 0 0 * * *", "\"60\" is no valid second"),
+            ("CRON_TZ=Europe/Berln 0 3 * * *", "\"Europe/Berln\" is no known time zone"),
+            ("ZONE=UTC 0 3 * * *", "ZONE= is unknown"),
+            ("0 0 31 2 *", "this date never comes"),
+        ] {
+            let found = Times::read(expression, at("2027-01-01T00:00:00Z")).unwrap_err();
+            assert!(found.starts_with(problem), "{found}");
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Reads the parts of a request. A wrong one gets one sentence that names the value and the remedy.
+
+use axum::extract::{FromRequest, FromRequestParts, Query, Request};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use http::StatusCode;
+use http::request::Parts;
+use serde::de::DeserializeOwned;
+
+use super::answers;
+use crate::excerpt::Excerpt;
+use crate::kv::VALUES_BYTES_MAX;
+
+/// A sentence for the client of a wrong request.
+pub(super) struct Invalid(pub String);
+
+impl IntoResponse for Invalid {
+    fn into_response(self) -> Response {
+        answers::text(StatusCode::BAD_REQUEST, self.0)
+    }
+}
+
+/// The parameters in the query.
+pub(super) struct Parameters<T>(pub T);
+
+impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Parameters<T> {
+    type Rejection = Invalid;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Invalid> {
+        Query::try_from_uri(&parts.uri).map(|Query(parameters)| Parameters(parameters)).map_err(|error| {
+            let (query, text) = (Excerpt(parts.uri.query().unwrap_or_default()), error.body_text());
+            let problem = text.split_once(": ").map_or(&*text, |(_, problem)| problem);
+            Invalid(format!("the query {query} is refused: {}", problem.escape_debug()))
+        })
+    }
+}
+
+/// For routes without parameters, so that a misspelled one is not ignored.
+pub(super) struct NoParameters;
+
+impl<S: Sync> FromRequestParts<S> for NoParameters {
+    type Rejection = Invalid;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Invalid> {
+        match parts.uri.query() {
+            None | Some("") => Ok(NoParameters),
+            Some(query) => {
+                Err(Invalid(format!("{} is refused: {} has no parameters", Excerpt(query), parts.uri.path())))
+            }
+        }
+    }
+}
+
+/// The body of a request.
+pub(super) struct Content(pub Bytes);
+
+impl<S: Send + Sync> FromRequest<S> for Content {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, Response> {
+        Bytes::from_request(request, state).await.map(Content).map_err(|error| match error.status() {
+            status @ StatusCode::PAYLOAD_TOO_LARGE => {
+                answers::refused(status, format_args!("the body is too large: give at most {VALUES_BYTES_MAX} bytes"))
+            }
+            _ => answers::broken_request(error.body_text()),
+        })
+    }
+}
+
+impl Content {
+    /// Reads a JSON object, whatever the content type says. `curl -d` says that it is a form.
+    pub fn parse<T: DeserializeOwned>(&self, example: &str) -> Result<T, Invalid> {
+        let body = self.0.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.0);
+        let refused = |error| Invalid(format!("the JSON body is refused: {error}; give an object such as {example}"));
+        serde_json::from_slice(body).map_err(refused)
+    }
+}
+
+/// Checks the length of a key, a lock or an owner.
+pub(super) fn check_name(what: &str, name: &str, bytes_max: usize) -> Result<(), Invalid> {
+    if name.is_empty() || name.len() > bytes_max {
+        return Err(Invalid(format!("the {what} {} is refused: give it 1 to {bytes_max} bytes", Excerpt(name))));
+    }
+    Ok(())
+}
