@@ -1,5 +1,6 @@
 //! The commands about keys and locks. They need a node that serves the routes under `/v1`, such as an agent.
 
+use std::cell::Cell;
 use std::io::{self, Read as _, Write as _};
 use std::time::Duration;
 
@@ -40,7 +41,8 @@ pub enum KeyCommand {
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// Prints the keys that begin with this text, and then each change, until it is interrupted.
+    /// Prints the keys that begin with this text, and then each change, until it is interrupted or its
+    /// connection ends.
     Watch {
         #[arg(default_value = "")]
         prefix: String,
@@ -150,11 +152,16 @@ fn write(
 
 /// Prints the changes as they come.
 fn watch(node: &Node, prefix: &str, from: Option<u64>, as_json: bool) -> Result<Vec<u8>, Failure> {
+    let last = Cell::new(from);
+    let ended = |reason: String| match last.get() {
+        Some(revision) => Failure::from(format!("{reason}; continue with --from {revision}")),
+        None => reason.into(),
+    };
     let from = from.map_or_else(String::new, |from| format!("&from={from}"));
     let path = format!("/v1/watch?prefix={}{from}", encode(prefix));
     let mut out = io::stdout();
-    for event in node.events(&path, SILENCE_MAX)? {
-        let (event, data) = event?;
+    for event in node.events(&path, SILENCE_MAX, |id| last.set(id.parse().ok()))? {
+        let (event, data) = event.map_err(|failure| ended(failure.reason))?;
         let text = match serde_json::from_str::<Entry>(&data) {
             Ok(_) if as_json => format!("{{\"event\":{event:?},{}", data.trim_start_matches('{')),
             Ok(Entry { key, value, revision }) => {
@@ -172,7 +179,7 @@ fn watch(node: &Node, prefix: &str, from: Option<u64>, as_json: bool) -> Result<
             return Ok(Vec::new());
         }
     }
-    Err(format!("{}: the node has ended the watch; begin again with --from", node.url()).into())
+    Err(ended(format!("{}: the node has ended the watch", node.url())))
 }
 
 /// The holders of all locks.

@@ -126,7 +126,7 @@ impl Node {
             _ if text.is_empty() || text.lines().count() > 1 => format!("{url}{path} answers {status}"),
             _ => format!("{url}: {text}"),
         };
-        Failure { reason: printable(&reason), is_unknown: answer.may_be_applied || matches!(status, 202 | 502 | 504) }
+        Failure { reason: printable(&reason), is_unknown: answer.may_be_applied || status == 202 }
     }
 
     /// Sends a request, and tells the user if that takes long.
@@ -175,10 +175,12 @@ impl Node {
     }
 
     /// Opens a stream of server-sent events, each with its name and data. It fails after `silence` without a line.
+    /// `on_id` gets each id.
     pub fn events(
         &self,
         path: &str,
         silence: Duration,
+        mut on_id: impl FnMut(&str),
     ) -> Result<impl Iterator<Item = Result<(String, String), Failure>>, Failure> {
         // ureq has no limit for a single read, so a thread reads. It ends at the first line that nobody takes.
         let ((tell_begin, begin), (tell, lines)) = (channel(), sync_channel(1));
@@ -204,6 +206,8 @@ impl Node {
                 };
                 if let Some(new) = line.strip_prefix("event: ") {
                     name = printable(new);
+                } else if let Some(id) = line.strip_prefix("id: ") {
+                    on_id(id);
                 } else if let Some(data) = line.strip_prefix("data: ") {
                     return Some(Ok((name.clone(), data.to_owned())));
                 }

@@ -65,7 +65,7 @@ pub fn run(node: &Node) -> Result<(), Failure> {
         return Err("`top` needs a terminal; `slimcluster status` prints the state once".to_owned().into());
     }
     // Wrong addresses and tokens get their message before the screen changes.
-    drop(node.events(LIVE, SILENCE_MAX)?);
+    drop(node.events(LIVE, SILENCE_MAX, |_| ())?);
     let (tell, news) = channel();
     let node = node.clone();
     spawn(move || watch(&node, &tell));
@@ -95,7 +95,7 @@ fn watch(node: &Node, tell: &Sender<Result<Picture, String>>) {
 fn follow(node: &Node, take: impl Fn(Picture, &str) -> bool) -> Result<(), Failure> {
     // A silent stream keeps its thread, so do not open one after another to a node that stands still.
     node.open("GET", "/livez", b"", Some(SILENCE_MAX))?;
-    for event in node.events(LIVE, SILENCE_MAX)? {
+    for event in node.events(LIVE, SILENCE_MAX, |_| ())? {
         let (_, data) = event?;
         let picture =
             serde_json::from_str(&data).map_err(|error| format!("{} has another version: {error}", node.url()))?;

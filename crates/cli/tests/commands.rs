@@ -216,7 +216,7 @@ fn only_the_header_of_a_node_proves_that_nothing_was_applied() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert_eq!((output.status.code(), said.contains("may have been applied")), (Some(code), code == 3), "{said}");
     }
-    let url = serve_once("HTTP/1.1 503 Sorry\r\n\r\nupstream connect error");
+    let url = serve_once("HTTP/1.1 502 Sorry\r\n\r\nupstream connect error");
     assert_eq!(slimcluster(&["kv", "get", "k", "--url", &url]).status.code(), Some(1));
 }
 

@@ -40,7 +40,7 @@ use crate::transport::{IpTransport, Transport};
 #[must_use = "nothing runs before start()"]
 pub struct ClusterBuilder {
     cluster_id: String,
-    /// `SLIMCLUSTER_CLUSTER` as it was given, if the options come from variables.
+    /// `SLIMCLUSTER_CLUSTER` without spaces and quotes, if the options come from variables.
     variable: Option<String>,
     node_name: Option<String>,
     transport: Arc<dyn Transport>,
@@ -86,8 +86,8 @@ impl ClusterBuilder {
         }
     }
 
-    pub(crate) fn of_variables(self, cluster: Option<String>) -> Self {
-        ClusterBuilder { variable: cluster, ..self }
+    pub(crate) fn of_variables(self, cluster: String) -> Self {
+        ClusterBuilder { variable: Some(cluster), ..self }
     }
 
     /// The name of this node. It must be unique in the cluster, and the same after a restart. Default: the host name.
@@ -228,6 +228,9 @@ impl ClusterBuilder {
         let has_variables = self.variable.is_some();
         let options =
             self.validated().map_err(|error| if has_variables { environment::with_variable(error) } else { error })?;
+        if has_variables {
+            environment::warn_of_slips(&options.cluster_id, &options.node_name);
+        }
         driver::start(options).await
     }
 
@@ -275,7 +278,7 @@ impl ClusterBuilder {
         }
         let mut tags = Tags::default();
         self.tags.iter().try_for_each(|(name, value)| tags.set(name, value))?;
-        let key = self.key.map_or_else(|| KeySource::from_environment(self.allow_insecure), |key| Ok(Some(key)))?;
+        let key = self.key.map_or_else(KeySource::from_environment, |key| Ok(Some(key)))?;
         let ring = key.map_or_else(|| Ok(Keyring::plaintext()), KeySource::read)?;
         let requires_token = self.requires_token.map_or_else(environment::requires_token, |given| Ok(Some(given)))?;
         if requires_token == Some(true) && ring.keys().next().is_none() {
@@ -288,7 +291,7 @@ impl ClusterBuilder {
         Ok(StartOptions {
             ring,
             requires_token,
-            cluster_id_as_typed: self.variable.filter(|typed| *typed != self.cluster_id),
+            tidy_cluster_id: self.variable.filter(|tidy| *tidy != self.cluster_id),
             cluster_id: self.cluster_id,
             node_name,
             transport: self.transport,
@@ -324,7 +327,7 @@ enum KeySource {
 }
 
 impl KeySource {
-    fn from_environment(allows_insecure: bool) -> Result<Option<Self>, StartError> {
+    fn from_environment() -> Result<Option<Self>, StartError> {
         let given = |name| std::env::var_os(settings::unless_empty(name)?);
         let text = || settings::variable(KEY).map(|key| KeySource::Text(KEY, key));
         match (given(KEY), given(KEY_FILE)) {
@@ -336,8 +339,10 @@ impl KeySource {
                 let refused = |problem| StartError::Key { origin: KEY_FILE.to_owned(), problem };
                 Ok(Some(KeySource::File(settings::path(path).map_err(refused)?)))
             }
-            // An empty key counts as missing only where that cannot open the node to other hosts.
-            (None, None) if !allows_insecure => Ok(None),
+            // A secret that nothing has filled in must not leave the node without a key.
+            (None, None) if settings::variable(KEY_FILE).is_some() => {
+                Ok(Some(KeySource::Text(KEY_FILE, String::new())))
+            }
             (_, None) => Ok(text()),
         }
     }

@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
+use slimcluster_core::swim::{NAME_BYTES_MAX, is_plain};
+
 use crate::builder::PORT_DEFAULT;
 use crate::error::StartError;
 use crate::{Cluster, ClusterBuilder, IpTransport, Memory, Raft, Serialization, Wal, settings};
@@ -84,8 +86,11 @@ impl Cluster {
         raft = if joins { raft.never_founds() } else { raft };
         raft = if never_votes { raft.never_votes() } else { raft };
 
-        let cluster = variables.get("SLIMCLUSTER_CLUSTER");
-        let cluster = required("SLIMCLUSTER_CLUSTER", cluster, "give the cluster a name that all its nodes share")?;
+        let tidy = variables.get("SLIMCLUSTER_CLUSTER");
+        let tidy = required("SLIMCLUSTER_CLUSTER", tidy, "give the cluster a name that all its nodes share")?;
+        // Release 4a616ad0 kept spaces and single quotes, and its nodes must stay in one cluster with this one.
+        let cluster = variable("SLIMCLUSTER_CLUSTER").filter(|typed| is_plain(typed, NAME_BYTES_MAX));
+        let cluster = cluster.unwrap_or_else(|| tidy.clone());
         let mut builder = Cluster::builder(cluster).transport(transport).consensus(raft).seeds(seeds);
         builder = if variables.flag("SLIMCLUSTER_EPHEMERAL")? {
             builder.storage(Memory)
@@ -105,7 +110,7 @@ impl Cluster {
         if serialization.as_deref() == Some("json") {
             builder = builder.serialization(Serialization::Json);
         }
-        variables.advertised(builder.of_variables(variable("SLIMCLUSTER_CLUSTER")))
+        variables.advertised(builder.of_variables(tidy))
     }
 }
 
@@ -125,6 +130,23 @@ pub(crate) fn with_variable(error: StartError) -> StartError {
         other => other,
     };
     StartError::Option { option, value, problem }
+}
+
+/// Warns of variables that are probably not meant as they stand. Release 4a616ad0 accepted them, so they are no errors.
+pub(crate) fn warn_of_slips(cluster_id: &str, node_name: &str) {
+    for (variable, value) in [("SLIMCLUSTER_CLUSTER", cluster_id), ("SLIMCLUSTER_NAME", node_name)] {
+        if let Some(problem) = settings::leftover(value) {
+            tracing::warn!(node = node_name, "{variable} {value:?} counts as it stands, although {problem}");
+        }
+    }
+    for (name, _) in std::env::vars_os() {
+        let name = name.to_string_lossy();
+        let is_known =
+            name.strip_prefix("SLIMCLUSTER_").is_some_and(|rest| KNOWN.split(' ').any(|known| known == rest));
+        if !is_known && settings::clean(&name).to_uppercase().starts_with("SLIMCLUSTER_") {
+            tracing::warn!(node = node_name, "the variable {name:?} is unknown, and has no effect: check its spelling");
+        }
+    }
 }
 
 /// Reads `SLIMCLUSTER_REQUIRE_TOKEN`. Like the key, it counts for every node of the process.
@@ -208,6 +230,9 @@ fn multicast(text: &str) -> Result<SocketAddr, StartError> {
 }
 
 pub(crate) const REQUIRE_TOKEN: &str = "SLIMCLUSTER_REQUIRE_TOKEN";
+/// The variables of nodes and of the command `slimcluster`, without their prefix.
+const KNOWN: &str = "ADVERTISE BIND CLUSTER DATA EPHEMERAL HTTP JOIN KEY KEY_FILE LEASES MULTICAST NAME NODES NO_VOTE PORT \
+                     REPLACE_AFTER REQUIRE_TOKEN SEEDS SERIALIZATION SNAPSHOT_BYTES TOKEN TRANSPORT URL";
 const BIND: &str = "127.0.0.1";
 /// The default port of multicast announcements, shared by all nodes of a host.
 const MULTICAST_PORT: u16 = 60_000;

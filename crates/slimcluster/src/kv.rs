@@ -219,9 +219,17 @@ impl Replicated<Coordination> {
         if base == 0 || self.read_applied(|state| state.keys().base() >= base) == Ok(true) {
             return Ok(());
         }
+        let refused_at = || shared.rebase_refused.lock().unwrap_or_else(PoisonError::into_inner);
+        if refused_at().is_some_and(|at| at.elapsed() < REBASE_AGAIN_AFTER) {
+            return Ok(());
+        }
         match Box::pin(self.submit(Command::Rebase { base })).await {
+            Ok(_) => Ok(()),
             // A node of release 4a616ad0 must not stop the keys. The base follows after its upgrade.
-            Ok(_) | Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) => Ok(()),
+            Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) => {
+                *refused_at() = Some(Instant::now());
+                Ok(())
+            }
             Err(SubmitError::NotCommitted(Refused::Overloaded)) => Err(io::Refused::Overloaded),
             Err(SubmitError::NotCommitted(Refused::ShuttingDown)) => Err(io::Refused::ShuttingDown),
             Err(SubmitError::NotCommitted(Refused::Failed { .. }) | SubmitError::Halted { .. }) => {
@@ -381,4 +389,5 @@ const WRITES_MAX: usize = 128;
 pub(crate) const VALUES_BYTES_MAX: usize = 1 << 20;
 const TIME_MIN: Duration = Duration::from_secs(1);
 const TIME_MAX: Duration = Duration::from_secs(30 * 86_400);
+const REBASE_AGAIN_AFTER: Duration = Duration::from_secs(60);
 const NO_CONSENSUS: &str = "it has no consensus, so it has no keys; call .consensus(..) on the builder";

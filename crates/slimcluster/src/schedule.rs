@@ -10,7 +10,7 @@ use slimcluster_core::coordination::{Notes, Schedule, Step};
 
 use crate::cron::Times;
 use crate::tasks::{NAME_BYTES_MAX, Task, TaskError};
-use crate::{BoxError, Cluster, Entry, Hold};
+use crate::{BoxError, Cluster, Entry, Hold, WriteError};
 
 /// One due time of a schedule. It derefs to [`Hold`], which knows when another node may take over.
 #[derive(Clone)]
@@ -74,7 +74,7 @@ impl Cluster {
 
     /// Lets the leader run a schedule as soon as possible.
     #[cfg(feature = "http")]
-    pub(crate) async fn request_run(&self, name: &str) -> Result<u64, crate::WriteError> {
+    pub(crate) async fn request_run(&self, name: &str) -> Result<u64, WriteError> {
         self.kv().put(&format!("{REQUEST}{name}"), "").await
     }
 }
@@ -121,8 +121,15 @@ impl Runner {
         loop {
             match schedule.step(&*self.times, now(), kv.get_local(&request_key).is_some()) {
                 Step::Note(Notes { progress, plan, ends_request }) => {
-                    let notes = kv.put(&progress_key, progress).put(&plan_key, plan);
-                    if ends_request { notes.delete(&request_key) } else { notes }.await?;
+                    let progress = || match kv.put(&progress_key, progress.clone()) {
+                        write if ends_request => write.delete(&request_key),
+                        write => write,
+                    };
+                    match progress().put(&plan_key, plan).await {
+                        // The progress replaces a value, so it still fits.
+                        Err(WriteError::Full) => progress().await?,
+                        written => written?,
+                    };
                 }
                 Step::Run(due) => {
                     hold.node().change_task(&self.name, |progress| progress.set_back = None);

@@ -127,18 +127,14 @@ pub fn path(given: impl AsRef<OsStr>) -> Result<PathBuf, String> {
 }
 
 fn meant_path(text: &str, home: Option<PathBuf>) -> Result<PathBuf, String> {
-    let is_variable =
-        |part: &str| part.starts_with('$') || part.len() > 2 && part.starts_with('%') && part.ends_with('%');
     let problem = if text.contains(char::is_control) || text.contains("\\r") || text.contains("\\n") {
         "it contains a control character"
     } else if text.contains(char::REPLACEMENT_CHARACTER) {
         "it is not UTF-8"
     } else if text.starts_with(['"', '\'']) || text.contains('"') {
         "it contains a quote"
-    } else if text.split('/').any(is_variable) || text.contains("${") || text.contains("$(") || text.contains("{{") {
-        "it contains a variable that nothing has replaced"
-    } else if text.contains(" #") || text.contains("\t#") {
-        "it contains a comment"
+    } else if let Some(problem) = leftover(text) {
+        problem
     } else if let Some(rest) = text.strip_prefix('~') {
         match home.filter(|_| rest.is_empty() || rest.starts_with('/')) {
             Some(home) => return Ok(home.join(rest.trim_start_matches('/'))),
@@ -150,12 +146,25 @@ fn meant_path(text: &str, home: Option<PathBuf>) -> Result<PathBuf, String> {
     Err(format!("{problem}: give the plain path, or create it first if this is really its name"))
 }
 
+/// Names a part of a template or an env file that has remained in a value.
+pub(crate) fn leftover(text: &str) -> Option<&'static str> {
+    let is_variable =
+        |part: &str| part.starts_with('$') || part.len() > 2 && part.starts_with('%') && part.ends_with('%');
+    if text.split('/').any(is_variable) || ["${", "$(", "{{"].iter().any(|start| text.contains(start)) {
+        return Some("it contains a variable that nothing has replaced");
+    }
+    (text.contains(" #") || text.contains("\t#")).then_some("it contains a comment")
+}
+
 fn has_content(path: &Path) -> bool {
     path.is_file() || std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some())
 }
 
 /// The key of a cluster, or a list of keys. No error shows the text.
 pub fn keys(text: &str) -> Result<Keyring, String> {
+    if text.contains('#') {
+        return Err("it contains a comment; give only the key".to_owned());
+    }
     list(text).join(",").to_lowercase().parse::<Keyring>().map_err(|error| error.to_string())
 }
 

@@ -121,7 +121,7 @@ fn surplus_streams_are_refused_and_short_requests_are_answered() {
 fn a_wrong_request_gets_a_short_sentence_about_its_fault() {
     let agent = started(&[]);
     let wish = r#"{"owner":"a","ttl_ms":5000}"#;
-    assert_eq!(agent.ask("POST /v1/locks/invoices/2026-11/acquire", &[], wish).status, 200);
+    assert_eq!(agent.ask("POST /v1/locks/invoices/2026-11/acquire", &[], &wish.replace("5000", "5e4")).status, 200);
     assert!(
         agent
             .ask("POST /v1/locks/invoices%2F2026-11/acquire", &[], &wish.replace("\"a\"", "\"b\""))
@@ -170,4 +170,27 @@ fn the_waiters_of_a_dead_agent_cost_one_delay_together() {
     let lease = format!(r#"{{"owner":"first","token":{}}}"#, first["token"]);
     assert_eq!(ask(living, "POST /v1/locks/l/release", &[], &lease).status, 200);
     assert_eq!(ask(living, "POST /v1/locks/l/acquire", &[], &wish("alive", 30_000)).status, 200);
+}
+
+#[test]
+fn other_requests_of_a_waiting_client_change_neither_its_turn_nor_its_time() {
+    let agent = started(&[]);
+    let wish = |owner: &str, ttl: u32, wait: u32| format!(r#"{{"owner":"{owner}","ttl_ms":{ttl},"wait_ms":{wait}}}"#);
+    let acquire = "POST /v1/locks/l/acquire";
+    let json = |answer: Answer| serde_json::from_str::<Value>(&answer.body()).unwrap();
+    let token = json(agent.ask(acquire, &[], &wish("first", 60_000, 0)))["token"].take();
+    let commit = || json(agent.ask("GET /cluster", &[], ""))["commit"].as_u64().unwrap();
+    let mut waiting = ["a", "b"].map(|owner| {
+        let (before, began) = (commit(), Instant::now());
+        let request = send(agent.http, acquire, &[], &wish(owner, 600_000, 60_000));
+        while commit() == before {
+            assert!(began.elapsed() < super::PATIENCE, "{owner} does not wait");
+        }
+        request
+    });
+    assert_eq!([0, 300].map(|wait| agent.ask(acquire, &[], &wish("a", 1_000, wait)).status), [409, 409]);
+    agent.ask("POST /v1/locks/l/release", &[], &format!(r#"{{"owner":"first","token":{token}}}"#));
+    assert!(std::io::read_to_string(&mut waiting[0]).unwrap().starts_with("HTTP/1.1 200"));
+    let held = json(agent.ask("GET /v1/locks", &[], ""))[0].take();
+    assert!(held["owner"] == "a" && held["remaining_ms"].as_u64() > Some(60_000), "{held}");
 }

@@ -19,8 +19,8 @@ fn every_form_of_the_data_directory_finds_the_same_data() {
 #[test]
 fn a_node_starts_with_empty_and_untidy_variables() {
     let mut agent = Single::new();
-    let optional = "TRANSPORT SERIALIZATION SNAPSHOT_BYTES REPLACE_AFTER LEASES JOIN NO_VOTE EPHEMERAL BIND SEEDS KEY \
-                    KEY_FILE REQUIRE_TOKEN ADVERTISE MULTICAST";
+    let optional = "TRANSPORT SERIALIZATION SNAPSHOT_BYTES REPLACE_AFTER LEASES JOIN NO_VOTE EPHEMERAL BIND SEEDS \
+                    REQUIRE_TOKEN ADVERTISE MULTICAST";
     for empty in ["", "\r", "\"\""] {
         agent.start(&optional.split_whitespace().map(|name| (name, empty)).collect::<Vec<_>>()).unwrap();
     }
@@ -61,10 +61,23 @@ fn a_wrong_value_names_its_variable_in_the_first_line() {
         ("REPLACE_AFTER", "1ms"),
         ("LEASES", "90%"),
         ("KEY", "short"),
+        ("KEY", ""),
+        ("KEY_FILE", ""),
         ("REQUIRE_TOKEN", "true"),
     ] {
         let said = agent.start(&[(name, value)]).unwrap_err();
         let first = said.lines().find(|line| !line.contains(" INFO ")).unwrap();
         assert!(first.contains(&format!("SLIMCLUSTER_{name}")) && !first.contains('\r'), "{name}: {said}");
+    }
+}
+
+#[test]
+fn a_slip_that_is_no_error_gets_a_warning() {
+    let mut agent = Single::new();
+    for slip in [("REQUIRE_TOKENS", "true"), ("NAME", "${HOSTNAME}"), ("CLUSTER", "c # production"), ("CLUSTER", "'c'")]
+    {
+        agent.start(&[slip, ("EPHEMERAL", "true")]).unwrap();
+        let is_warning = |line: &str| line.contains("WARN") && line.contains(&format!("SLIMCLUSTER_{}", slip.0));
+        assert!(agent.log().lines().any(is_warning), "{}", agent.log());
     }
 }

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
+use super::locks::Seat;
 use super::presence::{Lease, Owner, Presence};
 use super::state::{Command, Coordination, Reply, Wish};
 use crate::machine::ApplyContext;
-use crate::{Generation, Index, NodeId};
+use crate::{Generation, Index, LogTime, NodeId};
 
 /// The number of the only place.
 const PLACE: u64 = 0;
@@ -25,14 +26,8 @@ fn id_of(lock: &str, owner: &str) -> Owner {
 pub(super) const CLAIMED_WITHIN: Duration = Duration::from_secs(10);
 /// A node repeats the command of a waiting client this often.
 pub const WAIT_RENEWED_EVERY: Duration = Duration::from_secs(3);
-
-impl Command {
-    /// Asks for a lock for a client. A client that `waits` keeps its place for 10 s only, so all clients of a dead node
-    /// lose their places together (rule 45).
-    pub fn lease(lock: String, owner: String, lasts: Duration, waits: bool) -> Self {
-        Command::Lease { lock, owner, lasts, wait: Duration::from_micros(waits.into()) }
-    }
-}
+/// One command asks to wait for at most this time. So all clients of a dead node stop waiting together (rule 45).
+pub const WAIT_AT_ONCE: Duration = Duration::from_millis(3_500);
 
 impl Coordination {
     pub(super) fn lease(
@@ -97,6 +92,28 @@ impl Coordination {
         if lease.is_some_and(|lease| lease.since == since) {
             self.release(cx, id, PLACE);
         }
+    }
+
+    /// Frees a lock that a client has got long after its wait had ended. Only the first client that still waits gets
+    /// this command, so that the log gets it once.
+    pub fn eviction_by(&self, lock: &str, owner: &str) -> Option<Command> {
+        let queue = self.locks.get(lock)?;
+        let holder = self.presences.get(&queue.holders().next()?.owner)?;
+        let Lease { owner: gone, lasts, since, .. } = holder.lease.as_ref()?;
+        // The end of an unconfirmed lease shows when the lock was granted.
+        let is_over = |until: LogTime| until + WAIT_RENEWED_EVERY + CLAIMED_WITHIN.min(*lasts) < holder.until;
+        let has_gone = |seat: &&Seat| {
+            let lease = self.presences.get(&seat.owner).and_then(|presence| presence.lease.as_ref());
+            lease.is_none_or(|lease| lease.waits_until.is_some_and(is_over))
+        };
+        let is_abandoned = queue.holders().all(|seat| has_gone(&seat));
+        let is_next =
+            || queue.waiting().find(|seat| !has_gone(seat)).is_some_and(|seat| seat.owner == id_of(lock, owner));
+        (is_abandoned && is_next()).then(|| Command::GiveUp {
+            lock: lock.to_owned(),
+            owner: gone.clone(),
+            since: *since,
+        })
     }
 
     /// The token of a client that holds this lock.

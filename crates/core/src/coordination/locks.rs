@@ -73,6 +73,10 @@ impl Lock {
         self.waiting.values().filter(|seat| seat.is_share).map(|seat| &seat.owner)
     }
 
+    pub(super) fn waiting(&self) -> impl Iterator<Item = &Seat> {
+        self.waiting.values()
+    }
+
     pub(super) fn holders(&self) -> impl Iterator<Item = &Seat> {
         self.holders.values()
     }

@@ -53,7 +53,7 @@ mod tests;
 pub use allowance::Allowance;
 pub use holder::{Holder, News};
 pub use keys::{Change, Entry, KeyEvent, Keys, Position};
-pub use leases::WAIT_RENEWED_EVERY;
+pub use leases::{WAIT_AT_ONCE, WAIT_RENEWED_EVERY};
 pub use limit::Limit;
 pub use presence::{Owner, Presence};
 pub use rates::{Booking, Permits};

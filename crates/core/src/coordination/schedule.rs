@@ -143,7 +143,9 @@ impl Schedule {
             // Release 4a616ad0 has not noted its expression. It was the same one if it explains the last run.
             let is_same = self.plan.is_none() && self.was_due(times, self.due) || mutant!(ChangedScheduleCatchesUp);
             let lately = WallTime(now.0.saturating_sub(CHANGE_OF_LEADER.as_secs() * MICROS));
-            let since = if is_same { self.due } else { whole_second(times.known_since().clamp(lately, now)) };
+            // Without a plan, the expression may also be one that has not had its first run yet.
+            let changed = if self.plan.is_none() { lately } else { times.known_since().clamp(lately, now) };
+            let since = if is_same { self.due } else { whole_second(changed) };
             self.adopt(times, since.max(self.passed()));
             return self.note(self.due, self.stage, false);
         }
@@ -340,6 +342,7 @@ mod tests {
         assert_eq!(kept.lead(&changed(just_after), just_after), []);
         assert_eq!(kept.schedule().last_run(&changed(just_after)), Some(at(3, 0)));
         assert_eq!(ran().lead(&changed(at(3, 19)), just_after), [at(3, 20)], "it was due while the leader changed");
+        assert_eq!(Kept::of(at(3, 5), "done").lead(&changed(just_after), just_after), [at(3, 20)], "its first run");
         assert_eq!(Kept::of(at(3, 0), "begun").lead(&changed(at(3, 40)), at(3, 40)), [at(3, 0)], "a run is repeated");
     }
 

@@ -29,7 +29,7 @@ const SHARES_LOOKED_AT: usize = 256;
 #[serde(deny_unknown_fields)]
 pub struct Coordination {
     pub(super) presences: Presences,
-    locks: RedBlackTreeMapSync<String, Lock>,
+    pub(super) locks: RedBlackTreeMapSync<String, Lock>,
     /// The number of places in all queues.
     places: usize,
     /// Locks with free permits for places that still wait, because one entry gives only some of them.

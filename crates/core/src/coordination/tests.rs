@@ -669,20 +669,31 @@ fn a_client_that_has_gone_blocks_a_lock_for_ten_seconds_at_most() {
     assert_eq!(log.holders("x"), []);
 }
 
-/// The node of three clients dies while they wait. Another node repeats the command of its client.
+/// The node of three clients dies while they wait. Another node repeats the commands of its two clients.
 #[test]
 fn the_waiters_of_a_dead_node_cost_one_delay_together() {
     let mut log = Log::default();
-    let waits = |owner: &str| Command::lease("x".to_owned(), owner.to_owned(), 30 * SECOND, true);
+    let waits = |owner: &str| Command::Lease {
+        lock: "x".to_owned(),
+        owner: owner.to_owned(),
+        lasts: 30 * SECOND,
+        wait: super::WAIT_AT_ONCE,
+    };
+    let eviction = |log: &Log, owner| log.machine.read(|state| state.eviction_by("x", owner)).unwrap();
     log.acquire(owner(1, 1), 1, "x", 1, true);
     for dead in ["a", "b", "c"] {
         log.apply(waits(dead));
     }
     log.apply(Command::Release { owner: owner(1, 1), place: 1 });
     while !matches!(log.apply(waits("alive")), Reply::Leased { token: Some(_), .. }) {
+        log.apply(waits("later"));
         log.wait(super::WAIT_RENEWED_EVERY);
+        assert_eq!(eviction(&log, "later"), None);
+        while let Some(command) = eviction(&log, "alive") {
+            log.apply(command);
+        }
     }
-    assert_eq!(log.time, LogTime(0) + 12 * SECOND);
+    assert_eq!((log.time, eviction(&log, "later")), (LogTime(0) + 12 * SECOND, None));
 }
 
 #[test]

@@ -3,8 +3,8 @@
 //! A watcher is only a position among the changes. The state keeps the latest changes, so a watcher that was cut off or
 //! too slow reads there what it has missed.
 //!
-//! A watcher reads one page at a time, each from the latest state, so it never holds on to a copy of all keys. Its list
-//! of the present keys leaves out those that have changed since the list began. They follow as changes.
+//! A watcher reads one page at a time, each from the latest state, so it never holds on to a copy of all keys. Before
+//! each page of the present keys, it reads the changes of the keys that it has listed so far.
 
 use std::collections::VecDeque;
 
@@ -152,21 +152,26 @@ impl Watcher {
             self.pending.extend(is_lost.then_some(Seen::Compacted));
             (self.stage, self.seen, self.whole) = (Stage::Lists { after: String::new() }, keys.position(), Index(0));
         }
-        if let Stage::Lists { after } = std::mem::replace(&mut self.stage, Stage::CatchesUp) {
-            self.list(keys, &after);
-        }
-        if self.stage == Stage::CatchesUp {
-            self.catch_up(keys, through);
-        }
+        let listed = match std::mem::replace(&mut self.stage, Stage::CatchesUp) {
+            Stage::Lists { after } => Some(after),
+            _ => None,
+        };
+        self.stage = match (self.catch_up(keys, through, listed.as_deref()), listed) {
+            (true, Some(after)) => self.list(keys, &after),
+            (true, None) => Stage::Hears,
+            (false, Some(after)) => Stage::Lists { after },
+            (false, None) => Stage::CatchesUp,
+        };
     }
 
-    fn list(&mut self, keys: &Keys, after: &str) {
+    /// Returns the next stage.
+    fn list(&mut self, keys: &Keys, after: &str) -> Stage {
         let (mut last, mut bytes) = (after, 0);
         for (count, (key, entry)) in keys.list_after(&self.prefix, after).enumerate() {
             if count == self.page || bytes >= PAGE_BYTES {
-                self.stage = Stage::Lists { after: last.to_owned() };
-                return;
+                return Stage::Lists { after: last.to_owned() };
             }
+            // A later revision is not applied as a whole yet. It follows as a change.
             if entry.revision <= self.seen.revision {
                 let (position, value) = (Position { revision: entry.revision, number: 0 }, Some(entry.value.clone()));
                 let listed = Changed { position, key: key.as_str().into(), value, has_expired: false };
@@ -176,25 +181,27 @@ impl Watcher {
             last = key;
         }
         self.listed = keys.position().revision;
+        Stage::Hears
     }
 
-    fn catch_up(&mut self, keys: &Keys, through: Index) {
+    /// Leaves out the keys after `listed`. Returns false if more changes follow.
+    fn catch_up(&mut self, keys: &Keys, through: Index, listed: Option<&str>) -> bool {
         let mut bytes = 0;
         for (count, (position, change)) in keys.kept_changes(self.seen, through).enumerate() {
             // A page never ends inside a revision.
             if (count >= self.page || bytes >= PAGE_BYTES) && position.revision > self.seen.revision {
                 self.whole = self.seen.revision;
-                return;
+                return false;
             }
             self.seen = *position;
-            if change.key.starts_with(&self.prefix) {
+            if change.key.starts_with(&self.prefix) && listed.is_none_or(|last| *change.key <= *last) {
                 let changed = Changed::new(*position, change);
                 bytes += changed.value.as_ref().map_or(0, |value| value.len());
                 self.pending.push_back(Seen::Change(changed));
             }
         }
         self.whole = self.whole.max(keys.position().revision.min(keys.revision_at(through)));
-        self.stage = Stage::Hears;
+        true
     }
 }
 
@@ -314,6 +321,17 @@ mod tests {
             }
             assert!(copy == all(&keys), "a break after page {breaks_after}");
         }
+    }
+
+    #[test]
+    fn a_slow_list_ends_although_other_keys_push_out_all_changes() {
+        let (mut keys, mut watcher, mut copy) = (Keys::default(), Watcher::new("a").with_page(1), BTreeMap::new());
+        (1..=30).for_each(|entry| put(&mut keys, entry, &format!("a{entry}")));
+        for entry in 31..=60 {
+            write(&mut keys, entry, &["other"]);
+            assert!(!read_page(&mut watcher, &keys, entry, &mut copy));
+        }
+        assert_eq!((copy.len(), watcher.must_read()), (30, false));
     }
 
     #[test]

@@ -102,6 +102,8 @@ pub(crate) struct Shared {
     pub log_writes: (AtomicU64, AtomicU64),
     /// A key was refused for lack of room, since the event loop has last looked.
     pub has_refused_a_key: AtomicBool,
+    /// When a node of an older release has last prevented a new base of the revisions.
+    pub rebase_refused: Mutex<Option<tokio::time::Instant>>,
     /// How many administrative requests were refused.
     pub admin_refusals: AtomicU64,
     events: Mutex<Option<broadcast::Sender<Event>>>,
@@ -183,6 +185,7 @@ impl Shared {
             drained: watch::Sender::new(false),
             log_writes: (AtomicU64::new(0), AtomicU64::new(0)),
             has_refused_a_key: AtomicBool::new(false),
+            rebase_refused: Mutex::default(),
             admin_refusals: AtomicU64::new(0),
             events: Mutex::new(Some(broadcast::Sender::new(EVENTS_KEPT))),
             history: Mutex::default(),

@@ -46,8 +46,8 @@ use crate::transport::{BindOptions, Endpoint, Transport};
 
 pub(crate) struct StartOptions {
     pub cluster_id: String,
-    /// The variable with its white space and quotes. Release 4a616ad0 stored it in that form.
-    pub cluster_id_as_typed: Option<String>,
+    /// The id without the spaces or quotes that its variable has. The storage may have this one.
+    pub tidy_cluster_id: Option<String>,
     pub node_name: String,
     pub transport: Arc<dyn Transport>,
     pub advertise: Option<String>,
@@ -143,7 +143,7 @@ async fn open(mut options: StartOptions) -> Result<EventLoop, StartError> {
             // Verifying a large store takes seconds, and a silent start looks like a hang.
             tracing::info!(node = options.node_name, "reading the storage: {}", storage.describe());
             let Opened { recovered, writer, reader, snapshots } = storage.open(&ids).or_else(|error| {
-                let Some(cluster_id) = options.cluster_id_as_typed.take() else { return Err(error) };
+                let Some(cluster_id) = options.tidy_cluster_id.take() else { return Err(error) };
                 options.cluster_id.clone_from(&cluster_id);
                 storage.open(&OpenOptions { cluster_id, ..ids }).map_err(|_| error)
             })?;
@@ -151,6 +151,12 @@ async fn open(mut options: StartOptions) -> Result<EventLoop, StartError> {
         }
         _ => (nothing_recovered(&options.cluster_id)?, None),
     };
+    if let Some(tidy) = &options.tidy_cluster_id {
+        let typed = &options.cluster_id;
+        let text =
+            format!("SLIMCLUSTER_CLUSTER {typed:?} has spaces or quotes, so this node is not in the cluster {tidy:?}");
+        tracing::warn!(node = options.node_name, "{text}: remove them, unless all nodes have them");
+    }
     // A list with `none` and a key accepts plaintext explicitly, like `allow_insecure()`.
     let has_key = options.ring.keys().next().is_some();
     let endpoint = options.transport.bind(BindOptions::new(has_key, options.allow_insecure)).await?;

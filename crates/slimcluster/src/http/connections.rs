@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::response::Response;
+use http::Method;
 use http::header::{self, HeaderValue};
 use http_body::Body as _;
 use hyper::body::Incoming;
@@ -41,7 +42,7 @@ impl Connections {
     pub async fn admit(&mut self, stream: TcpStream) -> io::Result<Socket> {
         let mut stream = stream.into_std()?;
         while self.tasks.len() >= CONNECTIONS_MAX || !descriptors::clients_may_keep(&stream) {
-            if !self.make_room().await {
+            if !self.make_room().await && !self.end_a_stream().await {
                 self.warn();
             }
             // The copy gets the lowest free descriptor number, which may be below the reserve now.
@@ -52,8 +53,12 @@ impl Connections {
         // Without this option, small answers wait until the client has acknowledged earlier ones.
         let _ = stream.set_nodelay(true);
         let wait = Wait { for_client: true, since: Instant::now(), patience: Duration::ZERO, bytes: 0 };
-        let turn =
-            Turn { wait: Mutex::new(wait), crowded: Arc::clone(&self.crowded), has_events: AtomicBool::new(false) };
+        let turn = Turn {
+            wait: Mutex::new(wait),
+            crowded: Arc::clone(&self.crowded),
+            is_get: AtomicBool::new(false),
+            has_events: AtomicBool::new(false),
+        };
         Ok(Socket { stream, turn: Arc::new(turn) })
     }
 
@@ -62,7 +67,7 @@ impl Connections {
         self.turns.insert(task.id(), (task, turn));
     }
 
-    /// Closes connections that wait for their clients. Returns `false` if no connection ends within 150 ms.
+    /// Closes connections that wait for their clients. Returns `false` if no connection ends within 100 ms.
     pub async fn make_room(&mut self) -> bool {
         // First close connections that have waited for 1 s. After a shorter pause, the next request may be on its way.
         for (patience, share) in [(PATIENCE, 64), (PATIENCE_MIN, 2)] {
@@ -72,6 +77,11 @@ impl Connections {
                 return true;
             }
         }
+        false
+    }
+
+    /// Closes a stream of events. Returns `false` if there is none.
+    async fn end_a_stream(&mut self) -> bool {
         let Some((stream, _)) = self.turns.values().find(|(_, turn)| turn.has_events.load(Ordering::Relaxed)) else {
             return false;
         };
@@ -117,6 +127,7 @@ impl Connections {
 pub(super) struct Turn {
     wait: Mutex<Wait>,
     crowded: Arc<AtomicBool>,
+    is_get: AtomicBool,
     has_events: AtomicBool,
 }
 
@@ -132,6 +143,7 @@ impl Turn {
     pub fn ask(self: &Arc<Self>, request: http::Request<Incoming>) -> http::Request<Body> {
         self.wait(false, PATIENCE);
         self.has_events.store(false, Ordering::Relaxed);
+        self.is_get.store(request.method() == Method::GET, Ordering::Relaxed);
         let turn = Arc::clone(self);
         // Do not change `since`, because only transferred bytes count as progress.
         let tell = move |_: &Upload, waits| turn.lock().for_client = waits;
@@ -145,7 +157,8 @@ impl Turn {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         self.wait(true, PATIENCE);
-        self.has_events.store(streams::has_events(&response), Ordering::Relaxed);
+        // The answer to another method is no stream that a client could continue.
+        self.has_events.store(self.is_get.load(Ordering::Relaxed) && streams::has_events(&response), Ordering::Relaxed);
         // Keep a node's connection longer, because a request that meets a closing connection has an unknown outcome.
         let is_node = response.headers().contains_key(&headers::FROM);
         let idle_patience = if is_node { client::IDLE_TIMEOUT } else { Duration::ZERO };

@@ -265,24 +265,20 @@ async fn a_node_that_stands_still_does_not_look_healthy() {
     status(&cluster, "health again", |status| status.problems.is_empty() && status.tolerates == Some(0)).await;
 }
 
-/// Release 4a616ad0 kept the white space of the variable in the data directory.
+/// Release 4a616ad0 kept the spaces of the variable in the name of the cluster.
 #[tokio::test]
-async fn a_cluster_that_was_founded_with_an_untidy_variable_keeps_its_name() {
-    let folder = tempfile::tempdir().unwrap();
-    let network = MemoryNetwork::new();
-    let old = Cluster::builder("shop ").consensus(Raft::nodes(1)).storage(Wal::at(folder.path()));
-    let old = old.transport(network.port(1)).handle_signals(false).start().await.unwrap();
-    old.kv().put("k", "v").await.unwrap();
-    old.shutdown().await;
-    let variables = [("CLUSTER", "shop "), ("NODES", "1"), ("DATA", folder.path().to_str().unwrap())];
-    let variable =
-        |name: &str| variables.iter().find(|(known, _)| name.ends_with(known)).map(|(_, value)| value.to_string());
-    let new = Cluster::from_variables(variable)
-        .unwrap()
-        .transport(network.port(1))
-        .handle_signals(false)
-        .start()
-        .await
-        .unwrap();
-    assert_eq!((new.cluster_id(), new.kv().get("k").await.unwrap().is_some()), ("shop ", true));
+async fn an_untidy_variable_finds_the_data_of_either_name() {
+    for founded in ["shop ", "shop"] {
+        let (folder, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::new());
+        let start = |builder: ClusterBuilder| builder.transport(network.port(1)).handle_signals(false).start();
+        let old =
+            start(Cluster::builder(founded).consensus(Raft::nodes(1)).storage(Wal::at(folder.path()))).await.unwrap();
+        old.kv().put("k", "v").await.unwrap();
+        old.shutdown().await;
+        let variables = [("CLUSTER", "shop "), ("NODES", "1"), ("DATA", folder.path().to_str().unwrap())];
+        let variable =
+            |name: &str| variables.iter().find(|(known, _)| name.ends_with(known)).map(|(_, value)| value.to_string());
+        let new = start(Cluster::from_variables(variable).unwrap()).await.unwrap();
+        assert_eq!((new.cluster_id(), new.kv().get("k").await.unwrap().is_some()), (founded, true));
+    }
 }

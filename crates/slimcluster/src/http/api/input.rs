@@ -5,7 +5,9 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::StatusCode;
 use http::request::Parts;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize as _, Deserializer};
+use serde_json::Number;
 
 use super::answers;
 use crate::excerpt::Excerpt;
@@ -74,6 +76,14 @@ impl Content {
         let refused = |error| Invalid(format!("the JSON body is refused: {error}; give an object such as {example}"));
         serde_json::from_slice(body).map_err(refused)
     }
+}
+
+/// JSON has one kind of number, so `5000.0` is as whole as `5000`.
+pub(super) fn whole_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    let number = Number::deserialize(deserializer)?;
+    let is_whole = |float: &f64| float.fract() == 0.0 && (0.0..u64::MAX as f64).contains(float);
+    let whole = number.as_u64().or_else(|| number.as_f64().filter(is_whole).map(|float| float as u64));
+    whole.ok_or_else(|| D::Error::custom(format_args!("{number} is no whole number from 0 to {}", u64::MAX)))
 }
 
 /// Checks the length of a key, a lock or an owner.

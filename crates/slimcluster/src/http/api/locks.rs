@@ -9,12 +9,12 @@ use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use slimcluster_core::Index;
-use slimcluster_core::coordination::{Command, Coordination, Held, Reply, WAIT_RENEWED_EVERY};
+use slimcluster_core::coordination::{Command, Coordination, Held, Reply, WAIT_AT_ONCE, WAIT_RENEWED_EVERY};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::answers;
-use super::input::{Content, Invalid, NoParameters, check_name};
+use super::input::{Content, Invalid, NoParameters, check_name, whole_number};
 use crate::excerpt::Excerpt;
 use crate::http::streams::{Closing, Place};
 use crate::lock::NAME_BYTES_MAX;
@@ -23,14 +23,17 @@ use crate::{Cluster, Error, LockError, Replicated, SubmitError};
 
 const TTL_MS: std::ops::RangeInclusive<u64> = 1_000..=30 * 86_400_000;
 const WAIT_MS_MAX: u64 = 60_000;
+/// Before a command is sent again.
+const PAUSE: Duration = Duration::from_millis(100);
 const STOPPING: &str = "not acquired: this node is stopping";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Wish {
     owner: String,
+    #[serde(deserialize_with = "whole_number")]
     ttl_ms: u64,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "whole_number")]
     wait_ms: u64,
 }
 
@@ -38,6 +41,7 @@ struct Wish {
 #[serde(deny_unknown_fields)]
 struct Lease {
     owner: String,
+    #[serde(deserialize_with = "whole_number")]
     token: u64,
 }
 
@@ -95,32 +99,35 @@ impl Turn {
     async fn run(self, mut client: oneshot::Sender<Response>, mut closing: Closing) {
         // Without a place, the client can still get a lock that is free.
         let place = (!self.wait.is_zero()).then(Place::take);
-        let waits = matches!(place, Some(Ok(_)));
-        let mut reply = self.ask(waits).await;
         let mut refusal =
             place.as_ref().and_then(|place| place.as_ref().err()).map(|reason| format!("not acquired: {reason}"));
-        let until = Instant::now() + self.wait;
+        let waits = matches!(place, Some(Ok(_)));
+        let until = Instant::now() + if waits { self.wait } else { Duration::ZERO };
+        let (mut asked, mut reply) = (Instant::now(), self.ask(until).await);
         // A request that does not wait must leave the place of another request of its client alone.
         while waits && let Ok(Reply::Leased { token: None, since, .. }) = reply {
-            let waited = tokio::select! {
-                token = timeout_at(until.min(Instant::now() + WAIT_RENEWED_EVERY), self.granted()) => Some(token),
-                () = client.closed() => None,
+            let is_last = until <= asked + WAIT_AT_ONCE;
+            let asks_again = tokio::select! {
+                granted = timeout_at(if is_last { until } else { asked + WAIT_RENEWED_EVERY }, self.granted()) => {
+                    granted.is_ok() || !is_last
+                }
+                () = client.closed() => false,
                 () = closing.wait() => {
                     refusal = Some(STOPPING.to_owned());
-                    None
+                    false
                 }
             };
-            let (lock, owner) = (self.lock.clone(), self.owner.clone());
-            reply = match waited {
-                // The lease may have ended, because this node was slow.
-                Some(Ok(token)) => self.state.submit(Command::Extend { lock, owner, token }).await,
-                Some(Err(_)) if Instant::now() < until => match self.ask(true).await {
-                    // The place outlasts some refusals, for example during an election.
-                    Err(SubmitError::NotCommitted(_)) => continue,
-                    renewed => renewed,
-                },
-                _ => self.give_up(since).await.map(|_| Reply::Busy),
-            };
+            if !asks_again {
+                reply = self.give_up(since).await.map(|_| Reply::Busy);
+                continue;
+            }
+            // The same command renews the place, or takes the lock if it was granted.
+            asked = Instant::now();
+            match self.ask(until).await {
+                // The place outlasts some refusals, for example during an election.
+                Err(SubmitError::NotCommitted(_)) if Instant::now() < until => sleep(PAUSE).await,
+                answered => reply = answered,
+            }
         }
         let (response, undo) = match reply {
             Ok(Reply::Leased { token: Some(token), since, is_new }) => (with_token(token), is_new.then_some(since)),
@@ -136,18 +143,29 @@ impl Turn {
         }
     }
 
-    async fn ask(&self, waits: bool) -> std::result::Result<Reply, SubmitError> {
-        self.state.submit(Command::lease(self.lock.clone(), self.owner.clone(), self.lasts, waits)).await
+    /// Asks for the lock, and for a place in its queue until then. An outcome stays unknown only beyond that time.
+    async fn ask(&self, until: Instant) -> std::result::Result<Reply, SubmitError> {
+        let wait = until.saturating_duration_since(Instant::now()).min(WAIT_AT_ONCE);
+        let (lock, owner) = (self.lock.clone(), self.owner.clone());
+        let mut reply = self.state.submit(Command::Lease { lock, owner, lasts: self.lasts, wait }).await;
+        while let Err(SubmitError::Unknown { id }) = reply
+            && timeout_at(until, sleep(PAUSE)).await.is_ok()
+        {
+            reply = self.state.resubmit(id).await;
+        }
+        reply
     }
 
-    /// Waits until this client has the lock.
-    async fn granted(&self) -> Index {
-        let mut leased = self.cluster.shared().leased.subscribe();
+    /// Waits until this client has the lock. Meanwhile, takes the lock from clients that have gone.
+    async fn granted(&self) {
+        let (mut leased, lock, owner) = (self.cluster.shared().leased.subscribe(), &self.lock, &self.owner);
         loop {
             leased.mark_unchanged();
-            let token = self.state.read_local(|state| state.token_of(&self.lock, &self.owner));
-            if let Ok(Some(token)) = token {
-                return token;
+            match self.state.read_local(|state| (state.token_of(lock, owner), state.eviction_by(lock, owner))) {
+                Ok((Some(_), _)) => return,
+                // If this fails, the lock is free after some seconds.
+                Ok((None, Some(eviction))) => drop(self.state.submit(eviction).await),
+                _ => {}
             }
             // The sender lives in `shared`.
             let _ = leased.changed().await;
