@@ -18,7 +18,7 @@ const URL: &str = "SLIMCLUSTER_URL";
 
 pub fn offers(programs: &Programs) -> Result<Vec<(String, Offer)>> {
     let mut session = Session::new(programs)?;
-    let paths = paths_in_the_code();
+    let paths = &paths_in_the_code() | &listed_paths()?;
     agent(&mut session, &paths)?;
     data_directory(&mut session)?;
     two_nodes(&mut session)?;
@@ -39,6 +39,13 @@ fn paths_in_the_code() -> BTreeSet<String> {
         }
     }
     paths
+}
+
+/// The code may now serve an earlier path by a wildcard, so the paths of the listing are tried as well.
+fn listed_paths() -> Result<BTreeSet<String>> {
+    let listing = std::fs::read_to_string(format!("{}/compatibility/interface/http.txt", crate::ROOT))?;
+    let routes = listing.lines().filter(|line| !line.starts_with("openapi:") && !line.contains(" answers "));
+    Ok(routes.filter_map(|line| Some(format!("/{}", line.split_once(" /")?.1))).collect())
 }
 
 /// Starts a cluster of one node, which has no elections that could change an answer.
