@@ -23,6 +23,7 @@ usage: slimcluster-sim seeds N [--base BASE] [--keep-going]       run N seeds; a
        slimcluster-sim soak --minutes N [--seed-base BASE]        run fresh seeds until the time is up or one fails
        slimcluster-sim replay SEED | FILE.toml [--trace]          run one seed or plan again, with every event
        slimcluster-sim shrink SEED | FILE.toml                    make a failing seed or plan small
+       slimcluster-sim hashes N [--base BASE]                     the trace hash of each seed, to compare two builds
        slimcluster-sim situations [N] [--base BASE]               which situations N seeds reach, and how often
        slimcluster-sim mutants [--seeds N] [--only NAME] [--base BASE]   seeds until each missing safeguard is noticed
        slimcluster-sim membership [--seeds N]                     how quickly news spreads, and how often it is wrong
@@ -39,6 +40,7 @@ pub fn run(words: &[String]) -> Result<bool, String> {
         "soak" => runs::soak(&Arguments::of_runs(words, &["--minutes", "--seed-base"], &[])?),
         "replay" => replay::replay(&Arguments::read(words, &["--profile", "--mutant"], &["--trace"])?),
         "shrink" => replay::shrink(&Arguments::of_runs(words, &[], &[])?),
+        "hashes" => runs::hashes(&Arguments::of_runs(words, &["--base"], &[])?),
         "situations" => runs::situations(&Arguments::of_runs(words, &["--base"], &[])?),
         "mutants" => runs::mutants(&Arguments::read(words, &["--seeds", "--only", "--base", "--threads"], &[])?),
         "membership" => runs::membership(&Arguments::read(words, &["--seeds"], &[])?),
@@ -50,7 +52,7 @@ pub fn run(words: &[String]) -> Result<bool, String> {
     }
 }
 
-/// The options that `seeds`, `soak`, `shrink` and `situations` share.
+/// The options that `seeds`, `soak`, `shrink`, `hashes` and `situations` share.
 const OF_RUNS: &[&str] = &["--profile", "--threads", "--mutant"];
 
 #[derive(Debug, Default)]

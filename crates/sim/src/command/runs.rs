@@ -1,5 +1,6 @@
-//! `seeds`, `soak`, `situations`, `mutants` and `membership` run many seeds.
+//! `seeds`, `soak`, `hashes`, `situations`, `mutants` and `membership` run many seeds.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -106,6 +107,21 @@ pub(super) fn soak(arguments: &Arguments) -> Result<bool, String> {
     }
     say!("{}", last_line(&totals, core_time, failures.len()));
     Ok(failures.is_empty() && complaints.is_empty())
+}
+
+/// Prints the trace hash of each seed, in order. A change that keeps the behaviour also keeps this output.
+pub(super) fn hashes(arguments: &Arguments) -> Result<bool, String> {
+    let count = count("hashes", arguments.alone().ok_or(USAGE)?)?;
+    let base = arguments.text("--base").map_or(0, named);
+    let mut hashes = BTreeMap::new();
+    run_each(base..base.saturating_add(count), arguments.threads()?, arguments.run_options()?, |seed, outcome| {
+        hashes.insert(seed, outcome.map(|report| report.hash).ok());
+        ControlFlow::Continue(())
+    });
+    for (seed, hash) in &hashes {
+        say!("{seed} {}", hash.map_or("fails".to_owned(), |hash| format!("{hash:016x}")));
+    }
+    Ok(hashes.values().all(Option::is_some))
 }
 
 /// Shows which situations some seeds reach, and how often.
