@@ -27,7 +27,7 @@ pub const FORMAT_MAX: u32 = FORMAT_CONVERTED;
 pub enum LogFormat {
     #[default]
     MessagePack,
-    /// Release 82d91938 has written the commands. Its nodes announced no dialects.
+    /// Release 82d91938 has written the commands. Its nodes did not announce which commands they read.
     Postcard,
     /// The entry `at` has ended the Postcard commands.
     Converted { at: Index },

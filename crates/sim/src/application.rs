@@ -6,7 +6,7 @@ use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
-use slimcluster_core::machine::{ApplyContext, Command, Dialect, EncodedState, Machine, MachineError};
+use slimcluster_core::machine::{ApplyContext, Command, EncodedState, Machine, MachineError, ReadableCommands};
 use slimcluster_core::node::io::Stage;
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
@@ -78,8 +78,8 @@ impl Sabotaged {
 }
 
 impl Machine for Sabotaged {
-    fn dialect(&self) -> Dialect {
-        self.machine.dialect()
+    fn readable(&self) -> ReadableCommands {
+        self.machine.readable()
     }
 
     fn inline(&self) -> bool {

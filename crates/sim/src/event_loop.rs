@@ -253,7 +253,7 @@ impl World {
                 }
             }
             Output::Lock(news) => return self.on_lock(endpoint, news),
-            Output::LockRefused { place, .. } => self.on_lock_refused(endpoint, place),
+            Output::LockRefused { waiter, .. } => self.on_lock_refused(endpoint, waiter),
             Output::Tenure(tenure) => return self.on_tenure(endpoint, tenure),
             Output::Event(event) => return self.on_event(endpoint, &event),
             Output::Stopped => {

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use slimcluster_core::machine::{
-    ApplyContext, CODEC_MESSAGE_PACK, Codec as _, Command, Dialect, EncodedState, Machine, MachineError, MessagePack,
-    StateMachine, Typed, decode_reply,
+    ApplyContext, CODEC_MESSAGE_PACK, Codec as _, Command, EncodedState, Machine, MachineError, MessagePack,
+    ReadableCommands, StateMachine, Typed, decode_reply,
 };
 use slimcluster_core::node::io::Refused;
 use slimcluster_core::random::Random;
@@ -137,8 +137,8 @@ struct OldAppend {
 }
 
 impl Machine for OldBuild {
-    fn dialect(&self) -> Dialect {
-        Dialect::of::<OldChange>(1)
+    fn readable(&self) -> ReadableCommands {
+        ReadableCommands::of::<OldChange>(1)
     }
 
     fn inline(&self) -> bool {

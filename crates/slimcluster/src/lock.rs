@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use slimcluster_core::NodeId;
-use slimcluster_core::coordination::{Held, Owner, Wish};
+use slimcluster_core::coordination::{Held, LockRequest, Owner};
 use slimcluster_core::node::io;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -30,7 +30,7 @@ pub struct Lock {
 /// Dropping the guard gives the lock to the next caller.
 pub struct Guard {
     hold: Hold,
-    place: Place,
+    waiter: Waiter,
 }
 
 /// Why a caller got no lock.
@@ -109,14 +109,14 @@ impl Cluster {
 
 impl Lock {
     /// Waits until the lock is free, and takes it. Callers get it in the order in which they came. Dropping the future
-    /// gives up the place in the queue.
+    /// gives up the waiter in the queue.
     ///
     /// There is no time limit. Use [`tokio::time::timeout`] if you need one.
     ///
     /// # Errors
     /// The name is invalid, no leader was found in time, or the node is stopping.
     pub async fn acquire(&self) -> Result<Guard, LockError> {
-        // This place may wait, so the lock is never busy for it.
+        // This waiter may wait, so the lock is never busy for it.
         self.take(true).await?.ok_or(LockError::TooMany)
     }
 
@@ -135,9 +135,9 @@ impl Lock {
     pub async fn holders(&self) -> Result<Vec<Holder>, ReadError> {
         let Ok(coordination) = self.cluster.coordination() else { return Ok(Vec::new()) };
         let holders = coordination.read(|state| state.holders(&self.name)).await?;
-        let holder = |Held { owner: Owner { node, .. }, lease, token, .. }: Held| Holder {
+        let holder = |Held { owner: Owner { node, .. }, client, token, .. }: Held| Holder {
             node,
-            node_name: lease.unwrap_or_else(|| self.cluster.shared().names_of(&[node]).concat()),
+            node_name: client.unwrap_or_else(|| self.cluster.shared().names_of(&[node]).concat()),
             fencing_token: token.0,
         };
         Ok(holders.into_iter().map(holder).collect())
@@ -155,14 +155,17 @@ impl Lock {
         let coordination = self.cluster.coordination().map_err(|_| LockError::NoConsensus)?;
         let refused = |refused| LockError::Refused(Refused::new(refused, shared));
         coordination.machine_id(shared, Instant::now() + shared.request_timeout).await.map_err(refused)?;
-        // If this future is dropped, so is the place.
-        let number = shared.last_place.fetch_add(1, Ordering::Relaxed) + 1;
-        let place = Place { number, shared: Arc::clone(shared) };
-        let wish = Wish { lock: name, permits: self.permits, waits, is_share: self.is_share };
+        // If this future is dropped, so is the waiter.
+        let number = shared.last_waiter.fetch_add(1, Ordering::Relaxed) + 1;
+        let waiter = Waiter { number, shared: Arc::clone(shared) };
+        let request = LockRequest { lock: name, permits: self.permits, waits, is_share: self.is_share };
         let (answer, answered) = oneshot::channel();
-        shared.inbox.push(Request::Acquire { place: number, wish, answer }).map_err(|error| refused(error.into()))?;
+        shared
+            .inbox
+            .push(Request::Acquire { waiter: number, request, answer })
+            .map_err(|error| refused(error.into()))?;
         match answered.await {
-            Ok(Ok(hold)) => Ok(Some(Guard { hold, place })),
+            Ok(Ok(hold)) => Ok(Some(Guard { hold, waiter })),
             Ok(Err(NoLock::Busy)) => Ok(None),
             Ok(Err(NoLock::Full)) => Err(LockError::TooMany),
             Ok(Err(NoLock::Refused(why))) => Err(refused(why)),
@@ -177,10 +180,10 @@ impl Guard {
     /// # Errors
     /// This node could not tell the others. They get the lock within six seconds.
     pub async fn release(self) -> Result<(), LockError> {
-        let shared = Arc::clone(&self.place.shared);
+        let shared = Arc::clone(&self.waiter.shared);
         let (answer, answered) = oneshot::channel();
         self.hold.end();
-        let request = Request::Release { place: self.place.number, answer: Some(answer) };
+        let request = Request::Release { waiter: self.waiter.number, answer: Some(answer) };
         let refused = |refused| LockError::Refused(Refused::new(refused, &shared));
         shared.inbox.push(request).map_err(|error| refused(error.into()))?;
         answered.await.unwrap_or(Err(io::Refused::ShuttingDown)).map_err(refused)
@@ -214,16 +217,16 @@ impl fmt::Debug for Lock {
     }
 }
 
-/// A place in the queue of a lock, given up on drop.
-struct Place {
+/// A waiter in the queue of a lock, given up on drop.
+struct Waiter {
     number: u64,
     shared: Arc<Shared>,
 }
 
-impl Drop for Place {
+impl Drop for Waiter {
     fn drop(&mut self) {
         // The push fails only if the node has already stopped.
-        let _ = self.shared.inbox.push(Request::Release { place: self.number, answer: None });
+        let _ = self.shared.inbox.push(Request::Release { waiter: self.number, answer: None });
     }
 }
 

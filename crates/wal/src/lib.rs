@@ -49,19 +49,19 @@ mod stores;
 mod wal;
 
 pub mod backup;
+mod force_new_cluster;
 mod inspect;
 mod recovery;
 mod replay;
-mod rescue;
 mod scan;
 
 pub use disk::{Disk, DiskFile};
 pub use error::{Damage, WalError};
+pub use force_new_cluster::{give_up, make_only_voter};
 pub use inspect::{Inspection, Seen, SegmentSummary, inspect, inspect_usable};
 pub use options::{FreshIds, Options};
 pub use reader::WalReader;
 pub use record::RecordKind;
-pub use rescue::{give_up, make_only_voter};
 pub use snapshots::{SnapshotSummary, Snapshots};
 pub use std_disk::StdDisk;
 pub use wal::{Space, Wal};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use slimcluster_core::machine::{
-    Applied, ApplyContext, Budget, CODEC_MESSAGE_PACK, Codec as _, CommandOutcome, Dialect, Host, MachineEntry,
-    MachineError, MessagePack, SessionEntry, StateMachine, Typed, Waiting,
+    Applied, ApplyContext, Budget, CODEC_MESSAGE_PACK, Codec as _, CommandOutcome, Host, MachineEntry, MachineError,
+    MessagePack, ReadableCommands, SessionEntry, StateMachine, Typed, Waiting,
 };
 use slimcluster_core::snapshots::{MemorySnapshots, PieceWriter};
 use slimcluster_core::storage::Baseline;
@@ -221,8 +221,9 @@ impl Log {
                     let name = if draw.one_in(8) { "another" } else { MACHINE };
                     let version = 1 + u32::from(draw.u8() % 2);
                     let variants = if draw.one_in(4) { vec!["Other".to_owned()] } else { Vec::new() };
-                    let dialect = (!draw.one_in(8)).then_some(Dialect { version, variants, codecs: Vec::new() });
-                    let entry = MachineEntry { name: name.to_owned(), node: node(draw), dialect, format: None };
+                    let readable =
+                        (!draw.one_in(8)).then_some(ReadableCommands { version, variants, codecs: Vec::new() });
+                    let entry = MachineEntry { name: name.to_owned(), node: node(draw), readable, format: None };
                     self.single(RunKind::Machine, entry.encode())
                 }
                 8 => self.single(RunKind::Machine, Bytes::copy_from_slice(draw.short_piece())),
@@ -292,8 +293,8 @@ pub(crate) fn sample_snapshot() -> Vec<u8> {
     let (mut host, _) = host();
     let mut log = Log { next: Index(2), term: Term(1), chain: 7 };
     let open = SessionEntry::Open { node: OWNER.0, generation: OWNER.1 };
-    let dialect = Some(Dialect { version: 1, ..Dialect::default() });
-    let machine = MachineEntry { name: MACHINE.to_owned(), node: OWNER.0, dialect, format: None };
+    let readable = Some(ReadableCommands { version: 1, ..ReadableCommands::default() });
+    let machine = MachineEntry { name: MACHINE.to_owned(), node: OWNER.0, readable, format: None };
     let mut runs = vec![log.single(RunKind::Session, open.encode()), log.single(RunKind::Machine, machine.encode())];
     let command = MessagePack.encode(&b"one".to_vec()).unwrap_or_default();
     let header = RunHeader {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use slimcluster_core::coordination::Wish;
+use slimcluster_core::coordination::LockRequest;
 use slimcluster_core::machine::{Budget, CODEC_MESSAGE_PACK, Host};
 use slimcluster_core::node::bootstrap::BootstrapOptions;
 use slimcluster_core::node::io::{Input, LinkId, Meta, Output, RequestId, Submit};
@@ -300,11 +300,12 @@ impl Trial {
                 self.wall = WallTime(draw.edgy());
                 return;
             }
-            2 if draw.bool() => Input::Release { place: draw.edgy() },
+            2 if draw.bool() => Input::Release { waiter: draw.edgy() },
             2 => {
                 let permits = draw.u8().into();
-                let wish = Wish { lock: "x".to_owned(), permits, waits: draw.bool(), is_share: permits % 2 == 1 };
-                Input::Acquire { place: draw.edgy(), wish }
+                let request =
+                    LockRequest { lock: "x".to_owned(), permits, waits: draw.bool(), is_share: permits % 2 == 1 };
+                Input::Acquire { waiter: draw.edgy(), request }
             }
             3 => Input::Discovered((0..draw.u8() % 8).map(|_| draw_address(draw)).collect()),
             4 => Input::Advertise(Meta { http: Some("n1:80".to_owned()), consensus: draw.bool(), ..Meta::default() }),

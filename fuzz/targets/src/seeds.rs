@@ -2,7 +2,7 @@
 //! library. These inputs pass the first checks, so the fuzzer reaches the code behind these checks immediately.
 
 use bytes::{BufMut, BytesMut};
-use slimcluster_core::machine::{Dialect, MachineEntry, SessionEntry};
+use slimcluster_core::machine::{MachineEntry, ReadableCommands, SessionEntry};
 use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
 use slimcluster_core::wire::{LENGTH_BYTES, put_frame};
 use slimcluster_core::{Durability, Generation, NodeId, SessionId};
@@ -176,9 +176,9 @@ fn peer_message(name: &str, frame: &[u8]) -> Option<Vec<Seed>> {
 fn entries() -> Vec<Seed> {
     let open = SessionEntry::Open { node: NodeId(0xabcd), generation: Generation(300) };
     let close = SessionEntry::Close { session: SessionId(7) };
-    let dialect =
-        Some(Dialect { version: 2, variants: vec!["Add".to_owned(), "Reset".to_owned()], codecs: Vec::new() });
-    let machine = MachineEntry { name: "counter".to_owned(), node: NodeId(0xabcd), dialect, format: None };
+    let readable =
+        Some(ReadableCommands { version: 2, variants: vec!["Add".to_owned(), "Reset".to_owned()], codecs: Vec::new() });
+    let machine = MachineEntry { name: "counter".to_owned(), node: NodeId(0xabcd), readable, format: None };
     let standings = [Standing::Voter, Standing::Learner, Standing::Incoming, Standing::Outgoing, Standing::Demoting];
     let nodes = standings.into_iter().zip(1..).map(|(standing, id)| ConfiguredNode {
         id: NodeId(id),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::presence::Owner;
 use crate::Index;
 
-/// A lock, or a semaphore, which several places can hold.
+/// A lock, or a semaphore, which several waiters can hold.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Lock {
@@ -15,15 +15,16 @@ pub(super) struct Lock {
     waiting: RedBlackTreeMapSync<Index, Seat>,
 }
 
-/// The owner of a place in a queue.
+/// The owner of a waiter in a queue.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Seat {
     pub(super) owner: Owner,
-    /// The presence to which the place belongs.
+    /// The presence to which the waiter belongs.
     pub(super) opened: Index,
-    pub(super) place: u64,
-    /// The place may hold the lock together with up to this many others, including itself. Copies of a service may
+    #[serde(rename = "place")]
+    pub(super) waiter: u64,
+    /// The waiter may hold the lock together with up to this many others, including itself. Copies of a service may
     /// disagree about this number for a while, because a new build has changed it.
     pub(super) permits: u32,
     /// The lock goes to the owner with the fewest shares.
@@ -32,7 +33,7 @@ pub(super) struct Seat {
 }
 
 impl Lock {
-    /// Whether a new place would hold the lock at once.
+    /// Whether a new waiter would hold the lock at once.
     pub(super) fn is_free(&self, permits: u32) -> bool {
         self.waiting.is_empty() && self.holders.size() < permits as usize
     }
@@ -45,14 +46,14 @@ impl Lock {
         self.waiting.insert_mut(turn, seat);
     }
 
-    /// Returns the place that has left.
+    /// Returns the waiter that has left.
     pub(super) fn leave(&mut self, turn: Index) -> Option<Seat> {
         let seat = self.holders.get(&turn).or_else(|| self.waiting.get(&turn)).copied();
         let _ = self.holders.remove_mut(&turn) || self.waiting.remove_mut(&turn);
         seat
     }
 
-    /// Gives a free permit to the place that waits longest, if `is_present` holds for it. A share goes to the owner
+    /// Gives a free permit to the waiter that waits longest, if `is_present` holds for it. A share goes to the owner
     /// with the lowest `load`.
     pub(super) fn grant(&mut self, is_present: impl Fn(&Seat) -> bool, load: impl Fn(&Owner) -> usize) -> Option<Seat> {
         let (mut turn, mut seat) = self.waiting.first().map(|(turn, seat)| (*turn, *seat))?;

@@ -5,7 +5,7 @@
 //! holds.
 //!
 //! ```text
-//! application ──acquire──► Holder ──Acquire──► log ──► Coordination ──Standing──► Holder ──granted──► application
+//! application ──acquire──► Holder ──Acquire──► log ──► Coordination ──OwnLocks──► Holder ──granted──► application
 //! ```
 //!
 //! **Presence.** Everything that a process holds or waits for depends on its one presence: a record with a time limit
@@ -16,8 +16,8 @@
 //! renewal was *sent*. At that moment, the record in the log has at least the last third left. So the next holder comes
 //! later, even if clocks run up to 20 % too fast or too slow.
 //!
-//! **Places.** A caller that wants a lock gets a place in its queue. The entry that frees a lock also gives it to the
-//! first place that waits. The index of that entry is the fencing token.
+//! **Waiters.** A caller that wants a lock gets a waiter in its queue. The entry that frees a lock also gives it to the
+//! first waiter that waits. The index of that entry is the fencing token.
 //!
 //! The holder compares what it wants with what the log says, and sends commands until both agree. All commands may be
 //! repeated.
@@ -32,18 +32,18 @@
 //! with too many gives some back.
 
 mod allowance;
+mod client_locks;
 mod encoding;
 mod holder;
 mod keys;
-mod leases;
 mod limit;
 mod locks;
+mod notifier;
 mod presence;
 mod rates;
 mod revisions;
 mod schedule;
 mod state;
-mod teller;
 mod turns;
 mod watch;
 
@@ -51,14 +51,16 @@ mod watch;
 mod tests;
 
 pub use allowance::Allowance;
-pub use holder::{Holder, News};
+pub use client_locks::{WAIT_AT_ONCE, WAIT_RENEWED_EVERY};
+pub use holder::{Holder, LockEvent};
 pub use keys::{Change, Entry, KeyEvent, Keys, Position};
-pub use leases::{WAIT_AT_ONCE, WAIT_RENEWED_EVERY};
 pub use limit::Limit;
+pub use notifier::{Batch, Changed, Notifier};
 pub use presence::{Owner, Presence};
 pub use rates::{Booking, Permits};
 pub use revisions::{revision_base, time_of_recovery};
 pub use schedule::{DueTimes, Notes, Schedule, Step};
-pub use state::{Command, Condition, Coordination, Fence, Held, KeyWrite, Lifetime, Reply, Standing, Watched, Wish};
-pub use teller::{Batch, Changed, Teller};
+pub use state::{
+    Command, Condition, Coordination, Fence, Held, KeyWrite, Lifetime, LockRequest, Observer, OwnLocks, Reply,
+};
 pub use watch::{Seen, Watcher};

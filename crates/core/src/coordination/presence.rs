@@ -15,15 +15,16 @@ pub struct Owner {
     pub generation: Generation,
 }
 
-/// The record that a process is alive. It exists while the process has places or keys.
+/// The record that a process is alive. It exists while the process has waiters or keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Presence {
     /// The entry that opened it. If the presence ends and the process comes back, it gets a new one.
     pub opened: Index,
     pub until: LogTime,
-    pub places: RedBlackTreeMapSync<u64, Place>,
-    /// The places that hold their lock: the fencing token, and the number of the place.
+    #[serde(rename = "places")]
+    pub waiters: RedBlackTreeMapSync<u64, Waiter>,
+    /// The waiters that hold their lock: the fencing token, and the number of the waiter.
     pub granted: RedBlackTreeSetSync<(Index, u64)>,
     /// Those among them that are shares.
     #[serde(default)]
@@ -31,14 +32,14 @@ pub struct Presence {
     /// The keys that live as long as the process.
     pub keys: RedBlackTreeSetSync<String>,
     /// Set if this is no process, but a client of the HTTP API.
-    #[serde(default)]
-    pub lease: Option<Lease>,
+    #[serde(default, rename = "lease")]
+    pub client: Option<ClientLock>,
 }
 
 /// The right of a client to hold one lock for some time, or to wait for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Lease {
+pub struct ClientLock {
     pub owner: String,
     pub lasts: Duration,
     /// The last word of the client.
@@ -47,25 +48,25 @@ pub struct Lease {
     pub waits_until: Option<LogTime>,
 }
 
-/// A place in the queue of a lock.
+/// A waiter in the queue of a lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Place {
+pub struct Waiter {
     pub lock: String,
-    /// The entry that added the place. Places have their turns in this order.
+    /// The entry that added the waiter. Waiters have their turns in this order.
     pub turn: Index,
-    /// The fencing token, if the place holds the lock.
+    /// The fencing token, if the waiter holds the lock.
     pub token: Option<Index>,
 }
 
 impl Presence {
     pub(super) fn new(opened: Index) -> Self {
-        let (places, granted, shares, keys) = Default::default();
-        Presence { opened, until: LogTime(0), places, granted, shares, keys, lease: None }
+        let (waiters, granted, shares, keys) = Default::default();
+        Presence { opened, until: LogTime(0), waiters, granted, shares, keys, client: None }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.places.is_empty() && self.keys.is_empty()
+        self.waiters.is_empty() && self.keys.is_empty()
     }
 }
 

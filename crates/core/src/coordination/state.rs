@@ -7,19 +7,19 @@ use bytes::Bytes;
 use rpds::{ListSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 
+use super::client_locks::CLAIMED_WITHIN;
 use super::keys::{Entry, KeyEvent, Keys, Position};
-use super::leases::CLAIMED_WITHIN;
 use super::locks::{Lock, Seat};
-use super::presence::{Owner, Place, Presence, Presences};
+use super::presence::{Owner, Presence, Presences, Waiter};
 use super::rates::{Booking, Permits, Rates};
 use crate::machine::{ApplyContext, BUILT_IN, Encoding, Host, MachineError, StateMachine, Typed};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
 use crate::{Index, LogTime, Term};
 
-/// The most places in all queues together. With the longest names, they take about 60 MiB.
-const PLACES_MAX: usize = 65_536;
-/// The most presences, and the most places of ended ones, that one call of `on_deadline` removes. This takes well under
+/// The most waiters in all queues together. With the longest names, they take about 60 MiB.
+const WAITERS_MAX: usize = 65_536;
+/// The most presences, and the most waiters of ended ones, that one call of `on_deadline` removes. This takes well under
 /// 1 ms.
 const END_AT_ONCE: usize = 64;
 /// A process looks for a share to give away among this many, each time that shares have changed.
@@ -30,38 +30,52 @@ const SHARES_LOOKED_AT: usize = 256;
 pub struct Coordination {
     pub(super) presences: Presences,
     pub(super) locks: RedBlackTreeMapSync<String, Lock>,
-    /// The number of places in all queues.
-    places: usize,
-    /// Locks with free permits for places that still wait, because one entry gives only some of them.
+    /// The number of waiters in all queues.
+    #[serde(rename = "places")]
+    waiters: usize,
+    /// Locks with free permits for waiters that still wait, because one entry gives only some of them.
     unsettled: RedBlackTreeSetSync<String>,
     keys: Keys,
     rates: Rates,
-    /// Presences that have ended. Their places and keys go step by step, because they can be many.
+    /// Presences that have ended. Their waiters and keys go step by step, because they can be many.
     ended: ListSync<Presence>,
     /// The last entry that changed a share or the queue for one.
     #[serde(default)]
     shares_changed: Index,
     /// The last entry that gave a lock to a client of the HTTP API.
-    #[serde(default)]
-    leased: Index,
+    #[serde(default, rename = "leased")]
+    client_granted: Index,
 }
 
-/// The commands about places and presences may be repeated: a second copy changes nothing more.
+/// The commands about waiters and presences may be repeated: a second copy changes nothing more.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Command {
-    /// Takes a place in the queue of a lock. Also renews the presence, or opens it.
+    /// Takes a waiter in the queue of a lock. Also renews the presence, or opens it.
     Acquire {
         owner: Owner,
         /// The length of the presence.
         lasts: Duration,
-        place: u64,
-        wish: Wish,
+        #[serde(rename = "place")]
+        waiter: u64,
+        #[serde(rename = "wish")]
+        request: LockRequest,
     },
     /// Like [`Command::Acquire`], for one of many locks that the processes should hold in equal numbers.
-    Share { owner: Owner, lasts: Duration, place: u64, wish: Wish },
-    /// Gives up a place, whether it holds the lock or waits for it.
-    Release { owner: Owner, place: u64 },
+    Share {
+        owner: Owner,
+        lasts: Duration,
+        #[serde(rename = "place")]
+        waiter: u64,
+        #[serde(rename = "wish")]
+        request: LockRequest,
+    },
+    /// Gives up a waiter, whether it holds the lock or waits for it.
+    Release {
+        owner: Owner,
+        #[serde(rename = "place")]
+        waiter: u64,
+    },
     /// Does not open a presence.
     Renew { owner: Owner, lasts: Duration },
     /// Changes all these keys or none.
@@ -73,7 +87,8 @@ pub enum Command {
     /// Raises the base of the revisions after a recovery. Release 4a616ad0 cannot read it.
     Rebase { base: u64 },
     /// Takes a lock for a client of the HTTP API, or makes its lease longer.
-    Lease { lock: String, owner: String, lasts: Duration, wait: Duration },
+    #[serde(rename = "Lease")]
+    AcquireForClient { lock: String, owner: String, lasts: Duration, wait: Duration },
     /// Makes a lease longer, if it still has this token. A client that has waited gets its lock only with this.
     Extend { lock: String, owner: String, token: Index },
     /// Ends a lease, if it still has this token.
@@ -89,11 +104,11 @@ pub enum Command {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Wish {
+pub struct LockRequest {
     pub lock: String,
-    /// How many places can hold the lock at the same time. 1 for an ordinary lock.
+    /// How many waiters can hold the lock at the same time. 1 for an ordinary lock.
     pub permits: u32,
-    /// Whether the place may wait. Otherwise it holds the lock at once, or does not exist.
+    /// Whether the waiter may wait. Otherwise it holds the lock at once, or does not exist.
     pub waits: bool,
     /// The lock is one of many, and the processes should hold equally many of these. The command says so.
     #[serde(skip)]
@@ -135,8 +150,13 @@ pub enum Lifetime {
 pub enum Fence {
     /// The leadership of this term.
     Leader(Term),
-    /// The lock of this place, with this token.
-    Lock { owner: Owner, place: u64, token: Index },
+    /// The lock of this waiter, with this token.
+    Lock {
+        owner: Owner,
+        #[serde(rename = "place")]
+        waiter: u64,
+        token: Index,
+    },
     /// The lock of this name, with this token.
     Named { lock: String, token: Index },
 }
@@ -145,9 +165,9 @@ pub enum Fence {
 #[serde(deny_unknown_fields)]
 pub enum Reply {
     Done,
-    /// The lock is not free, and the place may not wait.
+    /// The lock is not free, and the waiter may not wait.
     Busy,
-    /// There are too many places in all queues, or too many budgets, or the keys and values take too much memory.
+    /// There are too many waiters in all queues, or too many budgets, or the keys and values take too much memory.
     Full,
     /// The keys were written with this revision.
     Written(Index),
@@ -157,7 +177,8 @@ pub enum Reply {
     Lost,
     Permits(Permits),
     /// The lease exists. Without a token, it waits for the lock.
-    Leased {
+    #[serde(rename = "Leased")]
+    ClientLock {
         token: Option<Index>,
         /// The entry of the command.
         since: Index,
@@ -173,14 +194,14 @@ pub struct Held {
     pub lock: String,
     pub owner: Owner,
     /// The name of the owner, if it is no process of this cluster.
-    pub lease: Option<String>,
+    pub client: Option<String>,
     pub token: Index,
     pub until: LogTime,
 }
 
 /// The part of the state that concerns one process. Cheap to copy.
 #[derive(Clone, Debug, Default)]
-pub struct Standing {
+pub struct OwnLocks {
     pub presence: Option<Presence>,
     /// An earlier process of this node still has a presence.
     pub has_predecessor: bool,
@@ -201,15 +222,21 @@ impl StateMachine for Coordination {
 
     fn apply(&mut self, cx: &ApplyContext, command: Command) -> Reply {
         match command {
-            Command::Acquire { owner, lasts, place, wish } => {
+            Command::Acquire { owner, lasts, waiter, request } => {
                 self.end_if_expired(cx, &owner);
-                return self.acquire(cx, owner, cx.log_time() + lasts, place, wish);
+                return self.acquire(cx, owner, cx.log_time() + lasts, waiter, request);
             }
-            Command::Share { owner, lasts, place, wish } => {
+            Command::Share { owner, lasts, waiter, request } => {
                 self.end_if_expired(cx, &owner);
-                return self.acquire(cx, owner, cx.log_time() + lasts, place, Wish { is_share: true, ..wish });
+                return self.acquire(
+                    cx,
+                    owner,
+                    cx.log_time() + lasts,
+                    waiter,
+                    LockRequest { is_share: true, ..request },
+                );
             }
-            Command::Release { owner, place } => self.release(cx, owner, place),
+            Command::Release { owner, waiter } => self.release(cx, owner, waiter),
             Command::Renew { owner, lasts } => {
                 self.end_if_expired(cx, &owner);
                 if let Some(mut presence) = self.presences.get(&owner).cloned() {
@@ -226,9 +253,11 @@ impl StateMachine for Coordination {
                 return self.rates.book(cx.log_time(), &rate, booking).map_or(Reply::Full, Reply::Permits);
             }
             Command::Rebase { base } => self.keys.rebase(cx.index(), base),
-            Command::Lease { lock, owner, lasts, wait } => return self.lease(cx, lock, owner, lasts, wait),
+            Command::AcquireForClient { lock, owner, lasts, wait } => {
+                return self.acquire_for_client(cx, lock, owner, lasts, wait);
+            }
             Command::Extend { lock, owner, token } => return self.extend(cx, &lock, &owner, token),
-            Command::Return { lock, owner, token } => return self.end_lease(cx, &lock, &owner, token),
+            Command::Return { lock, owner, token } => return self.release_for_client(cx, &lock, &owner, token),
             Command::GiveUp { lock, owner, since } => self.give_up(cx, &lock, &owner, since),
             Command::TellTime => return Reply::Time(cx.log_time()),
             Command::EndOlder { owner } => {
@@ -292,16 +321,16 @@ impl Coordination {
         self.locks.iter().flat_map(|(name, lock)| lock.holders().filter_map(|seat| self.held(name, seat)))
     }
 
-    fn held(&self, lock: &str, Seat { owner, opened, place, .. }: &Seat) -> Option<Held> {
+    fn held(&self, lock: &str, Seat { owner, opened, waiter, .. }: &Seat) -> Option<Held> {
         let presence = self.presences.get(owner).filter(|presence| presence.opened == *opened)?;
-        let lease = presence.lease.as_ref().map(|lease| lease.owner.clone());
-        let token = presence.places.get(place)?.token?;
-        Some(Held { lock: lock.to_owned(), owner: *owner, lease, token, until: presence.until })
+        let client = presence.client.as_ref().map(|client| client.owner.clone());
+        let token = presence.waiters.get(waiter)?.token?;
+        Some(Held { lock: lock.to_owned(), owner: *owner, client, token, until: presence.until })
     }
 
-    fn standing(&self, owner: Owner, last: &Standing) -> Standing {
+    fn own_locks(&self, owner: Owner, last: &OwnLocks) -> OwnLocks {
         let is_same = self.shares_changed == last.shares_changed;
-        Standing {
+        OwnLocks {
             presence: self.presences.get(&owner).cloned(),
             has_predecessor: self.presences.predecessor(owner).is_some(),
             surplus: if is_same { last.surplus } else { self.surplus(&owner) },
@@ -315,7 +344,7 @@ impl Coordination {
         let presence = self.presences.get(owner).filter(|_| load > 1)?;
         let is_light = |other: &Owner| self.load(other) + 2 <= load && self.presences.get(other).is_some();
         let is_wanted = |number: &&u64| {
-            let lock = presence.places.get(number).and_then(|place| self.locks.get(&place.lock));
+            let lock = presence.waiters.get(number).and_then(|waiter| self.locks.get(&waiter.lock));
             lock.is_some_and(|lock| lock.candidates().any(is_light))
         };
         presence.shares.iter().take(SHARES_LOOKED_AT).find(is_wanted).copied()
@@ -338,22 +367,22 @@ impl Coordination {
         owner: Owner,
         until: LogTime,
         number: u64,
-        wish: Wish,
+        request: LockRequest,
     ) -> Reply {
-        let Wish { lock: name, permits, waits, is_share } = wish;
+        let LockRequest { lock: name, permits, waits, is_share } = request;
         let mut presence = self.presences.get(&owner).cloned().unwrap_or_else(|| Presence::new(cx.index()));
-        if !presence.places.contains_key(&number) {
+        if !presence.waiters.contains_key(&number) {
             let mut lock = self.locks.get(&name).cloned().unwrap_or_default();
             if !waits && !lock.is_free(permits) {
                 return Reply::Busy;
             }
-            if self.places >= PLACES_MAX {
+            if self.waiters >= WAITERS_MAX {
                 return Reply::Full;
             }
-            self.places += 1;
-            lock.join(cx.index(), Seat { owner, opened: presence.opened, place: number, permits, is_share });
+            self.waiters += 1;
+            lock.join(cx.index(), Seat { owner, opened: presence.opened, waiter: number, permits, is_share });
             self.locks.insert_mut(name.clone(), lock);
-            presence.places.insert_mut(number, Place { lock: name.clone(), turn: cx.index(), token: None });
+            presence.waiters.insert_mut(number, Waiter { lock: name.clone(), turn: cx.index(), token: None });
             if is_share {
                 self.shares_changed = cx.index();
             }
@@ -366,16 +395,16 @@ impl Coordination {
 
     pub(super) fn release(&mut self, cx: &ApplyContext, owner: Owner, number: u64) {
         let Some(presence) = self.presences.get_mut(&owner) else { return };
-        let Some(place) = presence.places.get(&number).cloned() else { return };
-        presence.places.remove_mut(&number);
-        if let Some(token) = place.token {
+        let Some(waiter) = presence.waiters.get(&number).cloned() else { return };
+        presence.waiters.remove_mut(&number);
+        if let Some(token) = waiter.token {
             presence.granted.remove_mut(&(token, number));
             presence.shares.remove_mut(&number);
         }
         if presence.is_empty() {
             self.presences.remove(&owner);
         }
-        self.leave(cx, &place);
+        self.leave(cx, &waiter);
     }
 
     fn end(&mut self, owner: &Owner) {
@@ -384,15 +413,15 @@ impl Coordination {
         }
     }
 
-    /// Removes one place or key of an ended presence.
+    /// Removes one waiter or key of an ended presence.
     fn clean_up(&mut self, cx: &ApplyContext) {
         let Some(mut presence) = self.ended.first().cloned() else { return };
         self.ended.drop_first_mut();
-        let place = presence.places.first().map(|(number, place)| (*number, place.clone()));
-        let key = presence.keys.first().filter(|_| place.is_none()).cloned();
-        if let Some((number, place)) = place {
-            presence.places.remove_mut(&number);
-            self.leave(cx, &place);
+        let waiter = presence.waiters.first().map(|(number, waiter)| (*number, waiter.clone()));
+        let key = presence.keys.first().filter(|_| waiter.is_none()).cloned();
+        if let Some((number, waiter)) = waiter {
+            presence.waiters.remove_mut(&number);
+            self.leave(cx, &waiter);
         }
         if let Some(key) = key {
             presence.keys.remove_mut(&key);
@@ -407,18 +436,18 @@ impl Coordination {
         }
     }
 
-    /// Takes a place out of its queue, and gives the lock to the next one.
-    fn leave(&mut self, cx: &ApplyContext, place: &Place) {
-        self.places -= 1;
-        let left = self.locks.get_mut(&place.lock).and_then(|lock| lock.leave(place.turn));
+    /// Takes a waiter out of its queue, and gives the lock to the next one.
+    fn leave(&mut self, cx: &ApplyContext, waiter: &Waiter) {
+        self.waiters -= 1;
+        let left = self.locks.get_mut(&waiter.lock).and_then(|lock| lock.leave(waiter.turn));
         if left.is_some_and(|seat| seat.is_share) {
             self.shares_changed = cx.index();
         }
-        self.grant(cx, &place.lock);
+        self.grant(cx, &waiter.lock);
     }
 
-    /// Gives the free permits of a lock to the next places. If a place in the queue has lost its presence, it leaves
-    /// soon, and the places behind it have their turn then.
+    /// Gives the free permits of a lock to the next waiters. If a waiter in the queue has lost its presence, it leaves
+    /// soon, and the waiters behind it have their turn then.
     fn grant(&mut self, cx: &ApplyContext, name: &str) {
         let Coordination { presences, locks, unsettled, .. } = self;
         let Some(lock) = locks.get_mut(name) else { return };
@@ -427,7 +456,7 @@ impl Coordination {
             presence.is_some_and(|presence| presence.until > cx.log_time() || mutant!(ExpiredWaiterServed))
         };
         let load = |owner: &Owner| presences.get(owner).map_or(0, |presence| presence.shares.size());
-        // Usually, this is at most one place. There are more if the copies of a service disagree about the permits.
+        // Usually, this is at most one waiter. There are more if the copies of a service disagree about the permits.
         let mut granted = Vec::new();
         while granted.len() < END_AT_ONCE
             && let Some(seat) = lock.grant(is_present, load)
@@ -440,22 +469,22 @@ impl Coordination {
         if lock.is_unused() {
             locks.remove_mut(name);
         }
-        for Seat { owner, place: number, is_share, .. } in granted {
+        for Seat { owner, waiter: number, is_share, .. } in granted {
             let Some(presence) = self.presences.get_mut(&owner) else { continue };
-            if let Some(place) = presence.places.get_mut(&number) {
-                place.token = Some(cx.index());
+            if let Some(waiter) = presence.waiters.get_mut(&number) {
+                waiter.token = Some(cx.index());
                 presence.granted.insert_mut((cx.index(), number));
             }
             if is_share {
                 presence.shares.insert_mut(number);
                 self.shares_changed = cx.index();
             }
-            if let Some(lasts) = presence.lease.as_ref().map(|lease| lease.lasts) {
+            if let Some(lasts) = presence.client.as_ref().map(|client| client.lasts) {
                 // The client may be gone. If not, it soon says so.
                 let until = cx.log_time() + lasts.min(CLAIMED_WITHIN);
                 let presence = Presence { until, ..presence.clone() };
                 self.presences.put(owner, presence);
-                self.leased = cx.index();
+                self.client_granted = cx.index();
             }
         }
     }
@@ -467,9 +496,9 @@ impl Coordination {
         let holds = match &fence {
             None => true,
             Some(Fence::Leader(term)) => *term == cx.term(),
-            Some(Fence::Lock { owner, place, token }) => {
+            Some(Fence::Lock { owner, waiter, token }) => {
                 let presence = self.presences.get(owner).filter(|presence| presence.until > cx.log_time());
-                presence.and_then(|presence| presence.places.get(place)?.token) == Some(*token)
+                presence.and_then(|presence| presence.waiters.get(waiter)?.token) == Some(*token)
             }
             Some(Fence::Named { lock, token }) => {
                 self.holders(lock).iter().any(|held| held.token == *token && held.until > cx.log_time())
@@ -551,24 +580,24 @@ impl Coordination {
 }
 
 /// Tells the [`Holder`](super::Holder) of one process what has changed for it.
-pub struct Watched {
+pub struct Observer {
     machine: Typed<Coordination>,
     owner: Owner,
-    last: Standing,
+    last: OwnLocks,
     keys: (Position, Index),
-    leased: Index,
+    client_granted: Index,
 }
 
-impl Watched {
+impl Observer {
     /// Registers the state machine, and watches it for the process `owner`.
     pub fn register(host: &mut Host, owner: Owner) -> Result<Self, MachineError> {
         let machine = Typed::new();
         host.register(BUILT_IN, Box::new(machine.clone()))?;
-        Ok(Watched::new(machine, owner))
+        Ok(Observer::new(machine, owner))
     }
 
     pub(super) fn new(machine: Typed<Coordination>, owner: Owner) -> Self {
-        Watched { machine, owner, last: Standing::default(), keys: Default::default(), leased: Index(0) }
+        Observer { machine, owner, last: OwnLocks::default(), keys: Default::default(), client_granted: Index(0) }
     }
 
     pub fn machine(&self) -> Typed<Coordination> {
@@ -583,44 +612,44 @@ impl Watched {
         self.owner = owner;
     }
 
-    /// The latest change of a key and the log entry that made it, as of the last call of [`Watched::news`].
+    /// The latest change of a key and the log entry that made it, as of the last call of [`Observer::poll_own_locks`].
     pub fn keys(&self) -> (Position, Index) {
         self.keys
     }
 
-    /// The last entry that gave a lock to a client of the HTTP API, as of the last call of [`Watched::news`].
-    pub fn leased(&self) -> Index {
-        self.leased
+    /// The last entry that gave a lock to a client of the HTTP API, as of the last call of [`Observer::poll_own_locks`].
+    pub fn client_granted(&self) -> Index {
+        self.client_granted
     }
 
-    /// Whether the process has a presence, as of the last call of [`Watched::news`].
+    /// Whether the process has a presence, as of the last call of [`Observer::poll_own_locks`].
     pub fn has_presence(&self) -> bool {
         self.last.presence.is_some()
     }
 
-    /// Returns the new standing if it has changed. Call this after each step of the host, and pass the result to the
+    /// Returns the new own_locks if it has changed. Call this after each step of the host, and pass the result to the
     /// node before the result of that step.
-    pub fn news(&mut self) -> Option<Standing> {
-        let news = |state: &Coordination| {
-            let standing = state.standing(self.owner, &self.last);
+    pub fn poll_own_locks(&mut self) -> Option<OwnLocks> {
+        let read = |state: &Coordination| {
+            let own_locks = state.own_locks(self.owner, &self.last);
             let position = state.keys.position();
-            (standing, (position, Index(position.revision.0.saturating_sub(state.keys.base()))), state.leased)
+            (own_locks, (position, Index(position.revision.0.saturating_sub(state.keys.base()))), state.client_granted)
         };
-        let standing;
-        (standing, self.keys, self.leased) = self.machine.read(news).ok()?;
-        let is_new = !standing.is_same(&self.last);
-        self.last.clone_from(&standing);
-        is_new.then_some(standing)
+        let own_locks;
+        (own_locks, self.keys, self.client_granted) = self.machine.read(read).ok()?;
+        let is_new = !own_locks.is_same(&self.last);
+        self.last.clone_from(&own_locks);
+        is_new.then_some(own_locks)
     }
 }
 
-impl Standing {
+impl OwnLocks {
     /// Whether nothing has changed except the end of the presence.
-    fn is_same(&self, before: &Standing) -> bool {
+    fn is_same(&self, before: &OwnLocks) -> bool {
         let is_same = match (&self.presence, &before.presence) {
             (Some(now), Some(before)) => {
                 now.opened == before.opened
-                    && now.places.ptr_eq(&before.places)
+                    && now.waiters.ptr_eq(&before.waiters)
                     && now.granted.ptr_eq(&before.granted)
                     && now.keys.ptr_eq(&before.keys)
             }

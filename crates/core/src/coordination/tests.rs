@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::state::{Command, Condition, Coordination, Fence, KeyWrite, Lifetime, Reply, Watched, Wish};
-use super::{Change, Holder, KeyEvent, News, Owner, Position};
+use super::state::{Command, Condition, Coordination, Fence, KeyWrite, Lifetime, LockRequest, Observer, Reply};
+use super::{Change, Holder, KeyEvent, LockEvent, Owner, Position};
 use crate::machine::{self, ApplyContext, CODEC_MESSAGE_PACK, Codec as _, Machine as _, MessagePack, Typed};
 use crate::{CommandId, Generation, GroupId, Index, Instant, LogTime, NodeId, RunHeader, RunKind, SessionId, Term};
 
@@ -47,14 +47,14 @@ impl Log {
         machine::decode_reply(&bytes).unwrap()
     }
 
-    fn acquire(&mut self, owner: Owner, place: u64, lock: &str, permits: u32, waits: bool) -> Reply {
-        let wish = Wish { lock: lock.to_owned(), permits, waits, is_share: false };
-        self.apply(Command::Acquire { owner, lasts: LASTS, place, wish })
+    fn acquire(&mut self, owner: Owner, waiter: u64, lock: &str, permits: u32, waits: bool) -> Reply {
+        let request = LockRequest { lock: lock.to_owned(), permits, waits, is_share: false };
+        self.apply(Command::Acquire { owner, lasts: LASTS, waiter, request })
     }
 
     fn wait(&mut self, time: Duration) {
         self.time = self.time + time;
-        self.apply(Command::Release { owner: owner(99, 1), place: 0 });
+        self.apply(Command::Release { owner: owner(99, 1), waiter: 0 });
     }
 
     fn holders(&self, lock: &str) -> Vec<(u128, u64)> {
@@ -72,11 +72,11 @@ fn a_lock_goes_from_one_place_to_the_next_with_rising_tokens() {
     assert_eq!(log.acquire(c, 2, "x", 1, true), Reply::Done);
     assert_eq!(log.holders("x"), [(1, 1)]);
     assert_eq!(log.acquire(a, 1, "x", 1, true), Reply::Done, "a repeated command changes nothing");
-    // A place that gives up its turn is skipped.
-    log.apply(Command::Release { owner: b, place: 1 });
-    log.apply(Command::Release { owner: a, place: 1 });
+    // A waiter that gives up its turn is skipped.
+    log.apply(Command::Release { owner: b, waiter: 1 });
+    log.apply(Command::Release { owner: a, waiter: 1 });
     assert_eq!(log.holders("x"), [(3, 7)]);
-    log.apply(Command::Release { owner: c, place: 2 });
+    log.apply(Command::Release { owner: c, waiter: 2 });
     assert_eq!(log.holders("x"), []);
     assert_eq!(log.acquire(c, 3, "x", 1, false), Reply::Done);
 }
@@ -88,10 +88,10 @@ fn a_semaphore_has_as_many_holders_as_permits() {
         log.acquire(owner(node, 1), 1, "x", 3, true);
     }
     assert_eq!(log.holders("x"), [(1, 1), (2, 2), (3, 3)]);
-    // A new build has lowered the number, so its place waits until only one holder is left.
+    // A new build has lowered the number, so its waiter waits until only one holder is left.
     log.acquire(owner(5, 1), 1, "x", 2, true);
     for (node, holders) in [(1, 3), (2, 2), (3, 2)] {
-        log.apply(Command::Release { owner: owner(node, 1), place: 1 });
+        log.apply(Command::Release { owner: owner(node, 1), waiter: 1 });
         assert_eq!(log.holders("x").len(), holders);
     }
 }
@@ -107,7 +107,7 @@ fn a_process_that_is_silent_or_has_restarted_loses_its_places() {
     log.apply(Command::Renew { owner: c, lasts: LASTS });
     log.wait(SECOND);
     assert_eq!(log.holders("x"), [(1, 1)]);
-    // The next process of the first node says so. The second place has expired.
+    // The next process of the first node says so. The second waiter has expired.
     log.apply(Command::EndOlder { owner: owner(1, 2) });
     log.wait(Duration::ZERO);
     assert_eq!(log.holders("x"), [(3, 9)]);
@@ -120,8 +120,8 @@ fn a_process_that_is_silent_or_has_restarted_loses_its_places() {
 #[test]
 fn many_places_leave_step_by_step() {
     let (mut log, [a, b]) = (Log::default(), [1, 2].map(|node| owner(node, 1)));
-    for place in 0..1_000 {
-        log.acquire(a, place, &format!("x{place}"), 1, true);
+    for waiter in 0..1_000 {
+        log.acquire(a, waiter, &format!("x{waiter}"), 1, true);
     }
     log.wait(LASTS - SECOND);
     log.acquire(b, 1, "x999", 1, true);
@@ -208,11 +208,11 @@ fn a_write_counts_only_while_its_writer_holds_the_lock() {
     log.acquire(b, 1, "x", 1, true);
     let fenced =
         |log: &mut Log, fence| log.apply(Command::Write { writes: vec![write("k", Some("v"))], fence: Some(fence) });
-    assert_eq!(fenced(&mut log, Fence::Lock { owner: a, place: 1, token: Index(1) }), Reply::Written(Index(3)));
-    assert_eq!(fenced(&mut log, Fence::Lock { owner: b, place: 1, token: Index(2) }), Reply::Lost);
-    log.apply(Command::Release { owner: a, place: 1 });
-    assert_eq!(fenced(&mut log, Fence::Lock { owner: a, place: 1, token: Index(1) }), Reply::Lost);
-    assert_eq!(fenced(&mut log, Fence::Lock { owner: b, place: 1, token: Index(5) }), Reply::Written(Index(7)));
+    assert_eq!(fenced(&mut log, Fence::Lock { owner: a, waiter: 1, token: Index(1) }), Reply::Written(Index(3)));
+    assert_eq!(fenced(&mut log, Fence::Lock { owner: b, waiter: 1, token: Index(2) }), Reply::Lost);
+    log.apply(Command::Release { owner: a, waiter: 1 });
+    assert_eq!(fenced(&mut log, Fence::Lock { owner: a, waiter: 1, token: Index(1) }), Reply::Lost);
+    assert_eq!(fenced(&mut log, Fence::Lock { owner: b, waiter: 1, token: Index(5) }), Reply::Written(Index(7)));
     assert_eq!(fenced(&mut log, Fence::Leader(Term(1))), Reply::Written(Index(8)));
     assert_eq!(fenced(&mut log, Fence::Leader(Term(2))), Reply::Lost);
 }
@@ -231,17 +231,17 @@ fn old_changes_are_forgotten() {
 /// One process: its holder, and what it can see of the log.
 struct Process {
     holder: Holder,
-    watched: Watched,
+    observer: Observer,
 }
 
 impl Process {
     fn new(owner: Owner, log: &Log) -> Self {
         let holder = Holder::new(owner, Duration::from_millis(400));
-        Process { holder, watched: Watched::new(log.machine.clone(), owner) }
+        Process { holder, observer: Observer::new(log.machine.clone(), owner) }
     }
 
     /// Applies the commands of the holder, which learns the outcomes at `now`.
-    fn commit(&mut self, now: Instant, log: &mut Log) -> Vec<News> {
+    fn commit(&mut self, now: Instant, log: &mut Log) -> Vec<LockEvent> {
         while let Some((number, command)) = self.holder.poll_command() {
             let reply = log.apply(command);
             self.observe(now);
@@ -251,14 +251,14 @@ impl Process {
     }
 
     fn observe(&mut self, now: Instant) {
-        if let Some(standing) = self.watched.news() {
-            self.holder.on_standing(now, standing);
+        if let Some(own_locks) = self.observer.poll_own_locks() {
+            self.holder.on_own_locks(now, own_locks);
         }
     }
 
-    fn look(&mut self, now: Instant) -> Vec<News> {
+    fn look(&mut self, now: Instant) -> Vec<LockEvent> {
         self.observe(now);
-        std::iter::from_fn(|| self.holder.poll_news()).collect()
+        std::iter::from_fn(|| self.holder.poll_event()).collect()
     }
 }
 
@@ -271,7 +271,7 @@ fn the_mutants_give_and_hold_what_has_ended() {
         let mut log = Log::default();
         let mut process = Process::new(owner(1, 1), &log);
         process.holder.acquire(at(0), 1, lock("x"));
-        let granted = News::Granted { place: 1, token: Index(1), until: at(until) };
+        let granted = LockEvent::Granted { waiter: 1, token: Index(1), until: at(until) };
         assert_eq!(process.commit(at(1_000), &mut log), [granted]);
     }
     for (mutant, holders) in [(None, vec![]), (Some(ExpiredWaiterServed), vec![(2, 3)])] {
@@ -281,7 +281,7 @@ fn the_mutants_give_and_hold_what_has_ended() {
         log.acquire(owner(1, 1), 1, "x", 1, true);
         log.acquire(owner(2, 1), 1, "x", 1, true);
         log.time = log.time + LASTS;
-        log.apply(Command::Release { owner: owner(1, 1), place: 1 });
+        log.apply(Command::Release { owner: owner(1, 1), waiter: 1 });
         assert_eq!(log.holders("x"), holders, "{mutant:?}");
     }
 }
@@ -290,8 +290,8 @@ fn at(millis: u64) -> Instant {
     Instant::from_micros(millis * 1_000)
 }
 
-fn lock(name: &str) -> Wish {
-    Wish { lock: name.to_owned(), permits: 1, waits: true, is_share: false }
+fn lock(name: &str) -> LockRequest {
+    LockRequest { lock: name.to_owned(), permits: 1, waits: true, is_share: false }
 }
 
 #[test]
@@ -299,13 +299,13 @@ fn a_lock_is_held_for_two_thirds_of_the_presence_after_the_last_confirmed_sendin
     let mut log = Log::default();
     let mut process = Process::new(owner(1, 1), &log);
     process.holder.acquire(at(0), 1, lock("x"));
-    let granted = |until| News::Granted { place: 1, token: Index(1), until };
+    let granted = |until| LockEvent::Granted { waiter: 1, token: Index(1), until };
     assert_eq!(process.commit(at(1_000), &mut log), [granted(at(3_950))]);
     process.holder.handle_timeout(at(1_500));
-    assert_eq!(process.commit(at(3_000), &mut log), [News::Held { until: at(5_450) }]);
+    assert_eq!(process.commit(at(3_000), &mut log), [LockEvent::Held { until: at(5_450) }]);
     // This renewal is confirmed too late. The application may have seen the end.
     process.holder.handle_timeout(at(3_000));
-    assert_eq!(process.commit(at(5_450), &mut log), [News::Lost { place: 1 }]);
+    assert_eq!(process.commit(at(5_450), &mut log), [LockEvent::Lost { waiter: 1 }]);
     assert_eq!(log.holders("x"), [(1, 1)]);
     // The process wants another lock, so it finds the one that it has lost, and gives it back.
     process.holder.acquire(at(5_500), 2, lock("y"));
@@ -325,29 +325,29 @@ fn a_place_whose_presence_has_ended_gets_a_new_one() {
     }
     let [first, second] = &mut processes;
     log.wait(LASTS);
-    // Both were cut off. The second one comes back, and waits again, although its first place has ended.
+    // Both were cut off. The second one comes back, and waits again, although its first waiter has ended.
     assert_eq!(log.holders("x"), []);
     assert_eq!(second.look(at(6_000)), []);
-    assert!(matches!(second.commit(at(6_000), &mut log)[..], [News::Granted { place: 1, .. }]));
-    assert_eq!(first.look(at(6_000)), [News::Lost { place: 1 }]);
+    assert!(matches!(second.commit(at(6_000), &mut log)[..], [LockEvent::Granted { waiter: 1, .. }]));
+    assert_eq!(first.look(at(6_000)), [LockEvent::Lost { waiter: 1 }]);
     first.holder.release(at(6_000), 1);
-    assert_eq!(first.look(at(6_000)), [News::Released { place: 1 }]);
+    assert_eq!(first.look(at(6_000)), [LockEvent::Released { waiter: 1 }]);
 }
 
 #[test]
 fn a_stopping_process_gives_back_its_locks_within_three_seconds() {
     let mut log = Log::default();
     let mut process = Process::new(owner(1, 1), &log);
-    for place in [1, 2] {
-        process.holder.acquire(at(0), place, lock(if place == 1 { "x" } else { "y" }));
+    for waiter in [1, 2] {
+        process.holder.acquire(at(0), waiter, lock(if waiter == 1 { "x" } else { "y" }));
     }
     process.commit(at(0), &mut log);
     assert!(process.holder.stop(at(0)).is_empty());
-    assert_eq!(process.look(at(0)), [News::Ending]);
+    assert_eq!(process.look(at(0)), [LockEvent::Ending]);
     process.holder.release(at(0), 1);
-    assert_eq!(process.commit(at(0), &mut log), [News::Released { place: 1 }]);
+    assert_eq!(process.commit(at(0), &mut log), [LockEvent::Released { waiter: 1 }]);
     assert!(!process.holder.has_ended(at(2_999)) && process.holder.has_ended(at(3_000)));
-    assert_eq!(process.commit(at(3_000), &mut log), [News::Lost { place: 2 }]);
+    assert_eq!(process.commit(at(3_000), &mut log), [LockEvent::Lost { waiter: 2 }]);
     log.wait(Duration::ZERO);
     assert_eq!(log.holders("y"), []);
 }
@@ -367,13 +367,13 @@ fn a_restarted_process_ends_the_presence_of_the_one_before() {
 fn use_another_lock_shortly(process: &mut Process, log: &mut Log, from: u64) {
     for second in from..=120 {
         log.time = LogTime(second * 1_000_000);
-        let place = second + 1;
-        process.holder.acquire(at(second * 1_000), place, lock("y"));
+        let waiter = second + 1;
+        process.holder.acquire(at(second * 1_000), waiter, lock("y"));
         process.commit(at(second * 1_000), log);
         for quarter in 0..4 {
             let now = at(second * 1_000 + quarter * 250);
             if quarter == 2 {
-                process.holder.release(now, place);
+                process.holder.release(now, waiter);
             }
             process.holder.handle_timeout(now);
             process.commit(now, log);
@@ -383,7 +383,7 @@ fn use_another_lock_shortly(process: &mut Process, log: &mut Log, from: u64) {
     assert_eq!(log.holders("x").iter().map(|(node, _)| *node).collect::<Vec<_>>(), [2], "after two minutes");
 }
 
-/// A release was refused (the leader was overloaded, or there was none), so the log still has the place.
+/// A release was refused (the leader was overloaded, or there was none), so the log still has the waiter.
 #[test]
 fn a_lock_whose_release_was_refused_is_free_although_the_process_uses_other_locks_shortly() {
     let mut log = Log::default();
@@ -419,7 +419,7 @@ fn a_refused_repetition_does_not_give_away_a_lock_that_is_held() {
     let reply = log.apply(renew);
     process.holder.on_committed(at(5_200), renewal, Index(log.last), reply);
     let news = process.look(at(5_200));
-    assert!(news.iter().any(|news| matches!(news, News::Granted { place: 2, .. })), "{news:?}");
+    assert!(news.iter().any(|news| matches!(news, LockEvent::Granted { waiter: 2, .. })), "{news:?}");
     // Both clocks run equally fast. The application may use the lock until 8.45 s.
     process.holder.on_refused(at(5_200), second, false);
     let mut news = process.look(at(5_200));
@@ -430,7 +430,7 @@ fn a_refused_repetition_does_not_give_away_a_lock_that_is_held() {
     process.holder.handle_timeout(at(6_900));
     log.time = LogTime(6_900_000);
     news.extend(process.commit(at(6_900), &mut log));
-    let is_lost = news.contains(&News::Lost { place: 2 });
+    let is_lost = news.contains(&LockEvent::Lost { waiter: 2 });
     assert!(is_lost || log.holders("x")[0].0 == 1, "two holders: {:?}, {news:?}", log.holders("x"));
 }
 
@@ -439,10 +439,10 @@ fn one_entry_gives_a_lock_to_few_places() {
     let mut log = Log::default();
     log.acquire(owner(1, 1), 1, "x", 1, true);
     log.acquire(owner(1, 1), 2, "x", 1, true);
-    for place in 0..1_000 {
-        log.acquire(owner(2, 1), place, "x", 1_000, true);
+    for waiter in 0..1_000 {
+        log.acquire(owner(2, 1), waiter, "x", 1_000, true);
     }
-    log.apply(Command::Release { owner: owner(1, 1), place: 1 });
+    log.apply(Command::Release { owner: owner(1, 1), waiter: 1 });
     for step in 1..=16 {
         assert_eq!(log.holders("x").len(), (64 * step).min(1_000), "the deadline is always due");
         log.wait(Duration::ZERO);
@@ -461,7 +461,7 @@ fn a_lost_lock_is_free_although_the_process_uses_other_locks_shortly() {
         process.holder.handle_timeout(at(now));
         while process.holder.poll_command().is_some() {}
     }
-    assert!(process.look(at(3_950)).contains(&News::Lost { place: 1 }));
+    assert!(process.look(at(3_950)).contains(&LockEvent::Lost { waiter: 1 }));
     use_another_lock_shortly(&mut process, &mut log, 5);
 }
 
@@ -481,7 +481,7 @@ fn two_refused_renewals_do_not_cost_the_locks() {
             }
         }
         let news = process.commit(at(now), &mut log);
-        assert!(!news.contains(&News::Lost { place: 1 }), "lost after {now} ms");
+        assert!(!news.contains(&LockEvent::Lost { waiter: 1 }), "lost after {now} ms");
     }
 }
 
@@ -492,7 +492,7 @@ fn a_key_of_a_living_process_survives_attempts_to_get_a_busy_lock() {
     let mut process = Process::new(owner(1, 1), &log);
     log.write(vec![put("services/1", Lifetime::Process { owner: owner(1, 1), lasts: LASTS })]);
     process.look(at(0));
-    let busy = Wish { waits: false, ..lock("x") };
+    let busy = LockRequest { waits: false, ..lock("x") };
     for now in (0..20_000).step_by(50) {
         log.time = LogTime(now * 1_000);
         if now % 1_000 == 0 {
@@ -513,35 +513,35 @@ fn a_key_of_a_living_process_survives_attempts_to_get_a_busy_lock() {
 #[test]
 fn a_write_through_a_released_permit_does_not_count() {
     let (mut log, [a, b, c]) = (Log::default(), [1, 2, 3].map(|node| owner(node, 1)));
-    for (owner, place) in [(a, 1), (a, 2), (b, 1), (c, 1)] {
-        log.acquire(owner, place, "x", 2, true);
+    for (owner, waiter) in [(a, 1), (a, 2), (b, 1), (c, 1)] {
+        log.acquire(owner, waiter, "x", 2, true);
     }
     log.apply(Command::EndOlder { owner: owner(1, 2) });
     log.wait(Duration::ZERO);
     let token = Index(log.holders("x")[0].1);
     assert_eq!(log.holders("x"), [(2, token.0), (3, token.0)]);
-    log.apply(Command::Release { owner: b, place: 1 });
-    let fence = Some(Fence::Lock { owner: b, place: 1, token });
+    log.apply(Command::Release { owner: b, waiter: 1 });
+    let fence = Some(Fence::Lock { owner: b, waiter: 1, token });
     assert_eq!(log.apply(Command::Write { writes: vec![write("k", Some("v"))], fence }), Reply::Lost);
 }
 
-/// A repetition of the first command is applied after the place has lost its lock to another process.
+/// A repetition of the first command is applied after the waiter has lost its lock to another process.
 #[test]
 fn a_repetition_that_comes_too_late_ends_the_hold() {
     let mut log = Log::default();
     let mut process = Process::new(owner(1, 1), &log);
-    process.holder.acquire(at(0), 1, Wish { waits: false, ..lock("x") });
+    process.holder.acquire(at(0), 1, LockRequest { waits: false, ..lock("x") });
     let (first, acquire) = process.holder.poll_command().unwrap();
     process.holder.on_unknown(at(0), first);
     let (second, _) = process.holder.poll_command().unwrap();
     // Another command renews the presence, so the process learns that it has the lock.
     process.holder.acquire(at(0), 2, lock("y"));
     log.apply(acquire);
-    assert!(process.commit(at(0), &mut log).iter().any(|news| matches!(news, News::Granted { place: 1, .. })));
+    assert!(process.commit(at(0), &mut log).iter().any(|news| matches!(news, LockEvent::Granted { waiter: 1, .. })));
     log.apply(Command::EndOlder { owner: owner(1, 2) });
     process.observe(at(100));
     process.holder.on_committed(at(100), second, Index(log.last), Reply::Busy);
-    assert!(process.look(at(100)).contains(&News::Lost { place: 1 }));
+    assert!(process.look(at(100)).contains(&LockEvent::Lost { waiter: 1 }));
 }
 
 /// The second and third process come later. The first one has all six tasks by then, and many ordinary locks.
@@ -549,8 +549,8 @@ fn a_repetition_that_comes_too_late_ends_the_hold() {
 fn tasks_are_shared_evenly_without_needless_moves() {
     let mut log = Log::default();
     let mut processes = [1, 2, 3].map(|node| Process::new(owner(node, 1), &log));
-    (1_000..1_300).for_each(|place| processes[0].holder.acquire(at(0), place, lock(&format!("x{place}"))));
-    let task = |number: u64| Wish { is_share: true, ..lock(&format!("task {}", number % 6)) };
+    (1_000..1_300).for_each(|waiter| processes[0].holder.acquire(at(0), waiter, lock(&format!("x{waiter}"))));
+    let task = |number: u64| LockRequest { is_share: true, ..lock(&format!("task {}", number % 6)) };
     let (mut moves, mut loads) = (0, [0; 3]);
     for now in (0..40_000).step_by(50) {
         log.time = LogTime(now * 1_000);
@@ -563,12 +563,12 @@ fn tasks_are_shared_evenly_without_needless_moves() {
             }
             for news in process.commit(at(now), &mut log) {
                 match news {
-                    News::Granted { place, .. } if place < 1_000 => loads[index] += 1,
-                    News::GiveBack { place } => {
+                    LockEvent::Granted { waiter, .. } if waiter < 1_000 => loads[index] += 1,
+                    LockEvent::GiveBack { waiter } => {
                         (moves, loads[index]) = (moves + 1, loads[index] - 1);
-                        process.holder.release(at(now), place);
+                        process.holder.release(at(now), waiter);
                         // The process still wants the task if the others fail.
-                        process.holder.acquire(at(now), place + 6, task(place));
+                        process.holder.acquire(at(now), waiter + 6, task(waiter));
                     }
                     _ => {}
                 }
@@ -580,9 +580,9 @@ fn tasks_are_shared_evenly_without_needless_moves() {
 }
 
 impl Log {
-    fn lease(&mut self, owner: &str, seconds: u32, wait: u32) -> Reply {
+    fn acquire_for_client(&mut self, owner: &str, seconds: u32, wait: u32) -> Reply {
         let (lock, owner) = ("x".to_owned(), owner.to_owned());
-        self.apply(Command::Lease { lock, owner, lasts: seconds * SECOND, wait: wait * SECOND })
+        self.apply(Command::AcquireForClient { lock, owner, lasts: seconds * SECOND, wait: wait * SECOND })
     }
 
     fn extend(&mut self, owner: &str, token: u64) -> Reply {
@@ -599,27 +599,27 @@ impl Log {
     }
 }
 
-fn leased(token: u64, since: u64, is_new: bool) -> Reply {
-    Reply::Leased { token: Some(Index(token)), since: Index(since), is_new }
+fn client_granted(token: u64, since: u64, is_new: bool) -> Reply {
+    Reply::ClientLock { token: Some(Index(token)), since: Index(since), is_new }
 }
 
 #[test]
 fn a_client_holds_a_lock_until_its_lease_ends() {
     let mut log = Log::default();
-    assert_eq!(log.lease("a", 60, 0), leased(1, 1, true));
-    assert_eq!(log.lease("b", 60, 0), Reply::Busy);
+    assert_eq!(log.acquire_for_client("a", 60, 0), client_granted(1, 1, true));
+    assert_eq!(log.acquire_for_client("b", 60, 0), Reply::Busy);
     log.wait(59 * SECOND);
-    assert_eq!(log.lease("a", 60, 0), leased(1, 4, false), "the same token, renewed");
+    assert_eq!(log.acquire_for_client("a", 60, 0), client_granted(1, 4, false), "the same token, renewed");
     log.wait(59 * SECOND);
-    assert_eq!(log.extend("a", 1), leased(1, 6, false));
+    assert_eq!(log.extend("a", 1), client_granted(1, 6, false));
     assert_eq!(log.extend("b", 1), Reply::Lost);
-    assert!(matches!(log.lease("b", 60, 61), Reply::Leased { token: None, .. }));
+    assert!(matches!(log.acquire_for_client("b", 60, 61), Reply::ClientLock { token: None, .. }));
     log.wait(60 * SECOND);
     // The first lease has ended. The second client must say that it still wants the lock.
     assert_eq!((log.extend("a", 1), log.token_of("b")), (Reply::Lost, Some(9)));
     let until = |log: &Log| log.machine.read(|state| state.holders("x")).unwrap().remove(0).until;
     assert_eq!(until(&log), log.time + 10 * SECOND);
-    assert_eq!(log.extend("b", 9), leased(9, 11, true));
+    assert_eq!(log.extend("b", 9), client_granted(9, 11, true));
     assert_eq!(until(&log), log.time + 60 * SECOND);
     let fenced = |token| Command::Write {
         writes: vec![write("k", Some("v"))],
@@ -640,14 +640,14 @@ fn a_client_that_asks_again_keeps_its_turn_and_its_lock() {
     let mut log = Log::default();
     log.acquire(owner(1, 1), 1, "x", 1, true);
     for (wait, since) in [(10, 2), (20, 3), (0, 4)] {
-        let waits = Reply::Leased { token: None, since: Index(since), is_new: false };
-        assert_eq!(log.lease("a", 60, wait), waits);
+        let waits = Reply::ClientLock { token: None, since: Index(since), is_new: false };
+        assert_eq!(log.acquire_for_client("a", 60, wait), waits);
     }
     // Only the end of the longest wait counts.
     log.give_up("a", 2);
     log.give_up("a", 4);
-    log.apply(Command::Release { owner: owner(1, 1), place: 1 });
-    assert_eq!(log.extend("a", 7), leased(7, 8, true));
+    log.apply(Command::Release { owner: owner(1, 1), waiter: 1 });
+    assert_eq!(log.extend("a", 7), client_granted(7, 8, true));
     // The client has heard that it has the lock.
     log.give_up("a", 3);
     assert_eq!(log.token_of("a"), Some(7));
@@ -661,9 +661,9 @@ fn a_client_that_asks_again_keeps_its_turn_and_its_lock() {
 fn a_client_that_has_gone_blocks_a_lock_for_ten_seconds_at_most() {
     let mut log = Log::default();
     log.acquire(owner(1, 1), 1, "x", 1, true);
-    log.lease("a", 600, 2);
+    log.acquire_for_client("a", 600, 2);
     log.wait(SECOND);
-    log.apply(Command::Release { owner: owner(1, 1), place: 1 });
+    log.apply(Command::Release { owner: owner(1, 1), waiter: 1 });
     assert!(log.token_of("a").is_some());
     log.wait(10 * SECOND);
     assert_eq!(log.holders("x"), []);
@@ -673,7 +673,7 @@ fn a_client_that_has_gone_blocks_a_lock_for_ten_seconds_at_most() {
 #[test]
 fn the_waiters_of_a_dead_node_cost_one_delay_together() {
     let mut log = Log::default();
-    let waits = |owner: &str| Command::Lease {
+    let waits = |owner: &str| Command::AcquireForClient {
         lock: "x".to_owned(),
         owner: owner.to_owned(),
         lasts: 30 * SECOND,
@@ -684,8 +684,8 @@ fn the_waiters_of_a_dead_node_cost_one_delay_together() {
     for dead in ["a", "b", "c"] {
         log.apply(waits(dead));
     }
-    log.apply(Command::Release { owner: owner(1, 1), place: 1 });
-    while !matches!(log.apply(waits("alive")), Reply::Leased { token: Some(_), .. }) {
+    log.apply(Command::Release { owner: owner(1, 1), waiter: 1 });
+    while !matches!(log.apply(waits("alive")), Reply::ClientLock { token: Some(_), .. }) {
         log.apply(waits("later"));
         log.wait(super::WAIT_RENEWED_EVERY);
         assert_eq!(eviction(&log, "later"), None);

@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 
 use super::keys::{Keys, Position};
-use super::teller::{Batch, Changed};
+use super::notifier::{Batch, Changed};
 use crate::Index;
 use crate::mutants::mutant;
 
@@ -210,7 +210,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::super::keys::{Entry, KeyEvent};
-    use super::super::teller::Teller;
+    use super::super::notifier::Notifier;
     use super::*;
 
     /// Writes large values, so that only the latest changes are kept.
@@ -228,28 +228,28 @@ mod tests {
     }
 
     fn a_revision_counts_once_all_its_changes_were_returned() -> bool {
-        let (mut keys, mut teller, mut watcher) = (Keys::default(), Teller::default(), Watcher::new("a"));
+        let (mut keys, mut notifier, mut watcher) = (Keys::default(), Notifier::default(), Watcher::new("a"));
         watcher.read(&keys, Index(0));
         write(&mut keys, 5, &["a1", "b", "a2"]);
         write(&mut keys, 7, &["a1"]);
-        let (batch, has_more) = teller.next(&keys, Index(7));
+        let (batch, has_more) = notifier.next(&keys, Index(7));
         assert!(!has_more && watcher.hear(&batch.about("a").unwrap()));
-        revisions(&mut watcher, teller.told()) == [4, 6, 7]
+        revisions(&mut watcher, notifier.told()) == [4, 6, 7]
     }
 
     fn a_quiet_watcher_is_not_left_behind() -> bool {
-        let (mut keys, mut teller, mut watcher) = (Keys::default(), Teller::default(), Watcher::new("a"));
+        let (mut keys, mut notifier, mut watcher) = (Keys::default(), Notifier::default(), Watcher::new("a"));
         write(&mut keys, 1, &["a"]);
-        teller.skip(&keys, Index(1));
+        notifier.skip(&keys, Index(1));
         watcher.read(&keys, Index(1));
-        assert_eq!(revisions(&mut watcher, teller.told()), [1]);
+        assert_eq!(revisions(&mut watcher, notifier.told()), [1]);
         for revision in 2..50 {
             write(&mut keys, revision, &["b"]);
-            let (batch, _) = teller.next(&keys, Index(revision));
+            let (batch, _) = notifier.next(&keys, Index(revision));
             assert!(batch.about("a").is_none());
-            watcher.heard_all(teller.told());
+            watcher.heard_all(notifier.told());
         }
-        assert_eq!(watcher.revision(teller.told(), true), Index(49));
+        assert_eq!(watcher.revision(notifier.told(), true), Index(49));
         // The watcher must read again, for example because it was too slow for a moment.
         write(&mut keys, 50, &["a"]);
         watcher.read(&keys, Index(50));
@@ -259,18 +259,20 @@ mod tests {
     /// A deadline passes before the command of the same entry, and a watcher may read in between.
     #[test]
     fn a_half_applied_revision_does_not_count() {
-        let (mut keys, mut teller) = (Keys::default(), Teller::default());
+        let (mut keys, mut notifier) = (Keys::default(), Notifier::default());
         write(&mut keys, 3, &["a0"]);
-        teller.skip(&keys, Index(3));
+        notifier.skip(&keys, Index(3));
         keys.remove(Index(5), "a0", KeyEvent::Expire);
         let mut watchers = [Watcher::new("a"), Watcher::new("a").after(Index(3))];
         watchers.iter_mut().for_each(|watcher| watcher.read(&keys, Index(4)));
         write(&mut keys, 5, &["a1"]);
-        let (batch, _) = teller.next(&keys, Index(5));
+        let (batch, _) = notifier.next(&keys, Index(5));
         for watcher in &mut watchers {
-            assert!(revisions(watcher, teller.told()).is_empty() && watcher.revision(teller.told(), false) <= Index(4));
+            assert!(
+                revisions(watcher, notifier.told()).is_empty() && watcher.revision(notifier.told(), false) <= Index(4)
+            );
             watcher.hear(&batch);
-            assert_eq!(revisions(watcher, teller.told()).last(), Some(&5));
+            assert_eq!(revisions(watcher, notifier.told()).last(), Some(&5));
         }
     }
 

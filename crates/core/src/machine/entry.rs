@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::dialect::Dialect;
+use super::readable::ReadableCommands;
 use crate::types::COUNTER_MAX;
 use crate::{Generation, NodeId, Run, RunKind, SessionId};
 
@@ -29,7 +29,7 @@ pub struct MachineEntry {
     pub name: String,
     pub node: NodeId,
     /// `None` if the build of the node no longer has this state machine.
-    pub dialect: Option<Dialect>,
+    pub readable: Option<ReadableCommands>,
     /// The format version that the log has from here on, if this entry raises it.
     pub format: Option<u32>,
 }
@@ -74,7 +74,7 @@ impl MachineEntry {
         MachineRecord {
             name: self.name.clone(),
             node: self.node.to_bytes().to_vec(),
-            dialect: self.dialect.clone().map(DialectRecord::from),
+            readable: self.readable.clone().map(ReadableRecord::from),
             format: self.format,
         }
         .encode_to_vec()
@@ -87,14 +87,14 @@ impl MachineEntry {
             return Err(EntryError("a machine without a name"));
         }
         let node = record.node.try_into().map_err(|_| EntryError("a node id of another length"))?;
-        let (node, dialect) = (NodeId::from_bytes(node), record.dialect.map(Dialect::from));
-        Ok(MachineEntry { name: record.name, node, dialect, format: record.format })
+        let (node, readable) = (NodeId::from_bytes(node), record.readable.map(ReadableCommands::from));
+        Ok(MachineEntry { name: record.name, node, readable, format: record.format })
     }
 
     /// The name in an entry of release 82d91938, which has no other field. Returns `None` for all other bytes.
     pub fn name_of_postcard_machine(bytes: &[u8]) -> Option<String> {
-        let MachineRecord { name, node, dialect, format } = MachineRecord::decode(bytes).ok()?;
-        (!name.is_empty() && node.is_empty() && dialect.is_none() && format.is_none()).then_some(name)
+        let MachineRecord { name, node, readable, format } = MachineRecord::decode(bytes).ok()?;
+        (!name.is_empty() && node.is_empty() && readable.is_none() && format.is_none()).then_some(name)
     }
 
     /// The format version that a log needs if it holds `run`. Returns `None` if the run does not raise it.
@@ -132,13 +132,13 @@ struct MachineRecord {
     #[prost(bytes = "vec", tag = "2")]
     node: Vec<u8>,
     #[prost(message, optional, tag = "3")]
-    dialect: Option<DialectRecord>,
+    readable: Option<ReadableRecord>,
     #[prost(uint32, optional, tag = "4")]
     format: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct DialectRecord {
+pub(super) struct ReadableRecord {
     #[prost(uint32, tag = "1")]
     version: u32,
     #[prost(string, repeated, tag = "2")]
@@ -147,16 +147,16 @@ pub(super) struct DialectRecord {
     codecs: Vec<u8>,
 }
 
-impl From<Dialect> for DialectRecord {
-    fn from(Dialect { version, variants, codecs }: Dialect) -> Self {
-        DialectRecord { version, variants, codecs }
+impl From<ReadableCommands> for ReadableRecord {
+    fn from(ReadableCommands { version, variants, codecs }: ReadableCommands) -> Self {
+        ReadableRecord { version, variants, codecs }
     }
 }
 
-impl From<DialectRecord> for Dialect {
-    fn from(DialectRecord { version, mut variants, codecs }: DialectRecord) -> Self {
+impl From<ReadableRecord> for ReadableCommands {
+    fn from(ReadableRecord { version, mut variants, codecs }: ReadableRecord) -> Self {
         variants.sort_unstable();
-        Dialect { version, variants, codecs }
+        ReadableCommands { version, variants, codecs }
     }
 }
 
@@ -175,9 +175,12 @@ mod tests {
         assert_eq!(hex(&open.encode()), "0a150a100000000000000000000000000000abcd10ac02");
         let close = SessionEntry::Close { session: SessionId(7) };
         assert_eq!(hex(&close.encode()), "12020807");
-        let dialect =
-            Some(Dialect { version: 2, variants: vec!["Add".to_owned(), "Reset".to_owned()], codecs: Vec::new() });
-        let machine = MachineEntry { name: "counter".to_owned(), node: NodeId(0xabcd), dialect, format: None };
+        let readable = Some(ReadableCommands {
+            version: 2,
+            variants: vec!["Add".to_owned(), "Reset".to_owned()],
+            codecs: Vec::new(),
+        });
+        let machine = MachineEntry { name: "counter".to_owned(), node: NodeId(0xabcd), readable, format: None };
         let golden = "0a07636f756e74657212100000000000000000000000000000abcd1a0e0802120341646412055265736574";
         assert_eq!(hex(&machine.encode()), golden);
         for entry in [open, close, SessionEntry::Open { node: NodeId(0), generation: Generation(0) }] {
@@ -187,7 +190,7 @@ mod tests {
         assert_eq!(hex(&converting.encode()), format!("{golden}2002"));
         assert_eq!(MachineEntry::name_of_postcard_machine(b"\x0a\x07counter").as_deref(), Some("counter"));
         assert_eq!(MachineEntry::name_of_postcard_machine(&machine.encode()), None);
-        let gone = MachineEntry { dialect: None, ..machine.clone() };
+        let gone = MachineEntry { readable: None, ..machine.clone() };
         assert_eq!(MachineEntry::decode(&machine.encode()), Ok(machine));
         assert_eq!(MachineEntry::decode(&gone.encode()), Ok(gone));
     }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::dialect::Dialect;
 use super::entry::{MachineEntry, SessionEntry};
-use super::outcome::{Applied, CommandOutcome, Fate, Waiting};
+use super::outcome::{Applied, CommandOutcome, CommandStatus, Waiting};
+use super::readable::ReadableCommands;
 use super::replicated::{Named, Replicated};
 use super::session::Known;
 use super::snapshot::{self, Contents, EncodedState, NewSnapshot, Source, StoredState, Written, unwritable};
@@ -41,7 +41,7 @@ pub struct Host {
     generation: Generation,
     /// The last session of this process. Kept after the session is closed, so that its late commands get an answer.
     own_session: Option<SessionId>,
-    registered: VecMap<String, (Arc<dyn Machine>, Dialect)>,
+    registered: VecMap<String, (Arc<dyn Machine>, ReadableCommands)>,
     replicated: Replicated,
     /// The states in the snapshot that belong to machines which are not registered yet.
     unclaimed: VecMap<String, StoredState>,
@@ -73,7 +73,7 @@ pub struct Host {
     waiting: Option<Waiting>,
     halted: Option<String>,
     /// Whether this build, or what the log says about builds, has changed since the last step.
-    dialects_changed: bool,
+    readable_changed: bool,
     /// The state was restored since the last step.
     is_restored: bool,
     /// The node has given up an id with a session since the last step.
@@ -108,7 +108,7 @@ impl Host {
             queued_through: Index(0),
             waiting: None,
             halted: None,
-            dialects_changed: false,
+            readable_changed: false,
             is_restored: false,
             has_lost_session: false,
         }
@@ -119,7 +119,7 @@ impl Host {
         (self.owner, self.generation) = (owner, generation);
         self.has_lost_session |= self.own_session.is_some();
         self.own_session = self.replicated.sessions.of(owner, generation);
-        self.dialects_changed = true;
+        self.readable_changed = true;
     }
 
     /// Registers a machine under its name, and restores its state if a snapshot had one.
@@ -138,15 +138,15 @@ impl Host {
             self.unclaimed.remove(&name);
         }
         // This asks the user's `Deserialize` for the variants of the command.
-        let dialect = match guarded(|| Ok(machine.dialect())) {
-            Ok(dialect) => dialect,
+        let readable = match guarded(|| Ok(machine.readable())) {
+            Ok(readable) => readable,
             Err(error) => {
                 self.halted = Some(format!("the commands of {name:?} cannot be described: {error}"));
                 return Err(error);
             }
         };
-        self.registered.insert(name, (Arc::from(machine), dialect));
-        self.dialects_changed = true;
+        self.registered.insert(name, (Arc::from(machine), readable));
+        self.readable_changed = true;
         Ok(())
     }
 
@@ -178,11 +178,11 @@ impl Host {
             }
         }
         let waiting = self.work_off(budget, &mut applied).err();
-        if self.replicated.applied == before && self.waiting == waiting && !self.dialects_changed {
+        if self.replicated.applied == before && self.waiting == waiting && !self.readable_changed {
             return None;
         }
-        if std::mem::take(&mut self.dialects_changed) {
-            let unannounced = self.compare_dialects(&mut applied.machines);
+        if std::mem::take(&mut self.readable_changed) {
+            let unannounced = self.compare_announcements(&mut applied.machines);
             applied.unannounced = Some(unannounced);
         }
         self.waiting.clone_from(&waiting);
@@ -203,8 +203,8 @@ impl Host {
     }
 
     /// The fate of a command, as far as this replica has applied the log.
-    pub fn fate(&self, command: CommandId) -> Fate {
-        self.replicated.sessions.fate(command)
+    pub fn command_status(&self, command: CommandId) -> CommandStatus {
+        self.replicated.sessions.command_status(command)
     }
 
     /// Whether the node's own thread may apply the next runs: no run is queued, and every registered machine allows it.
@@ -358,7 +358,7 @@ impl Host {
         let applied = baseline.last.index;
         (self.baseline, self.newest, self.snapshot_at) = (baseline, None, applied);
         (self.grown, self.waiting, self.passed) = (0, None, applied);
-        (self.dialects_changed, self.is_restored) = (true, true);
+        (self.readable_changed, self.is_restored) = (true, true);
         while self.queue.front().is_some_and(|run| run.last() <= applied) {
             self.queue.pop_front();
         }
@@ -437,7 +437,7 @@ impl Host {
             let configuration = &self.baseline.configuration;
             self.replicated.keep_nodes(|node| configuration.contains(node) || mutant!(RemovedNodeRemembered));
             applied.closed = self.own_session.filter(|own| !self.replicated.sessions.is_open(*own));
-            self.dialects_changed = true;
+            self.readable_changed = true;
         }
         self.grown += run.encoded_len() as u64;
         self.newest = Some(run);
@@ -538,7 +538,7 @@ impl Host {
             }
         };
         let Some(machine) = machine else { return Err(Waiting::Unregistered(named.name.clone())) };
-        let version = if mutant!(VersionOfTheBuild) { machine.dialect().version } else { version };
+        let version = if mutant!(VersionOfTheBuild) { machine.readable().version } else { version };
         let format = self.replicated.format;
         let cx = ApplyContext { format, ..ApplyContext::new(header, entry.index, command, version) };
         let reply = self.change_machine(&cx, || {
@@ -586,7 +586,7 @@ impl Host {
     }
 
     fn on_machine(&mut self, header: &RunHeader, entry: &EntryRef<'_>) -> Result<(), Waiting> {
-        self.dialects_changed = true;
+        self.readable_changed = true;
         if let Some(name) = MachineEntry::name_of_postcard_machine(entry.payload) {
             self.replicated.name_postcard_machine(name, entry.index);
             return Ok(());
@@ -607,25 +607,25 @@ impl Host {
 
     /// Compares this build with what the log says about it. Returns what the log must still say. `agreed` gets the
     /// machines on which both agree.
-    fn compare_dialects(&self, agreed: &mut Vec<(String, MachineId)>) -> Vec<MachineEntry> {
-        let announced: VecMap<&str, (MachineId, &Dialect)> = self
+    fn compare_announcements(&self, agreed: &mut Vec<(String, MachineId)>) -> Vec<MachineEntry> {
+        let announced: VecMap<&str, (MachineId, &ReadableCommands)> = self
             .replicated
             .machines
             .iter()
-            .filter_map(|(id, named)| Some((named.name.as_str(), (*id, named.dialects.get(&self.owner)?))))
+            .filter_map(|(id, named)| Some((named.name.as_str(), (*id, named.readable_by.get(&self.owner)?))))
             .collect();
         let format = (self.replicated.format == LogFormat::Postcard).then_some(FORMAT_CONVERTED);
-        let entry = |name: &str, dialect| MachineEntry { name: name.to_owned(), node: self.owner, dialect, format };
+        let entry = |name: &str, readable| MachineEntry { name: name.to_owned(), node: self.owner, readable, format };
         let mut unannounced = Vec::new();
-        for (name, (_, dialect)) in self.registered.iter() {
+        for (name, (_, readable)) in self.registered.iter() {
             match announced.get(name.as_str()) {
                 Some((id, announced))
-                    if **announced == *dialect
-                        || mutant!(RollbackUnannounced) && announced.version > dialect.version =>
+                    if **announced == *readable
+                        || mutant!(RollbackUnannounced) && announced.version > readable.version =>
                 {
                     agreed.push((name.clone(), *id));
                 }
-                _ => unannounced.push(entry(name, Some(dialect.clone()))),
+                _ => unannounced.push(entry(name, Some(readable.clone()))),
             }
         }
         // A machine whose state waits in the snapshot may still be registered.

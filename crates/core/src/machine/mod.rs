@@ -23,11 +23,11 @@
 //! query type (readers borrow the state).
 
 mod codec;
-mod dialect;
 mod encoding;
 mod entry;
 mod host;
 mod outcome;
+mod readable;
 mod replicated;
 mod session;
 mod snapshot;
@@ -41,12 +41,12 @@ pub use codec::{
     CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, CodecError, Json, MessagePack, decode_reply, encode_reply,
 };
 pub(crate) use codec::{encode_message_pack, encode_message_pack_reply, read_plain_message_pack, write_message_pack};
-pub use dialect::Dialect;
 pub use encoding::Encoding;
 pub(crate) use encoding::open_state;
 pub use entry::{EntryError, MachineEntry, SessionEntry};
 pub use host::{Budget, Host};
-pub use outcome::{Applied, CommandOutcome, Fate, Waiting};
+pub use outcome::{Applied, CommandOutcome, CommandStatus, Waiting};
+pub use readable::ReadableCommands;
 pub use replicated::{BUILT_IN, REGISTERS_WITHIN};
 pub use session::{REPLIES_BYTES_MAX, SESSIONS_MAX, WINDOW_NUMBERS};
 pub use snapshot::{EncodedState, NewSnapshot, Written, version_of_snapshot};

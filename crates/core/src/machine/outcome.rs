@@ -47,9 +47,9 @@ pub enum CommandOutcome {
     UnknownSession,
 }
 
-/// The fate of a command, for somebody who only has its id.
+/// The status of a command, for a caller who only has its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum CommandStatus {
     Applied(Index),
     /// The command was not applied and never will be.
     Refused,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::dialect::{Dialect, variant_of};
 use super::entry::MachineEntry;
+use super::readable::{ReadableCommands, variant_of};
 use super::session::Sessions;
 use crate::format::{FORMAT_CONVERTED, LogFormat};
 use crate::mutants::mutant;
@@ -43,12 +43,12 @@ impl Replicated {
         self.format = LogFormat::Postcard;
         // Each node must announce its build again, because only such an entry converts the log.
         self.nodes.clear();
-        self.machines.values_mut().for_each(|named| named.dialects.clear());
+        self.machines.values_mut().for_each(|named| named.readable_by.clear());
         self.compare_builds();
     }
 
     pub(super) fn announce(&mut self, entry: MachineEntry, index: Index, log_time: LogTime) {
-        let MachineEntry { name, node, dialect, format } = entry;
+        let MachineEntry { name, node, readable, format } = entry;
         if self.format == LogFormat::Postcard {
             if format != Some(FORMAT_CONVERTED) {
                 // Release 4a616ad0 wrote this while it was halted, and 82d91938 may have continued after it. That
@@ -63,9 +63,9 @@ impl Replicated {
             self.nodes.get_or_insert_with(node, || log_time);
         }
         let named = self.name(name, index);
-        match dialect {
-            Some(dialect) => named.dialects.insert(node, dialect),
-            None => named.dialects.remove(&node),
+        match readable {
+            Some(readable) => named.readable_by.insert(node, readable),
+            None => named.readable_by.remove(&node),
         };
         self.compare_builds();
     }
@@ -73,16 +73,16 @@ impl Replicated {
     pub(super) fn keep_nodes(&mut self, is_kept: impl Fn(NodeId) -> bool) {
         self.sessions.keep_nodes(&is_kept);
         self.nodes.retain(|node, _| is_kept(*node));
-        self.machines.values_mut().for_each(|named| named.dialects.retain(|node, _| is_kept(*node)));
+        self.machines.values_mut().for_each(|named| named.readable_by.retain(|node, _| is_kept(*node)));
         self.compare_builds();
     }
 
-    /// Finds out what all nodes have in common. Call this after each change of a dialect or of `nodes`.
+    /// Finds out what all nodes have in common. Call this after each announcement, and each change of `nodes`.
     pub(super) fn compare_builds(&mut self) {
         for named in self.machines.values_mut() {
-            named.version = named.dialects.values().map(|dialect| dialect.version).min().unwrap_or_default();
-            let has_all = self.nodes.keys().all(|node| named.dialects.contains_key(node));
-            named.is_everywhere = has_all && !named.dialects.is_empty();
+            named.version = named.readable_by.values().map(|readable| readable.version).min().unwrap_or_default();
+            let has_all = self.nodes.keys().all(|node| named.readable_by.contains_key(node));
+            named.is_everywhere = has_all && !named.readable_by.is_empty();
         }
     }
 
@@ -100,7 +100,7 @@ impl Replicated {
             return Ok((named, header.command_version));
         }
         // Without any build there is no version in force.
-        if named.dialects.is_empty() {
+        if named.readable_by.is_empty() {
             return Err(Vec::new());
         }
         let unable = self.unable(named, header, command);
@@ -112,16 +112,16 @@ impl Replicated {
             return Vec::new();
         }
         let variant = variant_of(header.codec, command);
-        let reads = |dialect: &Dialect| dialect.reads(header.codec, header.command_version, variant);
+        let reads = |readable: &ReadableCommands| readable.reads(header.codec, header.command_version, variant);
         // This is the usual case, and commands are many.
-        if named.is_everywhere && named.dialects.values().all(reads) {
+        if named.is_everywhere && named.readable_by.values().all(reads) {
             return Vec::new();
         }
-        let is_unable = |node: &NodeId| match named.dialects.get(node) {
-            Some(dialect) => !reads(dialect),
+        let is_unable = |node: &NodeId| match named.readable_by.get(node) {
+            Some(readable) => !reads(readable),
             None => self.nodes.get(node).is_some_and(|since| header.log_time > *since + REGISTERS_WITHIN),
         };
-        let nodes: VecSet<NodeId> = self.nodes.keys().chain(named.dialects.keys()).copied().collect();
+        let nodes: VecSet<NodeId> = self.nodes.keys().chain(named.readable_by.keys()).copied().collect();
         nodes.iter().copied().skip(usize::from(mutant!(NodeForgotten))).filter(is_unable).collect()
     }
 }
@@ -133,7 +133,7 @@ pub(super) struct Named {
     /// that has not registered the machine cannot write this state.
     pub(super) touched: bool,
     /// The commands that each node can read.
-    pub(super) dialects: VecMap<NodeId, Dialect>,
+    pub(super) readable_by: VecMap<NodeId, ReadableCommands>,
     /// The machine's deadline after its last entry, and the version that was then in force.
     pub(super) deadline: Option<LogTime>,
     pub(super) asked_by: u32,

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::outcome::{CommandOutcome, Fate};
+use super::outcome::{CommandOutcome, CommandStatus};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
 use crate::sorted::VecMap;
@@ -156,14 +156,14 @@ impl Sessions {
     }
 
     /// The fate of a command, as far as this replica has applied the log.
-    pub(super) fn fate(&self, command: CommandId) -> Fate {
-        let Some(session) = self.open.get(&command.session) else { return Fate::Forgotten };
+    pub(super) fn command_status(&self, command: CommandId) -> CommandStatus {
+        let Some(session) = self.open.get(&command.session) else { return CommandStatus::Forgotten };
         let applied = session.replies.get(command.number).map(|(index, _)| Some(*index));
         match applied.or_else(|| session.settled.get(&command.number).copied()) {
-            Some(Some(index)) => Fate::Applied(index),
-            Some(None) => Fate::Refused,
-            None if command.number < session.acked_below => Fate::Forgotten,
-            None => Fate::Open,
+            Some(Some(index)) => CommandStatus::Applied(index),
+            Some(None) => CommandStatus::Refused,
+            None if command.number < session.acked_below => CommandStatus::Forgotten,
+            None => CommandStatus::Open,
         }
     }
 

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::codec::CodecError;
-use super::dialect::Dialect;
-use super::entry::DialectRecord;
+use super::entry::ReadableRecord;
 use super::host::guarded;
+use super::readable::ReadableCommands;
 use super::replicated::{Named, Replicated};
 use super::session::{Session, Sessions, WINDOW_NUMBERS};
 use super::typed::{Machine, MachineError};
@@ -220,12 +220,12 @@ fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(M
         has_state: has_state(*id),
         deadline: named.deadline.map(|deadline| deadline.0),
         asked_by: named.asked_by,
-        dialects: named
-            .dialects
+        readable_by: named
+            .readable_by
             .iter()
-            .map(|(node, dialect)| BuildRecord {
+            .map(|(node, readable)| BuildRecord {
                 node: node.to_bytes().to_vec(),
-                dialect: Some(DialectRecord::from(dialect.clone())),
+                readable: Some(ReadableRecord::from(readable.clone())),
             })
             .collect(),
     });
@@ -281,17 +281,17 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
     };
     let (mut machines, mut states) = (VecMap::new(), VecMap::new());
     let mut with_state = Vec::new();
-    for MachineRecord { id, name, has_state, dialects, deadline, asked_by } in head.machines {
+    for MachineRecord { id, name, has_state, readable_by, deadline, asked_by } in head.machines {
         if machines.values().any(|named: &Named| named.name == name) {
             return Err(MachineError::Malformed("a machine name that stands there twice"));
         }
-        let dialects = dialects
-            .into_iter()
-            .map(|BuildRecord { node, dialect }| Ok((decode_node(node)?, Dialect::from(dialect.unwrap_or_default()))));
-        let (dialects, deadline) =
-            (dialects.collect::<Result<_, _>>()?, deadline.map(LogTime).filter(|_| !mutant!(DeadlineForgotten)));
+        let readable_by = readable_by.into_iter().map(|BuildRecord { node, readable }| {
+            Ok((decode_node(node)?, ReadableCommands::from(readable.unwrap_or_default())))
+        });
+        let (readable_by, deadline) =
+            (readable_by.collect::<Result<_, _>>()?, deadline.map(LogTime).filter(|_| !mutant!(DeadlineForgotten)));
         let (version, is_everywhere) = Default::default();
-        let named = Named { name, touched: has_state, dialects, deadline, asked_by, version, is_everywhere };
+        let named = Named { name, touched: has_state, readable_by, deadline, asked_by, version, is_everywhere };
         if machines.insert(MachineId(id), named).is_some() {
             return Err(MachineError::Malformed("a machine id that stands there twice"));
         }
@@ -382,7 +382,7 @@ struct MachineRecord {
     #[prost(bool, tag = "3")]
     has_state: bool,
     #[prost(message, repeated, tag = "4")]
-    dialects: Vec<BuildRecord>,
+    readable_by: Vec<BuildRecord>,
     #[prost(uint64, optional, tag = "5")]
     deadline: Option<u64>,
     #[prost(uint32, tag = "6")]
@@ -394,7 +394,7 @@ struct BuildRecord {
     #[prost(bytes = "vec", tag = "1")]
     node: Vec<u8>,
     #[prost(message, optional, tag = "2")]
-    dialect: Option<DialectRecord>,
+    readable: Option<ReadableRecord>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -109,11 +109,11 @@ impl Log {
     }
 
     fn name(&mut self, name: &str) -> u64 {
-        self.announce(name, OWNER, Some(Dialect::of::<Entry>(Ledger::VERSION)))
+        self.announce(name, OWNER, Some(ReadableCommands::of::<Entry>(Ledger::VERSION)))
     }
 
-    fn announce(&mut self, name: &str, node: NodeId, dialect: Option<Dialect>) -> u64 {
-        self.single(RunKind::Machine, MachineEntry { name: name.to_owned(), node, dialect, format: None }.encode())
+    fn announce(&mut self, name: &str, node: NodeId, readable: Option<ReadableCommands>) -> u64 {
+        self.single(RunKind::Machine, MachineEntry { name: name.to_owned(), node, readable, format: None }.encode())
     }
 
     fn open(&mut self, node: NodeId, generation: u64) -> u64 {
@@ -318,7 +318,7 @@ fn a_snapshot_keeps_the_deadline() {
 #[test]
 fn a_new_build_with_deadlines_agrees_with_the_old_one() {
     let mut log = Log::new();
-    let machine = log.announce("ledger", OWNER, Some(Dialect::of::<Entry>(1)));
+    let machine = log.announce("ledger", OWNER, Some(ReadableCommands::of::<Entry>(1)));
     let own = log.open(OWNER, 1);
     log.commands(machine, &[(own, 2, 1)]);
     let ledgers = [(), ()].map(|()| Typed::new());
@@ -347,13 +347,13 @@ fn a_new_build_with_deadlines_agrees_with_the_old_one() {
 #[test]
 fn no_deadline_passes_while_a_node_lacks_the_machine() {
     let (mut log, _) = log_with_a_deadline();
-    log.announce("another", NodeId(2), Some(Dialect::default()));
+    log.announce("another", NodeId(2), Some(ReadableCommands::default()));
     log.pass(9);
     let ledger = Typed::new();
     let mut host = host(&log.runs, &ledger);
     assert_eq!(host.step(ALL).unwrap().deadline, None);
     assert!(passed(&ledger).is_empty());
-    log.announce("ledger", NodeId(2), dialect(2, &[]));
+    log.announce("ledger", NodeId(2), readable(2, &[]));
     log.single(RunKind::Noop, Bytes::new());
     host.apply(log.runs);
     host.step(ALL);
@@ -465,7 +465,7 @@ fn commands_are_applied_while_another_thread_writes_a_frozen_snapshot() {
 #[test]
 fn a_snapshot_is_frozen_only_if_every_machine_offers_a_copy() {
     let (mut host, mut log, _) = host_with_a_state(&Arc::default());
-    let versions = log.announce("versions", OWNER, dialect(2, &[]));
+    let versions = log.announce("versions", OWNER, readable(2, &[]));
     log.command(log.header(RunKind::Command, versions, 1), 3, 3, &MessagePack.encode(&()).unwrap());
     host.register("versions", Box::new(Typed::<Versions>::new())).unwrap();
     host.apply(log.runs);
@@ -516,7 +516,7 @@ impl StateMachine for Stubborn {
 #[test]
 fn a_panic_in_frozen_costs_only_the_snapshot() {
     let (mut host, mut log, _) = host_with_a_state(&Arc::default());
-    let machine = log.announce("stubborn", OWNER, dialect(1, &[]));
+    let machine = log.announce("stubborn", OWNER, readable(1, &[]));
     log.command(log.header(RunKind::Command, machine, 1), 3, 3, &MessagePack.encode(&()).unwrap());
     host.register("stubborn", Box::new(Typed::<Stubborn>::new())).unwrap();
     host.apply(log.runs.clone());
@@ -586,8 +586,12 @@ fn what_this_build_cannot_read_halts_apply_with_the_reason() {
     assert!(single(RunKind::Machine, b"").contains("without a name"));
 }
 
-fn dialect(version: u32, variants: &[&str]) -> Option<Dialect> {
-    Some(Dialect { version, variants: variants.iter().map(|name| (*name).to_owned()).collect(), codecs: Vec::new() })
+fn readable(version: u32, variants: &[&str]) -> Option<ReadableCommands> {
+    Some(ReadableCommands {
+        version,
+        variants: variants.iter().map(|name| (*name).to_owned()).collect(),
+        codecs: Vec::new(),
+    })
 }
 
 #[test]
@@ -595,9 +599,9 @@ fn a_command_that_one_node_cannot_read_is_applied_nowhere() {
     let mut log = Log::new();
     let machine = log.name("ledger");
     let own = log.open(OWNER, 1);
-    log.announce("ledger", NodeId(2), dialect(2, &["Panic"]));
+    log.announce("ledger", NodeId(2), readable(2, &["Panic"]));
     log.commands(machine, &[(own, 1, 1)]);
-    log.announce("ledger", NodeId(2), dialect(1, &["Note", "Panic"]));
+    log.announce("ledger", NodeId(2), readable(1, &["Note", "Panic"]));
     log.commands(machine, &[(own, 1, 1), (own, 2, 1)]);
     log.command(log.header(RunKind::Command, machine, 2), own, 3, &encoded(&Entry::Note(1)));
     log.command(log.header(RunKind::Command, 77, 1), own, 4, &encoded(&Entry::Note(1)));
@@ -618,14 +622,20 @@ fn a_command_that_one_node_cannot_read_is_applied_nowhere() {
     assert_eq!(outcome(&applied, own, 5), [&unreadable(&[2])]);
     assert_eq!(outcome(&applied, own, 6), [&unreadable(&[1, 2])], "no node has this codec");
     assert_eq!((applied_ids(&ledger), applied.waiting), (vec![(own, 2)], None));
-    let fate = |session, number| host.fate(CommandId { session: SessionId(session), number });
-    assert_eq!([fate(own, 1), fate(own, 2)], [Fate::Refused, Fate::Applied(Index(8))]);
-    assert_eq!([fate(own, 9), fate(own, 0), fate(77, 1)], [Fate::Open, Fate::Forgotten, Fate::Forgotten]);
+    let command_status = |session, number| host.command_status(CommandId { session: SessionId(session), number });
+    assert_eq!(
+        [command_status(own, 1), command_status(own, 2)],
+        [CommandStatus::Refused, CommandStatus::Applied(Index(8))]
+    );
+    assert_eq!(
+        [command_status(own, 9), command_status(own, 0), command_status(77, 1)],
+        [CommandStatus::Open, CommandStatus::Forgotten, CommandStatus::Forgotten]
+    );
 }
 
 #[test]
 fn a_removed_node_is_forgotten_whatever_it_still_says() {
-    let (other, old) = (NodeId(2), dialect(1, &["Note"]));
+    let (other, old) = (NodeId(2), readable(1, &["Note"]));
     let mut log = Log::new();
     let own = log.open(OWNER, 1);
     let machine = log.name("ledger");
@@ -648,7 +658,7 @@ fn a_removed_node_is_forgotten_whatever_it_still_says() {
 fn without_any_build_no_version_is_in_force() {
     let mut log = Log::new();
     log.configure(&[OWNER, NodeId(2)]);
-    let machine = log.announce("ledger", NodeId(2), dialect(2, &["Note"]));
+    let machine = log.announce("ledger", NodeId(2), readable(2, &["Note"]));
     let own = log.open(OWNER, 1);
     log.configure(&[OWNER]);
     log.commands(machine, &[(own, 1, 1)]);
@@ -663,7 +673,7 @@ fn a_node_has_time_to_announce_its_machines() {
     let mut log = Log::new();
     let machine = log.name("ledger");
     let own = log.open(OWNER, 1);
-    log.announce("other", NodeId(2), dialect(1, &[]));
+    log.announce("other", NodeId(2), readable(1, &[]));
     log.commands(machine, &[(own, 1, 1)]);
     let ledger = Typed::new();
     host(&log.runs, &ledger).step(ALL);
@@ -676,7 +686,7 @@ fn a_node_whose_application_has_not_begun_stops_no_command() {
         let mut log = Log::new();
         let machine = log.name("ledger");
         let own = log.open(OWNER, 1);
-        log.announce(name, NodeId(2), dialect(1, &[]));
+        log.announce(name, NodeId(2), readable(1, &[]));
         let header = RunHeader { log_time: LogTime(60_000_000), ..log.header(RunKind::Command, machine, 1) };
         log.command(header, own, 1, &encoded(&Entry::Note(1)));
         let ledger = Typed::new();
@@ -701,11 +711,11 @@ impl StateMachine for Versions {
 #[test]
 fn the_version_in_force_is_that_of_the_oldest_build() {
     let mut log = Log::new();
-    let machine = log.announce("versions", OWNER, dialect(2, &[]));
+    let machine = log.announce("versions", OWNER, readable(2, &[]));
     let own = log.open(OWNER, 1);
     let unit = MessagePack.encode(&()).unwrap();
     for (number, (node, version)) in (1..).zip([(2, 1), (2, 2), (1, 3), (2, 3)]) {
-        log.announce("versions", NodeId(node), dialect(version, &[]));
+        log.announce("versions", NodeId(node), readable(version, &[]));
         log.command(log.header(RunKind::Command, machine, 1), own, number, &unit);
     }
     let mut host = founded(Arc::default());
@@ -724,12 +734,12 @@ fn the_version_in_force_is_that_of_the_oldest_build() {
 #[test]
 fn the_host_says_what_the_log_lacks_about_its_build() {
     let mut log = Log::new();
-    log.announce("gone", OWNER, dialect(1, &[]));
-    log.announce("ledger", OWNER, dialect(1, &["Note"]));
+    log.announce("gone", OWNER, readable(1, &[]));
+    log.announce("ledger", OWNER, readable(1, &["Note"]));
     let mut host = host(&log.runs, &Typed::new());
     let applied = host.step(ALL).unwrap();
-    let entry = |name: &str, dialect| MachineEntry { name: name.to_owned(), node: OWNER, dialect, format: None };
-    let wanted = vec![entry("ledger", dialect(2, &["Note", "Panic"])), entry("gone", None)];
+    let entry = |name: &str, readable| MachineEntry { name: name.to_owned(), node: OWNER, readable, format: None };
+    let wanted = vec![entry("ledger", readable(2, &["Note", "Panic"])), entry("gone", None)];
     assert_eq!((applied.machines, applied.unannounced), (vec![], Some(wanted.clone())));
     for entry in wanted {
         log.single(RunKind::Machine, entry.encode());

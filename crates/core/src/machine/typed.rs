@@ -7,8 +7,8 @@ use std::sync::{Arc, RwLock};
 use bytes::Bytes;
 
 use super::codec::{CODEC_USER_MIN, Codec, CodecError};
-use super::dialect::Dialect;
 use super::encoding::is_of_the_library;
+use super::readable::ReadableCommands;
 use super::snapshot::EncodedState;
 use super::state_machine::{ApplyContext, StateMachine};
 use crate::LogTime;
@@ -69,7 +69,7 @@ pub trait Machine: Send + Sync {
     fn inline(&self) -> bool;
 
     /// The commands that this build can read.
-    fn dialect(&self) -> Dialect;
+    fn readable(&self) -> ReadableCommands;
 
     /// Applies one command and returns the encoded reply. After an error, only `restore` may follow.
     ///
@@ -170,9 +170,9 @@ impl<S: StateMachine> Machine for Typed<S> {
         S::INLINE
     }
 
-    fn dialect(&self) -> Dialect {
+    fn readable(&self) -> ReadableCommands {
         let codecs = self.codecs.iter().map(|codec| codec.id()).collect();
-        Dialect { codecs, ..Dialect::of::<S::Command>(S::VERSION) }
+        ReadableCommands { codecs, ..ReadableCommands::of::<S::Command>(S::VERSION) }
     }
 
     fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {

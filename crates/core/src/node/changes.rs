@@ -25,7 +25,7 @@ const WISHES_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    wishes: Vec<Wish>,
+    pending: Vec<PendingChange>,
     /// Since when this node waits for another one to take its vote, before it stops.
     gives_vote_since: Option<Instant>,
     pub(super) next_look: Option<Instant>,
@@ -34,7 +34,7 @@ pub(super) struct Changes {
 }
 
 #[derive(Debug)]
-struct Wish {
+struct PendingChange {
     change: Change,
     purpose: Purpose,
     asked: Option<Instant>,
@@ -61,7 +61,7 @@ pub(super) struct Refusal {
     pub(super) may_pass: bool,
 }
 
-impl Wish {
+impl PendingChange {
     fn unanswered(&self, reason: String) -> Unchanged {
         if self.asked.is_some() { Unchanged::Unknown(reason) } else { Unchanged::Unavailable(reason) }
     }
@@ -70,7 +70,7 @@ impl Wish {
 impl Changes {
     /// Without wishes, a leader needs no timer for its configuration. It checks it when it wakes for a heartbeat.
     pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
-        self.next_look.filter(|at| *at <= now || !self.wishes.is_empty())
+        self.next_look.filter(|at| *at <= now || !self.pending.is_empty())
     }
 
     /// Whether this node must not stop yet.
@@ -79,7 +79,7 @@ impl Changes {
     }
 
     fn is_leaving(&self) -> bool {
-        self.wishes.iter().any(|wish| matches!(wish.purpose, Purpose::Leave(_)))
+        self.pending.iter().any(|pending| matches!(pending.purpose, Purpose::Leave(_)))
     }
 }
 
@@ -88,11 +88,11 @@ impl Node {
     pub(super) fn change(&mut self, request: RequestId, change: Change) {
         if change == Change::Remove(self.identity.node) {
             self.leave(Some(request));
-        } else if self.changes.wishes.len() >= WISHES_MAX {
+        } else if self.changes.pending.len() >= WISHES_MAX {
             let result = Err(Unchanged::Unavailable("too many changes are waiting: try again later".to_owned()));
             self.outputs.push_back(Output::Changed { request, result });
         } else {
-            self.wish(change, Purpose::Answer(request));
+            self.pending(change, Purpose::Answer(request));
         }
     }
 
@@ -101,7 +101,7 @@ impl Node {
         let own = self.identity.node;
         if self.raft.as_ref().is_some_and(|raft| raft.configuration().contains(own)) {
             self.set_leaving(true);
-            self.wish(Change::Remove(own), Purpose::Leave(request));
+            self.pending(Change::Remove(own), Purpose::Leave(request));
         } else {
             self.outputs.extend(request.map(|request| Output::Changed { request, result: Ok(()) }));
             self.stop(true);
@@ -112,7 +112,7 @@ impl Node {
     pub(super) fn give_vote_away(&mut self) {
         self.set_leaving(true);
         self.changes.gives_vote_since = Some(self.now);
-        self.wish(Change::Replace(self.identity.node), Purpose::Stop);
+        self.pending(Change::Replace(self.identity.node), Purpose::Stop);
     }
 
     /// Tells the leader that this node does not want to join again.
@@ -124,25 +124,32 @@ impl Node {
         self.drain_parts();
     }
 
-    fn wish(&mut self, change: Change, purpose: Purpose) {
+    fn pending(&mut self, change: Change, purpose: Purpose) {
         let patience = match purpose {
             Purpose::Answer(_) => FULFILLED_WITHIN,
             Purpose::Leave(_) => REMOVED_WITHIN,
             Purpose::Stop => GIVEN_AWAY_WITHIN,
         };
-        self.changes.wishes.push(Wish { change, purpose, asked: None, until: self.now + patience, reason: None });
+        self.changes.pending.push(PendingChange {
+            change,
+            purpose,
+            asked: None,
+            until: self.now + patience,
+            reason: None,
+        });
         self.changes.next_look = Some(self.now);
     }
 
     pub(super) fn end_wishes(&mut self, reason: &str) {
-        for wish in std::mem::take(&mut self.changes.wishes) {
-            let result = if self.is_fulfilled(&wish.change) { Ok(()) } else { Err(wish.unanswered(reason.to_owned())) };
-            self.end_wish(&wish, result);
+        for pending in std::mem::take(&mut self.changes.pending) {
+            let result =
+                if self.is_fulfilled(&pending.change) { Ok(()) } else { Err(pending.unanswered(reason.to_owned())) };
+            self.end_pending(&pending, result);
         }
     }
 
-    fn end_wish(&mut self, wish: &Wish, result: Result<(), Unchanged>) {
-        let request = match wish.purpose {
+    fn end_pending(&mut self, pending: &PendingChange, result: Result<(), Unchanged>) {
+        let request = match pending.purpose {
             Purpose::Answer(request) => Some(request),
             Purpose::Stop => {
                 self.changes.gives_vote_since = None;
@@ -170,55 +177,56 @@ impl Node {
         if self.changes.next_look.is_none_or(|at| at > self.now) {
             return;
         }
-        for wish in std::mem::take(&mut self.changes.wishes) {
-            self.follow_up(wish);
+        for pending in std::mem::take(&mut self.changes.pending) {
+            self.follow_up(pending);
         }
         let plan = self.view().map(|view| view.plan()).unwrap_or_default();
         if self.changes.outlook.as_deref() != plan.outlook.as_deref() {
             self.changes.outlook = plan.outlook.map(Into::into);
         }
         self.change_to(plan.next);
-        let is_needed = !self.changes.wishes.is_empty() || self.leads();
+        let is_needed = !self.changes.pending.is_empty() || self.leads();
         self.changes.next_look = is_needed.then_some(self.now + LOOK_EVERY);
     }
 
-    fn follow_up(&mut self, mut wish: Wish) {
+    fn follow_up(&mut self, mut pending: PendingChange) {
         if self.raft.is_none() {
-            return self.end_wish(&wish, Err(wish.unanswered("this node takes no part in a cluster".to_owned())));
+            return self
+                .end_pending(&pending, Err(pending.unanswered("this node takes no part in a cluster".to_owned())));
         }
-        if self.is_fulfilled(&wish.change) {
-            return self.end_wish(&wish, Ok(()));
+        if self.is_fulfilled(&pending.change) {
+            return self.end_pending(&pending, Ok(()));
         }
-        if self.now >= wish.until {
+        if self.now >= pending.until {
             let late = || match (self.leader, &self.raft) {
                 (None, Some(raft)) => format!("there is no leader: {}", self.missing_voters(raft)),
                 _ => "the leader has not made the change yet, and may still make it".to_owned(),
             };
-            let reason = wish.reason.take().map_or_else(|| wish.unanswered(late()), Unchanged::Refused);
-            return self.end_wish(&wish, Err(reason));
+            let reason = pending.reason.take().map_or_else(|| pending.unanswered(late()), Unchanged::Refused);
+            return self.end_pending(&pending, Err(reason));
         }
-        let is_due = wish.asked.is_none_or(|at| self.now.since(at) >= ASK_AGAIN);
+        let is_due = pending.asked.is_none_or(|at| self.now.since(at) >= ASK_AGAIN);
         if let Some(leader) = self.leader.filter(|_| is_due) {
-            wish.asked = Some(self.now);
+            pending.asked = Some(self.now);
             if leader.id != self.identity.node {
-                let message = PeerMessage::Change { group: self.group, change: wish.change.clone() };
+                let message = PeerMessage::Change { group: self.group, change: pending.change.clone() };
                 if !self.links.send(leader.id, Lane::Control, &message) && self.links.is_up(leader.id) {
                     let reason = "the leader runs an older release, which cannot do this: upgrade it first".to_owned();
-                    return self.end_wish(&wish, Err(Unchanged::Refused(reason)));
+                    return self.end_pending(&pending, Err(Unchanged::Refused(reason)));
                 }
-            } else if let Err(refusal) = self.fulfil(self.identity.node, &wish.change) {
-                return self.keep_or_end(wish, refusal);
+            } else if let Err(refusal) = self.fulfil(self.identity.node, &pending.change) {
+                return self.keep_or_end(pending, refusal);
             }
         }
-        self.changes.wishes.push(wish);
+        self.changes.pending.push(pending);
     }
 
-    fn keep_or_end(&mut self, mut wish: Wish, Refusal { reason, may_pass }: Refusal) {
+    fn keep_or_end(&mut self, mut pending: PendingChange, Refusal { reason, may_pass }: Refusal) {
         if may_pass {
-            wish.reason = Some(reason);
-            self.changes.wishes.push(wish);
+            pending.reason = Some(reason);
+            self.changes.pending.push(pending);
         } else {
-            self.end_wish(&wish, Err(Unchanged::Refused(reason)));
+            self.end_pending(&pending, Err(Unchanged::Refused(reason)));
         }
     }
 
@@ -265,11 +273,11 @@ impl Node {
         if self.leader.is_none_or(|leader| leader.id != from) {
             return self.count_drop("a refused change of a node that does not lead");
         }
-        for wish in std::mem::take(&mut self.changes.wishes) {
-            if wish.change == *change {
-                self.keep_or_end(wish, refusal.clone());
+        for pending in std::mem::take(&mut self.changes.pending) {
+            if pending.change == *change {
+                self.keep_or_end(pending, refusal.clone());
             } else {
-                self.changes.wishes.push(wish);
+                self.changes.pending.push(pending);
             }
         }
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 pub use super::message::Change;
 use super::messages;
 pub use super::problem::{Problem, ProblemKind};
-use crate::coordination::{self, Standing, Wish};
+use crate::coordination::{self, LockRequest, OwnLocks};
 use crate::machine::Applied;
 pub use crate::raft::LeaderInfo;
 use crate::snapshots::Received;
@@ -110,16 +110,16 @@ pub enum Input {
     Message(messages::Input),
     /// The application wants a lock. The host numbers the places, and never uses a number again.
     Acquire {
-        place: u64,
-        wish: Wish,
+        waiter: u64,
+        request: LockRequest,
     },
     /// The application gives up a lock, or stops waiting for it.
     Release {
-        place: u64,
+        waiter: u64,
     },
     /// The replicated state of the locks has changed for this process. The host passes this in before the
     /// [`Input::Applied`] of the same step.
-    Standing(Standing),
+    OwnLocks(OwnLocks),
     /// The application has tasks that the leader must run. From now on, a leader has a [`Tenure`].
     LeaderTasks,
     /// All leader tasks have ended, after a [`Tenure`] that is ending.
@@ -253,12 +253,12 @@ pub enum Output {
     /// The present tenure of this node, or `None` if it has none. When the time is up, the host ends the leader tasks,
     /// even if it hears no more from the node.
     Tenure(Option<Tenure>),
-    /// News about the locks that the application wants or holds.
-    Lock(coordination::News),
-    /// Answers [`Input::Acquire`] or [`Input::Release`]: the node could not do it. The place no longer exists, but its
+    /// An event about the locks that the application wants or holds.
+    Lock(coordination::LockEvent),
+    /// Answers [`Input::Acquire`] or [`Input::Release`]: the node could not do it. The waiter no longer exists, but its
     /// lock may stay busy for some seconds.
     LockRefused {
-        place: u64,
+        waiter: u64,
         refused: Refused,
     },
     /// A message of another member for the application.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::io::{Outcome, Output, Refused, RequestId, Submit};
 use super::node::Node;
 use crate::MachineId;
-use crate::coordination::{Coordination, Holder, Owner, Wish};
+use crate::coordination::{Coordination, Holder, LockRequest, Owner};
 use crate::machine::{BUILT_IN, CODEC_MESSAGE_PACK, StateMachine as _};
 use crate::storage::Identity;
 
@@ -38,24 +38,24 @@ fn owner(identity: &Identity) -> Owner {
 }
 
 impl Node {
-    pub(super) fn acquire(&mut self, place: u64, wish: Wish) {
+    pub(super) fn acquire(&mut self, waiter: u64, request: LockRequest) {
         let stops = self.stopping.is_some().then_some(Refused::ShuttingDown);
         match stops.or_else(|| self.refusal()) {
-            Some(refused) => self.outputs.push_back(Output::LockRefused { place, refused }),
-            None => self.locks.holder.acquire(self.now, place, wish),
+            Some(refused) => self.outputs.push_back(Output::LockRefused { waiter, refused }),
+            None => self.locks.holder.acquire(self.now, waiter, request),
         }
     }
 
     pub(super) fn end_locks(&mut self) {
-        for place in self.locks.holder.stop(self.now) {
-            self.outputs.push_back(Output::LockRefused { place, refused: Refused::ShuttingDown });
+        for waiter in self.locks.holder.stop(self.now) {
+            self.outputs.push_back(Output::LockRefused { waiter, refused: Refused::ShuttingDown });
         }
     }
 
-    /// Submits the commands of the holder, and passes on its news. Returns whether there were any commands.
+    /// Submits the commands of the holder, and passes on its event. Returns whether there were any commands.
     pub(super) fn drain_holder(&mut self) -> bool {
-        while let Some(news) = self.locks.holder.poll_news() {
-            self.outputs.push_back(Output::Lock(news));
+        while let Some(event) = self.locks.holder.poll_event() {
+            self.outputs.push_back(Output::Lock(event));
         }
         let mut any = false;
         while let Some((number, command)) = self.locks.holder.poll_command() {
@@ -98,8 +98,8 @@ impl Node {
 
     fn on_lock_refused(&mut self, number: u64, refused: Refused) {
         let is_final = matches!(refused, Refused::Failed | Refused::ShuttingDown);
-        if let Some(place) = self.locks.holder.on_refused(self.now, number, is_final) {
-            self.outputs.push_back(Output::LockRefused { place, refused });
+        if let Some(waiter) = self.locks.holder.on_refused(self.now, number, is_final) {
+            self.outputs.push_back(Output::LockRefused { waiter, refused });
         }
     }
 }

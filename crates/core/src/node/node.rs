@@ -366,9 +366,9 @@ impl Node {
                 let own = self.identity.node;
                 self.feed_messages(|messages, links| messages.handle(now, own, input, links));
             }
-            Input::Acquire { place, wish } => self.acquire(place, wish),
-            Input::Release { place } => self.locks.holder.release(now, place),
-            Input::Standing(standing) => self.locks.holder.on_standing(now, standing),
+            Input::Acquire { waiter, request } => self.acquire(waiter, request),
+            Input::Release { waiter } => self.locks.holder.release(now, waiter),
+            Input::OwnLocks(own_locks) => self.locks.holder.on_own_locks(now, own_locks),
             Input::LeaderTasks => self.tenures.is_wanted = true,
             Input::TasksEnded => self.tenures.has_no_tasks = self.tenures.is_ending(),
             Input::TenureLost => self.tenures.lose(),

@@ -8,7 +8,7 @@ use super::links::Sender;
 use super::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage};
 use super::node::{Asked, Node};
 use super::reads::Asker;
-use crate::machine::{BUILT_IN, Dialect, MachineEntry, REGISTERS_WITHIN, SessionEntry};
+use crate::machine::{BUILT_IN, MachineEntry, REGISTERS_WITHIN, ReadableCommands, SessionEntry};
 use crate::mutants::mutant;
 use crate::raft::{self, ProposeError, Raft, ReadId};
 use crate::situations::{Situation, sometimes};
@@ -104,7 +104,7 @@ impl Node {
             RunKind::Machine => {
                 let is_allowed = |entry: MachineEntry| {
                     let is_short = entry.name.len() <= NAME_BYTES_MAX;
-                    entry.node == from && is_short && entry.dialect.as_ref().is_none_or(Dialect::is_allowed)
+                    entry.node == from && is_short && entry.readable.as_ref().is_none_or(ReadableCommands::is_allowed)
                 };
                 MachineEntry::decode(&forward.run.payload()).is_ok_and(is_allowed)
             }
@@ -176,19 +176,19 @@ impl Node {
 
     /// Whether the log says which commands this build can read.
     pub(super) fn is_announced(&self) -> bool {
-        self.unannounced.iter().all(|(entry, _)| entry.dialect.is_none())
+        self.unannounced.iter().all(|(entry, _)| entry.readable.is_none())
     }
 
     /// When this node may announce `entry`. Before it has caught up, the log may already say the same. It says that it
     /// lacks a machine only when the application had time to register it. The built-in machine comes first: if the
     /// process then crashes, nobody waits for the machines of its application.
     fn announces_from(&self, entry: &MachineEntry) -> Option<Instant> {
-        let is_built_in = |entry: &MachineEntry| entry.name == BUILT_IN && entry.dialect.is_some();
+        let is_built_in = |entry: &MachineEntry| entry.name == BUILT_IN && entry.readable.is_some();
         if !is_built_in(entry) && self.unannounced.iter().any(|(other, _)| is_built_in(other)) {
             return None;
         }
         let caught_up = self.caught_up?;
-        Some(if entry.dialect.is_some() { caught_up } else { caught_up + REGISTERS_WITHIN })
+        Some(if entry.readable.is_some() { caught_up } else { caught_up + REGISTERS_WITHIN })
     }
 
     pub(super) fn reaches(&self, leader: NodeId) -> bool {

@@ -19,7 +19,7 @@ impl Leader {
         let configuration = state.log.configuration();
         // Voters that do not have the latest configuration yet would count another quorum.
         let is_settled = !configuration.is_joint() && state.log.configured_at().index <= state.commit();
-        if self.handover.is_some() || !self.has_opened(state) || !is_settled && !mutant!(ChangeNotAwaited) {
+        if self.transfer.is_some() || !self.has_opened(state) || !is_settled && !mutant!(ChangeNotAwaited) {
             return Ok(Err(ChangeError::Busy));
         }
         let first = configuration.settled().towards(next);

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::handover::Handover;
 use super::io::{DropReason, Fatal, Leadership, ProposeError, ReadError, ReadId};
+use super::leadership_transfer::LeadershipTransfer;
 use super::log::{Lookup, within};
 use super::message::{AppendEntries, AppendEntriesResponse, Message};
 use super::progress::{Allowance, Progress};
@@ -32,7 +32,7 @@ pub(super) struct Leader {
     /// When the last round began that a quorum has answered.
     heard: Option<Instant>,
     pub(super) has_ended_tenure: bool,
-    pub(super) handover: Option<Handover>,
+    pub(super) transfer: Option<LeadershipTransfer>,
     heartbeat_due: Instant,
     /// The index of the no-op with which this leader began its term. Until this no-op is committed, the leader may not
     /// know about all committed entries (paper 5.4.2, 8).
@@ -62,7 +62,7 @@ impl Leader {
             unheard: VecDeque::from([(1, state.now)]),
             heard: None,
             has_ended_tenure: false,
-            handover: None,
+            transfer: None,
             heartbeat_due: state.now + state.options.heartbeat_interval,
             opening: last.index.next(),
             // A new leader does not know yet what is committed, so no peer counts as caught up.
@@ -97,7 +97,7 @@ impl Leader {
             opening: self.opening,
             elected: self.began.0,
             heard: self.heard,
-            is_handing_over: self.handover.is_some(),
+            is_handing_over: self.transfer.is_some(),
         }
     }
 
@@ -116,7 +116,7 @@ impl Leader {
         if matches!(run.kind(), RunKind::Noop | RunKind::Configuration) {
             return Err(Refusal::Proposal(ProposeError::Kind(run.kind())));
         }
-        if self.handover.is_some() && !mutant!(CommandsDuringHandover) {
+        if self.transfer.is_some() && !mutant!(CommandsDuringHandover) {
             return Err(Refusal::Proposal(ProposeError::NotLeader { leader: None }));
         }
         let (bytes, bytes_max) = (run.payload_bytes(), state.options.entry_bytes_max);

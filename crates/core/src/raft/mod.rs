@@ -16,7 +16,7 @@
 //! | Rules for Servers: all | `raft` (adopts higher terms), `state` (applies entries) |
 //! | Rules for Servers: followers, candidates, leaders | `follower`, `candidate`, `leader` |
 //! | Thesis, chapter 4: changes of the configuration | `configuration`, `change` |
-//! | Thesis 3.10: transfer of leadership | `handover` |
+//! | Thesis 3.10: transfer of leadership | `leadership_transfer` |
 //! | Thesis 6.4: reads | `read`, `lease` |
 //! | Figure 3, as far as one node can check it alone | `invariants` |
 //!
@@ -66,7 +66,7 @@ mod candidate;
 mod leader;
 
 mod change;
-mod handover;
+mod leadership_transfer;
 mod lease;
 
 mod progress;

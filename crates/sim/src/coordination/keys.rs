@@ -85,8 +85,8 @@ impl World {
         let is_lost = self.budget.exceeded_at().is_some();
         let World { places, records, .. } = self;
         let callers = places[endpoint.place].process.as_mut().and_then(|process| process.callers.as_mut());
-        let Some(Callers { watched, keys: copy, told, .. }) = callers else { return Ok(()) };
-        let Ok(keys) = watched.machine().read(|state| state.keys().clone()) else { return Ok(()) };
+        let Some(Callers { observer, keys: copy, told, .. }) = callers else { return Ok(()) };
+        let Ok(keys) = observer.machine().read(|state| state.keys().clone()) else { return Ok(()) };
         for (position, change) in keys.kept_changes(copy.position, through) {
             copy.position = *position;
             if let KeyEvent::Put(value) = &change.event
@@ -145,7 +145,7 @@ impl World {
 
     /// A key that lives as long as the process.
     fn own_key(&mut self, endpoint: Endpoint) -> Option<KeyWrite> {
-        let owner = self.callers(endpoint)?.watched.owner();
+        let owner = self.callers(endpoint)?.observer.owner();
         let name = format!("n{}", endpoint.place + 1);
         Some(write(name, Some(Bytes::new()), Lifetime::Process { owner, lasts: Holder::lasts(ELECTION_TIMEOUT) }))
     }

@@ -1,6 +1,6 @@
 //! The callers that use locks, and the check that no lock has more holders than permits.
 
-use slimcluster_core::coordination::{Coordination, Fence, News, Wish};
+use slimcluster_core::coordination::{Coordination, Fence, LockEvent, LockRequest};
 use slimcluster_core::node::io::Input;
 use slimcluster_core::{Index, Instant};
 
@@ -16,7 +16,7 @@ use crate::world::{MILLISECOND, Place, SECOND, World};
 /// The name and the permits of each lock. All but the first are shared evenly.
 pub const LOCKS: [(&str, usize); 3] = [("a", 1), ("b", 1), ("semaphore", 2)];
 /// The most places that a process has at the same time.
-const PLACES_MAX: usize = 4;
+const WAITERS_MAX: usize = 4;
 /// When the node stops, its locks come back after up to this time. Some take longer than the node waits.
 const ENDS_WITHIN: u64 = 4 * SECOND;
 
@@ -46,30 +46,30 @@ impl World {
         let rng = &mut self.places[endpoint.place].rng;
         let (lock, waits) = (rng.below(LOCKS.len() as u64) as usize, rng.chance(3, 4));
         let (patience, pause) = (log_uniform(rng, 10 * MILLISECOND, 30 * SECOND), rng.below(SECOND));
-        if is_wanted && let Some(place) = self.acquire(endpoint, lock, waits) {
+        if is_wanted && let Some(waiter) = self.acquire(endpoint, lock, waits) {
             // The caller gives up, or it has got the lock in the meantime and gives it back.
-            self.later(patience, move |world| world.release(endpoint, place));
+            self.later(patience, move |world| world.release(endpoint, waiter));
         }
         self.use_keys(endpoint);
         Some(pause)
     }
 
     fn acquire(&mut self, endpoint: Endpoint, lock: usize, waits: bool) -> Option<u64> {
-        let callers = self.process(endpoint)?.callers.as_mut().filter(|callers| callers.places.len() < PLACES_MAX)?;
-        callers.last_place += 1;
-        let place = callers.last_place;
-        callers.places.insert(place, Caller { lock, has_left: false, hold: None });
+        let callers = self.process(endpoint)?.callers.as_mut().filter(|callers| callers.waiters.len() < WAITERS_MAX)?;
+        callers.last_waiter += 1;
+        let waiter = callers.last_waiter;
+        callers.waiters.insert(waiter, Caller { lock, has_left: false, hold: None });
         let (name, permits) = LOCKS[lock];
-        let wish = Wish { lock: name.to_owned(), permits: permits as u32, waits, is_share: lock > 0 };
-        self.deliver(endpoint, Input::Acquire { place, wish });
-        Some(place)
+        let request = LockRequest { lock: name.to_owned(), permits: permits as u32, waits, is_share: lock > 0 };
+        self.deliver(endpoint, Input::Acquire { waiter, request });
+        Some(waiter)
     }
 
-    fn release(&mut self, endpoint: Endpoint, place: u64) {
+    fn release(&mut self, endpoint: Endpoint, waiter: u64) {
         let callers = self.process(endpoint).and_then(|process| process.callers.as_mut());
-        if let Some(caller) = callers.and_then(|callers| callers.places.get_mut(&place)) {
+        if let Some(caller) = callers.and_then(|callers| callers.waiters.get_mut(&waiter)) {
             (caller.has_left, caller.hold) = (true, None);
-            self.deliver(endpoint, Input::Release { place });
+            self.deliver(endpoint, Input::Release { waiter });
         }
     }
 
@@ -78,10 +78,10 @@ impl World {
         for place in 0..self.swarm.nodes {
             let Some(process) = &self.places[place].process else { continue };
             let endpoint = process.endpoint;
-            let Some(callers) = process.callers.as_ref().filter(|callers| callers.places.is_empty()) else { continue };
+            let Some(callers) = process.callers.as_ref().filter(|callers| callers.waiters.is_empty()) else { continue };
             if !self.served[place].lock {
                 self.acquire(endpoint, 0, true);
-            } else if callers.watched.has_presence() {
+            } else if callers.observer.has_presence() {
                 self.delete_own_key(endpoint);
             }
         }
@@ -92,8 +92,9 @@ impl World {
         for place in 0..self.swarm.nodes {
             let Some(process) = &self.places[place].process else { continue };
             let endpoint = process.endpoint;
-            let places: Vec<u64> = process.callers.iter().flat_map(|callers| callers.places.keys().copied()).collect();
-            places.into_iter().for_each(|place| self.release(endpoint, place));
+            let waiters: Vec<u64> =
+                process.callers.iter().flat_map(|callers| callers.waiters.keys().copied()).collect();
+            waiters.into_iter().for_each(|waiter| self.release(endpoint, waiter));
         }
     }
 
@@ -101,24 +102,24 @@ impl World {
     pub(crate) fn missing_lock(&self) -> Option<String> {
         let has_none = |place: usize| {
             let callers = self.places[place].process.as_ref()?.callers.as_ref()?;
-            let is_idle = callers.watched.machine().read(Coordination::is_idle).unwrap_or(false);
-            let is_done = self.served[place].lock && callers.places.is_empty() && is_idle;
+            let is_idle = callers.observer.machine().read(Coordination::is_idle).unwrap_or(false);
+            let is_done = self.served[place].lock && callers.waiters.is_empty() && is_idle;
             (!is_done).then(|| {
-                let (got, places) = (self.served[place].lock, callers.places.len());
+                let (got, places) = (self.served[place].lock, callers.waiters.len());
                 format!("n{} got a lock: {got}, has {places} places, nobody has a presence: {is_idle}", place + 1)
             })
         };
         (0..self.swarm.nodes).filter(|place| !self.budget.is_lost(*place)).find_map(has_none)
     }
 
-    pub(crate) fn on_lock(&mut self, endpoint: Endpoint, news: News) -> Verdict {
+    pub(crate) fn on_lock(&mut self, endpoint: Endpoint, event: LockEvent) -> Verdict {
         let now = self.now;
         let Place { clock, process: Some(process), .. } = &mut self.places[endpoint.place] else { return Ok(()) };
         let time = process.time(clock, now);
         let Some(callers) = process.callers.as_mut() else { return Ok(()) };
-        match news {
-            News::Granted { place, token, until } => {
-                let caller = callers.places.get_mut(&place).filter(|caller| !caller.has_left);
+        match event {
+            LockEvent::Granted { waiter, token, until } => {
+                let caller = callers.waiters.get_mut(&waiter).filter(|caller| !caller.has_left);
                 let Some(caller) = caller else { return Ok(()) };
                 caller.hold = Some((token, until));
                 let lock = caller.lock;
@@ -128,8 +129,8 @@ impl World {
                 if permits == 1 {
                     let owner =
                         self.places[endpoint.place].process.as_ref().and_then(|process| process.callers.as_ref());
-                    if let Some(owner) = owner.map(|callers| callers.watched.owner()) {
-                        self.write_fenced(endpoint, name, token, Fence::Lock { owner, place, token });
+                    if let Some(owner) = owner.map(|callers| callers.observer.owner()) {
+                        self.write_fenced(endpoint, name, token, Fence::Lock { owner, waiter, token });
                     }
                 }
                 if self.phase == Phase::Faults && self.places[endpoint.place].rng.chance(1, 16) {
@@ -141,11 +142,11 @@ impl World {
                 }
                 if !matches!(self.phase, Phase::Faults | Phase::Majority | Phase::Healed) {
                     self.served[endpoint.place].lock = true;
-                    self.release(endpoint, place);
+                    self.release(endpoint, waiter);
                 }
             }
-            News::Held { until } => {
-                for (_, end) in callers.places.values_mut().filter_map(|caller| caller.hold.as_mut()) {
+            LockEvent::Held { until } => {
+                for (_, end) in callers.waiters.values_mut().filter_map(|caller| caller.hold.as_mut()) {
                     if *end <= time {
                         let detail =
                             format!("n{} lost a lock at {end:?}, and has it until {until:?}", endpoint.place + 1);
@@ -154,26 +155,26 @@ impl World {
                     *end = until;
                 }
             }
-            News::Ending => {
-                for place in callers.places.keys().copied().collect::<Vec<_>>() {
+            LockEvent::Ending => {
+                for waiter in callers.waiters.keys().copied().collect::<Vec<_>>() {
                     let delay = self.places[endpoint.place].rng.below(ENDS_WITHIN);
-                    self.later(delay, move |world| world.release(endpoint, place));
+                    self.later(delay, move |world| world.release(endpoint, waiter));
                 }
             }
-            News::GiveBack { place } => {
+            LockEvent::GiveBack { waiter } => {
                 let delay = self.places[endpoint.place].rng.below(ENDS_WITHIN);
-                self.later(delay, move |world| world.release(endpoint, place));
+                self.later(delay, move |world| world.release(endpoint, waiter));
             }
-            News::Lost { place } | News::Refused { place, .. } | News::Released { place } => {
-                callers.places.remove(&place);
+            LockEvent::Lost { waiter } | LockEvent::Refused { waiter, .. } | LockEvent::Released { waiter } => {
+                callers.waiters.remove(&waiter);
             }
         }
         Ok(())
     }
 
-    pub(crate) fn on_lock_refused(&mut self, endpoint: Endpoint, place: u64) {
+    pub(crate) fn on_lock_refused(&mut self, endpoint: Endpoint, waiter: u64) {
         if let Some(callers) = self.process(endpoint).and_then(|process| process.callers.as_mut()) {
-            callers.places.remove(&place);
+            callers.waiters.remove(&waiter);
         }
     }
 
@@ -183,7 +184,7 @@ impl World {
         let mut holders = Vec::new();
         for place in &self.places {
             let Some(process) = &place.process else { continue };
-            let all = process.callers.iter().flat_map(|callers| callers.places.values());
+            let all = process.callers.iter().flat_map(|callers| callers.waiters.values());
             for caller in all.filter(|caller| caller.lock == lock) {
                 if process.holds(caller, &place.clock, self.now) {
                     holders.push((process.endpoint.place + 1, caller.hold));

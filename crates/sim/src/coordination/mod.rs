@@ -15,7 +15,7 @@ mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use slimcluster_core::coordination::{Command, Coordination, Limit, Owner, Watched};
+use slimcluster_core::coordination::{Command, Coordination, Limit, Observer, Owner};
 use slimcluster_core::machine::{Applied, BUILT_IN, CODEC_MESSAGE_PACK, Host, StateMachine as _};
 use slimcluster_core::node::io::{Input, Outcome, RequestId, Submit};
 use slimcluster_core::{Generation, Index, Instant, MachineId, NodeId};
@@ -34,13 +34,13 @@ const REQUESTS: u64 = 1 << 62;
 
 /// The callers of one process.
 pub struct Callers {
-    watched: Watched,
+    observer: Observer,
     machine: Option<MachineId>,
     asked: BTreeMap<u64, Question>,
     last_request: u64,
     /// The callers that want or have a lock, by their place.
-    places: BTreeMap<u64, locks::Caller>,
-    last_place: u64,
+    waiters: BTreeMap<u64, locks::Caller>,
+    last_waiter: u64,
     keys: keys::Copy,
     told: watches::Told,
     spenders: rates::Spenders,
@@ -82,14 +82,14 @@ enum Question {
 
 impl Callers {
     pub fn new(host: &mut Host, node: NodeId, generation: Generation) -> Result<Self, String> {
-        let watched = Watched::register(host, Owner { node, generation }).map_err(|error| error.to_string())?;
+        let observer = Observer::register(host, Owner { node, generation }).map_err(|error| error.to_string())?;
         Ok(Callers {
-            watched,
+            observer,
             machine: None,
             asked: BTreeMap::new(),
             last_request: 0,
-            places: BTreeMap::new(),
-            last_place: 0,
+            waiters: BTreeMap::new(),
+            last_waiter: 0,
             keys: keys::Copy::default(),
             told: watches::Told::default(),
             spenders: rates::Spenders::default(),
@@ -97,7 +97,7 @@ impl Callers {
     }
 
     pub fn rename(&mut self, node: NodeId, generation: Generation) {
-        self.watched.change_owner(Owner { node, generation });
+        self.observer.change_owner(Owner { node, generation });
     }
 
     fn begin(&mut self, question: Question) -> RequestId {
@@ -107,7 +107,7 @@ impl Callers {
     }
 
     fn read<T>(&self, read: impl FnOnce(&Coordination) -> T) -> Option<T> {
-        self.watched.machine().read(read).ok()
+        self.observer.machine().read(read).ok()
     }
 }
 
@@ -151,8 +151,8 @@ impl World {
         let Some(callers) = self.callers(endpoint) else { return Ok(()) };
         let found = applied.machines.iter().find(|(name, _)| name == BUILT_IN);
         callers.machine = found.map(|(_, id)| *id).or(callers.machine);
-        if let Some(standing) = callers.watched.news() {
-            self.deliver(endpoint, Input::Standing(standing));
+        if let Some(own_locks) = callers.observer.poll_own_locks() {
+            self.deliver(endpoint, Input::OwnLocks(own_locks));
         }
         self.follow_keys(endpoint, applied.through)
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use slimcluster_core::Index;
-use slimcluster_core::coordination::{Batch, Change, Changed, KeyEvent, Keys, Position, Seen, Teller, Watcher};
+use slimcluster_core::coordination::{Batch, Change, Changed, KeyEvent, Keys, Notifier, Position, Seen, Watcher};
 
 use crate::checkers::{Verdict, Violation};
 use crate::network::Endpoint;
@@ -27,7 +27,7 @@ pub type Changes = BTreeMap<Position, Change>;
 /// What the watchers of one process are told.
 #[derive(Default)]
 pub struct Told {
-    teller: Teller,
+    notifier: Notifier,
     /// By the number of the watch. `None` if it was too slow.
     queues: BTreeMap<usize, Option<VecDeque<Batch>>>,
 }
@@ -63,7 +63,7 @@ pub fn apply(values: &mut Values, key: &str, value: Option<&Bytes>) {
 
 impl Told {
     pub fn tell(&mut self, keys: &Keys, through: Index) {
-        let (batch, _) = self.teller.next(keys, through);
+        let (batch, _) = self.notifier.next(keys, through);
         let Some(batch) = batch.about(PREFIX) else { return };
         for queue in self.queues.values_mut() {
             *queue = queue.take().filter(|queue| queue.len() < BATCHES_KEPT);
@@ -94,7 +94,7 @@ impl Watch {
                 self.is_reading = true;
                 return;
             }
-            let last = told.teller.told();
+            let last = told.notifier.told();
             let Some(Some(queue)) = told.queues.get_mut(&number) else {
                 // Too slow: the next visit begins anew.
                 told.queues.remove(&number);
@@ -175,7 +175,7 @@ impl World {
         }
         watch.hear(&mut callers.told, number, most);
         let has_heard_all = matches!(callers.told.queues.get(&number), Some(Some(queue)) if queue.is_empty());
-        watch.revision = watch.watcher.revision(callers.told.teller.told(), has_heard_all);
+        watch.revision = watch.watcher.revision(callers.told.notifier.told(), has_heard_all);
         if is_lost || watch.revision == Index(0) { Ok(()) } else { watch.check(watch.revision, &records.changes) }
     }
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use slimcluster_core::machine::{
-    ApplyContext, CODEC_MESSAGE_PACK, Codec as _, CodecError, Command, Dialect, EncodedState, Machine, MachineError,
-    MessagePack, StateMachine, Typed,
+    ApplyContext, CODEC_MESSAGE_PACK, Codec as _, CodecError, Command, EncodedState, Machine, MachineError,
+    MessagePack, ReadableCommands, StateMachine, Typed,
 };
 use slimcluster_core::node::io::Refused;
 use slimcluster_core::random::Random;
@@ -242,8 +242,8 @@ impl<S: StateMachine> Watched<S> {
 }
 
 impl<S: StateMachine> Machine for Watched<S> {
-    fn dialect(&self) -> Dialect {
-        self.machine.dialect()
+    fn readable(&self) -> ReadableCommands {
+        self.machine.readable()
     }
 
     fn inline(&self) -> bool {

@@ -6,8 +6,8 @@ use std::marker::PhantomData;
 use bytes::Bytes;
 use slimcluster_core::LogTime;
 use slimcluster_core::machine::{
-    ApplyContext, Codec as _, Command, Dialect, EncodedState, Machine, MachineError, MessagePack, StateMachine, Typed,
-    decode_reply, encode_reply,
+    ApplyContext, Codec as _, Command, EncodedState, Machine, MachineError, MessagePack, ReadableCommands,
+    StateMachine, Typed, decode_reply, encode_reply,
 };
 use slimcluster_core::storage::Reply;
 
@@ -36,8 +36,8 @@ impl<Old: StateMachine, S> Default for OldBuild<Old, S> {
 }
 
 impl<Old: StateMachine, S: StateMachine> Machine for OldBuild<Old, S> {
-    fn dialect(&self) -> Dialect {
-        self.machine.dialect()
+    fn readable(&self) -> ReadableCommands {
+        self.machine.readable()
     }
 
     fn inline(&self) -> bool {

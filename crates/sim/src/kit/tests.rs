@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use slimcluster_core::machine::{
-    ApplyContext, Budget, CODEC_MESSAGE_PACK, Codec as _, Command, Dialect, EncodedState, Host, Machine, MachineEntry,
-    MachineError, MessagePack, SessionEntry, StateMachine, encode_reply,
+    ApplyContext, Budget, CODEC_MESSAGE_PACK, Codec as _, Command, EncodedState, Host, Machine, MachineEntry,
+    MachineError, MessagePack, ReadableCommands, SessionEntry, StateMachine, encode_reply,
 };
 use slimcluster_core::node::io::Refused;
 use slimcluster_core::random::Random;
@@ -40,8 +40,8 @@ impl StateMachine for Sum {
 struct Keeper(Arc<Mutex<Vec<ApplyContext>>>);
 
 impl Machine for Keeper {
-    fn dialect(&self) -> Dialect {
-        Dialect { version: 1, ..Dialect::default() }
+    fn readable(&self) -> ReadableCommands {
+        ReadableCommands { version: 1, ..ReadableCommands::default() }
     }
 
     fn inline(&self) -> bool {
@@ -72,7 +72,7 @@ fn contexts() -> Vec<ApplyContext> {
     let block = Block { session: SessionId(2), first_number: 1, count: 4, acked_below: 1 };
     let keeper = Keeper::default();
     let machine =
-        MachineEntry { name: "sum".to_owned(), node: NodeId(1), dialect: Some(keeper.dialect()), format: None };
+        MachineEntry { name: "sum".to_owned(), node: NodeId(1), readable: Some(keeper.readable()), format: None };
     let mut host = Host::new(NodeId(1), Generation(1), Arc::new(MemorySnapshots::default()), u64::MAX);
     host.restore(Baseline { last: LogId::new(Term(1), Index(1)), ..Baseline::default() }).unwrap();
     host.register("sum", Box::new(keeper.clone())).unwrap();

@@ -15,9 +15,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use slimcluster_core::coordination::{Owner, Watched};
+use slimcluster_core::coordination::{Observer, Owner};
 use slimcluster_core::format::LogFormat;
-use slimcluster_core::machine::{Applied, Budget, Fate, Host, Machine, NewSnapshot, Waiting, Written};
+use slimcluster_core::machine::{Applied, Budget, CommandStatus, Host, Machine, NewSnapshot, Waiting, Written};
 use slimcluster_core::node::io::Input;
 use slimcluster_core::storage::Baseline;
 use slimcluster_core::{CommandId, Generation, Index, NodeId, Run};
@@ -39,7 +39,7 @@ pub(super) enum Job {
     Register(String, Box<dyn Machine>),
     /// The node gave up an attempt to form a cluster, and took a new id.
     ChangeOwner(NodeId, Generation),
-    Fate(CommandId, oneshot::Sender<Fate>),
+    CommandStatus(CommandId, oneshot::Sender<CommandStatus>),
     /// End now, even if jobs are queued.
     End,
 }
@@ -52,9 +52,9 @@ pub(super) struct ApplyThread {
 }
 
 impl ApplyThread {
-    pub fn start(node_name: &str, host: Host, watched: Watched, shared: Arc<Shared>) -> io::Result<Self> {
+    pub fn start(node_name: &str, host: Host, observer: Observer, shared: Arc<Shared>) -> io::Result<Self> {
         let (jobs, queue) = mpsc::channel();
-        let applier = Applier { host, watched, entries_max: 1, warned_at: None };
+        let applier = Applier { host, observer, entries_max: 1, warned_at: None };
         let work = Arc::new(Work { applier: Mutex::new(applier), queued: AtomicUsize::new(0), shared });
         // This queue needs no limit, because the host begins only one snapshot at a time.
         let (frozen, unwritten) = mpsc::channel::<NewSnapshot>();
@@ -120,7 +120,7 @@ struct Work {
 struct Applier {
     host: Host,
     /// Finds changes in the locks of this process.
-    watched: Watched,
+    observer: Observer,
     /// How many entries take about 1 ms, estimated from the last slice.
     entries_max: usize,
     /// When the log last said that `apply` is too slow for the event loop.
@@ -188,11 +188,11 @@ impl Work {
             Job::ChangeOwner(node, generation) => {
                 applier.host.change_owner(node, generation);
                 let owner = Owner { node, generation };
-                applier.watched.change_owner(owner);
+                applier.observer.change_owner(owner);
                 self.shared.owner.lock().unwrap_or_else(PoisonError::into_inner).0 = owner;
             }
             // The send fails if the caller no longer waits.
-            Job::Fate(id, answer) => drop(answer.send(applier.host.fate(id))),
+            Job::CommandStatus(id, answer) => drop(answer.send(applier.host.command_status(id))),
             Job::End => return true,
         }
         self.queued.fetch_sub(1, Ordering::SeqCst);
@@ -244,7 +244,7 @@ impl Work {
 
     fn publish(&self, applier: &mut Applier, applied: Applied) {
         // A deadline may have changed keys before an entry that had to wait until now.
-        let (keys, published) = (applier.watched.keys(), self.shared.applied.borrow().index);
+        let (keys, published) = (applier.observer.keys(), self.shared.applied.borrow().index);
         // At the first slice, the state comes from a snapshot, so the conversion is no news.
         if let LogFormat::Converted { at } = applied.format
             && (Index(1)..at).contains(&published)
@@ -252,18 +252,18 @@ impl Work {
             let node = &self.shared.node_name;
             tracing::info!(node, "entry {at} has converted the data of release 82d91938; older builds cannot open it");
         }
-        if let Some(standing) = applier.watched.news() {
-            self.shared.inbox.report(Input::Standing(standing));
+        if let Some(own_locks) = applier.observer.poll_own_locks() {
+            self.shared.inbox.report(Input::OwnLocks(own_locks));
         }
-        let leased = applier.watched.leased();
-        self.shared.leased.send_if_modified(|last| std::mem::replace(last, leased) != leased);
+        let client_granted = applier.observer.client_granted();
+        self.shared.client_granted.send_if_modified(|last| std::mem::replace(last, client_granted) != client_granted);
         let halted = match &applied.waiting {
             Some(Waiting::Halted(reason)) => Some(reason.as_str().into()),
             _ => None,
         };
         self.shared.applied.send_replace(AppliedState { index: applied.through, halted });
         let (_, changed_by) = keys;
-        if applier.watched.keys() != keys || changed_by > published {
+        if applier.observer.keys() != keys || changed_by > published {
             self.shared.watchers.wake();
         }
         let machines = applied.machines.clone();
@@ -363,8 +363,8 @@ mod tests {
     /// Entries 2 and 3: the machine's name and a session.
     fn beginning() -> Vec<Run> {
         let open = SessionEntry::Open { node: OWNER, generation: GENERATION }.encode();
-        let dialect = Some(Typed::<Sum>::new().dialect());
-        let name = MachineEntry { name: "sum".to_owned(), node: OWNER, dialect, format: None }.encode();
+        let readable = Some(Typed::<Sum>::new().readable());
+        let name = MachineEntry { name: "sum".to_owned(), node: OWNER, readable, format: None }.encode();
         vec![Run::single(header(RunKind::Machine, 2), name), Run::single(header(RunKind::Session, 3), open)]
     }
 
@@ -382,8 +382,8 @@ mod tests {
         let mut host = Host::new(OWNER, GENERATION, Arc::new(MemorySnapshots::default()), u64::MAX);
         host.restore(Baseline { last: LogId::new(Term(1), Index(1)), ..Baseline::default() }).unwrap();
         host.register("sum", Box::new(sum.clone())).unwrap();
-        let watched = Watched::register(&mut host, Owner { node: OWNER, generation: GENERATION }).unwrap();
-        let applier = Applier { host, watched, entries_max: 2, warned_at: None };
+        let observer = Observer::register(&mut host, Owner { node: OWNER, generation: GENERATION }).unwrap();
+        let applier = Applier { host, observer, entries_max: 2, warned_at: None };
         let work = Work { applier: Mutex::new(applier), queued: AtomicUsize::new(0), shared: Arc::new(shared()) };
         let total = || sum.read(|sum| sum.0).unwrap();
 

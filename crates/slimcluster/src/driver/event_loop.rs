@@ -270,8 +270,8 @@ impl EventLoop {
                 Output::Submitted { request, outcome } => answers.submits.answer(request, outcome),
                 Output::ReadReady { request, index } => answers.reads.answer(request, index),
                 Output::Changed { request, result } => answers.changes.answer(request, result),
-                Output::Lock(news) => self.locks.on_news(news, self.clock, &self.shared),
-                Output::LockRefused { place, refused } => self.locks.on_refused(place, refused),
+                Output::Lock(event) => self.locks.on_event(event, self.clock, &self.shared),
+                Output::LockRefused { waiter, refused } => self.locks.on_refused(waiter, refused),
                 Output::Message(output) => self.on_message(output, answers),
                 Output::Tenure(tenure) => self.on_tenure(tenure),
                 Output::Event(event) => publisher.event(now, &self.node, event),
@@ -341,9 +341,9 @@ impl EventLoop {
                     let _ = answer.send((head, Arc::clone(&workers.snapshots)));
                 }
             }
-            Request::Fate { id, answer } => {
+            Request::CommandStatus { id, answer } => {
                 if let Some(workers) = &self.workers {
-                    workers.apply.send(apply_thread::Job::Fate(id, answer));
+                    workers.apply.send(apply_thread::Job::CommandStatus(id, answer));
                 }
             }
             Request::Register { name, machine } => {
@@ -357,13 +357,13 @@ impl EventLoop {
                 let request = answers.requests.add(answer);
                 self.node.handle(Input::Message(messages::Input::Request { request, to, topic, bytes, timeout }));
             }
-            Request::Acquire { place, wish, answer } => {
-                self.locks.acquire(place, answer);
-                self.node.handle(Input::Acquire { place, wish });
+            Request::Acquire { waiter, request, answer } => {
+                self.locks.acquire(waiter, answer);
+                self.node.handle(Input::Acquire { waiter, request });
             }
-            Request::Release { place, answer } => {
-                self.locks.release(place, answer);
-                self.node.handle(Input::Release { place });
+            Request::Release { waiter, answer } => {
+                self.locks.release(waiter, answer);
+                self.node.handle(Input::Release { waiter });
             }
             Request::LeaderTasks => self.node.handle(Input::LeaderTasks),
             Request::TasksEnded => self.node.handle(Input::TasksEnded),

@@ -6,8 +6,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use slimcluster_core::coordination::Wish;
-use slimcluster_core::machine::{Fate, Machine};
+use slimcluster_core::coordination::LockRequest;
+use slimcluster_core::machine::{CommandStatus, Machine};
 use slimcluster_core::node::io::{self, Change, Input, Meta, Outcome};
 use slimcluster_core::node::messages::{self, Unanswered};
 use slimcluster_core::{CommandId, Index, MachineId, NodeId};
@@ -32,7 +32,7 @@ pub(crate) enum Request {
     /// Ask for the log index that a linearizable read must wait for.
     Read { by_lease: bool, answer: oneshot::Sender<Result<Index, io::Refused>> },
     /// Ask what became of a command of any node.
-    Fate { id: CommandId, answer: oneshot::Sender<Fate> },
+    CommandStatus { id: CommandId, answer: oneshot::Sender<CommandStatus> },
     /// Change the configuration.
     Change { change: Change, answer: oneshot::Sender<Result<(), io::Unchanged>> },
     /// Give the leadership to another node.
@@ -43,10 +43,10 @@ pub(crate) enum Request {
     Backup { answer: oneshot::Sender<(Head, Arc<dyn SnapshotStore>)> },
     /// Attach a state machine.
     Register { name: String, machine: Box<dyn Machine> },
-    /// Take a place in the queue of a lock.
-    Acquire { place: u64, wish: Wish, answer: oneshot::Sender<Result<Hold, NoLock>> },
-    /// Give up a place.
-    Release { place: u64, answer: Option<oneshot::Sender<Result<(), io::Refused>>> },
+    /// Take a waiter in the queue of a lock.
+    Acquire { waiter: u64, request: LockRequest, answer: oneshot::Sender<Result<Hold, NoLock>> },
+    /// Give up a waiter.
+    Release { waiter: u64, answer: Option<oneshot::Sender<Result<(), io::Refused>>> },
     /// The application has a task for the leader.
     LeaderTasks,
     /// All tasks have ended on this leader, which is stopping.
@@ -90,7 +90,7 @@ impl Request {
             Request::Submit { .. }
                 | Request::Resubmit { .. }
                 | Request::Read { .. }
-                | Request::Fate { .. }
+                | Request::CommandStatus { .. }
                 | Request::Acquire { .. }
                 | Request::Message(_)
                 | Request::Ask { .. }

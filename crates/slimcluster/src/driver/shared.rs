@@ -62,7 +62,7 @@ pub(crate) struct Shared {
     /// The present tenure, in which this node runs leader tasks.
     pub tenure: watch::Sender<Option<Hold>>,
     /// The number of the last place that the application has wanted in the queue of a lock.
-    pub last_place: AtomicU64,
+    pub last_waiter: AtomicU64,
     pub watchers: Watchers,
     pub topics: Topics,
     /// The most nodes outside the configuration that this node has links with.
@@ -70,7 +70,7 @@ pub(crate) struct Shared {
     /// The latest that the application has asked to advertise.
     pub meta: Mutex<Meta>,
     /// The last entry that gave a lock to a client of the HTTP API.
-    pub leased: watch::Sender<Index>,
+    pub client_granted: watch::Sender<Index>,
     /// The part of this process in each rate limit.
     pub budgets: Mutex<BTreeMap<(String, Limit), Arc<Budget>>>,
     /// This process as the owner of locks and keys, and the length of its presence.
@@ -164,12 +164,12 @@ impl Shared {
             attached: Mutex::default(),
             readers: RwLock::default(),
             tenure: watch::Sender::default(),
-            last_place: AtomicU64::new(0),
+            last_waiter: AtomicU64::new(0),
             watchers: Watchers::default(),
             topics: Topics::default(),
             strangers_max: crate::descriptors::strangers_max(),
             meta: Mutex::new(parts.meta),
-            leased: watch::Sender::default(),
+            client_granted: watch::Sender::default(),
             budgets: Mutex::default(),
             owner: Mutex::new((Owner { node: NodeId(0), generation: Generation(0) }, Duration::ZERO)),
             tasks: Mutex::default(),

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use rand::TryRng;
 use rand::rngs::SysRng;
-use slimcluster_core::coordination::{Holder, Owner, Watched};
+use slimcluster_core::coordination::{Holder, Observer, Owner};
 use slimcluster_core::machine::{BUILT_IN, Host};
 use slimcluster_core::node::bootstrap::BootstrapOptions;
 use slimcluster_core::node::io::{MemberState, Meta};
@@ -174,10 +174,10 @@ async fn open(mut options: StartOptions) -> Result<EventLoop, StartError> {
             let snapshot_after = options.consensus.as_ref().map_or(u64::MAX, |raft| raft.snapshot_after);
             let mut host = Host::new(own, generation, Arc::clone(&snapshots), snapshot_after);
             let owner = Owner { node: own, generation };
-            let watched = Watched::register(&mut host, owner);
-            let watched = watched.map_err(|error| StartError::State(error.to_string()))?;
-            shared.attach(BUILT_IN, watched.machine());
-            spawn_local(Watchers::run(Arc::clone(&shared), watched.machine()));
+            let observer = Observer::register(&mut host, owner);
+            let observer = observer.map_err(|error| StartError::State(error.to_string()))?;
+            shared.attach(BUILT_IN, observer.machine());
+            spawn_local(Watchers::run(Arc::clone(&shared), observer.machine()));
             let election_timeout = options.consensus.as_ref().map(|raft| raft.options.election_timeout_max);
             let lasts = Holder::lasts(election_timeout.unwrap_or_default());
             *shared.owner.lock().unwrap_or_else(PoisonError::into_inner) = (owner, lasts);
@@ -185,7 +185,7 @@ async fn open(mut options: StartOptions) -> Result<EventLoop, StartError> {
                 wal: WalThread::start(&options.node_name, writer, Arc::clone(&shared)).map_err(StartError::Thread)?,
                 read: ReadThread::start(&options.node_name, reader, Arc::clone(&snapshots), Arc::clone(&shared))
                     .map_err(StartError::Thread)?,
-                apply: ApplyThread::start(&options.node_name, host, watched, Arc::clone(&shared))
+                apply: ApplyThread::start(&options.node_name, host, observer, Arc::clone(&shared))
                     .map_err(StartError::Thread)?,
                 snapshots,
                 storage,

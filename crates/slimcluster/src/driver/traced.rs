@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use slimcluster_core::LogTime;
-use slimcluster_core::machine::{ApplyContext, Command, Dialect, EncodedState, Machine, MachineError, Typed};
+use slimcluster_core::machine::{ApplyContext, Command, EncodedState, Machine, MachineError, ReadableCommands, Typed};
 use slimcluster_core::storage::Reply;
 
 use crate::StateMachine;
@@ -30,8 +30,8 @@ impl<S: StateMachine> Machine for Traced<S> {
         self.machine.inline()
     }
 
-    fn dialect(&self) -> Dialect {
-        self.machine.dialect()
+    fn readable(&self) -> ReadableCommands {
+        self.machine.readable()
     }
 
     fn deadline(&self, cx: &ApplyContext) -> Result<Option<LogTime>, MachineError> {

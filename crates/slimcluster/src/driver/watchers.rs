@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use slimcluster_core::Index;
-use slimcluster_core::coordination::{Batch, Coordination, Keys, Position, Teller};
+use slimcluster_core::coordination::{Batch, Coordination, Keys, Notifier, Position};
 use slimcluster_core::machine::Typed;
 use tokio::sync::{Notify, broadcast};
 
@@ -25,7 +25,7 @@ pub(crate) struct Watchers {
 #[derive(Default)]
 struct Hub {
     by_prefix: BTreeMap<String, broadcast::Sender<Batch>>,
-    teller: Teller,
+    notifier: Notifier,
     subscriptions: usize,
 }
 
@@ -40,7 +40,7 @@ impl Watchers {
     }
 
     pub fn told(&self) -> Position {
-        self.hub.lock().unwrap_or_else(PoisonError::into_inner).teller.told()
+        self.hub.lock().unwrap_or_else(PoisonError::into_inner).notifier.told()
     }
 
     /// The keys have changed, and the index of the change is published.
@@ -68,12 +68,12 @@ impl Watchers {
     /// Returns whether there is more to tell.
     fn tell(&self, keys: &Keys, through: Index) -> bool {
         let mut hub = self.hub.lock().unwrap_or_else(PoisonError::into_inner);
-        let Hub { by_prefix, teller, .. } = &mut *hub;
+        let Hub { by_prefix, notifier, .. } = &mut *hub;
         if by_prefix.is_empty() {
-            teller.skip(keys, through);
+            notifier.skip(keys, through);
             return false;
         }
-        let (batch, has_more) = teller.next(keys, through);
+        let (batch, has_more) = notifier.next(keys, through);
         by_prefix.retain(|prefix, watchers| {
             if let Some(batch) = batch.about(prefix) {
                 // The send fails if nobody watches any more.

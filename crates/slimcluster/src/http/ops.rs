@@ -12,7 +12,7 @@ use http::StatusCode;
 use serde::Serialize;
 
 use slimcluster_core::coordination::DueTimes as _;
-use slimcluster_core::machine::Fate;
+use slimcluster_core::machine::CommandStatus;
 use tokio::sync::oneshot;
 
 use super::{answers, metrics, page};
@@ -49,14 +49,14 @@ async fn command(cluster: &Cluster, id: &str) -> Response {
         let text = format_args!("{id:?} is no id of a command: take it from the header slimcluster-command");
         return answers::text(StatusCode::BAD_REQUEST, text);
     };
-    let (answer, fate) = oneshot::channel();
-    let request = Request::Fate { id: command, answer };
+    let (answer, command_status) = oneshot::channel();
+    let request = Request::CommandStatus { id: command, answer };
     let pushed = cluster.shared().inbox.push(request);
-    match (pushed, fate.await) {
-        (Ok(()), Ok(Fate::Applied(index))) => format!("applied at {index}\n").into_response(),
-        (Ok(()), Ok(Fate::Refused)) => "refused\n".into_response(),
-        (Ok(()), Ok(Fate::Open)) => "open\n".into_response(),
-        (Ok(()), Ok(Fate::Forgotten)) => "forgotten\n".into_response(),
+    match (pushed, command_status.await) {
+        (Ok(()), Ok(CommandStatus::Applied(index))) => format!("applied at {index}\n").into_response(),
+        (Ok(()), Ok(CommandStatus::Refused)) => "refused\n".into_response(),
+        (Ok(()), Ok(CommandStatus::Open)) => "open\n".into_response(),
+        (Ok(()), Ok(CommandStatus::Forgotten)) => "forgotten\n".into_response(),
         _ => answers::not_applied("this node cannot answer now"),
     }
 }

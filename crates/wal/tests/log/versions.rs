@@ -73,7 +73,7 @@ fn an_entry_of_a_newer_build_is_refused_and_not_repaired() {
 fn announcement(author: &Author, format: Option<u32>) -> Run {
     let header = RunHeader::unplaced(GroupId::DEFAULT, RunKind::Machine, Term(9));
     let header = RunHeader { first: author.log.last().index.next(), chain: author.log.chain(), ..header };
-    Run::single(header, MachineEntry { name: "counter".to_owned(), node: NodeId(7), dialect: None, format }.encode())
+    Run::single(header, MachineEntry { name: "counter".to_owned(), node: NodeId(7), readable: None, format }.encode())
 }
 
 fn version(disk: &MemoryDisk) -> u8 {

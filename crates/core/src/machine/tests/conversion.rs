@@ -25,10 +25,10 @@ impl Log {
     }
 
     fn announce_numbers(&mut self, format: Option<u32>) -> u64 {
-        let dialect = Some(Dialect::of::<i64>(Numbers::VERSION));
+        let readable = Some(ReadableCommands::of::<i64>(Numbers::VERSION));
         self.single(
             RunKind::Machine,
-            MachineEntry { name: "numbers".to_owned(), node: OWNER, dialect, format }.encode(),
+            MachineEntry { name: "numbers".to_owned(), node: OWNER, readable, format }.encode(),
         )
     }
 

@@ -2,7 +2,7 @@
 
 use super::support::{Host, SECOND, hello, turn};
 use crate::samples::command;
-use slimcluster_core::machine::{Applied, BUILT_IN, Dialect, MachineEntry};
+use slimcluster_core::machine::{Applied, BUILT_IN, MachineEntry, ReadableCommands};
 use slimcluster_core::node::io::{Input, Lane, LinkId, Output, Role};
 use slimcluster_core::node::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage};
 use slimcluster_core::raft::{AppendEntries, Message};
@@ -81,8 +81,9 @@ fn a_resignation_comes_after_the_entries() {
 
 /// The machine entry by which `node` says that it can read these variants.
 fn announcement(node: u128, variants: usize) -> MachineEntry {
-    let dialect = Dialect { version: 1, variants: (0..variants).map(|n| n.to_string()).collect(), codecs: Vec::new() };
-    MachineEntry { name: "counter".to_owned(), node: NodeId(node), dialect: Some(dialect), format: None }
+    let readable =
+        ReadableCommands { version: 1, variants: (0..variants).map(|n| n.to_string()).collect(), codecs: Vec::new() };
+    MachineEntry { name: "counter".to_owned(), node: NodeId(node), readable: Some(readable), format: None }
 }
 
 #[test]
@@ -103,7 +104,7 @@ fn a_peer_announces_only_what_it_can_read_itself_and_not_too_much() {
 #[test]
 fn a_missing_machine_is_announced_once_the_application_had_time_to_register_it() {
     let (mut host, _) = led();
-    let gone = MachineEntry { dialect: None, ..announcement(1, 0) };
+    let gone = MachineEntry { readable: None, ..announcement(1, 0) };
     let through = host.node.status().applied;
     let unannounced = Some(vec![gone.clone()]);
     host.written.clear();

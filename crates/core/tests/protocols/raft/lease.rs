@@ -5,7 +5,7 @@ use std::time::Duration;
 use slimcluster_core::raft::{Input, Message, Options, PreVoteResponse, RequestVote};
 
 use super::cluster::Cluster;
-use super::handover::{N1, N2, N3, led};
+use super::leadership_transfer::{N1, N2, N3, led};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 

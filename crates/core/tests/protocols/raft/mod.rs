@@ -1,7 +1,7 @@
 //! Tests of Raft alone: golden scripts, sentences of the paper, and random histories.
 
 mod cluster;
-mod handover;
+mod leadership_transfer;
 mod lease;
 mod paper;
 mod print;

@@ -105,7 +105,7 @@ impl Turn {
         let until = Instant::now() + if waits { self.wait } else { Duration::ZERO };
         let (mut asked, mut reply) = (Instant::now(), self.ask(until).await);
         // A request that does not wait must leave the place of another request of its client alone.
-        while waits && let Ok(Reply::Leased { token: None, since, .. }) = reply {
+        while waits && let Ok(Reply::ClientLock { token: None, since, .. }) = reply {
             let is_last = until <= asked + WAIT_AT_ONCE;
             let asks_again = tokio::select! {
                 granted = timeout_at(if is_last { until } else { asked + WAIT_RENEWED_EVERY }, self.granted()) => {
@@ -130,7 +130,7 @@ impl Turn {
             }
         }
         let (response, undo) = match reply {
-            Ok(Reply::Leased { token: Some(token), since, is_new }) => (with_token(token), is_new.then_some(since)),
+            Ok(Reply::ClientLock { token: Some(token), since, is_new }) => (with_token(token), is_new.then_some(since)),
             Ok(Reply::Full) => (answers::not_applied(LockError::TooMany), None),
             Ok(_) => (refusal.map_or_else(|| busy(&self.cluster, &self.state, &self.lock), answers::not_applied), None),
             Err(error) => (error.into_response(), None),
@@ -147,7 +147,7 @@ impl Turn {
     async fn ask(&self, until: Instant) -> std::result::Result<Reply, SubmitError> {
         let wait = until.saturating_duration_since(Instant::now()).min(WAIT_AT_ONCE);
         let (lock, owner) = (self.lock.clone(), self.owner.clone());
-        let mut reply = self.state.submit(Command::Lease { lock, owner, lasts: self.lasts, wait }).await;
+        let mut reply = self.state.submit(Command::AcquireForClient { lock, owner, lasts: self.lasts, wait }).await;
         while let Err(SubmitError::Unknown { id }) = reply
             && timeout_at(until, sleep(PAUSE)).await.is_ok()
         {
@@ -158,9 +158,10 @@ impl Turn {
 
     /// Waits until this client has the lock. Meanwhile, takes the lock from clients that have gone.
     async fn granted(&self) {
-        let (mut leased, lock, owner) = (self.cluster.shared().leased.subscribe(), &self.lock, &self.owner);
+        let (mut client_granted, lock, owner) =
+            (self.cluster.shared().client_granted.subscribe(), &self.lock, &self.owner);
         loop {
-            leased.mark_unchanged();
+            client_granted.mark_unchanged();
             match self.state.read_local(|state| (state.token_of(lock, owner), state.eviction_by(lock, owner))) {
                 Ok((Some(_), _)) => return,
                 // If this fails, the lock is free after some seconds.
@@ -168,7 +169,7 @@ impl Turn {
                 _ => {}
             }
             // The sender lives in `shared`.
-            let _ = leased.changed().await;
+            let _ = client_granted.changed().await;
         }
     }
 
@@ -188,7 +189,7 @@ async fn with_lease(
     check_names(&name, &owner)?;
     let state = cluster.coordination().map_err(Error::from)?;
     match state.submit(command(name.clone(), owner, Index(token))).await? {
-        Reply::Done | Reply::Leased { .. } => Ok(with_token(Index(token))),
+        Reply::Done | Reply::ClientLock { .. } => Ok(with_token(Index(token))),
         _ => Ok(busy(cluster, &state, &name)),
     }
 }
@@ -225,5 +226,5 @@ fn busy(cluster: &Cluster, state: &Replicated<Coordination>, lock: &str) -> Resp
 
 /// The name that a client gave itself, or the name of the node.
 pub(in crate::http) fn owner_of(cluster: &Cluster, held: Held) -> String {
-    held.lease.unwrap_or_else(|| cluster.shared().names_of(&[held.owner.node]).concat())
+    held.client.unwrap_or_else(|| cluster.shared().names_of(&[held.owner.node]).concat())
 }

@@ -31,7 +31,7 @@ pub enum Batch {
 
 /// Tells the watchers of one node about each change.
 #[derive(Debug, Default)]
-pub struct Teller {
+pub struct Notifier {
     told: Position,
 }
 
@@ -53,7 +53,7 @@ impl Batch {
     }
 }
 
-impl Teller {
+impl Notifier {
     /// The last change that all watchers were told.
     pub fn told(&self) -> Position {
         self.told

@@ -1,20 +1,20 @@
 //! Locks for clients of the HTTP API, which are no processes of this cluster.
 //!
 //! A client names itself, and says how long its lock lasts without a word from it. Each lock of a client has a presence
-//! of its own with one place, so queues, tokens and expiry are the same as for processes.
+//! of its own with one waiter, so queues, tokens and expiry are the same as for processes.
 
 use std::time::Duration;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::locks::Seat;
-use super::presence::{Lease, Owner, Presence};
-use super::state::{Command, Coordination, Reply, Wish};
+use super::presence::{ClientLock, Owner, Presence};
+use super::state::{Command, Coordination, LockRequest, Reply};
 use crate::machine::ApplyContext;
 use crate::{Generation, Index, LogTime, NodeId};
 
-/// The number of the only place.
-const PLACE: u64 = 0;
+/// The number of the only waiter.
+const WAITER: u64 = 0;
 
 /// The id of a client as the owner of this lock. No node has it, because those are random.
 fn id_of(lock: &str, owner: &str) -> Owner {
@@ -30,7 +30,7 @@ pub const WAIT_RENEWED_EVERY: Duration = Duration::from_secs(3);
 pub const WAIT_AT_ONCE: Duration = Duration::from_millis(3_500);
 
 impl Coordination {
-    pub(super) fn lease(
+    pub(super) fn acquire_for_client(
         &mut self,
         cx: &ApplyContext,
         lock: String,
@@ -40,57 +40,59 @@ impl Coordination {
     ) -> Reply {
         let id = id_of(&lock, &owner);
         self.end_if_expired(cx, &id);
-        let wish = Wish { lock, permits: 1, waits: !wait.is_zero(), is_share: false };
-        let reply = self.acquire(cx, id, cx.log_time() + lasts.min(CLAIMED_WITHIN), PLACE, wish);
+        let request = LockRequest { lock, permits: 1, waits: !wait.is_zero(), is_share: false };
+        let reply = self.acquire(cx, id, cx.log_time() + lasts.min(CLAIMED_WITHIN), WAITER, request);
         let Some(presence) = self.presences.get(&id).cloned().filter(|_| reply == Reply::Done) else { return reply };
         if token_of(&presence).is_some() {
-            let waits_until = presence.lease.as_ref().map_or(Some(cx.log_time()), |lease| lease.waits_until);
-            return self.confirm(cx, id, presence, Lease { owner, lasts, since: cx.index(), waits_until });
+            let waits_until = presence.client.as_ref().map_or(Some(cx.log_time()), |client| client.waits_until);
+            return self.confirm(cx, id, presence, ClientLock { owner, lasts, since: cx.index(), waits_until });
         }
         let until = cx.log_time() + wait;
-        let (since, mut lease) = (cx.index(), presence.lease.clone());
+        let (since, mut client) = (cx.index(), presence.client.clone());
         // A short wait does not end a longer one of the same client.
-        if lease.as_ref().is_none_or(|lease| lease.waits_until < Some(until)) {
-            lease = Some(Lease { owner, lasts, since, waits_until: Some(until) });
+        if client.as_ref().is_none_or(|client| client.waits_until < Some(until)) {
+            client = Some(ClientLock { owner, lasts, since, waits_until: Some(until) });
         }
         let until = presence.until.max(until + CLAIMED_WITHIN);
-        self.presences.put(id, Presence { until, lease, ..presence });
-        Reply::Leased { token: None, since, is_new: false }
+        self.presences.put(id, Presence { until, client, ..presence });
+        Reply::ClientLock { token: None, since, is_new: false }
     }
 
     pub(super) fn extend(&mut self, cx: &ApplyContext, lock: &str, owner: &str, token: Index) -> Reply {
         let id = id_of(lock, owner);
-        let presence = self.valid_lease(cx, &id, token).cloned();
-        let lease = presence.as_ref().and_then(|presence| presence.lease.clone());
-        match (presence, lease) {
-            (Some(presence), Some(lease)) => self.confirm(cx, id, presence, Lease { since: cx.index(), ..lease }),
+        let presence = self.held_by_client(cx, &id, token).cloned();
+        let client = presence.as_ref().and_then(|presence| presence.client.clone());
+        match (presence, client) {
+            (Some(presence), Some(client)) => {
+                self.confirm(cx, id, presence, ClientLock { since: cx.index(), ..client })
+            }
             _ => Reply::Lost,
         }
     }
 
     /// The client hears that it has the lock.
-    fn confirm(&mut self, cx: &ApplyContext, id: Owner, presence: Presence, lease: Lease) -> Reply {
-        let (token, since, is_new) = (token_of(&presence), lease.since, lease.waits_until.is_some());
-        let until = presence.until.max(cx.log_time() + lease.lasts);
-        let lease = Some(Lease { waits_until: None, ..lease });
-        self.presences.put(id, Presence { until, lease, ..presence });
-        Reply::Leased { token, since, is_new }
+    fn confirm(&mut self, cx: &ApplyContext, id: Owner, presence: Presence, client: ClientLock) -> Reply {
+        let (token, since, is_new) = (token_of(&presence), client.since, client.waits_until.is_some());
+        let until = presence.until.max(cx.log_time() + client.lasts);
+        let client = Some(ClientLock { waits_until: None, ..client });
+        self.presences.put(id, Presence { until, client, ..presence });
+        Reply::ClientLock { token, since, is_new }
     }
 
-    pub(super) fn end_lease(&mut self, cx: &ApplyContext, lock: &str, owner: &str, token: Index) -> Reply {
+    pub(super) fn release_for_client(&mut self, cx: &ApplyContext, lock: &str, owner: &str, token: Index) -> Reply {
         let id = id_of(lock, owner);
-        if self.valid_lease(cx, &id, token).is_none() {
+        if self.held_by_client(cx, &id, token).is_none() {
             return Reply::Lost;
         }
-        self.release(cx, id, PLACE);
+        self.release(cx, id, WAITER);
         Reply::Done
     }
 
     pub(super) fn give_up(&mut self, cx: &ApplyContext, lock: &str, owner: &str, since: Index) {
         let id = id_of(lock, owner);
-        let lease = self.presences.get(&id).and_then(|presence| presence.lease.as_ref());
-        if lease.is_some_and(|lease| lease.since == since) {
-            self.release(cx, id, PLACE);
+        let client = self.presences.get(&id).and_then(|presence| presence.client.as_ref());
+        if client.is_some_and(|client| client.since == since) {
+            self.release(cx, id, WAITER);
         }
     }
 
@@ -99,12 +101,12 @@ impl Coordination {
     pub fn eviction_by(&self, lock: &str, owner: &str) -> Option<Command> {
         let queue = self.locks.get(lock)?;
         let holder = self.presences.get(&queue.holders().next()?.owner)?;
-        let Lease { owner: gone, lasts, since, .. } = holder.lease.as_ref()?;
+        let ClientLock { owner: gone, lasts, since, .. } = holder.client.as_ref()?;
         // The end of an unconfirmed lease shows when the lock was granted.
         let is_over = |until: LogTime| until + WAIT_RENEWED_EVERY + CLAIMED_WITHIN.min(*lasts) < holder.until;
         let has_gone = |seat: &&Seat| {
-            let lease = self.presences.get(&seat.owner).and_then(|presence| presence.lease.as_ref());
-            lease.is_none_or(|lease| lease.waits_until.is_some_and(is_over))
+            let client = self.presences.get(&seat.owner).and_then(|presence| presence.client.as_ref());
+            client.is_none_or(|client| client.waits_until.is_some_and(is_over))
         };
         let is_abandoned = queue.holders().all(|seat| has_gone(&seat));
         let is_next =
@@ -121,11 +123,11 @@ impl Coordination {
         self.presences.get(&id_of(lock, owner)).and_then(token_of)
     }
 
-    fn valid_lease(&self, cx: &ApplyContext, id: &Owner, token: Index) -> Option<&Presence> {
+    fn held_by_client(&self, cx: &ApplyContext, id: &Owner, token: Index) -> Option<&Presence> {
         self.presences.get(id).filter(|found| found.until > cx.log_time() && token_of(found) == Some(token))
     }
 }
 
 fn token_of(presence: &Presence) -> Option<Index> {
-    presence.places.get(&PLACE)?.token
+    presence.waiters.get(&WAITER)?.token
 }

@@ -1,6 +1,6 @@
 //! Old and new builds share one log during a deployment.
 //!
-//! Every node announces in the log which commands of a state machine its build can read: its [`Dialect`]. A command is
+//! Every node announces in the log which commands of a state machine its build can read: its [`ReadableCommands`]. A command is
 //! applied only if all nodes can read it at this point of the log. Otherwise every replica refuses it, without decoding
 //! it.
 
@@ -9,14 +9,14 @@ use serde::forward_to_deserialize_any;
 
 use super::codec::{CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN};
 
-/// The most variants in a dialect. An enum with more variants is announced like a type that is no enum.
+/// The most variants that a build announces. An enum with more variants is announced like a type that is no enum.
 const VARIANTS_MAX: usize = 1_000;
 /// The most bytes of the name of a variant.
 const VARIANT_BYTES_MAX: usize = 255;
 
 /// The commands that one build can read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Dialect {
+pub struct ReadableCommands {
     /// The `StateMachine::VERSION` of the build.
     pub version: u32,
     /// The variants of the command's enum, sorted. Empty if the names are unknown: then only the version counts.
@@ -25,7 +25,7 @@ pub struct Dialect {
     pub codecs: Vec<u8>,
 }
 
-impl Dialect {
+impl ReadableCommands {
     /// Asks the `Deserialize` of `C` for the names of its variants.
     pub fn of<C: DeserializeOwned>(version: u32) -> Self {
         let mut names: &[&str] = &[];
@@ -34,11 +34,11 @@ impl Dialect {
         let mut variants: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         variants.sort_unstable();
         variants.dedup();
-        let dialect = Dialect { version, variants, codecs: Vec::new() };
-        if dialect.is_allowed() { dialect } else { Dialect { variants: Vec::new(), ..dialect } }
+        let readable = ReadableCommands { version, variants, codecs: Vec::new() };
+        if readable.is_allowed() { readable } else { ReadableCommands { variants: Vec::new(), ..readable } }
     }
 
-    /// Whether the dialect keeps the limits for log entries.
+    /// Whether the announcement keeps the limits for log entries.
     pub fn is_allowed(&self) -> bool {
         self.variants.len() <= VARIANTS_MAX
             && self.variants.iter().all(|name| name.len() <= VARIANT_BYTES_MAX)
@@ -139,12 +139,12 @@ mod tests {
     #[test]
     fn a_type_names_its_variants_if_it_is_a_plain_enum() {
         let variants = NAMES.map(str::to_owned).to_vec();
-        assert_eq!(Dialect::of::<Command>(3), Dialect { version: 3, variants, codecs: Vec::new() });
-        assert_eq!(Dialect::of::<Wrapped>(3).variants, NAMES);
-        let unknown = Dialect { version: 1, ..Dialect::default() };
-        assert_eq!(Dialect::of::<Untagged>(1), unknown);
-        assert_eq!(Dialect::of::<u64>(1), unknown);
-        assert_eq!(Dialect::of::<Option<Command>>(1), unknown);
+        assert_eq!(ReadableCommands::of::<Command>(3), ReadableCommands { version: 3, variants, codecs: Vec::new() });
+        assert_eq!(ReadableCommands::of::<Wrapped>(3).variants, NAMES);
+        let unknown = ReadableCommands { version: 1, ..ReadableCommands::default() };
+        assert_eq!(ReadableCommands::of::<Untagged>(1), unknown);
+        assert_eq!(ReadableCommands::of::<u64>(1), unknown);
+        assert_eq!(ReadableCommands::of::<Option<Command>>(1), unknown);
     }
 
     #[test]
@@ -165,10 +165,12 @@ mod tests {
 
     #[test]
     fn a_build_reads_its_variants_up_to_its_version() {
-        let dialect = Dialect::of::<Command>(2);
-        assert!(dialect.reads(1, 2, Some("Set")) && dialect.reads(1, 1, None));
-        assert!(!dialect.reads(1, 3, Some("Set")) && !dialect.reads(1, 1, Some("Toggle")));
-        assert!(Dialect::of::<u64>(1).reads(1, 1, Some("Toggle")), "its names are unknown");
-        assert!(!dialect.reads(200, 1, None) && Dialect { codecs: vec![200], ..dialect }.reads(200, 1, None));
+        let readable = ReadableCommands::of::<Command>(2);
+        assert!(readable.reads(1, 2, Some("Set")) && readable.reads(1, 1, None));
+        assert!(!readable.reads(1, 3, Some("Set")) && !readable.reads(1, 1, Some("Toggle")));
+        assert!(ReadableCommands::of::<u64>(1).reads(1, 1, Some("Toggle")), "its names are unknown");
+        assert!(
+            !readable.reads(200, 1, None) && ReadableCommands { codecs: vec![200], ..readable }.reads(200, 1, None)
+        );
     }
 }

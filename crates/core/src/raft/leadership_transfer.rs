@@ -14,7 +14,7 @@ use crate::situations::{Situation, sometimes};
 use crate::{Instant, NodeId};
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Handover {
+pub(super) struct LeadershipTransfer {
     /// `None`: any voter may be the successor.
     to: Option<NodeId>,
     until: Instant,
@@ -22,12 +22,12 @@ pub(super) struct Handover {
 
 impl Leader {
     pub(super) fn hand_over(&mut self, state: &State, to: Option<NodeId>) {
-        self.handover.get_or_insert(Handover { to, until: state.now + state.options.election_timeout_max });
+        self.transfer.get_or_insert(LeadershipTransfer { to, until: state.now + state.options.election_timeout_max });
     }
 
     /// Resigns if the successor has caught up. Continues to lead if the time is over.
     pub(super) fn go_on_handing_over(&mut self, state: &mut State) -> Result<Transition, Fatal> {
-        let Some(Handover { to, until }) = self.handover else { return Ok(Transition::Stay) };
+        let Some(LeadershipTransfer { to, until }) = self.transfer else { return Ok(Transition::Stay) };
         let last = state.log.last().index;
         let has_all = |id: &NodeId| self.peers.get(id).is_some_and(|peer| peer.match_index() == last);
         let mut successor = self.successor(state, to).filter(|id| has_all(id) || mutant!(SuccessorNotAwaited));
@@ -41,7 +41,7 @@ impl Leader {
         }
         if state.now >= until && !mutant!(HandoverWithoutEnd) {
             sometimes(Situation::HandoverGivenUp);
-            self.handover = None;
+            self.transfer = None;
         }
         Ok(Transition::Stay)
     }
