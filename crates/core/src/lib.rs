@@ -10,14 +10,16 @@
 //! `docs/rules.md` has the safety rules.
 //!
 //! Reading order: [`time`] and [`types`] (newtypes), [`run`] (log entries), [`storage`] (durable data),
-//! [`mod@format`] (its versions), [`raft`], [`swim`], [`machine`], [`coordination`], [`wire`], [`node`] (combines
-//! them), [`write_queue`] (writes to the storage).
+//! [`mod@format`] (its versions), [`raft`], [`swim`], [`machine`], [`coordination`], [`wire`], `group` (one Raft
+//! log with all that belongs to it), [`node`] (the process that hosts it), [`write_queue`] (writes to the storage).
 
 pub mod coordination;
 pub mod format;
+mod group;
 pub mod machine;
 pub mod mutants;
 pub mod node;
+mod proposal;
 pub mod raft;
 pub mod random;
 pub mod run;

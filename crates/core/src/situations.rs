@@ -220,6 +220,14 @@ situations! {
     NoDescriptorForSegment: "a log had to wait for a file descriptor for its next segment",
 }
 
+/// Marks a situation that has no branch of its own, so that the code around it shows only the protocol.
+#[inline(always)]
+pub fn sometimes_if(is_reached: bool, situation: Situation) {
+    if is_reached {
+        sometimes(situation);
+    }
+}
+
 #[cfg(not(feature = "situations"))]
 #[inline(always)]
 pub fn sometimes(_situation: Situation) {}

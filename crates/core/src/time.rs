@@ -92,3 +92,13 @@ impl WallTime {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 }
+
+/// The earliest of some deadlines. `None` stands for no deadline.
+#[inline]
+pub(crate) fn earliest<const N: usize>(deadlines: [Option<Instant>; N]) -> Option<Instant> {
+    let earlier = |one: Option<Instant>, other: Option<Instant>| match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        _ => one.or(other),
+    };
+    deadlines.into_iter().fold(None, earlier)
+}

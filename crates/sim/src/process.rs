@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use slimcluster_core::machine::{Applied, Budget, Host, NewSnapshot, Waiting};
 use slimcluster_core::node::io::{Input, LinkId, Output, RequestId, Tenure};
-use slimcluster_core::node::message::PeerMessage;
+use slimcluster_core::node::peers::message::PeerMessage;
 use slimcluster_core::node::{Node, NodeOptions};
 use slimcluster_core::raft::{self, Observed};
 use slimcluster_core::storage::Recovered;

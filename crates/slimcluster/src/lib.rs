@@ -100,7 +100,7 @@ pub use replicated::Replicated;
 pub use schedule::Tick;
 pub use serialization::{Json, Protobuf, Serialization};
 pub use slimcluster_core::machine::{ApplyContext, Codec, CodecError, MessagePack, StateMachine};
-pub use slimcluster_core::node::messages::Unanswered;
+pub use slimcluster_core::node::peers::topics::Unanswered;
 pub use slimcluster_core::swim::TagError;
 pub use slimcluster_core::{ClusterUuid, CommandId, Durability, Index, LogTime, NodeId, Term, WallTime};
 pub use status::{

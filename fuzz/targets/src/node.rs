@@ -12,7 +12,7 @@ use slimcluster_core::coordination::LockRequest;
 use slimcluster_core::machine::{Budget, CODEC_MESSAGE_PACK, Host};
 use slimcluster_core::node::bootstrap::BootstrapOptions;
 use slimcluster_core::node::io::{Input, LinkId, Meta, Output, RequestId, Submit};
-use slimcluster_core::node::message::{
+use slimcluster_core::node::peers::message::{
     Change, Forward, ForwardOutcome, ForwardResponse, Hello, Kind, PeerMessage, Piece,
 };
 use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions, bootstrap};

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use slimcluster_core::node::bootstrap;
-use slimcluster_core::node::message::{Hello, PeerMessage};
+use slimcluster_core::node::peers::message::{Hello, PeerMessage};
 use slimcluster_core::raft::{self, AppendEntries};
 use slimcluster_core::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, is_plain};
 use slimcluster_core::types::COUNTER_MAX;

@@ -32,6 +32,7 @@
 //! with too many gives some back.
 
 mod allowance;
+mod client;
 mod client_locks;
 mod encoding;
 mod holder;
@@ -51,6 +52,7 @@ mod watch;
 mod tests;
 
 pub use allowance::Allowance;
+pub(crate) use client::Client;
 pub use client_locks::{WAIT_AT_ONCE, WAIT_RENEWED_EVERY};
 pub use holder::{Holder, LockEvent};
 pub use keys::{Change, Entry, KeyEvent, Keys, Position};

@@ -6,12 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::io::{Lane, MemberState, Refused};
-use super::message::{Hindrance, PeerMessage, Report};
-use super::node::Node;
-use super::problem::{Problem, ProblemKind};
-use super::warnings::Subject;
+use super::context::Context;
+use super::state::State;
 use crate::mutants::mutant;
+use crate::node::io::{Lane, MemberState, Refused};
+use crate::node::peers::message::{Hindrance, PeerMessage, Report};
+use crate::node::problem::{Problem, ProblemKind};
+use crate::node::warnings::Subject;
 use crate::raft::{Configuration, Fitness, Raft};
 use crate::situations::{Situation, sometimes};
 use crate::sorted::VecMap;
@@ -30,8 +31,6 @@ pub(super) struct Health {
     pub(super) tolerates: Option<usize>,
     /// At this time, the leader had led for this long.
     pub(super) leader_age: Option<(Instant, Duration)>,
-    /// Why the storage is full.
-    pub(super) full: Option<String>,
     /// The latest report, until it is read, with its sender and the time of its arrival.
     report: Option<(NodeId, Instant, Report)>,
     /// The judgement of the present leader.
@@ -89,84 +88,81 @@ impl Health {
     pub(super) fn look_now(&mut self) {
         (self.next_look, self.next_report) = (Instant::ZERO, Instant::ZERO);
     }
-}
 
-impl Node {
-    pub(super) fn on_report(&mut self, from: NodeId, report: Report) {
-        self.health.report = Some((from, self.now, report));
-        self.health.look_now();
+    pub(super) fn on_report(&mut self, now: Instant, from: NodeId, report: Report) {
+        self.report = Some((from, now, report));
+        self.look_now();
     }
 
     /// A report may arrive before the first entry that shows its sender as the leader.
-    fn read_report(&mut self) {
-        let leader = self.leader.map(|leader| (leader.id, leader.term));
+    fn read_report(&mut self, state: &State) {
+        let leader = state.leader.map(|leader| (leader.id, leader.term));
         if let Some((_, at, report)) =
-            self.health.report.take_if(|(from, _, report)| leader == Some((*from, report.term)))
+            self.report.take_if(|(from, _, report)| leader == Some((*from, report.term)))
         {
-            self.health.leader_age.get_or_insert((at, report.leads_for));
-            self.health.hindered = Some(report.hindered);
+            self.leader_age.get_or_insert((at, report.leads_for));
+            self.hindered = Some(report.hindered);
         }
     }
 
-    pub(super) fn warn_of_problem(&mut self, subject: Subject, problem: Problem) {
-        self.warn_of(subject, problem.to_string());
-        self.health.note(self.now, problem.kind, || problem.text);
+    pub(super) fn warn_of_problem(&mut self, cx: &mut Context, subject: Subject, problem: Problem) {
+        cx.warn_of(subject, problem.to_string());
+        self.note(cx.now, problem.kind, || problem.text);
     }
 
-    pub(super) fn note_refusal(&mut self, refused: &Refused) {
+    pub(super) fn note_refusal(&mut self, now: Instant, state: &State, refused: &Refused) {
         let (kind, text) = match refused {
-            Refused::Overloaded if self.health.full.is_none() => {
+            Refused::Overloaded if state.full.is_none() => {
                 (ProblemKind::Overloaded, "this node refuses commands")
             }
             Refused::Unreadable(_) => (ProblemKind::OlderBuild, "some nodes cannot read the commands of this build"),
             _ => return,
         };
-        self.health.note(self.now, kind, || text.to_owned());
+        self.note(now, kind, || text.to_owned());
     }
 
-    pub(super) fn look_after_health(&mut self) {
+    pub(super) fn is_due(&self, now: Instant, is_ready: impl FnOnce() -> bool) -> bool {
         // A node that has caught up must not show a problem beside `ready`.
-        let has_caught_up = || self.health.problems.iter().any(|p| p.kind == ProblemKind::Behind) && self.is_ready();
-        if self.now < self.health.next_look && !has_caught_up() {
-            return;
+        now >= self.next_look || self.problems.iter().any(|p| p.kind == ProblemKind::Behind) && is_ready()
+    }
+
+    /// `is_announced`: the log says which commands this build can read.
+    pub(super) fn judge(&mut self, cx: &mut Context, state: &State, is_announced: bool) {
+        self.next_look = cx.now + LOOK_EVERY;
+        self.read_report(state);
+        self.judge_nodes(cx, state);
+        let now = cx.now;
+        self.recent.retain(|_, (until, _)| now < *until);
+        let mut problems = self.own_problems(cx, state, is_announced);
+        self.tolerates = None;
+        if let (Some(raft), Some(hindered)) = (&state.raft, &self.hindered) {
+            problems.extend(problems_of_voters(cx, raft.configuration(), hindered));
+            self.tolerates = Some(spare(raft.configuration(), |id| hindrance(hindered, id).is_none()));
         }
-        self.health.next_look = self.now + LOOK_EVERY;
-        self.look_for_removed();
-        self.read_report();
-        self.judge_nodes();
-        let now = self.now;
-        self.health.recent.retain(|_, (until, _)| now < *until);
-        let mut problems = self.own_problems();
-        self.health.tolerates = None;
-        if let (Some(raft), Some(hindered)) = (&self.raft, &self.health.hindered) {
-            problems.extend(self.problems_of_voters(raft.configuration(), hindered));
-            self.health.tolerates = Some(spare(raft.configuration(), |id| hindrance(hindered, id).is_none()));
-        }
-        problems.extend(self.health.recent.iter().map(|(kind, (_, text))| Problem::new(*kind, text)));
+        problems.extend(self.recent.iter().map(|(kind, (_, text))| Problem::new(*kind, text)));
         problems.sort_by_key(|problem| problem.kind);
-        if *self.health.problems != *problems {
-            self.health.problems = problems.into();
+        if *self.problems != *problems {
+            self.problems = problems.into();
         }
-        self.drain_parts();
     }
 
     /// The leader judges all nodes, and reports each change.
-    fn judge_nodes(&mut self) {
-        let Some((raft, leadership)) = self.raft.as_ref().and_then(|raft| Some((raft, raft.leadership()?))) else {
+    fn judge_nodes(&mut self, cx: &mut Context, state: &State) {
+        let Some((raft, leadership)) = state.raft.as_ref().and_then(|raft| Some((raft, raft.leadership()?))) else {
             return;
         };
-        let (now, timeout, configuration) = (self.now, raft.options().election_timeout_max, raft.configuration());
-        self.health.leader_age = Some((leadership.elected, Duration::ZERO));
-        self.health.disks.retain(|id, _| configuration.contains(*id));
+        let (now, timeout, configuration) = (cx.now, raft.options().election_timeout_max, raft.configuration());
+        self.leader_age = Some((leadership.elected, Duration::ZERO));
+        self.disks.retain(|id, _| configuration.contains(*id));
         let mut hindered = Vec::new();
         for id in configuration.nodes().iter().map(|node| node.id) {
             let (answers, has, fitness) = match raft.peer(id) {
                 Some(peer) => {
-                    (self.links.is_up(id) && now.since(peer.contact) < timeout, peer.match_index, peer.fitness)
+                    (cx.links.is_up(id) && now.since(peer.contact) < timeout, peer.match_index, peer.fitness)
                 }
                 None => (true, raft.durable_index(), raft.fitness()),
             };
-            let disk = self.health.disks.get_or_insert_with(id, || Lag { awaited: None, is_behind: true });
+            let disk = self.disks.get_or_insert_with(id, || Lag { awaited: None, is_behind: true });
             let is_behind = disk.is_behind(now, has, raft.last().index, timeout * BEHIND_AFTER_TIMEOUTS);
             hindered.extend(match (answers, is_behind && !mutant!(LagIgnored), fitness) {
                 (false, ..) => Some((id, Hindrance::Silent)),
@@ -177,37 +173,37 @@ impl Node {
         }
         let leads_for = now.since(leadership.elected);
         // The nodes need a moment to answer a new leader.
-        let is_early = self.health.hindered.is_none() && !hindered.is_empty() && leads_for < timeout;
-        if is_early || self.health.hindered.as_ref() == Some(&hindered) && now < self.health.next_report {
+        let is_early = self.hindered.is_none() && !hindered.is_empty() && leads_for < timeout;
+        if is_early || self.hindered.as_ref() == Some(&hindered) && now < self.next_report {
             return;
         }
-        let report = Report { group: self.group, term: raft.term(), leads_for, hindered: hindered.clone() };
+        let report = Report { group: state.id, term: raft.term(), leads_for, hindered: hindered.clone() };
         let report = PeerMessage::Report(report);
         for node in configuration.nodes() {
-            self.links.send(node.id, Lane::Control, &report);
+            cx.links.send(node.id, Lane::Control, &report);
         }
-        (self.health.hindered, self.health.next_report) = (Some(hindered), now + REPORT_EVERY);
+        (self.hindered, self.next_report) = (Some(hindered), now + REPORT_EVERY);
     }
 
-    fn own_problems(&mut self) -> Vec<Problem> {
+    fn own_problems(&mut self, cx: &Context, state: &State, is_announced: bool) -> Vec<Problem> {
         let mut problems = Vec::new();
-        if self.stopping.is_some() && self.failure.is_none() {
+        if cx.is_stopping() && state.failure.is_none() {
             problems.push(Problem::new(ProblemKind::Stopped, "this node is stopping"));
         }
-        let Some(raft) = &self.raft else { return problems };
-        if let Some(reason) = &self.health.full {
+        let Some(raft) = &state.raft else { return problems };
+        if let Some(reason) = &state.full {
             problems.push(Problem::new(ProblemKind::StorageFull, format!("the storage is full: {reason}")));
         }
         let patience = raft.options().election_timeout_max * BEHIND_AFTER_TIMEOUTS;
         // Apply stays close to the disk, so it is not to blame for entries that are not written.
         let due = raft.commit_index().min(raft.durable_index());
-        let applies_late = self.health.apply.is_behind(self.now, self.applied, due, patience) && self.waiting.is_none();
-        let has_leader = self.leader.is_some_and(|leader| self.reaches(leader.id));
-        if has_leader && self.waiting.is_none() && !(self.caught_up.is_some() && self.is_announced()) {
+        let applies_late = self.apply.is_behind(cx.now, state.applied, due, patience) && state.waiting.is_none();
+        let has_leader = state.reachable_leader(cx).is_some();
+        if has_leader && state.waiting.is_none() && !(state.caught_up.is_some() && is_announced) {
             problems.push(Problem::new(ProblemKind::Behind, "this node has not caught up with the leader yet"));
         } else if has_leader && self.is_left_behind(raft) {
             problems.push(Problem::new(ProblemKind::Behind, "this node does not store the leader's entries in time"));
-        } else if applies_late && self.caught_up.is_some() {
+        } else if applies_late && state.caught_up.is_some() {
             problems.push(Problem::new(ProblemKind::SlowApply, "this node needs seconds to apply a command"));
         }
         problems
@@ -215,38 +211,38 @@ impl Node {
 
     /// Whether the other voters commit without this node.
     fn is_left_behind(&self, raft: &Raft) -> bool {
-        let hindered = self.health.hindered.as_deref().unwrap_or_default();
+        let hindered = self.hindered.as_deref().unwrap_or_default();
         hindrance(hindered, raft.id()) == Some(Hindrance::Behind) && can_commit(raft.configuration(), hindered)
     }
+}
 
-    fn problems_of_voters(&self, configuration: &Configuration, hindered: &[(NodeId, Hindrance)]) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        if !can_commit(configuration, hindered) {
-            problems.push(Problem::new(ProblemKind::NoQuorum, "most voters do not store the leader's entries"));
-        }
-        for &(id, hindrance) in hindered.iter().filter(|(id, _)| configuration.is_voter(*id)) {
-            let member = self.swim.as_ref().and_then(|swim| swim.member(id));
-            let has_stopped = member.is_some_and(|member| member.restarting || member.state == MemberState::Left);
-            let (kind, text) = match hindrance {
-                _ if has_stopped => (ProblemKind::VoterStopped, "has stopped"),
-                Hindrance::Silent => (ProblemKind::VoterSilent, "does not answer the leader"),
-                Hindrance::Behind => {
-                    sometimes(Situation::VoterBehind);
-                    (ProblemKind::VoterBehind, "does not store the leader's entries in time")
-                }
-                Hindrance::Unfit => (ProblemKind::VoterUnfit, "has trouble with its storage or a state machine"),
-            };
-            let name = configuration.get(id).map_or("", |node| &node.name);
-            problems.push(Problem::new(kind, format!("the voter {name} {text}")));
-        }
-        let (voters, wanted) = (configuration.voters().count(), configuration.voters_wanted());
-        if voters < wanted {
-            problems.push(Problem::new(ProblemKind::FewVoters, format!("the cluster has {voters} of {wanted} voters")));
-        } else if voters == 2 {
-            problems.push(Problem::new(ProblemKind::FewVoters, "the cluster has 2 voters, and needs both"));
-        }
-        problems
+fn problems_of_voters(cx: &Context, configuration: &Configuration, hindered: &[(NodeId, Hindrance)]) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if !can_commit(configuration, hindered) {
+        problems.push(Problem::new(ProblemKind::NoQuorum, "most voters do not store the leader's entries"));
     }
+    for &(id, hindrance) in hindered.iter().filter(|(id, _)| configuration.is_voter(*id)) {
+        let member = cx.members.gossiped(id);
+        let has_stopped = member.is_some_and(|member| member.restarting || member.state == MemberState::Left);
+        let (kind, text) = match hindrance {
+            _ if has_stopped => (ProblemKind::VoterStopped, "has stopped"),
+            Hindrance::Silent => (ProblemKind::VoterSilent, "does not answer the leader"),
+            Hindrance::Behind => {
+                sometimes(Situation::VoterBehind);
+                (ProblemKind::VoterBehind, "does not store the leader's entries in time")
+            }
+            Hindrance::Unfit => (ProblemKind::VoterUnfit, "has trouble with its storage or a state machine"),
+        };
+        let name = configuration.get(id).map_or("", |node| &node.name);
+        problems.push(Problem::new(kind, format!("the voter {name} {text}")));
+    }
+    let (voters, wanted) = (configuration.voters().count(), configuration.voters_wanted());
+    if voters < wanted {
+        problems.push(Problem::new(ProblemKind::FewVoters, format!("the cluster has {voters} of {wanted} voters")));
+    } else if voters == 2 {
+        problems.push(Problem::new(ProblemKind::FewVoters, "the cluster has 2 voters, and needs both"));
+    }
+    problems
 }
 
 fn hindrance(hindered: &[(NodeId, Hindrance)], node: NodeId) -> Option<Hindrance> {

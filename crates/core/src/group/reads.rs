@@ -7,8 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::io::{Output, Refused, RequestId};
+use super::context::Context;
+use super::state::State;
 use crate::mutants::mutant;
+use crate::node::io::{Lane, Output, Refused, RequestId};
+use crate::node::peers::message::PeerMessage;
+use crate::raft::ReadId;
+use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant, NodeId};
 
 const REPEAT_AFTER: Duration = Duration::from_millis(300);
@@ -17,7 +22,7 @@ const WAITING_MAX: usize = 65_536;
 const ASKED_MAX: usize = 4_096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Asker {
+enum Asker {
     /// This node itself asked, with this id.
     Own(u64),
     Peer(NodeId, u64),
@@ -69,7 +74,7 @@ impl Reads {
         self.waiting.push(Waiting { request, by_lease, leader_deadline: now + self.leader_wait, asked_as: None });
     }
 
-    pub(super) fn ask(&mut self, now: Instant) -> Option<u64> {
+    fn ask(&mut self, now: Instant) -> Option<u64> {
         if self.waiting.is_empty() || self.outstanding.is_some_and(|(_, at)| now.since(at) < REPEAT_AFTER) {
             return None;
         }
@@ -82,9 +87,15 @@ impl Reads {
         Some(id)
     }
 
-    /// Whether a lease is enough for all waiting reads.
-    pub(super) fn allow_lease(&self) -> bool {
-        self.waiting.iter().all(|waiting| waiting.by_lease)
+    /// Sends one question for all waiting reads, if one is due.
+    pub(super) fn ask_leader(&mut self, cx: &mut Context, state: &mut State, leader: NodeId) {
+        let Some(id) = self.ask(cx.now) else { return };
+        let by_lease = self.waiting.iter().all(|waiting| waiting.by_lease);
+        if leader == cx.id() {
+            self.confirm(cx, state, Asker::Own(id), by_lease);
+        } else {
+            cx.links.send(leader, Lane::Control, &PeerMessage::ReadIndex { group: state.id, id, by_lease });
+        }
     }
 
     /// Handles the answer to a question. The confirmed reads must see everything up to `index`.
@@ -104,19 +115,46 @@ impl Reads {
         self.outstanding = None;
     }
 
-    /// As leader: the id under which Raft confirms a read for `asker`, or none if too many are waiting.
-    pub(super) fn confirm(&mut self, asker: Asker) -> Option<u64> {
+    pub(super) fn on_question(&mut self, cx: &mut Context, state: &mut State, from: NodeId, id: u64, by_lease: bool) {
+        if !self.confirm(cx, state, Asker::Peer(from, id), by_lease) {
+            sometimes(Situation::ReadAskedElsewhere);
+            self.answer(cx, state, Asker::Peer(from, id), None);
+        }
+    }
+
+    /// Lets Raft confirm a read. Returns false if this node does not lead, or if too many questions are waiting.
+    fn confirm(&mut self, cx: &mut Context, state: &mut State, asker: Asker, by_lease: bool) -> bool {
         if self.confirming.len() >= ASKED_MAX {
-            return None;
+            return false;
         }
         let id = self.next_id;
         self.next_id += 1;
-        self.confirming.insert(id, asker);
-        Some(id)
+        if by_lease && let Some(index) = state.raft.as_ref().and_then(|raft| raft.leased_index(cx.now)) {
+            sometimes(Situation::ReadByLease);
+            self.answer(cx, state, asker, Some(index));
+            return true;
+        }
+        let is_taken = state.raft.as_mut().is_some_and(|raft| raft.read(cx.now, ReadId(id)).is_ok());
+        if is_taken {
+            self.confirming.insert(id, asker);
+        }
+        is_taken
     }
 
-    pub(super) fn confirmed(&mut self, id: u64) -> Option<Asker> {
-        self.confirming.remove(&id)
+    /// Raft has confirmed a read with this index, or has failed to.
+    pub(super) fn on_confirmed(&mut self, cx: &mut Context, state: &State, id: ReadId, index: Option<Index>) {
+        if let Some(asker) = self.confirming.remove(&id.0) {
+            self.answer(cx, state, asker, index);
+        }
+    }
+
+    fn answer(&mut self, cx: &mut Context, state: &State, asker: Asker, index: Option<Index>) {
+        match asker {
+            Asker::Own(id) => self.answered(id, index),
+            Asker::Peer(peer, id) => {
+                cx.links.send(peer, Lane::Control, &PeerMessage::ReadIndexResponse { group: state.id, id, index });
+            }
+        }
     }
 
     pub(super) fn is_idle(&self) -> bool {

@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use super::message::Change;
-use super::messages;
+pub use super::peers::message::Change;
+use super::peers::topics;
 pub use super::problem::{Problem, ProblemKind};
 use crate::coordination::{self, LockRequest, OwnLocks};
 use crate::machine::Applied;
+pub use crate::proposal::{Outcome, Refused};
 pub use crate::raft::LeaderInfo;
 use crate::snapshots::Received;
-use crate::storage::{Baseline, Fetched, KnownPeer, Reply, StorageError, Write};
+use crate::storage::{Baseline, Fetched, KnownPeer, StorageError, Write};
 use crate::swim;
 pub use crate::swim::{Member, MemberState, Meta};
 use crate::{CommandId, Generation, GroupId, Index, Instant, LogId, MachineId, NodeId, Run, Term, WriteSeq};
@@ -107,8 +108,8 @@ pub enum Input {
     },
     Advertise(Meta),
     /// A message of the application for other members.
-    Message(messages::Input),
-    /// The application wants a lock. The host numbers the places, and never uses a number again.
+    Message(topics::Input),
+    /// The application wants a lock. The host numbers the waiters, and never uses a number again.
     Acquire {
         waiter: u64,
         request: LockRequest,
@@ -262,7 +263,7 @@ pub enum Output {
         refused: Refused,
     },
     /// A message of another member for the application.
-    Message(messages::Output),
+    Message(topics::Output),
     Event(Event),
     /// The node has stopped. No output follows.
     Stopped,
@@ -302,43 +303,6 @@ pub enum Lane {
     Log,
     /// Messages between applications. This lane and the log lane take turns.
     Messages,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    /// The command was applied exactly once.
-    Committed {
-        id: CommandId,
-        /// The index of the command in the log.
-        index: Index,
-        reply: Reply,
-    },
-    /// The command was not applied, and never will be.
-    NotCommitted(Refused),
-    /// The command may have been applied, or may still be applied.
-    Unknown {
-        /// Pass this id to [`Input::Resubmit`] to ask again.
-        id: CommandId,
-    },
-    /// Like `Unknown`, but asking again does not help. Only [`Input::Resubmit`] has this outcome.
-    Forgotten { id: CommandId },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refused {
-    /// No leader was found in time, or no cluster exists yet.
-    NoLeader,
-    /// A queue, the log or the disk is full.
-    Overloaded,
-    TooLarge {
-        bytes: usize,
-        bytes_max: usize,
-    },
-    /// These nodes run a build that cannot read the command.
-    Unreadable(Vec<NodeId>),
-    ShuttingDown,
-    /// Consensus or apply has stopped on this node, or consensus is not configured.
-    Failed,
 }
 
 /// The Raft role of a node.
@@ -438,7 +402,7 @@ pub struct Status {
     /// The next change of the configuration, or what the leader waits for. Only the leader knows.
     pub outlook: Option<Arc<str>>,
     pub receiving: Option<Receiving>,
-    /// The latest news about damage in this process.
+    /// The latest report about damage in this process.
     pub damage: Option<Arc<str>>,
     /// The problems beside the one that `stage` may state.
     pub problems: Arc<[Problem]>,

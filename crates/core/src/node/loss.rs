@@ -8,9 +8,10 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::belonging::Verdict;
 use super::io::{Member, MemberState, Output};
-use super::node::Node;
 use crate::Instant;
+use crate::group::{Context, Group};
 use crate::mutants::mutant;
 use crate::raft::ConfiguredNode;
 use crate::situations::{Situation, sometimes};
@@ -23,7 +24,7 @@ const ADDRESSES_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct Loss {
     leaderless_since: Instant,
-    pub(super) next_look: Option<Instant>,
+    next_look: Option<Instant>,
     /// The latest answer of discovery.
     listed: Vec<SocketAddr>,
     /// The addresses that discovery has stopped listing, as the name of a Kubernetes service does for a deleted pod.
@@ -53,21 +54,21 @@ enum Evidence {
     Certain,
 }
 
-impl Node {
-    pub(super) fn is_in_memory(&self) -> bool {
-        self.options.consensus.as_ref().is_some_and(|consensus| consensus.bootstrap.is_ephemeral())
+impl Loss {
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.next_look
     }
 
     /// Call this when consensus begins, and when the leader changes.
-    pub(super) fn watch_for_loss(&mut self) {
-        self.loss.leaderless_since = self.now;
-        self.loss.foreign.0.clear();
-        self.loss.next_look = (self.is_in_memory() && self.leader.is_none()).then(|| self.now + LEADERLESS_MIN);
+    pub(super) fn watch(&mut self, cx: &Context, group: &Group) {
+        self.leaderless_since = cx.now;
+        self.foreign.0.clear();
+        self.next_look = (cx.is_in_memory() && group.leader().is_none()).then(|| cx.now + LEADERLESS_MIN);
     }
 
-    pub(super) fn note_listed(&mut self, addresses: &[SocketAddr]) {
-        if self.is_in_memory() && addresses.contains(&self.options.address) {
-            let Loss { listed, dropped, .. } = &mut self.loss;
+    pub(super) fn note_listed(&mut self, cx: &Context, addresses: &[SocketAddr]) {
+        if cx.is_in_memory() && addresses.contains(&cx.options.address) {
+            let Loss { listed, dropped, .. } = self;
             listed.iter().filter(|address| !addresses.contains(address)).for_each(|address| dropped.add(*address));
             dropped.0.retain(|address| !addresses.contains(address));
             *listed = addresses.to_vec();
@@ -75,63 +76,59 @@ impl Node {
     }
 
     /// Discovery can drop only an address that it has listed. So this node asks as soon as a member has a new one.
-    pub(super) fn note_arrival(&mut self, address: SocketAddr) {
-        self.loss.dropped.0.retain(|dropped| *dropped != address);
-        if self.is_in_memory() && self.swim.is_some() && !self.loss.listed.contains(&address) {
-            self.outputs.push_back(Output::Discover);
+    pub(super) fn note_arrival(&mut self, cx: &mut Context, address: SocketAddr) {
+        self.dropped.0.retain(|dropped| *dropped != address);
+        if cx.is_in_memory() && cx.members.swim().is_some() && !self.listed.contains(&address) {
+            cx.outbox.push(Output::Discover);
         }
     }
 
     pub(super) fn note_foreign(&mut self, address: SocketAddr) {
-        self.loss.foreign.add(address);
+        self.foreign.add(address);
     }
 
-    pub(super) fn look_for_loss(&mut self) {
-        self.loss.next_look = None;
-        let (Some(raft), Some(consensus), Some(uuid)) = (&self.raft, &self.options.consensus, self.uuid()) else {
-            return;
-        };
-        self.loss.next_look = Some(self.now + LOOK_EVERY);
-        if !self.has_data() {
-            if self.now.since(self.loss.leaderless_since) >= consensus.bootstrap.release {
-                self.join_anew(uuid);
-            }
-            return;
+    pub(super) fn handle_timeout(&mut self, cx: &Context, group: &Group) -> Option<Verdict> {
+        self.next_look.take_if(|at| *at <= cx.now)?;
+        let (raft, consensus, uuid) = (group.raft()?, cx.options.consensus.as_ref()?, cx.uuid()?);
+        self.next_look = Some(cx.now + LOOK_EVERY);
+        if !group.has_data() {
+            let has_waited = cx.now.since(self.leaderless_since) >= consensus.bootstrap.release;
+            return has_waited.then_some(Verdict::JoinAnew(uuid));
         }
-        let Some(bootstrap) = &self.bootstrap else { return };
-        let (configuration, members) = (raft.configuration(), self.members());
+        let (bootstrap, configuration, members) = (cx.bootstrap.as_ref()?, raft.configuration(), cx.members());
         let with = |evidence: Evidence| {
             let voters = configuration.nodes().iter().filter(|node| configuration.is_voter(node.id));
-            voters.filter(|voter| self.evidence(voter, &members) == evidence).map(|voter| voter.id).collect::<Vec<_>>()
+            voters.filter(|voter| self.evidence(cx, voter, &members) == evidence).map(|voter| voter.id).collect::<Vec<_>>()
         };
         // A supervisor starts a new node for each one that has ended. A firewall does not.
         let mut ended = with(Evidence::Certain);
         ended.extend(with(Evidence::Refusal).into_iter().take(bootstrap.newcomers()));
         let is_lost = !configuration.is_quorum(|voter| !ended.contains(&voter)) && !mutant!(LostClusterKept);
         // Without enough nodes for a new cluster, or one that has formed already, a stop would gain nothing.
-        if is_lost && (bootstrap.could_found_anew() || !self.loss.foreign.0.is_empty()) {
-            sometimes(Situation::LostClusterGivenUp);
-            let reason = "most voters are gone, and the data was in memory; an empty cluster forms once this node has \
-                          restarted";
-            self.fail(reason.to_owned());
+        if !is_lost || !bootstrap.could_found_anew() && self.foreign.0.is_empty() {
+            return None;
         }
+        sometimes(Situation::LostClusterGivenUp);
+        let reason =
+            "most voters are gone, and the data was in memory; an empty cluster forms once this node has restarted";
+        Some(Verdict::Fail(reason.to_owned()))
     }
 
-    fn evidence(&self, voter: &ConfiguredNode, members: &[Member]) -> Evidence {
+    fn evidence(&self, cx: &Context, voter: &ConfiguredNode, members: &[Member]) -> Evidence {
         let member = members.iter().find(|member| member.id == voter.id);
         if let Some(member) = member.filter(|member| member.state != MemberState::Dead) {
             let has_ended = member.state == MemberState::Left || !member.meta.consensus;
             return if has_ended { Evidence::Certain } else { Evidence::None };
         }
-        let address = self.links.contacts().get(&voter.id).map(|contact| contact.address);
+        let address = cx.links.contacts().get(&voter.id).map(|contact| contact.address);
         let has_its_place = |other: &Member| other.name == voter.name || Some(other.address) == address;
-        let Loss { dropped, foreign, .. } = &self.loss;
+        let Loss { dropped, foreign, .. } = self;
         if members.iter().any(|other| other.state == MemberState::Alive && has_its_place(other))
             || address.is_some_and(|address| dropped.0.contains(&address) || foreign.0.contains(&address))
             || mutant!(SilenceTakenForLoss)
         {
             Evidence::Certain
-        } else if self.links.is_vacant(voter.id) {
+        } else if cx.links.is_vacant(voter.id) {
             Evidence::Refusal
         } else {
             Evidence::None

@@ -1,69 +1,43 @@
-//! The node connects Raft, SWIM, bootstrap (how a cluster forms) and the state machine host.
+//! A node is one process of the cluster. It has the links, the members and the bootstrap, and it hosts a `Group`, which
+//! has the Raft log.
 //!
-//! A [`Node`] is a value: the driver or the simulator feeds it [`io::Input`] and drains [`io::Output`]. Its parts never
-//! call each other. The node passes the results of one part to the parts that need them:
+//! A [`Node`] is a value: the driver or the simulator feeds it [`io::Input`] and drains [`io::Output`]. Its parts are
+//! values, too, and get what they need as arguments. The node passes the results of one part to the others:
 //!
 //! ```text
-//!                  addresses, who is gone (hints)                   peers and what they prove
-//!        swim ─────────────────────────────────► node ◄───────────────────────────────── links ◄──► frames
-//!   (or roster)                                   │ ▲
-//!                 Formed: a configuration ────────┤ │ committed runs, read indices, the leader
-//!   bootstrap ◄───── hellos of proven peers       ▼ │
-//!                                                 raft ◄──── runs ──── proposals ◄──── submits of the application
-//!                                                      ◄─── rounds ─── reads     ◄──── reads of the application
+//!                addresses, who is gone                    greetings, messages
+//!    members ───────────────────────────► node ◄─────────────────────────────── peers ◄──► frames
+//!                                         ▲ │ ▲                                   ▲
+//!  bootstrap ── the first configuration ──┘ │ │ a new leader or configuration     │
+//!                                           ▼ │                                   │
+//!  commands, reads, lock requests ───────► group ───────── messages ──────────────┘
 //! ```
 //!
-//! * SWIM knows which nodes are present. With a static list of members, the roster replaces SWIM. Neither changes a
-//!   quorum. Raft gets one hint: the leader is gone. This hint only shortens this node's own wait before an election.
-//! * A node sends on the links that it dialled and receives on the links that it accepted. Only bootstrap messages and
-//!   the [`messages`] of applications may come from a peer that has not proved that it is in the same cluster.
-//! * Every command gets a number in the session of this process, on the leader too. A message called *forward* carries
-//!   the command to the leader of one term, which appends or refuses it once. The outcome of the command comes from
-//!   this node's own state machine host.
-//! * One question to the leader covers all waiting reads. The leader asks a quorum, then answers with an index.
-//! * All writes, of the identity and of Raft, share one numbered stream. An acknowledgement covers all earlier writes.
-//!
-//! `settle` collects the outputs of all parts when the host polls, not after each input. So messages that arrive
+//! The node collects the outputs of all parts when the host polls, not after each input. So messages that arrive
 //! together are answered together.
+//!
+//! Reading order: [`io`], `options`, `node` (turns and dispatch), `outbox` (outputs and the stream of writes),
+//! [`peers`], `members`, [`bootstrap`], `contacts` (which links are needed), `stopping`. The rest is about mishaps:
+//! `belonging` (other clusters), `loss` (a lost cluster in memory), `repair` (a damaged store), `problem`, `warnings`.
 //!
 //! Deliberately absent: sockets, retries of lost datagrams, host names (the driver resolves them) and the state
 //! machines themselves (their host applies commands on its own thread).
 
 mod belonging;
 pub mod bootstrap;
-mod changes;
-mod clones;
-mod flaps;
-mod forwards;
-mod health;
+mod contacts;
 pub mod io;
-mod links;
-mod locks;
 mod loss;
-pub mod message;
-pub mod messages;
+pub(crate) mod members;
 #[expect(clippy::module_inception, reason = "the node itself, named as the chapter is")]
 mod node;
-mod numbered;
-mod options;
-mod problem;
-mod proposals;
-mod reads;
-mod reconcile;
-mod releases;
-mod removed;
+pub(crate) mod options;
+pub(crate) mod outbox;
+pub mod peers;
+pub(crate) mod problem;
 mod repair;
-mod requests;
-mod roster;
-mod routing;
-mod status;
 mod stopping;
-mod succession;
-mod tenure;
-mod transfer;
-mod unanswered;
-mod warnings;
+pub(crate) mod warnings;
 
 pub use node::Node;
-pub use options::{ConsensusOptions, Membership, NodeOptions};
-pub use proposals::ProposalOptions;
+pub use options::{ConsensusOptions, Membership, NodeOptions, ProposalOptions};

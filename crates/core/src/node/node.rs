@@ -1,292 +1,103 @@
-//! One node as a value: it passes the results of each part to the others.
+//! One node as a value: it takes inputs, and passes the results of each part to the others.
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::belonging::Belonging;
+use super::belonging::{self, Belonging, Verdict};
 use super::bootstrap::{self, Bootstrap};
-use super::changes::Changes;
-use super::clones::Processes;
-use super::flaps::Flaps;
-use super::forwards::Forwards;
-use super::health::Health;
-use super::io::{Event, Input, Lane, LeaderInfo, Meta, Output, Refused};
-use super::links::{Contact, Links, WINDOW_BYTES};
-use super::locks::Locks;
+use super::contacts::{self, Remembered};
+use super::io::{Change, Event, Input, Lane, LinkId, Member, Meta, Output, RequestId, Stage, Status};
 use super::loss::Loss;
-use super::message::{Hello, PROTOCOL};
-use super::messages::Messages;
-use super::options::{ConsensusOptions, Membership, NodeOptions};
-use super::proposals::Proposals;
-use super::reads::Reads;
-use super::releases::OlderPeers;
-use super::removed::Removed;
+use super::members::{Discovery, Members, equal_names};
+use super::options::{ConsensusOptions, NodeOptions};
+use super::outbox::Outbox;
+use super::peers::generations::Generations;
+use super::peers::links::{Contact, LinkEvent, Links, Sender, WINDOW_BYTES};
+use super::peers::message::{Hello, PROTOCOL, PeerMessage};
+use super::peers::releases::OlderPeers;
+use super::peers::topics::Topics;
 use super::repair::Repair;
-use super::roster::Roster;
-use super::stopping::Stopping;
-use super::succession::Succession;
-use super::tenure::Tenures;
-use super::transfer::Transfers;
-use super::warnings::Warnings;
-use crate::format::{FORMAT_MAX, LogFormat};
-use crate::machine::{Applied, MachineEntry, REGISTERS_WITHIN, Waiting};
+use super::stopping::{Step, Stopping};
+use super::warnings::Subject;
+use crate::format::FORMAT_MAX;
+use crate::group::{Activity, Context, Departure, Group, GroupEvent, uuid_of};
 use crate::mutants::mutant;
-use crate::raft::{self, Raft, RecoveredLog};
+use crate::raft::{Configuration, Raft, RecoveredLog};
 use crate::random::Random;
-use crate::sorted::VecMap;
+use crate::situations::{Situation, sometimes};
 use crate::storage::{Baseline, Identity, KnownPeer, Phase, Recovered};
-use crate::swim::{self, Swim};
-use crate::wire::{Announcement, cluster_tag, decode_announcement, decode_datagram, encode_announcement, sizer};
-use crate::{ClusterUuid, Generation, GroupId, Index, Instant, LogTime, WallTime, WriteSeq};
+use crate::time::earliest;
+use crate::{ClusterUuid, GroupId, HardState, Instant, NodeId, Nonce, Term, WallTime, WriteSeq, swim};
 
-/// A new node announces itself often, so that it is found quickly. Later, announcements only help newer nodes.
-const ANNOUNCE_FIRST: Duration = Duration::from_millis(500);
-const ANNOUNCE_LATER: Duration = Duration::from_secs(5);
-const NEW_FOR: Duration = Duration::from_secs(15);
-/// How often the host names of a static list of members are resolved again.
-const RESOLVE_EVERY: Duration = Duration::from_secs(2);
-const DEMAND_EVERY: Duration = Duration::from_secs(1);
-/// A storage keeps this many snapshots.
-pub(super) const SNAPSHOTS: usize = 2;
-/// A request for a session or a machine id is repeated after this time without an answer.
-pub(super) const ASK_AGAIN: Duration = Duration::from_millis(500);
-/// An appended entry is usually applied within this time.
-const APPLIED_WITHIN: Duration = Duration::from_secs(10);
-
-/// While a state machine has a deadline, the log gets an entry at least this often. A new leader continues from the log
-/// time of the last entry, so a change of leader delays the deadline by at most this time, and by the time without a
-/// leader.
-const TICK_EVERY: Duration = Duration::from_secs(10);
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Asked {
-    pub(super) at: Instant,
-    pub(super) forward: u64,
-    /// The entry is in the leader's log.
-    pub(super) is_appended: bool,
-}
-
-impl Asked {
-    /// When to ask again. An appended entry has no effect if this node is not in the configuration at that place.
-    pub(super) fn next(self) -> Instant {
-        self.at + if self.is_appended { APPLIED_WITHIN } else { ASK_AGAIN }
-    }
-}
-
-/// The part that asked for a write; all parts share one stream of writes.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Source {
-    Identity,
-    Raft(WriteSeq),
-}
-
-/// The first number for messages to the leader. Earlier processes used lower numbers, so answers to them match nothing.
-fn first_number(generation: Generation) -> u64 {
-    if mutant!(NumbersBeginAgain) {
-        return 1;
-    }
-    // 2^48 numbers last nine years at a million per second. The numbers repeat after 65,536 process starts, but no
-    // answer is that late.
-    (generation.0 << 48) + 1
-}
-
-/// One node: Raft, SWIM, bootstrap and the application's requests.
+/// One node: its links, its members, its bootstrap, and its part in a Raft group.
 ///
 /// The host, for example the driver, works in turns. It begins a turn with the current time ([`Node::begin_turn`]),
 /// hands in everything that has arrived ([`Node::handle`]), and ends the turn ([`Node::end_turn`]). Then it drains
 /// [`Node::poll_output`], and sleeps until an input arrives or [`Node::poll_timeout`] is due.
 pub struct Node {
-    pub(super) now: Instant,
-    pub(super) group: GroupId,
-    pub(super) options: NodeOptions,
-    pub(super) identity: Identity,
-    pub(super) rng: Random,
-    pub(super) links: Links,
-    pub(super) processes: Processes,
-    pub(super) older: OlderPeers,
-    pub(super) swim: Option<Swim>,
-    pub(super) roster: Option<Roster>,
-    pub(super) bootstrap: Option<Bootstrap>,
-    pub(super) raft: Option<Raft>,
-    pub(super) proposals: Proposals,
-    pub(super) reads: Reads,
-    pub(super) messages: Messages,
-    pub(super) outputs: VecDeque<Output>,
-    pub(super) leader: Option<LeaderInfo>,
-    pub(super) forwards: Forwards,
-    pub(super) session_asked: Option<Asked>,
-    /// The entries about this build that the log still lacks, and when this node sent each of them.
-    pub(super) unannounced: Vec<(MachineEntry, Option<Asked>)>,
-    pub(super) applied: Index,
-    /// The format of the log at `applied`.
-    pub(super) format: LogFormat,
-    /// The earliest deadline of the state machines.
-    pub(super) deadline: Option<LogTime>,
-    pub(super) waiting: Option<Waiting>,
-    /// A snapshot that is written, but that the storage was not told to keep yet.
-    pub(super) snapshot: Option<Baseline>,
-    /// The newest two snapshots in the storage, as far as known. Unless the storage is full, the log after the first
-    /// one stays, so that a damaged snapshot costs nothing.
-    pub(super) kept: VecDeque<Baseline>,
-    pub(super) transfers: Transfers,
-    pub(super) changes: Changes,
-    pub(super) tenures: Tenures,
-    pub(super) repair: Repair,
-    pub(super) succession: Succession,
-    pub(super) locks: Locks,
-    pub(super) belonging: Belonging,
-    pub(super) loss: Loss,
-    pub(super) removed: Removed,
-    pub(super) health: Health,
-    /// Since when this node is [ready](super::io::Status::ready).
-    pub(super) caught_up: Option<Instant>,
-    pub(super) last_write: WriteSeq,
-    pub(super) writes: VecDeque<(WriteSeq, Source)>,
-    /// When to demand the next snapshot: the storage is full, or the snapshot after the conversion has failed. A log at
-    /// its limit does not grow, so no snapshot becomes due by itself.
-    pub(super) next_demand: Option<Instant>,
-    pub(super) next_announce: Option<Instant>,
-    pub(super) next_resolve: Option<Instant>,
-    pub(super) remembered: Vec<KnownPeer>,
-    pub(super) stopping: Option<Stopping>,
-    pub(super) stopped: bool,
-    pub(super) failure: Option<String>,
-    pub(super) drops: VecMap<String, u64>,
-    pub(super) warnings: Warnings,
-    pub(super) flaps: Flaps,
+    /// The parts that the node lends to the group and to its other parts.
+    cx: Context,
+    group: Group,
+    rng: Random,
+    generations: Generations,
+    topics: Topics,
+    discovery: Discovery,
+    remembered: Remembered,
+    belonging: Belonging,
+    loss: Loss,
+    repair: Repair,
+    stopping: Option<Stopping>,
+    has_stopped: bool,
 }
 
+/// The interface for the host.
 impl Node {
     /// Creates a node from the recovered state. Fails with a reason if this state contradicts itself.
-    pub fn new(options: NodeOptions, recovered: Recovered, rng_seed: u64, now: Instant) -> Result<Node, String> {
-        let mut rng = Random::new(rng_seed);
-        let mut options = options;
+    pub fn new(mut options: NodeOptions, recovered: Recovered, rng_seed: u64, now: Instant) -> Result<Node, String> {
+        let Recovered { identity, hard_state, log, tail, mut snapshots, peers, damaged, .. } = recovered;
         options.meta.consensus = options.consensus.is_some();
-        let identity = recovered.identity.clone();
-        let group = GroupId::DEFAULT;
-        let proposals = options.consensus.as_ref().map(|consensus| consensus.proposals).unwrap_or_default();
-        let election_timeout = options.consensus.as_ref().map(|consensus| consensus.raft.election_timeout_max);
-        let locks = Locks::new(&identity, election_timeout.unwrap_or_default());
+        let mut rng = Random::new(rng_seed);
+        let links = Links::new(options.codec, options.strangers_max, rng.fork(1));
+        let members = Members::new(&options, &identity, &mut rng, now);
+        let (older, outbox, activity) = (OlderPeers::default(), Outbox::default(), Activity::Runs);
+        let cx = Context { now, identity, options, activity, bootstrap: None, links, older, members, outbox };
         let mut node = Node {
-            now,
-            group,
-            links: Links::new(options.codec, options.strangers_max, rng.fork(1)),
-            processes: Processes::new(&recovered.peers),
-            older: OlderPeers::default(),
-            swim: None,
-            roster: None,
-            bootstrap: None,
-            raft: None,
-            proposals: Proposals::new(proposals, group, first_number(identity.generation)),
-            reads: Reads::new(proposals.leader_wait, first_number(identity.generation)),
-            messages: Messages::new(first_number(identity.generation)),
-            outputs: VecDeque::new(),
-            leader: None,
-            forwards: Forwards::default(),
-            session_asked: None,
-            unannounced: Vec::new(),
-            applied: Index(0),
-            format: LogFormat::default(),
-            deadline: None,
-            waiting: None,
-            snapshot: None,
-            kept: recovered.snapshots.clone().into(),
-            transfers: Transfers::default(),
-            changes: Changes::default(),
-            tenures: Tenures::default(),
-            repair: Repair::default(),
-            succession: Succession::default(),
-            locks,
+            group: Group::new(GroupId::DEFAULT, &cx, snapshots.clone()),
+            rng,
+            generations: Generations::new(&peers),
+            topics: Topics::new(cx.first_number()),
+            discovery: Discovery::new(&cx.options, now),
+            remembered: Remembered(peers),
             belonging: Belonging::default(),
             loss: Loss::default(),
-            removed: Removed::default(),
-            health: Health::default(),
-            caught_up: None,
-            last_write: WriteSeq(0),
-            writes: VecDeque::new(),
-            next_demand: None,
-            next_announce: options.announce.then_some(now),
-            next_resolve: None,
-            remembered: recovered.peers.clone(),
+            repair: Repair::default(),
             stopping: None,
-            stopped: false,
-            failure: None,
-            drops: VecMap::new(),
-            warnings: Warnings::default(),
-            flaps: Flaps::default(),
-            options,
-            identity,
-            rng,
+            has_stopped: false,
+            cx,
         };
-        let known: Vec<SocketAddr> = recovered.peers.iter().map(|peer| peer.address).collect();
-        for KnownPeer { id, name, address, generation, .. } in recovered.peers.clone() {
-            node.links.learn(now, id, Contact { name, address, generation });
+        for KnownPeer { id, name, address, generation, .. } in node.remembered.0.clone() {
+            node.cx.links.learn(now, id, Contact { name, address, generation });
         }
-        match &node.options.membership {
-            Membership::Swim(_) => {
-                node.start_swim();
-                if let Some(swim) = node.swim.as_mut().filter(|_| !known.is_empty()) {
-                    swim.handle(now, swim::Input::Discovered(known));
-                }
-            }
-            Membership::Static => {
-                node.roster = Some(Roster::new(node.options.strangers_max));
-                node.links.add_addresses(now, known);
-                node.next_resolve = Some(now);
-            }
+        if !node.remembered.0.is_empty() {
+            node.cx.members.add_addresses(now, node.remembered.addresses(), &mut node.cx.links);
         }
-        recovered.damaged.iter().for_each(|damaged| node.on_damaged(damaged.clone()));
-        if let Some(mut consensus) = node.options.consensus.clone() {
+        damaged.into_iter().for_each(|damaged| node.repair.on_damaged(damaged, &mut node.cx.outbox));
+        if let Some(mut consensus) = node.cx.options.consensus.clone() {
             if node.repair.forbids_founding() {
                 consensus.bootstrap.node_count = 0;
             }
-            if let Phase::Formed { .. } = &node.identity.phase {
-                let Recovered { hard_state, log, tail, mut snapshots, .. } = recovered;
+            if let Phase::Formed { .. } = &node.cx.identity.phase {
                 let state = snapshots.pop().unwrap_or_else(|| log.baseline().clone());
-                node.start_raft(RecoveredLog { hard_state, log, tail, applied: state.last.index }, state)?;
-                if !mutant!(PromiseForgottenAtStart) {
-                    node.feed_raft(raft::Input::Restarted);
-                }
+                node.start_group(RecoveredLog { hard_state, log, tail, applied: state.last.index }, state)?;
+                node.group.on_restarted(now);
             }
-            let identity = node.identity.clone();
-            node.bootstrap = Some(Bootstrap::new(consensus.bootstrap, identity, node.rng.next(), now));
+            let identity = node.cx.identity.clone();
+            node.cx.bootstrap = Some(Bootstrap::new(consensus.bootstrap, identity, node.rng.next(), now));
         }
         node.state_cluster();
         node.update_targets();
         Ok(node)
-    }
-
-    pub(super) fn start_swim(&mut self) {
-        if let Membership::Swim(options) = &self.options.membership {
-            let local = swim::Local {
-                id: self.identity.node,
-                name: self.options.name.clone(),
-                address: self.options.address,
-                generation: self.identity.generation,
-                meta: self.options.meta.clone(),
-            };
-            let rng_seed = self.rng.next();
-            self.messages.forget_members(&mut self.links);
-            let mut swim = Swim::new(options.clone(), local, sizer(self.options.codec), rng_seed, self.now);
-            swim.handle(self.now, swim::Input::SetCluster(self.belonging.stated));
-            self.swim = Some(swim);
-        }
-    }
-
-    /// `state` is the baseline of the state machines.
-    pub(super) fn start_raft(&mut self, log: RecoveredLog, state: Baseline) -> Result<(), String> {
-        let Some(consensus) = &self.options.consensus else { return Ok(()) };
-        self.applied = log.log.base().index;
-        let rng_seed = self.rng.next();
-        let id = self.identity.node;
-        let raft = Raft::new(consensus.raft.clone(), id, self.group, log, rng_seed, self.now);
-        self.raft = Some(raft.map_err(|fatal| fatal.to_string())?);
-        self.outputs.push_back(Output::Restore(state));
-        self.watch_for_loss();
-        Ok(())
     }
 
     /// Begins a turn at `now`. `wall` is only written into log entries.
@@ -295,298 +106,162 @@ impl Node {
     /// learn this before it gets any message.
     pub fn begin_turn(&mut self, now: Instant, wall: WallTime) {
         let due = self.poll_timeout();
-        self.now = self.now.max(now);
-        if let Some(raft) = &mut self.raft {
-            raft.set_wall_time(wall);
-        }
-        if let (Some(due), Some(swim)) = (due, &mut self.swim) {
-            swim.handle(self.now, swim::Input::Lateness(self.now.since(due)));
+        let now = self.cx.now.max(now);
+        self.cx.now = now;
+        self.group.set_wall_time(wall);
+        if let Some(due) = due {
+            self.cx.members.feed_swim(now, swim::Input::Lateness(now.since(due)));
         }
     }
 
     pub fn handle(&mut self, input: Input) {
-        let now = self.now;
-        if self.stopped {
+        if self.has_stopped {
             return;
         }
+        let (now, cx, group) = (self.cx.now, &mut self.cx, &mut self.group);
         match input {
-            Input::Datagram { from, bytes } => self.handle_datagram(from, &bytes),
-            Input::Announcement { from, bytes } => self.handle_announcement(from, &bytes),
-            Input::Discovered(addresses) => self.handle_discovered(addresses),
+            Input::Datagram { from, bytes } => {
+                let taken = cx.members.on_datagram(now, &cx.identity, from, &bytes);
+                taken.unwrap_or_else(|reason| cx.outbox.count_drop(reason));
+            }
+            Input::Announcement { from, bytes } => {
+                let taken = cx.members.on_announcement(now, &cx.identity, from, &bytes, &mut cx.links);
+                taken.unwrap_or_else(|reason| cx.outbox.count_drop(reason));
+            }
+            Input::Discovered(addresses) => self.on_discovered(addresses),
             Input::Connected(link) => {
-                let hello = self.hello();
-                self.links.handle_connected(link, hello);
+                cx.links.handle_connected(link, hello(&cx.options, &cx.identity, cx.bootstrap.as_ref(), group.raft()));
             }
-            Input::Accepted { link, from } => self.links.handle_accepted(now, link, from),
-            Input::Opened(link) => self.links.handle_opened(link),
-            Input::Frame { link, bytes } => {
-                // All parts must know the end of an old link before this frame can bring up a new one.
-                self.take_link_events();
-                let own = Self::hello_of(&self.options, &self.identity, self.bootstrap.as_ref(), self.raft.as_ref());
-                let uuid = self.uuid();
-                // A node whose consensus has stopped still knows the generations of its peers.
-                let is_member = self.raft.is_some() || self.failure.is_some();
-                let clash = |hello: &Hello| self.processes.clash(hello, uuid, self.raft.as_ref()).filter(|_| is_member);
-                let format = self.format_needed();
-                self.links.handle_frame(now, link, &bytes, own, format, clash);
-                // Do this now: a heartbeat must reach Raft before `end_turn` checks the election timeout.
-                self.take_link_events();
-            }
-            Input::Disconnected { link, is_refused, .. } => self.links.handle_disconnected(now, link, is_refused),
-            Input::Written(seq) => self.handle_written(seq),
-            Input::StorageFailed(reason) => self.fail(format!("storage failed: {reason}")),
-            Input::StorageFull(why) => {
-                self.health.full = why;
-                self.health.look_now();
-                self.next_demand = (self.is_full() || self.lacks_converted_snapshot()).then_some(now);
-            }
-            Input::Fetched(fetched) => self.feed_raft(raft::Input::Fetched(fetched)),
-            Input::Applied(applied) => self.handle_applied(applied),
-            // While it was taken, a newer one may have come from another node.
-            Input::SnapshotTaken(Ok(baseline)) if self.kept.back().is_some_and(|kept| kept.last >= baseline.last) => {}
-            Input::SnapshotTaken(Ok(baseline)) => self.snapshot = Some(baseline),
-            Input::SnapshotTaken(Err(reason)) => self.on_snapshot_lost(reason),
-            Input::SnapshotKept(baseline) => self.on_snapshot_kept(baseline),
-            Input::DamagedGivenUp => self.on_damaged_given_up(),
-            Input::PieceRead { to, index, piece, read } => self.on_piece_read(to, index, piece, read),
-            Input::Received { index, received } => self.on_received(index, received),
-            Input::Submit(submit) => match self.refusal() {
-                Some(refused) => self.proposals.refuse(submit.request, refused),
-                None => self.proposals.submit(now, submit),
-            },
-            Input::Resubmit { request, id } => self.proposals.resubmit(now, request, id),
-            Input::Read { request, by_lease } => match self.refusal().filter(|refused| *refused != Refused::Overloaded)
-            {
-                Some(refused) => self.outputs.push_back(Output::ReadReady { request, index: Err(refused) }),
-                None => self.reads.read(now, request, by_lease),
-            },
-            Input::Change { request, change } => self.change(request, change),
+            Input::Accepted { link, from } => cx.links.handle_accepted(now, link, from),
+            Input::Opened(link) => cx.links.handle_opened(link),
+            Input::Frame { link, bytes } => self.on_frame(link, &bytes),
+            Input::Disconnected { link, is_refused, .. } => cx.links.handle_disconnected(now, link, is_refused),
             Input::Advertise(meta) => self.advertise(meta),
             Input::Message(input) => {
-                let own = self.identity.node;
-                self.feed_messages(|messages, links| messages.handle(now, own, input, links));
+                let own = cx.id();
+                self.feed_topics(|topics, links| topics.handle(now, own, input, links));
             }
-            Input::Acquire { waiter, request } => self.acquire(waiter, request),
-            Input::Release { waiter } => self.locks.holder.release(now, waiter),
-            Input::OwnLocks(own_locks) => self.locks.holder.on_own_locks(now, own_locks),
-            Input::LeaderTasks => self.tenures.is_wanted = true,
-            Input::TasksEnded => self.tenures.has_no_tasks = self.tenures.is_ending(),
-            Input::TenureLost => self.tenures.lose(),
-            Input::HandOver { request } => self.drain(request),
-            Input::Shutdown => self.stop(false),
+
+            Input::Written(seq) => self.on_written(seq),
+            Input::StorageFailed(reason) => self.fail(format!("storage failed: {reason}")),
+            Input::DamagedGivenUp => self.repair.on_given_up(&mut cx.outbox),
+            Input::StorageFull(why) => group.on_storage_full(now, why),
+            Input::Fetched(fetched) => group.on_fetched(now, fetched),
+            Input::Applied(applied) => group.on_applied(now, applied),
+            Input::SnapshotTaken(taken) => group.on_snapshot_taken(cx, taken),
+            Input::SnapshotKept(baseline) => {
+                // Raft may have entries ready to apply. They come before the new state, not after it.
+                self.drain_parts();
+                self.group.on_snapshot_kept(&mut self.cx, baseline);
+            }
+            Input::PieceRead { to, index, piece, read } => group.on_piece_read(cx, to, index, piece, read),
+            Input::Received { index, received } => group.on_piece_stored(cx, index, received),
+
+            Input::Submit(submit) => group.submit(cx, submit),
+            Input::Resubmit { request, id } => group.resubmit(now, request, id),
+            Input::Read { request, by_lease } => group.read(cx, request, by_lease),
+            Input::Acquire { waiter, request } => group.acquire(cx, waiter, request),
+            Input::Release { waiter } => group.locks().release(now, waiter),
+            Input::OwnLocks(own_locks) => group.locks().on_own_locks(now, own_locks),
+            Input::LeaderTasks => group.tenures().want(),
+            Input::TasksEnded => group.tenures().on_tasks_ended(),
+            Input::TenureLost => group.tenures().lose(),
+            Input::HandOver { request } => group.drain(request),
+            Input::Change { request, change } if change == Change::Remove(cx.id()) => self.leave(Some(request)),
+            Input::Change { request, change } => group.change(cx, request, change),
             Input::Leave { request } => self.leave(Some(request)),
+            Input::Shutdown => self.stop(false),
         }
     }
 
     /// Ends the turn. Deadlines are checked only now, because a heartbeat that has arrived must prevent an election.
     pub fn end_turn(&mut self) {
-        if self.poll_timeout().is_some_and(|due| due <= self.now) {
+        if self.poll_timeout().is_some_and(|due| due <= self.cx.now) {
             self.handle_timeout();
         }
     }
 
     /// Returns `None` when this turn has no more outputs.
     pub fn poll_output(&mut self) -> Option<Output> {
-        if self.outputs.is_empty() && !self.stopped {
+        if self.cx.outbox.len() == 0 && !self.has_stopped {
             self.settle();
         }
-        self.outputs.pop_front()
+        self.cx.outbox.pop()
     }
 
     /// When the next turn must begin if nothing arrives. This is never before the current turn, because the node
     /// measures from this time how late its host is.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        if self.stopped {
+        if self.has_stopped {
             return None;
         }
-        [
-            self.raft.as_ref().and_then(Raft::poll_timeout),
-            self.swim.as_ref().and_then(Swim::poll_timeout),
-            self.bootstrap.as_ref().and_then(Bootstrap::poll_timeout),
-            self.roster.as_ref().and_then(Roster::poll_timeout),
-            self.links.poll_timeout(),
-            self.proposals.poll_timeout(),
-            self.reads.poll_timeout(),
-            self.messages.poll_timeout(),
-            self.flaps.poll_timeout(),
-            self.next_announce,
-            self.next_resolve,
-            self.loss.next_look,
-            self.next_demand,
-            self.next_ask(),
-            self.next_tick(),
-            self.changes.poll_timeout(self.now),
-            self.next_tenure_change(),
-            self.locks.holder.poll_timeout(),
-            self.stopping.map(|stopping| stopping.deadline(self.now)),
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        let cx = &self.cx;
+        let due = earliest([
+            self.group.poll_timeout(cx),
+            cx.members.poll_timeout(),
+            cx.bootstrap.as_ref().and_then(Bootstrap::poll_timeout),
+            cx.links.poll_timeout(),
+            self.topics.poll_timeout(),
+            self.discovery.poll_timeout(),
+            self.loss.poll_timeout(),
+            self.stopping.as_ref().map(|stopping| stopping.deadline(cx.now)),
+        ]);
         // Some parts return a time long ago to say "immediately".
-        .map(|due| due.max(self.now))
+        due.map(|due| due.max(cx.now))
     }
 
-    fn handle_timeout(&mut self) {
-        let now = self.now;
-        self.feed_raft(raft::Input::Timeout);
-        if let Some(swim) = &mut self.swim {
-            swim.handle(now, swim::Input::Timeout);
-        }
-        if let Some(bootstrap) = &mut self.bootstrap {
-            bootstrap.handle(now, bootstrap::Input::Timeout);
-        }
-        if let Some(roster) = &mut self.roster {
-            let links = &self.links;
-            roster.handle_timeout(now, |id| links.is_up(id) || links.proven(id).is_some());
-        }
-        self.links.handle_timeout(now);
-        self.proposals.handle_timeout(now);
-        self.reads.handle_timeout(now);
-        self.messages.handle_timeout(now);
-        self.outputs.extend(self.flaps.handle_timeout(now).map(Output::Event));
-        self.locks.holder.handle_timeout(now);
-        self.look_after_configuration();
-        if self.next_announce.is_some_and(|at| at <= now) {
-            let announcement = Announcement { node: self.identity.node, port: self.options.address.port() };
-            let tag = cluster_tag(&self.identity.cluster_id);
-            self.outputs.push_back(Output::Announce(encode_announcement(tag, self.identity.generation, &announcement)));
-            let pause = if now.since(Instant::ZERO) < NEW_FOR { ANNOUNCE_FIRST } else { ANNOUNCE_LATER };
-            self.next_announce = Some(now + self.rng.duration(pause / 2, pause));
-        }
-        if self.next_tick().is_some_and(|at| at <= now)
-            && let Some(raft) = &mut self.raft
-        {
-            raft.tick(now);
-        }
-        if self.next_demand.is_some_and(|at| at <= now) {
-            self.outputs.push_back(Output::TakeSnapshot { damaged: None });
-            self.next_demand = self.is_full().then(|| now + DEMAND_EVERY);
-        }
-        if self.loss.next_look.is_some_and(|at| at <= now) {
-            self.look_for_loss();
-        }
-        if self.next_resolve.is_some_and(|at| at <= now) {
-            self.outputs.push_back(Output::Discover);
-            self.next_resolve = Some(now + RESOLVE_EVERY);
-        }
+    /// The id changes only if an attempt to form the cluster fails, or if the data directory turns out to be a copy.
+    pub fn id(&self) -> NodeId {
+        self.cx.id()
     }
 
-    fn handle_discovered(&mut self, addresses: Vec<SocketAddr>) {
-        self.note_listed(&addresses);
-        match &mut self.swim {
-            Some(swim) => swim.handle(self.now, swim::Input::Discovered(addresses)),
-            None => {
-                let own = self.options.address;
-                self.links.add_addresses(self.now, addresses.into_iter().filter(|address| *address != own));
+    /// Returns all members, including this node.
+    pub fn members(&self) -> Vec<Member> {
+        self.cx.members()
+    }
+
+    pub fn status(&self) -> Status {
+        let stage = match &self.cx.bootstrap {
+            _ if self.group.has_failed() => None,
+            _ if self.has_stopped => Some(Stage::Stopped { reason: "the node was shut down".to_owned() }),
+            Some(bootstrap) if self.group.raft().is_none() => {
+                Some(Stage::Forming { waiting: self.repair.waiting().unwrap_or_else(|| bootstrap.waiting()) })
             }
-        }
+            _ => None,
+        };
+        self.group.status(&self.cx, stage, self.repair.report())
     }
 
-    fn handle_datagram(&mut self, from: SocketAddr, bytes: &Bytes) {
-        let Some(swim) = &mut self.swim else { return };
-        match decode_datagram(cluster_tag(&self.identity.cluster_id), bytes) {
-            Ok((envelope, message)) => {
-                let (sender, generation) = (envelope.sender, envelope.generation);
-                let bytes = bytes.len();
-                swim.handle(self.now, swim::Input::Message { from, sender, generation, bytes, message });
-            }
-            Err(reason) => *self.drops.get_or_default(format!("datagram: {reason:?}")) += 1,
-        }
+    pub fn is_handing_over(&self) -> bool {
+        self.group.is_transferring_leadership()
     }
 
-    fn handle_announcement(&mut self, from: SocketAddr, bytes: &Bytes) {
-        match decode_announcement(cluster_tag(&self.identity.cluster_id), bytes) {
-            Ok(announcement) if announcement.node != self.identity.node => {
-                let address = SocketAddr::new(from.ip(), announcement.port);
-                match &mut self.swim {
-                    Some(swim) => swim.handle(self.now, swim::Input::Announced { address, bytes: bytes.len() }),
-                    None => self.links.add_addresses(self.now, [address]),
-                }
-            }
-            Ok(_) => {}
-            Err(reason) => *self.drops.get_or_default(format!("announcement: {reason:?}")) += 1,
-        }
+    /// The newest snapshot in the storage, and the identity that says to which cluster it belongs.
+    pub fn newest_snapshot(&self) -> Option<(&Identity, &Baseline)> {
+        Some((&self.cx.identity, self.group.newest_snapshot()?))
     }
 
-    fn handle_written(&mut self, seq: WriteSeq) {
-        let (mut written, mut identity) = (None, false);
-        while self.writes.front().is_some_and(|(pending, _)| *pending <= seq) {
-            let Some((_, source)) = self.writes.pop_front() else { break };
-            match source {
-                Source::Raft(seq) => written = Some(seq),
-                Source::Identity => identity = true,
-            }
-        }
-        if identity && let Some(bootstrap) = &mut self.bootstrap {
-            bootstrap.handle(self.now, bootstrap::Input::IdentityWritten);
-        }
-        if let Some(seq) = written {
-            self.feed_raft(raft::Input::Written(seq));
-        }
+    /// The base that the revisions of keys must have in this cluster (rule 50).
+    pub fn revision_base(&self) -> u64 {
+        let Identity { cluster_id, phase: Phase::Formed { uuid, founders }, .. } = &self.cx.identity else { return 0 };
+        crate::coordination::revision_base(*uuid, bootstrap::founding_uuid(cluster_id, founders))
     }
 
-    fn handle_applied(&mut self, applied: Applied) {
-        self.applied = self.applied.max(applied.through);
-        (self.deadline, self.format) = (applied.deadline, applied.format);
-        self.tenures.opened = applied.opened.or(self.tenures.opened);
-        self.locks.learn(&applied.machines);
-        let halts = matches!(applied.waiting, Some(Waiting::Halted(_)));
-        self.waiting = applied.waiting;
-        self.feed_raft(raft::Input::Applied(applied.through));
-        if let Some(entries) = applied.unannounced {
-            let before = std::mem::take(&mut self.unannounced);
-            let asked =
-                |entry: &MachineEntry| before.iter().find(|(known, _)| known == entry).and_then(|(_, asked)| *asked);
-            self.unannounced = entries.into_iter().map(|entry| (entry.clone(), asked(&entry))).collect();
-        }
-        if applied.has_lost_session {
-            self.proposals.lose_session();
-        }
-        for (id, index, outcome) in applied.outcomes {
-            self.proposals.applied(id, index, outcome);
-        }
-        // Handle outcomes first, because they may belong to the previous session.
-        if let Some(session) = applied.closed {
-            self.proposals.closed(session);
-        }
-        if let Some(session) = applied.session {
-            self.proposals.opened(session);
-            self.session_asked = None;
-        }
-        if let Some(term) = self.raft.as_ref().and_then(|raft| raft.term_at(self.applied)) {
-            self.proposals.settle(term);
-        }
-        if halts {
-            // This process will never learn the other outcomes.
-            self.proposals.shut_down(&Refused::Failed);
-        }
+    /// Counts refused inputs by reason.
+    pub fn drops(&self) -> impl Iterator<Item = (&str, u64)> {
+        let drops = self.cx.outbox.drops().iter().chain(self.cx.links.drops.iter()).chain(self.topics.drops.iter());
+        drops.map(|(reason, count)| (reason.as_str(), *count))
     }
 
-    /// When this leader must append an empty entry. Replicas learn the time only from entries, and deadlines must pass
-    /// although no command comes. The next such entry waits until the last one is applied.
-    fn next_tick(&self) -> Option<Instant> {
-        let raft = self.raft.as_ref().filter(|raft| {
-            self.applied >= raft.last().index && !raft.leadership().is_some_and(|led| led.is_handing_over)
-        })?;
-        let deadline = self.deadline.filter(|_| !mutant!(DeadlineWithoutEntry))?;
-        raft.reaches(deadline.min(raft.log_time() + TICK_EVERY))
-    }
-
-    fn advertise(&mut self, meta: Meta) {
-        let consensus = self.options.consensus.is_some() && self.failure.is_none();
-        self.options.meta = Meta { consensus, ..meta };
-        match &mut self.swim {
-            Some(swim) => swim.handle(self.now, swim::Input::SetMeta(self.options.meta.clone())),
-            // Without gossip, only the greeting on a new link carries the metadata.
-            None => self.links.restart(self.now),
-        }
+    /// Returns the Raft state, for the checks of the simulator.
+    pub fn raft(&self) -> Option<&Raft> {
+        self.group.raft()
     }
 
     /// The most bytes that the host may queue for one lane. If more are waiting, the peer has stopped reading, so its
     /// link is closed.
     pub fn lane_bytes_max(&self, lane: Lane) -> usize {
-        match (lane, &self.options.consensus) {
+        match (lane, &self.cx.options.consensus) {
             // Enough for several seconds of votes, heartbeats and answers.
             (Lane::Control, _) => 4 << 20,
             // The last piece may exceed the window, and a head in JSON may be longer than it counts.
@@ -600,113 +275,554 @@ impl Node {
             }
         }
     }
+}
 
-    pub(super) fn feed_raft(&mut self, input: raft::Input) {
-        if let Some(raft) = &mut self.raft {
-            raft.handle(self.now, input);
+/// The end of a turn.
+impl Node {
+    fn handle_timeout(&mut self) {
+        let (now, cx) = (self.cx.now, &mut self.cx);
+        self.group.handle_timeout(now);
+        cx.members.handle_timeout(now, &cx.links, &mut cx.outbox);
+        cx.feed_bootstrap(bootstrap::Input::Timeout);
+        cx.links.handle_timeout(now);
+        self.topics.handle_timeout(now);
+        if self.group.follow_up_changes(cx) {
+            self.take_departures();
+            self.group.reconcile(&self.cx);
+        }
+        self.cx.outbox.extend(self.discovery.maybe_announce(now, &self.cx.identity, &mut self.rng));
+        self.group.look_after_log(&mut self.cx);
+        if let Some(verdict) = self.loss.handle_timeout(&self.cx, &self.group) {
+            self.carry_out(verdict);
+        }
+        self.cx.outbox.extend(self.discovery.maybe_resolve(now));
+    }
+
+    /// Lets each part act on what this turn has brought.
+    fn settle(&mut self) {
+        belonging::consult_seeds(&mut self.cx);
+        self.drain_parts();
+        self.group.ask_leader(&mut self.cx);
+        self.drain_parts();
+        self.group.keep_snapshot(&mut self.cx);
+        self.repair.maybe_give_up(&mut self.cx, self.group.raft());
+        self.group.look_after_leadership(&mut self.cx);
+        self.go_on_transferring_leadership();
+        if self.group.update_fitness(&self.cx) {
+            self.drain_parts();
+        }
+        self.state_cluster();
+        if self.group.is_health_due(&self.cx) {
+            self.look_for_removed();
+            self.group.judge_health(&mut self.cx);
+            self.drain_parts();
+        }
+        self.go_on_stopping();
+    }
+
+    /// Passes outputs on between the parts until no part has more.
+    fn drain_parts(&mut self) {
+        loop {
+            let before = self.cx.outbox.len();
+            let mut is_busy = self.take_link_events();
+            while let Some(output) = self.cx.members.poll_swim_output() {
+                is_busy = true;
+                self.on_swim_output(output);
+            }
+            self.cx.members.take_roster_events().into_iter().for_each(|event| self.on_member_event(event));
+            is_busy |= self.take_bootstrap_outputs();
+            while let Some(event) = self.group.poll_event(&mut self.cx) {
+                is_busy = true;
+                self.on_group_event(event);
+            }
+            while let Some(output) = self.cx.links.poll_output() {
+                self.cx.outbox.push(output);
+            }
+            is_busy |= self.group.give_answers(&mut self.cx);
+            while let Some(output) = self.topics.poll_output() {
+                self.cx.outbox.push(Output::Message(output));
+            }
+            if !is_busy && self.cx.outbox.len() == before {
+                return;
+            }
         }
     }
 
+    fn go_on_transferring_leadership(&mut self) {
+        while self.group.step_leadership_transfer(&mut self.cx) {
+            self.drain_parts();
+        }
+    }
+
+    fn state_cluster(&mut self) {
+        if self.belonging.state_cluster(&mut self.cx, &self.group) {
+            self.drain_parts();
+        }
+    }
+}
+
+/// Links and peers.
+impl Node {
+    fn on_frame(&mut self, link: LinkId, bytes: &Bytes) {
+        // All parts must know the end of an old link before this frame can bring up a new one.
+        self.take_link_events();
+        let (cx, raft) = (&mut self.cx, self.group.raft());
+        let uuid = cx.uuid();
+        let own = || hello(&cx.options, &cx.identity, cx.bootstrap.as_ref(), raft);
+        // A node whose consensus has stopped still knows the generations of its peers.
+        let is_member = raft.is_some() || self.group.has_failed();
+        let clash = |hello: &Hello| self.generations.clash(hello, uuid, raft).filter(|_| is_member);
+        cx.links.handle_frame(cx.now, link, bytes, own, self.group.format_needed(), clash);
+        // Do this now: a heartbeat must reach Raft before `end_turn` checks the election timeout.
+        self.take_link_events();
+    }
+
+    /// Returns false if there were no events.
+    fn take_link_events(&mut self) -> bool {
+        let mut any = false;
+        while let Some(event) = self.cx.links.poll_event() {
+            any = true;
+            self.on_link_event(event);
+        }
+        any
+    }
+
+    fn on_link_event(&mut self, event: LinkEvent) {
+        let (now, cx) = (self.cx.now, &mut self.cx);
+        match event {
+            LinkEvent::Up(hello) => {
+                cx.older.probe(now, &hello, &mut cx.links);
+                self.meet(&hello);
+                self.topics.flush(hello.from, &mut self.cx.links);
+                self.group.on_link_up(now, hello.from);
+                self.show_to_bootstrap(&hello);
+            }
+            LinkEvent::Heard(hello) => {
+                self.meet(&hello);
+                if self.cx.links.is_up(hello.from) {
+                    self.show_to_bootstrap(&hello);
+                }
+            }
+            LinkEvent::Down(peer) => {
+                cx.older.on_link_lost(now, peer, &mut cx.links, &mut cx.outbox);
+                cx.members.on_link_lost(now, peer);
+                cx.feed_bootstrap(bootstrap::Input::PeerGone(peer));
+                self.topics.on_outbound_lost(peer);
+                self.group.on_link_lost(now, peer);
+            }
+            LinkEvent::Unheard(peer) => {
+                self.topics.on_inbound_lost(peer, &mut cx.links);
+                self.update_targets();
+            }
+            LinkEvent::Unreachable(peer) => {
+                cx.members.closed_port(peer).into_iter().for_each(|text| cx.warn_of(Subject::Refused, text));
+            }
+            LinkEvent::Room(peer) => self.topics.flush(peer, &mut cx.links),
+            LinkEvent::Message(sender, message) => {
+                cx.members.on_peer_message(now, sender.id);
+                self.on_peer_message(sender, *message);
+            }
+            LinkEvent::Warning(subject, text) => cx.warn_of(subject, text),
+            LinkEvent::TooOld(peer, reason) => cx.older.on_too_old(now, peer, reason, &mut cx.outbox),
+            LinkEvent::Outdated(proof) => self.on_outdated(&proof),
+        }
+    }
+
+    fn meet(&mut self, hello: &Hello) {
+        if self.generations.note(hello, self.cx.uuid(), self.group.raft()) {
+            self.group.on_peer_restarted(self.cx.now, hello.from, hello.last);
+        }
+        if let Some(verdict) = belonging::yield_to_recovered(&self.cx, &self.group, hello) {
+            self.carry_out(verdict);
+        }
+        belonging::consult_seeds(&mut self.cx);
+        let foreign = belonging::foreign_cluster(&self.cx, hello);
+        self.cx.members.on_greeting(self.cx.now, hello, foreign.is_some(), &self.cx.links);
+        if let Some(cluster) = foreign {
+            self.on_foreigner(hello.address, cluster);
+        }
+        self.update_targets();
+        self.remember_peers();
+    }
+
+    fn on_peer_message(&mut self, sender: Sender, message: PeerMessage) {
+        let (from, uuid) = (sender.id, self.cx.uuid());
+        let is_foreign = sender.uuid.zip(uuid).is_some_and(|(theirs, ours)| theirs != ours);
+        let has_proven = sender.uuid.is_some() && sender.uuid == uuid || mutant!(UuidNotCompared);
+        match (message, self.group.raft()) {
+            (PeerMessage::Bootstrap(message), _) => self.on_bootstrap_message(from, message),
+            // Applications also talk without consensus, and before their cluster has formed.
+            (PeerMessage::Piece(piece), _) if !is_foreign => {
+                self.feed_topics(|topics, links| topics.on_piece(from, piece, links));
+            }
+            // All other messages belong to a cluster. Raft may have a new id, while the links still have the old one.
+            (_, Some(raft)) if has_proven && (raft.id() != self.cx.id() || self.generations.is_superseded(sender)) => {
+                self.cx.outbox.count_drop("a message from an outdated process, or to one");
+            }
+            (message, Some(_)) if has_proven => {
+                self.group.on_message(&mut self.cx, sender, message);
+                self.take_departures();
+            }
+            _ => {
+                sometimes(Situation::UnprovenDropped);
+                self.cx.outbox.count_drop("a message of a peer that has not proven this cluster");
+            }
+        }
+    }
+
+    /// A peer has proved that this process runs on an old copy of its data directory.
+    fn on_outdated(&mut self, proof: &str) {
+        let bootstrap = self.cx.bootstrap.as_mut().filter(|_| !mutant!(OutdatedIdKept));
+        let Some(id) = bootstrap.and_then(Bootstrap::take_new_id) else { return };
+        sometimes(Situation::OutdatedIdGivenUp);
+        self.group.rename(self.cx.now, id);
+        self.repair.on_copied(proof, &mut self.cx.outbox);
+    }
+
     /// The first message to a peer or from it may need a new link.
-    pub(super) fn feed_messages(&mut self, feed: impl FnOnce(&mut Messages, &mut Links)) {
-        let targets = self.messages.target_count();
-        feed(&mut self.messages, &mut self.links);
-        if self.messages.target_count() != targets {
+    fn feed_topics(&mut self, feed: impl FnOnce(&mut Topics, &mut Links)) {
+        let targets = self.topics.target_count();
+        feed(&mut self.topics, &mut self.cx.links);
+        if self.topics.target_count() != targets {
             self.update_targets();
         }
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.health.full.is_some()
+    fn update_targets(&mut self) {
+        contacts::update_targets(&mut self.cx, &self.group, &self.topics, self.belonging.recovered());
     }
 
-    pub(super) fn cannot_apply(&self) -> bool {
-        match &self.waiting {
-            Some(Waiting::Halted(_)) => true,
-            Some(Waiting::Unregistered(_)) => self.now.since(Instant::ZERO) >= REGISTERS_WITHIN,
-            None => false,
-        }
-    }
-
-    pub(super) fn refusal(&self) -> Option<Refused> {
-        if self.failure.is_some() || self.options.consensus.is_none() || self.cannot_apply() {
-            Some(Refused::Failed)
-        } else if self.stopping.is_some_and(|stopping| !stopping.lets_work_end) {
-            // While leader tasks and the holders of locks end their work, they may still save it.
-            Some(Refused::ShuttingDown)
-        } else if self.is_full() {
-            Some(Refused::Overloaded)
-        } else if self.has_lost_the_majority() {
-            Some(Refused::NoLeader)
-        } else {
-            None
-        }
-    }
-
-    pub(super) fn fail(&mut self, reason: String) {
-        if self.failure.is_some() {
-            return;
-        }
-        self.raft = None;
-        self.bootstrap = None;
-        self.leader = None;
-        self.caught_up = None;
-        self.health.on_leader_changed();
-        self.proposals.shut_down(&Refused::Failed);
-        self.reads.shut_down(&Refused::Failed);
-        self.outputs.push_back(Output::Event(Event::LeaderChanged(None)));
-        self.outputs.push_back(Output::Event(Event::ConsensusStopped(reason.clone())));
-        self.failure = Some(reason);
-        // The others learn that this node no longer votes, although its process answers.
-        self.advertise(self.options.meta.clone());
-    }
-
-    pub(super) fn warn(&mut self, text: String) {
-        self.outputs.push_back(Output::Event(Event::Warning(text)));
-    }
-
-    pub(super) fn hello(&self) -> Hello {
-        Self::hello_of(&self.options, &self.identity, self.bootstrap.as_ref(), self.raft.as_ref())()
-    }
-
-    fn hello_of<'a>(
-        options: &'a NodeOptions,
-        identity: &'a Identity,
-        bootstrap: Option<&'a Bootstrap>,
-        raft: Option<&'a Raft>,
-    ) -> impl Fn() -> Hello + 'a {
-        move || Hello {
-            cluster_id: identity.cluster_id.clone(),
-            uuid: uuid_of(identity, bootstrap),
-            from: identity.node,
-            to: None,
-            name: options.name.clone(),
-            address: options.address,
-            generation: identity.generation,
-            nonce: options.nonce,
-            last: raft.map(Raft::last).unwrap_or_default(),
-            meta: options.meta.clone(),
-            bootstrap: bootstrap.map(Bootstrap::hello),
-            format_max: Some(FORMAT_MAX),
-            protocol: PROTOCOL,
-        }
-    }
-
-    /// The cluster that this node is part of, or has met and waits to join.
-    pub(super) fn uuid(&self) -> Option<ClusterUuid> {
-        uuid_of(&self.identity, self.bootstrap.as_ref())
-    }
-
-    /// The base that the revisions of keys must have in this cluster (rule 50).
-    pub fn revision_base(&self) -> u64 {
-        let Phase::Formed { uuid, founders } = &self.identity.phase else { return 0 };
-        crate::coordination::revision_base(*uuid, bootstrap::founding_uuid(&self.identity.cluster_id, founders))
+    fn remember_peers(&mut self) {
+        self.remembered.update(&mut self.cx, &self.group, &self.generations);
     }
 }
 
-pub(super) fn uuid_of(identity: &Identity, bootstrap: Option<&Bootstrap>) -> Option<ClusterUuid> {
-    match &identity.phase {
-        Phase::Formed { uuid, .. } => Some(*uuid),
-        _ => bootstrap.and_then(Bootstrap::uuid),
+/// Members.
+impl Node {
+    fn on_discovered(&mut self, mut addresses: Vec<SocketAddr>) {
+        let cx = &mut self.cx;
+        self.loss.note_listed(cx, &addresses);
+        // SWIM recognises its own address by itself.
+        addresses.retain(|address| cx.members.swim().is_some() || *address != cx.options.address);
+        cx.members.add_addresses(cx.now, addresses, &mut cx.links);
+    }
+
+    fn on_swim_output(&mut self, output: swim::Output) {
+        let cx = &mut self.cx;
+        match output {
+            swim::Output::Send { to, message, bytes_min } => {
+                cx.outbox.push(cx.members.datagram(cx.options.codec, &cx.identity, to, &message, bytes_min));
+            }
+            swim::Output::Discover => cx.outbox.push(Output::Discover),
+            swim::Output::GoodbyeAcknowledged => cx.members.on_goodbye_acknowledged(),
+            swim::Output::Foreigner { address, cluster } => self.on_foreigner(address, cluster),
+            swim::Output::Successor(member) => {
+                if self.belonging.note_recovered(member) {
+                    self.update_targets();
+                }
+            }
+            swim::Output::Event(event) => self.on_swim_event(event.into()),
+        }
+    }
+
+    fn on_swim_event(&mut self, event: Event) {
+        let cx = &mut self.cx;
+        if let Event::Joined(member) | Event::StatusChanged(member) | Event::AddressChanged(member) = &event
+            && member.id != cx.id()
+        {
+            let contact = Contact { name: member.name.clone(), address: member.address, generation: member.generation };
+            cx.links.learn(cx.now, member.id, contact);
+        }
+        match &event {
+            Event::Left(member) | Event::Failed(member) | Event::Suspected(member) => {
+                self.group.on_member_gone(cx.now, member.id);
+            }
+            Event::StatusChanged(member) if member.restarting => self.group.on_member_gone(cx.now, member.id),
+            Event::Joined(member) => {
+                equal_names(&cx.members(), member).into_iter().for_each(|text| cx.warn_of(Subject::Name, text));
+            }
+            _ => {}
+        }
+        self.on_member_event(event);
+        self.remember_peers();
+    }
+
+    fn on_member_event(&mut self, event: Event) {
+        if let Some(event) = self.cx.members.unless_removed(event) {
+            self.pass_on_member_event(event);
+        }
+    }
+
+    fn pass_on_member_event(&mut self, event: Event) {
+        let cx = &mut self.cx;
+        if let Event::Joined(member) | Event::AddressChanged(member) = &event {
+            self.loss.note_arrival(cx, member.address);
+        }
+        if let Some(member) = event.member() {
+            self.topics.on_member(member, &mut cx.links);
+        }
+        cx.outbox.extend(cx.members.unless_flapping(cx.now, event).map(Output::Event));
+        self.update_targets();
+    }
+
+    fn look_for_removed(&mut self) {
+        let (cx, Some(raft)) = (&mut self.cx, self.group.raft().filter(|_| self.group.has_caught_up())) else { return };
+        for event in cx.members.newly_removed(raft, &cx.options, &cx.identity, cx.now) {
+            self.pass_on_member_event(event);
+        }
+    }
+
+    fn on_foreigner(&mut self, address: SocketAddr, cluster: ClusterUuid) {
+        if let Some(problem) = belonging::foreigner(&self.cx, address, cluster) {
+            self.loss.note_foreign(address);
+            self.group.warn_of_problem(&mut self.cx, Subject::Namesake, problem);
+        }
+    }
+
+    fn advertise(&mut self, meta: Meta) {
+        let cx = &mut self.cx;
+        cx.options.meta = Meta { consensus: cx.options.consensus.is_some() && !self.group.has_failed(), ..meta };
+        cx.members.advertise(cx.now, &cx.options.meta, &mut cx.links);
+    }
+}
+
+/// Bootstrap, and the life of the group.
+impl Node {
+    fn show_to_bootstrap(&mut self, hello: &Hello) {
+        if let Some(peer) = &hello.bootstrap {
+            self.cx.feed_bootstrap(bootstrap::Input::PeerHello { id: hello.from, hello: peer.clone() });
+        }
+    }
+
+    fn on_bootstrap_message(&mut self, from: NodeId, message: bootstrap::Message) {
+        let Some(bootstrap) = &mut self.cx.bootstrap else { return };
+        bootstrap.set_has_leader(self.group.leader().is_some());
+        if self.group.has_had_a_leader() {
+            bootstrap.handle(self.cx.now, bootstrap::Input::MajorityFormed);
+        }
+        bootstrap.handle(self.cx.now, bootstrap::Input::Message { from, message });
+    }
+
+    /// Returns false if there were no outputs.
+    fn take_bootstrap_outputs(&mut self) -> bool {
+        let mut any = false;
+        while let Some(output) = self.cx.bootstrap.as_mut().and_then(Bootstrap::poll_output) {
+            any = true;
+            match output {
+                bootstrap::Output::Send { to, message } => {
+                    self.cx.links.send(to, Lane::Control, &PeerMessage::Bootstrap(message));
+                }
+                bootstrap::Output::WriteIdentity(identity) => self.write_identity(identity),
+                bootstrap::Output::Formed { uuid, founders } => self.on_formed(uuid, founders),
+                bootstrap::Output::NewIdentity(identity) => self.on_new_identity(identity),
+                bootstrap::Output::Warning(text) => self.cx.warn_of(Subject::Forming, text),
+            }
+        }
+        any
+    }
+
+    fn write_identity(&mut self, identity: Identity) {
+        // A node that gives up its id has no entry after the founding, so no data is lost. Consensus stops immediately,
+        // because its later writes would belong to the new id.
+        if !matches!(identity.phase, Phase::Formed { .. })
+            && let Some(event) = self.group.end(self.cx.now)
+        {
+            self.on_group_event(event);
+        }
+        self.cx.outbox.write_identity(self.group.id(), identity);
+    }
+
+    fn on_written(&mut self, seq: WriteSeq) {
+        let written = self.cx.outbox.on_written(seq);
+        if written.has_identity {
+            self.cx.feed_bootstrap(bootstrap::Input::IdentityWritten);
+        }
+        if let Some(seq) = written.raft {
+            self.group.on_written(self.cx.now, seq);
+        }
+    }
+
+    fn on_new_identity(&mut self, identity: Identity) {
+        let cx = &mut self.cx;
+        cx.identity = identity;
+        // A late refusal of the old id must not hit the new one.
+        cx.options.nonce = Nonce(self.rng.next());
+        self.group.locks().change_owner(cx.owner());
+        cx.outbox.push(Output::Renamed { node: cx.identity.node, generation: cx.identity.generation });
+        cx.links.restart(cx.now);
+        if cx.members.swim().is_some() {
+            self.topics.forget_members(&mut cx.links);
+        }
+        cx.members.rename(&cx.options, &cx.identity, self.belonging.stated(), &mut self.rng, cx.now);
+        if cx.identity.phase != Phase::Fresh {
+            // A node without seeds knows only these addresses.
+            cx.members.feed_swim(cx.now, swim::Input::Discovered(self.remembered.addresses()));
+        }
+        self.update_targets();
+    }
+
+    fn on_formed(&mut self, uuid: ClusterUuid, founders: Configuration) {
+        self.cx.identity.phase = Phase::Formed { uuid, founders };
+        let log = self.cx.identity.phase.founding_log(self.group.id());
+        let (hard_state, state) = (HardState { term: Term(1), vote: None }, log.baseline().clone());
+        let log = RecoveredLog { hard_state, log, tail: Vec::new(), applied: state.last.index };
+        if let Err(reason) = self.start_group(log, state) {
+            return self.fail(reason);
+        }
+        // Replace the earlier links: their greetings did not name a cluster yet.
+        self.cx.links.restart(self.cx.now);
+        self.cx.outbox.event(Event::Formed(uuid));
+        self.update_targets();
+        self.remember_peers();
+    }
+
+    /// `state` is the baseline of the state machines.
+    fn start_group(&mut self, log: RecoveredLog, state: Baseline) -> Result<(), String> {
+        self.group.start(&mut self.cx, log, state, self.rng.next())?;
+        self.loss.watch(&self.cx, &self.group);
+        Ok(())
+    }
+
+    fn on_group_event(&mut self, event: GroupEvent) {
+        match event {
+            GroupEvent::LeaderChanged(leader) => {
+                self.loss.watch(&self.cx, &self.group);
+                self.update_targets();
+                self.cx.outbox.event(Event::LeaderChanged(leader));
+            }
+            GroupEvent::ConfigurationChanged => {
+                self.update_targets();
+                self.remember_peers();
+            }
+            GroupEvent::Fatal(reason) => self.fail(reason),
+        }
+    }
+
+    fn carry_out(&mut self, verdict: Verdict) {
+        match (verdict, &mut self.cx.bootstrap) {
+            (Verdict::JoinAnew(uuid), Some(bootstrap)) => {
+                sometimes(Situation::EmptyNodeBeganAgain);
+                bootstrap.join_anew(uuid);
+                // Consensus must end before it accepts an entry.
+                self.take_bootstrap_outputs();
+            }
+            (Verdict::JoinAnew(_), None) => {}
+            (Verdict::Fail(reason), _) => self.fail(reason),
+        }
+    }
+
+    /// Stops consensus on this node. The process continues.
+    fn fail(&mut self, reason: String) {
+        if !self.group.has_failed() {
+            self.cx.bootstrap = None;
+            self.group.fail(&mut self.cx, reason);
+            // The others learn that this node no longer votes, although its process answers.
+            self.advertise(self.cx.options.meta.clone());
+        }
+    }
+}
+
+/// Leaving and stopping.
+impl Node {
+    /// Stops this node once the cluster can do without it. Until then, it works as before.
+    fn leave(&mut self, request: Option<RequestId>) {
+        if self.group.raft().is_some_and(|raft| raft.configuration().contains(self.id())) {
+            self.set_leaving(true);
+            self.group.leave(&self.cx, request);
+        } else {
+            self.cx.outbox.extend(request.map(|request| Output::Changed { request, result: Ok(()) }));
+            self.stop(true);
+        }
+    }
+
+    /// Tells the peers whether this node wants to join again. They must hear that before it asks for a change.
+    fn set_leaving(&mut self, is_leaving: bool) {
+        if let Some(bootstrap) = &mut self.cx.bootstrap {
+            bootstrap.set_leaving(is_leaving);
+        }
+        self.drain_parts();
+    }
+
+    fn take_departures(&mut self) {
+        while let Some(departure) = self.group.poll_departure() {
+            match departure {
+                Departure::Ordered => {
+                    self.cx.outbox.warn("this node is about to leave, because an operator removes it".to_owned());
+                    self.leave(None);
+                }
+                Departure::Ended { request, result } => {
+                    match &result {
+                        Ok(()) => self.stop(true),
+                        Err(reason) => {
+                            self.set_leaving(false);
+                            self.cx.outbox.warn(format!("this node does not leave: {reason}"));
+                        }
+                    }
+                    self.cx.outbox.extend(request.map(|request| Output::Changed { request, result }));
+                }
+            }
+        }
+    }
+
+    fn stop(&mut self, is_leaving: bool) {
+        let cx = &mut self.cx;
+        if self.stopping.is_none() {
+            (self.stopping, cx.activity) = (Some(Stopping::new(cx.now, &self.group)), Activity::EndsWork);
+            self.group.stop_locks(cx);
+            cx.members.say_goodbye(cx.now, &cx.options, is_leaving);
+        }
+    }
+
+    fn go_on_stopping(&mut self) {
+        if self.stopping.is_none() {
+            return;
+        }
+        let has_ended_work = self.group.end_work(&mut self.cx);
+        // The commands about locks must go out before the node refuses all others.
+        self.drain_parts();
+        while let Some(stopping) = self.stopping.as_mut().filter(|_| !self.has_stopped)
+            && let Some(step) = stopping.next_step(&mut self.cx, &self.group, &self.topics, has_ended_work)
+        {
+            match step {
+                Step::GiveVoteAway => {
+                    self.set_leaving(true);
+                    self.group.give_vote_away(&self.cx);
+                }
+                Step::TransferLeadership => {
+                    self.group.transfer_leadership_before_stop(self.cx.now);
+                    self.go_on_transferring_leadership();
+                }
+                Step::Resign => {
+                    self.group.resign(self.cx.now);
+                    self.drain_parts();
+                }
+                Step::End => {
+                    self.group.shut_down(&mut self.cx);
+                    self.take_departures();
+                    self.drain_parts();
+                    self.has_stopped = true;
+                    self.cx.outbox.push(Output::Stopped);
+                }
+            }
+        }
+    }
+}
+
+/// The greeting of this node. The arguments are separate, because the links ask for it while they are borrowed.
+fn hello(options: &NodeOptions, identity: &Identity, bootstrap: Option<&Bootstrap>, raft: Option<&Raft>) -> Hello {
+    Hello {
+        cluster_id: identity.cluster_id.clone(),
+        uuid: uuid_of(identity, bootstrap),
+        from: identity.node,
+        to: None,
+        name: options.name.clone(),
+        address: options.address,
+        generation: identity.generation,
+        nonce: options.nonce,
+        last: raft.map(Raft::last).unwrap_or_default(),
+        meta: options.meta.clone(),
+        bootstrap: bootstrap.map(Bootstrap::hello),
+        format_max: Some(FORMAT_MAX),
+        protocol: PROTOCOL,
     }
 }

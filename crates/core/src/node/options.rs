@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::bootstrap::BootstrapOptions;
 use super::io::Meta;
-use super::proposals::ProposalOptions;
 use crate::wire::Codec;
 use crate::{Nonce, raft, swim};
 
@@ -51,4 +50,29 @@ pub struct ConsensusOptions {
     pub proposals: ProposalOptions,
     /// Another node takes the place of a voter that is silent for this time.
     pub replace_after: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct ProposalOptions {
+    /// A command has its outcome within this time, or is reported as unknown.
+    pub submit_deadline: Duration,
+    /// A command that could not be sent to any leader is reported as not committed after this time.
+    pub leader_wait: Duration,
+    pub command_bytes_max: usize,
+    /// The most bytes of commands in flight. Commands with an unknown outcome are forgotten if new ones need the room.
+    pub pending_bytes_max: usize,
+    /// New forwards wait while this many bytes are unanswered. So the queue of a slow link stays short.
+    pub forwarded_bytes_max: usize,
+}
+
+impl Default for ProposalOptions {
+    fn default() -> Self {
+        ProposalOptions {
+            submit_deadline: Duration::from_secs(5),
+            leader_wait: Duration::from_secs(3),
+            command_bytes_max: 1_310_720,
+            pending_bytes_max: 64 * 1024 * 1024,
+            forwarded_bytes_max: 4 * 1024 * 1024,
+        }
+    }
 }

@@ -4,16 +4,18 @@
 use std::sync::Arc;
 
 use super::io::{Event, Output};
-use super::node::Node;
+use super::outbox::Outbox;
 use crate::NodeId;
+use crate::group::Context;
 use crate::mutants::mutant;
+use crate::raft::Raft;
 use crate::situations::{Situation, sometimes};
 use crate::storage::Damaged;
 
 #[derive(Debug, Default)]
 pub(super) struct Repair {
-    /// The latest news about damage in this process, for people.
-    pub(super) report: Option<Arc<str>>,
+    /// The latest report about damage in this process, for people.
+    report: Option<Arc<str>>,
     under_way: Option<UnderWay>,
 }
 
@@ -41,46 +43,57 @@ impl Repair {
              `slimcluster recover` on another node, or `slimcluster restore`"
         ))
     }
-}
 
-impl Node {
-    pub(super) fn on_damaged(&mut self, damaged: Damaged) {
+    pub(super) fn report(&self) -> Option<Arc<str>> {
+        self.report.clone()
+    }
+
+    pub(super) fn on_damaged(&mut self, damaged: Damaged, outbox: &mut Outbox) {
         let report = match damaged {
             Damaged::File { reason } => format!("{reason}. This node does not need the file"),
             Damaged::Store { reason, node, kept_in } => {
                 let report = format!("{reason}. This node has begun a new store, and joins as a new member");
-                let former = self.repair.under_way.take().into_iter().flat_map(|older| older.former).chain(node);
-                self.repair.under_way = Some(UnderWay { reason, kept_in, former: former.collect(), is_ending: false });
+                let former = self.under_way.take().into_iter().flat_map(|older| older.former).chain(node);
+                self.under_way = Some(UnderWay { reason, kept_in, former: former.collect(), is_ending: false });
                 report
             }
         };
-        self.report_damage(Event::Damaged, report);
+        self.report_damage(Event::Damaged, report, outbox);
     }
 
     /// Gives the old store up once a committed configuration has this node, and no vote of its old self.
-    pub(super) fn look_after_repair(&mut self) {
-        let (Some(repair), Some(raft)) = (&mut self.repair.under_way, &self.raft) else { return };
+    pub(super) fn maybe_give_up(&mut self, cx: &mut Context, raft: Option<&Raft>) {
+        let (Some(repair), Some(raft)) = (&mut self.under_way, raft) else { return };
         let Some(configuration) = raft.committed_configuration().filter(|_| !repair.is_ending) else { return };
-        let is_namesake = |id| configuration.get(id).is_some_and(|node| node.name == self.options.name);
+        let is_namesake = |id| configuration.get(id).is_some_and(|node| node.name == cx.options.name);
         let is_old_self = |id: NodeId| id != raft.id() && (repair.former.contains(&id) || is_namesake(id));
         let is_needed = configuration.voters().any(is_old_self) && !mutant!(StoreGivenUpEarly);
         if configuration.contains(raft.id()) && !is_needed {
             repair.is_ending = true;
-            self.outputs.push_back(Output::GiveUpDamaged);
+            cx.outbox.push(Output::GiveUpDamaged);
         }
     }
 
-    pub(super) fn on_damaged_given_up(&mut self) {
-        if let Some(UnderWay { reason, kept_in, .. }) = self.repair.under_way.take() {
+    pub(super) fn on_given_up(&mut self, outbox: &mut Outbox) {
+        if let Some(UnderWay { reason, kept_in, .. }) = self.under_way.take() {
             sometimes(Situation::StoreRepaired);
             let report =
                 format!("this node is repaired, and you may delete the old store, {kept_in}. The reason was: {reason}");
-            self.report_damage(Event::Repaired, report);
+            self.report_damage(Event::Repaired, report, outbox);
         }
     }
 
-    pub(super) fn report_damage(&mut self, event: fn(String) -> Event, report: String) {
-        self.repair.report = Some(report.as_str().into());
-        self.outputs.push_back(Output::Event(event(report)));
+    /// A peer has proved that this process runs on an old copy of its data directory (rule 21).
+    pub(super) fn on_copied(&mut self, proof: &str, outbox: &mut Outbox) {
+        let report = format!(
+            "the data directory of this node was copied or restored: {proof}. This node takes a new id, and joins as a \
+             new member once the other voters have a leader"
+        );
+        self.report_damage(Event::IdentityClash, report, outbox);
+    }
+
+    fn report_damage(&mut self, event: fn(String) -> Event, report: String, outbox: &mut Outbox) {
+        self.report = Some(report.as_str().into());
+        outbox.event(event(report));
     }
 }

@@ -1,128 +1,74 @@
-//! Stopping a node. The configuration changes only if the node will not return, or if the others need its vote.
+//! The steps of an orderly stop.
+//!
+//! A node first waits until its leader tasks and the holders of its locks have ended. Then it waits until the
+//! configuration does not need its vote, and then for the outcomes of its requests. It gives up the leadership. At last
+//! it waits until its writes and its goodbye are confirmed, and the application's messages are sent.
 
 use std::time::Duration;
 
-use super::io::{Output, Refused};
-use super::node::Node;
-use crate::mutants::mutant;
-use crate::raft::Raft;
-use crate::{Instant, raft, swim};
+use super::peers::topics::Topics;
+use crate::Instant;
+use crate::group::{Activity, Context, Group};
 
 /// How long a stopping node waits for the outcomes of its application's requests before it gives up leadership.
 const DRAIN_FOR: Duration = Duration::from_millis(1_000);
 /// How long the whole stop may take, including disk writes and the acknowledgement of the goodbye.
 const STOP_WITHIN: Duration = Duration::from_millis(3_000);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Stopping {
+    /// Both waits count from this time. It moves while work ends, and while the node gives its vote away.
     since: Instant,
-    /// Leader tasks still run, or the application still holds locks.
-    pub(super) lets_work_end: bool,
-    /// This node has decided whether it gives its vote away.
-    has_judged_vote: bool,
-    /// This node has tried to hand the leadership over.
-    hands_over: bool,
-    resigned: bool,
-    pub(super) said_goodbye: bool,
+    has_tried_transfer: bool,
+    has_resigned: bool,
+}
+
+pub(super) enum Step {
+    GiveVoteAway,
+    TransferLeadership,
+    Resign,
+    End,
 }
 
 impl Stopping {
-    pub(super) fn deadline(self, now: Instant) -> Instant {
+    pub(super) fn new(now: Instant, group: &Group) -> Self {
+        Stopping { since: now, has_tried_transfer: false, has_resigned: group.raft().is_none() }
+    }
+
+    pub(super) fn deadline(&self, now: Instant) -> Instant {
         let drained = self.since + DRAIN_FOR;
         if drained > now { drained } else { self.since + STOP_WITHIN }
     }
-}
 
-impl Node {
-    pub(super) fn stop(&mut self, leaving: bool) {
-        if self.stopping.is_some() {
-            return;
-        }
-        self.stopping = Some(Stopping {
-            since: self.now,
-            lets_work_end: true,
-            has_judged_vote: false,
-            hands_over: false,
-            resigned: self.raft.is_none(),
-            said_goodbye: self.swim.is_none(),
-        });
-        self.end_locks();
-        if let Some(swim) = &mut self.swim {
-            let goodbye = if leaving || !self.options.returns {
-                swim::Input::Leave
-            } else {
-                swim::Input::Restarting { for_: self.options.restart_within }
-            };
-            swim.handle(self.now, goodbye);
-        }
-    }
-
-    /// Whether this node gives up its vote before it stops (rule 30).
-    fn gives_vote(&self) -> bool {
-        let own = self.id();
-        let Some(configuration) = self.raft.as_ref().map(Raft::configuration).filter(|found| found.is_voter(own))
-        else {
-            return false;
-        };
-        let has_heir = configuration.learners().next().is_some();
-        let is_needed = !configuration.is_quorum(|voter| voter != own);
-        match self.options.returns {
-            true => has_heir && is_needed && configuration.voters_wanted() > 0 && !mutant!(NeededVoteKept),
-            false => {
-                has_heir || self.is_in_memory() && !self.has_lost_the_majority() && configuration.voters().count() > 1
+    /// The step that the node must take before it asks again. `None`: it must wait.
+    pub(super) fn next_step(
+        &mut self,
+        cx: &mut Context,
+        group: &Group,
+        topics: &Topics,
+        has_ended_work: bool,
+    ) -> Option<Step> {
+        if has_ended_work && cx.activity == Activity::EndsWork {
+            cx.activity = Activity::Stops;
+            if group.must_give_vote(cx) {
+                return Some(Step::GiveVoteAway);
             }
         }
-    }
-
-    /// Waits until the leader tasks and the holders of locks have ended, then until the configuration does not need
-    /// this node, then for the outcomes of requests. Then gives up leadership, and waits until disk writes and goodbye
-    /// are confirmed, and the application's messages are sent.
-    pub(super) fn go_on_stopping(&mut self) {
-        if self.stopping.is_none() {
-            return;
+        if !has_ended_work || group.is_giving_vote() {
+            self.since = cx.now;
+            return None;
         }
-        // Both get the same 3 s.
-        let (has_ended_tenure, has_ended_locks) = (self.has_ended_tenure(), self.locks.holder.has_ended(self.now));
-        // The commands of the holder must go out before the node refuses all others.
-        self.drain_parts();
-        let Some(mut stopping) = self.stopping else { return };
-        stopping.lets_work_end = !(has_ended_tenure && has_ended_locks);
-        if !stopping.lets_work_end && !std::mem::replace(&mut stopping.has_judged_vote, true) && self.gives_vote() {
-            self.stopping = Some(stopping);
-            self.give_vote_away();
+        let waited = cx.now.since(self.since);
+        if !self.has_tried_transfer && (group.is_idle() || waited >= DRAIN_FOR) {
+            self.has_tried_transfer = true;
+            return Some(Step::TransferLeadership);
         }
-        if stopping.lets_work_end || self.changes.delay_the_stop() {
-            self.stopping = Some(Stopping { since: self.now, ..stopping });
-            return;
+        if self.has_tried_transfer && !self.has_resigned && !group.is_transferring_leadership() {
+            self.has_resigned = true;
+            return Some(Step::Resign);
         }
-        self.stopping = Some(stopping);
-        let waited = self.now.since(stopping.since);
-        if !stopping.hands_over && (self.proposals.is_idle() && self.reads.is_idle() || waited >= DRAIN_FOR) {
-            self.stopping = Some(Stopping { hands_over: true, ..stopping });
-            self.hand_over();
-            if let Some(raft) = self.raft.as_mut().filter(|raft| self.deadline.is_some() && !raft.has_successor()) {
-                // The next leader continues from the time of the last entry.
-                raft.tick(self.now);
-            }
-            self.go_on_handing_over();
-            stopping = self.stopping.unwrap_or(stopping);
-        }
-        if stopping.hands_over && !stopping.resigned && !self.is_handing_over() {
-            self.feed_raft(raft::Input::Resign { is_final: true });
-            stopping.resigned = true;
-            self.stopping = Some(stopping);
-            self.drain_parts();
-            stopping = self.stopping.unwrap_or(stopping);
-        }
-        let has_sent_all = self.messages.is_idle() || waited >= DRAIN_FOR;
-        let done = stopping.resigned && stopping.said_goodbye && has_sent_all && self.writes.is_empty();
-        if done || waited >= STOP_WITHIN {
-            self.proposals.shut_down(&Refused::ShuttingDown);
-            self.reads.shut_down(&Refused::ShuttingDown);
-            self.end_wishes("this node is stopping");
-            self.drain_parts();
-            self.stopped = true;
-            self.outputs.push_back(Output::Stopped);
-        }
+        let has_sent_all = topics.is_idle() || waited >= DRAIN_FOR;
+        let is_done = self.has_resigned && !cx.members.awaits_goodbye() && has_sent_all && !cx.outbox.is_writing();
+        (is_done || waited >= STOP_WITHIN).then_some(Step::End)
     }
 }

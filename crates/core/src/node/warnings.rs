@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use super::io::{Event, Output};
-use super::node::Node;
 use crate::Instant;
 use crate::sorted::VecMap;
 
@@ -16,7 +14,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 
 /// Subjects are limited separately, so a flood holds back only warnings of the same subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Subject {
+pub(crate) enum Subject {
     /// A node with another cluster id.
     OtherCluster,
     /// Another cluster with the same cluster id.
@@ -38,7 +36,8 @@ pub(super) struct Warnings {
 }
 
 impl Warnings {
-    fn admit(&mut self, now: Instant, subject: Subject, text: &str) -> bool {
+    /// Whether this text may be logged now.
+    pub(super) fn admit(&mut self, now: Instant, subject: Subject, text: &str) -> bool {
         let said = self.said.get_or_default(subject);
         said.retain(|_, at| now.since(*at) < AGAIN_AFTER);
         let is_flood = said.len() >= AT_ONCE_MAX && said.values().any(|at| now.since(*at) < PAUSE);
@@ -47,16 +46,6 @@ impl Warnings {
             said.insert(text.to_owned(), now);
         }
         is_admitted
-    }
-}
-
-impl Node {
-    /// Warns about something that other nodes did or said, unless the same text was logged recently.
-    pub(super) fn warn_of(&mut self, subject: Subject, text: String) {
-        if self.warnings.admit(self.now, subject, &text) {
-            let event = if subject == Subject::Identity { Event::IdentityClash } else { Event::Warning };
-            self.outputs.push_back(Output::Event(event(text)));
-        }
     }
 }
 

@@ -15,10 +15,10 @@ use super::lists::{Field, Lists};
 use super::report::ReportRecord;
 use super::{Codec, bootstrap, hex};
 use crate::node::io::Meta;
-use crate::node::message::{
+use crate::node::peers::message::{
     self, Change, Forward, ForwardOutcome, ForwardResponse, Hello, PeerMessage, Piece, Refusal,
 };
-use crate::node::messages::{PIECE_BYTES_MAX, TOPIC_BYTES_MAX, Unanswered};
+use crate::node::peers::topics::{PIECE_BYTES_MAX, TOPIC_BYTES_MAX, Unanswered};
 use crate::raft::{self, AppendEntries, AppendEntriesResponse, Conflict, Fitness, NODES_MAX};
 use crate::storage::Baseline;
 use crate::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, Tags, is_plain};

@@ -8,10 +8,10 @@ use crate::samples::{assert_pinned, hex};
 use bytes::Bytes;
 use slimcluster_core::node::bootstrap;
 use slimcluster_core::node::io::Meta;
-use slimcluster_core::node::message::{
+use slimcluster_core::node::peers::message::{
     Change, Forward, ForwardOutcome, ForwardResponse, Hello, Hindrance, Kind, PeerMessage, Piece, Refusal, Report,
 };
-use slimcluster_core::node::messages::Unanswered;
+use slimcluster_core::node::peers::topics::Unanswered;
 use slimcluster_core::raft::{self, Configuration, ConfiguredNode, Standing};
 use slimcluster_core::storage::Baseline;
 use slimcluster_core::wire::{Assembler, Codec, decode_peer_message, encode_peer_message};

@@ -6,7 +6,7 @@ use std::fmt;
 use bytes::Bytes;
 use slimcluster_core::machine::Applied;
 use slimcluster_core::node::io::LinkId;
-use slimcluster_core::node::message::PeerMessage;
+use slimcluster_core::node::peers::message::PeerMessage;
 use slimcluster_core::raft::{Configuration, Message, Raft, Role};
 use slimcluster_core::storage::{Phase, Recovered, Write};
 use slimcluster_core::wire::cluster_tag;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use slimcluster_core::NodeId;
 use slimcluster_core::node::io::{self, RequestId};
-use slimcluster_core::node::messages::{BYTES_MAX, Input, Output};
+use slimcluster_core::node::peers::topics::{BYTES_MAX, Input, Output};
 use slimcluster_core::random::Random;
 
 use super::Cluster;

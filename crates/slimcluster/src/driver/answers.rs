@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use slimcluster_core::Index;
 use slimcluster_core::node::io::{Outcome, Refused, RequestId, Unchanged};
-use slimcluster_core::node::messages::Unanswered;
+use slimcluster_core::node::peers::topics::Unanswered;
 use tokio::sync::oneshot;
 
 /// These maps need no limit, because the core answers every request, and refuses new ones when too many are pending.

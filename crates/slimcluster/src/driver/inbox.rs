@@ -9,7 +9,7 @@ use bytes::Bytes;
 use slimcluster_core::coordination::LockRequest;
 use slimcluster_core::machine::{CommandStatus, Machine};
 use slimcluster_core::node::io::{self, Change, Input, Meta, Outcome};
-use slimcluster_core::node::messages::{self, Unanswered};
+use slimcluster_core::node::peers::topics::{self, Unanswered};
 use slimcluster_core::{CommandId, Index, MachineId, NodeId};
 use slimcluster_wal::backup::Head;
 use tokio::sync::oneshot;

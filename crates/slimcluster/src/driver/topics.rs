@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use bytes::Bytes;
 use slimcluster_core::NodeId;
 use slimcluster_core::node::io::Input;
-use slimcluster_core::node::messages::{self, BYTES_MAX, OVERHEAD_BYTES, QUEUE_BYTES_MAX, Unanswered};
+use slimcluster_core::node::peers::topics::{self, BYTES_MAX, OVERHEAD_BYTES, QUEUE_BYTES_MAX, Unanswered};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 

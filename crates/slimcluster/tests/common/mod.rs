@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use slimcluster::prelude::*;
 use slimcluster::{ClusterBuilder, Events, Leader, StatusWatch};
 use slimcluster_core::node::io::Meta;
-use slimcluster_core::node::message::{Hello, PeerMessage};
+use slimcluster_core::node::peers::message::{Hello, PeerMessage};
 use slimcluster_core::wire::{Codec, encode_peer_message, put_frame};
 use slimcluster_core::{Generation, LogId, Nonce};
 

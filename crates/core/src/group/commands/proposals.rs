@@ -14,12 +14,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::io::{Outcome, Refused, RequestId, Submit};
-use super::message::ForwardOutcome;
 use super::numbered::Numbered;
-use super::unanswered::{Forwarded, Unanswered};
+use super::sent::{Forwarded, SentForwards};
 use crate::machine::CommandOutcome;
 use crate::mutants::mutant;
+use crate::node::io::RequestId;
+use crate::node::options::ProposalOptions;
+use crate::node::peers::message::ForwardOutcome;
+use crate::proposal::{Outcome, Proposal, Refused};
 use crate::situations::{Situation, sometimes};
 use crate::{Block, CommandId, GroupId, Index, Instant, MachineId, Run, RunHeader, RunKind, SessionId, Term};
 
@@ -32,34 +34,17 @@ const KEPT_FOR: Duration = Duration::from_secs(120);
 /// The most bytes of commands in one forward. A larger command is sent alone. Links take up to 4 MiB.
 const FORWARD_BYTES_MAX: usize = 512 * 1024;
 
-#[derive(Clone, Copy, Debug)]
-pub struct ProposalOptions {
-    /// A command has its outcome within this time, or is reported as unknown.
-    pub submit_deadline: Duration,
-    /// A command that could not be sent to any leader is reported as not committed after this time.
-    pub leader_wait: Duration,
-    pub command_bytes_max: usize,
-    /// The most bytes of commands in flight. Commands with an unknown outcome are forgotten if new ones need the room.
-    pub pending_bytes_max: usize,
-    /// New forwards wait while this many bytes are unanswered. So the queue of a slow link stays short.
-    pub forwarded_bytes_max: usize,
-}
-
-impl Default for ProposalOptions {
-    fn default() -> Self {
-        ProposalOptions {
-            submit_deadline: Duration::from_secs(5),
-            leader_wait: Duration::from_secs(3),
-            command_bytes_max: 1_310_720,
-            pending_bytes_max: 64 * 1024 * 1024,
-            forwarded_bytes_max: 4 * 1024 * 1024,
-        }
-    }
+/// The part that waits for the outcome of a proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Application(RequestId),
+    /// The client of the locks, with its own number for the command.
+    Locks(u64),
 }
 
 #[derive(Debug)]
 struct Pending {
-    request: Option<RequestId>,
+    request: Option<Origin>,
     machine: MachineId,
     codec: u8,
     version: u32,
@@ -92,7 +77,7 @@ struct Sent {
 }
 
 #[derive(Debug)]
-pub(super) struct Proposals {
+pub(crate) struct Proposals {
     options: ProposalOptions,
     group: GroupId,
     session: Option<SessionId>,
@@ -108,10 +93,10 @@ pub(super) struct Proposals {
     fresh: u64,
     /// Earlier commands that need a new forward: they were refused, or sent in a term that is over.
     unsent: BTreeSet<u64>,
-    forwards: Unanswered,
+    forwards: SentForwards,
     /// The term of the last entry that this node has applied.
     settled: Term,
-    answers: VecDeque<(RequestId, Outcome)>,
+    answers: VecDeque<(Origin, Outcome)>,
     checked_at: Instant,
     /// Nothing is sent before this time, because a leader that has just refused would refuse again.
     paused_until: Instant,
@@ -119,7 +104,7 @@ pub(super) struct Proposals {
 
 impl Proposals {
     /// `first_forward` is higher than every number that earlier processes of this node used.
-    pub(super) fn new(options: ProposalOptions, group: GroupId, first_forward: u64) -> Self {
+    pub(crate) fn new(options: ProposalOptions, group: GroupId, first_forward: u64) -> Self {
         Proposals {
             options,
             group,
@@ -131,7 +116,7 @@ impl Proposals {
             kept: BTreeSet::new(),
             fresh: 1,
             unsent: BTreeSet::new(),
-            forwards: Unanswered::new(first_forward),
+            forwards: SentForwards::new(first_forward),
             settled: Term(0),
             answers: VecDeque::new(),
             checked_at: Instant::ZERO,
@@ -139,24 +124,24 @@ impl Proposals {
         }
     }
 
-    pub(super) fn poll_answer(&mut self) -> Option<(RequestId, Outcome)> {
+    pub(crate) fn poll_answer(&mut self) -> Option<(Origin, Outcome)> {
         self.answers.pop_front()
     }
 
-    pub(super) fn wants_session(&self) -> bool {
+    pub(crate) fn wants_session(&self) -> bool {
         self.session.is_none() && !self.unnumbered.is_empty()
     }
 
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.unnumbered.is_empty() && self.pending.iter().all(|(_, pending)| pending.request.is_none())
     }
 
-    pub(super) fn refuse(&mut self, request: RequestId, refused: Refused) {
+    pub(crate) fn refuse(&mut self, request: Origin, refused: Refused) {
         self.answer(request, Outcome::NotCommitted(refused));
     }
 
-    pub(super) fn submit(&mut self, now: Instant, submit: Submit) {
-        let (request, bytes) = (submit.request, submit.command.len());
+    pub(crate) fn submit(&mut self, now: Instant, request: Origin, proposal: Proposal) {
+        let bytes = proposal.command.len();
         if bytes > self.options.command_bytes_max {
             let bytes_max = self.options.command_bytes_max;
             self.answer(request, Outcome::NotCommitted(Refused::TooLarge { bytes, bytes_max }));
@@ -174,10 +159,10 @@ impl Proposals {
         self.pending_bytes += bytes;
         self.unnumbered.push_back(Pending {
             request: Some(request),
-            machine: submit.machine,
-            codec: submit.codec,
-            version: submit.version,
-            command: submit.command,
+            machine: proposal.machine,
+            codec: proposal.codec,
+            version: proposal.version,
+            command: proposal.command,
             leader_deadline: now + self.options.leader_wait,
             deadline: now + self.options.submit_deadline,
             sent: None,
@@ -202,7 +187,7 @@ impl Proposals {
         }
     }
 
-    pub(super) fn resubmit(&mut self, now: Instant, request: RequestId, id: CommandId) {
+    pub(crate) fn resubmit(&mut self, now: Instant, request: Origin, id: CommandId) {
         let deadline = now + self.options.submit_deadline;
         let pending = self.pending.get_mut(id.number).filter(|_| self.session == Some(id.session));
         match pending {
@@ -226,7 +211,7 @@ impl Proposals {
     }
 
     /// Starts a new session. The caller has already passed all earlier outcomes to `applied`.
-    pub(super) fn opened(&mut self, session: SessionId) {
+    pub(crate) fn opened(&mut self, session: SessionId) {
         if self.session.is_some_and(|open| open >= session) {
             return;
         }
@@ -236,7 +221,7 @@ impl Proposals {
     }
 
     /// An entry has closed the session without opening another one. The caller has passed all outcomes to `applied`.
-    pub(super) fn closed(&mut self, session: SessionId) {
+    pub(crate) fn closed(&mut self, session: SessionId) {
         if self.session == Some(session) {
             self.leave_session();
         }
@@ -259,7 +244,7 @@ impl Proposals {
 
     /// The session was closed in a part of the log that this node has skipped. If a leader got a command, this node can
     /// no longer learn the outcome.
-    pub(super) fn lose_session(&mut self) {
+    pub(crate) fn lose_session(&mut self) {
         let sent = self.pending.iter().filter(|(_, pending)| pending.sent.is_some() && pending.done.is_none());
         for number in sent.map(|(number, _)| number).collect::<Vec<_>>() {
             self.give_up(number);
@@ -277,7 +262,7 @@ impl Proposals {
     }
 
     /// Returns the runs for the leader of `term`, each with the number of its forward. Lost forwards come first.
-    pub(super) fn runs_for(&mut self, now: Instant, term: Term) -> Vec<(u64, Run)> {
+    pub(crate) fn runs_for(&mut self, now: Instant, term: Term) -> Vec<(u64, Run)> {
         let mut runs = Vec::new();
         let Some(session) = self.session.filter(|_| now >= self.paused_until) else {
             return runs;
@@ -365,18 +350,18 @@ impl Proposals {
         Run::commands(header, blocks.collect(), commands).ok()
     }
 
-    pub(super) fn answered_below(&self) -> u64 {
+    pub(crate) fn answered_below(&self) -> u64 {
         self.forwards.lowest()
     }
 
-    pub(super) fn next_forward(&mut self) -> u64 {
+    pub(crate) fn next_forward(&mut self) -> u64 {
         self.forwards.next_number()
     }
 
     /// A refusal proves that the leader has appended no copy of the forward, and never will. But for a repeated
     /// forward, `NotLeading` proves nothing: the node may have appended an earlier copy before it restarted. In that
     /// case, the commands wait for the next term.
-    pub(super) fn answered(&mut self, now: Instant, forward: u64, outcome: ForwardOutcome) {
+    pub(crate) fn answered(&mut self, now: Instant, forward: u64, outcome: ForwardOutcome) {
         let Some(Forwarded { commands, is_repeated, .. }) = self.forwards.answered(now, forward) else { return };
         if outcome == ForwardOutcome::Appended || outcome == ForwardOutcome::NotLeading && is_repeated {
             return;
@@ -400,11 +385,11 @@ impl Proposals {
     }
 
     /// A refusal of the previous leader is no reason to let the next one wait.
-    pub(super) fn resume(&mut self) {
+    pub(crate) fn resume(&mut self) {
         self.paused_until = Instant::ZERO;
     }
 
-    pub(super) fn link_lost(&mut self) {
+    pub(crate) fn link_lost(&mut self) {
         let lost = self.forwards.lose_all();
         self.break_up(lost);
     }
@@ -428,7 +413,7 @@ impl Proposals {
 
     /// This node has applied an entry of `term`, so it knows all outcomes of earlier terms. The copies at earlier
     /// leaders can no longer be applied, so commands without an outcome go to the current leader.
-    pub(super) fn settle(&mut self, term: Term) {
+    pub(crate) fn settle(&mut self, term: Term) {
         if term <= self.settled {
             return;
         }
@@ -444,7 +429,7 @@ impl Proposals {
         self.forwards.end_terms_before(term);
     }
 
-    pub(super) fn applied(&mut self, id: CommandId, index: Index, outcome: CommandOutcome) {
+    pub(crate) fn applied(&mut self, id: CommandId, index: Index, outcome: CommandOutcome) {
         if self.session != Some(id.session) {
             return;
         }
@@ -503,11 +488,11 @@ impl Proposals {
         self.resolve(number, Outcome::Unknown { id: CommandId { session, number } });
     }
 
-    fn answer(&mut self, request: RequestId, outcome: Outcome) {
+    fn answer(&mut self, request: Origin, outcome: Outcome) {
         self.answers.push_back((request, outcome));
     }
 
-    pub(super) fn handle_timeout(&mut self, now: Instant) {
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
         if self.paused_until <= now {
             // Clear the pause even if the check below is skipped. A deadline in the past would keep the node awake.
             self.paused_until = Instant::ZERO;
@@ -558,7 +543,7 @@ impl Proposals {
         }
     }
 
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         if self.unnumbered.is_empty() && self.pending.is_empty() {
             return None;
         }
@@ -571,7 +556,7 @@ impl Proposals {
         Some(resume.map_or(next, |resume| resume.min(next)))
     }
 
-    pub(super) fn shut_down(&mut self, reason: &Refused) {
+    pub(crate) fn shut_down(&mut self, reason: &Refused) {
         for pending in std::mem::take(&mut self.unnumbered) {
             self.pending_bytes -= pending.command.len();
             if let Some(request) = pending.request {
@@ -596,8 +581,8 @@ impl Proposals {
 
 #[cfg(test)]
 mod tests {
-    use super::super::forwards::{Forwards, Known, UNANSWERED_MAX};
-    use super::super::message::Forward;
+    use super::super::received::{ReceivedForwards, Known, UNANSWERED_MAX};
+    use crate::node::peers::message::Forward;
     use super::*;
     use crate::storage::Reply;
     use crate::{NodeId, Nonce};
@@ -609,9 +594,12 @@ mod tests {
         Instant::from_micros(millis * 1_000)
     }
 
-    fn command(request: u64, bytes: usize) -> Submit {
-        Submit {
-            request: RequestId(request),
+    fn app(request: u64) -> Origin {
+        Origin::Application(RequestId(request))
+    }
+
+    fn command(request: u64, bytes: usize) -> Proposal {
+        Proposal {
             machine: MachineId(2),
             codec: 1,
             version: 1,
@@ -626,7 +614,7 @@ mod tests {
     }
 
     fn outcomes(proposals: &mut Proposals) -> Vec<(u64, Outcome)> {
-        std::iter::from_fn(|| proposals.poll_answer()).map(|(request, outcome)| (request.0, outcome)).collect()
+        std::iter::from_fn(|| proposals.poll_answer()).map(|(Origin::Application(RequestId(request)) | Origin::Locks(request), outcome)| (request, outcome)).collect()
     }
 
     fn numbers(runs: &[(u64, Run)]) -> Vec<Vec<u64>> {
@@ -641,9 +629,9 @@ mod tests {
     fn what_arrives_together_travels_together() {
         let mut proposals = opened();
         for request in 1..=3 {
-            proposals.submit(at(0), command(request, 10));
+            proposals.submit(at(0), app(request), command(request, 10));
         }
-        proposals.submit(at(0), command(4, FORWARD_BYTES_MAX));
+        proposals.submit(at(0), app(4), command(4, FORWARD_BYTES_MAX));
         let runs = proposals.runs_for(at(0), LEADER);
         assert_eq!(numbers(&runs), [vec![1, 2, 3], vec![4]]);
         assert_eq!(runs[0].1.term(), LEADER);
@@ -653,7 +641,7 @@ mod tests {
     #[test]
     fn a_command_that_was_never_sent_is_not_committed() {
         let mut proposals = opened();
-        proposals.submit(at(0), command(1, 1));
+        proposals.submit(at(0), app(1), command(1, 1));
         proposals.handle_timeout(at(2_999));
         assert!(outcomes(&mut proposals).is_empty());
         proposals.handle_timeout(at(3_020));
@@ -663,11 +651,11 @@ mod tests {
     #[test]
     fn a_command_that_was_sent_is_unknown_at_its_deadline_and_can_be_asked_for() {
         let mut proposals = opened();
-        proposals.submit(at(0), command(1, 1));
+        proposals.submit(at(0), app(1), command(1, 1));
         proposals.runs_for(at(0), LEADER);
         proposals.handle_timeout(at(5_000));
         assert_eq!(outcomes(&mut proposals), [(1, Outcome::Unknown { id: id(1) })]);
-        proposals.resubmit(at(5_100), RequestId(2), id(1));
+        proposals.resubmit(at(5_100), app(2), id(1));
         assert!(outcomes(&mut proposals).is_empty());
         proposals.applied(id(1), Index(9), CommandOutcome::Applied(Reply::new()));
         let outcome = Outcome::Committed { id: id(1), index: Index(9), reply: Reply::new() };
@@ -677,18 +665,18 @@ mod tests {
     #[test]
     fn a_command_that_was_asked_for_in_vain_is_kept_as_long_again() {
         let mut proposals = opened();
-        proposals.submit(at(0), command(1, 1));
+        proposals.submit(at(0), app(1), command(1, 1));
         proposals.runs_for(at(0), LEADER);
         proposals.handle_timeout(at(5_000));
         let unknown = |request| [(request, Outcome::Unknown { id: id(1) })];
         assert_eq!(outcomes(&mut proposals), unknown(1));
-        proposals.resubmit(at(100_000), RequestId(2), id(1));
+        proposals.resubmit(at(100_000), app(2), id(1));
         proposals.handle_timeout(at(105_000));
         assert_eq!(outcomes(&mut proposals), unknown(2));
         // The 120 s after the first unknown outcome are over, but not the 120 s after the second.
         proposals.handle_timeout(at(224_000));
         proposals.applied(id(1), Index(9), CommandOutcome::Applied(Reply::new()));
-        proposals.resubmit(at(224_000), RequestId(3), id(1));
+        proposals.resubmit(at(224_000), app(3), id(1));
         let outcome = Outcome::Committed { id: id(1), index: Index(9), reply: Reply::new() };
         assert_eq!(outcomes(&mut proposals), [(3, outcome)]);
         assert!(proposals.kept.is_empty() && proposals.is_idle());
@@ -698,14 +686,14 @@ mod tests {
     fn all_commands_in_flight_can_be_asked_for_after_they_were_unknown_together() {
         let mut proposals = opened();
         let all = 1..=WINDOW as u64;
-        all.clone().for_each(|request| proposals.submit(at(0), command(request, 1)));
+        all.clone().for_each(|request| proposals.submit(at(0), app(request), command(request, 1)));
         proposals.runs_for(at(0), LEADER);
         proposals.handle_timeout(at(5_000));
         assert_eq!(outcomes(&mut proposals).len(), WINDOW);
         for number in all {
             let (index, reply) = (Index(number), Reply::new());
             proposals.applied(id(number), index, CommandOutcome::Applied(Reply::new()));
-            proposals.resubmit(at(6_000), RequestId(number), id(number));
+            proposals.resubmit(at(6_000), app(number), id(number));
             assert_eq!(outcomes(&mut proposals), [(number, Outcome::Committed { id: id(number), index, reply })]);
         }
     }
@@ -713,7 +701,7 @@ mod tests {
     #[test]
     fn a_refusal_by_the_only_leader_asked_leaves_no_doubt() {
         let mut proposals = opened();
-        proposals.submit(at(0), command(1, 1));
+        proposals.submit(at(0), app(1), command(1, 1));
         let forward = proposals.runs_for(at(0), LEADER)[0].0;
         proposals.answered(at(0), forward, ForwardOutcome::NotLeading);
         proposals.handle_timeout(at(3_000));
@@ -724,7 +712,7 @@ mod tests {
     fn what_may_be_lost_with_its_link_is_sent_again_as_the_same_forward() {
         let mut proposals = opened();
         for request in 1..=3 {
-            proposals.submit(at(0), command(request, 1));
+            proposals.submit(at(0), app(request), command(request, 1));
         }
         let first = proposals.runs_for(at(0), LEADER);
         proposals.applied(id(2), Index(9), CommandOutcome::Applied(Reply::new()));
@@ -744,11 +732,11 @@ mod tests {
     fn a_command_of_an_earlier_leader_is_sent_again_when_it_is_certainly_not_in_the_log() {
         let mut proposals = opened();
         for request in 1..=3 {
-            proposals.submit(at(0), command(request, 1));
+            proposals.submit(at(0), app(request), command(request, 1));
         }
         let sent = proposals.runs_for(at(0), LEADER);
         proposals.answered(at(1), sent[0].0, ForwardOutcome::Appended);
-        proposals.submit(at(10), command(4, 1));
+        proposals.submit(at(10), app(4), command(4, 1));
         assert_eq!(numbers(&proposals.runs_for(at(10), SUCCESSOR)), [vec![4]], "the leader has changed");
         proposals.applied(id(1), Index(9), CommandOutcome::Applied(Reply::new()));
         proposals.settle(LEADER);
@@ -767,7 +755,7 @@ mod tests {
     #[test]
     fn a_node_that_does_not_lead_proves_nothing_of_an_earlier_copy() {
         let mut proposals = opened();
-        proposals.submit(at(0), command(1, 1));
+        proposals.submit(at(0), app(1), command(1, 1));
         let forward = proposals.runs_for(at(0), LEADER)[0].0;
         proposals.link_lost();
         assert_eq!(proposals.runs_for(at(10), LEADER).len(), 1);
@@ -780,9 +768,9 @@ mod tests {
     #[test]
     fn a_refusal_concerns_the_commands_of_its_forward_alone() {
         let mut proposals = opened();
-        proposals.submit(at(0), command(1, 1));
+        proposals.submit(at(0), app(1), command(1, 1));
         let first = proposals.runs_for(at(0), LEADER);
-        proposals.submit(at(0), command(2, 1));
+        proposals.submit(at(0), app(2), command(2, 1));
         assert_eq!(numbers(&proposals.runs_for(at(0), LEADER)), [vec![2]]);
         proposals.answered(at(10), first[0].0, ForwardOutcome::Overloaded);
         assert_eq!(outcomes(&mut proposals), [(1, Outcome::NotCommitted(Refused::Overloaded))]);
@@ -794,7 +782,7 @@ mod tests {
     #[test]
     fn a_forward_without_an_answer_is_repeated() {
         let mut proposals = opened();
-        proposals.submit(at(0), command(1, 1));
+        proposals.submit(at(0), app(1), command(1, 1));
         let first = proposals.runs_for(at(0), LEADER);
         proposals.handle_timeout(at(970));
         assert!(proposals.runs_for(at(970), LEADER).is_empty(), "it may only be slow");
@@ -809,7 +797,7 @@ mod tests {
     #[test]
     fn a_command_in_the_leaders_log_is_not_appended_again() {
         let mut proposals = opened();
-        proposals.submit(at(0), command(1, 1));
+        proposals.submit(at(0), app(1), command(1, 1));
         let sent = proposals.runs_for(at(0), LEADER);
         proposals.answered(at(1), sent[0].0, ForwardOutcome::Appended);
         for now in 0..125 {
@@ -823,7 +811,7 @@ mod tests {
         let mut proposals = opened();
         let bytes = 1_000_000;
         for request in 1..=40 {
-            proposals.submit(at(0), command(request, bytes));
+            proposals.submit(at(0), app(request), command(request, bytes));
         }
         let sent = proposals.runs_for(at(0), LEADER);
         let max = ProposalOptions::default().forwarded_bytes_max;
@@ -836,8 +824,8 @@ mod tests {
     #[test]
     fn commands_wait_for_their_session_and_keep_their_order() {
         let mut proposals = Proposals::new(ProposalOptions::default(), GroupId::DEFAULT, 1);
-        proposals.submit(at(0), command(1, 1));
-        proposals.submit(at(0), command(2, 1));
+        proposals.submit(at(0), app(1), command(1, 1));
+        proposals.submit(at(0), app(2), command(2, 1));
         assert!(proposals.wants_session() && proposals.runs_for(at(0), LEADER).is_empty());
         proposals.opened(SessionId(7));
         assert_eq!(numbers(&proposals.runs_for(at(0), LEADER)), [vec![1, 2]]);
@@ -847,9 +835,9 @@ mod tests {
     fn limits_answer_at_once() {
         let options = ProposalOptions { command_bytes_max: 8, pending_bytes_max: 10, ..ProposalOptions::default() };
         let mut proposals = Proposals::new(options, GroupId::DEFAULT, 1);
-        proposals.submit(at(0), command(1, 9));
-        proposals.submit(at(0), command(2, 8));
-        proposals.submit(at(0), command(3, 3));
+        proposals.submit(at(0), app(1), command(1, 9));
+        proposals.submit(at(0), app(2), command(2, 8));
+        proposals.submit(at(0), app(3), command(3, 3));
         let too_large = Outcome::NotCommitted(Refused::TooLarge { bytes: 9, bytes_max: 8 });
         let expected = [(1, too_large), (3, Outcome::NotCommitted(Refused::Overloaded))];
         assert_eq!(outcomes(&mut proposals), expected);
@@ -861,7 +849,7 @@ mod tests {
         let mut proposals = Proposals::new(options, GroupId::DEFAULT, 1);
         proposals.opened(SessionId(7));
         for request in 1..=100 {
-            proposals.submit(at(0), command(request, 1));
+            proposals.submit(at(0), app(request), command(request, 1));
         }
         proposals.runs_for(at(0), LEADER);
         proposals.handle_timeout(at(5_000));
@@ -879,8 +867,8 @@ mod tests {
     #[test]
     fn commands_of_a_closed_session_go_on_in_a_new_one() {
         let mut proposals = opened();
-        proposals.submit(at(0), command(1, 1));
-        proposals.submit(at(0), command(2, 1));
+        proposals.submit(at(0), app(1), command(1, 1));
+        proposals.submit(at(0), app(2), command(2, 1));
         proposals.runs_for(at(0), LEADER);
         proposals.applied(id(1), Index(9), CommandOutcome::UnknownSession);
         proposals.applied(id(2), Index(10), CommandOutcome::UnknownSession);
@@ -899,11 +887,11 @@ mod tests {
     #[test]
     fn a_forgotten_command_does_not_hold_up_the_window() {
         let mut proposals = opened();
-        proposals.submit(at(0), command(1, 0));
+        proposals.submit(at(0), app(1), command(1, 0));
         proposals.runs_for(at(0), LEADER);
         proposals.handle_timeout(at(5_000));
         for number in 2..=WINDOW as u64 + 10 {
-            proposals.submit(at(5_000), command(number, 0));
+            proposals.submit(at(5_000), app(number), command(number, 0));
             proposals.runs_for(at(5_000), LEADER);
             proposals.applied(id(number), Index(number), CommandOutcome::Applied(Reply::new()));
         }
@@ -916,21 +904,21 @@ mod tests {
         let mut proposals = Proposals::new(options, GroupId::DEFAULT, 1);
         proposals.opened(SessionId(7));
         for request in 1..=3 {
-            proposals.submit(at(0), command(request, 3));
+            proposals.submit(at(0), app(request), command(request, 3));
         }
         proposals.runs_for(at(0), LEADER);
         proposals.handle_timeout(at(5_000));
         assert_eq!(outcomes(&mut proposals).len(), 3, "all unknown");
-        proposals.resubmit(at(5_000), RequestId(4), id(3));
+        proposals.resubmit(at(5_000), app(4), id(3));
         // A request waits for command 3 again. So there is no room for 8 bytes, even without commands 1 and 2.
-        proposals.submit(at(5_000), command(5, 8));
+        proposals.submit(at(5_000), app(5), command(5, 8));
         assert_eq!(outcomes(&mut proposals), [(5, Outcome::NotCommitted(Refused::Overloaded))]);
-        proposals.submit(at(5_000), command(6, 4));
+        proposals.submit(at(5_000), app(6), command(6, 4));
         assert!(outcomes(&mut proposals).is_empty(), "the oldest makes room");
-        proposals.resubmit(at(5_000), RequestId(7), id(1));
+        proposals.resubmit(at(5_000), app(7), id(1));
         assert_eq!(outcomes(&mut proposals), [(7, Outcome::Forgotten { id: id(1) })]);
         proposals.applied(id(2), Index(9), CommandOutcome::Applied(Reply::new()));
-        proposals.resubmit(at(5_000), RequestId(8), id(2));
+        proposals.resubmit(at(5_000), app(8), id(2));
         assert_eq!(
             outcomes(&mut proposals),
             [(8, Outcome::Committed { id: id(2), index: Index(9), reply: Reply::new() })]
@@ -945,12 +933,12 @@ mod tests {
     #[test]
     fn a_repeated_forward_carries_every_command_without_an_outcome() {
         let mut proposals = opened();
-        proposals.submit(at(0), command(1, 1));
-        proposals.submit(at(0), command(2, 1));
+        proposals.submit(at(0), app(1), command(1, 1));
+        proposals.submit(at(0), app(2), command(2, 1));
         proposals.runs_for(at(0), LEADER);
         proposals.link_lost();
         proposals.handle_timeout(at(5_000));
-        proposals.resubmit(at(5_000), RequestId(3), id(2));
+        proposals.resubmit(at(5_000), app(3), id(2));
         let again = proposals.runs_for(at(5_000), LEADER);
         assert_eq!(numbers(&again), [vec![1, 2]]);
     }
@@ -959,7 +947,7 @@ mod tests {
     fn commands_that_found_no_leader_leave_nothing_behind() {
         let mut proposals = opened();
         for request in 1..=100 {
-            proposals.submit(at(0), command(request, 1));
+            proposals.submit(at(0), app(request), command(request, 1));
         }
         proposals.handle_timeout(at(5_000));
         assert_eq!(outcomes(&mut proposals).len(), 100);
@@ -968,7 +956,7 @@ mod tests {
 
     #[test]
     fn a_leader_does_not_forget_a_forward_that_is_still_repeated() {
-        let (mut proposals, mut leader) = (opened(), Forwards::default());
+        let (mut proposals, mut leader) = (opened(), ReceivedForwards::default());
         let mut take = |proposals: &mut Proposals, now| {
             let mut taken = Vec::new();
             for (number, run) in proposals.runs_for(now, LEADER) {
@@ -985,20 +973,20 @@ mod tests {
             }
             taken
         };
-        proposals.submit(at(0), command(1, 1));
+        proposals.submit(at(0), app(1), command(1, 1));
         proposals.runs_for(at(0), LEADER);
         proposals.link_lost();
         proposals.handle_timeout(at(5_000));
         let mut taken = Vec::new();
         for request in 2..=UNANSWERED_MAX as u64 + 10 {
-            proposals.submit(at(5_000), command(request, 1));
+            proposals.submit(at(5_000), app(request), command(request, 1));
             let now_taken = take(&mut proposals, at(5_000));
             now_taken.iter().for_each(|number| {
                 proposals.applied(id(*number), Index(*number), CommandOutcome::Applied(Reply::new()));
             });
             taken.extend(now_taken);
         }
-        proposals.resubmit(at(6_000), RequestId(1), id(1));
+        proposals.resubmit(at(6_000), app(1), id(1));
         taken.extend(take(&mut proposals, at(6_000)));
         assert!(taken.contains(&1), "the command can never be applied in this term");
     }
@@ -1013,7 +1001,7 @@ mod tests {
             for now in 0..30_000 {
                 while proposals.pending_bytes < pending_max {
                     request += 1;
-                    proposals.submit(at(now), command(request, size));
+                    proposals.submit(at(now), app(request), command(request, size));
                 }
                 proposals.handle_timeout(at(now));
                 for (number, run) in proposals.runs_for(at(now), LEADER) {

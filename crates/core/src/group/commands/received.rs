@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::message::{Forward, ForwardOutcome};
+use crate::node::peers::message::{Forward, ForwardOutcome};
 use crate::sorted::VecMap;
 use crate::{NodeId, Nonce};
 
@@ -18,7 +18,7 @@ const PEERS_MAX: usize = 2_048;
 const PROCESSES_MAX: usize = 4;
 
 #[derive(Debug, Default)]
-pub(super) struct Forwards {
+pub(crate) struct ReceivedForwards {
     /// The answers to each process of a peer. The process that was heard last is at the end.
     peers: VecMap<NodeId, Vec<Answers>>,
 }
@@ -39,7 +39,7 @@ pub(super) enum Known {
     Expired,
 }
 
-impl Forwards {
+impl ReceivedForwards {
     /// `nonce` identifies the process of the peer. Forwards of an earlier process may arrive late, or an attacker may
     /// repeat them. Such forwards do not remove the answers to the current process.
     pub(super) fn look_up(&mut self, from: NodeId, nonce: Nonce, forward: &Forward) -> Known {
@@ -93,14 +93,14 @@ mod tests {
 
     const PEER: NodeId = NodeId(2);
 
-    fn look_up(forwards: &mut Forwards, nonce: u64, number: u64, answered_below: u64) -> Known {
+    fn look_up(forwards: &mut ReceivedForwards, nonce: u64, number: u64, answered_below: u64) -> Known {
         let run = Run::single(RunHeader::unplaced(GroupId::DEFAULT, RunKind::Session, Term(1)), Bytes::new());
         forwards.look_up(PEER, Nonce(nonce), &Forward { run, number, answered_below })
     }
 
     #[test]
     fn a_forward_that_comes_again_gets_the_answer_that_it_had() {
-        let mut forwards = Forwards::default();
+        let mut forwards = ReceivedForwards::default();
         assert_eq!(look_up(&mut forwards, 1, 7, 7), Known::No);
         forwards.note(PEER, 7, ForwardOutcome::Appended);
         assert_eq!(look_up(&mut forwards, 1, 9, 7), Known::No);
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_late_forward_of_an_earlier_process_does_not_erase_the_answers() {
-        let mut forwards = Forwards::default();
+        let mut forwards = ReceivedForwards::default();
         assert_eq!(look_up(&mut forwards, 2, 7, 7), Known::No);
         forwards.note(PEER, 7, ForwardOutcome::Appended);
         assert_eq!(look_up(&mut forwards, 1, 3, 3), Known::No);
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_forgotten_forward_is_never_appended() {
-        let mut forwards = Forwards::default();
+        let mut forwards = ReceivedForwards::default();
         for number in 1..=UNANSWERED_MAX as u64 + 10 {
             assert_eq!(look_up(&mut forwards, 1, number, 1), Known::No);
             forwards.note(PEER, number, ForwardOutcome::Appended);

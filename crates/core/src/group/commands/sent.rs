@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::forwards::UNANSWERED_MAX;
+use super::received::UNANSWERED_MAX;
 use crate::{Instant, Term};
 
 /// A forward counts as lost after this time without any answer. The leader answers without waiting for its disk.
@@ -27,7 +27,7 @@ pub(super) struct Forwarded {
 
 // Invariant: `bytes` is the sum over those `forwards` that are not lost.
 #[derive(Debug)]
-pub(super) struct Unanswered {
+pub(super) struct SentForwards {
     forwards: BTreeMap<u64, Forwarded>,
     bytes: usize,
     next_number: u64,
@@ -41,9 +41,9 @@ pub(super) struct Unanswered {
     silences: u32,
 }
 
-impl Unanswered {
+impl SentForwards {
     pub(super) fn new(first_number: u64) -> Self {
-        Unanswered {
+        SentForwards {
             forwards: BTreeMap::new(),
             bytes: 0,
             next_number: first_number,

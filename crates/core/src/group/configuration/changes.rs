@@ -1,36 +1,48 @@
-//! Changes of the configuration: those that the application or another node asks for, and those of the leader itself.
-//!
-//! A request is a wish about the result, so it may be repeated. It is fulfilled when this node's own log says so.
+//! Requests for another configuration or leader: this node asks until they are fulfilled, and fulfils them as leader.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::io::{Lane, Member, MemberState, Output, RequestId, Unchanged};
-use super::message::{Change, PeerMessage};
-use super::node::{ASK_AGAIN, Node};
-use super::reconcile::{Intent, Known, Presence, View};
-use crate::raft::{Configuration, Raft, Role};
-use crate::situations::{Situation, sometimes};
-use crate::sorted::VecMap;
+use super::survey::view;
+use crate::group::context::Context;
+use crate::group::leadership::LeadershipTransfers;
+use crate::group::readiness::{has_lost_the_majority, missing_voters};
+use crate::group::state::{ASK_AGAIN, State};
+use crate::mutants::mutant;
+use crate::node::io::{Lane, Output, RequestId, Unchanged};
+use crate::node::peers::message::{Change, ChangeRefusal, PeerMessage};
+use crate::raft::{Configuration, Raft};
+use crate::situations::{Situation, sometimes_if};
 use crate::{Instant, NodeId};
 
-/// How often the leader looks for a change to make, and a node whether its wish is fulfilled.
+/// How often the leader looks for a change to make, and a node whether its request is fulfilled.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// A node that has crashed can be removed once it is declared dead, usually after 5 s.
 const FULFILLED_WITHIN: Duration = Duration::from_secs(10);
 /// A node that leaves or stops waits less long, because its whole stop must take less than 10 s.
 const REMOVED_WITHIN: Duration = Duration::from_secs(3);
 const GIVEN_AWAY_WITHIN: Duration = Duration::from_secs(2);
-const WISHES_MAX: usize = 16;
+const PENDING_MAX: usize = 16;
 
 #[derive(Debug, Default)]
-pub(super) struct Changes {
+pub(crate) struct Changes {
     pending: Vec<PendingChange>,
     /// Since when this node waits for another one to take its vote, before it stops.
     gives_vote_since: Option<Instant>,
-    pub(super) next_look: Option<Instant>,
+    next_look: Option<Instant>,
     /// What this leader does or waits for.
-    pub(super) outlook: Option<Arc<str>>,
+    outlook: Option<Arc<str>>,
+    departures: VecDeque<Departure>,
+}
+
+/// An event about the removal of this node, on which the whole process must act.
+#[derive(Debug)]
+pub(crate) enum Departure {
+    /// An operator removes this node. The process itself must leave, or it would join again.
+    Ordered,
+    /// This node has asked to leave. It is removed, or it stays.
+    Ended { request: Option<RequestId>, result: Result<(), Unchanged> },
 }
 
 #[derive(Debug)]
@@ -39,7 +51,7 @@ struct PendingChange {
     purpose: Purpose,
     asked: Option<Instant>,
     until: Instant,
-    /// Why the leader cannot fulfil the wish now.
+    /// Why the leader cannot make the change now.
     reason: Option<String>,
 }
 
@@ -53,319 +65,254 @@ enum Purpose {
     Stop,
 }
 
-/// Why a wish cannot be fulfilled.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
-    pub(super) reason: String,
-    /// The wish may be fulfilled later, for example when a node answers again.
-    pub(super) may_pass: bool,
-}
-
 impl PendingChange {
     fn unanswered(&self, reason: String) -> Unchanged {
         if self.asked.is_some() { Unchanged::Unknown(reason) } else { Unchanged::Unavailable(reason) }
     }
+
+    /// Returns the result if the refusal is final.
+    fn refuse(&mut self, ChangeRefusal { reason, may_pass }: ChangeRefusal) -> Option<Result<(), Unchanged>> {
+        if may_pass {
+            self.reason = Some(reason);
+            return None;
+        }
+        Some(Err(Unchanged::Refused(reason)))
+    }
 }
 
+/// The side that asks.
 impl Changes {
-    /// Without wishes, a leader needs no timer for its configuration. It checks it when it wakes for a heartbeat.
-    pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
-        self.next_look.filter(|at| *at <= now || !self.pending.is_empty())
-    }
-
-    /// Whether this node must not stop yet.
-    pub(super) fn delay_the_stop(&self) -> bool {
-        self.gives_vote_since.is_some()
-    }
-
-    fn is_leaving(&self) -> bool {
-        self.pending.iter().any(|pending| matches!(pending.purpose, Purpose::Leave(_)))
-    }
-}
-
-impl Node {
-    /// Handles a request of the application for another configuration.
-    pub(super) fn change(&mut self, request: RequestId, change: Change) {
-        if change == Change::Remove(self.identity.node) {
-            self.leave(Some(request));
-        } else if self.changes.pending.len() >= WISHES_MAX {
+    pub(crate) fn request(&mut self, cx: &mut Context, request: RequestId, change: Change) {
+        if self.pending.len() >= PENDING_MAX {
             let result = Err(Unchanged::Unavailable("too many changes are waiting: try again later".to_owned()));
-            self.outputs.push_back(Output::Changed { request, result });
-        } else {
-            self.pending(change, Purpose::Answer(request));
+            return cx.outbox.push(Output::Changed { request, result });
         }
+        self.add(cx.now, change, Purpose::Answer(request), FULFILLED_WITHIN);
     }
 
-    /// Stops this node once the cluster can do without it. Until then, it works as before.
-    pub(super) fn leave(&mut self, request: Option<RequestId>) {
-        let own = self.identity.node;
-        if self.raft.as_ref().is_some_and(|raft| raft.configuration().contains(own)) {
-            self.set_leaving(true);
-            self.pending(Change::Remove(own), Purpose::Leave(request));
-        } else {
-            self.outputs.extend(request.map(|request| Output::Changed { request, result: Ok(()) }));
-            self.stop(true);
-        }
+    pub(crate) fn leave(&mut self, cx: &Context, request: Option<RequestId>) {
+        self.add(cx.now, Change::Remove(cx.id()), Purpose::Leave(request), REMOVED_WITHIN);
     }
 
     /// This voter stops. Another node should take its vote first.
-    pub(super) fn give_vote_away(&mut self) {
-        self.set_leaving(true);
-        self.changes.gives_vote_since = Some(self.now);
-        self.pending(Change::Replace(self.identity.node), Purpose::Stop);
+    pub(crate) fn give_vote_away(&mut self, cx: &Context) {
+        self.gives_vote_since = Some(cx.now);
+        self.add(cx.now, Change::Replace(cx.id()), Purpose::Stop, GIVEN_AWAY_WITHIN);
     }
 
-    /// Tells the leader that this node does not want to join again.
-    fn set_leaving(&mut self, is_leaving: bool) {
-        if let Some(bootstrap) = &mut self.bootstrap {
-            bootstrap.set_leaving(is_leaving);
+    pub(crate) fn is_giving_vote(&self) -> bool {
+        self.gives_vote_since.is_some()
+    }
+
+    pub(crate) fn poll_departure(&mut self) -> Option<Departure> {
+        self.departures.pop_front()
+    }
+
+    pub(crate) fn look_now(&mut self, now: Instant) {
+        self.next_look = Some(now);
+    }
+
+    /// Without requests, a leader needs no timer for its configuration. It checks it when it wakes for a heartbeat.
+    pub(crate) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
+        self.next_look.filter(|at| *at <= now || !self.pending.is_empty())
+    }
+
+    /// Repeats or ends the open requests. Returns false if it is not time for that. Otherwise [`Changes::reconcile`]
+    /// must follow.
+    pub(crate) fn follow_up(&mut self, cx: &mut Context, state: &mut State, transfers: &mut LeadershipTransfers) -> bool {
+        if self.next_look.is_none_or(|at| at > cx.now) {
+            return false;
         }
-        // The peers must hear this before the wish.
-        self.drain_parts();
-    }
-
-    fn pending(&mut self, change: Change, purpose: Purpose) {
-        let patience = match purpose {
-            Purpose::Answer(_) => FULFILLED_WITHIN,
-            Purpose::Leave(_) => REMOVED_WITHIN,
-            Purpose::Stop => GIVEN_AWAY_WITHIN,
-        };
-        self.changes.pending.push(PendingChange {
-            change,
-            purpose,
-            asked: None,
-            until: self.now + patience,
-            reason: None,
-        });
-        self.changes.next_look = Some(self.now);
-    }
-
-    pub(super) fn end_wishes(&mut self, reason: &str) {
-        for pending in std::mem::take(&mut self.changes.pending) {
-            let result =
-                if self.is_fulfilled(&pending.change) { Ok(()) } else { Err(pending.unanswered(reason.to_owned())) };
-            self.end_pending(&pending, result);
-        }
-    }
-
-    fn end_pending(&mut self, pending: &PendingChange, result: Result<(), Unchanged>) {
-        let request = match pending.purpose {
-            Purpose::Answer(request) => Some(request),
-            Purpose::Stop => {
-                self.changes.gives_vote_since = None;
-                if result.is_ok() {
-                    sometimes(Situation::VoteGivenAway);
-                }
-                None
+        for mut pending in std::mem::take(&mut self.pending) {
+            match self.ask(cx, state, transfers, &mut pending) {
+                Some(result) => self.end(cx, &pending, result),
+                None => self.pending.push(pending),
             }
-            Purpose::Leave(request) => {
-                match &result {
-                    Ok(()) => self.stop(true),
-                    Err(reason) => {
-                        self.set_leaving(false);
-                        self.warn(format!("this node does not leave: {reason}"));
-                    }
-                }
-                request
-            }
+        }
+        true
+    }
+
+    /// Returns the result if the request has ended.
+    fn ask(
+        &mut self,
+        cx: &mut Context,
+        state: &mut State,
+        transfers: &mut LeadershipTransfers,
+        pending: &mut PendingChange,
+    ) -> Option<Result<(), Unchanged>> {
+        let Some(raft) = &state.raft else {
+            return Some(Err(pending.unanswered("this node takes no part in a cluster".to_owned())));
         };
-        self.outputs.extend(request.map(|request| Output::Changed { request, result }));
-    }
-
-    /// Looks after the configuration if this node leads, and after the open wishes.
-    pub(super) fn look_after_configuration(&mut self) {
-        if self.changes.next_look.is_none_or(|at| at > self.now) {
-            return;
+        if is_fulfilled(state, &pending.change) {
+            return Some(Ok(()));
         }
-        for pending in std::mem::take(&mut self.changes.pending) {
-            self.follow_up(pending);
-        }
-        let plan = self.view().map(|view| view.plan()).unwrap_or_default();
-        if self.changes.outlook.as_deref() != plan.outlook.as_deref() {
-            self.changes.outlook = plan.outlook.map(Into::into);
-        }
-        self.change_to(plan.next);
-        let is_needed = !self.changes.pending.is_empty() || self.leads();
-        self.changes.next_look = is_needed.then_some(self.now + LOOK_EVERY);
-    }
-
-    fn follow_up(&mut self, mut pending: PendingChange) {
-        if self.raft.is_none() {
-            return self
-                .end_pending(&pending, Err(pending.unanswered("this node takes no part in a cluster".to_owned())));
-        }
-        if self.is_fulfilled(&pending.change) {
-            return self.end_pending(&pending, Ok(()));
-        }
-        if self.now >= pending.until {
-            let late = || match (self.leader, &self.raft) {
-                (None, Some(raft)) => format!("there is no leader: {}", self.missing_voters(raft)),
-                _ => "the leader has not made the change yet, and may still make it".to_owned(),
+        if cx.now >= pending.until {
+            let late = || match state.leader {
+                None => format!("there is no leader: {}", missing_voters(cx, state, raft)),
+                Some(_) => "the leader has not made the change yet, and may still make it".to_owned(),
             };
-            let reason = pending.reason.take().map_or_else(|| pending.unanswered(late()), Unchanged::Refused);
-            return self.end_pending(&pending, Err(reason));
+            return Some(Err(pending.reason.take().map_or_else(|| pending.unanswered(late()), Unchanged::Refused)));
         }
-        let is_due = pending.asked.is_none_or(|at| self.now.since(at) >= ASK_AGAIN);
-        if let Some(leader) = self.leader.filter(|_| is_due) {
-            pending.asked = Some(self.now);
-            if leader.id != self.identity.node {
-                let message = PeerMessage::Change { group: self.group, change: pending.change.clone() };
-                if !self.links.send(leader.id, Lane::Control, &message) && self.links.is_up(leader.id) {
-                    let reason = "the leader runs an older release, which cannot do this: upgrade it first".to_owned();
-                    return self.end_pending(&pending, Err(Unchanged::Refused(reason)));
-                }
-            } else if let Err(refusal) = self.fulfil(self.identity.node, &pending.change) {
-                return self.keep_or_end(pending, refusal);
-            }
+        let leader = state.leader.filter(|_| pending.asked.is_none_or(|at| cx.now.since(at) >= ASK_AGAIN))?.id;
+        pending.asked = Some(cx.now);
+        if leader == cx.id() {
+            let refusal = self.fulfil(cx, state, transfers, leader, &pending.change).err()?;
+            return pending.refuse(refusal);
         }
-        self.changes.pending.push(pending);
+        let message = PeerMessage::Change { group: state.id, change: pending.change.clone() };
+        let is_unknown = !cx.links.send(leader, Lane::Control, &message) && cx.links.is_up(leader);
+        let reason = "the leader runs an older release, which cannot do this: upgrade it first";
+        is_unknown.then(|| Err(Unchanged::Refused(reason.to_owned())))
     }
 
-    fn keep_or_end(&mut self, mut pending: PendingChange, Refusal { reason, may_pass }: Refusal) {
-        if may_pass {
-            pending.reason = Some(reason);
-            self.changes.pending.push(pending);
-        } else {
-            self.end_pending(&pending, Err(Unchanged::Refused(reason)));
+    pub(crate) fn on_refused(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        from: NodeId,
+        change: &Change,
+        refusal: &ChangeRefusal,
+    ) {
+        if !state.is_led_by(from) {
+            return cx.outbox.count_drop("a refused change of a node that does not lead");
         }
-    }
-
-    fn is_fulfilled(&self, change: &Change) -> bool {
-        let Some(configuration) = self.raft.as_ref().and_then(Raft::committed_configuration) else { return false };
-        match *change {
-            Change::Voters(ref voters) => {
-                configuration.voters().eq(voters.iter().copied())
-                    && [0, voters.len()].contains(&configuration.voters_wanted())
-            }
-            Change::KeepVoters(voters) => configuration.voters_wanted() == voters as usize,
-            Change::Remove(node) => !configuration.contains(node),
-            Change::Replace(node) => !configuration.is_voter(node),
-            Change::Lead(node) => self.leader.is_some_and(|leader| leader.id == node),
-        }
-    }
-
-    pub(super) fn on_change(&mut self, from: NodeId, change: Change) {
-        let is_led = self.leader.is_some_and(|leader| leader.id == from);
-        if change == Change::Remove(self.identity.node) && is_led {
-            self.leave_for_an_operator();
-        } else if let Err(refusal) = self.fulfil(from, &change) {
-            self.refuse_change(from, change, refusal);
-        }
-    }
-
-    pub(super) fn refuse_change(&mut self, asker: NodeId, change: Change, refusal: Refusal) {
-        if asker == self.identity.node {
-            return self.on_change_refused(asker, &change, &refusal);
-        }
-        let Refusal { reason, may_pass } = refusal;
-        let message = PeerMessage::ChangeRefused { group: self.group, change, reason, may_pass };
-        self.links.send(asker, Lane::Control, &message);
-    }
-
-    fn leave_for_an_operator(&mut self) {
-        if !self.changes.is_leaving() && self.stopping.is_none() {
-            self.warn("this node is about to leave, because an operator removes it".to_owned());
-            self.leave(None);
-        }
-    }
-
-    pub(super) fn on_change_refused(&mut self, from: NodeId, change: &Change, refusal: &Refusal) {
-        if self.leader.is_none_or(|leader| leader.id != from) {
-            return self.count_drop("a refused change of a node that does not lead");
-        }
-        for pending in std::mem::take(&mut self.changes.pending) {
-            if pending.change == *change {
-                self.keep_or_end(pending, refusal.clone());
-            } else {
-                self.changes.pending.push(pending);
+        for mut pending in std::mem::take(&mut self.pending) {
+            match (pending.change == *change).then(|| pending.refuse(refusal.clone())).flatten() {
+                Some(result) => self.end(cx, &pending, result),
+                None => self.pending.push(pending),
             }
         }
     }
 
-    /// Fulfils a wish of the node `from`, or fails with the reason why this is impossible. Does nothing if this node
+    /// Ends all requests, because this node stops.
+    pub(crate) fn shut_down(&mut self, cx: &mut Context, state: &State) {
+        for pending in std::mem::take(&mut self.pending) {
+            let unanswered = || pending.unanswered("this node is stopping".to_owned());
+            self.end(cx, &pending, if is_fulfilled(state, &pending.change) { Ok(()) } else { Err(unanswered()) });
+        }
+    }
+
+    fn add(&mut self, now: Instant, change: Change, purpose: Purpose, patience: Duration) {
+        self.pending.push(PendingChange { change, purpose, asked: None, until: now + patience, reason: None });
+        self.look_now(now);
+    }
+
+    fn end(&mut self, cx: &mut Context, pending: &PendingChange, result: Result<(), Unchanged>) {
+        match pending.purpose {
+            Purpose::Answer(request) => cx.outbox.push(Output::Changed { request, result }),
+            Purpose::Leave(request) => self.departures.push_back(Departure::Ended { request, result }),
+            Purpose::Stop => {
+                sometimes_if(result.is_ok(), Situation::VoteGivenAway);
+                self.gives_vote_since = None;
+            }
+        }
+    }
+}
+
+/// The side of the leader.
+impl Changes {
+    pub(crate) fn outlook(&self) -> Option<Arc<str>> {
+        self.outlook.clone()
+    }
+
+    /// Makes the next change that the cluster needs, if this node leads.
+    pub(crate) fn reconcile(&mut self, cx: &Context, state: &mut State) {
+        let plan = view(cx, state, self.gives_vote_since).map(|view| view.plan()).unwrap_or_default();
+        if self.outlook.as_deref() != plan.outlook.as_deref() {
+            self.outlook = plan.outlook.map(Into::into);
+        }
+        change_to(cx.now, state, plan.next);
+        self.next_look = (!self.pending.is_empty() || state.leads()).then_some(cx.now + LOOK_EVERY);
+    }
+
+    pub(crate) fn on_request(
+        &mut self,
+        cx: &mut Context,
+        state: &mut State,
+        transfers: &mut LeadershipTransfers,
+        from: NodeId,
+        change: Change,
+    ) {
+        if change == Change::Remove(cx.id()) && state.is_led_by(from) {
+            self.order_departure(cx);
+        } else if let Err(refusal) = self.fulfil(cx, state, transfers, from, &change) {
+            self.refuse(cx, state, from, change, refusal);
+        }
+    }
+
+    pub(crate) fn refuse(&mut self, cx: &mut Context, state: &State, asker: NodeId, change: Change, why: ChangeRefusal) {
+        if asker == cx.id() {
+            return self.on_refused(cx, state, asker, &change, &why);
+        }
+        let ChangeRefusal { reason, may_pass } = why;
+        cx.links.send(asker, Lane::Control, &PeerMessage::ChangeRefused { group: state.id, change, reason, may_pass });
+    }
+
+    /// Fulfils a request of the node `from`, or fails with the reason why this is impossible. Does nothing if this node
     /// does not lead, or if an earlier change is under way. `from` asks again.
-    fn fulfil(&mut self, from: NodeId, change: &Change) -> Result<(), Refusal> {
-        let Some(view) = self.view() else { return Ok(()) };
+    fn fulfil(
+        &mut self,
+        cx: &mut Context,
+        state: &mut State,
+        transfers: &mut LeadershipTransfers,
+        from: NodeId,
+        change: &Change,
+    ) -> Result<(), ChangeRefusal> {
+        let Some(view) = view(cx, state, self.gives_vote_since) else { return Ok(()) };
         let next = view.fulfil(change)?;
         match *change {
-            Change::Lead(node) => self.transfer_leadership(from, node)?,
-            // The process itself must leave. Otherwise it would join again.
+            Change::Lead(node) => transfers.begin_for(cx.now, state, from, node)?,
             Change::Remove(node) if node != from && view.is_present(node) => {
-                if node == self.identity.node {
-                    self.leave_for_an_operator();
+                if node == cx.id() {
+                    self.order_departure(cx);
                 } else {
-                    let message = PeerMessage::Change { group: self.group, change: change.clone() };
-                    self.links.send(node, Lane::Control, &message);
+                    cx.links.send(node, Lane::Control, &PeerMessage::Change { group: state.id, change: change.clone() });
                 }
             }
-            _ => self.change_to(next),
+            _ => change_to(cx.now, state, next),
         }
         Ok(())
     }
 
-    fn change_to(&mut self, next: Option<Configuration>) {
-        if let (Some(next), Some(raft)) = (next, &mut self.raft) {
-            // This fails if an earlier change is under way. Then a later look tries again.
-            raft.change(self.now, &next).unwrap_or_default();
+    fn order_departure(&mut self, cx: &Context) {
+        let is_leaving = self.pending.iter().any(|pending| matches!(pending.purpose, Purpose::Leave(_)));
+        if !is_leaving && !cx.is_stopping() {
+            self.departures.push_back(Departure::Ordered);
         }
     }
+}
 
-    pub(super) fn leads(&self) -> bool {
-        self.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader)
+/// Whether this node gives up its vote before it stops (rule 30).
+pub(crate) fn must_give_vote(cx: &Context, state: &State) -> bool {
+    let own = cx.id();
+    let Some(configuration) = state.raft.as_ref().map(Raft::configuration).filter(|found| found.is_voter(own)) else {
+        return false;
+    };
+    let has_learner = configuration.learners().next().is_some();
+    let is_needed = !configuration.is_quorum(|voter| voter != own);
+    if cx.options.returns {
+        return has_learner && is_needed && configuration.voters_wanted() > 0 && !mutant!(NeededVoteKept);
     }
+    has_learner || cx.is_in_memory() && !has_lost_the_majority(cx, state) && configuration.voters().count() > 1
+}
 
-    /// The knowledge on which the leader decides. `None` if this node does not lead, or if a change is under way.
-    fn view(&self) -> Option<View<'_>> {
-        let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader && !raft.configuration().is_joint())?;
-        let consensus = self.options.consensus.as_ref()?;
-        let bootstrap = self.bootstrap.as_ref()?;
-        let restarts_since = self.changes.gives_vote_since.filter(|_| self.options.returns);
-        let members: VecMap<NodeId, _> = self.members().into_iter().map(|member| (member.id, member)).collect();
-        let is_alive = |id: NodeId| {
-            let is_here = |m: &Member| m.state <= MemberState::Suspect && !m.restarting && m.meta.consensus;
-            members.get(&id).is_some_and(is_here)
-        };
-        let presence = |id: NodeId| {
-            let silent = raft.peer(id).map(|peer| self.now.since(peer.contact)).unwrap_or_default();
-            match members.get(&id) {
-                Some(member) if member.state == MemberState::Left => Presence::Left,
-                _ if silent < consensus.raft.election_timeout_max => Presence::Here,
-                _ if is_alive(id) => Presence::Doubtful,
-                _ => Presence::SilentFor(silent),
-            }
-        };
-        let mut known: VecMap<NodeId, Known> = VecMap::new();
-        for node in raft.configuration().nodes() {
-            let (name, durability) = (node.name.clone(), node.durability);
-            // A leader that restarts could not take its vote back from a learner that has just failed.
-            let restart = restarts_since.filter(|_| !raft.configuration().is_voter(node.id));
-            let has_answered = |contact| restart.is_none_or(|since| contact > since);
-            let is_caught_up = raft.peer(node.id).is_some_and(|peer| peer.is_caught_up && has_answered(peer.contact));
-            let restarts = members.get(&node.id).is_some_and(|member| member.restarting);
-            let (presence, intent) = (presence(node.id), if restarts { Intent::Restarts } else { Intent::Stays });
-            known.insert(node.id, Known { name, durability, may_vote: false, presence, is_caught_up, intent });
+fn is_fulfilled(state: &State, change: &Change) -> bool {
+    let Some(configuration) = state.raft.as_ref().and_then(Raft::committed_configuration) else { return false };
+    match *change {
+        Change::Voters(ref voters) => {
+            configuration.voters().eq(voters.iter().copied())
+                && [0, voters.len()].contains(&configuration.voters_wanted())
         }
-        for (id, hello) in bootstrap.formed_with() {
-            if let Some(known) = known.get_mut(&id) {
-                known.may_vote = hello.may_vote;
-                if hello.is_leaving && known.intent == Intent::Stays {
-                    known.intent = Intent::Leaves;
-                }
-            } else if is_alive(id) && !hello.is_leaving {
-                let (name, durability, may_vote) = (hello.name.clone(), hello.durability, hello.may_vote);
-                let (presence, intent) = (Presence::Here, Intent::Stays);
-                known.insert(id, Known { name, durability, may_vote, presence, is_caught_up: false, intent });
-            }
-        }
-        let own = self.identity.node;
-        if let Some(own) = known.get_mut(&own) {
-            own.name.clone_from(&self.options.name);
-            (own.presence, own.intent) = match (self.changes.delay_the_stop(), self.options.returns) {
-                (false, _) => (Presence::Here, Intent::Stays),
-                (true, true) => (Presence::Here, Intent::Restarts),
-                (true, false) => (Presence::Left, Intent::Leaves),
-            };
-        }
-        Some(View { configuration: raft.configuration(), own, known, replace_after: consensus.replace_after })
+        Change::KeepVoters(voters) => configuration.voters_wanted() == voters as usize,
+        Change::Remove(node) => !configuration.contains(node),
+        Change::Replace(node) => !configuration.is_voter(node),
+        Change::Lead(node) => state.is_led_by(node),
+    }
+}
+
+fn change_to(now: Instant, state: &mut State, next: Option<Configuration>) {
+    if let (Some(next), Some(raft)) = (next, &mut state.raft) {
+        // This fails if an earlier change is under way. Then a later look tries again.
+        raft.change(now, &next).unwrap_or_default();
     }
 }

@@ -6,8 +6,7 @@
 
 use std::time::Duration;
 
-use super::changes::Refusal;
-use super::message::Change;
+use crate::node::peers::message::{Change, ChangeRefusal};
 use crate::raft::{Configuration, ConfigurationError, ConfiguredNode, NODES_MAX, Standing};
 use crate::sorted::VecMap;
 use crate::{Durability, NodeId};
@@ -21,7 +20,7 @@ pub(super) struct Known {
     pub(super) name: String,
     pub(super) durability: Durability,
     pub(super) may_vote: bool,
-    pub(super) presence: Presence,
+    pub(super) liveness: Liveness,
     /// The node answers, and its disk keeps up with the commits.
     pub(super) is_caught_up: bool,
     pub(super) intent: Intent,
@@ -38,7 +37,7 @@ pub(super) enum Intent {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Presence {
+pub(super) enum Liveness {
     /// The node answers the leader.
     Here,
     /// The node does not answer the leader, but other members still hear of it.
@@ -85,7 +84,7 @@ impl View<'_> {
     }
 
     /// The configuration that fulfils a wish, or `None` if it is fulfilled or must wait.
-    pub(super) fn fulfil(&self, change: &Change) -> Result<Option<Configuration>, Refusal> {
+    pub(super) fn fulfil(&self, change: &Change) -> Result<Option<Configuration>, ChangeRefusal> {
         let wanted = self.configuration.voters_wanted();
         match *change {
             Change::KeepVoters(voters) if voters as usize > NODES_MAX => {
@@ -113,16 +112,16 @@ impl View<'_> {
         }
     }
 
-    fn with_voters(&self, voters: &[NodeId]) -> Result<Option<Configuration>, Refusal> {
+    fn with_voters(&self, voters: &[NodeId]) -> Result<Option<Configuration>, ChangeRefusal> {
         for &id in voters.iter().filter(|id| !self.configuration.is_voter(**id)) {
             let name = self.name(id);
             if !self.configuration.contains(id) {
                 return Err(never(format!("the node {id} is not part of the cluster any more")));
             } else if !self.works(id) {
-                return Err(Refusal { reason: format!("{name} has not caught up with the leader"), may_pass: true });
+                return Err(ChangeRefusal { reason: format!("{name} has not caught up with the leader"), may_pass: true });
             } else if self.heirs(None).all(|(heir, _)| heir != id) {
                 let reason = format!("{name} cannot vote: it never votes, is stopping, or has another kind of storage");
-                return Err(Refusal { reason, may_pass: true });
+                return Err(ChangeRefusal { reason, may_pass: true });
             }
         }
         let standing = |id| if voters.contains(&id) { Standing::Voter } else { Standing::Learner };
@@ -134,7 +133,7 @@ impl View<'_> {
     }
 
     /// A learner takes the vote of a node that stops. A node that comes back stays as a learner.
-    fn with_heir(&self, node: NodeId) -> Result<Option<Configuration>, Refusal> {
+    fn with_heir(&self, node: NodeId) -> Result<Option<Configuration>, ChangeRefusal> {
         let voters = self.voters().count();
         let next = self.filled(Some(node), voters, |_| true).ok().filter(|next| next.voters().count() >= voters);
         let stays = self.configuration.get(node).filter(|_| self.intent(node) == Intent::Restarts);
@@ -144,7 +143,7 @@ impl View<'_> {
     }
 
     /// Voters in memory never come back. If they kept their votes, the rest would soon be no majority.
-    fn without_heir(&self, node: NodeId) -> Result<Option<Configuration>, Refusal> {
+    fn without_heir(&self, node: NodeId) -> Result<Option<Configuration>, ChangeRefusal> {
         let goes = |id: NodeId| id == node || self.intent(id) == Intent::Leaves;
         let is_in_memory = self.voters().all(|voter| voter.durability == Durability::Ephemeral);
         match self.configuration.edited(|nodes| nodes.retain(|node| !goes(node.id))) {
@@ -153,14 +152,14 @@ impl View<'_> {
         }
     }
 
-    fn workable(&self, next: Configuration) -> Result<Option<Configuration>, Refusal> {
-        self.check_majority(&next).map_err(|reason| Refusal { reason, may_pass: true })?;
+    fn workable(&self, next: Configuration) -> Result<Option<Configuration>, ChangeRefusal> {
+        self.check_majority(&next).map_err(|reason| ChangeRefusal { reason, may_pass: true })?;
         Ok(Some(next))
     }
 
     /// Whether the node may still run.
     pub(super) fn is_present(&self, id: NodeId) -> bool {
-        self.presence(id) <= Presence::Doubtful
+        self.liveness(id) <= Liveness::Doubtful
     }
 
     /// A restored store may run under another name than it has in the log. That name must become free for its owner.
@@ -181,11 +180,11 @@ impl View<'_> {
     /// New nodes become learners.
     fn let_in(&self) -> Step {
         let is_new =
-            |(id, known): &(&NodeId, &Known)| !self.configuration.contains(**id) && known.presence == Presence::Here;
+            |(id, known): &(&NodeId, &Known)| !self.configuration.contains(**id) && known.liveness == Liveness::Here;
         let mut waits = Step::Nothing;
         for (&id, known) in self.known.iter().filter(is_new) {
             let is_namesake =
-                |node: &&ConfiguredNode| node.name == known.name && self.presence(node.id) <= Presence::Doubtful;
+                |node: &&ConfiguredNode| node.name == known.name && self.liveness(node.id) <= Liveness::Doubtful;
             if let Some(namesake) = self.configuration.nodes().iter().find(is_namesake) {
                 let (name, other) = (&known.name, namesake.id);
                 waits = Step::Wait(format!(
@@ -208,7 +207,7 @@ impl View<'_> {
 
     fn drop_learners(&self) -> Step {
         let is_gone = |node: &&ConfiguredNode| {
-            node.standing == Standing::Learner && self.presence(node.id) >= Presence::SilentFor(self.replace_after)
+            node.standing == Standing::Learner && self.liveness(node.id) >= Liveness::SilentFor(self.replace_after)
         };
         let Some(gone) = self.configuration.nodes().iter().find(is_gone) else { return Step::Nothing };
         match self.configuration.edited(|nodes| nodes.retain(|node| node.id != gone.id)) {
@@ -225,7 +224,7 @@ impl View<'_> {
             return Step::Nothing;
         }
         voters
-            .sort_by_key(|node| (!self.works(node.id), self.presence(node.id), node.id != self.own, node.name.clone()));
+            .sort_by_key(|node| (!self.works(node.id), self.liveness(node.id), node.id != self.own, node.name.clone()));
         let surplus = &voters[wanted..];
         let names: Vec<&str> = surplus.iter().map(|node| node.name.as_str()).collect();
         let next = self.configuration.edited(|nodes| {
@@ -241,15 +240,15 @@ impl View<'_> {
             return Step::Nothing;
         }
         let mut gone: Vec<&ConfiguredNode> =
-            self.voters().filter(|node| self.presence(node.id) > Presence::Doubtful).collect();
-        gone.sort_by_key(|node| std::cmp::Reverse(self.presence(node.id)));
+            self.voters().filter(|node| self.liveness(node.id) > Liveness::Doubtful).collect();
+        gone.sort_by_key(|node| std::cmp::Reverse(self.liveness(node.id)));
         let mut waits = Step::Nothing;
         for voter in gone {
             let after = |heir: &Known| {
                 let is_namesake = heir.name == voter.name;
                 if is_namesake { NAMESAKE_AFTER.min(self.replace_after) } else { self.replace_after }
             };
-            let is_due = |heir: &Known| self.presence(voter.id) >= Presence::SilentFor(after(heir));
+            let is_due = |heir: &Known| self.liveness(voter.id) >= Liveness::SilentFor(after(heir));
             if let Ok(next) = self.filled(Some(voter.id), self.configuration.voters_wanted(), is_due)
                 && next.voters().count() >= self.voters().count()
             {
@@ -325,7 +324,7 @@ impl View<'_> {
         let learners = self.configuration.nodes().iter().filter(|node| node.standing == Standing::Learner);
         let known = learners.filter_map(|node| Some((node.id, self.known.get(&node.id)?)));
         known.filter(move |(id, known)| {
-            let is_fit = known.may_vote && known.presence == Presence::Here && Some(known.durability) == durability;
+            let is_fit = known.may_vote && known.liveness == Liveness::Here && Some(known.durability) == durability;
             is_fit && known.intent == Intent::Stays && Some(*id) != instead_of
         })
     }
@@ -334,8 +333,8 @@ impl View<'_> {
         self.configuration.nodes().iter().filter(|node| node.standing == Standing::Voter)
     }
 
-    fn presence(&self, id: NodeId) -> Presence {
-        self.known.get(&id).map_or(Presence::Doubtful, |known| known.presence)
+    fn liveness(&self, id: NodeId) -> Liveness {
+        self.known.get(&id).map_or(Liveness::Doubtful, |known| known.liveness)
     }
 
     fn intent(&self, id: NodeId) -> Intent {
@@ -374,41 +373,41 @@ impl View<'_> {
     }
 }
 
-fn never(reason: String) -> Refusal {
-    Refusal { reason, may_pass: false }
+fn never(reason: String) -> ChangeRefusal {
+    ChangeRefusal { reason, may_pass: false }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const HERE: Presence = Presence::Here;
+    const HERE: Liveness = Liveness::Here;
 
-    fn silent(seconds: u64) -> Presence {
-        Presence::SilentFor(Duration::from_secs(seconds))
+    fn silent(seconds: u64) -> Liveness {
+        Liveness::SilentFor(Duration::from_secs(seconds))
     }
 
-    /// Describes nodes by id, name, standing (`None`: wants to join) and presence. Node 1 leads.
+    /// Describes nodes by id, name, standing (`None`: wants to join) and liveness. Node 1 leads.
     struct Case {
         configuration: Configuration,
         known: VecMap<NodeId, Known>,
     }
 
-    fn case(nodes: &[(u128, &str, Option<Standing>, Presence)]) -> Case {
+    fn case(nodes: &[(u128, &str, Option<Standing>, Liveness)]) -> Case {
         let durability = Durability::Fsync;
         let configured = nodes.iter().filter_map(|&(id, name, standing, _)| {
             Some(ConfiguredNode { id: NodeId(id), name: name.to_owned(), durability, standing: standing? })
         });
-        let known = nodes.iter().map(|&(id, name, _, presence)| {
+        let known = nodes.iter().map(|&(id, name, _, liveness)| {
             // A node that said goodbye still answers for a while.
-            let is_caught_up = matches!(presence, HERE | Presence::Left);
+            let is_caught_up = matches!(liveness, HERE | Liveness::Left);
             (
                 NodeId(id),
                 Known {
                     name: name.to_owned(),
                     durability,
                     may_vote: true,
-                    presence,
+                    liveness,
                     is_caught_up,
                     intent: Intent::Stays,
                 },
@@ -452,8 +451,8 @@ mod tests {
 
     #[test]
     fn a_new_node_becomes_a_learner_unless_its_name_is_taken() {
-        let with = |id, name, presence| {
-            let voters = [(1, "a", VOTER, HERE), (2, "b", VOTER, HERE), (3, "c", VOTER, presence)];
+        let with = |id, name, liveness| {
+            let voters = [(1, "a", VOTER, HERE), (2, "b", VOTER, HERE), (3, "c", VOTER, liveness)];
             case(&[&voters[..], &[(id, name, None, HERE)]].concat()).next()
         };
         assert_eq!(with(4, "d", HERE), "1 2 3 | 4");
@@ -463,15 +462,15 @@ mod tests {
 
     #[test]
     fn a_voter_is_replaced_when_it_has_been_silent_for_long_enough() {
-        let with = |name, presence| {
-            let voters = [(1, "a", VOTER, HERE), (2, "b", VOTER, HERE), (3, "c", VOTER, presence)];
+        let with = |name, liveness| {
+            let voters = [(1, "a", VOTER, HERE), (2, "b", VOTER, HERE), (3, "c", VOTER, liveness)];
             case(&[&voters[..], &[(4, name, LEARNER, HERE)]].concat()).next()
         };
         assert_eq!(with("d", silent(59)), "d takes the place of c if that does not answer for 60 s");
         assert_eq!(with("d", silent(60)), "1 2 4 | ");
         assert!(with("c", silent(9)).contains("for 10 s"));
         assert_eq!(with("c", silent(10)), "1 2 4 | ");
-        assert_eq!(with("d", Presence::Left), "1 2 4 | ");
+        assert_eq!(with("d", Liveness::Left), "1 2 4 | ");
     }
 
     #[test]
@@ -487,16 +486,16 @@ mod tests {
 
     #[test]
     fn learners_that_are_gone_are_dropped() {
-        let with = |presence| case(&[(1, "a", VOTER, HERE), (2, "b", LEARNER, presence)]).next();
-        assert_eq!([with(silent(59)), with(silent(60)), with(Presence::Left)], ["nothing", "1 | ", "1 | "]);
+        let with = |liveness| case(&[(1, "a", VOTER, HERE), (2, "b", LEARNER, liveness)]).next();
+        assert_eq!([with(silent(59)), with(silent(60)), with(Liveness::Left)], ["nothing", "1 | ", "1 | "]);
     }
 
     #[test]
     fn the_number_of_voters_follows_the_wish() {
         let five = [(1, "e", VOTER), (2, "b", VOTER), (3, "c", VOTER), (4, "d", VOTER), (5, "a", VOTER)];
-        let with = |presence: [Presence; 5]| {
+        let with = |liveness: [Liveness; 5]| {
             let nodes =
-                five.iter().zip(presence).map(|(&(id, name, standing), presence)| (id, name, standing, presence));
+                five.iter().zip(liveness).map(|(&(id, name, standing), liveness)| (id, name, standing, liveness));
             case(&nodes.collect::<Vec<_>>()).wanted(3)
         };
         assert_eq!(with([HERE; 5]).next(), "1 2 5 | 3 4", "the leader stays, then the names decide");
@@ -597,7 +596,7 @@ mod tests {
         assert_eq!(text(&case(&nodes).wanted(0), Change::Replace(NodeId(2))), "1 3 5 | 4");
         assert_eq!(text(&case(&nodes), Change::Remove(NodeId(2))), "1 3 5 | 4");
         // Two nodes leave at the same time. Both still vote for the changes.
-        let nodes = [(1, "a", VOTER, HERE), (2, "b", VOTER, Presence::Left), (3, "c", VOTER, Presence::Left)];
+        let nodes = [(1, "a", VOTER, HERE), (2, "b", VOTER, Liveness::Left), (3, "c", VOTER, Liveness::Left)];
         assert_eq!(text(&case(&nodes), Change::Remove(NodeId(2))), "1 3 | ");
     }
 }

@@ -12,9 +12,10 @@
 
 use std::time::Duration;
 
-use super::io::{Output, Tenure};
-use super::node::Node;
+use crate::group::context::Context;
+use crate::group::state::State;
 use crate::mutants::mutant;
+use crate::node::io::{Output, Tenure};
 use crate::raft::{self, Leadership, Raft};
 use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant, Term};
@@ -23,72 +24,79 @@ use crate::{Index, Instant, Term};
 const TASKS_END_WITHIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
-pub(super) struct Tenures {
+pub(crate) struct Tenures {
     /// The application has tasks for the leader.
-    pub(super) is_wanted: bool,
+    is_wanted: bool,
     current: Option<Tenure>,
     /// The term of the last tenure that this node has ended in order.
-    pub(super) ended: Option<Term>,
+    ended: Option<Term>,
     /// The first entry of the latest leader, and the longest tenure of the leaders before it.
-    pub(super) opened: Option<(Index, Duration)>,
+    opened: Option<(Index, Duration)>,
     /// When a stopping leader ends its tenure, although tasks still run.
     ends_by: Option<Instant>,
     /// All tasks of a stopping leader have ended.
-    pub(super) has_no_tasks: bool,
+    has_no_tasks: bool,
 }
 
 impl Tenures {
+    /// The application has tasks for the leader from now on.
+    pub(crate) fn want(&mut self) {
+        self.is_wanted = true;
+    }
+
+    pub(crate) fn on_tasks_ended(&mut self) {
+        self.has_no_tasks = self.current.is_some_and(|current| current.is_ending);
+    }
+
     /// The host could not make the tenure longer in time, so a task may have seen the end.
-    pub(super) fn lose(&mut self) {
+    pub(crate) fn lose(&mut self) {
         self.current.iter_mut().for_each(|current| current.until = Instant::ZERO);
     }
 
-    pub(super) fn is_ending(&self) -> bool {
-        self.current.is_some_and(|current| current.is_ending)
+    /// The first entry of a leader may have been applied. It states the longest tenure of the leaders before it.
+    pub(crate) fn on_applied(&mut self, opened: Option<(Index, Duration)>) {
+        self.opened = opened.or(self.opened);
     }
-}
 
-impl Node {
-    pub(super) fn look_after_tenure(&mut self) {
-        let next = self.next_tenure();
-        let before = std::mem::replace(&mut self.tenures.current, next);
+    /// Begins the tenure, makes it longer, or ends it. `is_ending`: the node stops, or transfers the leadership.
+    pub(crate) fn update(&mut self, cx: &mut Context, state: &mut State, is_ending: bool) {
+        let next = state.raft.as_ref().and_then(|raft| self.next(cx.now, raft, is_ending));
+        let before = std::mem::replace(&mut self.current, next);
         if before == next {
             return;
         }
-        self.outputs.push_back(Output::Tenure(next));
+        cx.outbox.push(Output::Tenure(next));
         if before.is_none() {
             sometimes(Situation::TenureBegan);
-            (self.tenures.ends_by, self.tenures.has_no_tasks) = (None, false);
+            (self.ends_by, self.has_no_tasks) = (None, false);
         }
         let Some(before) = before.filter(|_| next.is_none()) else { return };
-        let leadership = self.raft.as_ref().and_then(Raft::leadership);
+        let leadership = state.raft.as_ref().and_then(Raft::leadership);
         if leadership.is_some_and(|leadership| leadership.opening == before.token) {
             sometimes(Situation::TenureRanOut);
-            self.feed_raft(raft::Input::Resign { is_final: false });
+            state.feed(cx.now, raft::Input::Resign { is_final: false });
         }
     }
 
-    fn next_tenure(&self) -> Option<Tenure> {
-        let raft = self.raft.as_ref()?;
+    fn next(&self, now: Instant, raft: &Raft, is_ending: bool) -> Option<Tenure> {
         let Leadership { opening, heard, .. } = raft.leadership()?;
         let until = heard? + raft.options().election_timeout_max;
-        let has_ended = |current: Tenure| current.until <= self.now && !(mutant!(TenureRevived) && self.now < until);
-        match self.tenures.current {
+        let has_ended = |current: Tenure| current.until <= now && !(mutant!(TenureRevived) && now < until);
+        match self.current {
             // A task may have seen the end. Or this node has lost the leadership and won it again.
             Some(current) if has_ended(current) || current.token != opening => None,
-            Some(current) => Some(Tenure { until: until.max(current.until), is_ending: self.ends_tenure(), ..current }),
+            Some(current) => Some(Tenure { until: until.max(current.until), is_ending, ..current }),
             None => {
-                let may_begin = self.tenure_begins()? <= self.now && self.now < until && !self.ends_tenure();
+                let may_begin = self.begins(raft)? <= now && now < until && !is_ending;
                 may_begin.then_some(Tenure { term: raft.term(), token: opening, until, is_ending: false })
             }
         }
     }
 
     /// When this leader may begin its tenure. `None` if it does not lead, or has not applied its first entry.
-    fn tenure_begins(&self) -> Option<Instant> {
-        let raft = self.raft.as_ref().filter(|_| self.tenures.is_wanted)?;
-        let Leadership { opening, elected, .. } = raft.leadership()?;
-        let (_, before) = self.tenures.opened.filter(|(opened, _)| *opened == opening)?;
+    fn begins(&self, raft: &Raft) -> Option<Instant> {
+        let (opened, before) = self.opened.filter(|_| self.is_wanted)?;
+        let Leadership { elected, .. } = raft.leadership().filter(|leadership| leadership.opening == opened)?;
         if before.is_zero() || mutant!(TenureAtOnce) {
             return Some(elected);
         }
@@ -97,29 +105,28 @@ impl Node {
         Some(elected + longest * 3 / 2 + longest / 8)
     }
 
-    pub(super) fn next_tenure_change(&self) -> Option<Instant> {
-        match self.tenures.current {
-            Some(current) => Some(self.tenures.ends_by.map_or(current.until, |by| by.min(current.until))),
-            None => self.tenure_begins().filter(|begins| *begins > self.now),
+    pub(crate) fn poll_timeout(&self, now: Instant, state: &State) -> Option<Instant> {
+        match self.current {
+            Some(current) => Some(self.ends_by.map_or(current.until, |by| by.min(current.until))),
+            None => self.begins(state.raft.as_ref()?).filter(|begins| *begins > now),
         }
     }
 
-    fn ends_tenure(&self) -> bool {
-        self.stopping.is_some() || self.is_handing_over()
-    }
-
-    /// Ends the tenure of a leader that stops or hands over. Returns false while tasks still run.
-    pub(super) fn has_ended_tenure(&mut self) -> bool {
-        let Some(current) = self.tenures.current else { return true };
-        let ends_by = *self.tenures.ends_by.get_or_insert(self.now + TASKS_END_WITHIN);
-        let has_no_tasks = self.tenures.has_no_tasks;
-        if current.until > self.now && ends_by > self.now && !has_no_tasks {
+    /// Ends the tenure of a leader that stops or transfers the leadership. Returns false while tasks still run.
+    pub(crate) fn end(&mut self, cx: &mut Context, state: &mut State) -> bool {
+        let Some(current) = self.current else { return true };
+        let ends_by = *self.ends_by.get_or_insert(cx.now + TASKS_END_WITHIN);
+        if current.until > cx.now && ends_by > cx.now && !self.has_no_tasks {
             return false;
         }
-        (self.tenures.current, self.tenures.ended) = (None, Some(current.term));
-        self.outputs.push_back(Output::Tenure(None));
+        (self.current, self.ended) = (None, Some(current.term));
+        cx.outbox.push(Output::Tenure(None));
         // If a task does not end, the successor must wait as after a crash.
-        self.raft.iter_mut().filter(|_| has_no_tasks).for_each(Raft::end_tenure);
+        state.raft.iter_mut().filter(|_| self.has_no_tasks).for_each(Raft::end_tenure);
         true
+    }
+
+    pub(super) fn has_ended_in(&self, term: Term) -> bool {
+        self.ended == Some(term)
     }
 }

@@ -1,41 +1,27 @@
-//! Moves a snapshot to a node that needs entries which the leader has forgotten.
-//!
-//! The leader offers its newest snapshot. The other node pulls it, and stores each piece before it asks for the next
-//! one. So the leader needs neither a window nor a timer. After an interruption, the leader offers the same snapshot
-//! again, although it may have a newer one by now, and the transfer continues where it stopped.
+//! The side of a snapshot transfer that pulls and stores the pieces.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::io::{self, Lane, Output};
-use super::message::PeerMessage;
-use super::node::{Node, SNAPSHOTS};
-use super::problem::{Problem, ProblemKind};
-use super::warnings::Subject;
-use crate::mutants::mutant;
-use crate::raft::Raft;
-use crate::situations::{Situation, sometimes};
+use crate::group::context::Context;
+use crate::group::state::State;
+use crate::node::io::{Lane, Output, Receiving};
+use crate::node::peers::message::PeerMessage;
+use crate::node::warnings::Subject;
+use crate::situations::{Situation, sometimes_if};
 use crate::snapshots::{PIECE_BYTES, Received};
-use crate::sorted::VecMap;
-use crate::storage::{Baseline, StorageError};
+use crate::storage::Baseline;
 use crate::{Index, Instant, NodeId};
 
 /// If a piece takes longer than this, its sender is gone or a message was lost. The next offer continues the transfer.
 const PIECE_WITHIN: Duration = Duration::from_secs(5);
-/// A peer that asks for no piece for this time has probably failed permanently. A restart takes less time.
-const CONTINUES_WITHIN: Duration = Duration::from_secs(60);
-/// The pause before the snapshot of a converted log is tried again. Each attempt may hold up apply.
-const CONVERTED_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-pub(super) struct Transfers {
-    receiving: Option<Receiving>,
-    sending: VecMap<NodeId, Sending>,
-}
+pub(crate) struct SnapshotReceiver(Option<Transfer>);
 
 #[derive(Debug)]
-struct Receiving {
+struct Transfer {
     from: NodeId,
     baseline: Baseline,
     /// The pieces that are stored.
@@ -48,179 +34,73 @@ struct Receiving {
     waits_since: Option<Instant>,
 }
 
-#[derive(Debug)]
-struct Sending {
-    index: Index,
-    asked: Instant,
-    /// The storage reads a piece for this peer.
-    is_reading: bool,
-}
+impl SnapshotReceiver {
+    pub(crate) fn is_receiving(&self) -> bool {
+        self.0.is_some()
+    }
 
-impl Transfers {
-    pub(super) fn progress(&self) -> Option<io::Receiving> {
+    pub(crate) fn progress(&self) -> Option<Receiving> {
         let bytes = |pieces: u64| pieces.saturating_mul(PIECE_BYTES as u64);
-        let receiving = self.receiving.as_ref().filter(|receiving| receiving.of > 0)?;
-        let index = receiving.baseline.last.index;
-        Some(io::Receiving { index, bytes: bytes(receiving.pieces), of: bytes(receiving.of) })
+        let transfer = self.0.as_ref().filter(|transfer| transfer.of > 0)?;
+        Some(Receiving { index: transfer.baseline.last.index, bytes: bytes(transfer.pieces), of: bytes(transfer.of) })
     }
 
-    pub(super) fn is_receiving(&self) -> bool {
-        self.receiving.is_some()
-    }
-
-    /// Whether a peer has begun to receive the snapshot at `index`, and may continue.
-    pub(super) fn is_sending(&self, index: Index, now: Instant) -> bool {
-        self.sending.values().any(|sending| sending.index == index && now.since(sending.asked) < CONTINUES_WITHIN)
-    }
-
-    /// The log up to `index` is gone. A peer with an earlier snapshot could not continue.
-    pub(super) fn forget_before(&mut self, index: Index) {
-        self.sending.retain(|_, sending| sending.index >= index);
-    }
-}
-
-impl Node {
-    pub(super) fn offer_snapshot(&mut self, to: NodeId) {
-        let begun = self.transfers.sending.get(&to).map(|sending| sending.index);
-        let begun = self.kept.iter().find(|kept| Some(kept.last.index) == begun);
-        if let Some(baseline) = begun.or(self.kept.back()).cloned() {
-            self.links.send(to, Lane::Control, &PeerMessage::SnapshotOffer { group: self.group, baseline });
+    pub(crate) fn on_offer(&mut self, cx: &mut Context, state: &State, from: NodeId, baseline: Baseline) {
+        if !state.is_led_by(from) {
+            return cx.outbox.count_drop("a snapshot of a node that does not lead");
         }
-    }
-
-    pub(super) fn on_snapshot_offer(&mut self, from: NodeId, baseline: Baseline) {
-        if self.leader.is_none_or(|leader| leader.id != from) {
-            return self.count_drop("a snapshot of a node that does not lead");
-        }
-        let goes_on = self.transfers.receiving.as_ref().is_some_and(|Receiving { from, waits_since, .. }| {
-            waits_since.is_none_or(|at| self.now.since(at) < PIECE_WITHIN && self.links.is_up(*from))
+        let goes_on = self.0.as_ref().is_some_and(|Transfer { from, waits_since, .. }| {
+            waits_since.is_none_or(|at| cx.now.since(at) < PIECE_WITHIN && cx.links.is_up(*from))
         });
-        if !goes_on && !self.has_committed(baseline.last.index) {
-            self.outputs.push_back(Output::Receive { index: baseline.last.index, piece: None });
-            self.transfers.receiving =
-                Some(Receiving { from, baseline, pieces: 0, of: 0, asked: None, waits_since: None });
+        if !goes_on && !has_committed(state, baseline.last.index) {
+            cx.outbox.push(Output::Receive { index: baseline.last.index, piece: None });
+            self.0 = Some(Transfer { from, baseline, pieces: 0, of: 0, asked: None, waits_since: None });
         }
     }
 
-    fn has_committed(&self, index: Index) -> bool {
-        self.raft.as_ref().is_none_or(|raft| raft.commit_index() >= index)
+    pub(crate) fn on_piece(&mut self, cx: &mut Context, from: NodeId, index: Index, piece: u64, of: u64, bytes: Bytes) {
+        let Some(transfer) = &mut self.0 else { return };
+        if (transfer.from, transfer.baseline.last.index, transfer.asked) == (from, index, Some(piece)) {
+            (transfer.asked, transfer.waits_since, transfer.of) = (None, None, of);
+            cx.outbox.push(Output::Receive { index, piece: Some((piece, bytes)) });
+        }
     }
 
     /// Asks for the next piece, or keeps the snapshot if it is complete.
-    pub(super) fn on_received(&mut self, index: Index, received: Result<Received, String>) {
-        let is_over = self.has_committed(index);
-        let Some(receiving) = &mut self.transfers.receiving else { return };
-        if receiving.baseline.last.index != index {
-            return;
-        }
-        if is_over {
+    pub(crate) fn on_stored(&mut self, cx: &mut Context, state: &State, index: Index, stored: Result<Received, String>) {
+        let Some(transfer) = self.0.as_mut().filter(|transfer| transfer.baseline.last.index == index) else { return };
+        match stored {
             // Meanwhile the entries have arrived one by one.
-            self.transfers.receiving = None;
-            return;
-        }
-        if let Ok(received) = &received {
-            receiving.pieces = received.pieces;
-        }
-        match received {
-            Ok(Received { is_complete: true, .. }) => {
-                self.outputs.push_back(Output::KeepSnapshot(receiving.baseline.clone()));
+            _ if has_committed(state, index) => self.0 = None,
+            Ok(Received { pieces, is_complete: true, .. }) => {
+                transfer.pieces = pieces;
+                cx.outbox.push(Output::KeepSnapshot(transfer.baseline.clone()));
             }
             Ok(Received { pieces: piece, .. }) => {
-                if receiving.of == 0 && piece > 0 {
-                    sometimes(Situation::TransferContinued);
-                }
-                (receiving.asked, receiving.waits_since) = (Some(piece), Some(self.now));
-                let (group, from) = (self.group, receiving.from);
-                self.links.send(from, Lane::Control, &PeerMessage::SnapshotRequest { group, index, piece });
+                sometimes_if(transfer.of == 0 && piece > 0, Situation::TransferContinued);
+                (transfer.pieces, transfer.asked, transfer.waits_since) = (piece, Some(piece), Some(cx.now));
+                let request = PeerMessage::SnapshotRequest { group: state.id, index, piece };
+                cx.links.send(transfer.from, Lane::Control, &request);
             }
             Err(reason) => {
                 // An offer after a pause tries again.
-                receiving.waits_since = Some(self.now);
+                transfer.waits_since = Some(cx.now);
                 let text = format!("the snapshot at {index} from another node is not stored: {reason}");
-                self.warn_of(Subject::Snapshot, text);
+                cx.warn_of(Subject::Snapshot, text);
             }
         }
     }
 
-    pub(super) fn on_snapshot_request(&mut self, from: NodeId, index: Index, piece: u64) {
-        if !self.raft.as_ref().is_some_and(|raft| raft.configuration().contains(from)) {
-            return self.count_drop("a request for a snapshot from outside the configuration");
-        }
-        let before = self.transfers.sending.insert(from, Sending { index, asked: self.now, is_reading: true });
-        if before.is_some_and(|before| before.is_reading) {
-            return self.count_drop("a request for a second piece of a snapshot at the same time");
-        }
-        self.outputs.push_back(Output::ReadPiece { to: from, index, piece });
+    pub(crate) fn on_kept(&mut self, baseline: &Baseline) {
+        self.0.take_if(|transfer| transfer.baseline == *baseline);
     }
 
-    pub(super) fn on_piece_read(
-        &mut self,
-        to: NodeId,
-        index: Index,
-        piece: u64,
-        read: Result<(Bytes, u64), StorageError>,
-    ) {
-        if let Some(sending) = self.transfers.sending.get_mut(&to) {
-            sending.is_reading = false;
-        }
-        match read {
-            Ok((bytes, of)) => {
-                let group = self.group;
-                self.links.send(to, Lane::Log, &PeerMessage::SnapshotPiece { group, index, piece, of, bytes });
-            }
-            // The peer asks again.
-            Err(StorageError::Full(_)) => {}
-            // A damaged snapshot is not offered again.
-            Err(StorageError::Failed(reason)) if self.kept.iter().any(|kept| kept.last.index == index) => {
-                self.kept.retain(|kept| kept.last.index != index);
-                self.warn_of(Subject::Snapshot, format!("the snapshot at {index} cannot be sent: {reason}"));
-                self.outputs.push_back(Output::TakeSnapshot { damaged: Some(index) });
-            }
-            // Newer snapshots have replaced this one.
-            Err(StorageError::Failed(_)) => {}
-        }
+    /// The storage has not kept a snapshot. If it came from another node, the next offer tries again.
+    pub(crate) fn on_failed(&mut self) {
+        self.0 = None;
     }
+}
 
-    pub(super) fn on_snapshot_piece(&mut self, from: NodeId, index: Index, piece: u64, of: u64, bytes: Bytes) {
-        let Some(receiving) = &mut self.transfers.receiving else { return };
-        let place = (receiving.from, receiving.baseline.last.index, receiving.asked);
-        if place == (from, index, Some(piece)) {
-            (receiving.asked, receiving.waits_since) = (None, None);
-            receiving.of = of;
-            self.outputs.push_back(Output::Receive { index, piece: Some((piece, bytes)) });
-        }
-    }
-
-    /// A snapshot was not written or not kept.
-    pub(super) fn on_snapshot_lost(&mut self, reason: String) {
-        // If it came from another node, the next offer tries again.
-        self.transfers.receiving = None;
-        if self.lacks_converted_snapshot() {
-            self.next_demand.get_or_insert(self.now + CONVERTED_AGAIN_AFTER);
-        }
-        self.warn_of_problem(Subject::Snapshot, Problem::new(ProblemKind::SnapshotFailed, reason));
-    }
-
-    /// The storage has kept a snapshot. If it came from another node, this node continues with it.
-    pub(super) fn on_snapshot_kept(&mut self, baseline: Baseline) {
-        // Raft may have entries ready to apply. They come before the new state, not after it.
-        self.drain_parts();
-        self.health.forget(ProblemKind::SnapshotFailed);
-        if self.raft.as_mut().is_some_and(|raft: &mut Raft| raft.begin_after(&baseline)) {
-            sometimes(Situation::SnapshotInstalled);
-            if !mutant!(StateNotReplaced) {
-                self.outputs.push_back(Output::Restore(baseline.clone()));
-            }
-            // The log after earlier snapshots is gone.
-            self.kept.clear();
-        }
-        self.transfers.receiving.take_if(|receiving| receiving.baseline == baseline);
-        self.snapshot.take_if(|older| older.last <= baseline.last);
-        if self.kept.back().is_none_or(|newest| newest.last < baseline.last) {
-            self.kept.push_back(baseline);
-        }
-        if self.kept.len() > SNAPSHOTS {
-            self.kept.pop_front();
-        }
-    }
+fn has_committed(state: &State, index: Index) -> bool {
+    state.raft.as_ref().is_none_or(|raft| raft.commit_index() >= index)
 }

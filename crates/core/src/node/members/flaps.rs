@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::io::{Event, Member, MemberState};
+use crate::node::io::{Event, Member, MemberState};
 use crate::sorted::VecMap;
 use crate::{Instant, NodeId};
 

@@ -1,8 +1,7 @@
 //! A removed node is no longer a member. A node that runs says so itself. For a node that was stopped or dead, gossip
 //! only knows that it is missing. So each node shows it as left, by its own log.
 
-use super::io::{Event, Member, MemberState};
-use super::node::Node;
+use crate::node::io::{Event, Member, MemberState};
 use crate::raft::Raft;
 use crate::sorted::VecMap;
 use crate::{Generation, LogId, NodeId};
@@ -34,27 +33,24 @@ impl Removed {
         let runs = member.state == MemberState::Alive && !member.restarting;
         !runs && self.members.get(&member.id) == Some(&member.generation)
     }
-}
 
-impl Node {
-    pub(super) fn look_for_removed(&mut self) {
-        let raft = self.raft.as_ref().filter(|raft| self.removed.seen != Some(raft.configured_at()));
-        let Some(configuration) = raft.and_then(Raft::committed_configuration).filter(|_| self.caught_up.is_some())
-        else {
-            return;
-        };
-        let mut members = self.members();
-        self.removed.members.retain(|id, _| members.iter().any(|member| member.id == *id));
+    /// Whether the configuration or a member has changed since the last look.
+    pub(super) fn must_look(&self, raft: &Raft) -> bool {
+        self.seen != Some(raft.configured_at()) && raft.committed_configuration().is_some()
+    }
+
+    /// Returns an event for each of `members` that is missing, and that the committed configuration no longer has.
+    pub(super) fn look(&mut self, raft: &Raft, own: NodeId, mut members: Vec<Member>) -> Vec<Event> {
+        self.seen = Some(raft.configured_at());
+        self.members.retain(|id, _| members.iter().any(|member| member.id == *id));
         members.retain(|member| {
             let is_missing =
                 member.state == MemberState::Dead || member.restarting && member.state != MemberState::Left;
-            is_missing && member.meta.consensus && member.id != self.identity.node && !configuration.contains(member.id)
+            is_missing && member.meta.consensus && member.id != own && !raft.configuration().contains(member.id)
         });
-        for member in members {
-            let (id, generation) = (member.id, member.generation);
-            self.on_member_event(Event::Left(Member { state: MemberState::Left, restarting: false, ..member }));
-            self.removed.members.insert(id, generation);
+        for member in &members {
+            self.members.insert(member.id, member.generation);
         }
-        self.removed.seen = self.raft.as_ref().map(Raft::configured_at);
+        members.into_iter().map(|member| Event::Left(self.show(member))).collect()
     }
 }

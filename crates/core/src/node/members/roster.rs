@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::io::{Event, Member, MemberState};
-use super::message::Hello;
+use crate::node::io::{Event, Member, MemberState};
+use crate::node::peers::message::Hello;
 use crate::sorted::{VecMap, VecSet};
 use crate::{Instant, NodeId};
 

@@ -3,13 +3,10 @@
 //! Such a process has forgotten votes or acknowledgements of its id, so its peers refuse its links and say why. It then
 //! takes a new id, and joins as a new member. It keeps its log, which is only old.
 
-use super::io::Event;
 use super::links::Sender;
 use super::message::Hello;
-use super::node::Node;
 use crate::mutants::mutant;
-use crate::raft::{self, Raft};
-use crate::situations::{Situation, sometimes};
+use crate::raft::Raft;
 use crate::sorted::VecMap;
 use crate::storage::KnownPeer;
 use crate::{ClusterUuid, Generation, NodeId, Nonce};
@@ -19,25 +16,25 @@ const PEERS_MAX: usize = 1_024;
 
 /// The latest process of each peer that has greeted this node.
 #[derive(Debug)]
-pub(super) struct Processes(VecMap<NodeId, (Generation, Nonce)>);
+pub(crate) struct Generations(VecMap<NodeId, (Generation, Nonce)>);
 
-impl Processes {
-    pub(super) fn new(peers: &[KnownPeer]) -> Self {
+impl Generations {
+    pub(crate) fn new(peers: &[KnownPeer]) -> Self {
         let greeted = peers.iter().filter(|peer| peer.nonce != Nonce(0) && !mutant!(GenerationsForgotten));
-        Processes(greeted.map(|peer| (peer.id, (peer.generation, peer.nonce))).collect())
+        Generations(greeted.map(|peer| (peer.id, (peer.generation, peer.nonce))).collect())
     }
 
-    pub(super) fn latest(&self, peer: NodeId) -> Option<(Generation, Nonce)> {
+    pub(crate) fn latest(&self, peer: NodeId) -> Option<(Generation, Nonce)> {
         self.0.get(&peer).copied()
     }
 
     /// Whether a later process has greeted since the sender opened its link.
-    pub(super) fn is_superseded(&self, sender: Sender) -> bool {
+    pub(crate) fn is_superseded(&self, sender: Sender) -> bool {
         self.latest(sender.id).is_some_and(|(generation, _)| generation > sender.generation)
     }
 
     /// The proof that the sender of `hello` runs on an old copy, if this node of the cluster `uuid` has one.
-    pub(super) fn clash(&self, hello: &Hello, uuid: Option<ClusterUuid>, raft: Option<&Raft>) -> Option<String> {
+    pub(crate) fn clash(&self, hello: &Hello, uuid: Option<ClusterUuid>, raft: Option<&Raft>) -> Option<String> {
         let (generation, nonce) = self.latest(hello.from).filter(|_| hello.uuid.is_none() || hello.uuid == uuid)?;
         let stated = hello.generation;
         if stated < generation && !mutant!(GenerationNotCompared) {
@@ -54,36 +51,17 @@ impl Processes {
         let lacks = hello.last.index < held || Some(hello.last.term) < raft.term_at(held);
         lacks.then(|| format!("it has acknowledged entry {held}, but its log ends at entry {}", hello.last.index))
     }
-}
 
-impl Node {
-    pub(super) fn note_process(&mut self, hello: &Hello) {
-        let is_known = self.processes.latest(hello.from).is_some_and(|(generation, _)| generation >= hello.generation);
-        if is_known || hello.uuid.is_none() || hello.uuid != self.uuid() {
-            return;
+    /// Notes the greeting of a peer in the cluster `uuid`. Returns true if it comes from a new process.
+    pub(crate) fn note(&mut self, hello: &Hello, uuid: Option<ClusterUuid>, raft: Option<&Raft>) -> bool {
+        let is_known = self.latest(hello.from).is_some_and(|(generation, _)| generation >= hello.generation);
+        if is_known || hello.uuid.is_none() || hello.uuid != uuid {
+            return false;
         }
-        if self.processes.0.len() >= PEERS_MAX {
-            self.processes.0.retain(|id, _| self.raft.as_ref().is_some_and(|raft| raft.configuration().contains(*id)));
+        if self.0.len() >= PEERS_MAX {
+            self.0.retain(|id, _| raft.is_some_and(|raft| raft.configuration().contains(*id)));
         }
-        self.processes.0.insert(hello.from, (hello.generation, hello.nonce));
-        self.feed_raft(raft::Input::PeerRestarted { peer: hello.from, last: hello.last });
-    }
-
-    /// A peer has proved that this process runs on an old copy.
-    pub(super) fn on_outdated(&mut self, proof: &str) {
-        let bootstrap = self.bootstrap.as_mut().filter(|_| !mutant!(OutdatedIdKept));
-        let Some(id) = bootstrap.and_then(|bootstrap| bootstrap.take_new_id()) else { return };
-        sometimes(Situation::OutdatedIdGivenUp);
-        self.feed_raft(raft::Input::Renamed(id));
-        let report = format!(
-            "the data directory of this node was copied or restored: {proof}. This node takes a new id, and joins as a \
-             new member once the other voters have a leader"
-        );
-        self.report_damage(Event::IdentityClash, report);
-    }
-
-    /// Whether Raft has an id that is not durable yet. The links still have the old one, so Raft must not use them.
-    pub(super) fn is_being_renamed(&self) -> bool {
-        self.raft.as_ref().is_some_and(|raft| raft.id() != self.identity.node)
+        self.0.insert(hello.from, (hello.generation, hello.nonce));
+        true
     }
 }

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::io::{Lane, LinkId, Output};
+use crate::node::io::{Lane, LinkId, Output};
 use super::message::{Hello, PeerMessage, Piece, Refusal};
 use super::releases;
-use super::warnings::Subject;
+use crate::node::warnings::Subject;
 use crate::mutants::mutant;
 use crate::random::Random;
 use crate::situations::{Situation, sometimes};
@@ -49,10 +49,10 @@ const ADDRESSES_MAX: usize = 256;
 const FAILURES_IN_VAIN: u32 = 8;
 /// The most bytes of applications' messages on a link without a receipt. So they never fill the queue of the host,
 /// which would close the link for Raft, too.
-pub(super) const WINDOW_BYTES: usize = 256 << 10;
+pub(crate) const WINDOW_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
-pub(super) enum LinkEvent {
+pub(crate) enum LinkEvent {
     /// The peer welcomed this node, which can now send messages to it.
     Up(Box<Hello>),
     /// A peer dialled this node and was welcomed.
@@ -75,18 +75,18 @@ pub(super) enum LinkEvent {
 /// The sender of a message, with the data of its greeting. This is a copy, because another process with the same id may
 /// greet before the message is handled.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sender {
-    pub(super) id: NodeId,
-    pub(super) uuid: Option<ClusterUuid>,
-    pub(super) generation: Generation,
-    pub(super) nonce: Nonce,
+pub(crate) struct Sender {
+    pub(crate) id: NodeId,
+    pub(crate) uuid: Option<ClusterUuid>,
+    pub(crate) generation: Generation,
+    pub(crate) nonce: Nonce,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Contact {
-    pub(super) name: String,
-    pub(super) address: SocketAddr,
-    pub(super) generation: Generation,
+pub(crate) struct Contact {
+    pub(crate) name: String,
+    pub(crate) address: SocketAddr,
+    pub(crate) generation: Generation,
 }
 
 #[derive(Debug)]
@@ -143,7 +143,7 @@ impl Attempt {
 
 // Invariant: `outbound[peer]` names a link in state `Outbound { peer, .. }`, and every such link is named there.
 #[derive(Debug)]
-pub(super) struct Links {
+pub(crate) struct Links {
     codec: Codec,
     /// Limits unproven links, links of guests, and dialled links, each kind separately.
     strangers_max: usize,
@@ -162,11 +162,11 @@ pub(super) struct Links {
     outputs: VecDeque<Output>,
     events: VecDeque<LinkEvent>,
     /// Counts refused frames by reason.
-    pub(super) drops: VecMap<String, u64>,
+    pub(crate) drops: VecMap<String, u64>,
 }
 
 impl Links {
-    pub(super) fn new(codec: Codec, strangers_max: usize, rng: Random) -> Self {
+    pub(crate) fn new(codec: Codec, strangers_max: usize, rng: Random) -> Self {
         Links {
             codec,
             strangers_max,
@@ -186,16 +186,16 @@ impl Links {
         }
     }
 
-    pub(super) fn poll_output(&mut self) -> Option<Output> {
+    pub(crate) fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    pub(super) fn poll_event(&mut self) -> Option<LinkEvent> {
+    pub(crate) fn poll_event(&mut self) -> Option<LinkEvent> {
         self.events.pop_front()
     }
 
     /// Returns false if there is no outbound link to the peer, or if its build does not know the message.
-    pub(super) fn send(&mut self, to: NodeId, lane: Lane, message: &PeerMessage) -> bool {
+    pub(crate) fn send(&mut self, to: NodeId, lane: Lane, message: &PeerMessage) -> bool {
         let Some(&link) = self.outbound.get(&to) else {
             return false;
         };
@@ -210,7 +210,7 @@ impl Links {
     }
 
     /// Sends pieces while the window of the link has room.
-    pub(super) fn send_pieces(&mut self, to: NodeId, mut next: impl FnMut() -> Option<Piece>) {
+    pub(crate) fn send_pieces(&mut self, to: NodeId, mut next: impl FnMut() -> Option<Piece>) {
         let Some(&link) = self.outbound.get(&to) else { return };
         while let Some(Link { state: State::Outbound { unconfirmed, .. }, .. }) = self.links.get_mut(&link)
             && *unconfirmed < WINDOW_BYTES
@@ -221,23 +221,23 @@ impl Links {
         }
     }
 
-    pub(super) fn is_up(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_up(&self, peer: NodeId) -> bool {
         self.outbound.contains_key(&peer)
     }
 
     /// Whether the host of the peer says that no process listens at its address.
-    pub(super) fn is_vacant(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_vacant(&self, peer: NodeId) -> bool {
         let address = self.contacts.get(&peer).map(|contact| Target::Address(contact.address));
         let mut attempts = address.into_iter().chain([Target::Node(peer)]).filter_map(|to| self.attempts.get(&to));
         attempts.any(|attempt| attempt.is_vacant)
     }
 
-    pub(super) fn contacts(&self) -> &VecMap<NodeId, Contact> {
+    pub(crate) fn contacts(&self) -> &VecMap<NodeId, Contact> {
         &self.contacts
     }
 
     /// Notes what others report about a node. A report with a lower generation does not replace the node's greeting.
-    pub(super) fn learn(&mut self, now: Instant, id: NodeId, contact: Contact) {
+    pub(crate) fn learn(&mut self, now: Instant, id: NodeId, contact: Contact) {
         let address = contact.address;
         if self.contacts.get(&id).is_none_or(|known| known.generation <= contact.generation) {
             self.contact(now, id, contact);
@@ -260,7 +260,7 @@ impl Links {
     }
 
     /// Sets the nodes that need a link. Links to other nodes stay until they end or must make room.
-    pub(super) fn set_targets(&mut self, targets: VecSet<NodeId>, configured: VecSet<NodeId>) {
+    pub(crate) fn set_targets(&mut self, targets: VecSet<NodeId>, configured: VecSet<NodeId>) {
         (self.targets, self.configured) = (targets, configured);
         self.attempts.retain(|target, _| match target {
             Target::Node(id) => self.targets.contains(id),
@@ -269,7 +269,7 @@ impl Links {
     }
 
     /// Adds addresses of unknown nodes. At the limit, a new address replaces one that failed many times.
-    pub(super) fn add_addresses(&mut self, now: Instant, addresses: impl IntoIterator<Item = SocketAddr>) {
+    pub(crate) fn add_addresses(&mut self, now: Instant, addresses: impl IntoIterator<Item = SocketAddr>) {
         for address in addresses {
             if self.addresses.contains_key(&address) {
                 continue;
@@ -291,7 +291,7 @@ impl Links {
     }
 
     /// Closes all links and dials again, because only a greeting carries this node's new id, cluster or metadata.
-    pub(super) fn restart(&mut self, now: Instant) {
+    pub(crate) fn restart(&mut self, now: Instant) {
         let links: Vec<LinkId> = self.links.keys().copied().collect();
         for link in links {
             self.close(link);
@@ -302,7 +302,7 @@ impl Links {
     }
 
     /// Closes links whose peer has not proved itself in time, and dials the targets that are due.
-    pub(super) fn handle_timeout(&mut self, now: Instant) {
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
         let late: Vec<LinkId> =
             self.links.iter().filter(|(_, l)| l.deadline.is_some_and(|at| at <= now)).map(|(id, _)| *id).collect();
         for id in late {
@@ -316,7 +316,7 @@ impl Links {
         }
     }
 
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let proofs = self.links.values().filter_map(|link| link.deadline);
         let dials =
             self.wanted().into_iter().map(|(target, _)| self.attempts.get(&target).map_or(Instant::ZERO, |a| a.next));
@@ -411,11 +411,11 @@ impl Links {
     }
 
     /// Makes the longest pause before this peer is dialled again.
-    pub(super) fn back_off(&mut self, now: Instant, peer: NodeId) {
+    pub(crate) fn back_off(&mut self, now: Instant, peer: NodeId) {
         self.pause(now, Target::Node(peer), FAILURES_IN_VAIN + 1);
     }
 
-    pub(super) fn handle_connected(&mut self, link: LinkId, hello: Hello) {
+    pub(crate) fn handle_connected(&mut self, link: LinkId, hello: Hello) {
         let Some(Link { state: State::Dialling { expected, up, .. }, .. }) = self.links.get_mut(&link) else {
             self.outputs.push_back(Output::Close(link));
             return;
@@ -425,14 +425,14 @@ impl Links {
         self.send_on(link, Lane::Control, &PeerMessage::Hello(Box::new(hello)));
     }
 
-    pub(super) fn handle_accepted(&mut self, now: Instant, link: LinkId, from: SocketAddr) {
+    pub(crate) fn handle_accepted(&mut self, now: Instant, link: LinkId, from: SocketAddr) {
         let source = source_of(from);
         self.make_room(source, false);
         let (state, assembler) = (State::Accepted { source, has_opened: false }, Assembler::unproven());
         self.links.insert(link, Link { state, assembler, deadline: proof_deadline(now) });
     }
 
-    pub(super) fn handle_opened(&mut self, link: LinkId) {
+    pub(crate) fn handle_opened(&mut self, link: LinkId) {
         if let Some(Link { state: State::Accepted { source, .. }, .. }) = self.links.get(&link) {
             self.make_room(*source, true);
         }
@@ -466,7 +466,7 @@ impl Links {
         }
     }
 
-    pub(super) fn handle_disconnected(&mut self, now: Instant, link: LinkId, is_refused: bool) {
+    pub(crate) fn handle_disconnected(&mut self, now: Instant, link: LinkId, is_refused: bool) {
         self.failed(now, link);
         if let Some(attempt) = self.target_of(link).and_then(|target| self.attempts.get_mut(&target)) {
             attempt.is_vacant = is_refused;
@@ -476,7 +476,7 @@ impl Links {
 
     /// Handles a frame. `own` returns this node's own greeting. A peer must read the version `format`. `clash` returns
     /// the proof that a peer is outdated.
-    pub(super) fn handle_frame(
+    pub(crate) fn handle_frame(
         &mut self,
         now: Instant,
         link: LinkId,
@@ -554,19 +554,19 @@ impl Links {
     }
 
     /// The peers that have a link to this node, the latest first.
-    pub(super) fn heard_from(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub(crate) fn heard_from(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.links.values().rev().filter_map(|link| match &link.state {
             State::Inbound { hello, .. } => Some(hello.from),
             _ => None,
         })
     }
 
-    pub(super) fn linked(&self) -> VecSet<NodeId> {
+    pub(crate) fn linked(&self) -> VecSet<NodeId> {
         self.heard_from().chain(self.outbound.keys().copied()).collect()
     }
 
     /// The greeting of the peer on the link that it dialled.
-    pub(super) fn proven(&self, peer: NodeId) -> Option<&Hello> {
+    pub(crate) fn proven(&self, peer: NodeId) -> Option<&Hello> {
         self.links.values().find_map(|link| match &link.state {
             State::Inbound { hello, .. } if hello.from == peer => Some(&**hello),
             _ => None,

@@ -5,14 +5,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::bootstrap;
-use super::io::Meta;
-use super::messages::Unanswered;
+use crate::node::bootstrap;
 use crate::storage::Baseline;
+use crate::swim::Meta;
 use crate::{ClusterUuid, Generation, GroupId, Index, LogId, NodeId, Nonce, Run, RunKind, Term, raft};
 
 /// The version of the messages on links that this build knows. Version 1 adds [`Report`] and [`Change::Voters`].
 pub const PROTOCOL: u32 = 1;
+/// The most bytes of a message or an answer of the application.
+pub const BYTES_MAX: usize = 1 << 20;
+/// Each message and each piece counts as this much longer, so that empty ones fill a queue, too.
+pub const OVERHEAD_BYTES: usize = 256;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum PeerMessage {
@@ -83,7 +86,7 @@ pub enum PeerMessage {
 
 impl PeerMessage {
     /// The lowest protocol version that has this message. An older peer would close the link.
-    pub(super) fn since(&self) -> u32 {
+    pub(crate) fn since(&self) -> u32 {
         match self {
             PeerMessage::Report(_) | PeerMessage::Change { change: Change::Voters(_), .. } => 1,
             _ => 0,
@@ -125,7 +128,7 @@ pub struct Piece {
 impl Piece {
     /// The bytes that this piece takes of the window of its link.
     pub fn cost(&self) -> usize {
-        self.bytes.len() + super::messages::OVERHEAD_BYTES
+        self.bytes.len() + OVERHEAD_BYTES
     }
 }
 
@@ -151,6 +154,14 @@ pub enum Change {
     Replace(NodeId),
     /// This voter should be the leader.
     Lead(NodeId),
+}
+
+/// Why the leader cannot make a [`Change`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ChangeRefusal {
+    pub(crate) reason: String,
+    /// The change may become possible, for example when a node answers again.
+    pub(crate) may_pass: bool,
 }
 
 /// The greeting of a node on a link. It counts as proof of the sender's id and cluster. Reports of other nodes do not.
@@ -213,4 +224,30 @@ pub enum ForwardOutcome {
     Appended,
     NotLeading,
     Overloaded,
+}
+
+/// Why a request has no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unanswered {
+    /// The member has no handler for the topic. The request was not handled.
+    #[error("the member has no handler for the topic; call answer(..) there")]
+    NoHandler,
+    /// Too many requests are under way. The request was not handled.
+    #[error("too many requests are under way; try again")]
+    Overloaded,
+    /// The handler ran, and panicked.
+    #[error("the handler panicked; the log of the member says why")]
+    Panicked,
+    /// The handler ran, and its answer is too large.
+    #[error("the answer has more than {BYTES_MAX} bytes; ask for smaller parts")]
+    TooLarge,
+    /// The handler ran, and its answer found no room in a queue.
+    #[error("the request was handled, but too many answers were under way; ask for less at a time")]
+    Dropped,
+    /// The member is dead, or one of the two nodes has stopped. The member may have handled the request.
+    #[error("the member or this node has stopped; the member may have handled the request")]
+    Gone,
+    /// The time is up. The member may have handled the request, or may still do so.
+    #[error("the time is up; the member may have handled the request")]
+    Timeout,
 }

@@ -10,12 +10,12 @@
 
 use std::time::Duration;
 
-use super::io::Lane;
+use super::links::Links;
 use super::message::{Hello, PeerMessage};
-use super::node::Node;
-use super::warnings::Subject;
-use crate::format::{FORMAT_CONVERTED, FORMAT_FIRST, LogFormat};
-use crate::raft::Raft;
+use crate::format::FORMAT_FIRST;
+use crate::node::io::Lane;
+use crate::node::outbox::Outbox;
+use crate::node::warnings::Subject;
 use crate::sorted::{VecMap, VecSet};
 use crate::{Instant, NodeId};
 
@@ -26,11 +26,11 @@ const CLOSED_IN_A_ROW: u32 = 5;
 /// At this number of peers, all are forgotten. That only delays a warning.
 const PEERS_MAX: usize = 1_024;
 
-pub(super) const REMEDY: &str = "stop all nodes, then start all of them with the new build";
+pub(crate) const REMEDY: &str = "stop all nodes, then start all of them with the new build";
 
 /// The peers whose greetings name no format.
 #[derive(Debug, Default)]
-pub(super) struct OlderPeers {
+pub(crate) struct OlderPeers {
     probes: VecMap<NodeId, Probe>,
     refused: VecSet<NodeId>,
 }
@@ -42,37 +42,26 @@ struct Probe {
     closed_in_a_row: u32,
 }
 
-impl Node {
-    /// The version that a peer must read to follow the log of this node.
-    pub(super) fn format_needed(&self) -> u32 {
-        let has_postcard = self.raft.as_ref().is_some_and(Raft::has_postcard_entries);
-        if has_postcard { FORMAT_CONVERTED } else { self.format.version() }
-    }
-
-    /// Whether a restart would read the Postcard commands again, although the log is converted.
-    pub(super) fn lacks_converted_snapshot(&self) -> bool {
-        matches!(self.format, LogFormat::Converted { at } if self.kept.back().is_none_or(|kept| kept.last.index < at))
-    }
-
+impl OlderPeers {
     /// Call this before any other message goes out on a new link.
-    pub(super) fn probe_release(&mut self, hello: &Hello) {
-        self.older.refused.remove(&hello.from);
+    pub(crate) fn probe(&mut self, now: Instant, hello: &Hello, links: &mut Links) {
+        self.refused.remove(&hello.from);
         if hello.format_max.is_some() {
-            self.older.probes.remove(&hello.from);
+            self.probes.remove(&hello.from);
             return;
         }
         // Release 4a616ad0 ignores a receipt on this link.
-        self.links.send(hello.from, Lane::Control, &PeerMessage::Receipt(0));
-        if self.older.probes.len() >= PEERS_MAX {
-            self.older.probes.clear();
+        links.send(hello.from, Lane::Control, &PeerMessage::Receipt(0));
+        if self.probes.len() >= PEERS_MAX {
+            self.probes.clear();
         }
-        let closed_in_a_row = self.older.probes.get(&hello.from).map_or(0, |probe| probe.closed_in_a_row);
-        self.older.probes.insert(hello.from, Probe { name: hello.name.clone(), sent: self.now, closed_in_a_row });
+        let closed_in_a_row = self.probes.get(&hello.from).map_or(0, |probe| probe.closed_in_a_row);
+        self.probes.insert(hello.from, Probe { name: hello.name.clone(), sent: now, closed_in_a_row });
     }
 
-    pub(super) fn on_probed_link_lost(&mut self, peer: NodeId) {
-        let Some(probe) = self.older.probes.get_mut(&peer) else { return };
-        let is_quick = self.now.since(probe.sent) < CLOSES_WITHIN;
+    pub(crate) fn on_link_lost(&mut self, now: Instant, peer: NodeId, links: &mut Links, outbox: &mut Outbox) {
+        let Some(probe) = self.probes.get_mut(&peer) else { return };
+        let is_quick = now.since(probe.sent) < CLOSES_WITHIN;
         probe.closed_in_a_row = if is_quick { probe.closed_in_a_row.saturating_add(1) } else { 0 };
         if probe.closed_in_a_row >= CLOSED_IN_A_ROW {
             let text = format!(
@@ -80,29 +69,29 @@ impl Node {
                  cluster with later ones: {REMEDY}",
                 probe.name
             );
-            self.warn_of(Subject::Release, text);
-            self.links.back_off(self.now, peer);
+            outbox.warn_of(now, Subject::Release, text);
+            links.back_off(now, peer);
         }
     }
 
-    pub(super) fn on_too_old(&mut self, peer: NodeId, reason: String) {
-        if self.older.refused.len() >= PEERS_MAX {
-            self.older.refused.clear();
+    pub(crate) fn on_too_old(&mut self, now: Instant, peer: NodeId, reason: String, outbox: &mut Outbox) {
+        if self.refused.len() >= PEERS_MAX {
+            self.refused.clear();
         }
-        self.older.refused.insert(peer);
-        self.warn_of(Subject::Release, reason);
+        self.refused.insert(peer);
+        outbox.warn_of(now, Subject::Release, reason);
     }
 
     /// Whether the last greeting of this peer was refused because of its release.
-    pub(super) fn is_too_old(&self, peer: NodeId) -> bool {
-        self.older.refused.contains(&peer)
+    pub(crate) fn is_too_old(&self, peer: NodeId) -> bool {
+        self.refused.contains(&peer)
     }
 }
 
 /// Why the sender of `hello` cannot follow a log of the version `needed`. Both nodes log this text.
 ///
 /// A new node must first learn from a greeting that the cluster exists. Otherwise it might form a second one.
-pub(super) fn too_old(hello: &Hello, own: &Hello, needed: u32) -> Option<String> {
+pub(crate) fn too_old(hello: &Hello, own: &Hello, needed: u32) -> Option<String> {
     let known = hello.format_max.unwrap_or(FORMAT_FIRST);
     (known < needed && hello.uuid == own.uuid).then(|| {
         format!(

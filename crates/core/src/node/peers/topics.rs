@@ -16,21 +16,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::io::{Member, MemberState, RequestId};
 use super::links::Links;
+pub use super::message::{BYTES_MAX, OVERHEAD_BYTES, Unanswered};
 use super::message::{Kind, Piece};
 use crate::mutants::mutant;
+use crate::node::io::{Member, MemberState, RequestId};
 use crate::sorted::{VecMap, VecSet};
 use crate::{Generation, Instant, NodeId};
 
 pub const TOPIC_BYTES_MAX: usize = 64;
-pub const BYTES_MAX: usize = 1 << 20;
 /// Every member dials every other one, so larger clusters cannot use messages.
 pub const MEMBERS_MAX: usize = 500;
 /// The most bytes that wait for one peer. The queues of all peers share the bytes of a broadcast.
 pub const QUEUE_BYTES_MAX: usize = 8 << 20;
-/// Each message and each piece counts as this much longer, so that empty ones fill a queue, too.
-pub const OVERHEAD_BYTES: usize = 256;
 /// A piece fits into one frame, with its head in any encoding.
 pub const PIECE_BYTES_MAX: usize = 32 << 10;
 /// The most bytes of unfinished messages of all peers together.
@@ -87,32 +85,6 @@ pub enum Output {
         request: RequestId,
         answer: Result<Bytes, Unanswered>,
     },
-}
-
-/// Why a request has no answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unanswered {
-    /// The member has no handler for the topic. The request was not handled.
-    #[error("the member has no handler for the topic; call answer(..) there")]
-    NoHandler,
-    /// Too many requests are under way. The request was not handled.
-    #[error("too many requests are under way; try again")]
-    Overloaded,
-    /// The handler ran, and panicked.
-    #[error("the handler panicked; the log of the member says why")]
-    Panicked,
-    /// The handler ran, and its answer is too large.
-    #[error("the answer has more than {BYTES_MAX} bytes; ask for smaller parts")]
-    TooLarge,
-    /// The handler ran, and its answer found no room in a queue.
-    #[error("the request was handled, but too many answers were under way; ask for less at a time")]
-    Dropped,
-    /// The member is dead, or one of the two nodes has stopped. The member may have handled the request.
-    #[error("the member or this node has stopped; the member may have handled the request")]
-    Gone,
-    /// The time is up. The member may have handled the request, or may still do so.
-    #[error("the time is up; the member may have handled the request")]
-    Timeout,
 }
 
 #[derive(Clone, Debug)]
@@ -180,7 +152,7 @@ struct Pending {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Messages {
+pub(crate) struct Topics {
     /// The other members that are alive or suspect.
     members: VecMap<NodeId, Generation>,
     /// The peers whose present link has carried a piece. They may need answers before they are known as members.
@@ -201,16 +173,16 @@ pub(super) struct Messages {
     deadlines: BTreeSet<(Instant, NodeId, u64)>,
     next_number: u64,
     outputs: VecDeque<Output>,
-    pub(super) drops: VecMap<String, u64>,
+    pub(crate) drops: VecMap<String, u64>,
 }
 
-impl Messages {
+impl Topics {
     /// Requests of earlier processes had numbers below `next_number`.
-    pub(super) fn new(next_number: u64) -> Self {
-        Messages { next_number, ..Messages::default() }
+    pub(crate) fn new(next_number: u64) -> Self {
+        Topics { next_number, ..Topics::default() }
     }
 
-    pub(super) fn handle(&mut self, now: Instant, own: NodeId, input: Input, links: &mut Links) {
+    pub(crate) fn handle(&mut self, now: Instant, own: NodeId, input: Input, links: &mut Links) {
         self.has_sent = true;
         self.needs_all_links |= matches!(input, Input::Broadcast { .. } | Input::Send { .. });
         let (to, message) = match input {
@@ -240,44 +212,44 @@ impl Messages {
         if to == own { self.deliver(own, message) } else { self.send(to, Arc::new(message), links) }
     }
 
-    pub(super) fn handle_timeout(&mut self, now: Instant) {
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
         while let Some(&(_, to, number)) = self.deadlines.first().filter(|(deadline, ..)| *deadline <= now) {
             self.finish(to, number, Err(Unanswered::Timeout));
         }
     }
 
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.deadlines.first().map(|(deadline, ..)| *deadline)
     }
 
-    pub(super) fn poll_output(&mut self) -> Option<Output> {
+    pub(crate) fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
     /// The peers to which this node needs a link, but at most `limit`.
-    pub(super) fn targets(&self, limit: usize) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn targets(&self, limit: usize) -> impl Iterator<Item = NodeId> {
         let all = self.queues.keys().take_while(|_| self.needs_all_links);
         all.chain(self.receivers.iter().take_while(|_| !self.needs_all_links)).copied().take(limit)
     }
 
-    pub(super) fn target_count(&self) -> usize {
+    pub(crate) fn target_count(&self) -> usize {
         if self.needs_all_links { self.queues.len() } else { self.receivers.len() }
     }
 
     /// Whether all messages are on their links.
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.queues.values().all(|queue| queue.messages.is_empty() && queue.rest.is_none())
     }
 
     /// Puts as many waiting pieces on the link to a peer as it has room for.
-    pub(super) fn flush(&mut self, to: NodeId, links: &mut Links) {
+    pub(crate) fn flush(&mut self, to: NodeId, links: &mut Links) {
         let Some(queue) = self.queues.get_mut(&to) else { return };
         let is_pending = |number| self.pending.get(&to).is_some_and(|pending| pending.contains_key(&number));
         let is_obsolete = |kind| matches!(kind, Kind::Request(number) if !is_pending(number));
         links.send_pieces(to, || queue.next_piece(is_obsolete));
     }
 
-    pub(super) fn on_member(&mut self, member: &Member, links: &mut Links) {
+    pub(crate) fn on_member(&mut self, member: &Member, links: &mut Links) {
         let generation = (member.state <= MemberState::Suspect).then_some(member.generation);
         let before = match generation {
             Some(generation) => self.members.insert(member.id, generation),
@@ -293,20 +265,20 @@ impl Messages {
     }
 
     /// The membership begins again with an empty table.
-    pub(super) fn forget_members(&mut self, links: &mut Links) {
+    pub(crate) fn forget_members(&mut self, links: &mut Links) {
         while let Some((from, _)) = self.members.pop_first() {
             self.outputs.push_back(Output::Missed { from });
             self.review_queue(from, links);
         }
     }
 
-    pub(super) fn on_outbound_lost(&mut self, to: NodeId) {
+    pub(crate) fn on_outbound_lost(&mut self, to: NodeId) {
         if let Some(queue) = self.queues.get_mut(&to) {
             (queue.rest, queue.has_gap) = (None, self.has_sent);
         }
     }
 
-    pub(super) fn on_inbound_lost(&mut self, from: NodeId, links: &mut Links) {
+    pub(crate) fn on_inbound_lost(&mut self, from: NodeId, links: &mut Links) {
         if let Some(unfinished) = self.senders.remove(&from) {
             self.unfinished_bytes -= unfinished.bytes.len();
             self.outputs.push_back(Output::Missed { from });
@@ -314,7 +286,7 @@ impl Messages {
         }
     }
 
-    pub(super) fn on_piece(&mut self, from: NodeId, piece: Piece, links: &mut Links) {
+    pub(crate) fn on_piece(&mut self, from: NodeId, piece: Piece, links: &mut Links) {
         let Piece { kind, topic, bytes, is_last } = piece;
         let mut unfinished = self.senders.insert(from, Unfinished::default()).unwrap_or_default();
         self.unfinished_bytes -= unfinished.bytes.len();

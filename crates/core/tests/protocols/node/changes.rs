@@ -2,7 +2,7 @@
 
 use slimcluster_core::node::bootstrap::{self, Claim};
 use slimcluster_core::node::io::Input;
-use slimcluster_core::node::message::{Change, Hello, PeerMessage};
+use slimcluster_core::node::peers::message::{Change, Hello, PeerMessage};
 use slimcluster_core::{Durability, GroupId, NodeId, Nonce};
 
 use super::support::{Host, SECOND, hello, ping};

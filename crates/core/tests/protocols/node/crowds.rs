@@ -8,7 +8,7 @@ use crate::samples::{address, alive, formed_by, header};
 use bytes::Bytes;
 use slimcluster_core::node::Membership;
 use slimcluster_core::node::io::{Input, LinkId};
-use slimcluster_core::node::message::{Forward, Hello, PeerMessage};
+use slimcluster_core::node::peers::message::{Forward, Hello, PeerMessage};
 use slimcluster_core::storage::Phase;
 use slimcluster_core::wire::{Codec, encode_peer_message};
 use slimcluster_core::{Generation, Index, NodeId, Nonce, Run, RunKind, Term};

@@ -6,7 +6,7 @@ use super::support::{Host, SECOND, hello, turn};
 use crate::samples::{command, formed_by};
 use bytes::Bytes;
 use slimcluster_core::node::io::{Input, Output, Receiving};
-use slimcluster_core::node::message::{PeerMessage, Report};
+use slimcluster_core::node::peers::message::{PeerMessage, Report};
 use slimcluster_core::raft::{AppendEntries, Message, RequestVote};
 use slimcluster_core::snapshots::Received;
 use slimcluster_core::storage::Baseline;

@@ -4,7 +4,7 @@ use super::support::{Host, SECOND, hello, turn};
 use crate::samples::command;
 use slimcluster_core::machine::{Applied, BUILT_IN, MachineEntry, ReadableCommands};
 use slimcluster_core::node::io::{Input, Lane, LinkId, Output, Role};
-use slimcluster_core::node::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage};
+use slimcluster_core::node::peers::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage};
 use slimcluster_core::raft::{AppendEntries, Message};
 use slimcluster_core::wire::{Assembler, decode_peer_message};
 use slimcluster_core::{GroupId, Index, LogId, NodeId, Run, RunHeader, RunKind, Term};

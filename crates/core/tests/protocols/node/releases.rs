@@ -6,7 +6,7 @@ use bytes::Bytes;
 use slimcluster_core::format::LogFormat;
 use slimcluster_core::machine::Applied;
 use slimcluster_core::node::io::{Event, Input, LinkId, Output, Stage};
-use slimcluster_core::node::message::{Hello, PeerMessage};
+use slimcluster_core::node::peers::message::{Hello, PeerMessage};
 use slimcluster_core::storage::{Baseline, Phase};
 use slimcluster_core::{GroupId, HardState, Index, Run, RunHeader, RunKind, Term};
 

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use slimcluster_core::machine::Applied;
 use slimcluster_core::node::bootstrap::BootstrapOptions;
 use slimcluster_core::node::io::{Event, Input, LinkId, Meta, Output, RequestId};
-use slimcluster_core::node::message::{Hello, PeerMessage};
-use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions, messages};
+use slimcluster_core::node::peers::message::{Hello, PeerMessage};
+use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions, peers::topics};
 use slimcluster_core::raft::{AppendEntriesResponse, Message, PreVoteResponse, RequestVoteResponse};
 use slimcluster_core::storage::{Phase, Recovered, Write};
 use slimcluster_core::swim::{Body, Update};
@@ -46,7 +46,7 @@ pub struct Host {
     /// The snapshots that the storage must keep.
     pub kept: Vec<Index>,
     pub events: Vec<Event>,
-    pub messages: Vec<messages::Output>,
+    pub messages: Vec<topics::Output>,
     /// The reads that were answered.
     pub answered: Vec<RequestId>,
     accepted: u64,

@@ -1,0 +1,88 @@
+//! The two ends of a forward: a node sends it to the leader, and the leader appends it or refuses it.
+
+use super::received::{Known, ReceivedForwards};
+use crate::group::context::Context;
+use crate::group::state::State;
+use crate::machine::{MachineEntry, ReadableCommands, SessionEntry};
+use crate::node::io::Lane;
+use crate::node::peers::links::Sender;
+use crate::node::peers::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage};
+use crate::raft::{ProposeError, Raft, Role};
+use crate::situations::{Situation, sometimes, sometimes_if};
+use crate::swim::NAME_BYTES_MAX;
+use crate::{Instant, NodeId, Run, RunKind};
+
+/// Sends a forward to the leader. Returns the answer if that is this node.
+pub(crate) fn forward(cx: &mut Context, state: &mut State, leader: NodeId, forward: Forward) -> Option<ForwardResponse> {
+    if leader != cx.id() {
+        cx.links.send(leader, Lane::Log, &PeerMessage::Forward(forward));
+        return None;
+    }
+    let Forward { run, number, .. } = forward;
+    Some(ForwardResponse { group: state.id, number, kind: run.kind(), outcome: propose(cx.now, state, run) })
+}
+
+/// Handles the forward of a peer. Its entries are appended at most once, and only in their term.
+pub(crate) fn on_forward(
+    cx: &mut Context,
+    state: &mut State,
+    received: &mut ReceivedForwards,
+    sender: Sender,
+    forward: Forward,
+) {
+    received.forget_absent(|| {
+        // Also keep the answers to configured nodes without a link, because they repeat their forwards later.
+        let configured = state.raft.iter().flat_map(|raft| raft.configuration().nodes());
+        configured.map(|node| node.id).chain(cx.links.heard_from()).collect()
+    });
+    let (number, kind) = (forward.number, forward.run.kind());
+    let outcome = match received.look_up(sender.id, sender.nonce, &forward) {
+        Known::Expired => return cx.outbox.count_drop("an expired forward"),
+        Known::Yes(outcome) => {
+            sometimes(Situation::ForwardTakenOnce);
+            outcome
+        }
+        Known::No if !is_allowed(state, sender, &forward.run) => {
+            return cx.outbox.count_drop("a forward that its sender may not make");
+        }
+        Known::No => {
+            let outcome = propose(cx.now, state, forward.run.detached());
+            sometimes_if(outcome != ForwardOutcome::Appended, Situation::ForwardRefused);
+            received.note(sender.id, number, outcome);
+            outcome
+        }
+    };
+    let response = ForwardResponse { group: state.id, number, kind, outcome };
+    cx.links.send(sender.id, Lane::Control, &PeerMessage::ForwardResponse(response));
+}
+
+fn is_allowed(state: &State, Sender { id: from, generation, .. }: Sender, run: &Run) -> bool {
+    match run.kind() {
+        RunKind::Command => true,
+        // The state machines forget a node when it is removed. An entry after that would never be forgotten.
+        RunKind::Machine | RunKind::Session if !state.is_configured(from) => false,
+        RunKind::Machine => MachineEntry::decode(&run.payload()).is_ok_and(|entry| {
+            let is_short = entry.name.len() <= NAME_BYTES_MAX;
+            entry.node == from && is_short && entry.readable.as_ref().is_none_or(ReadableCommands::is_allowed)
+        }),
+        RunKind::Session => SessionEntry::decode(&run.payload()) == Ok(SessionEntry::Open { node: from, generation }),
+        RunKind::Configuration | RunKind::Noop => false,
+    }
+}
+
+fn propose(now: Instant, state: &mut State, run: Run) -> ForwardOutcome {
+    let (header, is_full) = (run.header(), state.is_full());
+    // Check the leadership first. The other refusals also tell the sender that no earlier copy was appended, and only
+    // the leader of this term knows that.
+    let leads = |raft: &&mut Raft| raft.term() == header.term && raft.role() == Role::Leader;
+    let Some(raft) = state.raft.as_mut().filter(leads) else { return ForwardOutcome::NotLeading };
+    // While its storage is full, this node refuses commands from peers, as it refuses its own.
+    if header.kind == RunKind::Command && is_full {
+        return ForwardOutcome::Overloaded;
+    }
+    match raft.propose(now, run) {
+        Ok(_) => ForwardOutcome::Appended,
+        Err(ProposeError::Overloaded | ProposeError::TooLarge { .. }) => ForwardOutcome::Overloaded,
+        Err(_) => ForwardOutcome::NotLeading,
+    }
+}

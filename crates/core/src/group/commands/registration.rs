@@ -1,0 +1,120 @@
+//! The entries that a process needs in the log before its commands: which commands its build can read, and its session.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::proposals::Proposals;
+use crate::group::context::Context;
+use crate::group::state::{ASK_AGAIN, State};
+use crate::machine::{BUILT_IN, MachineEntry, REGISTERS_WITHIN, SessionEntry};
+use crate::node::peers::message::ForwardOutcome;
+use crate::{Instant, RunKind};
+
+/// An appended entry is usually applied within this time.
+const APPLIED_WITHIN: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(crate) struct Registration {
+    session: Option<Asked>,
+    /// The entries about this build that the log still lacks.
+    unannounced: Vec<(MachineEntry, Option<Asked>)>,
+}
+
+/// An entry that was sent to the present leader.
+#[derive(Clone, Copy, Debug)]
+struct Asked {
+    at: Instant,
+    forward: u64,
+    /// The entry is in the leader's log.
+    is_appended: bool,
+}
+
+impl Asked {
+    /// When to ask again. An appended entry has no effect if this node is not in the configuration at that index.
+    fn next(self) -> Instant {
+        self.at + if self.is_appended { APPLIED_WITHIN } else { ASK_AGAIN }
+    }
+}
+
+impl Registration {
+    /// Whether the log says which commands this build can read.
+    pub(crate) fn is_announced(&self) -> bool {
+        self.unannounced.iter().all(|(entry, _)| entry.readable.is_none())
+    }
+
+    /// The state machine host has found that the log lacks these entries.
+    pub(crate) fn on_unannounced(&mut self, entries: Vec<MachineEntry>) {
+        let before = std::mem::take(&mut self.unannounced);
+        let asked = |entry: &MachineEntry| before.iter().find(|(known, _)| known == entry)?.1;
+        self.unannounced = entries.into_iter().map(|entry| (entry.clone(), asked(&entry))).collect();
+    }
+
+    pub(crate) fn on_session_opened(&mut self) {
+        self.session = None;
+    }
+
+    /// Only the previous leader got the entries, so all of them are due again.
+    pub(crate) fn on_leader_changed(&mut self) {
+        self.all_asked().for_each(|asked| *asked = None);
+    }
+
+    pub(crate) fn on_answer(&mut self, forward: u64, outcome: ForwardOutcome) {
+        for asked in self.all_asked().flatten().filter(|asked| asked.forward == forward) {
+            asked.is_appended = outcome == ForwardOutcome::Appended;
+        }
+    }
+
+    /// Takes the next entry that is due, with the number of its forward.
+    pub(crate) fn poll_entry(
+        &mut self,
+        cx: &Context,
+        state: &State,
+        proposals: &mut Proposals,
+    ) -> Option<(u64, RunKind, Bytes)> {
+        let is_due = |asked: &Option<Asked>| asked.is_none_or(|asked| asked.next() <= cx.now);
+        let (asked, kind, payload) = if self.wants_session(proposals) && is_due(&self.session) {
+            let entry = SessionEntry::Open { node: cx.id(), generation: cx.identity.generation };
+            (&mut self.session, RunKind::Session, entry.encode())
+        } else {
+            let may_go = |entry| self.announces_from(entry, state).is_some_and(|from| from <= cx.now);
+            let at = self.unannounced.iter().position(|(entry, asked)| may_go(entry) && is_due(asked))?;
+            let (entry, asked) = &mut self.unannounced[at];
+            (asked, RunKind::Machine, entry.encode())
+        };
+        let forward = proposals.next_forward();
+        *asked = Some(Asked { at: cx.now, forward, is_appended: false });
+        Some((forward, kind, payload))
+    }
+
+    /// When [`Registration::poll_entry`] has another entry. Both functions must use the same conditions. Otherwise the
+    /// node would wake again and again for nothing.
+    pub(crate) fn poll_timeout(&self, cx: &Context, state: &State, proposals: &Proposals) -> Option<Instant> {
+        let session = self.session.filter(|_| self.wants_session(proposals)).map(Asked::next);
+        let due = |(entry, asked): &(MachineEntry, Option<Asked>)| {
+            self.announces_from(entry, state).map(|from| asked.map_or(from, Asked::next))
+        };
+        self.unannounced.iter().filter_map(due).chain(session).min().filter(|_| state.reachable_leader(cx).is_some())
+    }
+
+    /// Commands need a session. The replicas must know this build before they get its commands.
+    fn wants_session(&self, proposals: &Proposals) -> bool {
+        proposals.wants_session() && self.is_announced()
+    }
+
+    /// When this node may announce `entry`. Before it has caught up, the log may already say the same. It says that it
+    /// lacks a machine only when the application had time to register it. The built-in machine comes first: if the
+    /// process then crashes, nobody waits for the machines of its application.
+    fn announces_from(&self, entry: &MachineEntry, state: &State) -> Option<Instant> {
+        let is_built_in = |entry: &MachineEntry| entry.name == BUILT_IN && entry.readable.is_some();
+        if !is_built_in(entry) && self.unannounced.iter().any(|(other, _)| is_built_in(other)) {
+            return None;
+        }
+        let caught_up = state.caught_up?;
+        Some(if entry.readable.is_some() { caught_up } else { caught_up + REGISTERS_WITHIN })
+    }
+
+    fn all_asked(&mut self) -> impl Iterator<Item = &mut Option<Asked>> {
+        self.unannounced.iter_mut().map(|(_, asked)| asked).chain([&mut self.session])
+    }
+}

@@ -1,0 +1,65 @@
+//! Collects what Raft, the members and bootstrap say about each node, for the decisions of the leader.
+
+use super::reconcile::{Intent, Known, Liveness, View};
+use crate::group::context::Context;
+use crate::group::state::State;
+use crate::node::io::{Member, MemberState};
+use crate::raft::Role;
+use crate::sorted::VecMap;
+use crate::{Instant, NodeId};
+
+/// `None` if this node does not lead, or if a change is under way. `gives_vote_since` is set while this node waits for
+/// another one to take its vote.
+pub(super) fn view<'a>(cx: &Context, state: &'a State, gives_vote_since: Option<Instant>) -> Option<View<'a>> {
+    let raft = state.raft.as_ref().filter(|raft| raft.role() == Role::Leader && !raft.configuration().is_joint())?;
+    let consensus = cx.options.consensus.as_ref()?;
+    let bootstrap = cx.bootstrap.as_ref()?;
+    let restarts_since = gives_vote_since.filter(|_| cx.options.returns);
+    let members: VecMap<NodeId, _> = cx.members().into_iter().map(|member| (member.id, member)).collect();
+    let is_alive = |id: NodeId| {
+        let is_here = |m: &Member| m.state <= MemberState::Suspect && !m.restarting && m.meta.consensus;
+        members.get(&id).is_some_and(is_here)
+    };
+    let liveness = |id: NodeId| {
+        let silent = raft.peer(id).map(|peer| cx.now.since(peer.contact)).unwrap_or_default();
+        match members.get(&id) {
+            Some(member) if member.state == MemberState::Left => Liveness::Left,
+            _ if silent < consensus.raft.election_timeout_max => Liveness::Here,
+            _ if is_alive(id) => Liveness::Doubtful,
+            _ => Liveness::SilentFor(silent),
+        }
+    };
+    let mut known: VecMap<NodeId, Known> = VecMap::new();
+    for node in raft.configuration().nodes() {
+        let (name, durability) = (node.name.clone(), node.durability);
+        // A leader that restarts could not take its vote back from a learner that has just failed.
+        let restart = restarts_since.filter(|_| !raft.configuration().is_voter(node.id));
+        let has_answered = |contact| restart.is_none_or(|since| contact > since);
+        let is_caught_up = raft.peer(node.id).is_some_and(|peer| peer.is_caught_up && has_answered(peer.contact));
+        let restarts = members.get(&node.id).is_some_and(|member| member.restarting);
+        let (liveness, intent) = (liveness(node.id), if restarts { Intent::Restarts } else { Intent::Stays });
+        known.insert(node.id, Known { name, durability, may_vote: false, liveness, is_caught_up, intent });
+    }
+    for (id, hello) in bootstrap.formed_with() {
+        if let Some(known) = known.get_mut(&id) {
+            known.may_vote = hello.may_vote;
+            if hello.is_leaving && known.intent == Intent::Stays {
+                known.intent = Intent::Leaves;
+            }
+        } else if is_alive(id) && !hello.is_leaving {
+            let (name, durability, may_vote) = (hello.name.clone(), hello.durability, hello.may_vote);
+            let (liveness, intent) = (Liveness::Here, Intent::Stays);
+            known.insert(id, Known { name, durability, may_vote, liveness, is_caught_up: false, intent });
+        }
+    }
+    let own = cx.id();
+    if let Some(own) = known.get_mut(&own) {
+        own.name.clone_from(&cx.options.name);
+        (own.liveness, own.intent) = match (gives_vote_since.is_some(), cx.options.returns) {
+            (false, _) => (Liveness::Here, Intent::Stays),
+            (true, true) => (Liveness::Here, Intent::Restarts),
+            (true, false) => (Liveness::Left, Intent::Leaves),
+        };
+    }
+    Some(View { configuration: raft.configuration(), own, known, replace_after: consensus.replace_after })
+}

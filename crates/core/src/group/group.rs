@@ -1,0 +1,665 @@
+//! One group as a value: it takes what the node hands in, and passes the results of each part to the others.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::commands::{self, Origin, Proposals, ReceivedForwards, Registration};
+use super::configuration::{self, Changes, Departure};
+use super::context::Context;
+use super::health::Health;
+use super::leadership::{LeadershipTransfers, Tenures, TransferStep};
+use super::readiness;
+use super::reads::Reads;
+use super::snapshots::{KeptSnapshots, SnapshotReceiver, SnapshotSender};
+use super::state::State;
+use crate::coordination::{Client, Holder, LockRequest};
+use crate::format::FORMAT_CONVERTED;
+use crate::machine::{Applied, Waiting};
+use crate::mutants::mutant;
+use crate::node::io::{Event, Lane, Output, RequestId, Role, Stage, Status, Submit};
+use crate::node::peers::links::Sender;
+use crate::node::peers::message::{Change, ChangeRefusal, Forward, ForwardResponse, PeerMessage};
+use crate::node::problem::{Problem, ProblemKind};
+use crate::node::warnings::Subject;
+use crate::proposal::{Outcome, Proposal, Refused};
+use crate::raft::{self, LeaderInfo, Raft, RecoveredLog};
+use crate::snapshots::Received;
+use crate::storage::{Baseline, Fetched, StorageError, Write};
+use crate::time::earliest;
+use crate::{CommandId, GroupId, Index, Instant, LogId, NodeId, Run, RunHeader, RunKind, Term, WallTime, WriteSeq};
+
+/// One node's part in one Raft log. The group exists before its cluster has formed, so that requests can wait in it.
+pub(crate) struct Group {
+    state: State,
+    proposals: Proposals,
+    registration: Registration,
+    received: ReceivedForwards,
+    locks: Client,
+    reads: Reads,
+    snapshots: KeptSnapshots,
+    sender: SnapshotSender,
+    receiver: SnapshotReceiver,
+    changes: Changes,
+    tenures: Tenures,
+    transfers: LeadershipTransfers,
+    health: Health,
+}
+
+/// A change in the group on which the node must act, before the group continues.
+pub(crate) enum GroupEvent {
+    LeaderChanged(Option<LeaderInfo>),
+    ConfigurationChanged,
+    /// An invariant of Raft is broken.
+    Fatal(String),
+}
+
+/// The beginning and the end.
+impl Group {
+    /// `snapshots` are those in the storage.
+    pub(crate) fn new(id: GroupId, cx: &Context, snapshots: Vec<Baseline>) -> Self {
+        let consensus = cx.options.consensus.as_ref();
+        let proposals = consensus.map(|consensus| consensus.proposals).unwrap_or_default();
+        let election_timeout = consensus.map(|consensus| consensus.raft.election_timeout_max).unwrap_or_default();
+        Group {
+            state: State::new(id),
+            proposals: Proposals::new(proposals, id, cx.first_number()),
+            registration: Registration::default(),
+            received: ReceivedForwards::default(),
+            locks: Client::new(cx.owner(), election_timeout),
+            reads: Reads::new(proposals.leader_wait, cx.first_number()),
+            snapshots: KeptSnapshots::new(snapshots),
+            sender: SnapshotSender::new(id),
+            receiver: SnapshotReceiver::default(),
+            changes: Changes::default(),
+            tenures: Tenures::default(),
+            transfers: LeadershipTransfers::default(),
+            health: Health::default(),
+        }
+    }
+
+    /// Starts Raft with this log, and the state machines at `baseline`.
+    pub(crate) fn start(
+        &mut self,
+        cx: &mut Context,
+        log: RecoveredLog,
+        baseline: Baseline,
+        rng_seed: u64,
+    ) -> Result<(), String> {
+        let Some(consensus) = &cx.options.consensus else { return Ok(()) };
+        self.state.applied = log.log.base().index;
+        let raft = Raft::new(consensus.raft.clone(), cx.id(), self.state.id, log, rng_seed, cx.now);
+        self.state.raft = Some(raft.map_err(|fatal| fatal.to_string())?);
+        cx.outbox.push(Output::Restore(baseline));
+        Ok(())
+    }
+
+    /// The log comes from an earlier process, which may have made promises.
+    pub(crate) fn on_restarted(&mut self, now: Instant) {
+        if !mutant!(PromiseForgottenAtStart) {
+            self.state.feed(now, raft::Input::Restarted);
+        }
+    }
+
+    pub(crate) fn rename(&mut self, now: Instant, id: NodeId) {
+        self.state.feed(now, raft::Input::Renamed(id));
+    }
+
+    /// Ends Raft. The group can be started again, and open requests wait for that.
+    pub(crate) fn end(&mut self, now: Instant) -> Option<GroupEvent> {
+        self.state.raft = None;
+        self.state.leader.is_some().then(|| self.on_leader_changed(now, None))
+    }
+
+    /// Ends Raft for the rest of this process, and refuses all requests.
+    pub(crate) fn fail(&mut self, cx: &mut Context, reason: String) {
+        (self.state.raft, self.state.leader, self.state.caught_up) = (None, None, None);
+        self.health.on_leader_changed();
+        self.proposals.shut_down(&Refused::Failed);
+        self.reads.shut_down(&Refused::Failed);
+        cx.outbox.event(Event::LeaderChanged(None));
+        cx.outbox.event(Event::ConsensusStopped(reason.clone()));
+        self.state.failure = Some(reason);
+    }
+}
+
+/// Requests of the application.
+impl Group {
+    pub(crate) fn submit(&mut self, cx: &Context, Submit { request, machine, codec, version, command }: Submit) {
+        let origin = Origin::Application(request);
+        match readiness::refusal(cx, &self.state) {
+            Some(refused) => self.proposals.refuse(origin, refused),
+            None => self.proposals.submit(cx.now, origin, Proposal { machine, codec, version, command }),
+        }
+    }
+
+    pub(crate) fn resubmit(&mut self, now: Instant, request: RequestId, id: CommandId) {
+        self.proposals.resubmit(now, Origin::Application(request), id);
+    }
+
+    pub(crate) fn read(&mut self, cx: &mut Context, request: RequestId, by_lease: bool) {
+        match self.refusal_unless_full(cx) {
+            Some(refused) => cx.outbox.push(Output::ReadReady { request, index: Err(refused) }),
+            None => self.reads.read(cx.now, request, by_lease),
+        }
+    }
+
+    pub(crate) fn acquire(&mut self, cx: &mut Context, waiter: u64, request: LockRequest) {
+        match cx.is_stopping().then_some(Refused::ShuttingDown).or_else(|| readiness::refusal(cx, &self.state)) {
+            Some(refused) => cx.outbox.push(Output::LockRefused { waiter, refused }),
+            None => self.locks.holder.acquire(cx.now, waiter, request),
+        }
+    }
+
+    pub(crate) fn locks(&mut self) -> &mut Holder {
+        &mut self.locks.holder
+    }
+
+    pub(crate) fn tenures(&mut self) -> &mut Tenures {
+        &mut self.tenures
+    }
+
+    pub(crate) fn change(&mut self, cx: &mut Context, request: RequestId, change: Change) {
+        self.changes.request(cx, request, change);
+    }
+
+    pub(crate) fn leave(&mut self, cx: &Context, request: Option<RequestId>) {
+        self.changes.leave(cx, request);
+    }
+
+    pub(crate) fn drain(&mut self, request: RequestId) {
+        self.transfers.drain(&self.state, request);
+    }
+
+    /// Reads and the renewals of locks continue although the disk of this node is full.
+    fn refusal_unless_full(&self, cx: &Context) -> Option<Refused> {
+        readiness::refusal(cx, &self.state).filter(|refused| *refused != Refused::Overloaded)
+    }
+}
+
+/// Messages and events of peers.
+impl Group {
+    /// Takes a message from a peer that has proved to be in the same cluster.
+    pub(crate) fn on_message(&mut self, cx: &mut Context, sender: Sender, message: PeerMessage) {
+        let (from, state) = (sender.id, &mut self.state);
+        match message {
+            PeerMessage::Raft { group, message } if group == state.id => {
+                state.feed(cx.now, raft::Input::Message { from, message });
+            }
+            PeerMessage::Forward(forward) if forward.run.group() == state.id => {
+                commands::on_forward(cx, state, &mut self.received, sender, forward);
+            }
+            PeerMessage::ForwardResponse(response) if response.group == state.id => {
+                self.on_forward_response(cx.now, &response);
+            }
+            PeerMessage::ReadIndex { group, id, by_lease } if group == state.id => {
+                self.reads.on_question(cx, state, from, id, by_lease);
+            }
+            PeerMessage::ReadIndexResponse { group, id, index } if group == state.id => self.reads.answered(id, index),
+            PeerMessage::SnapshotOffer { group, baseline } if group == state.id => {
+                self.receiver.on_offer(cx, state, from, baseline);
+            }
+            PeerMessage::SnapshotRequest { group, index, piece } if group == state.id => {
+                self.sender.on_request(cx, state, from, index, piece);
+            }
+            PeerMessage::SnapshotPiece { group, index, piece, of, bytes } if group == state.id => {
+                self.receiver.on_piece(cx, from, index, piece, of, bytes);
+            }
+            PeerMessage::Change { group, change } if group == state.id => {
+                self.changes.on_request(cx, state, &mut self.transfers, from, change);
+            }
+            PeerMessage::ChangeRefused { group, change, reason, may_pass } if group == state.id => {
+                self.changes.on_refused(cx, state, from, &change, &ChangeRefusal { reason, may_pass });
+            }
+            PeerMessage::Report(report) if report.group == state.id => self.health.on_report(cx.now, from, report),
+            _ => cx.outbox.count_drop("a message of an unknown group, or out of place on its link"),
+        }
+    }
+
+    pub(crate) fn on_link_up(&mut self, now: Instant, peer: NodeId) {
+        self.health.look_now();
+        self.state.feed(now, raft::Input::PeerConnected(peer));
+    }
+
+    pub(crate) fn on_link_lost(&mut self, now: Instant, peer: NodeId) {
+        self.health.look_now();
+        self.state.feed(now, raft::Input::PeerDisconnected(peer));
+        if self.state.is_led_by(peer) {
+            self.state.feed(now, raft::Input::LeaderGone(peer));
+            self.proposals.link_lost();
+            self.reads.reset();
+        }
+    }
+
+    /// A new process of `peer` has greeted this node. Its log ends at `last`.
+    pub(crate) fn on_peer_restarted(&mut self, now: Instant, peer: NodeId, last: LogId) {
+        self.state.feed(now, raft::Input::PeerRestarted { peer, last });
+    }
+
+    /// A hint from gossip. It only shortens this node's own wait before an election.
+    pub(crate) fn on_member_gone(&mut self, now: Instant, member: NodeId) {
+        if self.state.is_led_by(member) {
+            self.state.feed(now, raft::Input::LeaderGone(member));
+        }
+    }
+
+    /// Handles the leader's answer to a forward. The leader may be this node.
+    fn on_forward_response(&mut self, now: Instant, response: &ForwardResponse) {
+        match response.kind {
+            RunKind::Command => self.proposals.answered(now, response.number, response.outcome),
+            _ => self.registration.on_answer(response.number, response.outcome),
+        }
+    }
+}
+
+/// Results of the storage and the state machines.
+impl Group {
+    pub(crate) fn on_written(&mut self, now: Instant, seq: WriteSeq) {
+        self.state.feed(now, raft::Input::Written(seq));
+    }
+
+    pub(crate) fn on_fetched(&mut self, now: Instant, fetched: Fetched) {
+        self.state.feed(now, raft::Input::Fetched(fetched));
+    }
+
+    /// `why` is `None` if the storage has space again.
+    pub(crate) fn on_storage_full(&mut self, now: Instant, why: Option<String>) {
+        self.state.full = why;
+        self.health.look_now();
+        self.snapshots.on_storage_changed(now, &self.state);
+    }
+
+    pub(crate) fn on_applied(&mut self, now: Instant, applied: Applied) {
+        let state = &mut self.state;
+        state.applied = state.applied.max(applied.through);
+        (state.deadline, state.format, state.waiting) = (applied.deadline, applied.format, applied.waiting);
+        state.feed(now, raft::Input::Applied(applied.through));
+        self.tenures.on_applied(applied.opened);
+        self.locks.on_machines(&applied.machines);
+        if let Some(entries) = applied.unannounced {
+            self.registration.on_unannounced(entries);
+        }
+        if applied.has_lost_session {
+            self.proposals.lose_session();
+        }
+        for (id, index, outcome) in applied.outcomes {
+            self.proposals.applied(id, index, outcome);
+        }
+        // Handle outcomes first, because they may belong to the previous session.
+        if let Some(session) = applied.closed {
+            self.proposals.closed(session);
+        }
+        if let Some(session) = applied.session {
+            self.proposals.opened(session);
+            self.registration.on_session_opened();
+        }
+        if let Some(term) = state.raft.as_ref().and_then(|raft| raft.term_at(state.applied)) {
+            self.proposals.settle(term);
+        }
+        if let Some(Waiting::Halted(_)) = state.waiting {
+            // This process will never learn the other outcomes.
+            self.proposals.shut_down(&Refused::Failed);
+        }
+    }
+
+    pub(crate) fn on_snapshot_taken(&mut self, cx: &mut Context, taken: Result<Baseline, String>) {
+        match taken {
+            Ok(baseline) => self.snapshots.on_taken(baseline),
+            Err(reason) => {
+                self.receiver.on_failed();
+                self.snapshots.on_failed(cx.now, &self.state);
+                self.health.warn_of_problem(cx, Subject::Snapshot, Problem::new(ProblemKind::SnapshotFailed, reason));
+            }
+        }
+    }
+
+    pub(crate) fn on_snapshot_kept(&mut self, cx: &mut Context, baseline: Baseline) {
+        self.health.forget(ProblemKind::SnapshotFailed);
+        self.receiver.on_kept(&baseline);
+        self.snapshots.on_kept(cx, &mut self.state, baseline);
+    }
+
+    pub(crate) fn on_piece_read(
+        &mut self,
+        cx: &mut Context,
+        to: NodeId,
+        index: Index,
+        piece: u64,
+        read: Result<(Bytes, u64), StorageError>,
+    ) {
+        self.sender.on_piece_read(cx, &mut self.snapshots, to, index, piece, read);
+    }
+
+    pub(crate) fn on_piece_stored(&mut self, cx: &mut Context, index: Index, stored: Result<Received, String>) {
+        self.receiver.on_stored(cx, &self.state, index, stored);
+    }
+}
+
+/// Time.
+impl Group {
+    pub(crate) fn set_wall_time(&mut self, wall: WallTime) {
+        self.state.raft.iter_mut().for_each(|raft| raft.set_wall_time(wall));
+    }
+
+    pub(crate) fn poll_timeout(&self, cx: &Context) -> Option<Instant> {
+        earliest([
+            self.state.raft.as_ref().and_then(Raft::poll_timeout),
+            self.state.next_tick(),
+            self.proposals.poll_timeout(),
+            self.registration.poll_timeout(cx, &self.state, &self.proposals),
+            self.locks.holder.poll_timeout(),
+            self.reads.poll_timeout(),
+            self.snapshots.poll_timeout(),
+            self.changes.poll_timeout(cx.now),
+            self.tenures.poll_timeout(cx.now, &self.state),
+        ])
+    }
+
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
+        self.state.feed(now, raft::Input::Timeout);
+        self.proposals.handle_timeout(now);
+        self.reads.handle_timeout(now);
+        self.locks.holder.handle_timeout(now);
+    }
+
+    /// Returns true if it was time for that. Then the node must take the departures, and call [`Group::reconcile`].
+    pub(crate) fn follow_up_changes(&mut self, cx: &mut Context) -> bool {
+        self.changes.follow_up(cx, &mut self.state, &mut self.transfers)
+    }
+
+    pub(crate) fn poll_departure(&mut self) -> Option<Departure> {
+        self.changes.poll_departure()
+    }
+
+    pub(crate) fn reconcile(&mut self, cx: &Context) {
+        self.changes.reconcile(cx, &mut self.state);
+    }
+
+    /// Gives the log an entry for a deadline, and demands a snapshot if the storage needs one.
+    pub(crate) fn look_after_log(&mut self, cx: &mut Context) {
+        if self.state.next_tick().is_some_and(|at| at <= cx.now) {
+            self.state.tick(cx.now);
+        }
+        self.snapshots.handle_timeout(cx, &self.state);
+    }
+}
+
+/// The end of a turn.
+impl Group {
+    /// Carries out the outputs of Raft, up to the next one that concerns the node.
+    pub(crate) fn poll_event(&mut self, cx: &mut Context) -> Option<GroupEvent> {
+        let group = self.state.id;
+        loop {
+            match self.state.raft.as_mut()?.poll_output()? {
+                raft::Output::Send { to, message } => {
+                    cx.links.send(to, lane_of(&message), &PeerMessage::Raft { group, message });
+                }
+                raft::Output::Write { seq, hard_state, begins_after, runs } => {
+                    cx.outbox.write_for_raft(Write { seq, group, identity: None, hard_state, begins_after, runs });
+                }
+                raft::Output::Fetch { first, last, bytes_max } => {
+                    cx.outbox.push(Output::Fetch { group, first, last, bytes_max });
+                }
+                raft::Output::Apply(runs) => cx.outbox.push(Output::Apply(runs)),
+                raft::Output::OfferSnapshot { to } => self.sender.offer(cx, &self.snapshots, to),
+                raft::Output::ReadReady { id, index } => self.reads.on_confirmed(cx, &self.state, id, Some(index)),
+                raft::Output::ReadFailed { id } => self.reads.on_confirmed(cx, &self.state, id, None),
+                raft::Output::LeaderChanged(leader) => return Some(self.on_leader_changed(cx.now, leader)),
+                raft::Output::ConfigurationChanged => return Some(GroupEvent::ConfigurationChanged),
+                raft::Output::Fatal(fatal) => return Some(GroupEvent::Fatal(fatal.to_string())),
+            }
+        }
+    }
+
+    /// All open requests must be repeated, because only the previous leader got them.
+    fn on_leader_changed(&mut self, now: Instant, leader: Option<LeaderInfo>) -> GroupEvent {
+        (self.state.leader, self.state.caught_up) = (leader, None);
+        self.changes.look_now(now);
+        self.health.on_leader_changed();
+        if let Some(leader) = leader.filter(|_| mutant!(EarlierCopyForgotten)) {
+            self.proposals.settle(leader.term);
+        }
+        self.proposals.resume();
+        self.reads.reset();
+        self.registration.on_leader_changed();
+        GroupEvent::LeaderChanged(leader)
+    }
+
+    /// Passes on lock events, outcomes and confirmed reads. Returns true if the locks have made new commands.
+    pub(crate) fn give_answers(&mut self, cx: &mut Context) -> bool {
+        while let Some(event) = self.locks.holder.poll_event() {
+            cx.outbox.push(Output::Lock(event));
+        }
+        let mut has_commands = false;
+        while let Some((number, proposal)) = self.locks.poll_proposal() {
+            has_commands = true;
+            match self.refusal_unless_full(cx).map_or(proposal, Err) {
+                Ok(proposal) => self.proposals.submit(cx.now, Origin::Locks(number), proposal),
+                Err(refused) => self.on_outcome(cx, Origin::Locks(number), Outcome::NotCommitted(refused)),
+            }
+        }
+        while let Some((origin, outcome)) = self.proposals.poll_answer() {
+            self.on_outcome(cx, origin, outcome);
+        }
+        cx.outbox.extend(self.reads.take_outputs());
+        has_commands
+    }
+
+    fn on_outcome(&mut self, cx: &mut Context, origin: Origin, outcome: Outcome) {
+        match origin {
+            Origin::Application(request) => {
+                if let Outcome::NotCommitted(refused) = &outcome {
+                    self.health.note_refusal(cx.now, &self.state, refused);
+                }
+                cx.outbox.push(Output::Submitted { request, outcome });
+            }
+            Origin::Locks(number) => {
+                if let Some((waiter, refused)) = self.locks.on_outcome(cx.now, number, outcome) {
+                    cx.outbox.push(Output::LockRefused { waiter, refused });
+                }
+            }
+        }
+    }
+
+    /// Sends everything that waits for the leader, or appends it if this node leads.
+    pub(crate) fn ask_leader(&mut self, cx: &mut Context) {
+        self.state.judge_progress(cx.now);
+        let Some(leader) = self.state.reachable_leader(cx) else { return };
+        while let Some((number, kind, payload)) = self.registration.poll_entry(cx, &self.state, &mut self.proposals) {
+            let run = Run::single(RunHeader::unplaced(self.state.id, kind, leader.term), payload);
+            self.forward(cx, leader.id, number, run);
+        }
+        for (number, run) in self.proposals.runs_for(cx.now, leader.term) {
+            self.forward(cx, leader.id, number, run);
+        }
+        self.reads.ask_leader(cx, &mut self.state, leader.id);
+    }
+
+    fn forward(&mut self, cx: &mut Context, leader: NodeId, number: u64, run: Run) {
+        let forward = Forward { run, number, answered_below: self.proposals.answered_below().min(number) };
+        if let Some(response) = commands::forward(cx, &mut self.state, leader, forward) {
+            self.on_forward_response(cx.now, &response);
+        }
+    }
+
+    pub(crate) fn keep_snapshot(&mut self, cx: &mut Context) {
+        let now = cx.now;
+        self.snapshots.maybe_keep(cx, &self.state, |index| self.sender.is_sending(index, now));
+        if let Some(freed) = self.snapshots.maybe_free_log(cx, &mut self.state) {
+            self.sender.forget_before(freed);
+        }
+    }
+
+    pub(crate) fn look_after_leadership(&mut self, cx: &mut Context) {
+        let is_ending = cx.is_stopping() || self.transfers.is_under_way();
+        self.tenures.update(cx, &mut self.state, is_ending);
+        self.transfers.watch_for_trouble(cx, &self.state);
+    }
+
+    /// Returns true if the step has outputs. The node must take them, and call again.
+    pub(crate) fn step_leadership_transfer(&mut self, cx: &mut Context) -> bool {
+        match self.transfers.step(cx, &mut self.state, &mut self.tenures) {
+            TransferStep::None => return false,
+            TransferStep::Taken => {}
+            TransferStep::Failed { asker, successor } => {
+                let reason = "it has not caught up within an election timeout".to_owned();
+                let refusal = ChangeRefusal { reason, may_pass: false };
+                self.changes.refuse(cx, &self.state, asker, Change::Lead(successor), refusal);
+            }
+        }
+        true
+    }
+
+    /// Tells Raft how well this node is suited to lead. Returns true if that has changed.
+    pub(crate) fn update_fitness(&mut self, cx: &Context) -> bool {
+        let fitness = self.transfers.fitness(cx);
+        let has_changed = self.raft().is_some_and(|raft| raft.fitness() != fitness);
+        if has_changed {
+            self.state.feed(cx.now, raft::Input::Fitness(fitness));
+        }
+        has_changed
+    }
+
+    pub(crate) fn is_health_due(&self, cx: &Context) -> bool {
+        self.health.is_due(cx.now, || self.is_ready(cx))
+    }
+
+    pub(crate) fn judge_health(&mut self, cx: &mut Context) {
+        self.health.judge(cx, &self.state, self.registration.is_announced());
+    }
+
+    pub(crate) fn warn_of_problem(&mut self, cx: &mut Context, subject: Subject, problem: Problem) {
+        self.health.warn_of_problem(cx, subject, problem);
+    }
+}
+
+/// The steps of a stop, in their order.
+impl Group {
+    /// Refuses the waiters, and asks the application for the locks that it holds.
+    pub(crate) fn stop_locks(&mut self, cx: &mut Context) {
+        for waiter in self.locks.holder.stop(cx.now) {
+            cx.outbox.push(Output::LockRefused { waiter, refused: Refused::ShuttingDown });
+        }
+    }
+
+    /// Returns false while leader tasks run or locks are held. Both get the same 3 s.
+    pub(crate) fn end_work(&mut self, cx: &mut Context) -> bool {
+        let has_ended_tenure = self.tenures.end(cx, &mut self.state);
+        self.locks.holder.has_ended(cx.now) && has_ended_tenure
+    }
+
+    pub(crate) fn must_give_vote(&self, cx: &Context) -> bool {
+        configuration::must_give_vote(cx, &self.state)
+    }
+
+    pub(crate) fn give_vote_away(&mut self, cx: &Context) {
+        self.changes.give_vote_away(cx);
+    }
+
+    pub(crate) fn is_giving_vote(&self) -> bool {
+        self.changes.is_giving_vote()
+    }
+
+    /// Whether no command and no read waits for its outcome.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.proposals.is_idle() && self.reads.is_idle()
+    }
+
+    pub(crate) fn transfer_leadership_before_stop(&mut self, now: Instant) {
+        if !self.transfers.begin(&self.state) {
+            self.state.tick(now);
+        }
+    }
+
+    pub(crate) fn is_transferring_leadership(&self) -> bool {
+        self.transfers.is_under_way()
+    }
+
+    pub(crate) fn resign(&mut self, now: Instant) {
+        self.state.feed(now, raft::Input::Resign { is_final: true });
+    }
+
+    /// Ends all open requests.
+    pub(crate) fn shut_down(&mut self, cx: &mut Context) {
+        self.proposals.shut_down(&Refused::ShuttingDown);
+        self.reads.shut_down(&Refused::ShuttingDown);
+        self.changes.shut_down(cx, &self.state);
+    }
+}
+
+/// Questions.
+impl Group {
+    pub(crate) fn id(&self) -> GroupId {
+        self.state.id
+    }
+
+    pub(crate) fn raft(&self) -> Option<&Raft> {
+        self.state.raft.as_ref()
+    }
+
+    pub(crate) fn leader(&self) -> Option<LeaderInfo> {
+        self.state.leader
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.state.failure.is_some()
+    }
+
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.state.caught_up.is_some()
+    }
+
+    /// An entry after the founding proves that a leader was elected, so a majority has formed the cluster.
+    pub(crate) fn has_had_a_leader(&self) -> bool {
+        self.raft().is_some_and(|raft| raft.last().index > Index(1))
+    }
+
+    /// Whether this node has more than the founding of its cluster, or is about to get a snapshot.
+    pub(crate) fn has_data(&self) -> bool {
+        self.has_had_a_leader() || self.snapshots.newest().is_some() || self.receiver.is_receiving()
+    }
+
+    pub(crate) fn newest_snapshot(&self) -> Option<&Baseline> {
+        self.snapshots.newest()
+    }
+
+    /// The version that a peer must read to follow the log of this node.
+    pub(crate) fn format_needed(&self) -> u32 {
+        if self.raft().is_some_and(Raft::has_postcard_entries) { FORMAT_CONVERTED } else { self.state.format.version() }
+    }
+
+    /// The node gives its `stage` if it is not for the group to say, and its latest report about `damage`.
+    pub(crate) fn status(&self, cx: &Context, stage: Option<Stage>, damage: Option<Arc<str>>) -> Status {
+        let raft = self.raft();
+        Status {
+            role: raft.map_or(Role::None, readiness::role_of),
+            term: raft.map_or(Term(0), Raft::term),
+            leader: self.state.leader,
+            commit: raft.map_or(Index(0), Raft::commit_index),
+            applied: self.state.applied,
+            ready: self.is_ready(cx),
+            stage: stage.unwrap_or_else(|| readiness::stage(cx, &self.state)),
+            uuid: cx.uuid(),
+            configured_at: raft.map(Raft::configured_at).unwrap_or_default(),
+            outlook: self.changes.outlook(),
+            receiving: self.receiver.progress(),
+            damage,
+            problems: Arc::clone(&self.health.problems),
+            tolerates: self.health.tolerates,
+            leader_age: self.health.leader_age,
+        }
+    }
+
+    fn is_ready(&self, cx: &Context) -> bool {
+        readiness::is_ready(cx, &self.state, self.registration.is_announced())
+    }
+}
+
+fn lane_of(message: &raft::Message) -> Lane {
+    match message {
+        raft::Message::AppendEntries(append) if !append.runs.is_empty() => Lane::Log,
+        // The successor needs all entries before it asks for votes.
+        raft::Message::Resign(_) => Lane::Log,
+        _ => Lane::Control,
+    }
+}

@@ -1,0 +1,126 @@
+//! Decides when the storage keeps a snapshot, how much of the log it frees, and when a snapshot is demanded.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::format::LogFormat;
+use crate::group::context::Context;
+use crate::group::state::State;
+use crate::mutants::mutant;
+use crate::node::io::Output;
+use crate::raft::Raft;
+use crate::situations::{Situation, sometimes};
+use crate::storage::Baseline;
+use crate::{Index, Instant};
+
+/// A storage keeps this many snapshots.
+const SNAPSHOTS: usize = 2;
+const DEMAND_EVERY: Duration = Duration::from_secs(1);
+/// The pause before the snapshot of a converted log is tried again. Each attempt may hold up apply.
+const CONVERTED_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+pub(crate) struct KeptSnapshots {
+    /// The newest two snapshots in the storage, as far as known.
+    kept: VecDeque<Baseline>,
+    /// A snapshot that is written, but that the storage was not told to keep yet.
+    taken: Option<Baseline>,
+    /// When to demand the next snapshot: the storage is full, or the snapshot after the conversion has failed. A log at
+    /// its limit does not grow, so no snapshot becomes due by itself.
+    next_demand: Option<Instant>,
+}
+
+impl KeptSnapshots {
+    pub(crate) fn new(kept: Vec<Baseline>) -> Self {
+        KeptSnapshots { kept: kept.into(), taken: None, next_demand: None }
+    }
+
+    pub(crate) fn newest(&self) -> Option<&Baseline> {
+        self.kept.back()
+    }
+
+    pub(super) fn at(&self, index: Index) -> Option<&Baseline> {
+        self.kept.iter().find(|kept| kept.last.index == index)
+    }
+
+    pub(super) fn forget_damaged(&mut self, index: Index) {
+        self.kept.retain(|kept| kept.last.index != index);
+    }
+
+    pub(crate) fn on_taken(&mut self, baseline: Baseline) {
+        // Meanwhile a newer one may have come from another node.
+        if self.newest().is_none_or(|newest| newest.last < baseline.last) {
+            self.taken = Some(baseline);
+        }
+    }
+
+    /// A snapshot was not written or not kept.
+    pub(crate) fn on_failed(&mut self, now: Instant, state: &State) {
+        if self.lacks_converted(state) {
+            self.next_demand.get_or_insert(now + CONVERTED_AGAIN_AFTER);
+        }
+    }
+
+    pub(crate) fn on_storage_changed(&mut self, now: Instant, state: &State) {
+        self.next_demand = (state.is_full() || self.lacks_converted(state)).then_some(now);
+    }
+
+    /// A snapshot counts only once the log is durable up to its last entry, because a restart needs both. It also waits
+    /// while the older snapshot `is_sent` to a peer, because the storage would delete that one and the log after it.
+    pub(crate) fn maybe_keep(&mut self, cx: &mut Context, state: &State, is_sent: impl FnOnce(Index) -> bool) {
+        let Some(taken) = &self.taken else { return };
+        let is_durable = taken.last.index <= state.raft.as_ref().map(Raft::durable_index).unwrap_or_default();
+        let is_needed = self.older().is_some_and(|older| is_sent(older.last.index)) && !state.is_full();
+        cx.outbox.extend(self.taken.take_if(|_| is_durable && !is_needed).map(Output::KeepSnapshot));
+    }
+
+    /// The log after the older of two snapshots stays, so that a damaged snapshot costs nothing. If the storage is full,
+    /// only the log after the newest one stays. The same holds until no Postcard command is left. Returns the last
+    /// entry that is freed now.
+    pub(crate) fn maybe_free_log(&self, cx: &mut Context, state: &mut State) -> Option<Index> {
+        let older = self.older();
+        let has_postcard =
+            matches!(state.format, LogFormat::Converted { at } if older.is_none_or(|older| older.last.index < at));
+        let covered = if state.is_full() || has_postcard { self.newest() } else { older }?;
+        state.raft.as_mut()?.forget(covered).then(|| {
+            cx.outbox.push(Output::FreeLog(covered.clone()));
+            covered.last.index
+        })
+    }
+
+    /// The storage has kept a snapshot. If it came from another node, this node continues with it.
+    pub(crate) fn on_kept(&mut self, cx: &mut Context, state: &mut State, baseline: Baseline) {
+        if state.raft.as_mut().is_some_and(|raft| raft.begin_after(&baseline)) {
+            sometimes(Situation::SnapshotInstalled);
+            cx.outbox.extend((!mutant!(StateNotReplaced)).then(|| Output::Restore(baseline.clone())));
+            // The log after earlier snapshots is gone.
+            self.kept.clear();
+        }
+        self.taken.take_if(|older| older.last <= baseline.last);
+        if self.newest().is_none_or(|newest| newest.last < baseline.last) {
+            self.kept.push_back(baseline);
+        }
+        if self.kept.len() > SNAPSHOTS {
+            self.kept.pop_front();
+        }
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.next_demand
+    }
+
+    pub(crate) fn handle_timeout(&mut self, cx: &mut Context, state: &State) {
+        if self.next_demand.is_some_and(|at| at <= cx.now) {
+            cx.outbox.push(Output::TakeSnapshot { damaged: None });
+            self.next_demand = state.is_full().then(|| cx.now + DEMAND_EVERY);
+        }
+    }
+
+    fn older(&self) -> Option<&Baseline> {
+        self.kept.front().filter(|_| self.kept.len() == SNAPSHOTS)
+    }
+
+    /// Whether a restart would read the Postcard commands again, although the log is converted.
+    fn lacks_converted(&self, state: &State) -> bool {
+        matches!(state.format, LogFormat::Converted { at } if self.newest().is_none_or(|kept| kept.last.index < at))
+    }
+}

@@ -1,0 +1,95 @@
+//! The leader's side of a snapshot transfer.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::kept::KeptSnapshots;
+use crate::group::context::Context;
+use crate::group::state::State;
+use crate::node::io::{Lane, Output};
+use crate::node::peers::message::PeerMessage;
+use crate::node::warnings::Subject;
+use crate::sorted::VecMap;
+use crate::storage::StorageError;
+use crate::{GroupId, Index, Instant, NodeId};
+
+/// A peer that asks for no piece for this time has probably failed permanently. A restart takes less time.
+const CONTINUES_WITHIN: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(crate) struct SnapshotSender {
+    group: GroupId,
+    transfers: VecMap<NodeId, Transfer>,
+}
+
+#[derive(Debug)]
+struct Transfer {
+    index: Index,
+    asked: Instant,
+    /// The storage reads a piece for this peer.
+    is_reading: bool,
+}
+
+impl SnapshotSender {
+    pub(crate) fn new(group: GroupId) -> Self {
+        SnapshotSender { group, transfers: VecMap::new() }
+    }
+
+    /// Whether a peer has begun to receive the snapshot at `index`, and may continue.
+    pub(crate) fn is_sending(&self, index: Index, now: Instant) -> bool {
+        self.transfers.values().any(|transfer| transfer.index == index && now.since(transfer.asked) < CONTINUES_WITHIN)
+    }
+
+    /// The log up to `index` is gone. A peer with an earlier snapshot could not continue.
+    pub(crate) fn forget_before(&mut self, index: Index) {
+        self.transfers.retain(|_, transfer| transfer.index >= index);
+    }
+
+    pub(crate) fn offer(&self, cx: &mut Context, snapshots: &KeptSnapshots, to: NodeId) {
+        let begun = self.transfers.get(&to).and_then(|transfer| snapshots.at(transfer.index));
+        if let Some(baseline) = begun.or(snapshots.newest()).cloned() {
+            cx.links.send(to, Lane::Control, &PeerMessage::SnapshotOffer { group: self.group, baseline });
+        }
+    }
+
+    pub(crate) fn on_request(&mut self, cx: &mut Context, state: &State, from: NodeId, index: Index, piece: u64) {
+        if !state.is_configured(from) {
+            return cx.outbox.count_drop("a request for a snapshot from outside the configuration");
+        }
+        let before = self.transfers.insert(from, Transfer { index, asked: cx.now, is_reading: true });
+        if before.is_some_and(|before| before.is_reading) {
+            return cx.outbox.count_drop("a request for a second piece of a snapshot at the same time");
+        }
+        cx.outbox.push(Output::ReadPiece { to: from, index, piece });
+    }
+
+    pub(crate) fn on_piece_read(
+        &mut self,
+        cx: &mut Context,
+        snapshots: &mut KeptSnapshots,
+        to: NodeId,
+        index: Index,
+        piece: u64,
+        read: Result<(Bytes, u64), StorageError>,
+    ) {
+        if let Some(transfer) = self.transfers.get_mut(&to) {
+            transfer.is_reading = false;
+        }
+        match read {
+            Ok((bytes, of)) => {
+                cx.links.send(to, Lane::Log, &PeerMessage::SnapshotPiece { group: self.group, index, piece, of, bytes });
+            }
+            // The peer asks again.
+            Err(StorageError::Full(_)) => {}
+            // A damaged snapshot is not offered again.
+            Err(StorageError::Failed(reason)) if snapshots.at(index).is_some() => {
+                snapshots.forget_damaged(index);
+                cx.warn_of(Subject::Snapshot, format!("the snapshot at {index} cannot be sent: {reason}"));
+                cx.outbox.push(Output::TakeSnapshot { damaged: Some(index) });
+            }
+            // Newer snapshots have replaced this one.
+            Err(StorageError::Failed(_)) => {}
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The state that all parts of a group share: Raft, and how far the state machines and the storage have followed it.
+
+use std::time::Duration;
+
+use super::context::Context;
+use crate::format::LogFormat;
+use crate::machine::{REGISTERS_WITHIN, Waiting};
+use crate::mutants::mutant;
+use crate::raft::{self, LeaderInfo, Raft, Role};
+use crate::{GroupId, Index, Instant, LogTime, NodeId};
+
+/// A request to the leader is repeated after this time without an answer.
+pub(super) const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// While a state machine has a deadline, the log gets an entry at least this often. A new leader continues from the log
+/// time of the last entry, so a change of leader delays the deadline by at most this time, and by the time without a
+/// leader.
+const TICK_EVERY: Duration = Duration::from_secs(10);
+
+pub(crate) struct State {
+    pub(super) id: GroupId,
+    /// `None` before the cluster has formed, and after consensus has stopped.
+    pub(super) raft: Option<Raft>,
+    pub(super) leader: Option<LeaderInfo>,
+    /// Since when this node has applied everything that its leader had committed before.
+    pub(super) caught_up: Option<Instant>,
+    /// Why consensus has stopped.
+    pub(super) failure: Option<String>,
+    /// Why the storage is full.
+    pub(super) full: Option<String>,
+    pub(super) applied: Index,
+    /// The format of the log at `applied`.
+    pub(super) format: LogFormat,
+    /// The earliest deadline of the state machines.
+    pub(super) deadline: Option<LogTime>,
+    /// Why the state machines do not apply the next entry.
+    pub(super) waiting: Option<Waiting>,
+}
+
+impl State {
+    pub(super) fn new(id: GroupId) -> Self {
+        State {
+            id,
+            raft: None,
+            leader: None,
+            caught_up: None,
+            failure: None,
+            full: None,
+            applied: Index(0),
+            format: LogFormat::default(),
+            deadline: None,
+            waiting: None,
+        }
+    }
+
+    pub(super) fn feed(&mut self, now: Instant, input: raft::Input) {
+        if let Some(raft) = &mut self.raft {
+            raft.handle(now, input);
+        }
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        self.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader)
+    }
+
+    pub(super) fn is_led_by(&self, node: NodeId) -> bool {
+        self.leader.is_some_and(|leader| leader.id == node)
+    }
+
+    pub(super) fn reachable_leader(&self, cx: &Context) -> Option<LeaderInfo> {
+        self.leader.filter(|leader| cx.reaches(leader.id))
+    }
+
+    pub(super) fn is_configured(&self, node: NodeId) -> bool {
+        self.raft.as_ref().is_some_and(|raft| raft.configuration().contains(node))
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.full.is_some()
+    }
+
+    pub(super) fn cannot_apply(&self, now: Instant) -> bool {
+        match &self.waiting {
+            Some(Waiting::Halted(_)) => true,
+            Some(Waiting::Unregistered(_)) => now.since(Instant::ZERO) >= REGISTERS_WITHIN,
+            None => false,
+        }
+    }
+
+    /// Sets `caught_up` once this node has applied everything that the leader had committed when this node began to
+    /// follow it. This node's own commit index is not enough, because it never exceeds this node's log.
+    pub(super) fn judge_progress(&mut self, now: Instant) {
+        if let Some(raft) = &self.raft
+            && self.caught_up.is_none()
+            && self.leader.is_some()
+            && raft.term_at(raft.commit_index()) == Some(raft.term())
+            && self.applied >= raft.commit_index().max(raft.leader_had())
+        {
+            self.caught_up = Some(now);
+        }
+    }
+
+    /// When this leader must append an empty entry. Replicas learn the time only from entries, and deadlines must pass
+    /// although no command comes. The next such entry waits until the last one is applied.
+    pub(super) fn next_tick(&self) -> Option<Instant> {
+        let deadline = self.deadline.filter(|_| !mutant!(DeadlineWithoutEntry))?;
+        let raft = self.raft.as_ref().filter(|raft| {
+            self.applied >= raft.last().index && !raft.leadership().is_some_and(|led| led.is_handing_over)
+        })?;
+        raft.reaches(deadline.min(raft.log_time() + TICK_EVERY))
+    }
+
+    /// Appends an empty entry if this node leads and a deadline needs the time. The next leader continues from it.
+    pub(super) fn tick(&mut self, now: Instant) {
+        if let Some(raft) = self.raft.as_mut().filter(|_| self.deadline.is_some()) {
+            raft.tick(now);
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! The connections to other nodes, and what travels on them.
+//!
+//! A node sends on the links that it dialled, and receives on the links that it accepted. Each link begins with a
+//! greeting, in which the peer proves its cluster. Before that proof, only bootstrap and topics may use the link.
+//!
+//! Reading order: [`message`] (what nodes say), `links` (dials, greetings, frames), `generations` (processes on old
+//! copies of a data directory), `releases` (peers of older releases), [`topics`] (messages of the application).
+
+pub(crate) mod generations;
+pub(crate) mod links;
+pub mod message;
+pub(crate) mod releases;
+pub mod topics;
