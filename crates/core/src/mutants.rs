@@ -410,18 +410,28 @@ mod planting {
     }
 }
 
-/// Whether this mutant is active on this thread.
-#[cfg(feature = "mutants")]
+/// The hook of a mutant. Each form takes one line, so that the code around it shows only the protocol:
+///
+/// * `mutant!(Name)` is true if this mutant is active on this thread.
+/// * `mutant!(Name => statement)` runs the statement only with the mutant.
+/// * `mutant!(Name skips statement)` runs the statement only without it.
 macro_rules! mutant {
-    ($mutant:ident) => {
-        $crate::mutants::is_planted($crate::mutants::Mutant::$mutant)
+    ($mutant:ident) => {{
+        #[cfg(feature = "mutants")]
+        let is_active = $crate::mutants::is_planted($crate::mutants::Mutant::$mutant);
+        #[cfg(not(feature = "mutants"))]
+        let is_active = false;
+        is_active
+    }};
+    ($mutant:ident => $bug:expr) => {
+        if mutant!($mutant) {
+            $bug;
+        }
     };
-}
-
-#[cfg(not(feature = "mutants"))]
-macro_rules! mutant {
-    ($mutant:ident) => {
-        false
+    ($mutant:ident skips $safeguard:expr) => {
+        if !mutant!($mutant) {
+            $safeguard;
+        }
     };
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use slimcluster_core::format::FORMAT_FIRST;
-use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::situations::{Situation, sometimes, sometimes_if};
 use slimcluster_core::storage::{Baseline, Damaged, Identity, KnownPeer, LogSummary, Phase, Recovered};
 use slimcluster_core::{Generation, GroupId, HardState};
 
@@ -240,9 +240,8 @@ fn keep(
         let file = &segment.file;
         let from = if at == end.at { end.offset } else { 0 };
         if end.dirty.contains(&at) && !mutant!(directory.planted, TornTailKept) {
-            if end.is_torn {
-                sometimes(if at > end.at { Situation::TornSegmentBoundary } else { Situation::TornTailCut });
-            }
+            sometimes_if(end.is_torn && at > end.at, Situation::TornSegmentBoundary);
+            sometimes_if(end.is_torn && at <= end.at, Situation::TornTailCut);
             file.write_zeros(from, segment.length)?;
             file.sync()?;
         }

@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError};
 use bytes::BytesMut;
 use slimcluster_core::format::FORMAT_MAX;
 use slimcluster_core::machine::MachineEntry;
-use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::situations::{Situation, sometimes, sometimes_if};
 use slimcluster_core::snapshots::LOG_PER_SNAPSHOT;
 use slimcluster_core::storage::{Baseline, Identity, KnownPeer, LogSummary, Recovered, Stored, StoredLog, Write};
 use slimcluster_core::{GroupId, HardState, Index, Run};
@@ -534,9 +534,7 @@ impl Wal {
     /// the reason in `full`.
     fn extend_next(&mut self, goal: u64) -> Result<(), WalError> {
         let claimed = self.claim_next(goal);
-        if claimed.as_ref().is_err_and(lacks_descriptor) {
-            sometimes(Situation::NoDescriptorForSegment);
-        }
+        sometimes_if(claimed.as_ref().is_err_and(lacks_descriptor), Situation::NoDescriptorForSegment);
         match claimed.map_err(or_full) {
             Err(WalError::Full { reason, .. }) => {
                 self.full = Some(reason);

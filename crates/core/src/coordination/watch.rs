@@ -113,10 +113,9 @@ impl Watcher {
     /// The watcher has heard everything that this node had told up to this change. So it is not behind, although
     /// nothing has happened to its keys for long.
     pub fn heard_all(&mut self, told: Position) {
-        if !mutant!(QuietWatcherLeftBehind) {
-            self.seen = self.seen.max(told);
-            self.whole = self.whole.max(told.revision);
-        }
+        mutant!(QuietWatcherLeftBehind => return);
+        self.seen = self.seen.max(told);
+        self.whole = self.whole.max(told.revision);
     }
 
     /// Takes what the watchers of this prefix are told. Returns false if this watcher must read the state again.

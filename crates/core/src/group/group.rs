@@ -96,9 +96,7 @@ impl Group {
 
     /// The log comes from an earlier process, which may have made promises.
     pub(crate) fn on_restarted(&mut self, now: Instant) {
-        if !mutant!(PromiseForgottenAtStart) {
-            self.state.feed(now, raft::Input::Restarted);
-        }
+        mutant!(PromiseForgottenAtStart skips self.state.feed(now, raft::Input::Restarted));
     }
 
     pub(crate) fn rename(&mut self, now: Instant, id: NodeId) {

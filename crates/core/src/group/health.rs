@@ -97,9 +97,7 @@ impl Health {
     /// A report may arrive before the first entry that shows its sender as the leader.
     fn read_report(&mut self, state: &State) {
         let leader = state.leader.map(|leader| (leader.id, leader.term));
-        if let Some((_, at, report)) =
-            self.report.take_if(|(from, _, report)| leader == Some((*from, report.term)))
-        {
+        if let Some((_, at, report)) = self.report.take_if(|(from, _, report)| leader == Some((*from, report.term))) {
             self.leader_age.get_or_insert((at, report.leads_for));
             self.hindered = Some(report.hindered);
         }
@@ -112,9 +110,7 @@ impl Health {
 
     pub(super) fn note_refusal(&mut self, now: Instant, state: &State, refused: &Refused) {
         let (kind, text) = match refused {
-            Refused::Overloaded if state.full.is_none() => {
-                (ProblemKind::Overloaded, "this node refuses commands")
-            }
+            Refused::Overloaded if state.full.is_none() => (ProblemKind::Overloaded, "this node refuses commands"),
             Refused::Unreadable(_) => (ProblemKind::OlderBuild, "some nodes cannot read the commands of this build"),
             _ => return,
         };
@@ -157,9 +153,7 @@ impl Health {
         let mut hindered = Vec::new();
         for id in configuration.nodes().iter().map(|node| node.id) {
             let (answers, has, fitness) = match raft.peer(id) {
-                Some(peer) => {
-                    (cx.links.is_up(id) && now.since(peer.contact) < timeout, peer.match_index, peer.fitness)
-                }
+                Some(peer) => (cx.links.is_up(id) && now.since(peer.contact) < timeout, peer.match_index, peer.fitness),
                 None => (true, raft.durable_index(), raft.fitness()),
             };
             let disk = self.disks.get_or_insert_with(id, || Lag { awaited: None, is_behind: true });

@@ -74,9 +74,8 @@ pub(super) fn stage(cx: &Context, state: &State) -> Stage {
 pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String {
     let (own, name, configuration) = (cx.id(), &cx.options.name, raft.configuration());
     let members = cx.members();
-    let namesake = |id: NodeId, name: &str| {
-        members.iter().find(|m| m.id != id && m.name == name && m.state == MemberState::Alive)
-    };
+    let namesake =
+        |id: NodeId, name: &str| members.iter().find(|m| m.id != id && m.name == name && m.state == MemberState::Alive);
     // Perhaps the other node has replaced this one.
     if let Some(other) = namesake(own, name).filter(|other| other.address != cx.options.address) {
         return format!(
@@ -102,10 +101,7 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
     }
     let (reached, missing) = (voters.len() - missing.len(), missing.join(", "));
     if voters.iter().any(|node| cx.older.is_too_old(node.id)) {
-        return format!(
-            "{reached} of {} voters in contact; missing: {missing}. To upgrade, {REMEDY}",
-            voters.len()
-        );
+        return format!("{reached} of {} voters in contact; missing: {missing}. To upgrade, {REMEDY}", voters.len());
     }
     let remedy = match (has_lost_the_majority(cx, state), cx.is_in_memory()) {
         (true, true) => {

@@ -108,9 +108,7 @@ impl Replicated {
     }
 
     fn unable(&self, named: &Named, header: &RunHeader, command: &[u8]) -> Vec<NodeId> {
-        if mutant!(UnreadableApplied) {
-            return Vec::new();
-        }
+        mutant!(UnreadableApplied => return Vec::new());
         let variant = variant_of(header.codec, command);
         let reads = |readable: &ReadableCommands| readable.reads(header.codec, header.command_version, variant);
         // This is the usual case, and commands are many.

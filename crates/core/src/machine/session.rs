@@ -231,10 +231,7 @@ impl Session {
     fn record(&mut self, number: u64, index: Index, reply: Reply) {
         // Commands with numbers below the window are given up. They are never applied from now on.
         self.forget_below(number.saturating_sub(WINDOW_NUMBERS - 1));
-        if mutant!(NumbersForgottenEarly) {
-            self.replies.0.clear();
-            self.reply_bytes = 0;
-        }
+        mutant!(NumbersForgottenEarly => (self.replies.0, self.reply_bytes) = Default::default());
         self.reply_bytes += reply.len();
         self.replies.insert(number, (index, reply));
         // Above the limit, forget the replies to the lowest numbers, because the owner has probably received them.

@@ -98,7 +98,10 @@ impl Loss {
         let (bootstrap, configuration, members) = (cx.bootstrap.as_ref()?, raft.configuration(), cx.members());
         let with = |evidence: Evidence| {
             let voters = configuration.nodes().iter().filter(|node| configuration.is_voter(node.id));
-            voters.filter(|voter| self.evidence(cx, voter, &members) == evidence).map(|voter| voter.id).collect::<Vec<_>>()
+            voters
+                .filter(|voter| self.evidence(cx, voter, &members) == evidence)
+                .map(|voter| voter.id)
+                .collect::<Vec<_>>()
         };
         // A supervisor starts a new node for each one that has ended. A firewall does not.
         let mut ended = with(Evidence::Certain);

@@ -78,7 +78,14 @@ impl Outbox {
 
     pub(super) fn write_identity(&mut self, group: GroupId, identity: Identity) {
         let (seq, identity) = (self.next_write(Writer::Bootstrap), Some(identity));
-        self.push(Output::Write(Write { seq, group, identity, hard_state: None, begins_after: None, runs: Vec::new() }));
+        self.push(Output::Write(Write {
+            seq,
+            group,
+            identity,
+            hard_state: None,
+            begins_after: None,
+            runs: Vec::new(),
+        }));
     }
 
     /// `write` has the number that Raft gave it. The host sees its number in the stream.

@@ -10,7 +10,7 @@ use super::leader::Leader;
 use super::progress::Progress;
 use super::state::State;
 use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes};
+use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::{NodeId, Run, RunHeader, RunKind};
 
 impl Leader {
@@ -34,9 +34,7 @@ impl Leader {
         if !configuration.is_joint() || !is_committed || !self.has_opened(state) {
             return Ok(());
         }
-        if state.log.configured_at().term < state.term() {
-            sometimes(Situation::ChangeOfAnotherEnded);
-        }
+        sometimes_if(state.log.configured_at().term < state.term(), Situation::ChangeOfAnotherEnded);
         let settled = configuration.settled();
         self.configure(state, &settled)
     }

@@ -1,15 +1,15 @@
 //! The receiver's side of Figure 2 (Raft paper): "AppendEntries RPC", "RequestVote RPC", "Rules for Followers".
 //!
 //! A vote does not depend on this node's configuration, which may be out of date. So a learner votes, because it may
-//! have been promoted. A candidate outside the configuration can get a vote, because it may have been added.
-//! [`super::raft`] has already compared the terms.
+//! have been promoted. A candidate outside the configuration can get a vote, because it may have been added (thesis
+//! 4.2.2). [`super::raft`] has already compared the terms.
 
 use super::io::{DropReason, Fatal};
 use super::message::{AppendEntries, Message, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse, Resign};
 use super::raft::Transition;
 use super::state::State;
 use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes};
+use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::{LogId, NodeId, Run};
 
 pub(super) fn on_append_entries(state: &mut State, from: NodeId, message: AppendEntries) -> Result<Transition, Fatal> {
@@ -41,9 +41,7 @@ pub(super) fn on_append_entries(state: &mut State, from: NodeId, message: Append
     // After `proved`, this log may differ from the leader's, even below the leader's commit index.
     let proved = if mutant!(LeaderCommitBelieved) { message.leader_commit } else { state.proved() };
     let committed = message.leader_commit.min(proved);
-    if committed < message.leader_commit {
-        sometimes(Situation::CommitNotProved);
-    }
+    sometimes_if(committed < message.leader_commit, Situation::CommitNotProved);
     if committed > state.commit() {
         state.commit_to(committed)?;
     }
@@ -99,44 +97,37 @@ fn fork(at: LogId) -> Fatal {
 pub(super) fn on_pre_vote(state: &mut State, from: NodeId, message: &PreVote, is_sticky: bool) {
     // A sender in an older term would start a term that already exists. The answer tells it the current term.
     let is_current = message.term >= state.term();
-    let granted = !is_sticky && is_current && is_up_to_date(state, message.last);
-    if is_sticky && is_current {
-        sometimes(Situation::PreVoteRefusedForTheLeader);
-    } else if is_current && !granted {
-        sometimes(Situation::PreVoteRefusedForItsLog);
-    } else if granted && state.leader().is_some() {
-        sometimes(Situation::PreVoteAfterContactLost);
-    }
+    let granted = is_current && !is_sticky && is_up_to_date(state, message.last);
+    sometimes_if(is_current && is_sticky, Situation::PreVoteRefusedForTheLeader);
+    sometimes_if(is_current && !is_sticky && !granted, Situation::PreVoteRefusedForItsLog);
+    sometimes_if(granted && state.leader().is_some(), Situation::PreVoteAfterContactLost);
     let response = PreVoteResponse { term: state.term(), asked: message.term, granted };
     state.send(from, Message::PreVoteResponse(response));
 }
 
-/// The answer waits until the vote is durable.
+/// A node votes once per term, and only for a log that is at least as up to date as its own (paper 5.2, 5.4.1). The
+/// answer waits until the vote is durable.
 pub(super) fn on_request_vote(state: &mut State, from: NodeId, message: &RequestVote) -> Transition {
-    let is_free = state.hard_state().vote.is_none_or(|vote| vote == from) && state.leader().is_none();
-    let granted = (is_free || mutant!(SecondVote)) && is_up_to_date(state, message.last);
-    if is_free && !granted {
+    let rival = state.hard_state().vote.filter(|vote| *vote != from);
+    if (rival.is_some() || state.leader().is_some()) && !mutant!(SecondVote) {
+        sometimes_if(rival.is_some_and(|rival| rival != state.id), Situation::VoteGivenToAnother);
+        sometimes_if(rival == Some(state.id) && state.leader().is_none(), Situation::CandidatesMet);
+        return refuse_vote(state, from);
+    }
+    if !is_up_to_date(state, message.last) {
         sometimes(Situation::VoteRefusedForItsLog);
-    } else if state.hard_state().vote.is_some_and(|vote| vote != from && vote != state.id) {
-        sometimes(Situation::VoteGivenToAnother);
-    } else if !is_free && state.leader().is_none() {
-        sometimes(Situation::CandidatesMet);
+        return refuse_vote(state, from);
     }
-    if granted {
-        // A node's own log may be older than the change that made it a voter (thesis 4.2.2).
-        if !state.log.configuration().is_voter(state.id) {
-            sometimes(Situation::OutsiderVoted);
-        }
-        state.vote_for(from);
-        state.restart_election_timer();
-    }
-    refuse_or_grant(state, from, granted);
-    if granted { Transition::Follow } else { Transition::Stay }
+    sometimes_if(!state.log.configuration().is_voter(state.id), Situation::OutsiderVoted);
+    state.vote_for(from);
+    state.restart_election_timer();
+    state.send(from, Message::RequestVoteResponse(RequestVoteResponse { term: state.term(), granted: true }));
+    Transition::Follow
 }
 
-pub(super) fn refuse_or_grant(state: &mut State, from: NodeId, granted: bool) {
-    let response = RequestVoteResponse { term: state.term(), granted };
-    state.send(from, Message::RequestVoteResponse(response));
+pub(super) fn refuse_vote(state: &mut State, candidate: NodeId) -> Transition {
+    state.send(candidate, Message::RequestVoteResponse(RequestVoteResponse { term: state.term(), granted: false }));
+    Transition::Stay
 }
 
 /// The leader steps down. Its successor starts an election immediately, without pre-votes. The other nodes wait.
@@ -159,17 +150,12 @@ pub(super) fn on_resign(state: &mut State, from: NodeId, message: &Resign) -> Tr
 
 pub(super) fn on_timeout(state: &mut State) -> Transition {
     if state.may_campaign() {
-        return if mutant!(PreVoteSkipped) {
-            Transition::Campaign { released: false }
-        } else {
-            Transition::AskPreVotes
-        };
+        mutant!(PreVoteSkipped => return Transition::Campaign { released: false });
+        return Transition::AskPreVotes;
     }
     // This node must not campaign. It still forgets the leader, so that it does not report a leader that is gone.
     state.release();
-    if !mutant!(TimerNotRestarted) {
-        state.restart_election_timer();
-    }
+    mutant!(TimerNotRestarted skips state.restart_election_timer());
     Transition::Stay
 }
 
@@ -177,8 +163,6 @@ pub(super) fn on_timeout(state: &mut State) -> Transition {
 /// accepted entries count, durable or not.
 fn is_up_to_date(state: &State, last: LogId) -> bool {
     let own = if mutant!(VoteComparesDurable) { state.log.id_at(state.durable()) } else { state.log.last() };
-    if mutant!(VoteTermNotCompared) {
-        return last.index >= own.index;
-    }
+    mutant!(VoteTermNotCompared => return last.index >= own.index);
     (last.term, last.index) >= (own.term, own.index)
 }

@@ -18,7 +18,7 @@ use super::staged::Staged;
 use super::state::State;
 use super::{lease, quorum};
 use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes};
+use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::sorted::VecMap;
 use crate::{Index, Instant, LogId, LogTime, NodeId, Opening, Run, RunHeader, RunKind};
 
@@ -175,9 +175,7 @@ impl Leader {
         {
             // The peer refused the probe at the start of this log, so it lacks entries that this log no longer has.
             sometimes(Situation::SnapshotOffered);
-            if !mutant!(SnapshotNotOffered) {
-                state.offer_snapshot(from);
-            }
+            mutant!(SnapshotNotOffered skips state.offer_snapshot(from));
         } else if let Some(conflict) = &response.conflict {
             let shared = state.log.last_not_above(conflict.hint.term, conflict.hint.index);
             let patience = state.options.heartbeat_interval;
@@ -241,12 +239,8 @@ impl Leader {
     /// Ends the leadership. Accepted entries stay in the log. The next leader commits or replaces them.
     pub(super) fn retire(&mut self, state: &mut State) -> Result<(), Fatal> {
         self.append_staged(state)?;
-        if state.log.last().index == self.opening {
-            sometimes(Situation::TermOfItsNoop);
-        }
-        if self.reads.len() > 0 {
-            sometimes(Situation::ReadGivenUp);
-        }
+        sometimes_if(state.log.last().index == self.opening, Situation::TermOfItsNoop);
+        sometimes_if(self.reads.len() > 0, Situation::ReadGivenUp);
         for id in self.reads.drain() {
             state.read_failed(id);
         }
@@ -259,13 +253,11 @@ impl Leader {
         self.advance_commit(state)?;
         self.end_change(state)?;
         // Reads wait until `opening` is committed (paper 8).
-        if self.reads.wants_round() && (state.commit() >= self.opening || mutant!(ReadBeforeOwnCommit)) {
-            if !mutant!(ReadJoinsEarlierRound) {
-                self.begin_round(state.now);
-            }
+        let has_opened = state.commit() >= self.opening || mutant!(ReadBeforeOwnCommit);
+        sometimes_if(self.reads.wants_round() && !has_opened, Situation::ReadWaitedForNoop);
+        if self.reads.wants_round() && has_opened {
+            mutant!(ReadJoinsEarlierRound skips self.begin_round(state.now));
             self.reads.begin(self.round, state.commit());
-        } else if self.reads.wants_round() {
-            sometimes(Situation::ReadWaitedForNoop);
         }
         for (&to, progress) in self.peers.iter_mut() {
             replicate(state, to, progress, self.round);
@@ -346,17 +338,12 @@ impl Leader {
         let matched =
             |id: NodeId| if id == state.id { own } else { self.peers.get(&id).map_or(Index(0), Progress::match_index) };
         let index = quorum::committed(state.log.configuration(), matched);
-        let is_own_term = state.log.term_at(index) == Some(state.term()) || mutant!(OwnTermCommit);
-        if index > state.commit() && is_own_term {
-            if state.log.term_at(state.commit().next()) != Some(state.term()) {
-                sometimes(Situation::OlderEntriesCommitted);
-            }
-            if index > state.durable() {
-                sometimes(Situation::CommittedBeforeOwnDisk);
-            }
+        let is_own_term = |index| state.log.term_at(index) == Some(state.term());
+        sometimes_if(index > state.commit() && !is_own_term(index), Situation::OlderEntriesWaited);
+        if index > state.commit() && (is_own_term(index) || mutant!(OwnTermCommit)) {
+            sometimes_if(!is_own_term(state.commit().next()), Situation::OlderEntriesCommitted);
+            sometimes_if(index > state.durable(), Situation::CommittedBeforeOwnDisk);
             state.commit_to(index)?;
-        } else if index > state.commit() {
-            sometimes(Situation::OlderEntriesWaited);
         }
         let settled = state.commit().min(state.durable());
         while let Some(&(last, bytes)) = self.unsettled.front()
@@ -383,9 +370,7 @@ fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64)
         let allowance = progress.allowance(&state.options);
         let next = progress.next_index();
         if allowance == Allowance::Nothing || (allowance == Allowance::Entries && next > last) {
-            if allowance == Allowance::Nothing && progress.is_replicating() && next <= last {
-                sometimes(Situation::WindowFull);
-            }
+            sometimes_if(progress.is_replicating() && next <= last, Situation::WindowFull);
             break;
         }
         let bytes_max = state.options.append_bytes_max;

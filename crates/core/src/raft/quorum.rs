@@ -3,7 +3,7 @@
 
 use super::configuration::Configuration;
 use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes};
+use crate::situations::{Situation, sometimes_if};
 use crate::{Index, NodeId};
 
 /// The highest index that a quorum holds. `matched` returns a voter's match index.
@@ -24,9 +24,7 @@ pub fn reached(configuration: &Configuration, agrees: impl Fn(NodeId) -> bool) -
     let old = !configuration.is_joint()
         || mutant!(OldVotersIgnored)
         || is_majority(configuration.outgoing_voters().map(&agrees));
-    if new != old && configuration.is_joint() {
-        sometimes(Situation::HalfAgreed);
-    }
+    sometimes_if(new != old && configuration.is_joint(), Situation::HalfAgreed);
     new && old
 }
 

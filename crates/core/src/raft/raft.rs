@@ -15,7 +15,7 @@ use super::message::{AppendEntriesResponse, Fitness, Message};
 use super::options::Options;
 use super::state::State;
 use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes};
+use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::sorted::VecMap;
 use crate::storage::Baseline;
 use crate::{GroupId, HardState, Index, Instant, LogId, LogTime, NodeId, Run, Term, WallTime};
@@ -35,6 +35,13 @@ enum Part {
     Follower,
     Candidate(Candidate),
     Leader(Box<Leader>),
+}
+
+impl Part {
+    /// Whether this node is a candidate that has begun a new term.
+    fn campaigns(&self) -> bool {
+        matches!(self, Part::Candidate(candidate) if candidate.has_opened_term())
+    }
 }
 
 pub(super) enum Transition {
@@ -383,9 +390,7 @@ impl Raft {
             (Input::Message { from, message }, _) => return self.on_message(from, message),
             (Input::Timeout, Part::Leader(leader)) => return Ok(leader.on_timeout(state)),
             (Input::Timeout, part) if state.now >= state.election_deadline() => {
-                if matches!(part, Part::Candidate(candidate) if candidate.has_opened_term()) {
-                    sometimes(Situation::ElectionUndecided);
-                }
+                sometimes_if(part.campaigns(), Situation::ElectionUndecided);
                 return Ok(follower::on_timeout(state));
             }
             (Input::Timeout, _) => {}
@@ -461,35 +466,31 @@ impl Raft {
                 }
                 Message::RequestVote(request) if is_sticky && !request.released => {
                     sometimes(Situation::VoteRefusedForTheLeader);
-                    follower::refuse_or_grant(state, from, false);
-                    return Ok(Transition::Stay);
+                    return Ok(follower::refuse_vote(state, from));
                 }
                 // Adopt the higher term, even from a pre-vote, because its sender cannot follow a leader of a lower
                 // term. A refusal states this node's term, so that a sender with a lower term adopts it. Otherwise,
                 // nodes with different terms could refuse each other forever. A node that is cut off asks for pre-votes
                 // without raising its term, so its return deposes no leader.
-                _ if mutant!(HigherTermNotAdopted) => {}
-                _ => self.adopt_term(message.term())?,
+                _ => mutant!(HigherTermNotAdopted skips self.adopt_term(message.term())?),
             }
         } else if message.term() < state.term() && !is_believed_although_stale(&message) {
-            self.on_earlier_term(from, &message);
-            return Ok(Transition::Stay);
+            return Ok(self.on_earlier_term(from, &message));
         }
 
         let state = &mut self.state;
-        if matches!((&message, &self.part), (Message::AppendEntries(_), Part::Candidate(own)) if own.has_opened_term())
-        {
-            sometimes(Situation::CandidateFollowed);
-        }
         match (message, &mut self.part) {
             (Message::AppendEntries(_), Part::Leader(_)) => {
                 return Err(Fatal::new(format!("{from} and this node both lead in term {}", state.term())));
             }
-            (Message::AppendEntries(message), _) => return follower::on_append_entries(state, from, message),
+            (Message::AppendEntries(message), part) => {
+                sometimes_if(part.campaigns(), Situation::CandidateFollowed);
+                return follower::on_append_entries(state, from, message);
+            }
             (Message::PreVote(request), _) => follower::on_pre_vote(state, from, &request, is_sticky),
             // This node has learned of the term in another way, and is still bound to the leader before it.
             (Message::RequestVote(request), _) if is_sticky && !request.released => {
-                follower::refuse_or_grant(state, from, false)
+                return Ok(follower::refuse_vote(state, from));
             }
             (Message::RequestVote(request), _) => return Ok(follower::on_request_vote(state, from, &request)),
             (Message::Resign(resign), Part::Follower | Part::Candidate(_)) => {
@@ -517,11 +518,11 @@ impl Raft {
     }
 
     /// Answers a request of an earlier term with the current term. Ignores responses of an earlier term.
-    fn on_earlier_term(&mut self, from: NodeId, message: &Message) {
+    fn on_earlier_term(&mut self, from: NodeId, message: &Message) -> Transition {
         let state = &mut self.state;
         match message {
             Message::PreVote(request) => follower::on_pre_vote(state, from, request, true),
-            Message::RequestVote(_) => follower::refuse_or_grant(state, from, false),
+            Message::RequestVote(_) => return follower::refuse_vote(state, from),
             Message::AppendEntries(_) => {
                 sometimes(Situation::LowerTermAnswered);
                 let response = AppendEntriesResponse { term: state.term(), ..AppendEntriesResponse::default() };
@@ -529,12 +530,11 @@ impl Raft {
             }
             _ => state.drop_part(DropReason::Stale),
         }
+        Transition::Stay
     }
 
     fn adopt_term(&mut self, term: Term) -> Result<(), Fatal> {
-        if matches!(self.part, Part::Leader(_)) {
-            sometimes(Situation::LeaderMetHigherTerm);
-        }
+        sometimes_if(matches!(self.part, Part::Leader(_)), Situation::LeaderMetHigherTerm);
         self.become_part(Part::Follower)?;
         self.state.adopt_term(term);
         Ok(())

@@ -15,7 +15,7 @@ use super::options::Options;
 use super::watermark::Watermark;
 use crate::mutants::mutant;
 use crate::random::Random;
-use crate::situations::{Situation, sometimes};
+use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::sorted::VecMap;
 use crate::storage::Baseline;
 use crate::{GroupId, HardState, Index, Instant, LogId, NodeId, Run, Term, WallTime, WriteSeq};
@@ -122,9 +122,7 @@ impl State {
             )));
         }
         let log = Log::new(log, tail, options.cache_bytes_max)?;
-        if mutant!(VoteForgottenAtStart) {
-            hard_state.vote = None;
-        }
+        mutant!(VoteForgottenAtStart => hard_state.vote = None);
         let applied = if mutant!(AppliedAssumedAtStart) { log.last().index } else { applied };
         let mut state = State {
             id,
@@ -177,13 +175,9 @@ impl State {
     /// Adopts a higher term. Drops all waiting messages and acknowledgements of the old term.
     pub(super) fn adopt_term(&mut self, term: Term) {
         self.set_hard_state(HardState { term, vote: None });
-        if mutant!(PromiseEndsWithTerm) {
-            self.sticky_until = Instant::ZERO;
-        }
+        mutant!(PromiseEndsWithTerm => self.sticky_until = Instant::ZERO);
         self.leader = None;
-        if !mutant!(ObligationKept) {
-            self.acknowledgement = Acknowledgement::default();
-        }
+        mutant!(ObligationKept skips self.acknowledgement = Acknowledgement::default());
         self.gate.clear();
     }
 
@@ -319,9 +313,7 @@ impl State {
             }
             let is_durable = self.watermark.durable() >= self.log.last().index;
             sometimes(if is_durable { Situation::TailCutOff } else { Situation::UnwrittenTailCutOff });
-            if self.log.configured_at().index > kept {
-                sometimes(Situation::ChangeCutOff);
-            }
+            sometimes_if(self.log.configured_at().index > kept, Situation::ChangeCutOff);
             self.watermark.truncate(kept);
             self.queued = self.queued.iter().filter_map(|queued| queued.slice(queued.first(), kept)).collect();
         }
@@ -389,9 +381,7 @@ impl State {
         // After the refusal, a late message may have brought the missing entry.
         let was_refused = ack.refused.is_some();
         let refused = ack.refused.take().filter(|prev| prev.index > ack.proved);
-        if was_refused && refused.is_none() {
-            sometimes(Situation::RefusalOvertaken);
-        }
+        sometimes_if(was_refused && refused.is_none(), Situation::RefusalOvertaken);
         let owed = ack.owed > Index(0) && match_index >= ack.owed;
         if !ack.is_due && !owed && refused.is_none() && match_index <= ack.sent {
             return;
@@ -446,9 +436,7 @@ impl State {
         }
         let room = self.options.apply_bytes_max.saturating_sub(self.handed_bytes);
         if self.handed >= self.commit || room == 0 {
-            if self.handed < self.commit {
-                sometimes(Situation::ApplyHeldBack);
-            }
+            sometimes_if(self.handed < self.commit, Situation::ApplyHeldBack);
             return;
         }
         match self.log.read(self.handed.next(), self.commit, room) {
@@ -469,9 +457,7 @@ impl State {
             self.handed_runs.push_back((run.last(), run.encoded_len()));
         }
         if !runs.is_empty() {
-            if self.handed > self.watermark.durable() {
-                sometimes(Situation::AppliedBeforeDurable);
-            }
+            sometimes_if(self.handed > self.watermark.durable(), Situation::AppliedBeforeDurable);
             self.outbox.push_back(Output::Apply(runs));
         }
     }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::io::Fatal;
 use crate::mutants::mutant;
-use crate::situations::{Situation, sometimes};
+use crate::situations::{Situation, sometimes_if};
 use crate::{Index, WriteSeq};
 
 // Invariant: `pending` is sorted by `seq`, with `written < seq <= issued`. No `end` is beyond the end of the log.
@@ -47,9 +47,7 @@ impl Watermark {
     /// Removes the entries after `kept`. They do not count as durable when their pending write completes.
     pub(super) fn truncate(&mut self, kept: Index) {
         self.durable = self.durable.min(kept);
-        if self.claimed() > kept {
-            sometimes(Situation::WriteOutlivedItsEntries);
-        }
+        sometimes_if(self.claimed() > kept, Situation::WriteOutlivedItsEntries);
         for pending in self.pending.iter_mut().filter(|_| !mutant!(PendingWritesNotClipped)) {
             pending.end = pending.end.map(|end| end.min(kept));
         }

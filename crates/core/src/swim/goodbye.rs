@@ -39,10 +39,7 @@ impl Swim {
     }
 
     fn say_goodbye(&mut self) {
-        if mutant!(LeaveUnsaid) {
-            self.outputs.push_back(Output::GoodbyeAcknowledged);
-            return;
-        }
+        mutant!(LeaveUnsaid => return self.outputs.push_back(Output::GoodbyeAcknowledged));
         self.queue.push(self.own.id, true);
         self.goodbye = Some(Goodbye {
             told: self.probe.order.sample(TOLD_MAX, &mut self.rng),

@@ -82,9 +82,7 @@ impl Swim {
 
     /// Handles an opinion about this node. The node never adopts it, but raises its own numbers above it.
     pub(super) fn hear_about_self(&mut self, update: &Update) {
-        if mutant!(RefutationSkipped) {
-            return;
-        }
+        mutant!(RefutationSkipped => return);
         let mut outdone = false;
         if mutant!(OthersOpinionAdopted) && update.key > self.own.key {
             self.own.key = update.key;

@@ -13,7 +13,12 @@ use crate::swim::NAME_BYTES_MAX;
 use crate::{Instant, NodeId, Run, RunKind};
 
 /// Sends a forward to the leader. Returns the answer if that is this node.
-pub(crate) fn forward(cx: &mut Context, state: &mut State, leader: NodeId, forward: Forward) -> Option<ForwardResponse> {
+pub(crate) fn forward(
+    cx: &mut Context,
+    state: &mut State,
+    leader: NodeId,
+    forward: Forward,
+) -> Option<ForwardResponse> {
     if leader != cx.id() {
         cx.links.send(leader, Lane::Log, &PeerMessage::Forward(forward));
         return None;

@@ -581,9 +581,9 @@ impl Proposals {
 
 #[cfg(test)]
 mod tests {
-    use super::super::received::{ReceivedForwards, Known, UNANSWERED_MAX};
-    use crate::node::peers::message::Forward;
+    use super::super::received::{Known, ReceivedForwards, UNANSWERED_MAX};
     use super::*;
+    use crate::node::peers::message::Forward;
     use crate::storage::Reply;
     use crate::{NodeId, Nonce};
 
@@ -599,12 +599,7 @@ mod tests {
     }
 
     fn command(request: u64, bytes: usize) -> Proposal {
-        Proposal {
-            machine: MachineId(2),
-            codec: 1,
-            version: 1,
-            command: Bytes::from(vec![request as u8; bytes]),
-        }
+        Proposal { machine: MachineId(2), codec: 1, version: 1, command: Bytes::from(vec![request as u8; bytes]) }
     }
 
     fn opened() -> Proposals {
@@ -614,7 +609,9 @@ mod tests {
     }
 
     fn outcomes(proposals: &mut Proposals) -> Vec<(u64, Outcome)> {
-        std::iter::from_fn(|| proposals.poll_answer()).map(|(Origin::Application(RequestId(request)) | Origin::Locks(request), outcome)| (request, outcome)).collect()
+        std::iter::from_fn(|| proposals.poll_answer())
+            .map(|(Origin::Application(RequestId(request)) | Origin::Locks(request), outcome)| (request, outcome))
+            .collect()
     }
 
     fn numbers(runs: &[(u64, Run)]) -> Vec<Vec<u64>> {

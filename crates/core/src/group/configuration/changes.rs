@@ -119,7 +119,12 @@ impl Changes {
 
     /// Repeats or ends the open requests. Returns false if it is not time for that. Otherwise [`Changes::reconcile`]
     /// must follow.
-    pub(crate) fn follow_up(&mut self, cx: &mut Context, state: &mut State, transfers: &mut LeadershipTransfers) -> bool {
+    pub(crate) fn follow_up(
+        &mut self,
+        cx: &mut Context,
+        state: &mut State,
+        transfers: &mut LeadershipTransfers,
+    ) -> bool {
         if self.next_look.is_none_or(|at| at > cx.now) {
             return false;
         }
@@ -240,7 +245,14 @@ impl Changes {
         }
     }
 
-    pub(crate) fn refuse(&mut self, cx: &mut Context, state: &State, asker: NodeId, change: Change, why: ChangeRefusal) {
+    pub(crate) fn refuse(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        asker: NodeId,
+        change: Change,
+        why: ChangeRefusal,
+    ) {
         if asker == cx.id() {
             return self.on_refused(cx, state, asker, &change, &why);
         }
@@ -266,7 +278,11 @@ impl Changes {
                 if node == cx.id() {
                     self.order_departure(cx);
                 } else {
-                    cx.links.send(node, Lane::Control, &PeerMessage::Change { group: state.id, change: change.clone() });
+                    cx.links.send(
+                        node,
+                        Lane::Control,
+                        &PeerMessage::Change { group: state.id, change: change.clone() },
+                    );
                 }
             }
             _ => change_to(cx.now, state, next),

@@ -118,7 +118,10 @@ impl View<'_> {
             if !self.configuration.contains(id) {
                 return Err(never(format!("the node {id} is not part of the cluster any more")));
             } else if !self.works(id) {
-                return Err(ChangeRefusal { reason: format!("{name} has not caught up with the leader"), may_pass: true });
+                return Err(ChangeRefusal {
+                    reason: format!("{name} has not caught up with the leader"),
+                    may_pass: true,
+                });
             } else if self.heirs(None).all(|(heir, _)| heir != id) {
                 let reason = format!("{name} cannot vote: it never votes, is stopping, or has another kind of storage");
                 return Err(ChangeRefusal { reason, may_pass: true });

@@ -91,7 +91,7 @@ impl KeptSnapshots {
     pub(crate) fn on_kept(&mut self, cx: &mut Context, state: &mut State, baseline: Baseline) {
         if state.raft.as_mut().is_some_and(|raft| raft.begin_after(&baseline)) {
             sometimes(Situation::SnapshotInstalled);
-            cx.outbox.extend((!mutant!(StateNotReplaced)).then(|| Output::Restore(baseline.clone())));
+            mutant!(StateNotReplaced skips cx.outbox.push(Output::Restore(baseline.clone())));
             // The log after earlier snapshots is gone.
             self.kept.clear();
         }

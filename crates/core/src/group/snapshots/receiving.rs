@@ -67,7 +67,13 @@ impl SnapshotReceiver {
     }
 
     /// Asks for the next piece, or keeps the snapshot if it is complete.
-    pub(crate) fn on_stored(&mut self, cx: &mut Context, state: &State, index: Index, stored: Result<Received, String>) {
+    pub(crate) fn on_stored(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        index: Index,
+        stored: Result<Received, String>,
+    ) {
         let Some(transfer) = self.0.as_mut().filter(|transfer| transfer.baseline.last.index == index) else { return };
         match stored {
             // Meanwhile the entries have arrived one by one.

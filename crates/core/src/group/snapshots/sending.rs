@@ -78,7 +78,11 @@ impl SnapshotSender {
         }
         match read {
             Ok((bytes, of)) => {
-                cx.links.send(to, Lane::Log, &PeerMessage::SnapshotPiece { group: self.group, index, piece, of, bytes });
+                cx.links.send(
+                    to,
+                    Lane::Log,
+                    &PeerMessage::SnapshotPiece { group: self.group, index, piece, of, bytes },
+                );
             }
             // The peer asks again.
             Err(StorageError::Full(_)) => {}

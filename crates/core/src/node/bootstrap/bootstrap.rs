@@ -10,7 +10,7 @@ use super::options::BootstrapOptions;
 use crate::mutants::mutant;
 use crate::raft::{Configuration, ConfiguredNode, Standing};
 use crate::random::Random;
-use crate::situations::{Situation, sometimes};
+use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::sorted::{VecMap, VecSet};
 use crate::storage::{Abandoned, Identity, Phase};
 use crate::{ClusterUuid, Durability, Instant, NodeId};
@@ -60,9 +60,7 @@ pub struct Bootstrap {
 
 impl Bootstrap {
     pub fn new(options: BootstrapOptions, identity: Identity, rng_seed: u64, now: Instant) -> Self {
-        if matches!(identity.phase, Phase::Promised(_)) {
-            sometimes(Situation::PromiseResumed);
-        }
+        sometimes_if(matches!(identity.phase, Phase::Promised(_)), Situation::PromiseResumed);
         let resend_at = now + options.resend;
         let mut bootstrap = Bootstrap {
             options,
@@ -350,9 +348,7 @@ impl Bootstrap {
         {
             sometimes(Situation::PromiseGivenUp);
             let members = set.nodes().iter().map(|node| node.id).collect();
-            if mutant!(SecondPromise) {
-                return self.write(Phase::Fresh);
-            }
+            mutant!(SecondPromise => return self.write(Phase::Fresh));
             self.renew(members);
         } else if self.alone_since.is_some_and(|since| self.now.since(since) >= self.options.release) && !self.is_alone
         {

@@ -147,7 +147,8 @@ impl Members {
     ) -> Result<(), String> {
         let Protocol::Swim(swim) = &mut self.protocol else { return Ok(()) };
         let decoded = decode_datagram(cluster_tag(&identity.cluster_id), bytes);
-        let (Envelope { sender, generation, .. }, message) = decoded.map_err(|reason| format!("datagram: {reason:?}"))?;
+        let (Envelope { sender, generation, .. }, message) =
+            decoded.map_err(|reason| format!("datagram: {reason:?}"))?;
         swim.handle(now, swim::Input::Message { from, sender, generation, bytes: bytes.len(), message });
         Ok(())
     }
@@ -214,7 +215,8 @@ impl Members {
     /// Tells the members that this node leaves the cluster, or when it will be back.
     pub(crate) fn say_goodbye(&mut self, now: Instant, options: &NodeOptions, is_leaving: bool) {
         let returns = options.returns && !is_leaving;
-        let goodbye = if returns { swim::Input::Restarting { for_: options.restart_within } } else { swim::Input::Leave };
+        let goodbye =
+            if returns { swim::Input::Restarting { for_: options.restart_within } } else { swim::Input::Leave };
         self.awaits_goodbye = self.swim().is_some();
         self.feed_swim(now, goodbye);
     }

@@ -14,13 +14,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::node::io::{Lane, LinkId, Output};
 use super::message::{Hello, PeerMessage, Piece, Refusal};
 use super::releases;
-use crate::node::warnings::Subject;
 use crate::mutants::mutant;
+use crate::node::io::{Lane, LinkId, Output};
+use crate::node::warnings::Subject;
 use crate::random::Random;
-use crate::situations::{Situation, sometimes};
+use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::sorted::{VecMap, VecSet};
 use crate::wire::{Assembler, Codec, MESSAGE_BYTES_MAX, decode_peer_message, encode_peer_message};
 use crate::{ClusterUuid, Generation, Instant, NodeId, Nonce};
@@ -671,9 +671,7 @@ impl Links {
             *owner = Some(hello.from);
         }
         if stale || self.outbound.contains_key(&hello.from) {
-            if !stale {
-                sometimes(Situation::SecondWay);
-            }
+            sometimes_if(!stale, Situation::SecondWay);
             // This is another node than expected, or a second address of a peer that already has a link.
             self.note(now, &hello, own);
             self.pause_as_stranger(now, link);
