@@ -1,15 +1,15 @@
-//! The part of one process in a rate limit.
+//! The permits that one process has in a rate limit.
 
 use std::time::Duration;
 
+use super::command::Command;
 use super::limit::Limit;
 use super::rates::{Permits, spent_within};
-use super::state::Command;
 use super::turns::Turns;
 use crate::Instant;
 use crate::mutants::mutant;
 
-/// The permits that a process has, and how it asks the cluster for more.
+/// Spends the permits that a process has, and decides how many it asks the cluster for.
 #[derive(Clone, Debug)]
 pub struct Allowance(Kind);
 
@@ -28,8 +28,8 @@ impl Allowance {
         })
     }
 
-    /// Spends a permit, or tells how long there is none. `None` if only the cluster knows. `waits`: the caller stays
-    /// until it has a permit.
+    /// Spends a permit, or returns the time until the next one. `None` if the process must ask the cluster. With
+    /// `waits`, the caller stays until it has a permit.
     pub fn take(&mut self, now: Instant, waits: bool) -> Option<Result<(), Duration>> {
         match &mut self.0 {
             Kind::Stock(stock) => stock.take(now),
@@ -65,13 +65,13 @@ impl Allowance {
     }
 }
 
-/// The permits of a limit without a burst. If they are spent quickly, the process takes several at once.
+/// The permits of a limit without a burst. A process that spends them quickly asks for several at a time.
 #[derive(Clone, Debug)]
 struct Stock {
     permits: u32,
     per: Duration,
     left: u32,
-    /// When the permits that are left lapse.
+    /// When the remaining permits expire.
     lapses: Instant,
     /// The cluster has said that there is no permit before this time.
     empty_until: Instant,
@@ -90,18 +90,19 @@ impl Stock {
         (now < self.empty_until).then(|| Err(self.empty_until - now))
     }
 
-    /// How many permits to ask for: one for each caller, or as many as are soon spent at the present pace.
+    /// How many permits to ask for: one per caller, or as many as the process will soon spend at its present rate.
     fn wanted(&self, now: Instant, callers: u32) -> u32 {
         let within = spent_within(self.per).as_secs_f64();
         let soon = f64::from(self.spent) * within / now.since(self.asked).as_secs_f64().max(1e-6);
-        // A permit that lapses is lost. So a process risks only an eighth of what the budget gains in that time.
+        // An expired permit is lost for all processes. So a process risks at most an eighth of what the budget gains in
+        // that time.
         let risked = f64::from(self.permits) * within / self.per.as_secs_f64() / 8.0;
         // The cast saturates.
         let ahead = (soon.min(risked) as u32).min(self.spent.saturating_mul(2));
         callers.max(ahead).clamp(1, self.permits)
     }
 
-    /// The caller spends the first permit at once.
+    /// The caller that asked gets the first permit.
     fn answered(&mut self, asked: Instant, now: Instant, Permits { count, wait }: Permits) -> Result<(), Duration> {
         (self.spent, self.asked) = (0, asked);
         if count == 0 {

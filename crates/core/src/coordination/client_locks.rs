@@ -1,32 +1,34 @@
-//! Locks for clients of the HTTP API, which are no processes of this cluster.
+//! Client locks: locks for clients of the HTTP API, which are not processes of this cluster.
 //!
-//! A client names itself, and says how long its lock lasts without a word from it. Each lock of a client has a presence
-//! of its own with one waiter, so queues, tokens and expiry are the same as for processes.
+//! A client names itself, and says how long its lock lasts without a renewal. Each client lock has its own presence
+//! with one waiter. So queues, tokens and expiry work as they do for processes.
 
 use std::time::Duration;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
+use super::command::{Command, LockRequest, Reply};
 use super::locks::Seat;
 use super::presence::{ClientLock, Owner, Presence};
-use super::state::{Command, Coordination, LockRequest, Reply};
+use super::state::Coordination;
 use crate::machine::ApplyContext;
 use crate::{Generation, Index, LogTime, NodeId};
 
 /// The number of the only waiter.
 const WAITER: u64 = 0;
 
-/// The id of a client as the owner of this lock. No node has it, because those are random.
+/// Derives an owner from the names of lock and client. It equals no node, because the ids of nodes are random.
 fn id_of(lock: &str, owner: &str) -> Owner {
     let id = xxh3_128_with_seed(owner.as_bytes(), xxh3_64(lock.as_bytes()));
     Owner { node: NodeId(id), generation: Generation(0) }
 }
 
-/// A client that has waited must take its lock within this time.
+/// A client that has waited must claim its lock within this time after the grant.
 pub(super) const CLAIMED_WITHIN: Duration = Duration::from_secs(10);
 /// A node repeats the command of a waiting client this often.
 pub const WAIT_RENEWED_EVERY: Duration = Duration::from_secs(3);
-/// One command asks to wait for at most this time. So all clients of a dead node stop waiting together (rule 45).
+/// One command keeps a client in the queue for at most this time. So the waits of all clients of a dead node end
+/// together (rule 45).
 pub const WAIT_AT_ONCE: Duration = Duration::from_millis(3_500);
 
 impl Coordination {
@@ -70,7 +72,7 @@ impl Coordination {
         }
     }
 
-    /// The client hears that it has the lock.
+    /// Starts the full time of the lock, because the reply tells the client that it holds it.
     fn confirm(&mut self, cx: &ApplyContext, id: Owner, presence: Presence, client: ClientLock) -> Reply {
         let (token, since, is_new) = (token_of(&presence), client.since, client.waits_until.is_some());
         let until = presence.until.max(cx.log_time() + client.lasts);
@@ -96,13 +98,13 @@ impl Coordination {
         }
     }
 
-    /// Frees a lock that a client has got long after its wait had ended. Only the first client that still waits gets
-    /// this command, so that the log gets it once.
+    /// Returns the command that frees `lock`, if its holder had stopped waiting long before the grant. Only the first
+    /// client that still waits gets the command, so that it enters the log once.
     pub fn eviction_by(&self, lock: &str, owner: &str) -> Option<Command> {
         let queue = self.locks.get(lock)?;
         let holder = self.presences.get(&queue.holders().next()?.owner)?;
         let ClientLock { owner: gone, lasts, since, .. } = holder.client.as_ref()?;
-        // The end of an unconfirmed lease shows when the lock was granted.
+        // An unclaimed lock ends a fixed time after its grant, so `holder.until` shows when that was.
         let is_over = |until: LogTime| until + WAIT_RENEWED_EVERY + CLAIMED_WITHIN.min(*lasts) < holder.until;
         let has_gone = |seat: &&Seat| {
             let client = self.presences.get(&seat.owner).and_then(|presence| presence.client.as_ref());

@@ -7,7 +7,8 @@ use std::io::Write;
 
 use bytes::Bytes;
 
-use super::state::{Command, Coordination, Reply};
+use super::command::{Command, Reply};
+use super::state::Coordination;
 use crate::format::LogFormat;
 use crate::machine::{
     CODEC_MESSAGE_PACK, CodecError, EncodedState, Encoding, encode_message_pack, encode_message_pack_reply, open_state,

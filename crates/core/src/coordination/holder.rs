@@ -1,37 +1,39 @@
-//! The part of one process in coordination: what it wants, what it holds, and for how long.
+//! The locks of one process: which ones it wants, which ones it holds, and until when.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use super::command::{Command, LockRequest, Reply};
+use super::observer::OwnLocks;
 use super::presence::Owner;
-use super::state::{Command, LockRequest, OwnLocks, Reply};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant};
 
 /// How long the application may take to give back its locks when the node stops.
 const ENDS_WITHIN: Duration = Duration::from_secs(3);
-/// A process that holds too many shares waits for this time, because processes come and go during a deployment.
+/// A process with too many shares waits this long before it gives one away, because processes come and go during a
+/// deployment.
 const SETTLES: Duration = Duration::from_secs(10);
-/// After a refusal, everything is compared again after this time.
+/// After a refused command, the holder compares all waiters with the log again after this time.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 
-/// LockEvent for the application about its waiters.
+/// An event for the application about its waiters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LockEvent {
-    /// The waiter holds its lock, until the time of [`LockEvent::Held`] or this one, whichever is later.
+    /// The waiter holds its lock until this time. [`LockEvent::Held`] may extend that.
     Granted { waiter: u64, token: Index, until: Instant },
-    /// All waiters that hold a lock hold it until this time.
+    /// A renewal has succeeded. All locks of this process are held until this time.
     Held { until: Instant },
-    /// The node is stopping, so the application must soon give back what it holds.
+    /// The node is stopping, so the application must release its locks soon.
     Ending,
-    /// The application must soon give back this waiter, because another process holds fewer shares.
+    /// The application must release this share soon, because another process holds fewer.
     GiveBack { waiter: u64 },
     /// The waiter no longer holds its lock, and never will again.
     Lost { waiter: u64 },
-    /// The lock is busy, or all queues are full. The waiter does not exist.
+    /// The lock is busy, or the queues are full. The waiter has ended.
     Refused { waiter: u64, why: Reply },
-    /// The waiter was given up, and the lock is free for others.
+    /// The log has removed the waiter, so others can get the lock.
     Released { waiter: u64 },
 }
 
@@ -39,7 +41,7 @@ pub enum LockEvent {
 enum Stage {
     Waits,
     Holds,
-    /// The application has given up the waiter, and the log does not know that yet.
+    /// The application has released the waiter, but the log still has it.
     Leaves,
 }
 
@@ -48,7 +50,7 @@ struct Sent {
     at: Instant,
     /// Whether the command renews the presence.
     renews: bool,
-    /// The waiter that the command is about, if it is not about the whole presence.
+    /// `None` if the command concerns the whole presence.
     waiter: Option<u64>,
 }
 
@@ -57,31 +59,30 @@ pub struct Holder {
     owner: Owner,
     /// The length of the presence.
     lasts: Duration,
-    /// For clocks with coarse ticks.
+    /// The locks end this much earlier, because some clocks have coarse ticks.
     margin: Duration,
     waiters: BTreeMap<u64, (LockRequest, Stage)>,
-    /// The commands without an outcome.
+    /// The commands that wait for their outcome, by number.
     sent: BTreeMap<u64, Sent>,
     last_sent: u64,
     /// The waiters with a command in `sent`. Each has at most one, so commands cannot overtake each other.
     busy: BTreeSet<u64>,
-    /// The state of this process in the log.
     own_locks: OwnLocks,
-    /// When the latest command was sent that has renewed the presence.
+    /// The send time of the latest command that has renewed the presence.
     confirmed: Option<Instant>,
-    /// The latest token that was passed on.
+    /// The highest token that the application was told about.
     granted: Index,
     /// How many waiters hold a lock.
     held: usize,
-    /// When to renew the presence, and to compare everything with the log.
+    /// When to renew the presence, and to compare all waiters with the log.
     next_check: Instant,
     ends_by: Option<Instant>,
     /// Since when this process has held too many shares.
     surplus_since: Option<Instant>,
-    /// The share that the application must give back, and when it loses it.
+    /// The share that the application was asked to release. It loses the share at this time at the latest.
     moving: Option<(u64, Instant)>,
-    /// The node is stopping, and has told the log that the presence ends.
-    has_said_so: bool,
+    /// The node is stopping, and has sent the command that ends its presence.
+    has_ended_presence: bool,
     commands: VecDeque<(u64, Command)>,
     events: VecDeque<LockEvent>,
 }
@@ -105,13 +106,13 @@ impl Holder {
             ends_by: None,
             surplus_since: None,
             moving: None,
-            has_said_so: false,
+            has_ended_presence: false,
             commands: VecDeque::new(),
             events: VecDeque::new(),
         }
     }
 
-    /// The length of a presence.
+    /// How long a presence lasts without a renewal.
     pub fn lasts(election_timeout_max: Duration) -> Duration {
         election_timeout_max * 15
     }
@@ -143,7 +144,7 @@ impl Holder {
         let surplus = self.own_locks.surplus.filter(|waiter| self.holds_waiter(*waiter) && self.ends_by.is_none());
         match self.moving {
             Some((_, by)) => Some(by),
-            // Not all processes at the same time, because some moves make others needless.
+            // The processes act at different times, because one move can make another one needless.
             None => self.surplus_since.filter(|_| surplus.is_some()).map(|since| since + SETTLES + self.stagger()),
         }
     }
@@ -152,7 +153,7 @@ impl Holder {
         Duration::from_millis((self.owner.node.0 % 4_096) as u64)
     }
 
-    /// Gives shares to processes that hold fewer, one after the other.
+    /// Moves shares to processes that hold fewer, one at a time.
     fn share(&mut self, now: Instant) {
         if self.moving.is_some_and(|(waiter, _)| !self.holds_waiter(waiter)) {
             self.moving = None;
@@ -170,19 +171,19 @@ impl Holder {
         }
     }
 
-    /// Wants a lock. The application numbers its waiters, and never uses a number again.
+    /// Asks for a lock. The application numbers its waiters, and never uses a number again.
     pub fn acquire(&mut self, now: Instant, waiter: u64, request: LockRequest) {
         let was_idle = !self.has_presence();
         self.waiters.insert(waiter, (request, Stage::Waits));
         self.compare(now, waiter);
         if was_idle {
-            // This command renews the presence, and so everything that an earlier waiter has left behind.
+            // The new command renews the presence. That would also keep leftover waiters alive, so release them now.
             self.next_check = now + self.lasts / 4;
             self.compare_all(now);
         }
     }
 
-    /// Gives up a waiter, whether it holds the lock or waits for it.
+    /// Ends a waiter, whether it holds the lock or still waits.
     pub fn release(&mut self, now: Instant, waiter: u64) {
         match self.waiters.get_mut(&waiter) {
             Some((_, stage)) => {
@@ -195,8 +196,8 @@ impl Holder {
         self.share(now);
     }
 
-    /// Handles what the log now says about this process. The host must pass it on before the outcomes of commands that
-    /// were applied at the same time.
+    /// Takes the latest state of this process in the log. It must come before the outcomes of the commands that led to
+    /// it.
     pub fn on_own_locks(&mut self, now: Instant, own_locks: OwnLocks) {
         self.give_up(now);
         let opened = |own_locks: &OwnLocks| own_locks.presence.as_ref().map(|presence| presence.opened);
@@ -223,7 +224,7 @@ impl Holder {
     pub fn on_committed(&mut self, now: Instant, command: u64, index: Index, reply: Reply) {
         self.give_up(now);
         let Some(Sent { at, renews, waiter }) = self.sent.remove(&command) else { return };
-        // If the presence is younger than the command, the command has renewed an earlier one, which has ended.
+        // A presence that was opened after the command is a new one. The command has renewed only the one before it.
         let is_present = self.own_locks.presence.as_ref().is_some_and(|presence| presence.opened <= index);
         if renews && is_present && reply == Reply::Done {
             let at = if mutant!(RenewalCountedFromCommit) { now } else { at };
@@ -250,8 +251,8 @@ impl Holder {
         self.pass_on_grants(now);
     }
 
-    /// A command was not applied and never will be. `is_final`: nor will any other one. Returns the waiter that the
-    /// application should no longer wait for.
+    /// A command was not applied and never will be. With `is_final`, the same holds for all later commands. Returns the
+    /// waiter that has ended because of that.
     pub fn on_refused(&mut self, now: Instant, command: u64, is_final: bool) -> Option<u64> {
         let Sent { waiter, .. } = self.sent.remove(&command)?;
         self.next_check = self.next_check.min(now + TRY_AGAIN);
@@ -294,7 +295,7 @@ impl Holder {
         self.compare_all(now);
     }
 
-    /// The node is stopping. Returns the waiters that still wait; they are given up.
+    /// The node is stopping. Releases the waiters that do not hold their lock yet, and returns them.
     pub fn stop(&mut self, now: Instant) -> Vec<u64> {
         self.ends_by = Some(now + ENDS_WITHIN);
         if self.holds() {
@@ -302,18 +303,19 @@ impl Holder {
         }
         let waiting = self.waiters.iter().filter(|(_, (_, stage))| *stage == Stage::Waits);
         let waiting: Vec<u64> = waiting.map(|(waiter, _)| *waiter).collect();
-        // The log may already have a waiter, or a command for it is on the way.
+        // The log may already have these waiters, or a command for them may be under way.
         waiting.iter().for_each(|waiter| self.release(now, *waiter));
         waiting
     }
 
-    /// Whether the application of a stopping node holds nothing any more. After 3 s, it loses what it still holds.
+    /// Whether a stopping node holds no more locks. After 3 s, the application loses those that it still
+    /// holds.
     pub fn has_ended(&mut self, now: Instant) -> bool {
         if self.ends_by.is_some_and(|by| by <= now) {
             self.lose(|_, _| true);
         }
         let has_ended = self.waiters.is_empty();
-        if has_ended && !std::mem::replace(&mut self.has_said_so, true) && self.own_locks.presence.is_some() {
+        if has_ended && !std::mem::replace(&mut self.has_ended_presence, true) && self.own_locks.presence.is_some() {
             let Owner { node, generation } = self.owner;
             self.end_older(now, Owner { node, generation: generation.next() });
         }
@@ -323,10 +325,10 @@ impl Holder {
     /// Whether the process needs its presence: for a lock, or for a key that lives as long as the process.
     fn has_presence(&self) -> bool {
         let has_keys = self.own_locks.presence.as_ref().is_some_and(|presence| !presence.keys.is_empty());
-        !self.waiters.is_empty() || has_keys && !self.has_said_so
+        !self.waiters.is_empty() || has_keys && !self.has_ended_presence
     }
 
-    /// Until when the application may use what the log has given to this process.
+    /// Until when the application may use its locks.
     fn until(&self) -> Option<Instant> {
         let share = if mutant!(HeldUntilTheEnd) { self.lasts } else { self.lasts * 2 / 3 - self.margin };
         self.confirmed.map(|confirmed| confirmed + share)
@@ -336,7 +338,8 @@ impl Holder {
         self.held > 0
     }
 
-    /// Gives up all locks if the last renewal is too old. That is final, because the application may have seen it.
+    /// Counts all locks as lost if the last renewal is too old. That is final, because the application may have seen
+    /// it.
     fn give_up(&mut self, now: Instant) {
         if self.until().is_some_and(|until| until <= now) && self.holds() {
             sometimes(Situation::LocksGivenUp);
@@ -354,7 +357,7 @@ impl Holder {
         });
     }
 
-    /// Tells the application which waiters hold their locks now. It must wait if the last renewal is too old.
+    /// Tells the application about new grants. If the last renewal is too old, they wait for the next one.
     fn pass_on_grants(&mut self, now: Instant) {
         let (Some(until), Some(presence)) = (self.until().filter(|until| *until > now), &self.own_locks.presence)
         else {
@@ -376,7 +379,7 @@ impl Holder {
         waiters.into_iter().for_each(|waiter| self.compare(now, waiter));
     }
 
-    /// Compares what the application wants with what the log says about this waiter.
+    /// Sends the command that makes the log agree with the application about this waiter.
     fn compare(&mut self, now: Instant, waiter: u64) {
         if self.busy.contains(&waiter) {
             return;

@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::presence::Owner;
 use crate::{Index, LogTime};
 
-/// The most changes that are kept for those who follow them, and their bytes.
+/// The state keeps at most this many changes for watchers, with at most this many bytes.
 const CHANGES_MAX: usize = 65_536;
 const CHANGES_BYTES_MAX: usize = 16 << 20;
 /// The most memory of all keys and values together.
 const BYTES_MAX: usize = 256 << 20;
-/// The memory of a key besides its name and its value.
+/// The memory that a key takes beside its name and its value.
 const BYTES_OF_A_KEY: usize = 300;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,11 +25,11 @@ pub struct Entry {
     pub revision: Index,
     /// When the key expires.
     pub until: Option<LogTime>,
-    /// The key ends with the presence that this process opened at this index.
+    /// The key ends with the presence of this process, which the entry at this index opened.
     pub presence: Option<(Owner, Index)>,
 }
 
-/// The place of a change among all changes. An entry of the log can make several changes.
+/// The position of a change among all changes. One revision can have several changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Position {
@@ -38,7 +38,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// After all changes of this revision.
+    /// The position after all changes of this revision.
     pub fn end_of(revision: Index) -> Self {
         Position { revision, number: u32::MAX }
     }
@@ -55,7 +55,7 @@ pub struct Change {
 pub enum KeyEvent {
     Put(Bytes),
     Delete,
-    /// The time of the key was over, or its process has ended.
+    /// The time of the key has run out, or its process has ended.
     Expire,
 }
 
@@ -67,9 +67,9 @@ pub struct Keys {
     bytes: usize,
     changes: RedBlackTreeMapSync<Position, Change>,
     changes_bytes: usize,
-    /// A watcher cannot continue from an earlier position.
+    /// The changes up to this position are forgotten, so a watcher cannot continue from an earlier one.
     forgotten: Position,
-    /// A revision is the index of its log entry plus this. Release 4a616ad0 reads the state as long as it is 0.
+    /// A revision is the index of its log entry plus this base. Release 4a616ad0 can read the state only while it is 0.
     #[serde(default, skip_serializing_if = "is_zero")]
     base: u64,
 }
@@ -88,14 +88,14 @@ impl Keys {
         self.list_after(prefix, "")
     }
 
-    /// The same, without those up to `after`.
+    /// Like [`Keys::list`], but only the keys after `after`.
     pub fn list_after<'a>(&'a self, prefix: &'a str, after: &'a str) -> impl Iterator<Item = (&'a String, &'a Entry)> {
         let from = if after < prefix { Included(prefix) } else { Excluded(after) };
         let keys = self.entries.range::<str, _>((from, Unbounded));
         keys.take_while(move |(key, _)| key.starts_with(prefix))
     }
 
-    /// The size of all keys and values. Each key counts some more bytes.
+    /// The memory of all keys and values, including the overhead of each key.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -109,7 +109,7 @@ impl Keys {
         Index(entry.0.saturating_add(self.base))
     }
 
-    /// The last change so far.
+    /// The position of the latest change.
     pub fn position(&self) -> Position {
         self.changes.last().map_or(self.forgotten, |(position, _)| self.forgotten.max(*position))
     }
@@ -119,7 +119,7 @@ impl Keys {
         (after >= self.forgotten).then(|| self.kept_changes(after, through))
     }
 
-    /// The same, even if some are forgotten.
+    /// Like [`Keys::changes`], but returns the rest if some are forgotten.
     pub fn kept_changes(&self, after: Position, through: Index) -> impl Iterator<Item = (&Position, &Change)> {
         let last = Position::end_of(self.revision_at(through));
         self.changes.range((Excluded(after), Included(last.max(after))))
@@ -146,14 +146,14 @@ impl Keys {
         self.by_end.first().map(|(end, _)| *end)
     }
 
-    /// Ends the first key whose time is over, if there is one.
+    /// Removes the key that expires first, if its time is over.
     pub(super) fn expire(&mut self, entry: Index, now: LogTime) {
         if let Some((_, key)) = self.by_end.first().filter(|(end, _)| *end <= now).cloned() {
             self.remove(entry, &key, KeyEvent::Expire);
         }
     }
 
-    /// Returns the entry before.
+    /// Returns the entry that was replaced.
     pub(super) fn put(&mut self, key: &str, entry: Entry) -> Option<Entry> {
         let before = self.take(key);
         self.bytes += Keys::bytes_of(key, &entry.value);
@@ -165,7 +165,7 @@ impl Keys {
         before
     }
 
-    /// Returns the entry before. Without one, nothing changes.
+    /// Returns the removed entry. A key that does not exist causes no change.
     pub(super) fn remove(&mut self, entry: Index, key: &str, event: KeyEvent) -> Option<Entry> {
         let before = self.take(key)?;
         self.note(self.revision_at(entry), Change { key: key.to_owned(), event });
@@ -190,7 +190,8 @@ impl Keys {
         self.forget_change();
     }
 
-    /// A large value can push out many small changes, so they are forgotten one by one.
+    /// Whether too many changes are kept. One large value can displace many small ones, so they are forgotten step by
+    /// step.
     pub(super) fn has_old_changes(&self) -> bool {
         self.changes.size() > CHANGES_MAX || self.changes_bytes > CHANGES_BYTES_MAX
     }

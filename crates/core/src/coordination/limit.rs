@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::rates::Permits;
 use super::state::Coordination;
 
-/// A shorter period is multiplied, together with its permits, because a commit may take as long.
+/// A shorter period is multiplied, and so are its permits, because one commit can take this long.
 const PER_MIN: Duration = Duration::from_millis(10);
 /// A longer period counts as this one.
 const PER_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -14,19 +14,20 @@ const PER_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 pub struct Limit {
     pub permits: u32,
     pub per: Duration,
-    /// How many permits may be spent at once. `None`: those of a whole period.
+    /// How many permits may be spent at the same time. `None`: all permits of one period.
     pub burst: Option<u32>,
 }
 
 impl Limit {
-    /// The same rate, with a period that budgets can work with.
+    /// The same rate, with a period between [`PER_MIN`] and [`PER_MAX`].
     pub(super) fn workable(self) -> Self {
         let factor = u32::try_from(PER_MIN.as_nanos().div_ceil(self.per.as_nanos().max(1))).unwrap_or(u32::MAX);
         let per = self.per.saturating_mul(factor).clamp(PER_MIN, PER_MAX);
         Limit { permits: self.permits.saturating_mul(factor).max(1), per, ..self }
     }
 
-    /// The name of the budget. It contains the numbers, because a budget is a time that means nothing without them.
+    /// The name of the budget. A budget is stored as a time, which has a meaning only together with the numbers. So the
+    /// name contains them.
     pub fn budget(&self, name: &str) -> String {
         format!("{name}\0{}/{}/{}", self.permits, self.per.as_nanos(), self.burst.unwrap_or(0))
     }
@@ -36,7 +37,7 @@ impl Limit {
         !name.contains('\0') && state.has_budget(name) && !state.has_budget(&self.budget(name))
     }
 
-    /// Whether a budget that only this limit has used could give this answer.
+    /// Whether `answer` fits the numbers of this limit. If not, a limit with other numbers has used the same budget.
     pub fn explains(&self, answer: Permits) -> bool {
         let Limit { permits, per, .. } = self.workable();
         answer.wait <= per / permits + Duration::from_micros(2)

@@ -1,4 +1,4 @@
-//! The queues of the locks: who holds a lock, and who is next.
+//! The queue of each lock: its holders, and the waiters that come next.
 
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
@@ -6,28 +6,28 @@ use serde::{Deserialize, Serialize};
 use super::presence::Owner;
 use crate::Index;
 
-/// A lock, or a semaphore, which several waiters can hold.
+/// A lock, or a semaphore that several waiters can hold at the same time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Lock {
-    // Both maps are sorted by turn.
+    // The keys of both maps are the entries that added the waiters.
     holders: RedBlackTreeMapSync<Index, Seat>,
     waiting: RedBlackTreeMapSync<Index, Seat>,
 }
 
-/// The owner of a waiter in a queue.
+/// A waiter as the queue knows it.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Seat {
     pub(super) owner: Owner,
-    /// The presence to which the waiter belongs.
+    /// The entry that opened the presence of the waiter.
     pub(super) opened: Index,
     #[serde(rename = "place")]
     pub(super) waiter: u64,
-    /// The waiter may hold the lock together with up to this many others, including itself. Copies of a service may
-    /// disagree about this number for a while, because a new build has changed it.
+    /// The waiter gets the lock only while it has fewer holders than this. During a deployment, the copies of a service
+    /// may disagree about the number.
     pub(super) permits: u32,
-    /// The lock goes to the owner with the fewest shares.
+    /// The lock is a share, so it goes to the owner with the fewest shares.
     #[serde(default)]
     pub(super) is_share: bool,
 }
@@ -53,8 +53,8 @@ impl Lock {
         seat
     }
 
-    /// Gives a free permit to the waiter that waits longest, if `is_present` holds for it. A share goes to the owner
-    /// with the lowest `load`.
+    /// Gives a free permit to the first waiter, if that one `is_present`. A share goes to the present owner with the
+    /// lowest `load` instead.
     pub(super) fn grant(&mut self, is_present: impl Fn(&Seat) -> bool, load: impl Fn(&Owner) -> usize) -> Option<Seat> {
         let (mut turn, mut seat) = self.waiting.first().map(|(turn, seat)| (*turn, *seat))?;
         if seat.is_share {

@@ -1,45 +1,48 @@
-//! Coordination between processes: locks, semaphores, keys with values, and rate limits.
+//! Coordination between processes: locks, semaphores, keys with values, rate limits and schedules.
 //!
-//! One replicated state machine, [`Coordination`], has the state of all locks. So "change this if I still hold that
-//! lock" is a single log entry. Each process has a [`Holder`], which knows what the process wants and what it still
+//! One replicated state machine, [`Coordination`], has all locks, keys and budgets. So "write this key if I still hold
+//! that lock" is a single log entry. Each process has a [`Holder`], which knows the locks that the process wants or
 //! holds.
 //!
 //! ```text
-//! application ──acquire──► Holder ──Acquire──► log ──► Coordination ──OwnLocks──► Holder ──granted──► application
+//! application ─LockRequest─► Holder ─Command─► log ─► Coordination ─OwnLocks─► Holder ─LockEvent─► application
 //! ```
 //!
-//! **Presence.** Everything that a process holds or waits for depends on its one presence: a record with a time limit
-//! in the log's own time. The process renews it every quarter of that limit. Without a renewal, the presence ends, and
-//! with it all locks of the process.
+//! **Presence.** All locks of a process depend on its presence: a record that ends at a certain log time. The process
+//! renews its presence after each quarter of its length. Without a renewal, the presence ends, and its locks end with
+//! it. A lock has no time limit of its own. Only a client lock has one, because an HTTP client is not a process of the
+//! cluster.
 //!
-//! **The holder gives up first.** A process counts its locks as lost two thirds of the limit after the last confirmed
-//! renewal was *sent*. At that moment, the record in the log has at least the last third left. So the next holder comes
-//! later, even if clocks run up to 20 % too fast or too slow.
+//! **The holder gives up first.** A process counts its locks as lost when two thirds of that length have passed since
+//! it *sent* the last confirmed renewal. The presence in the log lasts for at least another third. So the next holder
+//! begins later, even if clocks run up to 20 % too fast or too slow.
 //!
-//! **Waiters.** A caller that wants a lock gets a waiter in its queue. The entry that frees a lock also gives it to the
-//! first waiter that waits. The index of that entry is the fencing token.
+//! **Waiters.** Each request for a lock becomes a waiter in the queue of that lock. The entry that frees a lock also
+//! grants it to the first waiter. The index of that entry is the fencing token. The holder compares its waiters with
+//! those in the log, and sends commands until both agree.
 //!
-//! The holder compares what it wants with what the log says, and sends commands until both agree. All commands may be
-//! repeated.
+//! **Shares.** A share is a lock that stands for one of many tasks. It goes to the waiting process with the fewest
+//! shares, and a process with too many gives some back.
 //!
-//! A lock has no time limit: it is held as long as its process lives and wants it. Only clients of the HTTP API, which
-//! are no processes of the cluster, have leases.
-//!
-//! **Watching.** The state keeps the latest changes of the keys. A [`Watcher`] is a position among them, so it can
+//! **Watchers.** The state keeps the latest changes of the keys. A [`Watcher`] is a position among them, so it can
 //! continue on any node.
 //!
-//! **Shares.** Some locks stand for tasks that should be spread evenly. The process with the fewest is next, and one
-//! with too many gives some back.
+//! Reading order:
+//! * the replicated state: `command`, `state`, `presence`, `locks`, `client_locks`, `keys`, `revisions`, `rates`;
+//! * the locks of one process: `observer`, `holder`, `client`;
+//! * its other decisions: `notifier` and `watch`; `limit`, `allowance` and `turns`; `schedule`.
 
 mod allowance;
 mod client;
 mod client_locks;
+mod command;
 mod encoding;
 mod holder;
 mod keys;
 mod limit;
 mod locks;
 mod notifier;
+mod observer;
 mod presence;
 mod rates;
 mod revisions;
@@ -54,15 +57,15 @@ mod tests;
 pub use allowance::Allowance;
 pub(crate) use client::Client;
 pub use client_locks::{WAIT_AT_ONCE, WAIT_RENEWED_EVERY};
+pub use command::{Command, Condition, Fence, KeyWrite, Lifetime, LockRequest, Reply};
 pub use holder::{Holder, LockEvent};
 pub use keys::{Change, Entry, KeyEvent, Keys, Position};
 pub use limit::Limit;
 pub use notifier::{Batch, Changed, Notifier};
+pub use observer::{Observer, OwnLocks};
 pub use presence::{Owner, Presence};
 pub use rates::{Booking, Permits};
 pub use revisions::{revision_base, time_of_recovery};
 pub use schedule::{DueTimes, Notes, Schedule, Step};
-pub use state::{
-    Command, Condition, Coordination, Fence, Held, KeyWrite, Lifetime, LockRequest, Observer, OwnLocks, Reply,
-};
+pub use state::{Coordination, Held};
 pub use watch::{Seen, Watcher};

@@ -1,4 +1,4 @@
-//! The changes of keys, as a node tells them to all its watchers.
+//! Passes each change of a key to all watchers on this node.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use bytes::Bytes;
 use super::keys::{Change, KeyEvent, Keys, Position};
 use crate::Index;
 
-/// The most changes of one step. Other work comes in between.
+/// The most changes in one batch, so that other work gets its turn between batches.
 const CHANGES_AT_ONCE: usize = 1_000;
 
-/// A change for all watchers of a prefix. Copies share key and value.
+/// The change of one key. Clones share the key and the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changed {
     pub position: Position,
@@ -20,16 +20,16 @@ pub struct Changed {
     pub has_expired: bool,
 }
 
-/// News for the watchers.
+/// What the watchers get in one step.
 #[derive(Clone, Debug)]
 pub enum Batch {
-    /// All changes of some revisions, or those that concern a prefix.
+    /// The changes of some whole revisions.
     Changes(Arc<[Changed]>),
-    /// This node has skipped changes after this one, because it continued with a snapshot.
+    /// The changes after this position are missing, because this node continued with a snapshot.
     Gap(Position),
 }
 
-/// Tells the watchers of one node about each change.
+/// Follows the changes of all keys, for the watchers of one node.
 #[derive(Debug, Default)]
 pub struct Notifier {
     told: Position,
@@ -44,7 +44,7 @@ impl Changed {
 }
 
 impl Batch {
-    /// The part that concerns the keys with this prefix. `None` if there is none.
+    /// Keeps only the changes of keys with this prefix. `None` if there are none.
     pub fn about(&self, prefix: &str) -> Option<Batch> {
         let Batch::Changes(changes) = self else { return Some(self.clone()) };
         let concerned: Arc<[Changed]> =
@@ -54,18 +54,18 @@ impl Batch {
 }
 
 impl Notifier {
-    /// The last change that all watchers were told.
+    /// The last change that was passed to the watchers.
     pub fn told(&self) -> Position {
         self.told
     }
 
-    /// Skips the changes up to the entry `through`, because nobody watches.
+    /// Skips the changes up to the entry `through`. Call this while there are no watchers.
     pub fn skip(&mut self, keys: &Keys, through: Index) {
         self.told = self.told.max(keys.position().min(Position::end_of(keys.revision_at(through))));
     }
 
-    /// Takes the next changes up to the entry `through`. Later ones may belong to an entry that is not applied as a
-    /// whole yet. The flag tells whether there is more to tell.
+    /// Takes the next changes, and says whether more follow. It stops at the entry `through`, because a later entry may
+    /// be applied only in part.
     pub fn next(&mut self, keys: &Keys, through: Index) -> (Batch, bool) {
         let Some(changes) = keys.changes(self.told, through) else {
             let gap = Batch::Gap(self.told);

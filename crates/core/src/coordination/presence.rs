@@ -1,4 +1,4 @@
-//! The processes that hold or wait for something, and how long the others must respect that.
+//! Presences: the processes that have locks, waiters or keys, and until when each one counts as alive.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Generation, Index, LogTime, NodeId};
 
-/// One process.
+/// One process: a node, and the number of its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Owner {
@@ -19,41 +19,41 @@ pub struct Owner {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Presence {
-    /// The entry that opened it. If the presence ends and the process comes back, it gets a new one.
+    /// The entry that opened this presence. A process that comes back after the end gets a new presence.
     pub opened: Index,
     pub until: LogTime,
     #[serde(rename = "places")]
     pub waiters: RedBlackTreeMapSync<u64, Waiter>,
-    /// The waiters that hold their lock: the fencing token, and the number of the waiter.
+    /// The fencing token and the number of each waiter that holds its lock.
     pub granted: RedBlackTreeSetSync<(Index, u64)>,
-    /// Those among them that are shares.
+    /// The numbers of the waiters in `granted` that hold a share.
     #[serde(default)]
     pub shares: RedBlackTreeSetSync<u64>,
     /// The keys that live as long as the process.
     pub keys: RedBlackTreeSetSync<String>,
-    /// Set if this is no process, but a client of the HTTP API.
+    /// Set if the presence belongs to a client lock instead of a process.
     #[serde(default, rename = "lease")]
     pub client: Option<ClientLock>,
 }
 
-/// The right of a client to hold one lock for some time, or to wait for it.
+/// The lock of an HTTP client, or its request for one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientLock {
     pub owner: String,
     pub lasts: Duration,
-    /// The last word of the client.
+    /// The entry with the latest command of the client.
     pub since: Index,
-    /// While the client does not know that it has the lock: when it no longer waits.
+    /// When the client stops waiting. `None` once it knows that it holds the lock.
     pub waits_until: Option<LogTime>,
 }
 
-/// A waiter in the queue of a lock.
+/// One caller's request for one lock, from its entry into the queue until its release. It may hold the lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Waiter {
     pub lock: String,
-    /// The entry that added the waiter. Waiters have their turns in this order.
+    /// The entry that added the waiter. The queue is sorted by it.
     pub turn: Index,
     /// The fencing token, if the waiter holds the lock.
     pub token: Option<Index>,
@@ -104,7 +104,7 @@ impl Presences {
         self.by_end.first().copied()
     }
 
-    /// The oldest process of this node with a presence, if it is older than `generation`.
+    /// The oldest process of `node` that has a presence, if it is older than `generation`.
     pub(super) fn predecessor(&self, Owner { node, generation }: Owner) -> Option<Owner> {
         let first = Owner { node, generation: Generation(0) };
         self.by_owner.range(first..Owner { node, generation }).next().map(|(owner, _)| *owner)

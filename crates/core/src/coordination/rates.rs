@@ -1,4 +1,4 @@
-//! Budgets of permits that fill with the log's own time.
+//! The budgets of all rate limits. A budget gains permits as log time passes.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::LogTime;
 
-/// The most budgets that are not full.
+/// The most budgets that are stored. A full budget is not stored.
 const RATES_MAX: usize = 65_536;
 /// Each request removes up to this many budgets that are full again.
 const FORGOTTEN_AT_ONCE: usize = 2;
@@ -17,7 +17,7 @@ pub(super) fn spent_within(per: Duration) -> Duration {
     (per / 8).min(Duration::from_secs(1))
 }
 
-/// When each budget will be full. A budget that is full is not here.
+/// The time at which each budget will be full again.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Rates {
@@ -25,16 +25,16 @@ pub(super) struct Rates {
     by_time: RedBlackTreeSetSync<(LogTime, String)>,
 }
 
-/// The turns that a process wants in the budget of a limit with a burst.
+/// A request for turns, in a limit with a burst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Booking {
     pub wanted: u32,
     /// The time between two turns.
     pub interval: Duration,
-    /// No turn is booked further ahead.
+    /// The booking takes no turn that is further ahead than this.
     pub ahead_max: Duration,
-    /// No other turn follows for this time after the last one.
+    /// The next booking begins this much later than usual.
     pub pause: Duration,
 }
 
@@ -43,7 +43,7 @@ pub struct Booking {
 #[serde(deny_unknown_fields)]
 pub struct Permits {
     pub count: u32,
-    /// If there are none, the time until the next one. After a booking: how far ahead the budget was booked before.
+    /// Without permits: the time until the next one. After a booking: the time until the first booked turn.
     pub wait: Duration,
 }
 
@@ -61,8 +61,8 @@ impl Rates {
         self.forget_full(now);
         let (permits, per, lapses) = (u128::from(permits.max(1)), per.as_micros(), spent_within(per).as_micros());
         let time_of = |count: u128| (count * per).div_ceil(permits);
-        // Some permits may be spent late. A full budget lacks as many, so that never more than twice the permits are
-        // spent in any `per`.
+        // A process may spend permits shortly after it got them. A full budget is smaller by that amount, so that at
+        // most twice the permits are spent in any `per`.
         let late = permits * lapses / per.max(1);
         let room = time_of(permits - late);
         let used = self.full_at.get(name).map_or(0, |full| full.since(now).as_micros());

@@ -1,12 +1,12 @@
 //! Revisions never go back, although the log does when a cluster is recovered or restored from a backup.
 //!
-//! A revision is the index of a log entry plus a base. The base is 0 until the first recovery, and then follows from
-//! the time of the latest one, which the uuid of the cluster keeps. So no revision of the lost entries is used again,
-//! even if one backup is restored twice.
+//! A revision is the index of a log entry plus a base. The base is 0 until the first recovery. After that, it is
+//! computed from the time of the latest recovery, which is part of the cluster's uuid. So the revisions of lost entries
+//! are never used again, even if one backup is restored twice.
 
 use crate::ClusterUuid;
 
-/// A recovery adds this to the seconds in the uuid. Those of release 4a616ad0 lack it, and keep the base 0.
+/// A recovery adds this to the seconds in the uuid. A recovery by release 4a616ad0 did not, so its base stays 0.
 const RAISES_REVISIONS: u64 = 1 << 36;
 /// Each second between two recoveries leaves room for a million entries. Revisions stay below 2^53, where the whole
 /// numbers of JavaScript end.
@@ -17,7 +17,7 @@ pub fn time_of_recovery(unix_seconds: u64) -> u64 {
     RAISES_REVISIONS + unix_seconds
 }
 
-/// The base of the revisions in the cluster `uuid`. `founding` is the first uuid of its line.
+/// The base of the revisions in the cluster `uuid`. `founding` is the uuid that it had before all recoveries.
 pub fn revision_base(uuid: ClusterUuid, founding: ClusterUuid) -> u64 {
     uuid.seconds_after(founding).saturating_sub(RAISES_REVISIONS) * ENTRIES_PER_SECOND
 }

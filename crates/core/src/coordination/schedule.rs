@@ -1,13 +1,13 @@
-//! Decides what a schedule does next, without a clock and without the format of the due times.
+//! Decides what a schedule does next. The caller supplies the time and the due times.
 
 use std::time::Duration;
 
 use crate::WallTime;
 use crate::mutants::mutant;
 
-/// The clock may be set while a schedule waits.
+/// A waiting schedule reads the clock this often, because the clock may be set.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// A note from further in the future was written by a node with a wrong date.
+/// A note that is further in the future than this comes from a node with a wrong date.
 const AHEAD_MAX: Duration = Duration::from_secs(3_600);
 /// The dates of two nodes may differ by this time without a report.
 const SET_BACK_MIN: Duration = Duration::from_secs(5);
@@ -17,16 +17,16 @@ const MICROS: u64 = 1_000_000;
 
 /// The due times of a schedule, in whole seconds.
 pub trait DueTimes {
-    /// The expression that they come from.
+    /// The cron expression.
     fn text(&self) -> &str;
 
-    /// When this process has got the expression.
+    /// When this process registered the expression.
     fn known_since(&self) -> WallTime;
 
-    /// The last one that is not after `now`.
+    /// The latest due time that is not after `now`.
     fn last(&self, now: WallTime) -> Option<WallTime>;
 
-    /// The first one after `time`.
+    /// The first due time after `time`.
     fn next(&self, time: WallTime) -> Option<WallTime>;
 }
 
@@ -45,9 +45,9 @@ pub struct Schedule {
 enum Stage {
     /// The schedule is new. Earlier due times do not count.
     New,
-    /// The run of an earlier node has not ended well.
+    /// The last run has begun on an earlier leader, and has not succeeded.
     Interrupted,
-    /// The note says that a run begins.
+    /// The beginning of the next run is noted.
     Noted,
     Ran,
     Done,
@@ -57,9 +57,9 @@ enum Stage {
 #[derive(Clone, Debug)]
 struct Plan {
     text: String,
-    /// Only later due times count.
+    /// Only due times after this one run.
     since: WallTime,
-    /// The last run up to then.
+    /// The last run before `since`.
     last_run: Option<WallTime>,
 }
 
@@ -70,12 +70,12 @@ pub struct Notes {
     pub progress: String,
     /// `SINCE LAST_RUN EXPRESSION`, with `-` if there was no run.
     pub plan: String,
-    /// The run that begins fulfils the request of an operator.
+    /// The run that begins next fulfils the request of an operator, so the caller must delete that request.
     pub ends_request: bool,
 }
 
-/// A step of a schedule. The caller takes it before it asks for the next one. If the step fails, a new schedule begins
-/// with the latest notes.
+/// One step of a schedule. The caller carries it out before it asks for the next one. If it fails, the caller creates a
+/// new [`Schedule`] from the latest notes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Replace both notes together. This must fail if another node may run the schedule.
@@ -99,7 +99,7 @@ impl Schedule {
         schedule
     }
 
-    /// Whether the notes are about these due times.
+    /// Whether the notes were written for this expression.
     pub fn follows(&self, times: &impl DueTimes) -> bool {
         self.plan.as_ref().is_some_and(|plan| plan.text == times.text())
     }
@@ -134,16 +134,17 @@ impl Schedule {
             Stage::Ran => return self.note(self.due, Stage::Done, false),
             Stage::New | Stage::Interrupted | Stage::Done => {}
         }
-        // After a date that was far ahead, the schedule must not stand still until then.
+        // If the notes come from a date far in the future, the schedule must not wait until then.
         if self.stage == Stage::New || self.passed() > now + AHEAD_MAX {
             self.adopt(times, second);
             return self.note(second, Stage::Done, false);
         }
         if !self.follows(times) {
-            // Release 4a616ad0 has not noted its expression. It was the same one if it explains the last run.
+            // Release 4a616ad0 did not note its expression. It counts as unchanged if the last run is one of its due
+            // times.
             let is_same = self.plan.is_none() && self.was_due(times, self.due) || mutant!(ChangedScheduleCatchesUp);
             let lately = WallTime(now.0.saturating_sub(CHANGE_OF_LEADER.as_secs() * MICROS));
-            // Without a plan, the expression may also be one that has not had its first run yet.
+            // Without a plan, the expression may also be unchanged, and wait for its first run.
             let changed = if self.plan.is_none() { lately } else { times.known_since().clamp(lately, now) };
             let since = if is_same { self.due } else { whole_second(changed) };
             self.adopt(times, since.max(self.passed()));
@@ -164,7 +165,7 @@ impl Schedule {
         Step::Wait(next.map_or(LOOK_EVERY, |next| next.since(now).min(LOOK_EVERY)))
     }
 
-    /// No due time up to this one begins its first run.
+    /// The due times up to this one have run or were skipped.
     fn passed(&self) -> WallTime {
         self.plan.as_ref().map_or(self.due, |plan| plan.since.max(self.due))
     }

@@ -1,28 +1,28 @@
 //! The replicated state machine behind all coordination.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use bytes::Bytes;
 use rpds::{ListSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 
 use super::client_locks::CLAIMED_WITHIN;
-use super::keys::{Entry, KeyEvent, Keys, Position};
+use super::command::{Command, Condition, Fence, KeyWrite, Lifetime, LockRequest, Reply};
+use super::keys::{Entry, KeyEvent, Keys};
 use super::locks::{Lock, Seat};
 use super::presence::{Owner, Presence, Presences, Waiter};
-use super::rates::{Booking, Permits, Rates};
-use crate::machine::{ApplyContext, BUILT_IN, Encoding, Host, MachineError, StateMachine, Typed};
+use super::rates::Rates;
+use crate::machine::{ApplyContext, Encoding, StateMachine};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
-use crate::{Index, LogTime, Term};
+use crate::{Index, LogTime};
 
 /// The most waiters in all queues together. With the longest names, they take about 60 MiB.
 const WAITERS_MAX: usize = 65_536;
-/// The most presences, and the most waiters of ended ones, that one call of `on_deadline` removes. This takes well under
-/// 1 ms.
+/// One call of `on_deadline` ends at most this many presences, and removes at most this many of their waiters. That
+/// takes well under 1 ms.
 const END_AT_ONCE: usize = 64;
-/// A process looks for a share to give away among this many, each time that shares have changed.
+/// After each change of the shares, a process checks at most this many of its own for one to give away.
 const SHARES_LOOKED_AT: usize = 256;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -33,181 +33,30 @@ pub struct Coordination {
     /// The number of waiters in all queues.
     #[serde(rename = "places")]
     waiters: usize,
-    /// Locks with free permits for waiters that still wait, because one entry gives only some of them.
+    /// Locks that have both free permits and waiters. One entry grants only [`END_AT_ONCE`] permits, and `on_deadline`
+    /// grants the rest.
     unsettled: RedBlackTreeSetSync<String>,
     keys: Keys,
     rates: Rates,
-    /// Presences that have ended. Their waiters and keys go step by step, because they can be many.
+    /// Presences that have ended. They can have many waiters and keys, so `on_deadline` removes those step by step.
     ended: ListSync<Presence>,
-    /// The last entry that changed a share or the queue for one.
+    /// The last entry that changed the holder or the queue of a share.
     #[serde(default)]
-    shares_changed: Index,
-    /// The last entry that gave a lock to a client of the HTTP API.
+    pub(super) shares_changed: Index,
+    /// The last entry that granted a client lock.
     #[serde(default, rename = "leased")]
-    client_granted: Index,
+    pub(super) client_granted: Index,
 }
 
-/// The commands about waiters and presences may be repeated: a second copy changes nothing more.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub enum Command {
-    /// Takes a waiter in the queue of a lock. Also renews the presence, or opens it.
-    Acquire {
-        owner: Owner,
-        /// The length of the presence.
-        lasts: Duration,
-        #[serde(rename = "place")]
-        waiter: u64,
-        #[serde(rename = "wish")]
-        request: LockRequest,
-    },
-    /// Like [`Command::Acquire`], for one of many locks that the processes should hold in equal numbers.
-    Share {
-        owner: Owner,
-        lasts: Duration,
-        #[serde(rename = "place")]
-        waiter: u64,
-        #[serde(rename = "wish")]
-        request: LockRequest,
-    },
-    /// Gives up a waiter, whether it holds the lock or waits for it.
-    Release {
-        owner: Owner,
-        #[serde(rename = "place")]
-        waiter: u64,
-    },
-    /// Does not open a presence.
-    Renew { owner: Owner, lasts: Duration },
-    /// Changes all these keys or none.
-    Write { writes: Vec<KeyWrite>, fence: Option<Fence> },
-    /// Takes permits from the budget of this name, which gets `permits` in each `per`.
-    Take { rate: String, permits: u32, per: Duration, wanted: u32 },
-    /// Books turns in the budget of this name. Release 4a616ad0 cannot read it.
-    Book { rate: String, booking: Booking },
-    /// Raises the base of the revisions after a recovery. Release 4a616ad0 cannot read it.
-    Rebase { base: u64 },
-    /// Takes a lock for a client of the HTTP API, or makes its lease longer.
-    #[serde(rename = "Lease")]
-    AcquireForClient { lock: String, owner: String, lasts: Duration, wait: Duration },
-    /// Makes a lease longer, if it still has this token. A client that has waited gets its lock only with this.
-    Extend { lock: String, owner: String, token: Index },
-    /// Ends a lease, if it still has this token.
-    Return { lock: String, owner: String, token: Index },
-    /// The client does not wait for the answer to the command of this entry any more. A later one still counts.
-    GiveUp { lock: String, owner: String, since: Index },
-    /// Asks for the time of the log.
-    TellTime,
-    /// Ends the presences of all processes of this node that are older than `owner`. Its process has the data directory
-    /// of the node, so they are gone.
-    EndOlder { owner: Owner },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct LockRequest {
-    pub lock: String,
-    /// How many waiters can hold the lock at the same time. 1 for an ordinary lock.
-    pub permits: u32,
-    /// Whether the waiter may wait. Otherwise it holds the lock at once, or does not exist.
-    pub waits: bool,
-    /// The lock is one of many, and the processes should hold equally many of these. The command says so.
-    #[serde(skip)]
-    pub is_share: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct KeyWrite {
-    pub key: String,
-    /// `None` deletes the key.
-    pub value: Option<Bytes>,
-    pub condition: Option<Condition>,
-    pub lifetime: Lifetime,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Condition {
-    Absent,
-    /// The key was last written with this revision.
-    Revision(Index),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub enum Lifetime {
-    Unlimited,
-    Time(Duration),
-    /// The key ends with the presence of this process. Like [`Command::Acquire`], this renews the presence or opens it.
-    Process {
-        owner: Owner,
-        lasts: Duration,
-    },
-}
-
-/// The lock or the leadership that the writer must still have when its write is applied.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub enum Fence {
-    /// The leadership of this term.
-    Leader(Term),
-    /// The lock of this waiter, with this token.
-    Lock {
-        owner: Owner,
-        #[serde(rename = "place")]
-        waiter: u64,
-        token: Index,
-    },
-    /// The lock of this name, with this token.
-    Named { lock: String, token: Index },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub enum Reply {
-    Done,
-    /// The lock is not free, and the waiter may not wait.
-    Busy,
-    /// There are too many waiters in all queues, or too many budgets, or the keys and values take too much memory.
-    Full,
-    /// The keys were written with this revision.
-    Written(Index),
-    /// A condition does not hold: the key has this revision, or does not exist.
-    Conflict(String, Option<Index>),
-    /// The writer no longer holds what it needs.
-    Lost,
-    Permits(Permits),
-    /// The lease exists. Without a token, it waits for the lock.
-    #[serde(rename = "Leased")]
-    ClientLock {
-        token: Option<Index>,
-        /// The entry of the command.
-        since: Index,
-        /// No earlier answer has told the client about the lock.
-        is_new: bool,
-    },
-    Time(LogTime),
-}
-
-/// A lock that somebody holds.
+/// A lock and one of its holders.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
     pub lock: String,
     pub owner: Owner,
-    /// The name of the owner, if it is no process of this cluster.
+    /// The name of the holder, if this is a client lock.
     pub client: Option<String>,
     pub token: Index,
     pub until: LogTime,
-}
-
-/// The part of the state that concerns one process. Cheap to copy.
-#[derive(Clone, Debug, Default)]
-pub struct OwnLocks {
-    pub presence: Option<Presence>,
-    /// An earlier process of this node still has a presence.
-    pub has_predecessor: bool,
-    /// A share of this process that another one should get, which holds fewer.
-    pub surplus: Option<u64>,
-    shares_changed: Index,
 }
 
 impl StateMachine for Coordination {
@@ -284,7 +133,7 @@ impl StateMachine for Coordination {
             }
             self.keys.expire(cx.index(), cx.log_time());
             self.keys.forget_change();
-            // Each call gives many permits, so one lock is enough.
+            // One lock per call is enough, because `grant` may give many permits.
             if let Some(lock) = self.unsettled.first().filter(|_| step == 0).cloned() {
                 self.unsettled.remove_mut(&lock);
                 self.grant(cx, &lock);
@@ -304,7 +153,7 @@ impl Coordination {
         self.rates.has(name)
     }
 
-    /// Whether nothing in this state ends by itself.
+    /// Whether the state has no presence, no expiring key and no unfinished work.
     pub fn is_idle(&self) -> bool {
         let has_deadline = self.presences.first_end().is_some() || self.keys.first_end().is_some();
         !has_deadline && self.ended.is_empty() && self.unsettled.is_empty()
@@ -316,7 +165,7 @@ impl Coordination {
         found.flat_map(Lock::holders).filter_map(|seat| self.held(lock, seat)).collect()
     }
 
-    /// All locks that somebody holds, by name.
+    /// The holders of all locks, sorted by the name of the lock.
     pub fn all_held(&self) -> impl Iterator<Item = Held> {
         self.locks.iter().flat_map(|(name, lock)| lock.holders().filter_map(|seat| self.held(name, seat)))
     }
@@ -328,18 +177,8 @@ impl Coordination {
         Some(Held { lock: lock.to_owned(), owner: *owner, client, token, until: presence.until })
     }
 
-    fn own_locks(&self, owner: Owner, last: &OwnLocks) -> OwnLocks {
-        let is_same = self.shares_changed == last.shares_changed;
-        OwnLocks {
-            presence: self.presences.get(&owner).cloned(),
-            has_predecessor: self.presences.predecessor(owner).is_some(),
-            surplus: if is_same { last.surplus } else { self.surplus(&owner) },
-            shares_changed: self.shares_changed,
-        }
-    }
-
-    /// A share of this process, if somebody waits for it who holds at least two fewer.
-    fn surplus(&self, owner: &Owner) -> Option<u64> {
+    /// Finds a share of `owner` for which a process with at least two shares fewer is waiting.
+    pub(super) fn surplus(&self, owner: &Owner) -> Option<u64> {
         let load = self.load(owner);
         let presence = self.presences.get(owner).filter(|_| load > 1)?;
         let is_light = |other: &Owner| self.load(other) + 2 <= load && self.presences.get(other).is_some();
@@ -354,7 +193,8 @@ impl Coordination {
         self.presences.get(owner).map_or(0, |presence| presence.shares.size())
     }
 
-    /// An expired presence may still be here, because deadlines pass only when all nodes have this state machine.
+    /// Ends the presence if its time is over. `on_deadline` may not have done so, because it runs only when all nodes
+    /// have this state machine.
     pub(super) fn end_if_expired(&mut self, cx: &ApplyContext, owner: &Owner) {
         if self.presences.get(owner).is_some_and(|presence| presence.until <= cx.log_time()) {
             self.end(owner);
@@ -446,8 +286,8 @@ impl Coordination {
         self.grant(cx, &waiter.lock);
     }
 
-    /// Gives the free permits of a lock to the next waiters. If a waiter in the queue has lost its presence, it leaves
-    /// soon, and the waiters behind it have their turn then.
+    /// Gives the free permits of a lock to the first waiters in its queue. A waiter whose presence has ended holds up
+    /// the queue until `clean_up` removes it.
     fn grant(&mut self, cx: &ApplyContext, name: &str) {
         let Coordination { presences, locks, unsettled, .. } = self;
         let Some(lock) = locks.get_mut(name) else { return };
@@ -456,7 +296,8 @@ impl Coordination {
             presence.is_some_and(|presence| presence.until > cx.log_time() || mutant!(ExpiredWaiterServed))
         };
         let load = |owner: &Owner| presences.get(owner).map_or(0, |presence| presence.shares.size());
-        // Usually, this is at most one waiter. There are more if the copies of a service disagree about the permits.
+        // Usually at most one waiter gets a permit. There are more if the copies of a service disagree about the
+        // permits.
         let mut granted = Vec::new();
         while granted.len() < END_AT_ONCE
             && let Some(seat) = lock.grant(is_present, load)
@@ -480,7 +321,7 @@ impl Coordination {
                 self.shares_changed = cx.index();
             }
             if let Some(lasts) = presence.client.as_ref().map(|client| client.lasts) {
-                // The client may be gone. If not, it soon says so.
+                // The client may be gone, so it has only a short time to claim the lock.
                 let until = cx.log_time() + lasts.min(CLAIMED_WITHIN);
                 let presence = Presence { until, ..presence.clone() };
                 self.presences.put(owner, presence);
@@ -566,7 +407,7 @@ impl Coordination {
         self.leave_key(before.and_then(|entry| entry.presence), key);
     }
 
-    /// The key no longer lives as long as this presence.
+    /// Removes the key from the presence that it belonged to.
     fn leave_key(&mut self, presence: Option<(Owner, Index)>, key: &str) {
         let Some((owner, opened)) = presence else { return };
         let Some(presence) = self.presences.get_mut(&owner).filter(|presence| presence.opened == opened) else {
@@ -576,85 +417,5 @@ impl Coordination {
         if presence.is_empty() {
             self.presences.remove(&owner);
         }
-    }
-}
-
-/// Tells the [`Holder`](super::Holder) of one process what has changed for it.
-pub struct Observer {
-    machine: Typed<Coordination>,
-    owner: Owner,
-    last: OwnLocks,
-    keys: (Position, Index),
-    client_granted: Index,
-}
-
-impl Observer {
-    /// Registers the state machine, and watches it for the process `owner`.
-    pub fn register(host: &mut Host, owner: Owner) -> Result<Self, MachineError> {
-        let machine = Typed::new();
-        host.register(BUILT_IN, Box::new(machine.clone()))?;
-        Ok(Observer::new(machine, owner))
-    }
-
-    pub(super) fn new(machine: Typed<Coordination>, owner: Owner) -> Self {
-        Observer { machine, owner, last: OwnLocks::default(), keys: Default::default(), client_granted: Index(0) }
-    }
-
-    pub fn machine(&self) -> Typed<Coordination> {
-        self.machine.clone()
-    }
-
-    pub fn owner(&self) -> Owner {
-        self.owner
-    }
-
-    pub fn change_owner(&mut self, owner: Owner) {
-        self.owner = owner;
-    }
-
-    /// The latest change of a key and the log entry that made it, as of the last call of [`Observer::poll_own_locks`].
-    pub fn keys(&self) -> (Position, Index) {
-        self.keys
-    }
-
-    /// The last entry that gave a lock to a client of the HTTP API, as of the last call of [`Observer::poll_own_locks`].
-    pub fn client_granted(&self) -> Index {
-        self.client_granted
-    }
-
-    /// Whether the process has a presence, as of the last call of [`Observer::poll_own_locks`].
-    pub fn has_presence(&self) -> bool {
-        self.last.presence.is_some()
-    }
-
-    /// Returns the new own_locks if it has changed. Call this after each step of the host, and pass the result to the
-    /// node before the result of that step.
-    pub fn poll_own_locks(&mut self) -> Option<OwnLocks> {
-        let read = |state: &Coordination| {
-            let own_locks = state.own_locks(self.owner, &self.last);
-            let position = state.keys.position();
-            (own_locks, (position, Index(position.revision.0.saturating_sub(state.keys.base()))), state.client_granted)
-        };
-        let own_locks;
-        (own_locks, self.keys, self.client_granted) = self.machine.read(read).ok()?;
-        let is_new = !own_locks.is_same(&self.last);
-        self.last.clone_from(&own_locks);
-        is_new.then_some(own_locks)
-    }
-}
-
-impl OwnLocks {
-    /// Whether nothing has changed except the end of the presence.
-    fn is_same(&self, before: &OwnLocks) -> bool {
-        let is_same = match (&self.presence, &before.presence) {
-            (Some(now), Some(before)) => {
-                now.opened == before.opened
-                    && now.waiters.ptr_eq(&before.waiters)
-                    && now.granted.ptr_eq(&before.granted)
-                    && now.keys.ptr_eq(&before.keys)
-            }
-            (now, before) => now.is_none() && before.is_none(),
-        };
-        is_same && self.has_predecessor == before.has_predecessor && self.surplus == before.surplus
     }
 }

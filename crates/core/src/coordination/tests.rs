@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::state::{Command, Condition, Coordination, Fence, KeyWrite, Lifetime, LockRequest, Observer, Reply};
+use super::command::{Command, Condition, Fence, KeyWrite, Lifetime, LockRequest, Reply};
+use super::observer::Observer;
+use super::state::Coordination;
 use super::{Change, Holder, KeyEvent, LockEvent, Owner, Position};
 use crate::machine::{self, ApplyContext, CODEC_MESSAGE_PACK, Codec as _, Machine as _, MessagePack, Typed};
 use crate::{CommandId, Generation, GroupId, Index, Instant, LogTime, NodeId, RunHeader, RunKind, SessionId, Term};
@@ -604,7 +606,7 @@ fn client_granted(token: u64, since: u64, is_new: bool) -> Reply {
 }
 
 #[test]
-fn a_client_holds_a_lock_until_its_lease_ends() {
+fn a_client_holds_a_lock_until_its_time_is_over() {
     let mut log = Log::default();
     assert_eq!(log.acquire_for_client("a", 60, 0), client_granted(1, 1, true));
     assert_eq!(log.acquire_for_client("b", 60, 0), Reply::Busy);
@@ -615,7 +617,7 @@ fn a_client_holds_a_lock_until_its_lease_ends() {
     assert_eq!(log.extend("b", 1), Reply::Lost);
     assert!(matches!(log.acquire_for_client("b", 60, 61), Reply::ClientLock { token: None, .. }));
     log.wait(60 * SECOND);
-    // The first lease has ended. The second client must say that it still wants the lock.
+    // The first client lock has ended. The second client must say that it still wants the lock.
     assert_eq!((log.extend("a", 1), log.token_of("b")), (Reply::Lost, Some(9)));
     let until = |log: &Log| log.machine.read(|state| state.holders("x")).unwrap().remove(0).until;
     assert_eq!(until(&log), log.time + 10 * SECOND);

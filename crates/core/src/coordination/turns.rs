@@ -1,8 +1,8 @@
 //! The permits of one process in a limit with a burst. Each permit is a turn: a short time in which it may be spent.
 //!
-//! The log books the turns of all processes one after the other. A process does not know when its booking was made,
-//! only that it was between the question and the answer. So a turn begins by the time of the answer, and ends by the
-//! time of the question. The turns are so far apart that their length cannot add a permit to any period (rule 51).
+//! The log books the turns of all processes one after the other. A process knows only that its booking was made between
+//! its question and the answer. So it counts the beginning of a turn from the answer, and the end from the question.
+//! The interval between turns allows for their length, so no period gets an extra permit (rule 51).
 
 use std::time::Duration;
 
@@ -21,11 +21,12 @@ const TIMER_MARGIN: Duration = Duration::from_millis(4);
 pub(super) struct Turns {
     permits: u32,
     interval: Duration,
-    /// A turn that is booked no further ahead begins at once.
+    /// A turn that is booked at most this far ahead begins immediately.
     burst: Duration,
-    /// The length of a turn that the interval allows for.
+    /// The length of a turn that `interval` allows for.
     usual_length: Duration,
-    /// The length of the next turns. Slow commits need longer ones, and the booking then pays with a pause.
+    /// The length of the next turns. Slow commits need longer turns, and the booking then adds the difference as a
+    /// pause.
     length: Duration,
     booked: Option<Booked>,
     /// The cluster has said that no turn begins before this time.
@@ -35,9 +36,9 @@ pub(super) struct Turns {
 #[derive(Clone, Copy, Debug)]
 struct Booked {
     left: u32,
-    /// How far ahead the first of them was booked.
+    /// How far ahead the next of these turns was booked.
     ahead: Duration,
-    /// A turn that was not booked ahead begins and ends at these times.
+    /// The beginning and the end of a turn that is due immediately. Later turns add their delay.
     begins: Instant,
     ends: Instant,
 }
@@ -68,7 +69,7 @@ impl Turns {
 
     pub(super) fn booking(&self, callers: u32, waits: bool) -> Booking {
         Booking {
-            // The pause follows the last turn, so it must come within one period.
+            // The pause comes after the last turn, so the turns of one booking must fit into one period.
             wanted: callers.clamp(1, self.permits),
             interval: self.interval,
             ahead_max: self.burst.saturating_add(if waits { BOOKED_AHEAD } else { Duration::ZERO }),

@@ -1,10 +1,10 @@
-//! One watcher of keys, and how it notices that it has missed something.
+//! One watcher of keys.
 //!
 //! A watcher is only a position among the changes. The state keeps the latest changes, so a watcher that was cut off or
-//! too slow reads there what it has missed.
+//! too slow reads the missed ones there.
 //!
-//! A watcher reads one page at a time, each from the latest state, so it never holds on to a copy of all keys. Before
-//! each page of the present keys, it reads the changes of the keys that it has listed so far.
+//! A watcher reads one page at a time, each from the latest state, so it never holds a copy of all keys. Before each
+//! page of keys, it reads the changes of the keys that it has listed so far.
 
 use std::collections::VecDeque;
 
@@ -26,31 +26,31 @@ pub struct Watcher {
     pending: VecDeque<Seen>,
     /// All changes up to this one are in `pending`, or were returned.
     seen: Position,
-    /// The same for all changes of all revisions up to this one.
+    /// All changes of all revisions up to this one are in `pending`, or were returned.
     whole: Index,
-    /// The list of the present keys has no gaps from this revision on.
+    /// The revision at which the list of the present keys was complete.
     listed: Index,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Stage {
     New,
-    /// The copy of the application may have anything.
+    /// Changes are missing, so the application must discard its copy.
     Lost,
     Lists {
         after: String,
     },
     /// The watcher reads its changes from the state.
     CatchesUp,
-    /// The watcher is told its changes.
+    /// The watcher gets its changes from the notifier.
     Hears,
 }
 
-/// News from a watcher.
+/// An item of a watcher for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen {
     Change(Changed),
-    /// Some changes are missing. The present keys follow, and all others are deleted.
+    /// Some changes are missing. The present keys follow, and the application must delete all others.
     Compacted,
 }
 
@@ -86,13 +86,13 @@ impl Watcher {
         self.pending.pop_front()
     }
 
-    /// Whether the watcher must [`read`](Watcher::read) another page. Until then, it must not hear anything.
+    /// Whether the watcher must [`read`](Watcher::read) another page. Until it is done, it must get no batches.
     pub fn must_read(&self) -> bool {
         self.stage != Stage::Hears
     }
 
-    /// A revision to continue from: all changes up to it were returned. It is 0 while the list of the present keys has
-    /// gaps. `told` is the last change that this node had told before `has_heard_all` was known.
+    /// A revision to continue from: all changes up to it were returned. It is 0 while the list of the present keys is
+    /// incomplete. With `has_heard_all`, the watcher has got every batch up to the position `told`.
     pub fn revision(&self, told: Position, has_heard_all: bool) -> Index {
         let whole = match self.stage {
             Stage::Hears if has_heard_all => self.whole.max(told.revision),
@@ -110,15 +110,15 @@ impl Watcher {
         if revision < self.listed { Index(0) } else { revision }
     }
 
-    /// The watcher has heard everything that this node had told up to this change. So it is not behind, although
-    /// nothing has happened to its keys for long.
+    /// The watcher has got every batch up to `told`. Its position moves there, so that it does not fall behind while
+    /// its keys are quiet.
     pub fn heard_all(&mut self, told: Position) {
         mutant!(QuietWatcherLeftBehind => return);
         self.seen = self.seen.max(told);
         self.whole = self.whole.max(told.revision);
     }
 
-    /// Takes what the watchers of this prefix are told. Returns false if this watcher must read the state again.
+    /// Takes a batch for the prefix of this watcher. Returns false if the watcher must read the state again.
     pub fn hear(&mut self, batch: &Batch) -> bool {
         match batch {
             Batch::Changes(changes) => {
@@ -137,9 +137,10 @@ impl Watcher {
         }
     }
 
-    /// Reads a page of the present keys, or of the changes that this watcher has missed. The node must already collect
-    /// what it tells from now on, and must be as far as any revision that its cluster has shown. All entries up to
-    /// `through` were applied before `keys` was read. Of a later one, `keys` may have only a part.
+    /// Reads a page of the present keys, or of the changes that this watcher has missed.
+    ///
+    /// The caller must already collect new batches, and this node must have applied every revision that its cluster has
+    /// shown. `keys` has all entries up to `through`, and perhaps a part of a later one.
     pub fn read(&mut self, keys: &Keys, through: Index) {
         let is_unknown = self.seen.revision > keys.revision_at(through).max(keys.position().revision);
         let is_lost = match self.stage {
@@ -170,7 +171,7 @@ impl Watcher {
             if count == self.page || bytes >= PAGE_BYTES {
                 return Stage::Lists { after: last.to_owned() };
             }
-            // A later revision is not applied as a whole yet. It follows as a change.
+            // A key of a later revision follows as a change, because that revision may be applied only in part.
             if entry.revision <= self.seen.revision {
                 let (position, value) = (Position { revision: entry.revision, number: 0 }, Some(entry.value.clone()));
                 let listed = Changed { position, key: key.as_str().into(), value, has_expired: false };
@@ -183,7 +184,7 @@ impl Watcher {
         Stage::Hears
     }
 
-    /// Leaves out the keys after `listed`. Returns false if more changes follow.
+    /// Reads a page of changes, without those of keys after `listed`. Returns false if more changes follow.
     fn catch_up(&mut self, keys: &Keys, through: Index, listed: Option<&str>) -> bool {
         let mut bytes = 0;
         for (count, (position, change)) in keys.kept_changes(self.seen, through).enumerate() {

@@ -1,8 +1,7 @@
 //! Old and new builds share one log during a deployment.
 //!
-//! Every node announces in the log which commands of a state machine its build can read: its [`ReadableCommands`]. A command is
-//! applied only if all nodes can read it at this point of the log. Otherwise every replica refuses it, without decoding
-//! it.
+//! Every node announces in the log which commands of a state machine its build can read. A command is applied only if
+//! all nodes can read it at this point of the log. Otherwise every replica refuses it, without decoding it.
 
 use serde::de::{DeserializeOwned, Deserializer, Error as _, Visitor, value::Error};
 use serde::forward_to_deserialize_any;

@@ -61,12 +61,9 @@ impl Swim {
 
     /// Treats a member as dead without telling others.
     pub(super) fn give_up(&mut self, id: NodeId) {
-        if mutant!(GivenUpGossiped) {
-            self.declare_dead(id);
-        } else {
-            self.table.set_deadline(id, None);
-            self.change(id, |entry| entry.unreachable = true);
-        }
+        mutant!(GivenUpGossiped => return self.declare_dead(id));
+        self.table.set_deadline(id, None);
+        self.change(id, |entry| entry.unreachable = true);
     }
 
     /// Restores a sender that was given up. If all members were given up, the sender must first answer a sync

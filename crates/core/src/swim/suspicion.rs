@@ -54,9 +54,8 @@ impl Swim {
         let end = self.suspicion_aged(entry, time + self.self_doubt(entry));
         let last = entry.since + time + self.isolation_max();
         let soon = self.now + self.options.probe_interval;
-        if mutant!(SuspicionEndless) {
-            self.table.set_deadline(id, Some(self.now + Duration::from_secs(3_600)));
-        } else if self.is_isolated() {
+        mutant!(SuspicionEndless => return self.table.set_deadline(id, Some(self.now + Duration::from_secs(3_600))));
+        if self.is_isolated() {
             // The end of the isolation sets the deadline again. If the isolation lasts, the suspicion ends at `last`.
             if self.now < last {
                 self.table.set_deadline(id, Some(last));

@@ -1,0 +1,111 @@
+//! Finds out what the applied entries mean for one process.
+
+use super::keys::Position;
+use super::presence::{Owner, Presence};
+use super::state::Coordination;
+use crate::Index;
+use crate::machine::{BUILT_IN, Host, MachineError, Typed};
+
+/// What the log says about the locks of one process. A copy is cheap.
+#[derive(Clone, Debug, Default)]
+pub struct OwnLocks {
+    pub presence: Option<Presence>,
+    /// An earlier process of this node still has a presence.
+    pub has_predecessor: bool,
+    /// The waiter of a share that should move to a process with fewer shares.
+    pub surplus: Option<u64>,
+    shares_changed: Index,
+}
+
+/// Reads the state after each step of the host, and finds what has changed for one process.
+pub struct Observer {
+    machine: Typed<Coordination>,
+    owner: Owner,
+    last: OwnLocks,
+    keys: (Position, Index),
+    client_granted: Index,
+}
+
+impl Observer {
+    /// Registers the state machine, and observes it for the process `owner`.
+    pub fn register(host: &mut Host, owner: Owner) -> Result<Self, MachineError> {
+        let machine = Typed::new();
+        host.register(BUILT_IN, Box::new(machine.clone()))?;
+        Ok(Observer::new(machine, owner))
+    }
+
+    pub(super) fn new(machine: Typed<Coordination>, owner: Owner) -> Self {
+        Observer { machine, owner, last: OwnLocks::default(), keys: Default::default(), client_granted: Index(0) }
+    }
+
+    pub fn machine(&self) -> Typed<Coordination> {
+        self.machine.clone()
+    }
+
+    pub fn owner(&self) -> Owner {
+        self.owner
+    }
+
+    pub fn change_owner(&mut self, owner: Owner) {
+        self.owner = owner;
+    }
+
+    /// The latest change of a key, and the log entry that made it.
+    pub fn keys(&self) -> (Position, Index) {
+        self.keys
+    }
+
+    /// The last entry that granted a client lock.
+    pub fn client_granted(&self) -> Index {
+        self.client_granted
+    }
+
+    pub fn has_presence(&self) -> bool {
+        self.last.presence.is_some()
+    }
+
+    /// Returns the own locks if they have changed, and updates the results of the other methods. Call this after each
+    /// step of the host. The node needs the own locks before the result of that step.
+    pub fn poll_own_locks(&mut self) -> Option<OwnLocks> {
+        let read = |state: &Coordination| {
+            let own_locks = OwnLocks::of(self.owner, state, &self.last);
+            let position = state.keys().position();
+            (
+                own_locks,
+                (position, Index(position.revision.0.saturating_sub(state.keys().base()))),
+                state.client_granted,
+            )
+        };
+        let own_locks;
+        (own_locks, self.keys, self.client_granted) = self.machine.read(read).ok()?;
+        let is_new = !own_locks.is_same(&self.last);
+        self.last.clone_from(&own_locks);
+        is_new.then_some(own_locks)
+    }
+}
+
+impl OwnLocks {
+    fn of(owner: Owner, state: &Coordination, last: &OwnLocks) -> Self {
+        let has_same_shares = state.shares_changed == last.shares_changed;
+        OwnLocks {
+            presence: state.presences.get(&owner).cloned(),
+            has_predecessor: state.presences.predecessor(owner).is_some(),
+            surplus: if has_same_shares { last.surplus } else { state.surplus(&owner) },
+            shares_changed: state.shares_changed,
+        }
+    }
+
+    /// Whether both are equal, apart from the time at which the presence ends.
+    fn is_same(&self, before: &OwnLocks) -> bool {
+        let is_same = match (&self.presence, &before.presence) {
+            (Some(now), Some(before)) => {
+                now.opened == before.opened
+                    && now.waiters.ptr_eq(&before.waiters)
+                    && now.granted.ptr_eq(&before.granted)
+                    && now.keys.ptr_eq(&before.keys)
+            }
+            (now, before) => now.is_none() && before.is_none(),
+        };
+        is_same && self.has_predecessor == before.has_predecessor && self.surplus == before.surplus
+    }
+}
