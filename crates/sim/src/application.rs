@@ -144,7 +144,7 @@ impl World {
 
     /// An upcoming command makes every replica panic, until the operator installs a better build.
     pub(crate) fn poison(&mut self, rng: &mut Random) -> Verdict {
-        let formed = (0..self.swarm.nodes).find(|place| self.checkers.stores[*place].cluster().is_some());
+        let formed = (0..self.parameters.nodes).find(|place| self.checkers.stores[*place].cluster().is_some());
         let (None, Some(formed)) = (self.poison_from, formed) else { return Ok(()) };
         self.checkers.expect_poison(formed)?;
         let from = Index(self.applied.0 + 1 + rng.below(POISON_WITHIN));
@@ -166,11 +166,11 @@ impl World {
         if self.poison_from.take().is_some() {
             self.check_halted()?;
             self.checkers.lift_poison();
-        } else if self.swarm.log_bytes_max == LOG_BYTES_MAX && !self.swarm.ends_upgraded {
+        } else if self.parameters.log_bytes_max == LOG_BYTES_MAX && !self.parameters.ends_upgraded {
             return Ok(());
         }
-        for place in 0..self.swarm.nodes {
-            if self.swarm.ends_upgraded {
+        for place in 0..self.parameters.nodes {
+            if self.parameters.ends_upgraded {
                 self.places[place].build = Build::New;
             }
             if self.places[place].process.is_some() {

@@ -109,14 +109,14 @@ impl World {
     /// Returns a reason why the cluster does not work yet, or `None` if it works.
     pub(crate) fn missing(&self) -> Option<String> {
         let processes: Vec<Option<&Process>> = self.places.iter().map(|place| place.process.as_ref()).collect();
-        let is_lost: Vec<bool> = (0..self.swarm.nodes).map(|place| self.budget.is_lost(place)).collect();
+        let is_lost: Vec<bool> = (0..self.parameters.nodes).map(|place| self.budget.is_lost(place)).collect();
         if let Some(missing) = not_converged(&processes, &is_lost) {
             return Some(missing);
         }
         if let Some(missing) = self.attacker.as_ref().and_then(|attacker| attacker.missing(&self.network)) {
             return Some(missing);
         }
-        if let Some(place) = (0..self.swarm.nodes).find(|place| !is_lost[*place] && self.is_repairing(*place)) {
+        if let Some(place) = (0..self.parameters.nodes).find(|place| !is_lost[*place] && self.is_repairing(*place)) {
             return Some(format!("n{} has not given up its damaged store", place + 1));
         }
         if let Some(missing) = self.missing_to_strangers() {
@@ -132,7 +132,7 @@ impl World {
 
     /// A minute after the last fault, a node may report only what is still true.
     pub(crate) fn check_no_problem_is_left(&self) -> Verdict {
-        let has_lost_nodes = (0..self.swarm.nodes).any(|place| self.budget.is_lost(place));
+        let has_lost_nodes = (0..self.parameters.nodes).any(|place| self.budget.is_lost(place));
         let may_last = |problem: &&Problem| match problem.kind {
             ProblemKind::FewVoters => true,
             ProblemKind::OtherCluster => self.has_namesakes(),
@@ -161,7 +161,7 @@ impl World {
         if states.windows(2).any(|pair| pair[0] != pair[1]) {
             return Err(Violation::of("equal replicas", "the states of two nodes differ after the same entries"));
         }
-        for place in (0..self.swarm.nodes).filter(|place| !self.budget.is_lost(*place)) {
+        for place in (0..self.parameters.nodes).filter(|place| !self.budget.is_lost(*place)) {
             if let Some(process) = &self.places[place].process {
                 self.workload.audit(process.endpoint)?;
             }
@@ -174,7 +174,7 @@ impl World {
 
     /// How often the cluster has changed its configuration.
     pub(crate) fn changes(&self) -> u64 {
-        (0..self.swarm.nodes).map(|place| self.checkers.changes(place)).max().unwrap_or_default()
+        (0..self.parameters.nodes).map(|place| self.checkers.changes(place)).max().unwrap_or_default()
     }
 
     /// Whether an operation that began at `began` shows that the cluster works in the present phase.

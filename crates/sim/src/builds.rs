@@ -1,5 +1,5 @@
-//! Two builds of the state machine share a cluster. The operator deploys the new build one node at a time, and
-//! sometimes goes back to the old one.
+//! Upgrades: two builds of the state machine share a cluster. The operator deploys the new build one node at a time,
+//! and sometimes goes back to the old one.
 //!
 //! The operator waits until a node is ready before the next one. A node goes back only while another node works
 //! with the old build, because nothing that needs the new build can be in force then.

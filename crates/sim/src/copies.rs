@@ -1,8 +1,8 @@
-//! Old copies of disks: a node is rolled back, or a clone of it runs on another machine.
+//! Cloned disks: a node is rolled back, or a second process with its id runs on another machine.
 //!
-//! Only a peer that has met a later process of the node can notice a copy. So the model covers the copies that *every*
-//! peer can notice. As soon as this is no longer so, the operator replaces the copy by an empty disk. The checkers
-//! demand that a process on a copy sends no Raft message under the old id.
+//! Only a peer that has met a later process of the node can notice a clone. So the model covers the clones that *every*
+//! peer can notice. As soon as this is no longer so, the operator replaces the clone by an empty disk. The checkers
+//! demand that a process on a clone sends no Raft message under the old id.
 
 use slimcluster_core::NodeId;
 use slimcluster_core::random::Random;
@@ -11,37 +11,37 @@ use slimcluster_wal::inspect;
 
 use crate::checkers::storage::Store;
 use crate::checkers::{Verdict, Violation};
-use crate::damage::Standing;
+use crate::damage::DiskHealth;
 use crate::disk::SimDisk;
 use crate::phases::Phase;
 use crate::world::{SECOND, World};
 
 impl World {
-    /// Copies a disk between two processes, and plans a start from the copy. Returns false if the disk is not sound.
-    pub(crate) fn copy_disk(&mut self, source: usize, mut rng: Random) -> Result<bool, Violation> {
-        if !self.may_copy() || !self.budget.may_hurt(source) {
+    /// Clones a disk between two processes, and plans a start from the clone. Returns false if the disk is not sound.
+    pub(crate) fn clone_disk(&mut self, source: usize, mut rng: Random) -> Result<bool, Violation> {
+        if !self.may_clone() || !self.budget.may_hurt(source) {
             return Ok(false);
         }
         self.restart(source, true)?;
         let copy = (self.places[source].disk.image(), self.checkers.stores[source].clone());
-        let target = if rng.chance(1, 2) { source } else { rng.below(self.swarm.nodes as u64) as usize };
+        let target = if rng.chance(1, 2) { source } else { rng.below(self.parameters.nodes as u64) as usize };
         self.try_later(SECOND + rng.below(8 * SECOND), move |world| world.start_from(copy, source, target));
         Ok(true)
     }
 
-    fn may_copy(&mut self) -> bool {
+    fn may_clone(&mut self) -> bool {
         self.renew_budget();
-        let is_sound = |place| *self.budget.standing(place) == Standing::Whole && !self.is_repairing(place);
+        let is_sound = |place| *self.budget.health(place) == DiskHealth::Whole && !self.is_repairing(place);
         let is_time = self.phase == Phase::Faults && self.has_formed && !self.has_namesakes();
-        is_time && self.checkers.outdated().is_none() && (0..self.swarm.nodes).all(is_sound)
+        is_time && self.checkers.outdated().is_none() && (0..self.parameters.nodes).all(is_sound)
     }
 
     fn start_from(&mut self, (disk, store): (SimDisk, Store), source: usize, target: usize) -> Verdict {
-        let Some(node) = store.node().filter(|_| self.may_copy() && self.is_noticed(&disk, target)) else {
+        let Some(node) = store.node().filter(|_| self.may_clone() && self.is_noticed(&disk, target)) else {
             return Ok(());
         };
         sometimes(if source == target { Situation::DiskRolledBack } else { Situation::DiskCloned });
-        self.trace.event(self.now, [43, target as u64, 0], || format!("n{} gets a copy of {node:?}", target + 1));
+        self.trace.event(self.now, [43, target as u64, 0], || format!("n{} gets a clone of {node:?}", target + 1));
         self.crash(target, true)?;
         self.places[target].disk.replace_by(&disk);
         self.checkers.on_copied(target, store, node);
@@ -64,17 +64,18 @@ impl World {
                     || peers.iter().any(|peer| peer.id == node && peer.generation > generation && peer.nonce.0 > 0)
             })
         };
-        self.is_configured_everywhere(node, place) && (0..self.swarm.nodes).filter(|other| *other != place).all(knows)
+        self.is_configured_everywhere(node, place)
+            && (0..self.parameters.nodes).filter(|other| *other != place).all(knows)
     }
 
     /// A node forgets the peers outside its configuration.
     fn is_configured_everywhere(&self, node: NodeId, except: usize) -> bool {
         let has = |store: &Store| store.accepted_log().configuration().is_some_and(|found| found.contains(node));
-        (0..self.swarm.nodes).all(|place| place == except || has(&self.checkers.stores[place]))
+        (0..self.parameters.nodes).all(|place| place == except || has(&self.checkers.stores[place]))
     }
 
-    /// Replaces a copy that is outside the model now. A start raises its generation.
-    pub(crate) fn watch_copy(&mut self, starts: Option<usize>) -> Verdict {
+    /// Replaces a clone that is outside the model now. A start raises its generation.
+    pub(crate) fn watch_clone(&mut self, starts: Option<usize>) -> Verdict {
         let Some((place, node)) = self.checkers.outdated() else { return Ok(()) };
         let is_unnoticed = starts == Some(place) && !self.is_noticed(&self.places[place].disk, place);
         if is_unnoticed || !self.is_configured_everywhere(node, place) {

@@ -44,8 +44,9 @@ use crate::world::{Place, SECOND, World};
 /// The files of the log start with this prefix, and their names sort in the order of the log.
 const LOG_FILES: &str = "log-";
 
+/// The condition of the disk of one place.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum DiskHealth {
     Whole,
     /// The disk is damaged, but no node has noticed it yet.
     Wounded,
@@ -58,56 +59,56 @@ pub enum Standing {
 #[derive(Clone, Debug)]
 pub struct Budget {
     destroyed_max: usize,
-    standings: Vec<Standing>,
+    disks: Vec<DiskHealth>,
     exceeded_at: Option<u64>,
 }
 
 impl Budget {
     pub fn new(places: usize, destroyed_max: usize) -> Self {
-        Budget { destroyed_max, standings: vec![Standing::Whole; places], exceeded_at: None }
+        Budget { destroyed_max, disks: vec![DiskHealth::Whole; places], exceeded_at: None }
     }
 
     pub fn minority(places: usize) -> usize {
         places.saturating_sub(1) / 2
     }
 
-    pub fn standing(&self, place: usize) -> &Standing {
-        &self.standings[place]
+    pub fn health(&self, place: usize) -> &DiskHealth {
+        &self.disks[place]
     }
 
     pub fn may_hurt(&self, place: usize) -> bool {
-        self.standings[place] == Standing::Whole && self.hurt_places() < self.destroyed_max
+        self.disks[place] == DiskHealth::Whole && self.hurt_places() < self.destroyed_max
     }
 
     pub fn hurt(&mut self, place: usize) {
-        self.standings[place] = Standing::Wounded;
+        self.disks[place] = DiskHealth::Wounded;
     }
 
     pub fn exclude(&mut self, place: usize) {
-        self.standings[place] = Standing::Whole;
+        self.disks[place] = DiskHealth::Whole;
     }
 
     pub fn lose(&mut self, place: usize) {
-        self.standings[place] = Standing::Lost;
+        self.disks[place] = DiskHealth::Lost;
     }
 
     pub fn replace(&mut self, place: usize) {
-        self.standings[place] = Standing::Replaced;
+        self.disks[place] = DiskHealth::Replaced;
     }
 
     /// The new nodes on the replaced disks now hold everything.
     pub fn renew(&mut self) {
-        let replaced = self.standings.iter_mut().filter(|standing| **standing == Standing::Replaced);
-        replaced.for_each(|standing| *standing = Standing::Whole);
+        let replaced = self.disks.iter_mut().filter(|health| **health == DiskHealth::Replaced);
+        replaced.for_each(|health| *health = DiskHealth::Whole);
     }
 
     pub fn is_lost(&self, place: usize) -> bool {
-        self.standings[place] == Standing::Lost
+        self.disks[place] == DiskHealth::Lost
     }
 
     /// Whether the voter on this disk is permanently gone.
     pub fn is_spent(&self, place: usize) -> bool {
-        matches!(self.standings[place], Standing::Lost | Standing::Replaced)
+        matches!(self.disks[place], DiskHealth::Lost | DiskHealth::Replaced)
     }
 
     /// The time at which so many disks had been destroyed that no quorum was left.
@@ -116,7 +117,7 @@ impl Budget {
     }
 
     fn hurt_places(&self) -> usize {
-        self.standings.iter().filter(|standing| **standing != Standing::Whole).count()
+        self.disks.iter().filter(|health| **health != DiskHealth::Whole).count()
     }
 
     /// No quorum is left.
@@ -129,12 +130,13 @@ impl World {
     /// Once every vote belongs to a node that exists, the next disks may be destroyed. So a run may destroy all disks,
     /// one after the other.
     pub(crate) fn renew_budget(&mut self) {
-        let configuration = (0..self.swarm.nodes).find_map(|place| self.checkers.configuration(place));
+        let configuration = (0..self.parameters.nodes).find_map(|place| self.checkers.configuration(place));
         let Some(configuration) = configuration.filter(|configuration| !configuration.is_joint()) else { return };
-        let nodes: Vec<NodeId> = self.checkers.stores.iter().take(self.swarm.nodes).filter_map(Store::node).collect();
+        let nodes: Vec<NodeId> =
+            self.checkers.stores.iter().take(self.parameters.nodes).filter_map(Store::node).collect();
         let has_all = self.budget.exceeded_at().is_none() && self.checkers.outdated().is_none();
         if has_all && configuration.voters().all(|voter| nodes.contains(&voter)) {
-            if (0..self.swarm.nodes).any(|place| *self.budget.standing(place) == Standing::Replaced) {
+            if (0..self.parameters.nodes).any(|place| *self.budget.health(place) == DiskHealth::Replaced) {
                 sometimes(Situation::DiskReplacedForGood);
             }
             self.budget.renew();
@@ -143,9 +145,9 @@ impl World {
 
     /// Notes the time at which no quorum of the voters was left.
     pub(crate) fn note_quorum(&mut self) {
-        let configuration = (0..self.swarm.nodes).find_map(|place| self.checkers.configuration(place));
-        let places =
-            (0..self.swarm.nodes).filter(|place| !self.budget.is_lost(*place) && !self.checkers.is_outdated(*place));
+        let configuration = (0..self.parameters.nodes).find_map(|place| self.checkers.configuration(place));
+        let places = (0..self.parameters.nodes)
+            .filter(|place| !self.budget.is_lost(*place) && !self.checkers.is_outdated(*place));
         let nodes: Vec<NodeId> = places.filter_map(|place| self.checkers.stores[place].node()).collect();
         let violation = |count| Violation::of("quorum", count);
         if configuration.is_some_and(|voters| check_quorum(voters, |voter| nodes.contains(&voter), violation).is_err())
@@ -193,7 +195,7 @@ impl World {
     /// Runs before a damaged store is opened. Repairs and counts the one kind of damage that no single node can notice
     /// (see the top of this file). The store itself must find all other damage.
     pub(crate) fn judge_wounds(&mut self, place: usize) {
-        if *self.budget.standing(place) != Standing::Wounded || !self.places[place].disk.is_wounded() {
+        if *self.budget.health(place) != DiskHealth::Wounded || !self.places[place].disk.is_wounded() {
             return;
         }
         let fresh = FreshIds { node: NodeId(0), store: StoreId(0) };
@@ -214,7 +216,7 @@ impl World {
 
     /// Whether `error` is the right answer to a damaged disk: it reports damage or a bad sector, and names the file.
     pub(crate) fn is_wound(&self, place: usize, error: &WalError) -> bool {
-        let is_wounded = *self.budget.standing(place) == Standing::Wounded && self.places[place].disk.is_wounded();
+        let is_wounded = *self.budget.health(place) == DiskHealth::Wounded && self.places[place].disk.is_wounded();
         is_wounded && names_a_file(error)
     }
 
@@ -229,7 +231,7 @@ impl World {
         if before.is_some_and(|before| before.store == recovered.identity.store) {
             return Ok(());
         }
-        if *self.budget.standing(place) != Standing::Wounded {
+        if *self.budget.health(place) != DiskHealth::Wounded {
             return Err(Violation::of("recovery", format!("n{} leaves a sound store: {reason}", place + 1)));
         }
         sometimes(Situation::StoreBegunBesideDamage);

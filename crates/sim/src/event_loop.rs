@@ -37,12 +37,12 @@ impl World {
             sometimes(Situation::LeaderWokeAfterFailOver);
         }
         self.handle_all(endpoint)?;
-        if self.process(endpoint).is_some_and(|process| process.may_hand_over()) {
+        if self.process(endpoint).is_some_and(|process| process.may_transfer_leadership()) {
             self.stability.unsettle();
         }
         self.check_drops(endpoint)?;
         self.carry_out(endpoint)?;
-        self.watch_copy(None)
+        self.watch_clone(None)
     }
 
     fn handle_all(&mut self, endpoint: Endpoint) -> Verdict {
@@ -72,7 +72,7 @@ impl World {
         let now = self.now;
         let Place { clock, process: Some(process), .. } = &mut self.places[endpoint.place] else { return Ok(()) };
         let time = process.time(clock, now);
-        process.check_succession(time)?;
+        process.check_leadership_transfer(time)?;
         process.end_step(time)?;
         self.plan_next_step(endpoint);
         Ok(())
@@ -100,7 +100,7 @@ impl World {
     fn plan_next_step(&mut self, endpoint: Endpoint) {
         let now = self.now;
         let slow = self.places[endpoint.place].trouble.slow_until > now;
-        let step = self.swarm.step;
+        let step = self.parameters.step;
         let mut cost = step + self.places[endpoint.place].timing.below(step + 1);
         if slow {
             cost = cost * 20 + self.places[endpoint.place].timing.below(20 * MILLISECOND);
@@ -130,7 +130,7 @@ impl World {
             }
         }
         let leads = (raft.role() == raft::Role::Leader).then(|| raft.term());
-        if std::mem::replace(&mut process.leads, leads) != leads && self.swarm.has_leases {
+        if std::mem::replace(&mut process.leads, leads) != leads && self.parameters.has_leases {
             self.check_leases(endpoint.place)
         } else {
             Ok(())
@@ -203,7 +203,7 @@ impl World {
             }
             Output::Fetch { group, first, last, bytes_max } => {
                 self.stats.fetches += 1;
-                let latency = self.swarm.write_latency;
+                let latency = self.parameters.write_latency;
                 // Reads from a permanently slow disk take the usual time. Otherwise a leader would never finish reading
                 // old entries for its peers.
                 let slow_until = Some(self.places[endpoint.place].trouble.slow_disk_until).filter(|at| *at != FOREVER);
@@ -230,11 +230,11 @@ impl World {
                 self.start_applying(endpoint);
             }
             Output::ReadPiece { to, index, piece } => {
-                let delay = self.draw(endpoint.place, self.swarm.write_latency);
+                let delay = self.draw(endpoint.place, self.parameters.write_latency);
                 self.later(delay, move |world| world.read_piece(endpoint, to, index, piece));
             }
             Output::Receive { index, piece } => {
-                let delay = self.draw(endpoint.place, self.swarm.apply_latency);
+                let delay = self.draw(endpoint.place, self.parameters.apply_latency);
                 self.later(delay, move |world| world.receive(endpoint, index, piece));
             }
             Output::Renamed { node, generation } => {
@@ -252,7 +252,7 @@ impl World {
                     process.changes -= 1;
                 }
             }
-            Output::Lock(news) => return self.on_lock(endpoint, news),
+            Output::Lock(event) => return self.on_lock(endpoint, event),
             Output::LockRefused { waiter, .. } => self.on_lock_refused(endpoint, waiter),
             Output::Tenure(tenure) => return self.on_tenure(endpoint, tenure),
             Output::Event(event) => return self.on_event(endpoint, &event),

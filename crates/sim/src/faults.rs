@@ -11,7 +11,7 @@ use crate::attacker::Weapon;
 use crate::checkers::{Verdict, Violation};
 use crate::network::{NetworkFaults, SlowReader};
 use crate::phases::Phase;
-use crate::strike::{FaultClass, Strike};
+use crate::strike::{FaultClass, OneFault};
 use crate::swarm::log_uniform;
 use crate::world::{MILLISECOND, SECOND, World};
 
@@ -69,19 +69,19 @@ pub enum CrashPoint {
 }
 
 impl World {
-    pub(crate) fn on_strike(&mut self, strike: Strike) -> Verdict {
+    pub(crate) fn on_fault(&mut self, fault: OneFault) -> Verdict {
         if self.phase != Phase::Faults || self.is_spared() {
             return Ok(());
         }
-        let Strike { class, rng_seed, .. } = strike;
-        if self.strike(class, Random::new(rng_seed))? {
+        let OneFault { class, rng_seed, .. } = fault;
+        if self.inject(class, Random::new(rng_seed))? {
             self.stats.faults.count(class.name());
         }
         Ok(())
     }
 
     /// Returns false if the fault found nothing to hit.
-    fn strike(&mut self, class: FaultClass, mut rng: Random) -> Result<bool, Violation> {
+    fn inject(&mut self, class: FaultClass, mut rng: Random) -> Result<bool, Violation> {
         self.trace.event(self.now, [20, class as u64, 0], || format!("fault: {class}"));
         let place = self.victim(&mut rng);
         let trouble = &mut self.places[place].trouble;
@@ -91,7 +91,7 @@ impl World {
                 return Ok(self.cut_for_a_while(paths, &mut rng));
             }
             FaultClass::Flapping => {
-                let other = rng.below(self.swarm.nodes as u64) as usize;
+                let other = rng.below(self.parameters.nodes as u64) as usize;
                 if other == place {
                     return Ok(false);
                 }
@@ -126,7 +126,7 @@ impl World {
                 if self.places.iter().all(|place| place.process.is_some()) {
                     sometimes(Situation::PowerLostEverywhere);
                 }
-                (0..self.swarm.nodes).try_for_each(|place| self.restart(place, true))?;
+                (0..self.parameters.nodes).try_for_each(|place| self.restart(place, true))?;
             }
             FaultClass::Stop => {
                 self.note_leader(place, Situation::LeaderToldToStop);
@@ -143,7 +143,7 @@ impl World {
                 self.deliver(endpoint, Input::HandOver { request: RequestId(rng.next()) });
             }
             FaultClass::Transfer => {
-                let successor = self.checkers.stores[rng.below(self.swarm.nodes as u64) as usize].node();
+                let successor = self.checkers.stores[rng.below(self.parameters.nodes as u64) as usize].node();
                 let (Some(process), Some(successor)) = (&mut self.places[place].process, successor) else {
                     return Ok(false);
                 };
@@ -151,7 +151,7 @@ impl World {
                 let (endpoint, change) = (process.endpoint, Change::Lead(successor));
                 self.deliver(endpoint, Input::Change { request: RequestId(rng.next()), change });
             }
-            FaultClass::OldCopy => return self.copy_disk(place, rng),
+            FaultClass::OldCopy => return self.clone_disk(place, rng),
             FaultClass::WrongClusterId => {
                 trouble.wrong_cluster_id = true;
                 self.restart(place, false)?;
@@ -216,20 +216,21 @@ impl World {
 
     /// The operator asks any node for a change of the configuration. Returns false if that would leave too few disks.
     fn change_voters(&mut self, class: FaultClass, place: usize, rng: &mut Random) -> bool {
-        let asked = rng.below(self.swarm.nodes as u64) as usize;
+        let asked = rng.below(self.parameters.nodes as u64) as usize;
         let process = self.places[asked].process.as_mut();
-        let (Some(process), Some(node), 0) = (process, self.checkers.stores[place].node(), self.swarm.destroyed_max)
+        let (Some(process), Some(node), 0) =
+            (process, self.checkers.stores[place].node(), self.parameters.destroyed_max)
         else {
             return false;
         };
         let change = match class {
             FaultClass::Remove => Change::Remove(node),
             _ if rng.chance(1, 3) => {
-                let stores = self.checkers.stores[..self.swarm.nodes].iter().filter(|_| rng.chance(2, 3));
+                let stores = self.checkers.stores[..self.parameters.nodes].iter().filter(|_| rng.chance(2, 3));
                 let voters: BTreeSet<_> = stores.filter_map(|store| store.node()).chain([node]).collect();
                 Change::Voters(voters.into_iter().collect())
             }
-            _ => Change::KeepVoters(rng.below(1 + self.swarm.nodes as u64) as u32),
+            _ => Change::KeepVoters(rng.below(1 + self.parameters.nodes as u64) as u32),
         };
         process.changes += 1;
         let endpoint = process.endpoint;
@@ -239,7 +240,7 @@ impl World {
 
     pub(crate) fn network_faults(&self) -> NetworkFaults {
         match self.phase {
-            Phase::Faults if !self.is_spared() => self.swarm.network,
+            Phase::Faults if !self.is_spared() => self.parameters.network,
             _ => NetworkFaults::HEALTHY,
         }
     }
@@ -248,7 +249,7 @@ impl World {
     fn victim(&self, rng: &mut Random) -> usize {
         let leaders: Vec<usize> =
             (0..self.places.len()).filter(|place| self.places[*place].leads().is_some()).collect();
-        let anybody = rng.below(self.swarm.nodes as u64) as usize;
+        let anybody = rng.below(self.parameters.nodes as u64) as usize;
         if rng.chance(1, 2) { rng.pick(&leaders).copied().unwrap_or(anybody) } else { anybody }
     }
 
@@ -286,7 +287,7 @@ impl World {
         let by = log_uniform(rng, 10 * MILLISECOND, 600 * SECOND);
         let silence = if rng.chance(1, 2) { by.min(rng.below(5 * SECOND)) } else { 0 };
         // Leases need clocks that count the sleep, and no more.
-        let by = if self.swarm.has_leases { silence } else { by };
+        let by = if self.parameters.has_leases { silence } else { by };
         self.pause_until(place, self.now + silence, true);
         self.later(silence, move |world| {
             if world.phase == Phase::Faults {
@@ -324,7 +325,7 @@ impl World {
     fn mtu_hole(&mut self, place: usize, rng: &mut Random) {
         let bytes_max = log_uniform(rng, HOLE_BYTES.0, HOLE_BYTES.1) as usize;
         let (out, into) = [(true, true), (true, false), (false, true)][rng.below(3) as usize];
-        let other = rng.chance(1, 2).then(|| rng.below(self.swarm.nodes as u64) as usize);
+        let other = rng.chance(1, 2).then(|| rng.below(self.parameters.nodes as u64) as usize);
         let paths: Paths = self
             .pairs()
             .filter(|(from, to)| out && *from == place || into && *to == place)
@@ -353,7 +354,7 @@ impl World {
     }
 
     fn paths_to_cut(&mut self, class: FaultClass, place: usize, rng: &mut Random) -> Paths {
-        let nodes = self.swarm.nodes;
+        let nodes = self.parameters.nodes;
         match class {
             FaultClass::Partition => {
                 let side: Vec<bool> = (0..nodes).map(|_| rng.chance(1, 2)).collect();
@@ -406,7 +407,7 @@ impl World {
     }
 
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (usize, usize)> + use<> {
-        let nodes = self.swarm.nodes;
+        let nodes = self.parameters.nodes;
         (0..nodes).flat_map(move |from| (0..nodes).map(move |to| (from, to))).filter(|(from, to)| from != to)
     }
 }

@@ -169,11 +169,11 @@ fn ring(step: u64, begins_plain: bool) -> Result<Keyring, KeyError> {
 impl World {
     /// The gate of a new process. `None` in a world without keys.
     pub(crate) fn new_gate(&mut self, place: usize) -> Result<Option<Gate>, Violation> {
-        if !self.swarm.has_keys {
+        if !self.parameters.has_keys {
             return Ok(None);
         }
         let place = &mut self.places[place];
-        let ring = ring(place.key_steps, self.swarm.begins_plain);
+        let ring = ring(place.key_steps, self.parameters.begins_plain);
         let ring = ring.map_err(|error| Violation::of("keys", error.to_string()))?;
         Ok(Some(Gate::new(ring, place.rng.fork(1))))
     }
@@ -181,8 +181,8 @@ impl World {
     /// The operator takes the next step of a key change on one node, and restarts it. All nodes take a step before any
     /// of them takes the next one.
     pub(crate) fn change_key(&mut self) -> Result<bool, Violation> {
-        let next = (0..self.swarm.nodes).min_by_key(|place| self.places[*place].key_steps);
-        let Some(place) = next.filter(|_| self.swarm.has_keys) else { return Ok(false) };
+        let next = (0..self.parameters.nodes).min_by_key(|place| self.places[*place].key_steps);
+        let Some(place) = next.filter(|_| self.parameters.has_keys) else { return Ok(false) };
         self.places[place].key_steps += 1;
         if self.places[place].key_steps.is_multiple_of(STEPS) {
             sometimes(Situation::OldKeyGone);

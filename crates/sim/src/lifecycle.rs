@@ -53,7 +53,7 @@ impl World {
             return Ok(());
         }
         self.judge_wounds(place);
-        self.watch_copy(Some(place))?;
+        self.watch_clone(Some(place))?;
         self.places[place].starts += 1;
         let number = (place as u64) << 32 | self.places[place].starts;
         self.places[place].rng = stream(self.seed, Concern::Start, number);
@@ -67,7 +67,7 @@ impl World {
         self.places[place].trouble.crash_loop = self.places[place].trouble.crash_loop.saturating_sub(1);
         let rate = match self.phase {
             _ if loops => MILLION / 2,
-            Phase::Faults => self.swarm.recovery_crash,
+            Phase::Faults => self.parameters.recovery_crash,
             _ => 0,
         };
         let crashes = self.places[place].rng.chance(rate, MILLION);
@@ -102,9 +102,9 @@ impl World {
 
     pub(crate) fn wal_options(&self) -> WalOptions {
         WalOptions {
-            segment_bytes: self.swarm.segment_bytes,
-            log_bytes_max: if self.phase == Phase::Faults { self.swarm.log_bytes_max } else { LOG_BYTES_MAX },
-            tail_bytes_max: self.swarm.tail_bytes_max,
+            segment_bytes: self.parameters.segment_bytes,
+            log_bytes_max: if self.phase == Phase::Faults { self.parameters.log_bytes_max } else { LOG_BYTES_MAX },
+            tail_bytes_max: self.parameters.tail_bytes_max,
             #[cfg(feature = "mutants")]
             mutant: self.options.mutant,
         }
@@ -122,7 +122,7 @@ impl World {
         self.note_repair(place, recovered)?;
         self.checkers.on_opened(endpoint, recovered)?;
         let snapshots = Arc::new(opened.0.snapshots());
-        let mut host = Host::new(identity.node, identity.generation, snapshots, self.swarm.snapshot_after);
+        let mut host = Host::new(identity.node, identity.generation, snapshots, self.parameters.snapshot_after);
         let address = self.places[place].address;
         let options = self.node_options(place);
         let broken = |reason: String| Violation::of("recovery", format!("n{}: {reason}", place + 1));
@@ -135,13 +135,13 @@ impl World {
         host.register(&name, Box::new(machine)).map_err(|error| broken(error.to_string()))?;
         let (node, generation) = (identity.node, identity.generation);
         let callers =
-            self.swarm.has_locks.then(|| Callers::new(&mut host, node, generation)).transpose().map_err(broken)?;
+            self.parameters.has_locks.then(|| Callers::new(&mut host, node, generation)).transpose().map_err(broken)?;
         let clock = (self.now, &self.places[place].clock);
         let mut process = Process::new(endpoint, address, clock, options, opened, host, rng_seed).map_err(broken)?;
         process.orders = orders;
         process.gate = self.new_gate(place)?;
         process.callers = callers;
-        if self.swarm.has_tasks {
+        if self.parameters.has_tasks {
             process.has_tasks = true;
             process.node.handle(Input::LeaderTasks);
         }
@@ -149,7 +149,7 @@ impl World {
         self.places[place].process = Some(process);
         self.network.listen(address, endpoint);
         self.wake(endpoint, self.now);
-        if self.swarm.has_locks {
+        if self.parameters.has_locks {
             self.use_coordination(endpoint)?;
         }
         if std::mem::take(&mut self.places[place].trouble.power_loss_after_start) {
@@ -309,48 +309,48 @@ impl World {
     }
 
     fn node_options(&mut self, place: usize) -> NodeOptions {
-        let swarm = &self.swarm;
+        let parameters = &self.parameters;
         let name = self.places[place].name.clone();
-        let mut swim = if swarm.quick_swim { swim::Options::local() } else { swim::Options::lan() };
-        if swarm.has_keys {
+        let mut swim = if parameters.quick_swim { swim::Options::local() } else { swim::Options::lan() };
+        if parameters.has_keys {
             swim.datagram_bytes_max -= DATAGRAM_OVERHEAD;
         }
         let raft = raft::Options {
-            append_bytes_max: swarm.message_bytes_max,
-            cache_bytes_max: swarm.cache_bytes_max,
-            apply_bytes_max: swarm.apply_bytes_max,
-            uncommitted_bytes_max: swarm.uncommitted_bytes_max,
-            inflight_messages_max: swarm.inflight_messages_max,
-            inflight_bytes_max: swarm.inflight_bytes_max,
-            entry_bytes_max: swarm.command_bytes_max,
-            reads_max: swarm.reads_max,
-            lease_drift: swarm.has_leases.then_some(swarm.clock_drift.clamp(1, DRIFT_MAX) as u32),
+            append_bytes_max: parameters.message_bytes_max,
+            cache_bytes_max: parameters.cache_bytes_max,
+            apply_bytes_max: parameters.apply_bytes_max,
+            uncommitted_bytes_max: parameters.uncommitted_bytes_max,
+            inflight_messages_max: parameters.inflight_messages_max,
+            inflight_bytes_max: parameters.inflight_bytes_max,
+            entry_bytes_max: parameters.command_bytes_max,
+            reads_max: parameters.reads_max,
+            lease_drift: parameters.has_leases.then_some(parameters.clock_drift.clamp(1, DRIFT_MAX) as u32),
             ..raft::Options::lan()
         };
         let proposals = ProposalOptions {
-            command_bytes_max: swarm.command_bytes_max,
-            pending_bytes_max: swarm.pending_bytes_max,
-            forwarded_bytes_max: swarm.forwarded_bytes_max,
+            command_bytes_max: parameters.command_bytes_max,
+            pending_bytes_max: parameters.pending_bytes_max,
+            forwarded_bytes_max: parameters.forwarded_bytes_max,
             ..ProposalOptions::default()
         };
-        let founders = swarm.founders();
-        let names = swarm.named.then(|| self.places[..founders].iter().map(|place| place.name.clone()).collect());
+        let founders = parameters.founders();
+        let names = parameters.named.then(|| self.places[..founders].iter().map(|place| place.name.clone()).collect());
         let node_count = if place < founders { founders } else { 0 };
         let bootstrap = BootstrapOptions::new(name.clone(), node_count, Durability::Fsync);
-        let release = Duration::from_micros(swarm.release);
+        let release = Duration::from_micros(parameters.release);
         let bootstrap = BootstrapOptions { initial_names: names, release, ..bootstrap };
-        let replace_after = Duration::from_micros(swarm.replace_after);
+        let replace_after = Duration::from_micros(parameters.replace_after);
         NodeOptions {
             name,
             address: self.places[place].address,
             meta: Meta::default(),
-            codec: swarm.codecs.get(place).copied().unwrap_or_default(),
+            codec: parameters.codecs.get(place).copied().unwrap_or_default(),
             nonce: Nonce(self.places[place].rng.next()),
-            membership: if swarm.static_members { Membership::Static } else { Membership::Swim(swim) },
+            membership: if parameters.static_members { Membership::Static } else { Membership::Swim(swim) },
             announce: false,
             consensus: Some(ConsensusOptions { raft, bootstrap, proposals, replace_after }),
             strangers_max: 256,
-            returns: swarm.returns,
+            returns: parameters.returns,
             restart_within: Duration::from_secs(10),
         }
     }
@@ -365,7 +365,7 @@ impl World {
             // Half of the restarts are as quick as with a supervisor. Unsynced data is then still in the page cache.
             Phase::Faults if self.places[place].rng.chance(1, 2) => self.places[place].rng.below(20 * MILLISECOND),
             Phase::Faults if self.places[place].trouble.crash_loop == 0 => {
-                self.places[place].rng.below(self.swarm.down)
+                self.places[place].rng.below(self.parameters.down)
             }
             _ => self.places[place].rng.below(500 * MILLISECOND),
         };
@@ -377,10 +377,10 @@ impl World {
     }
 
     fn maybe_move(&mut self, place: usize) {
-        if self.places[place].starts > 1 && self.places[place].rng.chance(self.swarm.new_address, MILLION) {
+        if self.places[place].starts > 1 && self.places[place].rng.chance(self.parameters.new_address, MILLION) {
             let host = Ipv4Addr::new(10, 0, 1 + (self.places[place].starts % 250) as u8, place as u8 + 1);
             // The new address may be that of another node that is down. The other node then gets the fresh address.
-            let other = self.places[place].rng.below(2 * self.swarm.nodes as u64) as usize;
+            let other = self.places[place].rng.below(2 * self.parameters.nodes as u64) as usize;
             let fresh = SocketAddr::from((host, 7_000));
             self.places[place].address = match self.places.get_mut(other).filter(|other| other.process.is_none()) {
                 Some(other) => std::mem::replace(&mut other.address, fresh),

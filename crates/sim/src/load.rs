@@ -17,7 +17,7 @@ const RETRY: u64 = 50 * MILLISECOND;
 
 impl World {
     pub(crate) fn on_client(&mut self, client: usize) {
-        let idle = client < self.swarm.clients && !self.clients[client].busy;
+        let idle = client < self.parameters.clients && !self.clients[client].busy;
         if !idle || !matches!(self.phase, Phase::Faults | Phase::Majority | Phase::Healed) {
             return;
         }
@@ -28,10 +28,10 @@ impl World {
         if self.resubmit(client) {
             return;
         }
-        let place = self.clients[client].rng.below(self.swarm.nodes as u64) as usize;
+        let place = self.clients[client].rng.below(self.parameters.nodes as u64) as usize;
         // While some nodes are permanently broken, the clients use the others.
         let place = if self.phase == Phase::Majority && !self.is_core[place] {
-            (0..self.swarm.nodes).cycle().skip(place).find(|place| self.is_core[*place]).unwrap_or(place)
+            (0..self.parameters.nodes).cycle().skip(place).find(|place| self.is_core[*place]).unwrap_or(place)
         } else {
             place
         };
@@ -54,7 +54,7 @@ impl World {
             Request::Command { codec, version, bytes } => {
                 Input::Submit(Submit { request, machine, codec, version, command: bytes })
             }
-            Request::Read => Input::Read { request, by_lease: self.swarm.is_by_lease(request) },
+            Request::Read => Input::Read { request, by_lease: self.parameters.is_by_lease(request) },
         };
         let leads = process.leads;
         client_state.busy = true;
@@ -162,7 +162,12 @@ impl World {
             let World { places, checkers, .. } = self;
             let raft = places[endpoint.place].process.as_ref().and_then(|process| process.node.raft());
             // A read by lease needs no confirmation.
-            checkers.on_read_index(endpoint.place, raft.filter(|_| !self.swarm.is_by_lease(request)), began, index)?;
+            checkers.on_read_index(
+                endpoint.place,
+                raft.filter(|_| !self.parameters.is_by_lease(request)),
+                began,
+                index,
+            )?;
         }
         let Some(process) = self.process(endpoint) else { return Ok(()) };
         match index {
@@ -206,7 +211,7 @@ impl World {
     fn finish(&mut self, operation: Operation) {
         if let Some(client) = self.clients.get_mut(operation.client) {
             client.busy = false;
-            let pause = client.rng.below(2 * self.swarm.think);
+            let pause = client.rng.below(2 * self.parameters.think);
             self.after(pause, Event::Client(operation.client));
         }
     }

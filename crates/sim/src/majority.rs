@@ -10,7 +10,7 @@ use slimcluster_core::situations::{Situation, sometimes};
 use crate::checkers::liveness::Stability;
 use crate::checkers::storage::Store;
 use crate::checkers::{Verdict, Violation};
-use crate::damage::Standing;
+use crate::damage::DiskHealth;
 use crate::faults::FOREVER;
 use crate::phases::Phase;
 use crate::plan::{Concern, stream};
@@ -84,12 +84,12 @@ impl World {
         self.stability = Stability::default();
         self.cut_from_leader.clear();
         self.heal_network();
-        for place in (0..self.swarm.nodes).filter(|place| is_core[*place]) {
+        for place in (0..self.parameters.nodes).filter(|place| is_core[*place]) {
             self.heal_place(place)?;
         }
-        let rest = (0..self.swarm.nodes).filter(|place| !is_core[*place] && !self.budget.is_spent(*place));
+        let rest = (0..self.parameters.nodes).filter(|place| !is_core[*place] && !self.budget.is_spent(*place));
         let rest: Vec<usize> = rest.collect();
-        let breakages = self.swarm.broken.clone();
+        let breakages = self.parameters.broken.clone();
         self.is_core = is_core;
         for (place, breakage) in rest.into_iter().zip(breakages) {
             self.break_for_good(place, breakage, &mut rng)?;
@@ -102,7 +102,7 @@ impl World {
     /// out as the plan breaks. Returns `None` if no majority can work.
     fn choose_core(&mut self, rng: &mut Random) -> Option<Vec<bool>> {
         self.renew_budget();
-        let nodes = self.swarm.nodes;
+        let nodes = self.parameters.nodes;
         let configuration = (0..nodes).find_map(|place| self.checkers.configuration(place))?;
         // A change that is under way, or begins soon, may need a voter that is about to break.
         let mut processes = self.places.iter().filter_map(|place| place.process.as_ref());
@@ -123,14 +123,14 @@ impl World {
         self.quorum = voters - minority;
         let can_work = |place: usize| {
             let is_voter = self.checkers.stores[place].node().is_some_and(|node| configuration.is_voter(node));
-            is_voter && *self.budget.standing(place) == Standing::Whole && self.checkers.stores[place].is_formed()
+            is_voter && *self.budget.health(place) == DiskHealth::Whole && self.checkers.stores[place].is_formed()
         };
         let mut is_core: Vec<bool> = (0..nodes).map(can_work).collect();
         let rest = voters - is_core.iter().filter(|is_core| **is_core).count();
         if rest > minority {
             return None;
         }
-        let mut to_break = self.swarm.broken.len().min(minority).saturating_sub(rest);
+        let mut to_break = self.parameters.broken.len().min(minority).saturating_sub(rest);
         while to_break > 0 {
             let place = rng.below(nodes as u64) as usize;
             to_break -= usize::from(std::mem::replace(&mut is_core[place], false));
@@ -141,7 +141,7 @@ impl World {
     /// Whether a change of the voters has taken the majority from the healthy nodes. The leader may give a vote to a
     /// node that has just broken, because it cannot know that yet. Later, such a change is a fault of the leader.
     pub(crate) fn has_lost_its_premise(&self) -> bool {
-        let stores = &self.checkers.stores[..self.swarm.nodes];
+        let stores = &self.checkers.stores[..self.parameters.nodes];
         let core = stores.iter().zip(&self.is_core).filter(|(_, is_core)| **is_core);
         let core: Vec<NodeId> = core.filter_map(|(store, _)| store.node()).collect();
         let latest = stores.iter().filter_map(|store| {
@@ -158,7 +158,7 @@ impl World {
             format!("n{} is permanently broken: {breakage:?}", place + 1)
         });
         self.note_leader(place, Situation::LeaderBrokenForGood);
-        let core: Vec<usize> = (0..self.swarm.nodes).filter(|other| self.is_core[*other]).collect();
+        let core: Vec<usize> = (0..self.parameters.nodes).filter(|other| self.is_core[*other]).collect();
         let out = |others: &[usize]| others.iter().map(|other| (place, *other)).collect::<Vec<_>>();
         let into = |others: &[usize]| others.iter().map(|other| (*other, place)).collect::<Vec<_>>();
         match breakage {

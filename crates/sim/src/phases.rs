@@ -1,4 +1,4 @@
-//! The phases of a run. First, faults strike under load. Then a majority is healthy, while the rest is permanently
+//! The phases of a run. First, faults occur under load. Then a majority is healthy, while the rest is permanently
 //! broken. Then all nodes are healthy. At last all nodes lose power, restart, and are checked.
 
 use slimcluster_core::node::io::Stage;
@@ -97,7 +97,7 @@ impl World {
                 self.after(LOOK, Event::Phase);
             }
             Phase::Settling => match self.missing() {
-                None if self.swarm.quiet_minute && !self.was_quiet => {
+                None if self.parameters.quiet_minute && !self.was_quiet => {
                     self.enter(Phase::Quiet);
                     self.after(QUIET_FOR, Event::Phase);
                 }
@@ -148,7 +148,7 @@ impl World {
         if self.now > deadline {
             return Err(Violation::of("convergence", missing.unwrap_or_default()));
         }
-        self.ask_for_service(&vec![true; self.swarm.nodes]);
+        self.ask_for_service(&vec![true; self.parameters.nodes]);
         self.ask_for_coordination()?;
         self.after(LOOK, Event::Phase);
         Ok(())
@@ -156,8 +156,8 @@ impl World {
 
     /// Asks each of these nodes for a write and then a read, unless it has already served them in this phase.
     fn ask_for_service(&mut self, places: &[bool]) {
-        for place in (0..self.swarm.nodes).filter(|place| places[*place]) {
-            let auditor = self.swarm.clients + place;
+        for place in (0..self.parameters.nodes).filter(|place| places[*place]) {
+            let auditor = self.parameters.clients + place;
             let wanted = match self.served[place] {
                 _ if self.clients[auditor].busy => continue,
                 Served { write: false, .. } => Wanted::Command,
@@ -229,7 +229,7 @@ impl World {
 
     /// The time at which the nodes have given up all connections that hang because of an earlier fault.
     fn links_are_new(&self) -> u64 {
-        self.phase_began + self.swarm.network.stall_max.max(NetworkFaults::HEALTHY.stall_max)
+        self.phase_began + self.parameters.network.stall_max.max(NetworkFaults::HEALTHY.stall_max)
     }
 
     fn heal_all(&mut self) -> Verdict {
@@ -239,7 +239,7 @@ impl World {
         if let Some(attacker) = &mut self.attacker {
             attacker.withdraw(self.now, &mut self.network);
         }
-        for place in 0..self.swarm.nodes {
+        for place in 0..self.parameters.nodes {
             self.heal_place(place)?;
         }
         self.after(LOAD_AFTER, Event::Phase);
@@ -289,7 +289,7 @@ impl World {
 
     fn restart_all(&mut self) -> Verdict {
         self.enter(Phase::Restarted);
-        (0..self.swarm.nodes).try_for_each(|place| self.restart(place, true))
+        (0..self.parameters.nodes).try_for_each(|place| self.restart(place, true))
     }
 
     /// Ends a pause. Disk writes and apply work that are under way end now, too.

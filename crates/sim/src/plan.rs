@@ -1,14 +1,14 @@
 //! The plan of a run: everything that a seed decides before the first event. A failing plan is made smaller, and its
 //! text is kept in `regressions/` as a permanent test. The text lists only the differences from the calm world
-//! ([`Swarm::CALM`]), which has no faults. So it stays short, and stays valid when new kinds of faults are added.
+//! ([`Parameters::CALM`]), which has no faults. So it stays short, and stays valid when new kinds of faults are added.
 
 use serde::Deserialize;
 use slimcluster_core::random::Random;
 use toml::{Table, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::strike::{FaultClass, Strike};
-use crate::swarm::{Profile, Swarm, draw_class, draw_odds, log_uniform};
+use crate::strike::{FaultClass, OneFault};
+use crate::swarm::{Parameters, Profile, draw_class, draw_odds, log_uniform};
 
 /// The version of the text form. Raise it when an old text would get another meaning.
 const FORMAT: i64 = 1;
@@ -17,15 +17,15 @@ const FORMATION: u64 = 12_000_000;
 /// TOML has only signed integers, so larger seeds could not be saved.
 const SEED_MAX: u64 = i64::MAX as u64;
 
-/// The world of a run, and the faults that strike it.
+/// The world of a run, and its faults.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     /// The seed of all random choices during the run.
     pub seed: u64,
-    /// The parameters of the world.
-    pub swarm: Swarm,
+    /// The parameters of the world. Programs for 82d91938 use the names of this field and the next.
+    pub swarm: Parameters,
     /// The faults, in order of time.
-    pub strikes: Vec<Strike>,
+    pub strikes: Vec<OneFault>,
 }
 
 /// The reason why a text is not a plan.
@@ -49,21 +49,21 @@ struct Text {
     #[serde(default)]
     world: Table,
     #[serde(default)]
-    strikes: Vec<Strike>,
+    strikes: Vec<OneFault>,
 }
 
 impl Plan {
     /// Draws the plan of a seed. A given `profile` (a family of worlds) replaces the one that the seed would draw.
     pub fn draw(seed: u64, profile: Option<Profile>) -> Self {
-        let mut rng = stream(seed, Concern::Swarm, 0);
+        let mut rng = stream(seed, Concern::Parameters, 0);
         let drawn = Profile::draw(&mut rng);
         let profile = profile.unwrap_or(drawn);
-        let swarm = Swarm::draw(&mut rng, profile);
+        let parameters = Parameters::draw(&mut rng, profile);
         let odds = draw_odds(&mut rng);
-        let mut strikes = Vec::new();
+        let mut faults = Vec::new();
         for (number, (class, _, low, high)) in FaultClass::ALL.iter().enumerate() {
-            let mut rng = stream(seed, Concern::Strikes, number as u64);
-            if !draw_class(&mut rng, *class, profile, odds) || !swarm.allows(*class) {
+            let mut rng = stream(seed, Concern::Faults, number as u64);
+            if !draw_class(&mut rng, *class, profile, odds) || !parameters.allows(*class) {
                 continue;
             }
             let mean = 1_000 * log_uniform(&mut rng, *low, *high);
@@ -76,24 +76,24 @@ impl Plan {
                 (mean / 4 + rng.below(mean * 3 / 2)) / hurry
             };
             let mut at = pause(0, &mut rng);
-            while at < swarm.faults_for {
+            while at < parameters.faults_for {
                 // 32 bits are enough, and make the text of the plan shorter.
-                strikes.push(Strike { at, class: *class, rng_seed: rng.next() >> 32 });
+                faults.push(OneFault { at, class: *class, rng_seed: rng.next() >> 32 });
                 at += pause(at, &mut rng);
             }
         }
-        strikes.sort_by_key(|strike| strike.at);
-        Plan { seed, swarm, strikes }
+        faults.sort_by_key(|fault| fault.at);
+        Plan { seed, swarm: parameters, strikes: faults }
     }
 
     /// Returns the plan as text, with `comment` above it.
     pub fn to_text(&self, comment: &str) -> String {
         let mut world = table(&self.swarm);
-        subtract(&mut world, &table(&Swarm::CALM));
+        subtract(&mut world, &table(&Parameters::CALM));
         let mut lines: String = comment.lines().map(|line| format!("# {line}").trim_end().to_owned() + "\n").collect();
         lines += &format!("format = {FORMAT}\nseed = {}\nstrikes = [", self.seed);
-        for strike in &self.strikes {
-            lines += &format!("\n    \"{strike}\",");
+        for fault in &self.strikes {
+            lines += &format!("\n    \"{fault}\",");
         }
         lines += if self.strikes.is_empty() { "]\n\n" } else { "\n]\n\n" };
         // This cannot fail, because TOML can express everything that a world consists of.
@@ -113,7 +113,7 @@ impl Plan {
         }
         let text: Text = table.try_into().map_err(wrong)?;
         let mut plan = Plan { seed: text.seed, swarm: text.world.try_into().map_err(wrong)?, strikes: text.strikes };
-        plan.strikes.sort_by_key(|strike| strike.at);
+        plan.strikes.sort_by_key(|fault| fault.at);
         plan.check()?;
         Ok(plan)
     }
@@ -127,8 +127,8 @@ impl Plan {
     }
 }
 
-fn table(swarm: &Swarm) -> Table {
-    Table::try_from(swarm).unwrap_or_default()
+fn table(parameters: &Parameters) -> Table {
+    Table::try_from(parameters).unwrap_or_default()
 }
 
 /// Removes the keys from `table` that have the same value in `other`.
@@ -152,9 +152,9 @@ fn subtract(table: &mut Table, other: &Table) {
 /// The purpose of a random generator. A number distinguishes several generators of one purpose, such as one per node.
 #[derive(Clone, Copy, Debug)]
 pub enum Concern {
-    Swarm = 1,
+    Parameters = 1,
     /// The times of the faults.
-    Strikes,
+    Faults,
     Network,
     Disk,
     /// The durations of work, such as a disk write.
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn the_calm_world_is_a_short_text() {
-        let plan = Plan { seed: 7, swarm: Swarm::CALM, strikes: Vec::new() };
+        let plan = Plan { seed: 7, swarm: Parameters::CALM, strikes: Vec::new() };
         assert_eq!(plan.to_text("calm"), "# calm\nformat = 1\nseed = 7\nstrikes = []\n\n[world]\n");
     }
 

@@ -32,8 +32,8 @@ use crate::workload::Operation;
 const SLICE_ENTRIES: usize = 16;
 /// If more steps in a row than this end with a deadline in the past, the node is stuck in a busy loop.
 const SPINS_MAX: u64 = 100;
-/// A leader pauses for 10 s after a failed attempt to hand over.
-const HANDS_OVER_WITHIN: Duration = Duration::from_secs(11);
+/// A leader pauses for 10 s after a failed leadership transfer.
+const TRANSFERS_LEADERSHIP_WITHIN: Duration = Duration::from_secs(11);
 const SLICE_BYTES: usize = 16 * 1024;
 
 /// Longer frames are not decoded, because they cannot be answers to AppendEntries.
@@ -78,7 +78,7 @@ pub struct Process {
     pub applying_until: Option<u64>,
     /// The snapshot that is being written.
     pub snapshot: Option<NewSnapshot>,
-    /// The next index that the node will hand over to apply.
+    /// The next index that the node will pass to apply.
     pub next_apply: Index,
     pub requests: BTreeMap<RequestId, Operation>,
     /// How many requests of the operator have no answer yet.
@@ -104,7 +104,7 @@ pub struct Process {
     /// The storage has said that it is full.
     is_full: bool,
     has_halted: bool,
-    /// Since when this leader should hand over, and how far its disk had come then.
+    /// Since when this leader should transfer its leadership, and how far its disk had come then.
     unfit: Option<(Instant, Index)>,
 }
 
@@ -219,20 +219,21 @@ impl Process {
         self.contacts.check(raft.id(), leads, (raft.configured_at(), raft.configuration()), time)
     }
 
-    /// Whether this process leads, and has a reason to hand over that no broken peer has caused.
-    pub fn may_hand_over(&self) -> bool {
+    /// Whether this process leads, and has a reason for a leadership transfer that no broken peer has caused.
+    pub fn may_transfer_leadership(&self) -> bool {
         self.leads.is_some() && (self.is_full || self.node.is_handing_over())
     }
 
-    /// Checks that a leader with a successor tries to hand over if it is full, has halted, or its disk hangs.
-    pub fn check_succession(&mut self, time: Instant) -> Verdict {
+    /// Checks that a leader with a successor tries a leadership transfer if it is full, has halted, or its disk hangs.
+    pub fn check_leadership_transfer(&mut self, time: Instant) -> Verdict {
         let Some(raft) = self.node.raft() else { return Ok(()) };
         let is_troubled = self.is_full || self.has_halted;
         let durable = if is_troubled { Index(0) } else { raft.durable_index() };
         let can_go = if self.is_full { raft.is_dispensable() } else { raft.has_successor() };
         let should = raft.commit_index() > durable && can_go && !self.node.is_handing_over();
         self.unfit = should.then(|| self.unfit.filter(|(_, then)| *then == durable).unwrap_or((time, durable)));
-        let patience = if raft.fitness() == raft::Fitness::Unfit { HANDS_OVER_WITHIN } else { Duration::from_secs(1) };
+        let patience =
+            if raft.fitness() == raft::Fitness::Unfit { TRANSFERS_LEADERSHIP_WITHIN } else { Duration::from_secs(1) };
         if self.unfit.is_some_and(|(since, _)| time.since(since) > patience) {
             let Process { is_full, has_halted, endpoint, .. } = self;
             let detail = format!("n{} still leads; full: {is_full}, halted: {has_halted}", endpoint.place + 1);

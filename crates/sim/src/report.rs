@@ -81,9 +81,9 @@ counts! {
     /// Of these: later than one and a half seconds.
     takeovers_late,
     /// Tenures that ended in order, after which another one began.
-    handovers,
+    leadership_transfers,
     /// Of these: later than 100 ms.
-    handovers_late,
+    leadership_transfers_late,
     /// Datagrams that were sent in worlds of SWIM alone.
     datagrams,
     /// Microseconds without disturbances, summed over all members. A member that is declared dead in this time is a

@@ -23,7 +23,7 @@ use crate::checkers::{Verdict, Violation};
 use crate::disk::SimDisk;
 use crate::network::Endpoint;
 use crate::registers::{MACHINE, Registers};
-use crate::swarm::Swarm;
+use crate::swarm::Parameters;
 
 /// Everything that can be applied is applied in one step.
 const UNBOUNDED: Budget = Budget { entries_max: usize::MAX, bytes_max: usize::MAX };
@@ -86,13 +86,20 @@ impl SteadyNode {
         Wal::open(self.disk.mount(), options, cluster_id, fresh).map_err(|error| self.broken(error))
     }
 
-    pub fn start(&mut self, now: u64, cluster_id: &str, bootstrap: BootstrapOptions, swarm: &Swarm) -> Verdict {
+    pub fn start(
+        &mut self,
+        now: u64,
+        cluster_id: &str,
+        bootstrap: BootstrapOptions,
+        parameters: &Parameters,
+    ) -> Verdict {
         let (wal, recovered) = self.open(cluster_id)?;
         let (reader, snapshots, identity) = (wal.reader(), wal.snapshots(), &recovered.identity);
-        let mut host = Host::new(identity.node, identity.generation, Arc::new(wal.snapshots()), swarm.snapshot_after);
+        let mut host =
+            Host::new(identity.node, identity.generation, Arc::new(wal.snapshots()), parameters.snapshot_after);
         let state = Typed::new();
         host.register(MACHINE, Box::new(state.clone())).map_err(|error| self.broken(error))?;
-        let node = Node::new(self.options(bootstrap, swarm), recovered, self.rng.next(), Instant::ZERO);
+        let node = Node::new(self.options(bootstrap, parameters), recovered, self.rng.next(), Instant::ZERO);
         let node =
             node.map_err(|reason| Violation::of("recovery", format!("the node at {}: {reason}", self.address)))?;
         self.endpoint.start += 1;
@@ -112,15 +119,15 @@ impl SteadyNode {
         Ok(())
     }
 
-    fn options(&mut self, bootstrap: BootstrapOptions, swarm: &Swarm) -> NodeOptions {
-        let swim = if swarm.quick_swim { swim::Options::local() } else { swim::Options::lan() };
+    fn options(&mut self, bootstrap: BootstrapOptions, parameters: &Parameters) -> NodeOptions {
+        let swim = if parameters.quick_swim { swim::Options::local() } else { swim::Options::lan() };
         NodeOptions {
             name: bootstrap.name.clone(),
             address: self.address,
             meta: Meta::default(),
-            codec: swarm.codecs.get(self.endpoint.place % swarm.nodes).copied().unwrap_or_default(),
+            codec: parameters.codecs.get(self.endpoint.place % parameters.nodes).copied().unwrap_or_default(),
             nonce: Nonce(self.rng.next()),
-            membership: if swarm.static_members { Membership::Static } else { Membership::Swim(swim) },
+            membership: if parameters.static_members { Membership::Static } else { Membership::Swim(swim) },
             announce: false,
             strangers_max: 256,
             returns: !bootstrap.is_ephemeral(),

@@ -1,5 +1,5 @@
-//! A strike is one fault at one moment. Its own random generator decides what the fault hits and how hard. So a strike
-//! can be removed from a plan without changing the others.
+//! One fault at one moment, and the classes of faults. Each fault has its own random generator, which decides what it
+//! hits and how hard. So a fault can be removed from a plan without changing the others.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// Declares the classes of faults.
 macro_rules! fault_classes {
     ($($(#[doc = $doc:literal])* $class:ident = $name:literal, $low:literal..$high:literal;)*) => {
-        /// A kind of fault that strikes at a moment. The constant faults of network and disks have no class.
+        /// A kind of fault that begins at a moment. The constant faults of network and disks have no class.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum FaultClass {
             $($(#[doc = $doc])* $class,)*
@@ -149,7 +149,7 @@ impl FromStr for FaultClass {
 
 /// One fault at one moment. The text form is `12.345678 power-loss 1f2e`: seconds, class, and seed of the generator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Strike {
+pub struct OneFault {
     /// In virtual microseconds.
     pub at: u64,
     pub class: FaultClass,
@@ -157,18 +157,18 @@ pub struct Strike {
     pub rng_seed: u64,
 }
 
-impl fmt::Display for Strike {
+impl fmt::Display for OneFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Strike { at, class, rng_seed } = self;
+        let OneFault { at, class, rng_seed } = self;
         write!(f, "{}.{:06} {class} {rng_seed:x}", at / 1_000_000, at % 1_000_000)
     }
 }
 
-impl FromStr for Strike {
+impl FromStr for OneFault {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("a strike is `SECONDS.MICROSECONDS CLASS HEX`, not {text:?}");
+        let wrong = || format!("a fault is `SECONDS.MICROSECONDS CLASS HEX`, not {text:?}");
         let words: Vec<&str> = text.split_whitespace().collect();
         let [at, class, rng_seed] = words[..] else { return Err(wrong()) };
         let (seconds, micros) = at.split_once('.').filter(|(_, micros)| micros.len() == 6).ok_or_else(wrong)?;
@@ -176,17 +176,17 @@ impl FromStr for Strike {
             (seconds.parse().map_err(|_| wrong())?, micros.parse().map_err(|_| wrong())?);
         let at = seconds.checked_mul(1_000_000).and_then(|at| at.checked_add(micros)).ok_or_else(wrong)?;
         let rng_seed = u64::from_str_radix(rng_seed, 16).map_err(|_| wrong())?;
-        Ok(Strike { at, class: class.parse()?, rng_seed })
+        Ok(OneFault { at, class: class.parse()?, rng_seed })
     }
 }
 
-impl Serialize for Strike {
+impl Serialize for OneFault {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-impl<'de> Deserialize<'de> for Strike {
+impl<'de> Deserialize<'de> for OneFault {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
     }
@@ -197,19 +197,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_class_has_one_name_and_a_strike_reads_back() {
+    fn every_class_has_one_name_and_a_fault_reads_back() {
         for (class, name, ..) in FaultClass::ALL {
             assert_eq!(class.to_string().parse(), Ok(*class), "{name}");
-            let strike = Strike { at: 12_000_345, class: *class, rng_seed: 0xabc };
-            assert_eq!(strike.to_string(), format!("12.000345 {name} abc"));
-            assert_eq!(strike.to_string().parse(), Ok(strike));
+            let fault = OneFault { at: 12_000_345, class: *class, rng_seed: 0xabc };
+            assert_eq!(fault.to_string(), format!("12.000345 {name} abc"));
+            assert_eq!(fault.to_string().parse(), Ok(fault));
         }
     }
 
     #[test]
-    fn invalid_strikes_are_rejected() {
+    fn invalid_faults_are_rejected() {
         for text in ["", "12 power-loss 1", "12.5 power-loss 1", "12.000000 thunder 1", "1.000000 stop xyz"] {
-            assert!(text.parse::<Strike>().is_err(), "{text}");
+            assert!(text.parse::<OneFault>().is_err(), "{text}");
         }
     }
 }

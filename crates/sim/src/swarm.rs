@@ -36,7 +36,7 @@ const ACTS_MAX: usize = 100;
 pub enum Profile {
     /// Any faults, under load.
     General,
-    /// Faults strike while the cluster forms, and nodes soon give up an attempt to form it.
+    /// Faults occur while the cluster forms, and nodes soon give up an attempt to form it.
     Formation,
     /// The disks of a minority of the nodes lose data.
     Damage,
@@ -124,7 +124,7 @@ pub(crate) use knobs;
 knobs! {
     /// The parameters of a world. Times are virtual microseconds, probabilities are parts per million. The calm world
     /// has three nodes, no faults and low latencies.
-    Swarm, CALM = {
+    Parameters, CALM = {
         nodes: usize = 3,
         /// The last of the nodes. They do not found the cluster, but join it.
         joiners: usize = 0,
@@ -238,25 +238,25 @@ knobs! {
     }
 }
 
-impl Swarm {
+impl Parameters {
     pub fn draw(rng: &mut Random, profile: Profile) -> Self {
         match profile {
-            Profile::Formation => Swarm::draw_formation(rng),
+            Profile::Formation => Parameters::draw_formation(rng),
             Profile::General => {
-                let swarm = Swarm::draw_general(rng);
+                let parameters = Parameters::draw_general(rng);
                 // The operator may change the number of voters only where no disk is destroyed at the same time.
-                let destroyed_max = if rng.chance(1, 2) { swarm.destroyed_max } else { 0 };
-                Swarm { destroyed_max, ..swarm }
+                let destroyed_max = if rng.chance(1, 2) { parameters.destroyed_max } else { 0 };
+                Parameters { destroyed_max, ..parameters }
             }
-            Profile::Damage => Swarm::draw_general(rng),
+            Profile::Damage => Parameters::draw_general(rng),
             Profile::Ruin => {
-                let swarm = Swarm::draw_general(rng);
+                let parameters = Parameters::draw_general(rng);
                 // If the founders lost all their disks, they would form a new cluster.
-                Swarm { destroyed_max: swarm.founders().saturating_sub(1), ..swarm }
+                Parameters { destroyed_max: parameters.founders().saturating_sub(1), ..parameters }
             }
-            Profile::Churn => Swarm::draw_churn(rng),
-            Profile::Gossip => Swarm::draw_gossip(rng),
-            Profile::Mishaps => Swarm::draw_mishap(rng),
+            Profile::Churn => Parameters::draw_churn(rng),
+            Profile::Gossip => Parameters::draw_gossip(rng),
+            Profile::Mishaps => Parameters::draw_mishap(rng),
         }
     }
 
@@ -297,9 +297,9 @@ impl Swarm {
     }
 
     fn draw_formation(rng: &mut Random) -> Self {
-        let general = Swarm::draw_general(rng);
+        let general = Parameters::draw_general(rng);
         let starts = (0..general.nodes).map(|_| rng.below(3 * SECOND)).collect();
-        Swarm { starts, forms_first: false, release: log_uniform(rng, SECOND / 4, 4 * SECOND), ..general }
+        Parameters { starts, forms_first: false, release: log_uniform(rng, SECOND / 4, 4 * SECOND), ..general }
     }
 
     fn draw_general(rng: &mut Random) -> Self {
@@ -324,7 +324,7 @@ impl Swarm {
         };
         let starts = (0..nodes).map(|_| rng.below(apart)).collect();
         let network = draw_network(rng);
-        let mut swarm = Swarm {
+        let mut parameters = Parameters {
             nodes,
             joiners,
             replace_after: log_uniform(rng, 2 * SECOND, 20 * SECOND),
@@ -396,20 +396,20 @@ impl Swarm {
             has_helpers: rng.chance(1, 2),
             has_leases: rng.chance(1, 3),
         };
-        if swarm.long_command > 0 {
-            swarm.command_bytes_max = ProposalOptions::default().command_bytes_max;
+        if parameters.long_command > 0 {
+            parameters.command_bytes_max = ProposalOptions::default().command_bytes_max;
         }
-        swarm
+        parameters
     }
 
     fn draw_churn(rng: &mut Random) -> Self {
-        let general = Swarm::draw_general(rng);
+        let general = Parameters::draw_general(rng);
         let network = NetworkFaults {
             latency: log_uniform(rng, 2_000, 40_000),
             jitter: log_uniform(rng, 1_000, 20_000),
             ..general.network
         };
-        Swarm {
+        Parameters {
             network,
             clients: 8 + rng.below(5) as usize,
             think: log_uniform(rng, 10_000, 30_000),
@@ -428,7 +428,7 @@ impl Swarm {
         let quick_swim = rng.chance(1, 4);
         let loses = !quick_swim && rng.chance(1, 2);
         let acts = 2 + rng.below(4);
-        Swarm {
+        Parameters {
             codecs: draw_codecs(rng, members + 1 + acts as usize),
             network: NetworkFaults {
                 latency: log_uniform(rng, 50, 2_000),
@@ -445,21 +445,21 @@ impl Swarm {
             patient_swim: rng.chance(1, 3),
             // Each pair of members has two links, so large worlds would be slow.
             has_messages: members <= 8,
-            ..Swarm::CALM
+            ..Parameters::CALM
         }
     }
 
     fn draw_mishap(rng: &mut Random) -> Self {
         let nodes = if rng.chance(3, 4) { 3 } else { 5 };
         let (latency, jitter) = (log_uniform(rng, 50, 5_000), log_uniform(rng, 50, 10_000));
-        Swarm {
+        Parameters {
             nodes,
             mishap: rng.pick(Mishap::ALL).copied(),
             codecs: draw_codecs(rng, nodes),
             network: NetworkFaults { latency, jitter, ..NetworkFaults::HEALTHY },
             quick_swim: rng.chance(1, 4),
             snapshot_after: log_uniform(rng, 1024, 16 * 1024),
-            ..Swarm::CALM
+            ..Parameters::CALM
         }
     }
 }
@@ -583,7 +583,7 @@ mod tests {
 
     #[test]
     fn worlds_differ_and_the_same_seed_is_the_same_world() {
-        let draw = |rng_seed| format!("{:?}", Swarm::draw(&mut Random::new(rng_seed), Profile::General));
+        let draw = |rng_seed| format!("{:?}", Parameters::draw(&mut Random::new(rng_seed), Profile::General));
         assert_eq!(draw(7), draw(7));
         assert_ne!(draw(7), draw(8));
     }

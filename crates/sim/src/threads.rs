@@ -33,7 +33,7 @@ impl World {
         }
         // The kernel finishes a batch even if the process is frozen. The next batch waits until the process continues.
         let frozen = process.frozen_until.saturating_sub(now);
-        let latency = self.swarm.write_latency;
+        let latency = self.parameters.write_latency;
         let mut delay = self.draw(endpoint.place, latency);
         let Place { trouble, timing, .. } = &mut self.places[endpoint.place];
         if trouble.slow_disk_until > now {
@@ -150,7 +150,7 @@ impl World {
     }
 
     pub(crate) fn start_applying(&mut self, endpoint: Endpoint) {
-        let latency = self.swarm.apply_latency;
+        let latency = self.parameters.apply_latency;
         let mut delay = self.draw(endpoint.place, latency);
         let now = self.now;
         let Place { trouble, timing, .. } = &mut self.places[endpoint.place];
@@ -183,7 +183,7 @@ impl World {
             let is_frozen = snapshot.is_frozen();
             process.snapshot = Some(snapshot);
             if is_frozen {
-                let latency = self.swarm.write_latency;
+                let latency = self.parameters.write_latency;
                 let delay = self.draw(endpoint.place, latency) * self.places[endpoint.place].timing.below(PIECES);
                 self.later(delay, move |world| world.write_snapshot(endpoint));
             } else {

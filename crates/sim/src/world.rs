@@ -33,8 +33,8 @@ use crate::process::Process;
 use crate::report::Stats;
 use crate::run::Simulation;
 use crate::strangers::Strangers;
-use crate::strike::Strike;
-use crate::swarm::Swarm;
+use crate::strike::OneFault;
+use crate::swarm::Parameters;
 use crate::trace::{Trace, digest};
 use crate::workload::{Client, Workload};
 
@@ -102,7 +102,7 @@ impl Place {
 pub struct World {
     /// All random generators of the world are derived from this number.
     pub seed: u64,
-    pub swarm: Swarm,
+    pub parameters: Parameters,
     #[cfg(feature = "mutants")]
     pub options: RunOptions,
     pub now: u64,
@@ -150,7 +150,7 @@ pub struct World {
     pub(crate) strangers: Option<Box<Strangers>>,
     schedule: Schedule<Event>,
     /// Faults that are not scheduled yet.
-    strikes: Vec<Strike>,
+    planned_faults: Vec<OneFault>,
     pub(crate) faults_until: u64,
 }
 
@@ -206,7 +206,7 @@ impl Simulation for World {
                 }
             }
         };
-        let world = format!("{:?} in phase {:?}; {:?}", self.swarm, self.phase, self.stats);
+        let world = format!("{:?} in phase {:?}; {:?}", self.parameters, self.phase, self.stats);
         (world, self.places.iter().enumerate().map(describe).collect())
     }
 }
@@ -214,14 +214,14 @@ impl Simulation for World {
 impl World {
     pub fn new(plan: Plan, workload: Box<dyn Workload>, options: RunOptions) -> Self {
         let (attacker, strangers) = (Attacker::of(&plan), Strangers::of(&plan));
-        let Plan { seed, swarm, strikes } = plan;
+        let Plan { seed, swarm: parameters, strikes: faults } = plan;
         // The attacker has a place in the network, too, and so has each node of the second cluster.
-        let network_places = swarm.nodes + 1 + strangers.as_ref().map_or(0, |strangers| strangers.places());
-        let network = Network::new(network_places, stream(seed, Concern::Network, 0), swarm.network);
-        let places = (0..swarm.nodes)
+        let network_places = parameters.nodes + 1 + strangers.as_ref().map_or(0, |strangers| strangers.places());
+        let network = Network::new(network_places, stream(seed, Concern::Network, 0), parameters.network);
+        let places = (0..parameters.nodes)
             .map(|place| {
                 let disk = SimDisk::new(stream(seed, Concern::Disk, place as u64));
-                disk.set_faults(swarm.disk);
+                disk.set_faults(parameters.disk);
                 Place {
                     name: format!("n{}", place + 1),
                     disk,
@@ -236,9 +236,9 @@ impl World {
                     was_upgraded: false,
                     clock: Clock::new(
                         &mut stream(seed, Concern::Clock, place as u64),
-                        swarm.clock_drift,
-                        swarm.clock_grain,
-                        swarm.wall_apart,
+                        parameters.clock_drift,
+                        parameters.clock_grain,
+                        parameters.wall_apart,
                     ),
                     trouble: Trouble::default(),
                     start_planned: true,
@@ -256,9 +256,9 @@ impl World {
             stats: Stats::default(),
             network,
             places,
-            checkers: Checkers::new(swarm.nodes),
+            checkers: Checkers::new(parameters.nodes),
             // Besides the clients of the load, each node has one client that checks whether the node works.
-            clients: (0..swarm.clients + swarm.nodes)
+            clients: (0..parameters.clients + parameters.nodes)
                 .map(|client| Client::new(stream(seed, Concern::Client, client as u64)))
                 .collect(),
             phase: Phase::Faults,
@@ -270,41 +270,41 @@ impl World {
             had_deadline: false,
             next_media_check: 0,
             ends_before: u64::MAX,
-            served: vec![Served::default(); swarm.nodes],
+            served: vec![Served::default(); parameters.nodes],
             has_formed: false,
             applied: Index(0),
             poison_from: None,
-            is_core: vec![true; swarm.nodes],
+            is_core: vec![true; parameters.nodes],
             quorum: 0,
             majority_until: 0,
             stability: Stability::default(),
             cut_from_leader: Vec::new(),
             workload,
-            budget: Budget::new(swarm.nodes, swarm.destroyed_max),
+            budget: Budget::new(parameters.nodes, parameters.destroyed_max),
             attacker,
             strangers,
             schedule: Schedule::default(),
-            strikes: Vec::new(),
+            planned_faults: Vec::new(),
             faults_until: u64::MAX,
-            swarm,
+            parameters,
         };
         world.network.faults = world.network_faults();
-        world.plan(strikes);
+        world.plan(faults);
         world
     }
 
-    fn plan(&mut self, strikes: Vec<Strike>) {
-        for place in 0..self.swarm.nodes {
-            let at = self.swarm.starts.get(place).copied().unwrap_or_default();
+    fn plan(&mut self, faults: Vec<OneFault>) {
+        for place in 0..self.parameters.nodes {
+            let at = self.parameters.starts.get(place).copied().unwrap_or_default();
             self.at(at, Event::Start(place));
         }
-        for client in 0..self.swarm.clients {
+        for client in 0..self.parameters.clients {
             let at = self.clients[client].rng.below(SECOND);
             self.at(at, Event::Client(client));
         }
-        self.strikes = strikes;
-        if self.swarm.forms_first {
-            let last = self.swarm.starts.iter().take(self.swarm.nodes).max().copied().unwrap_or_default();
+        self.planned_faults = faults;
+        if self.parameters.forms_first {
+            let last = self.parameters.starts.iter().take(self.parameters.nodes).max().copied().unwrap_or_default();
             self.at(last + FORMS_WITHIN, Event::Phase);
         } else {
             self.begin_faults();
@@ -313,10 +313,10 @@ impl World {
 
     fn begin_faults(&mut self) {
         self.network.faults = self.network_faults();
-        for strike in std::mem::take(&mut self.strikes) {
-            self.try_later(strike.at, move |world| world.on_strike(strike));
+        for fault in std::mem::take(&mut self.planned_faults) {
+            self.try_later(fault.at, move |world| world.on_fault(fault));
         }
-        self.faults_until = self.now + self.swarm.faults_for;
+        self.faults_until = self.now + self.parameters.faults_for;
         self.at(self.faults_until, Event::Phase);
     }
 
@@ -345,9 +345,9 @@ impl World {
 
     /// Notes when every node knows that the cluster is formed. Faults that waited for this moment begin now.
     fn note_formed(&mut self) {
-        if !self.has_formed && (0..self.swarm.nodes).all(|place| self.checkers.stores[place].is_formed()) {
+        if !self.has_formed && (0..self.parameters.nodes).all(|place| self.checkers.stores[place].is_formed()) {
             self.has_formed = true;
-            if self.swarm.forms_first {
+            if self.parameters.forms_first {
                 self.begin_faults();
             }
         }
@@ -355,7 +355,7 @@ impl World {
 
     /// Whether the faults still wait for the cluster to be formed.
     pub(crate) fn is_spared(&self) -> bool {
-        self.swarm.forms_first && !self.has_formed
+        self.parameters.forms_first && !self.has_formed
     }
 
     fn happen(&mut self, event: Event) -> Verdict {
@@ -364,7 +364,8 @@ impl World {
             Event::Step(endpoint) => self.step(endpoint),
             Event::Packet(packet) => {
                 let Some(packet) = self.when_there_is_room(packet) else { return Ok(()) };
-                let attacks = matches!(&packet, Packet::Datagram { from_place, .. } if *from_place == self.swarm.nodes);
+                let attacks =
+                    matches!(&packet, Packet::Datagram { from_place, .. } if *from_place == self.parameters.nodes);
                 let Some((endpoint, arrival)) = self.network.arrive(self.now, packet) else { return Ok(()) };
                 if self.is_stranger(endpoint) {
                     return self.on_stranger(endpoint, Some(arrival.into_input()));
@@ -390,7 +391,7 @@ impl World {
     /// Returns the packet if its receiver has room for it. A process with too much input stops reading its sockets:
     /// datagrams are then lost, and packets on connections wait.
     fn when_there_is_room(&mut self, packet: Packet) -> Option<Packet> {
-        let (now, bytes_max) = (self.now, self.swarm.inbox_bytes_max);
+        let (now, bytes_max) = (self.now, self.parameters.inbox_bytes_max);
         let reader = self.network.reader(&packet);
         let busy = reader.and_then(|reader| self.process(reader)).filter(|process| process.inbox_bytes >= bytes_max);
         let Some(step_at) = busy.map(|process| process.step_at.unwrap_or(now)) else { return Some(packet) };
@@ -433,7 +434,7 @@ impl World {
     /// Remembers which node is at the other end of a link on which something arrives.
     fn note_sender(&mut self, endpoint: Endpoint, link: LinkId) {
         let Some(other) = self.network.other_end(endpoint, link) else { return };
-        let node = self.checkers.stores.get(other.place).filter(|_| other.place < self.swarm.nodes);
+        let node = self.checkers.stores.get(other.place).filter(|_| other.place < self.parameters.nodes);
         let node = node.and_then(Store::node);
         if let (Some(process), Some(node)) = (self.process(endpoint), node) {
             process.senders.entry(link).or_insert(node);

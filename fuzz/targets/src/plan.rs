@@ -1,6 +1,6 @@
 //! Runs the simulator. The input selects a cluster and its faults, so that coverage guides the search for bugs.
 
-use slimcluster_sim::strike::{FaultClass, Strike};
+use slimcluster_sim::strike::{FaultClass, OneFault};
 use slimcluster_sim::{Plan, RunOptions, run_plan};
 
 use crate::allocations;
@@ -8,7 +8,7 @@ use crate::draw::Draw;
 
 /// Faults occur for 5 s of virtual time. Many short runs find more than a few long runs.
 const FAULTS_FOR: u64 = 5_000_000;
-const STRIKES_MAX: usize = 64;
+const FAULTS_MAX: usize = 64;
 
 pub fn run(bytes: &[u8]) {
     let plan = draw_plan(&mut Draw::new(bytes));
@@ -30,15 +30,15 @@ fn draw_plan(draw: &mut Draw<'_>) -> Plan {
     (plan.swarm.clients, plan.swarm.think) = (2, 200_000);
     plan.strikes.clear();
     let mut at = 0;
-    while !draw.is_empty() && plan.strikes.len() < STRIKES_MAX {
+    while !draw.is_empty() && plan.strikes.len() < FAULTS_MAX {
         // The next fault comes after 1 ms to 4 s, mostly after less than 256 ms.
         at += 1_000 * (u64::from(draw.u8()) + 1) * if draw.one_in(8) { 16 } else { 1 };
         if at >= FAULTS_FOR {
             break;
         }
         let (class, ..) = FaultClass::ALL[draw.below(FaultClass::ALL.len())];
-        let strike = Strike { at, class, rng_seed: u64::from(draw.u8()) };
-        plan.strikes.extend(Some(strike).filter(|_| plan.swarm.allows(class)));
+        let fault = OneFault { at, class, rng_seed: u64::from(draw.u8()) };
+        plan.strikes.extend(Some(fault).filter(|_| plan.swarm.allows(class)));
     }
     plan
 }

@@ -71,7 +71,7 @@ pub struct Attacker {
 impl Attacker {
     /// Returns `None` if the plan has no hostile fault. The attacker gets the place after those of the nodes.
     pub fn of(plan: &Plan) -> Option<Box<Self>> {
-        let attacks = plan.strikes.iter().any(|strike| strike.class.is_hostile());
+        let attacks = plan.strikes.iter().any(|fault| fault.class.is_hostile());
         attacks.then(|| {
             Box::new(Attacker {
                 endpoint: Endpoint { place: plan.swarm.nodes, start: 1 },

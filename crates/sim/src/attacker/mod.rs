@@ -4,7 +4,7 @@
 //! from forged ones. Each hostile fault of the plan starts a *siege*: a series of messages of one kind. There are four
 //! kinds: invalid datagrams, replays of old datagrams, hostile links, and a flood of questions (pings and requests for
 //! the member table). After the faults, the run has a phase in which a healthy majority must work. Every kind of siege
-//! that has struck continues there, at a lower rate.
+//! that has begun continues there, at a lower rate.
 //!
 //! # What it does not do
 //!

@@ -82,7 +82,7 @@ impl World {
 
     /// Draws whether a siege becomes a crowd. A fixed membership forbids it, because every greeting would add a member.
     fn may_crowd(&self, weapon: Weapon, rng: &mut Random) -> bool {
-        weapon == Weapon::Link && !self.swarm.static_members && rng.chance(1, 8)
+        weapon == Weapon::Link && !self.parameters.static_members && rng.chance(1, 8)
     }
 
     /// Begins the sieges that last while a healthy majority must work. They use every weapon that was used before.
@@ -91,7 +91,7 @@ impl World {
         for weapon in weapons.copied().collect::<Vec<_>>() {
             let mut rng = stream(self.seed, Concern::Attacker, weapon as u64);
             let is_crowd = self.may_crowd(weapon, &mut rng);
-            let victim = rng.below(self.swarm.nodes as u64) as usize;
+            let victim = rng.below(self.parameters.nodes as u64) as usize;
             let (left, pause) = (u64::MAX, if is_crowd { CROWD.1 } else { PAUSE_OF_THE_MAJORITY });
             self.besiege(Siege { weapon, rng, left, pause, victim, is_crowd, phase: Phase::Majority });
         }
@@ -101,7 +101,7 @@ impl World {
     fn besiege(&mut self, mut siege: Siege) {
         let Some(left) = siege.left.checked_sub(1).filter(|_| siege.phase == self.phase) else { return };
         siege.left = left;
-        let anybody = siege.rng.below(self.swarm.nodes as u64) as usize;
+        let anybody = siege.rng.below(self.parameters.nodes as u64) as usize;
         match siege.weapon {
             Weapon::Garbage => self.send_garbage(anybody, &mut siege.rng),
             Weapon::Replay => self.replay_gossip(anybody, &mut siege.rng),
@@ -147,12 +147,12 @@ impl World {
     }
 
     fn dial_as_attacker(&mut self, victim: usize, rng: &mut Random) {
-        let World { attacker: Some(attacker), network, places, now, phase, swarm, .. } = self else { return };
+        let World { attacker: Some(attacker), network, places, now, phase, parameters, .. } = self else { return };
         let id = places[victim].process.as_ref().map(|process| process.node.id());
         let (guise, says) = match rng.below(6) {
             0 => (Guise::Silent, Vec::new()),
             1 | 2 => (Guise::Forger, forge::frames(rng, &attacker.tape)),
-            3 if !swarm.static_members => (Guise::Guest, guest(attacker, id, rng)),
+            3 if !parameters.static_members => (Guise::Guest, guest(attacker, id, rng)),
             3 => (Guise::Forger, refused(attacker, rng)),
             _ => copy(attacker, id, *phase, rng),
         };
@@ -225,7 +225,7 @@ impl World {
     /// A process that has handled its inputs must have counted every invalid datagram as dropped.
     pub(crate) fn check_drops(&mut self, endpoint: Endpoint) -> Verdict {
         // With a fixed membership, nodes do not read datagrams.
-        let is_deaf = self.swarm.static_members;
+        let is_deaf = self.parameters.static_members;
         let Some(process) = self.process(endpoint).filter(|process| process.garbage > 0) else { return Ok(()) };
         if is_deaf || process.is_stopping || process.stopped {
             return Ok(());

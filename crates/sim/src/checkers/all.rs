@@ -317,8 +317,8 @@ impl Checkers {
                 }
                 Ok(())
             }
-            Message::PreVote(wish) => {
-                self.history(place)?.0.campaigns.on_wish(node, wish.term, wish.last);
+            Message::PreVote(request) => {
+                self.history(place)?.0.campaigns.on_pre_vote_request(node, request.term, request.last);
                 Ok(())
             }
             Message::RequestVoteResponse(_) => Ok(()),

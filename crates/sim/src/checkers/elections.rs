@@ -58,7 +58,7 @@ pub struct Campaigns {
     /// By candidate and term: the end of the candidate's log when it asked for votes.
     asked: BTreeMap<(NodeId, Term), LogId>,
     /// By candidate and its term before the election: the highest end of its log when it asked for promises.
-    wished: BTreeMap<(NodeId, Term), LogId>,
+    requested: BTreeMap<(NodeId, Term), LogId>,
     /// By candidate and term: the nodes that have told the candidate that they vote for it.
     votes: BTreeMap<(NodeId, Term), BTreeSet<NodeId>>,
     /// The highest term that each node has opened.
@@ -66,15 +66,15 @@ pub struct Campaigns {
 }
 
 impl Campaigns {
-    pub fn on_wish(&mut self, asker: NodeId, term: Term, last: LogId) {
-        let highest = self.wished.entry((asker, term)).or_insert(last);
+    pub fn on_pre_vote_request(&mut self, asker: NodeId, term: Term, last: LogId) {
+        let highest = self.requested.entry((asker, term)).or_insert(last);
         *highest = last.max(*highest);
     }
 
     /// `node`, whose log ends in `own` or later, promises its vote to `asker`, which is in term `asked`.
     pub fn on_promise(&mut self, (node, own): (NodeId, Option<LogId>), asker: NodeId, asked: Term) -> Verdict {
         self.promises.entry((asker, asked)).or_default().insert(node);
-        match (self.wished.get(&(asker, asked)), own) {
+        match (self.requested.get(&(asker, asked)), own) {
             (Some(last), Some(own)) if *last < own => {
                 let detail = format!("node {node:?} with {own} would vote for {asker:?}, whose log ends in {last}");
                 Err(Violation::of("votes for the fuller log", detail))
@@ -101,7 +101,7 @@ impl Campaigns {
         self.promises.retain(|(asker, asked), _| *asker != node || *asked > before);
         // Keep the log end of term `before`. After a crash, the node may ask again in this term with a shorter log,
         // while its earlier requests are still on their way.
-        self.wished.retain(|(asker, asked), _| *asker != node || *asked >= before);
+        self.requested.retain(|(asker, asked), _| *asker != node || *asked >= before);
         if self.named.remove(&(node, before)) {
             return Ok(());
         }
@@ -231,7 +231,7 @@ mod tests {
     fn a_promise_to_a_log_that_lacks_something_is_found() {
         let mut campaigns = Campaigns::default();
         let id = |term, index| LogId::new(Term(term), Index(index));
-        campaigns.on_wish(NODE, Term(5), id(3, 7));
+        campaigns.on_pre_vote_request(NODE, Term(5), id(3, 7));
         let mut promise = |own| campaigns.on_promise((NodeId(2), own), NODE, Term(5));
         promise(Some(id(3, 7))).unwrap();
         promise(None).unwrap();
@@ -242,11 +242,11 @@ mod tests {
     fn a_promise_to_a_longer_log_that_a_crash_has_shortened_is_fine() {
         let mut campaigns = Campaigns::default();
         let id = |index| LogId::new(Term(3), Index(index));
-        campaigns.on_wish(NODE, Term(5), id(7));
+        campaigns.on_pre_vote_request(NODE, Term(5), id(7));
         campaigns.on_promise((NodeId(2), Some(id(7))), NODE, Term(5)).unwrap();
         campaigns.on_opened(NODE, Term(6), &founders()).unwrap();
         // After a crash, the disk holds neither term 6 nor the last entry.
-        campaigns.on_wish(NODE, Term(5), id(6));
+        campaigns.on_pre_vote_request(NODE, Term(5), id(6));
         campaigns.on_promise((NodeId(3), Some(id(7))), NODE, Term(5)).unwrap();
     }
 

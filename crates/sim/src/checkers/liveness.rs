@@ -62,7 +62,7 @@ pub struct Majority<'a> {
 /// * The leader reaches a quorum, but not the whole majority. Raft lets it stay leader, so the nodes that it does not
 ///   reach have no leader. If its quorum includes other broken nodes, possibly nothing commits.
 /// * The leader's disk or processor is slow. It stays leader as long as it sends heartbeats, and nodes that lag behind
-///   serve reads late. It hands over only if its disk lags by a whole election timeout.
+///   serve reads late. It transfers its leadership only if its disk lags by a whole election timeout.
 ///
 /// Returns a reason why the majority does not work yet.
 pub fn missing(processes: &[Option<&Process>], majority: &Majority<'_>) -> Option<String> {
@@ -189,7 +189,7 @@ impl Stability {
         self.settled = Some((leader, term));
     }
 
-    /// The leader has a reason of its own to hand over.
+    /// The leader has a reason of its own for a leadership transfer.
     pub fn unsettle(&mut self) {
         self.settled = None;
     }
@@ -265,7 +265,7 @@ pub fn not_converged(processes: &[Option<&Process>], is_lost: &[bool]) -> Option
         if !process.requests.is_empty() {
             return Some(format!("{name} owes the outcome of {} operations", process.requests.len()));
         }
-        // A leader may wait for its tasks for seconds before it hands over. Its successor then writes an entry.
+        // A leader may wait for its tasks for seconds before a leadership transfer. Its successor then writes an entry.
         if process.changes > 0 || process.node.is_handing_over() {
             return Some(format!("{name} has not finished a request of the operator"));
         }

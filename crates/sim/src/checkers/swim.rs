@@ -12,8 +12,9 @@ use slimcluster_core::{Instant, NodeId};
 use super::{Verdict, Violation};
 use crate::network::{DATAGRAM_BYTES_MAX, Endpoint};
 
+/// The truth about the process of a member. The views of the other members are compared with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum ProcessState {
     Up,
     /// The process ended at this time without leaving the cluster.
     Crashed(u64),
@@ -24,7 +25,7 @@ pub enum Standing {
 #[derive(Clone, Copy)]
 pub struct Subject<'a> {
     pub id: NodeId,
-    pub standing: Standing,
+    pub process: ProcessState,
     pub node: Option<&'a Node>,
     pub started: u64,
 }
@@ -33,19 +34,19 @@ pub struct Subject<'a> {
 /// crashed member as dead and every other member as it is. `None` if all views are true, and therefore equal.
 pub fn wrong_view(subjects: &[Subject<'_>]) -> Option<String> {
     let selves: Vec<Option<Member>> = subjects.iter().map(|subject| own(subject)).collect();
-    let observers = subjects.iter().filter(|observer| observer.standing == Standing::Up);
+    let observers = subjects.iter().filter(|observer| observer.process == ProcessState::Up);
     observers.filter_map(|observer| Some((observer, observer.node?))).find_map(|(observer, node)| {
         let view: BTreeMap<NodeId, Member> = node.members().into_iter().map(|member| (member.id, member)).collect();
         subjects.iter().zip(&selves).filter(|(subject, _)| subject.id != observer.id).find_map(|(subject, own)| {
             let seen = view.get(&subject.id);
-            let is_true = match subject.standing {
-                Standing::Up => is_like(own.as_ref(), seen),
+            let is_true = match subject.process {
+                ProcessState::Up => is_like(own.as_ref(), seen),
                 // An observer that started after the end of the subject may never have heard of the subject.
-                Standing::Crashed(at) | Standing::Left(at) if seen.is_none() => observer.started >= at,
-                Standing::Crashed(_) => seen.is_some_and(|seen| seen.state == MemberState::Dead),
-                Standing::Left(_) => seen.is_some_and(|seen| seen.state == MemberState::Left),
+                ProcessState::Crashed(at) | ProcessState::Left(at) if seen.is_none() => observer.started >= at,
+                ProcessState::Crashed(_) => seen.is_some_and(|seen| seen.state == MemberState::Dead),
+                ProcessState::Left(_) => seen.is_some_and(|seen| seen.state == MemberState::Left),
             };
-            (!is_true).then(|| format!("{} is {:?}, and {} sees {seen:?}", subject.id, subject.standing, observer.id))
+            (!is_true).then(|| format!("{} is {:?}, and {} sees {seen:?}", subject.id, subject.process, observer.id))
         })
     })
 }
@@ -53,13 +54,13 @@ pub fn wrong_view(subjects: &[Subject<'_>]) -> Option<String> {
 /// Returns how many other running members know `subject` as it is, and how many other running members there are.
 pub fn knowing(subjects: &[Subject<'_>], subject: &Subject<'_>) -> (usize, usize) {
     let truth = own(subject);
-    let others = subjects.iter().filter(|other| other.standing == Standing::Up && other.id != subject.id);
+    let others = subjects.iter().filter(|other| other.process == ProcessState::Up && other.id != subject.id);
     let seen =
         others.filter_map(|other| other.node).map(|node| node.members().into_iter().find(|m| m.id == subject.id));
-    let knows = |seen: &Option<Member>| match subject.standing {
-        Standing::Up => is_like(truth.as_ref(), seen.as_ref()),
-        Standing::Crashed(_) => seen.as_ref().is_some_and(|seen| seen.state == MemberState::Dead),
-        Standing::Left(_) => seen.as_ref().is_some_and(|seen| seen.state == MemberState::Left),
+    let knows = |seen: &Option<Member>| match subject.process {
+        ProcessState::Up => is_like(truth.as_ref(), seen.as_ref()),
+        ProcessState::Crashed(_) => seen.as_ref().is_some_and(|seen| seen.state == MemberState::Dead),
+        ProcessState::Left(_) => seen.as_ref().is_some_and(|seen| seen.state == MemberState::Left),
     };
     let seen: Vec<Option<Member>> = seen.collect();
     (seen.iter().filter(|seen| knows(seen)).count(), seen.len())

@@ -29,7 +29,7 @@ const WORK_MAX: u64 = 1_000_000;
 
 /// The keys as one process sees them.
 #[derive(Default)]
-pub struct Copy {
+pub struct KeyCopy {
     values: BTreeMap<String, Bytes>,
     position: Position,
 }
@@ -85,7 +85,7 @@ impl World {
         let is_lost = self.budget.exceeded_at().is_some();
         let World { places, records, .. } = self;
         let callers = places[endpoint.place].process.as_mut().and_then(|process| process.callers.as_mut());
-        let Some(Callers { observer, keys: copy, told, .. }) = callers else { return Ok(()) };
+        let Some(Callers { observer, keys: copy, feed, .. }) = callers else { return Ok(()) };
         let Ok(keys) = observer.machine().read(|state| state.keys().clone()) else { return Ok(()) };
         for (position, change) in keys.kept_changes(copy.position, through) {
             copy.position = *position;
@@ -107,7 +107,7 @@ impl World {
             }
             apply(&mut copy.values, &change.key, value);
         }
-        told.tell(&keys, through);
+        feed.publish(&keys, through);
         // A deadline may have passed before an entry that this replica cannot apply yet.
         let is_whole = keys.kept_changes(copy.position, Index(u64::MAX)).next().is_none();
         let is_equal = || keys.list("").map(|(key, entry)| (key, &entry.value)).eq(&copy.values);

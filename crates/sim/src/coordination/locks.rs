@@ -15,7 +15,7 @@ use crate::world::{MILLISECOND, Place, SECOND, World};
 
 /// The name and the permits of each lock. All but the first are shared evenly.
 pub const LOCKS: [(&str, usize); 3] = [("a", 1), ("b", 1), ("semaphore", 2)];
-/// The most places that a process has at the same time.
+/// The most waiters that a process has at the same time.
 const WAITERS_MAX: usize = 4;
 /// When the node stops, its locks come back after up to this time. Some take longer than the node waits.
 const ENDS_WITHIN: u64 = 4 * SECOND;
@@ -75,7 +75,7 @@ impl World {
 
     /// Asks each node for a lock, unless it has already served one in this phase. Then ends its presence.
     pub(crate) fn ask_for_locks(&mut self) {
-        for place in 0..self.swarm.nodes {
+        for place in 0..self.parameters.nodes {
             let Some(process) = &self.places[place].process else { continue };
             let endpoint = process.endpoint;
             let Some(callers) = process.callers.as_ref().filter(|callers| callers.waiters.is_empty()) else { continue };
@@ -89,7 +89,7 @@ impl World {
 
     /// Ends the use of locks when a phase begins.
     pub(crate) fn give_back_locks(&mut self) {
-        for place in 0..self.swarm.nodes {
+        for place in 0..self.parameters.nodes {
             let Some(process) = &self.places[place].process else { continue };
             let endpoint = process.endpoint;
             let waiters: Vec<u64> =
@@ -105,11 +105,11 @@ impl World {
             let is_idle = callers.observer.machine().read(Coordination::is_idle).unwrap_or(false);
             let is_done = self.served[place].lock && callers.waiters.is_empty() && is_idle;
             (!is_done).then(|| {
-                let (got, places) = (self.served[place].lock, callers.waiters.len());
-                format!("n{} got a lock: {got}, has {places} places, nobody has a presence: {is_idle}", place + 1)
+                let (got, waiters) = (self.served[place].lock, callers.waiters.len());
+                format!("n{} got a lock: {got}, has {waiters} waiters, nobody has a presence: {is_idle}", place + 1)
             })
         };
-        (0..self.swarm.nodes).filter(|place| !self.budget.is_lost(*place)).find_map(has_none)
+        (0..self.parameters.nodes).filter(|place| !self.budget.is_lost(*place)).find_map(has_none)
     }
 
     pub(crate) fn on_lock(&mut self, endpoint: Endpoint, event: LockEvent) -> Verdict {
@@ -178,7 +178,7 @@ impl World {
         }
     }
 
-    /// A place has just got this lock. Checks that there are not too many holders now.
+    /// A waiter has just got this lock. Checks that there are not too many holders now.
     fn check_holders(&mut self, lock: usize, token: Index) -> Verdict {
         let (name, permits) = LOCKS[lock];
         let mut holders = Vec::new();

@@ -38,11 +38,11 @@ pub struct Callers {
     machine: Option<MachineId>,
     asked: BTreeMap<u64, Question>,
     last_request: u64,
-    /// The callers that want or have a lock, by their place.
+    /// The callers that want or have a lock, by the number of their waiter.
     waiters: BTreeMap<u64, locks::Caller>,
     last_waiter: u64,
-    keys: keys::Copy,
-    told: watches::Told,
+    keys: keys::KeyCopy,
+    feed: watches::Feed,
     spenders: rates::Spenders,
 }
 
@@ -90,8 +90,8 @@ impl Callers {
             last_request: 0,
             waiters: BTreeMap::new(),
             last_waiter: 0,
-            keys: keys::Copy::default(),
-            told: watches::Told::default(),
+            keys: keys::KeyCopy::default(),
+            feed: watches::Feed::default(),
             spenders: rates::Spenders::default(),
         })
     }
@@ -121,14 +121,14 @@ impl World {
         if self.process(endpoint).is_none() {
             return Ok(());
         }
-        if self.swarm.has_helpers {
+        if self.parameters.has_helpers {
             self.use_watches(endpoint)?;
             if self.phase == Phase::Faults {
                 self.use_rate(endpoint)?;
                 self.use_searched_key(endpoint);
             }
         }
-        let pause = self.use_locks(endpoint).or(self.swarm.has_helpers.then_some(LOOK));
+        let pause = self.use_locks(endpoint).or(self.parameters.has_helpers.then_some(LOOK));
         if let Some(pause) = pause {
             self.try_later(pause, move |world| world.use_coordination(endpoint));
         }

@@ -78,16 +78,16 @@ impl World {
 
     fn lacks_permit(&self, place: usize) -> bool {
         let callers = self.places[place].process.as_ref().and_then(|process| process.callers.as_ref());
-        self.swarm.has_helpers && callers.is_some_and(|callers| !callers.spenders.is_served)
+        self.parameters.has_helpers && callers.is_some_and(|callers| !callers.spenders.is_served)
     }
 
     pub(super) fn missing_permit(&self) -> Option<String> {
-        let mut places = (0..self.swarm.nodes).filter(|place| !self.budget.is_lost(*place));
+        let mut places = (0..self.parameters.nodes).filter(|place| !self.budget.is_lost(*place));
         places.find(|place| self.lacks_permit(*place)).map(|place| format!("n{} got no permit", place + 1))
     }
 
     pub(super) fn ask_for_permits(&mut self) -> Verdict {
-        for place in 0..self.swarm.nodes {
+        for place in 0..self.parameters.nodes {
             let endpoint = self.places[place].process.as_ref().map(|process| process.endpoint);
             if let Some(endpoint) = endpoint.filter(|_| self.lacks_permit(place)) {
                 self.use_rate(endpoint)?;
@@ -132,8 +132,8 @@ impl World {
         spent.push(now);
         spent.retain(|at| at + SECOND > now);
         // The log's time may run too fast, and the time in which a process spends its permits too slowly.
-        let drift = self.swarm.clock_drift.min(DRIFT_MAX) as f64 / MILLION;
-        let grain = self.swarm.clock_grain as f64 / MILLION;
+        let drift = self.parameters.clock_drift.min(DRIFT_MAX) as f64 / MILLION;
+        let grain = self.parameters.clock_grain as f64 / MILLION;
         let most = match self.records.limit.and_then(|limit| limit.burst) {
             None => {
                 let late = (0.125 + 2.0 * grain) / (1.0 - drift);

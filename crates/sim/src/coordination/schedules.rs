@@ -70,7 +70,7 @@ impl core::DueTimes for Times {
 impl World {
     /// The date, if all clocks show the same. Otherwise, nobody can tell which due times have passed.
     fn date(&self) -> Option<WallTime> {
-        let is_right = self.swarm.has_helpers && self.places.iter().all(|place| place.clock.shows_the_date());
+        let is_right = self.parameters.has_helpers && self.places.iter().all(|place| place.clock.shows_the_date());
         is_right.then(|| WallTime(self.places[0].clock.wall(self.now)))
     }
 
@@ -199,7 +199,7 @@ impl World {
 
     /// After the faults, the leader has nothing left to run.
     pub(crate) fn missing_due_time(&self) -> Option<String> {
-        let now = self.date().filter(|_| self.swarm.has_tasks)?;
+        let now = self.date().filter(|_| self.parameters.has_tasks)?;
         let leader = self.places.iter().position(|place| place.leads().is_some())?;
         let [progress, plan] = self.notes(leader)?;
         let mut schedule = Schedule::new(progress.as_deref(), plan.as_deref());

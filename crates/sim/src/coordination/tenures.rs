@@ -23,7 +23,7 @@ impl World {
             // While tasks run, the successor waits as after a crash.
             self.records.tenure_ended = (!has_tasks).then_some((now, true));
             // The next tenure has tasks again.
-            process.has_tasks = self.swarm.has_tasks;
+            process.has_tasks = self.parameters.has_tasks;
             return Ok(());
         };
         if had_ended {
@@ -59,8 +59,8 @@ impl World {
         let Some((ended, in_order)) = self.records.tenure_ended.take() else { return };
         let (time, stats) = (self.now - ended, &mut self.stats);
         if in_order {
-            stats.handovers += 1;
-            stats.handovers_late += u64::from(time > 100 * MILLISECOND);
+            stats.leadership_transfers += 1;
+            stats.leadership_transfers_late += u64::from(time > 100 * MILLISECOND);
         } else {
             stats.takeovers += 1;
             stats.takeovers_slow += u64::from(time > SECOND);

@@ -24,9 +24,9 @@ type Values = BTreeMap<String, Bytes>;
 /// All changes of the keys, as the first replica has made them.
 pub type Changes = BTreeMap<Position, Change>;
 
-/// What the watchers of one process are told.
+/// The changes that wait for the watchers of one process.
 #[derive(Default)]
-pub struct Told {
+pub struct Feed {
     notifier: Notifier,
     /// By the number of the watch. `None` if it was too slow.
     queues: BTreeMap<usize, Option<VecDeque<Batch>>>,
@@ -61,8 +61,8 @@ pub fn apply(values: &mut Values, key: &str, value: Option<&Bytes>) {
     }
 }
 
-impl Told {
-    pub fn tell(&mut self, keys: &Keys, through: Index) {
+impl Feed {
+    pub fn publish(&mut self, keys: &Keys, through: Index) {
         let (batch, _) = self.notifier.next(keys, through);
         let Some(batch) = batch.about(PREFIX) else { return };
         for queue in self.queues.values_mut() {
@@ -84,7 +84,7 @@ impl Watch {
     }
 
     /// Sees some changes.
-    fn hear(&mut self, told: &mut Told, number: usize, most: u64) {
+    fn hear(&mut self, feed: &mut Feed, number: usize, most: u64) {
         for _ in 0..most {
             if let Some(seen) = self.watcher.poll_seen() {
                 self.see(seen);
@@ -94,15 +94,15 @@ impl Watch {
                 self.is_reading = true;
                 return;
             }
-            let last = told.notifier.told();
-            let Some(Some(queue)) = told.queues.get_mut(&number) else {
+            let last = feed.notifier.told();
+            let Some(Some(queue)) = feed.queues.get_mut(&number) else {
                 // Too slow: the next visit begins anew.
-                told.queues.remove(&number);
+                feed.queues.remove(&number);
                 return;
             };
             match queue.pop_front() {
                 Some(batch) if self.watcher.hear(&batch) => {}
-                Some(_) => drop(told.queues.remove(&number)),
+                Some(_) => drop(feed.queues.remove(&number)),
                 None => return self.watcher.heard_all(last),
             }
         }
@@ -153,7 +153,7 @@ impl World {
         if watch.at != Some(endpoint) {
             if let Some(left) = watch.at.replace(endpoint) {
                 let left = places[left.place].process.as_mut().filter(|process| process.endpoint == left);
-                left.and_then(|process| process.callers.as_mut()).map(|callers| callers.told.queues.remove(&number));
+                left.and_then(|process| process.callers.as_mut()).map(|callers| callers.feed.queues.remove(&number));
             }
             watch.watcher = Watcher::new(PREFIX).with_page(PAGE);
             if watch.revision > Index(0) || !watch.copy.is_empty() {
@@ -161,7 +161,7 @@ impl World {
             }
             return Ok(());
         }
-        if let std::collections::btree_map::Entry::Vacant(missing) = callers.told.queues.entry(number) {
+        if let std::collections::btree_map::Entry::Vacant(missing) = callers.feed.queues.entry(number) {
             missing.insert(Some(VecDeque::new()));
             watch.is_reading = true;
             return Ok(());
@@ -173,9 +173,9 @@ impl World {
             watch.watcher.read(&keys, applied);
             watch.is_reading = false;
         }
-        watch.hear(&mut callers.told, number, most);
-        let has_heard_all = matches!(callers.told.queues.get(&number), Some(Some(queue)) if queue.is_empty());
-        watch.revision = watch.watcher.revision(callers.told.notifier.told(), has_heard_all);
+        watch.hear(&mut callers.feed, number, most);
+        let has_heard_all = matches!(callers.feed.queues.get(&number), Some(Some(queue)) if queue.is_empty());
+        watch.revision = watch.watcher.revision(callers.feed.notifier.told(), has_heard_all);
         if is_lost || watch.revision == Index(0) { Ok(()) } else { watch.check(watch.revision, &records.changes) }
     }
 

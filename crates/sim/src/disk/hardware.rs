@@ -222,7 +222,8 @@ pub(super) fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-pub(super) enum Fate {
+/// Whether the process survives a call to the disk.
+pub(super) enum Survival {
     Lives,
     /// The process dies during this call. A write may still move some of its bytes.
     Dies,
@@ -262,18 +263,18 @@ impl State {
         id
     }
 
-    pub fn enter(&mut self, mount: u64) -> io::Result<Fate> {
+    pub fn enter(&mut self, mount: u64) -> io::Result<Survival> {
         if self.mount != mount || self.dead {
             return Err(dead());
         }
         if let Some(left) = &mut self.crash_after {
             if *left == 0 {
                 self.dead = true;
-                return Ok(Fate::Dies);
+                return Ok(Survival::Dies);
             }
             *left -= 1;
         }
-        Ok(Fate::Lives)
+        Ok(Survival::Lives)
     }
 
     pub fn inject(&mut self, kind: &'static str, rate: u64) -> bool {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use slimcluster_wal::{Disk, DiskFile};
 
-use super::hardware::{DiskFaults, Fate, FileId, MILLION, State, lock};
+use super::hardware::{DiskFaults, FileId, MILLION, State, Survival, lock};
 
 pub(super) struct Mounted {
     pub state: Arc<Mutex<State>>,
@@ -17,8 +17,8 @@ impl Mounted {
     fn call<T>(&self, call: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let mut state = lock(&self.state);
         match state.enter(self.mount)? {
-            Fate::Lives => call(&mut state),
-            Fate::Dies => Err(dead()),
+            Survival::Lives => call(&mut state),
+            Survival::Dies => Err(dead()),
         }
     }
 
@@ -137,10 +137,10 @@ impl DiskFile for OpenFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
         let len = self.moved(bytes.len())?;
         let mut state = lock(&self.mounted.state);
-        let fate = state.enter(self.mounted.mount)?;
-        let len = match fate {
-            Fate::Lives => len,
-            Fate::Dies => state.rng.below(bytes.len() as u64 + 1) as usize,
+        let survival = state.enter(self.mounted.mount)?;
+        let len = match survival {
+            Survival::Lives => len,
+            Survival::Dies => state.rng.below(bytes.len() as u64 + 1) as usize,
         };
         let offset = usize::try_from(offset).map_err(|_| io_error())?;
         let len = state.claim(self.id, offset, len)?;
@@ -152,9 +152,9 @@ impl DiskFile for OpenFile {
         if write_back {
             content.write_back_one(rng);
         }
-        match fate {
-            Fate::Lives => Ok(len),
-            Fate::Dies => Err(dead()),
+        match survival {
+            Survival::Lives => Ok(len),
+            Survival::Dies => Err(dead()),
         }
     }
 

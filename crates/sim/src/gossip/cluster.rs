@@ -14,7 +14,7 @@ use slimcluster_core::wire::cluster_tag;
 use slimcluster_core::{Generation, HardState, Instant, NodeId, Nonce, WallTime, swim};
 
 use super::talk::Talk;
-use crate::checkers::swim::{Claims, Standing, Subject, Verdicts};
+use crate::checkers::swim::{Claims, ProcessState, Subject, Verdicts};
 use crate::checkers::{Verdict, Violation};
 use crate::clock::Schedule;
 use crate::lifecycle::CLUSTER_ID;
@@ -45,7 +45,7 @@ enum Event {
 pub(super) struct Seat {
     pub(super) id: NodeId,
     pub(super) address: SocketAddr,
-    pub(super) standing: Standing,
+    pub(super) process: ProcessState,
     pub(super) meta: Meta,
     pub(super) node: Option<Node>,
     pub(super) started: u64,
@@ -78,15 +78,15 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new(plan: &Plan, options: RunOptions) -> Self {
-        let (seed, swarm) = (plan.seed, &plan.swarm);
+        let (seed, parameters) = (plan.seed, &plan.swarm);
         // Seat 0 is for the first member, through which the others join. Each act may add one new member.
-        let seats = swarm.members + 1 + swarm.acts.len();
-        let network = Network::new(seats, stream(seed, Concern::Network, 0), swarm.network);
+        let seats = parameters.members + 1 + parameters.acts.len();
+        let network = Network::new(seats, stream(seed, Concern::Network, 0), parameters.network);
         let seats: Vec<Seat> = (0..seats).map(|seat| Seat::new(seed, seat)).collect();
-        let mut swim = if swarm.quick_swim { swim::Options::local() } else { swim::Options::lan() };
-        swim.suspicion_mult *= if swarm.patient_swim { 2 } else { 1 };
+        let mut swim = if parameters.quick_swim { swim::Options::local() } else { swim::Options::lan() };
+        swim.suspicion_mult *= if parameters.patient_swim { 2 } else { 1 };
         let mut schedule = Schedule::default();
-        if swarm.has_messages {
+        if parameters.has_messages {
             schedule.push(0, Event::Talk);
         }
         Cluster {
@@ -172,7 +172,7 @@ impl Cluster {
         let node = node.map_err(|reason| Violation::of("recovery", reason))?;
         let member = &mut self.seats[seat];
         member.node = Some(node);
-        (member.started, member.standing, member.frozen_until, member.wake_at) = (now, Standing::Up, 0, None);
+        (member.started, member.process, member.frozen_until, member.wake_at) = (now, ProcessState::Up, 0, None);
         member.inbox.clear();
         self.stats.starts += 1;
         self.verdicts.returns(self.seats[seat].id);
@@ -180,12 +180,12 @@ impl Cluster {
         self.step(endpoint)
     }
 
-    /// Ends the process of a member. The others must learn its new state, `standing`.
-    pub(super) fn end(&mut self, seat: usize, standing: Standing) {
+    /// Ends the process of a member. The others must learn its new state, `process`.
+    pub(super) fn end(&mut self, seat: usize, process: ProcessState) {
         let endpoint = self.endpoint(seat);
-        self.trace.event(self.now, [14, seat as u64, 0], || format!("m{seat} ends: {standing:?}"));
+        self.trace.event(self.now, [14, seat as u64, 0], || format!("m{seat} ends: {process:?}"));
         self.seats[seat].node = None;
-        self.seats[seat].standing = standing;
+        self.seats[seat].process = process;
         self.stats.crashes += 1;
         self.claims.on_ended(endpoint);
         self.network.process_ended(self.now, endpoint, false);
@@ -336,7 +336,7 @@ impl Seat {
         Seat {
             id: NodeId(rng.next_u128()),
             address: SocketAddr::from((Ipv4Addr::new(10, 1, 0, seat as u8 + 1), 7_000)),
-            standing: Standing::Up,
+            process: ProcessState::Up,
             meta: Meta::default(),
             node: None,
             started: 0,
@@ -355,6 +355,6 @@ impl Seat {
     }
 
     pub(super) fn subject(&self) -> Subject<'_> {
-        Subject { id: self.id, standing: self.standing, node: self.node.as_ref(), started: self.started }
+        Subject { id: self.id, process: self.process, node: self.node.as_ref(), started: self.started }
     }
 }

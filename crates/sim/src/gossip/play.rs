@@ -13,7 +13,7 @@ use slimcluster_core::wire::cluster_tag;
 
 use super::Cluster;
 use super::cluster::Seat;
-use crate::checkers::swim::{self, Standing};
+use crate::checkers::swim::{self, ProcessState};
 use crate::checkers::{Verdict, Violation};
 use crate::lifecycle::CLUSTER_ID;
 use crate::plan::{Concern, stream};
@@ -125,7 +125,7 @@ impl Simulation for Cluster {
                 let all = node.members();
                 all.iter().map(|m| format!("{}:{}:{:?}", m.name, m.generation, m.state)).collect::<Vec<_>>().join(" ")
             };
-            format!("m{at} ({}) {:?} at {}: {:?}", seat.id, seat.standing, seat.address, seat.node.as_ref().map(view))
+            format!("m{at} ({}) {:?} at {}: {:?}", seat.id, seat.process, seat.address, seat.node.as_ref().map(view))
         };
         let seats = self.seats.iter().enumerate().filter(|(_, seat)| seat.starts > 0);
         (format!("{:?}; {:?}", self.plan.swarm, self.stats), seats.map(describe).collect())
@@ -222,7 +222,7 @@ impl Cluster {
     pub(super) fn crash(&mut self, seat: usize) {
         self.verdicts.excuse(self.seats[seat].id);
         let now = self.now;
-        self.end(seat, Standing::Crashed(now));
+        self.end(seat, ProcessState::Crashed(now));
     }
 
     /// All others must learn that a crashed member is dead, even if a new member answers at its address.
@@ -246,7 +246,7 @@ impl Cluster {
         self.tell(seat, Input::Leave { request: RequestId(0) })?;
         self.await_stop(seat)?;
         let now = self.now;
-        self.end(seat, Standing::Left(now));
+        self.end(seat, ProcessState::Left(now));
         self.spread(seat)
     }
 
@@ -278,7 +278,7 @@ impl Cluster {
         self.tell(seat, Input::Shutdown)?;
         self.await_stop(seat)?;
         let now = self.now;
-        self.end(seat, Standing::Crashed(now));
+        self.end(seat, ProcessState::Crashed(now));
         Ok(())
     }
 
@@ -432,7 +432,7 @@ impl Cluster {
         self.wait("convergence of views", 4 * self.sweep() + 60 * SECOND)?;
         self.verdicts.settle();
         // A newly started member may hear of a crashed member later, from an old datagram, and then declare it dead.
-        let dead = self.seats.iter().filter(|seat| matches!(seat.standing, Standing::Crashed(_)));
+        let dead = self.seats.iter().filter(|seat| matches!(seat.process, ProcessState::Crashed(_)));
         dead.for_each(|seat| self.verdicts.excuse(seat.id));
         self.claims.cut_off(None);
         Ok(())

@@ -87,7 +87,7 @@ pub(super) struct Operation {
 }
 
 /// The index of an entry, and whether its command is meant, or the deadlines that pass before it.
-pub(super) type Place = (Index, bool);
+pub(super) type LogPoint = (Index, bool);
 
 /// The journal needs no limit. A run has a few thousand operations, and above [`KEPT_BYTES`] fewer states are kept.
 #[derive(Default)]
@@ -128,8 +128,8 @@ impl Journal {
         self.begin(u64::MAX - number, began, Asked::Deadline)
     }
 
-    pub(super) fn wants_state(&self, place: Place) -> bool {
-        match self.position(place) {
+    pub(super) fn wants_state(&self, point: LogPoint) -> bool {
+        match self.position(point) {
             Some(position) => self.records[position].state.is_some(),
             None => self.records.len().is_multiple_of(1 + self.kept_bytes / KEPT_BYTES),
         }
@@ -244,8 +244,8 @@ impl Journal {
         Ok(())
     }
 
-    fn position(&self, place: Place) -> Option<usize> {
-        self.records.binary_search_by_key(&place, |record| (record.index, record.command.is_some())).ok()
+    fn position(&self, point: LogPoint) -> Option<usize> {
+        self.records.binary_search_by_key(&point, |record| (record.index, record.command.is_some())).ok()
     }
 
     fn operation(&mut self, number: u64) -> Option<&mut Operation> {

@@ -67,7 +67,7 @@ impl<S: StateMachine> Workload for MachineLoad<S> {
             _ => Arc::new(Typed::<S>::new()),
         };
         self.replicas.insert(endpoint, Arc::clone(&machine));
-        Box::new(Watched::new(machine, endpoint, Arc::clone(&self.journal), Arc::clone(&self.always)))
+        Box::new(Journaled::new(machine, endpoint, Arc::clone(&self.journal), Arc::clone(&self.always)))
     }
 
     fn end(&mut self, endpoint: Endpoint) {
@@ -180,16 +180,16 @@ pub(super) fn numbered(operation: u64, command: &[u8]) -> Bytes {
 }
 
 /// Wraps the state machine of one replica. The journal records every command and compares all replicas.
-pub(super) struct Watched<S: StateMachine> {
+pub(super) struct Journaled<S: StateMachine> {
     machine: Arc<dyn Replica<S>>,
     endpoint: Endpoint,
     journal: SharedJournal,
     always: Promises<S>,
 }
 
-impl<S: StateMachine> Watched<S> {
+impl<S: StateMachine> Journaled<S> {
     fn new(machine: Arc<dyn Replica<S>>, endpoint: Endpoint, journal: SharedJournal, always: Promises<S>) -> Self {
-        Watched { machine, endpoint, journal, always }
+        Journaled { machine, endpoint, journal, always }
     }
 
     fn note(&self, property: &'static str, detail: String) {
@@ -241,7 +241,7 @@ impl<S: StateMachine> Watched<S> {
     }
 }
 
-impl<S: StateMachine> Machine for Watched<S> {
+impl<S: StateMachine> Machine for Journaled<S> {
     fn readable(&self) -> ReadableCommands {
         self.machine.readable()
     }

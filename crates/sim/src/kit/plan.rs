@@ -4,8 +4,8 @@ use std::fmt;
 
 use crate::network::NetworkFaults;
 use crate::plan::{Concern, Plan, stream};
-use crate::strike::{FaultClass, Strike};
-use crate::swarm::{Profile, Swarm};
+use crate::strike::{FaultClass, OneFault};
+use crate::swarm::{Parameters, Profile};
 
 /// A family of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -114,10 +114,10 @@ const DEPLOYS_PER_NODE: u64 = 5;
 
 /// Draws the plan of `seed`. Parameters that this function does not set are those of a world without faults.
 pub(super) fn draw(seed: u64, choice: &Choice) -> Plan {
-    let Plan { swarm: drawn, strikes, .. } = Plan::draw(seed, Some(Profile::General));
-    let calm = Swarm::CALM;
+    let Plan { swarm: drawn, strikes: faults, .. } = Plan::draw(seed, Some(Profile::General));
+    let calm = Parameters::CALM;
     let [crashes, clocks] = [Fault::Crashes, Fault::Clocks].map(|fault| choice.faults.contains(fault));
-    let swarm = Swarm {
+    let parameters = Parameters {
         nodes: choice.nodes,
         clients: choice.clients,
         faults_for: choice.faults_for,
@@ -142,30 +142,30 @@ pub(super) fn draw(seed: u64, choice: &Choice) -> Plan {
         ends_upgraded: choice.upgrades,
         ..calm
     };
-    let strikes = strikes.into_iter().filter(|strike| choice.faults.allows(strike.class));
-    let mut strikes = spread(strikes.collect(), drawn.faults_for, choice.faults_for);
+    let faults = faults.into_iter().filter(|fault| choice.faults.allows(fault.class));
+    let mut faults = spread(faults.collect(), drawn.faults_for, choice.faults_for);
     if choice.upgrades {
         let mut rng = stream(seed, Concern::Client, u64::MAX - 1);
-        let deploys = (0..DEPLOYS_PER_NODE * choice.nodes as u64).map(|_| Strike {
+        let deploys = (0..DEPLOYS_PER_NODE * choice.nodes as u64).map(|_| OneFault {
             at: rng.below(choice.faults_for),
             class: FaultClass::Deploy,
             rng_seed: rng.next(),
         });
-        strikes.extend(deploys);
-        strikes.sort_by_key(|strike| strike.at);
+        faults.extend(deploys);
+        faults.sort_by_key(|fault| fault.at);
     }
-    Plan { seed, strikes, swarm }
+    Plan { seed, swarm: parameters, strikes: faults }
 }
 
 /// Adapts faults that were planned for `drawn_for` microseconds to `faults_for`. If `faults_for` is longer, the faults
 /// repeat. They then hit another state of the cluster, so they still test something new.
-fn spread(strikes: Vec<Strike>, drawn_for: u64, faults_for: u64) -> Vec<Strike> {
+fn spread(faults: Vec<OneFault>, drawn_for: u64, faults_for: u64) -> Vec<OneFault> {
     let rounds = faults_for.div_ceil(drawn_for.max(1));
     let again = |round: u64| {
-        let at = move |strike: &Strike| Strike { at: strike.at + round * drawn_for, ..*strike };
-        strikes.iter().map(at).collect::<Vec<_>>()
+        let at = move |fault: &OneFault| OneFault { at: fault.at + round * drawn_for, ..*fault };
+        faults.iter().map(at).collect::<Vec<_>>()
     };
-    (0..rounds).flat_map(again).filter(|strike| strike.at < faults_for).collect()
+    (0..rounds).flat_map(again).filter(|fault| fault.at < faults_for).collect()
 }
 
 #[cfg(test)]
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn strikes_are_of_the_chosen_families_and_fill_the_time() {
+    fn faults_are_of_the_chosen_families_and_fill_the_time() {
         let count = |faults: Faults, seconds| -> usize {
             (0..50).map(|seed| draw(seed, &choice(faults.clone(), seconds)).strikes.len()).sum()
         };

@@ -7,8 +7,8 @@ use crate::gossip::Act;
 use crate::plan::Plan;
 use crate::report::Failure;
 use crate::run::{RunOptions, run_workload};
-use crate::strike::{FaultClass, Strike};
-use crate::swarm::Swarm;
+use crate::strike::{FaultClass, OneFault};
+use crate::swarm::Parameters;
 use crate::workload::Workload;
 use crate::world::{MILLISECOND, SECOND};
 
@@ -33,12 +33,12 @@ pub fn shrink(
         trials.fewer_nodes();
         trials.earlier_end();
         trials.fewer_classes();
-        trials.fewer_strikes();
+        trials.fewer_faults();
         trials.fewer_acts();
         trials.fewer_members();
         trials.fewer_knobs();
         trials.fewer_clients();
-        trials.earlier_strikes();
+        trials.earlier_faults();
         trials.rounder_times();
         if trials.spent() || trials.best == before && (trials.is_short() || trials.other_seeds > 0) {
             break;
@@ -86,18 +86,18 @@ impl Trials<'_> {
     }
 
     fn fewer_classes(&mut self) {
-        let mut classes: Vec<FaultClass> = self.best.strikes.iter().map(|strike| strike.class).collect();
+        let mut classes: Vec<FaultClass> = self.best.strikes.iter().map(|fault| fault.class).collect();
         classes.sort_unstable();
         classes.dedup();
         self.minimise(classes, |plan, classes| {
             let mut plan = plan.clone();
-            plan.strikes.retain(|strike| classes.contains(&strike.class));
+            plan.strikes.retain(|fault| classes.contains(&fault.class));
             plan
         });
     }
 
-    fn fewer_strikes(&mut self) {
-        self.minimise(self.best.strikes.clone(), |plan, strikes| Plan { strikes: strikes.to_vec(), ..plan.clone() });
+    fn fewer_faults(&mut self) {
+        self.minimise(self.best.strikes.clone(), |plan, faults| Plan { strikes: faults.to_vec(), ..plan.clone() });
     }
 
     /// For worlds with SWIM only: removes disturbances and keeps the order of the others.
@@ -123,7 +123,7 @@ impl Trials<'_> {
 
     /// Resets every parameter that the failure does not need. A new parameter needs no code here.
     fn fewer_knobs(&mut self) {
-        let calm = table(&Swarm::CALM);
+        let calm = table(&Parameters::CALM);
         let paths = differing(&table(&self.best.swarm), &calm);
         // These parameters have passes of their own.
         let paths = paths
@@ -135,8 +135,8 @@ impl Trials<'_> {
             for path in differing(&knobs, &calm).iter().filter(|path| !kept.contains(path)) {
                 copy(&mut knobs, &calm, path);
             }
-            let Swarm { nodes, faults_for, members, acts, .. } = plan.swarm.clone();
-            Plan { swarm: Swarm { nodes, faults_for, members, acts, ..swarm(knobs, plan) }, ..plan.clone() }
+            let Parameters { nodes, faults_for, members, acts, .. } = plan.swarm.clone();
+            Plan { swarm: Parameters { nodes, faults_for, members, acts, ..parameters(knobs, plan) }, ..plan.clone() }
         });
     }
 
@@ -151,13 +151,13 @@ impl Trials<'_> {
     }
 
     /// Moves each fault closer to the previous fault, together with all later faults.
-    fn earlier_strikes(&mut self) {
+    fn earlier_faults(&mut self) {
         for at in 0..self.best.strikes.len() {
             let before = at.checked_sub(1).map_or(0, |before| self.best.strikes[before].at);
             let gap = self.best.strikes[at].at - before;
             let candidates = [gap, gap * 3 / 4, gap / 2].map(|sooner| {
                 let mut plan = self.best.clone();
-                plan.strikes[at..].iter_mut().for_each(|strike| strike.at -= sooner);
+                plan.strikes[at..].iter_mut().for_each(|fault| fault.at -= sooner);
                 plan
             });
             if gap > MILLISECOND {
@@ -169,7 +169,7 @@ impl Trials<'_> {
     fn rounder_times(&mut self) {
         let candidates = [SECOND, 100 * MILLISECOND, 10 * MILLISECOND, MILLISECOND].map(|unit| {
             let mut plan = self.best.clone();
-            plan.strikes.iter_mut().for_each(|strike| strike.at = strike.at / unit * unit);
+            plan.strikes.iter_mut().for_each(|fault| fault.at = fault.at / unit * unit);
             plan
         });
         self.first(&candidates);
@@ -194,19 +194,19 @@ fn with_members(plan: &Plan, members: usize) -> Plan {
 fn with_end(plan: &Plan, end: u64) -> Plan {
     let mut plan = plan.clone();
     plan.swarm.faults_for = end;
-    plan.strikes.retain(|Strike { at, .. }| *at < end);
+    plan.strikes.retain(|OneFault { at, .. }| *at < end);
     plan
 }
 
 /// The name of a parameter, after the name of its table if it is in one.
 type Path = Vec<String>;
 
-fn table(swarm: &Swarm) -> Table {
+fn table(parameters: &Parameters) -> Table {
     // The parameters are numbers, words and lists of them, all of which TOML can hold.
-    Table::try_from(swarm).unwrap_or_default()
+    Table::try_from(parameters).unwrap_or_default()
 }
 
-fn swarm(table: Table, plan: &Plan) -> Swarm {
+fn parameters(table: Table, plan: &Plan) -> Parameters {
     table.try_into().unwrap_or_else(|_| plan.swarm.clone())
 }
 

@@ -14,7 +14,7 @@ use slimcluster_core::wire::{Assembler, decode_peer_message};
 use slimcluster_core::{Durability, NodeId};
 
 use crate::checkers::{Verdict, Violation};
-use crate::damage::Standing;
+use crate::damage::DiskHealth;
 use crate::lifecycle::CLUSTER_ID;
 use crate::network::Endpoint;
 use crate::phases::Phase;
@@ -58,7 +58,7 @@ pub struct Strangers {
 impl Strangers {
     /// Returns `None` if no fault in the plan needs a second cluster. This cluster gets the last places (machines).
     pub fn of(plan: &Plan) -> Option<Box<Self>> {
-        let comes = plan.strikes.iter().any(|strike| strike.class == FaultClass::Strangers);
+        let comes = plan.strikes.iter().any(|fault| fault.class == FaultClass::Strangers);
         comes.then(|| {
             let mut rng = stream(plan.seed, Concern::Strangers, 0);
             let count = 1 + rng.below(NODES_MAX);
@@ -156,9 +156,9 @@ impl World {
                 self.start_strangers()
             }
             (Presence::Awaited, Kind::Namesakes) => {
-                let mut places = 0..self.swarm.nodes;
+                let mut places = 0..self.parameters.nodes;
                 let is_formed = |place: usize| {
-                    self.checkers.stores[place].is_formed() && *self.budget.standing(place) == Standing::Whole
+                    self.checkers.stores[place].is_formed() && *self.budget.health(place) == DiskHealth::Whole
                 };
                 if !places.all(is_formed) {
                     return Ok(());
@@ -305,7 +305,7 @@ impl World {
         };
         let message = Assembler::default().push(frame).ok().flatten().map(decode_peer_message);
         match message {
-            Some(Ok(message)) if receiver.place < self.swarm.nodes => strangers.check_said(&message),
+            Some(Ok(message)) if receiver.place < self.parameters.nodes => strangers.check_said(&message),
             _ => Ok(()),
         }
     }
@@ -324,13 +324,13 @@ impl World {
     }
 
     fn start_stranger(&mut self, number: usize) -> Verdict {
-        let World { strangers: Some(strangers), network, swarm, now, trace, .. } = self else { return Ok(()) };
+        let World { strangers: Some(strangers), network, parameters, now, trace, .. } = self else { return Ok(()) };
         let (cluster_id, count) = (strangers.cluster_id(), strangers.places());
         let Some(stranger) = strangers.nodes.get_mut(number) else { return Ok(()) };
         let name = format!("s{}", number + 1);
         trace
             .event(*now, [34, number as u64, 0], || format!("{name} of {cluster_id:?} starts at {}", stranger.address));
-        stranger.start(*now, cluster_id, BootstrapOptions::new(name, count, Durability::Fsync), swarm)?;
+        stranger.start(*now, cluster_id, BootstrapOptions::new(name, count, Durability::Fsync), parameters)?;
         network.listen(stranger.address, stranger.endpoint);
         let endpoint = stranger.endpoint;
         self.on_stranger(endpoint, None)
@@ -340,7 +340,7 @@ impl World {
     fn restart_stranger(&mut self, rng: &mut Random) -> Verdict {
         self.check_strangers()?;
         let count = self.strangers.as_ref().map_or(0, |strangers| strangers.places());
-        let (number, place) = (rng.below(count as u64) as usize, rng.below(self.swarm.nodes as u64) as usize);
+        let (number, place) = (rng.below(count as u64) as usize, rng.below(self.parameters.nodes as u64) as usize);
         let swaps = rng.chance(1, 2);
         if swaps {
             self.crash(place, false)?;
@@ -358,9 +358,9 @@ impl World {
     }
 
     fn cut_off_strangers(&mut self, cut: bool) {
-        let World { strangers: Some(strangers), network, swarm, .. } = self else { return };
+        let World { strangers: Some(strangers), network, parameters, .. } = self else { return };
         for theirs in strangers.nodes.iter().map(|node| node.endpoint.place) {
-            for ours in 0..swarm.nodes {
+            for ours in 0..parameters.nodes {
                 network.cut(ours, theirs, cut);
                 network.cut(theirs, ours, cut);
             }

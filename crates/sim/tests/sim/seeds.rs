@@ -69,10 +69,10 @@ fn text_does_not_change_what_happens() {
 /// The attacker lies in the name of members. With a key, nothing that it sends has an effect.
 #[test]
 fn lies_break_a_cluster_without_a_key_and_no_other() {
-    let strikes: String = (1..20).map(|second| format!("\"{second}.000000 lies {second}\", ")).collect();
+    let faults: String = (1..20).map(|second| format!("\"{second}.000000 lies {second}\", ")).collect();
     for (has_keys, holds) in [(false, false), (true, true)] {
         let text =
-            format!("format = 1\nseed = 1\nstrikes = [{strikes}]\n[world]\nhas_keys = {has_keys}\nforms_first = true");
+            format!("format = 1\nseed = 1\nstrikes = [{faults}]\n[world]\nhas_keys = {has_keys}\nforms_first = true");
         let result = run_plan(&Plan::from_text(&text).unwrap(), RunOptions::default());
         assert_eq!(result.is_ok(), holds, "{:?}", result.map(|report| report.stats));
     }

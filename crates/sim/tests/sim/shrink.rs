@@ -35,12 +35,12 @@ fn a_failure_is_made_small_and_stays_the_same_failure() {
     let found = found();
     let shrunk = made_small(&found, 2);
     let text = shrunk.to_text();
-    println!("seed {} of {} strikes, in {} runs:\n{text}", found.seed, found.plan.strikes.len(), shrunk.runs);
+    println!("seed {} of {} faults, in {} runs:\n{text}", found.seed, found.plan.strikes.len(), shrunk.runs);
     assert!(shrunk.complete, "{} runs", shrunk.runs);
     let plan = Plan::from_text(&text).expect("its own text");
     assert_eq!(&plan, shrunk.plan());
     assert!(plan.swarm.nodes <= 3, "{} nodes", plan.swarm.nodes);
-    assert!(plan.strikes.len() <= 5, "{} strikes", plan.strikes.len());
+    assert!(plan.strikes.len() <= 5, "{} faults", plan.strikes.len());
     assert!(text.lines().count() <= 30, "{} lines", text.lines().count());
 
     let again = run_plan(&plan, RETRIED_ANEW).expect_err("a plan that fails");
@@ -55,9 +55,9 @@ fn a_failure_of_swim_alone_is_made_small_as_well() {
     let found =
         run_seeds(0..200, 2, options, true).1.into_iter().next().expect("a mutant that every fifth seed catches");
     let shrunk = shrink(&found, options, &registers, budget(2));
-    let swarm = &shrunk.plan().swarm;
-    assert!(swarm.members < found.plan.swarm.members && swarm.members <= 8, "{} members", swarm.members);
-    assert_eq!(swarm.acts.len(), 1, "{:?}", swarm.acts);
+    let parameters = &shrunk.plan().swarm;
+    assert!(parameters.members < found.plan.swarm.members && parameters.members <= 8, "{} members", parameters.members);
+    assert_eq!(parameters.acts.len(), 1, "{:?}", parameters.acts);
     assert_eq!(run_plan(shrunk.plan(), options).unwrap_err().violation.property, found.violation.property);
 }
 

@@ -5,11 +5,11 @@ use slimcluster_sim::{Plan, RunOptions, run_plan};
 
 /// One fault every six seconds. Not every one hits the leader.
 fn after(fault: &str, seeds: u64) -> Stats {
-    let strikes: String = (0..30).map(|n| format!("\"{}.000000 {fault} {n}\", ", 5 + 6 * n)).collect();
+    let faults: String = (0..30).map(|n| format!("\"{}.000000 {fault} {n}\", ", 5 + 6 * n)).collect();
     let mut stats = Stats::default();
     for seed in 0..seeds {
         let text = format!(
-            "format = 1\nseed = {seed}\nstrikes = [{strikes}]\n[world]\nhas_tasks = true\nfaults_for = 180000000"
+            "format = 1\nseed = {seed}\nstrikes = [{faults}]\n[world]\nhas_tasks = true\nfaults_for = 180000000"
         );
         let report = run_plan(&Plan::from_text(&text).unwrap(), RunOptions::default());
         stats.add(&report.unwrap_or_else(|failure| panic!("{failure}")).stats);
@@ -31,7 +31,7 @@ fn tasks_run_elsewhere_soon_after_a_crash() {
 
 #[test]
 fn tasks_run_elsewhere_at_once_after_an_orderly_stop() {
-    let Stats { handovers, handovers_late, .. } = after("stop", seeds());
-    println!("{handovers} leaders stopped in order; {handovers_late} times it took over 100 ms");
-    assert!(handovers >= 5 * seeds() && handovers_late == 0);
+    let Stats { leadership_transfers, leadership_transfers_late, .. } = after("stop", seeds());
+    println!("{leadership_transfers} leaders stopped in order; {leadership_transfers_late} times it took over 100 ms");
+    assert!(leadership_transfers >= 5 * seeds() && leadership_transfers_late == 0);
 }

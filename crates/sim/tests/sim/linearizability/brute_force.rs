@@ -26,14 +26,14 @@ fn draw<S: Subject>(rng: &mut Random) -> (History<S::Input, S::Output>, Vec<Oper
         let returned = invoked + rng.below(1 + span / 2);
         let mut effect = invoked + rng.below(returned - invoked + 1);
         let id = history.invoke(number, S::draw_input(rng, number), invoked);
-        let fate = rng.below(8);
-        if fate == 0 {
+        let ending = rng.below(8);
+        if ending == 0 {
             effect += rng.below(span);
         }
-        if fate != 1 && !(fate == 0 && rng.chance(1, 2)) {
+        if ending != 1 && !(ending == 0 && rng.chance(1, 2)) {
             effects.push((effect, id));
         }
-        times.push((fate, invoked, returned));
+        times.push((ending, invoked, returned));
     }
     effects.sort_unstable();
     let order: Vec<OperationId> = effects.into_iter().map(|(_, id)| id).collect();
@@ -46,9 +46,9 @@ fn draw<S: Subject>(rng: &mut Random) -> (History<S::Input, S::Output>, Vec<Oper
         state = next;
         outputs[id.0] = Some(output);
     }
-    for (at, ((fate, invoked, returned), output)) in times.into_iter().zip(outputs).enumerate() {
+    for (at, ((ending, invoked, returned), output)) in times.into_iter().zip(outputs).enumerate() {
         let falsified = falsify == Some(at);
-        match (fate, output) {
+        match (ending, output) {
             (0, _) => {}
             (1, None) if !falsified => history.refused(OperationId(at)),
             // The operation was never applied. Invent an answer.
