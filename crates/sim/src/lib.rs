@@ -9,108 +9,42 @@
 //! acknowledged write may be missing. Two runs of a seed are equal event by event, so the seed reproduces a failure.
 //!
 //! Reading order:
-//! * the choices of a seed: `plan`, `swarm` (the parameters of the world), `strike` (the classes of faults);
-//! * the world: `world` (the events), `clock`, `process` (one running node), `lifecycle`, `event_loop`, `threads`;
-//! * faults: `faults`, `damage`, `application`, `attacker`, `strangers` (a second cluster), `disk`, `network`;
-//! * the encryption between nodes: `gate`;
-//! * the load: `workload`, `load`, `registers`, `coordination`;
-//! * the checks: `checkers`, `audit`, and `linearizability` for the answers to the clients;
-//! * the phases of a run: `phases`, `majority`;
-//! * worlds that test the membership protocol alone: `gossip`; how quick and accurate it is: `membership`;
-//! * worlds in which an operator recovers, restores, scales or makes a mistake: `mishaps`, with the nodes of `steady`;
-//! * running and reporting: `run`, `panics`, `trace`, `report`, `shrink`, `mutants`;
-//! * the users' test kit: `kit`.
+//! * `run`: the plan that a seed gives, the phases of a run, and its report;
+//! * `world`: machines, disks, clocks, the network, and the processes of the nodes;
+//! * `faults`: everything that a plan does to the world;
+//! * `load`: the clients;
+//! * `checkers`: the properties that must hold;
+//! * `special`: worlds that run only SWIM, and worlds with a mishap of operation;
+//! * [`kit`]: the users' test kit.
 //!
 //! Worlds have no threads, no real time and no copy of protocol logic.
 
 #![warn(missing_docs)]
 
-// The hidden modules have no promises. They are public for the binary, and for programs for 82d91938.
-#[doc(hidden)]
-pub mod application;
-#[doc(hidden)]
-pub mod attacker;
-#[doc(hidden)]
-pub mod audit;
-mod builds;
+// The hidden modules have no promises. They are public for the binary and the project's tests.
 #[doc(hidden)]
 pub mod checkers;
-#[doc(hidden)]
-pub mod clock;
-mod coordination;
-mod copies;
-#[doc(hidden)]
-pub mod damage;
-#[doc(hidden)]
-pub mod disk;
-#[doc(hidden)]
-pub mod event_loop;
+mod earlier_paths;
 #[doc(hidden)]
 pub mod faults;
-mod gate;
-#[doc(hidden)]
-pub mod gossip;
 pub mod kit;
-#[doc(hidden)]
-pub mod lifecycle;
-#[doc(hidden)]
-pub mod linearizability;
 #[doc(hidden)]
 pub mod load;
 #[doc(hidden)]
-pub mod majority;
-#[doc(hidden)]
-pub mod membership;
-#[doc(hidden)]
-pub mod mishaps;
-#[cfg(feature = "mutants")]
-#[doc(hidden)]
-pub mod mutants;
-#[doc(hidden)]
-pub mod network;
-mod panics;
-#[doc(hidden)]
-pub mod phases;
-#[doc(hidden)]
-pub mod plan;
-#[doc(hidden)]
-pub mod process;
-#[doc(hidden)]
-pub mod registers;
-#[doc(hidden)]
-pub mod report;
-#[doc(hidden)]
 pub mod run;
 #[doc(hidden)]
-pub mod shrink;
-mod steady;
-#[doc(hidden)]
-pub mod strangers;
-#[doc(hidden)]
-pub mod strike;
-#[doc(hidden)]
-pub mod swarm;
-#[doc(hidden)]
-pub mod threads;
-#[doc(hidden)]
-pub mod trace;
-#[doc(hidden)]
-pub mod workload;
+pub mod special;
 #[doc(hidden)]
 pub mod world;
 
+#[doc(hidden)]
+pub use earlier_paths::*;
 pub use kit::{ApplyContext, Fault, Faults, Random, Runs, Sim, StateMachine, TestFailure};
 #[doc(hidden)]
-pub use plan::{Plan, PlanError};
+pub use run::plan::{Plan, PlanError};
 #[doc(hidden)]
-pub use report::{Failure, FaultCounts, Report, Stats, Totals};
+pub use run::report::{Failure, FaultCounts, Report, Stats, Totals};
+#[doc(hidden)]
+pub use run::trace::Detail;
 #[doc(hidden)]
 pub use run::{RunOptions, median, registers, run_each, run_plan, run_seed, run_seeds, run_workload};
-#[doc(hidden)]
-pub use trace::Detail;
-
-#[doc(hidden)]
-pub mod totals {
-    #[deprecated(note = "use `slimcluster_sim::Totals`")]
-    pub type Totals = crate::Totals;
-}

@@ -1,6 +1,6 @@
 //! Runs the simulator. The input selects a cluster and its faults, so that coverage guides the search for bugs.
 
-use slimcluster_sim::strike::{FaultClass, OneFault};
+use slimcluster_sim::faults::one_fault::{FaultClass, OneFault};
 use slimcluster_sim::{Plan, RunOptions, run_plan};
 
 use crate::allocations;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use slimcluster_sim::linearizability::{KeyAnswer, KeyCall, Model, Record, check, check_key};
+use slimcluster_sim::checkers::linearizability::{KeyAnswer, KeyCall, Model, Record, check, check_key};
 use ureq::Agent;
 
 use super::{Node, PATIENCE, porcupine, signal, start};

@@ -1,7 +1,7 @@
 //! A second judge of the histories. `porcupine-rs` has its own search, and gets only what the clients have seen.
 
 use porcupine_rs::{Model, Operation, check_operations};
-use slimcluster_sim::linearizability::{KeyAnswer, KeyCall, Model as _, Record};
+use slimcluster_sim::checkers::linearizability::{KeyAnswer, KeyCall, Model as _, Record};
 
 use super::histories::{Holder, LockCall, OneLock};
 

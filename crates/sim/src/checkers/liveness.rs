@@ -9,8 +9,8 @@ use slimcluster_core::{Index, Instant, LogId, NodeId, Term, raft};
 
 use super::configurations::check_quorum;
 use super::{Verdict, Violation};
-use crate::network::Network;
-use crate::process::Process;
+use crate::world::network::Network;
+use crate::world::node::process::Process;
 
 /// The longest election timeout, in microseconds of the nodes' own clocks.
 const ELECTION_TIMEOUT_MAX: u64 = 400_000;

@@ -5,13 +5,16 @@
 //! * State machines: [`replicas`] compares their effects, [`registers`] the answers to the clients
 //! * Clusters and disks: [`clusters`], [`storage`]
 //! * SWIM: [`swim`]
-//! * The whole cluster: [`liveness`]
+//! * The whole cluster: [`liveness`]; [`audit`] has the checks that need the whole world, such as those at the end
+//! * The search for one order of operations that explains all answers: [`linearizability`]
 
 mod all;
 pub mod answers;
+pub mod audit;
 pub mod clusters;
 pub mod configurations;
 pub mod elections;
+pub mod linearizability;
 pub mod liveness;
 pub mod log;
 pub mod reads;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::linearizability::{Failure, History, Model, OperationId, check};
 use super::{Verdict, Violation};
-use crate::linearizability::{Failure, History, Model, OperationId, check};
-use crate::registers::Appended;
+use crate::load::registers::Appended;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {

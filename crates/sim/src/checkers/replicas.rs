@@ -9,7 +9,7 @@ use slimcluster_core::{CommandId, Generation, Index, NodeId, Run, RunKind, Sessi
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{Verdict, Violation};
-use crate::network::Endpoint;
+use crate::world::network::Endpoint;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Effect {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use slimcluster_sim::RunOptions;
-use slimcluster_sim::swarm::Profile;
+use slimcluster_sim::run::parameters::Profile;
 
 use super::{replay, runs};
 

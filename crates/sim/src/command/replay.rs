@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use slimcluster_sim::shrink::{Budget, shrink as make_smaller};
+use slimcluster_sim::run::shrink::{Budget, shrink as make_smaller};
 use slimcluster_sim::{Detail, Failure, Plan, RunOptions, registers, run_plan};
 
 use super::arguments::{Arguments, USAGE, say};

@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use slimcluster_core::situations::Situation;
-use slimcluster_sim::membership::{self, Row};
-use slimcluster_sim::swarm::Profile;
+use slimcluster_sim::run::parameters::Profile;
+use slimcluster_sim::special::membership::{self, Row};
 use slimcluster_sim::{Failure, RunOptions, Totals, run_each};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -148,7 +148,7 @@ pub(super) fn mutants(_: &Arguments) -> Result<bool, String> {
 #[cfg(feature = "mutants")]
 pub(super) fn mutants(arguments: &Arguments) -> Result<bool, String> {
     use slimcluster_core::mutants::Mutant;
-    use slimcluster_sim::mutants::{Home, Hunt, SEEDS_MAX, home, of_worlds};
+    use slimcluster_sim::run::mutants::{Home, Hunt, SEEDS_MAX, home, of_worlds};
 
     let seeds = arguments.count("--seeds")?.unwrap_or(SEEDS_MAX);
     let base = arguments.text("--base").map_or(0, named);

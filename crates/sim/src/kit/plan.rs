@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use crate::network::NetworkFaults;
-use crate::plan::{Concern, Plan, stream};
-use crate::strike::{FaultClass, OneFault};
-use crate::swarm::{Parameters, Profile};
+use crate::faults::one_fault::{FaultClass, OneFault};
+use crate::run::parameters::{Parameters, Profile};
+use crate::run::plan::{Concern, Plan, stream};
+use crate::world::network::NetworkFaults;
 
 /// A family of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,8 +10,8 @@ use slimcluster_core::storage::Reply;
 
 use super::journal::{Asked, Ended, Journal, Operation, Record, describe};
 use super::show;
+use crate::checkers::linearizability::{Failure, History, Model, OperationId, check};
 use crate::checkers::{Verdict, Violation};
-use crate::linearizability::{Failure, History, Model, OperationId, check};
 
 pub(super) fn apply<S: StateMachine>(machine: &Typed<S>, record: &Record) -> Result<Reply, MachineError> {
     let context = record.context.again();

@@ -1,8 +1,8 @@
 //! The report of a failed test. States, commands and replies are shown as JSON if the type allows it, else as bytes.
 
-use bytes::Bytes;
 use std::fmt;
 
+use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 use slimcluster_core::machine::{Codec as _, Machine as _, MessagePack, StateMachine, Typed, decode_reply};

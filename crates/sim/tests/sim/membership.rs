@@ -1,6 +1,6 @@
 //! Living members are not declared dead. `slimcluster-sim membership` measures more and larger clusters.
 
-use slimcluster_sim::membership::{deaths_beside_a_lossy_member, deaths_with_pauses};
+use slimcluster_sim::special::membership::{deaths_beside_a_lossy_member, deaths_with_pauses};
 
 #[test]
 fn a_member_may_pause_for_five_seconds() {

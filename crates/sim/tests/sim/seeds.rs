@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use slimcluster_sim::swarm::Profile;
+use slimcluster_sim::run::parameters::Profile;
 use slimcluster_sim::{Plan, RunOptions, run_plan, run_seed, run_seeds};
 
 /// `.ci/run` and `.ci/deep` run more seeds outside this test, and check that they do enough work. A failure names its

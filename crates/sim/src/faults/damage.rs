@@ -1,0 +1,344 @@
+//! Damaged disks: which disks may be damaged, when the damage shows, and how the operator reacts.
+//!
+//! The disk knows its correct contents. [`Budget`] knows how many disks may be destroyed. [`crate::checkers::storage`]
+//! knows what the store has confirmed. This module combines the three. It does not know how a store finds damage.
+//!
+//! # The budget
+//!
+//! *Within the budget*, the cluster must be safe *and* live. For `n` voters, the budget is `f = floor((n - 1) / 2)`
+//! disks at a time. When new nodes have taken the places of the lost ones, further disks may be destroyed. The cluster
+//! stays safe for these reasons:
+//!
+//! * A node that notices damage never votes or acknowledges again. It stays down and names the damaged file, or returns
+//!   with an empty store as a new node, which is no voter. Every acknowledged entry was on at least `n - f` voters, so
+//!   at least one remaining voter holds it. Once `f` disks are lost, an election needs the votes of all remaining
+//!   voters, including that one. Crashes and partitions never cost safety, so they need no limit.
+//! * A single node cannot notice one kind of damage: the loss of the last synced batch looks like a torn write. If a
+//!   misdirected write destroys several batches at the end of the log, this looks the same. The voter then forgets a
+//!   vote or an acknowledgement, and late messages make that unsafe. So this case is outside the model. When the node
+//!   starts, the simulator finds this damage, repairs the disk and goes on. It excuses no other damage.
+//! * No disk is destroyed before every node knows that the cluster is formed. A founding member that loses its disk
+//!   earlier needs an operator.
+//!
+//! *Beyond the budget*, a quorum is destroyed, but not every node. The cluster may stop permanently but must stay safe.
+//! It gives no wrong answer, and acknowledges no operation that began after the loss of the quorum. Every damaged node
+//! names the damaged file.
+
+use slimcluster_core::NodeId;
+use slimcluster_core::random::Random;
+use slimcluster_core::situations::{Situation, sometimes, uncounted};
+use slimcluster_core::storage::{Damaged, Recovered};
+use slimcluster_core::types::StoreId;
+use slimcluster_wal::{Damage, FreshIds, Wal, WalError};
+
+use super::one_fault::FaultClass;
+use crate::checkers::configurations::check_quorum;
+use crate::checkers::storage::Store;
+use crate::checkers::{Verdict, Violation};
+use crate::run::phases::Phase;
+use crate::world::disk::Stray;
+use crate::world::network::Endpoint;
+use crate::world::node::lifecycle::CLUSTER_ID;
+use crate::world::{Place, SECOND, World};
+
+/// The files of the log start with this prefix, and their names sort in the order of the log.
+const LOG_FILES: &str = "log-";
+
+/// The condition of the disk of one place.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DiskHealth {
+    Whole,
+    /// The disk is damaged, but no node has noticed it yet.
+    Wounded,
+    /// The store could not be opened. The error names the damaged file, and the node stays down.
+    Lost,
+    /// The disk was replaced by an empty one. The new node on it is no voter yet.
+    Replaced,
+}
+
+#[derive(Clone, Debug)]
+pub struct Budget {
+    destroyed_max: usize,
+    disks: Vec<DiskHealth>,
+    exceeded_at: Option<u64>,
+}
+
+impl Budget {
+    pub fn new(places: usize, destroyed_max: usize) -> Self {
+        Budget { destroyed_max, disks: vec![DiskHealth::Whole; places], exceeded_at: None }
+    }
+
+    pub fn minority(places: usize) -> usize {
+        places.saturating_sub(1) / 2
+    }
+
+    pub fn health(&self, place: usize) -> &DiskHealth {
+        &self.disks[place]
+    }
+
+    pub fn may_hurt(&self, place: usize) -> bool {
+        self.disks[place] == DiskHealth::Whole && self.hurt_places() < self.destroyed_max
+    }
+
+    pub fn hurt(&mut self, place: usize) {
+        self.disks[place] = DiskHealth::Wounded;
+    }
+
+    pub fn exclude(&mut self, place: usize) {
+        self.disks[place] = DiskHealth::Whole;
+    }
+
+    pub fn lose(&mut self, place: usize) {
+        self.disks[place] = DiskHealth::Lost;
+    }
+
+    pub fn replace(&mut self, place: usize) {
+        self.disks[place] = DiskHealth::Replaced;
+    }
+
+    /// The new nodes on the replaced disks now hold everything.
+    pub fn renew(&mut self) {
+        let replaced = self.disks.iter_mut().filter(|health| **health == DiskHealth::Replaced);
+        replaced.for_each(|health| *health = DiskHealth::Whole);
+    }
+
+    pub fn is_lost(&self, place: usize) -> bool {
+        self.disks[place] == DiskHealth::Lost
+    }
+
+    /// Whether the voter on this disk is permanently gone.
+    pub fn is_spent(&self, place: usize) -> bool {
+        matches!(self.disks[place], DiskHealth::Lost | DiskHealth::Replaced)
+    }
+
+    /// The time at which so many disks had been destroyed that no quorum was left.
+    pub fn exceeded_at(&self) -> Option<u64> {
+        self.exceeded_at
+    }
+
+    fn hurt_places(&self) -> usize {
+        self.disks.iter().filter(|health| **health != DiskHealth::Whole).count()
+    }
+
+    /// No quorum is left.
+    pub fn exceed(&mut self, now: u64) {
+        self.exceeded_at.get_or_insert(now);
+    }
+}
+
+impl World {
+    /// Once every vote belongs to a node that exists, the next disks may be destroyed. So a run may destroy all disks,
+    /// one after the other.
+    pub(crate) fn renew_budget(&mut self) {
+        let configuration = (0..self.parameters.nodes).find_map(|place| self.checkers.configuration(place));
+        let Some(configuration) = configuration.filter(|configuration| !configuration.is_joint()) else { return };
+        let nodes: Vec<NodeId> =
+            self.checkers.stores.iter().take(self.parameters.nodes).filter_map(Store::node).collect();
+        let has_all = self.budget.exceeded_at().is_none() && self.checkers.outdated().is_none();
+        if has_all && configuration.voters().all(|voter| nodes.contains(&voter)) {
+            if (0..self.parameters.nodes).any(|place| *self.budget.health(place) == DiskHealth::Replaced) {
+                sometimes(Situation::DiskReplacedForGood);
+            }
+            self.budget.renew();
+        }
+    }
+
+    /// Notes the time at which no quorum of the voters was left.
+    pub(crate) fn note_quorum(&mut self) {
+        let configuration = (0..self.parameters.nodes).find_map(|place| self.checkers.configuration(place));
+        let places = (0..self.parameters.nodes)
+            .filter(|place| !self.budget.is_lost(*place) && !self.checkers.is_outdated(*place));
+        let nodes: Vec<NodeId> = places.filter_map(|place| self.checkers.stores[place].node()).collect();
+        let violation = |count| Violation::of("quorum", count);
+        if configuration.is_some_and(|voters| check_quorum(voters, |voter| nodes.contains(&voter), violation).is_err())
+        {
+            self.budget.exceed(self.now);
+        }
+    }
+
+    /// Returns false if the budget does not allow the damage, or there is nothing to hit.
+    pub(crate) fn hurt_disk(&mut self, place: usize, class: FaultClass, rng: &mut Random) -> Result<bool, Violation> {
+        self.renew_budget();
+        // With an empty disk, a node may join the other cluster of the same name.
+        let is_busy = self.is_repairing(place) || self.checkers.outdated().is_some();
+        if !self.has_formed || self.has_namesakes() || !self.budget.may_hurt(place) || is_busy {
+            return Ok(false);
+        }
+        let newest = class == FaultClass::BitRot && rng.chance(1, 4);
+        if newest {
+            // Stop the process first, because its next record in the log would reveal that the newest batch is damaged.
+            self.restart(place, true)?;
+        }
+        let disk = &self.places[place].disk;
+        let hit = match class {
+            FaultClass::BitRot if newest => disk.rot_newest(rng),
+            FaultClass::BitRot => disk.rot(rng),
+            FaultClass::BadSector => disk.break_sector(rng),
+            FaultClass::PhantomWrite | FaultClass::MisdirectedWrite => {
+                let is_phantom = class == FaultClass::PhantomWrite;
+                disk.stray_next_sync(if is_phantom { Stray::Phantom } else { Stray::Misdirected });
+                Some("the next write".to_owned())
+            }
+            _ => {
+                sometimes(Situation::WipedVoter);
+                self.crash(place, rng.chance(1, 2))?;
+                self.replace_disk(place);
+                return Ok(true);
+            }
+        };
+        let Some(hit) = hit else { return Ok(false) };
+        self.budget.hurt(place);
+        self.trace.event(self.now, [40, place as u64, class as u64], || format!("n{}: {class} hits {hit}", place + 1));
+        Ok(true)
+    }
+
+    /// Runs before a damaged store is opened. Repairs and counts the one kind of damage that no single node can notice
+    /// (see the top of this file). The store itself must find all other damage.
+    pub(crate) fn judge_wounds(&mut self, place: usize) {
+        if *self.budget.health(place) != DiskHealth::Wounded || !self.places[place].disk.is_wounded() {
+            return;
+        }
+        let fresh = FreshIds { node: NodeId(0), store: StoreId(0) };
+        // The real start cuts off the damaged end, even if a fault then stops it.
+        let copy = self.places[place].disk.fork_without_faults();
+        let opened = uncounted(|| Wal::open(copy.mount(), self.wal_options(), CLUSTER_ID, fresh));
+        let Ok((_, recovered)) = opened else { return };
+        let store = &self.checkers.stores[place];
+        let log = self.places[place].disk.stores().pop_first().unwrap_or_default() + LOG_FILES;
+        let is_at_the_end = store.lacks_only_the_last_batch(&recovered)
+            || store.lacks_only_an_end(&recovered) && self.places[place].disk.is_astray_to_the_end(&log);
+        if store.clone().on_opened(&recovered).is_err() && is_at_the_end {
+            sometimes(Situation::LastBatchRotten);
+            self.places[place].disk.heal();
+            self.budget.exclude(place);
+        }
+    }
+
+    /// Whether `error` is the right answer to a damaged disk: it reports damage or a bad sector, and names the file.
+    pub(crate) fn is_wound(&self, place: usize, error: &WalError) -> bool {
+        let is_wounded = *self.budget.health(place) == DiskHealth::Wounded && self.places[place].disk.is_wounded();
+        is_wounded && names_a_file(error)
+    }
+
+    pub(crate) fn is_repairing(&self, place: usize) -> bool {
+        self.places[place].disk.stores().len() > 1
+    }
+
+    /// A new store beside a damaged one counts like an empty disk.
+    pub(crate) fn note_repair(&mut self, place: usize, recovered: &Recovered) -> Verdict {
+        let Some(Damaged::Store { reason, .. }) = recovered.damaged.last() else { return Ok(()) };
+        let before = self.checkers.stores[place].durable_identity();
+        if before.is_some_and(|before| before.store == recovered.identity.store) {
+            return Ok(());
+        }
+        if *self.budget.health(place) != DiskHealth::Wounded {
+            return Err(Violation::of("recovery", format!("n{} leaves a sound store: {reason}", place + 1)));
+        }
+        sometimes(Situation::StoreBegunBesideDamage);
+        self.places[place].damaged = self.checkers.stores[place].node();
+        self.renew_budget();
+        self.checkers.on_replaced(place);
+        self.budget.replace(place);
+        self.note_quorum();
+        Ok(())
+    }
+
+    /// A damaged store is given up only after it has lost its vote.
+    pub(crate) fn check_given_up(&self, place: usize) -> Verdict {
+        let Place { process, damaged, .. } = &self.places[place];
+        let raft = process.as_ref().and_then(|process| process.node.raft());
+        if raft.zip(*damaged).is_some_and(|(raft, old)| raft.configuration().is_voter(old)) {
+            return Err(Violation::of("a needed store stays", format!("n{} gives up {damaged:?}, a voter", place + 1)));
+        }
+        Ok(())
+    }
+
+    /// The node stays down, or the operator replaces its disk and starts a new node.
+    pub(crate) fn lose_store(&mut self, place: usize, error: &WalError) {
+        self.renew_budget();
+        sometimes(Situation::DamagedStoreRefused);
+        self.trace.event(self.now, [41, place as u64, 0], || format!("n{} is refused its store: {error}", place + 1));
+        self.budget.lose(place);
+        self.note_quorum();
+        if self.phase == Phase::Faults && !self.has_namesakes() && self.places[place].rng.chance(1, 2) {
+            self.replace_disk(place);
+        }
+    }
+
+    pub(crate) fn replace_disk(&mut self, place: usize) {
+        self.trace.event(self.now, [42, place as u64, 0], || format!("n{} gets an empty disk", place + 1));
+        self.places[place].disk.replace();
+        self.checkers.on_replaced(place);
+        self.budget.replace(place);
+        self.note_quorum();
+        self.plan_start(place);
+    }
+
+    /// A supervisor restarts a process that has stopped because of its disk.
+    pub(crate) fn restart_soon(&mut self, endpoint: Endpoint) {
+        let delay = self.places[endpoint.place].rng.below(2 * SECOND);
+        self.restart_after(delay, endpoint);
+    }
+
+    pub(crate) fn note_space(&self, place: usize, is_full: bool) {
+        sometimes(match (is_full, self.places[place].leads().is_some()) {
+            (true, true) => Situation::NoRoomAtLeader,
+            (true, false) => Situation::NoRoomAtFollower,
+            (false, _) => Situation::RoomAgain,
+        });
+    }
+
+    /// Stops and restarts a node whose store has failed. Without a fault of its disk, the failure is a violation.
+    pub(crate) fn on_storage_failed(&mut self, endpoint: Endpoint, reason: &str) -> Verdict {
+        if !self.is_hurt(endpoint.place) {
+            return Err(Violation::of("storage works", format!("n{}: {reason}", endpoint.place + 1)));
+        }
+        if let Some(process) = self.process(endpoint) {
+            process.stopped = true;
+        }
+        self.note_leader(endpoint.place, Situation::DiskOfALeaderFailed);
+        self.restart_soon(endpoint);
+        Ok(())
+    }
+
+    /// Whether the disk of a node has failed or is damaged, so that the process may stop.
+    pub(crate) fn is_hurt(&self, place: usize) -> bool {
+        let disk = &self.places[place].disk;
+        disk.has_failed() || disk.is_wounded()
+    }
+}
+
+fn names_a_file(error: &WalError) -> bool {
+    matches!(error, WalError::Damaged(Damage { file, .. }) | WalError::Io { file, .. } if !file.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_that_names_no_file_is_found() {
+        let refused = |file: &str| WalError::Io {
+            directory: "n1".to_owned(),
+            file: file.to_owned(),
+            operation: "read",
+            source: std::io::Error::other("bad sector"),
+        };
+        assert!(names_a_file(&refused("hard_state")));
+        assert!(!names_a_file(&refused("")));
+        assert!(!names_a_file(&WalError::NoStore { directory: "n1".to_owned() }), "no damage");
+    }
+
+    #[test]
+    fn a_minority_may_be_destroyed_and_no_more() {
+        let mut budget = Budget::new(3, Budget::minority(3));
+        assert!(budget.may_hurt(0));
+        budget.hurt(0);
+        assert!(!budget.may_hurt(0) && !budget.may_hurt(1));
+        budget.exclude(0);
+        budget.hurt(1);
+        budget.replace(1);
+        assert!(budget.is_spent(1) && !budget.is_lost(1));
+        assert_eq!([1, 2, 3, 4, 5, 7].map(Budget::minority), [0, 0, 1, 1, 2, 3]);
+    }
+}

@@ -1,0 +1,22 @@
+//! The faults of a plan: what each one does to the world, and how it ends.
+//!
+//! A plan lists its faults with their times. Disks and network also have constant faults, such as a rate of lost
+//! packets. Those are in [`crate::world::disk`] and [`crate::world::network`].
+//!
+//! Reading order:
+//! * [`one_fault`]: the classes of faults; [`inject`]: begins a fault of any class, and has those of processes, clocks
+//!   and the network; [`trouble`]: the present faults of one place;
+//! * disks: [`budget`] (how many may be destroyed), [`damage`], `cloned_disks`;
+//! * state machines: [`sabotage`] (a machine that fails on order), [`application`] (the orders), `upgrades`;
+//! * other endpoints on the network: [`attacker`], [`strangers`] (a second cluster);
+//! * after the planned faults: [`majority`] keeps a majority healthy, and gives each other node a [`breakage`].
+
+pub mod application;
+pub mod attacker;
+mod cloned_disks;
+pub mod damage;
+pub mod inject;
+pub mod majority;
+pub mod one_fault;
+pub mod strangers;
+pub(crate) mod upgrades;

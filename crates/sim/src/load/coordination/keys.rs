@@ -1,0 +1,236 @@
+//! The callers that write and read keys. Three checks: replicas make the same changes, no write counts after its writer
+//! has lost the hold that it depends on, and one order explains all answers about a key.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use slimcluster_core::Index;
+use slimcluster_core::coordination::{
+    Command, Condition, Fence, Holder, KeyEvent, KeyWrite, Lifetime, Position, Reply,
+};
+use slimcluster_core::node::io::{Input, Outcome, RequestId};
+use slimcluster_core::random::Random;
+
+use super::watches::apply;
+use super::{Callers, Question, REQUESTS};
+use crate::checkers::linearizability::{KeyAnswer, KeyCall, Record, check_key};
+use crate::checkers::{Verdict, Violation};
+use crate::run::phases::Phase;
+use crate::world::network::Endpoint;
+use crate::world::{SECOND, World};
+
+/// A writer may notice the end of its hold after up to this time, for example because its process stood still.
+const NOTICES_WITHIN: u64 = 3 * SECOND;
+/// The key whose history is searched. It never expires.
+const SEARCHED: &str = "searched";
+/// A history has some hundred calls, and most need one step.
+const WORK_MAX: u64 = 1_000_000;
+
+/// The keys as one process sees them.
+#[derive(Default)]
+pub struct KeyCopy {
+    values: BTreeMap<String, Bytes>,
+    position: Position,
+}
+
+/// The calls about the searched key, as their callers saw them.
+#[derive(Default)]
+pub struct Searched {
+    /// `None` for a call that certainly had no effect.
+    records: Vec<Option<Record<KeyCall, KeyAnswer>>>,
+    /// The revision of each value, from the changes of the keys.
+    revisions: BTreeMap<String, u64>,
+    /// The latest revision that any caller has seen.
+    latest: Option<u64>,
+}
+
+pub fn write(key: String, value: Option<Bytes>, lifetime: Lifetime) -> KeyWrite {
+    KeyWrite { key, value, condition: None, lifetime }
+}
+
+impl Searched {
+    fn answer(&mut self, now: u64, call: usize, answer: KeyAnswer) {
+        self.latest = match &answer {
+            KeyAnswer::Found(found) => found.as_ref().map(|(revision, _)| *revision),
+            KeyAnswer::Written(revision) => Some(*revision),
+            KeyAnswer::Conflict(revision) => *revision,
+        };
+        if let Some(Some(record)) = self.records.get_mut(call) {
+            record.answer = Some((now, answer));
+        }
+    }
+
+    pub fn on_written(&mut self, now: u64, call: usize, outcome: &Outcome, reply: Option<Reply>) {
+        match (outcome, reply) {
+            (Outcome::NotCommitted(_), _) => self.records[call] = None,
+            (_, Some(Reply::Written(revision))) => self.answer(now, call, KeyAnswer::Written(revision.0)),
+            (_, Some(Reply::Conflict(_, revision))) => {
+                self.answer(now, call, KeyAnswer::Conflict(revision.map(|revision| revision.0)));
+            }
+            _ => {}
+        }
+    }
+
+    /// Call this at the end of the run.
+    pub fn check(&self) -> Verdict {
+        let records: Vec<_> = self.records.iter().flatten().cloned().collect();
+        check_key(&records, &self.revisions, WORK_MAX).map_err(|why| Violation::of("linearizable keys", why))
+    }
+}
+
+impl World {
+    /// Brings the copy of a process up to date, and compares it with its state and with the changes elsewhere.
+    pub(super) fn follow_keys(&mut self, endpoint: Endpoint, through: Index) -> Verdict {
+        let is_lost = self.budget.exceeded_at().is_some();
+        let World { places, records, .. } = self;
+        let callers = places[endpoint.place].process.as_mut().and_then(|process| process.callers.as_mut());
+        let Some(Callers { observer, keys: copy, feed, .. }) = callers else { return Ok(()) };
+        let Ok(keys) = observer.machine().read(|state| state.keys().clone()) else { return Ok(()) };
+        for (position, change) in keys.kept_changes(copy.position, through) {
+            copy.position = *position;
+            if let KeyEvent::Put(value) = &change.event
+                && change.key == SEARCHED
+            {
+                let value = String::from_utf8_lossy(value).into_owned();
+                records.searched.revisions.insert(value, position.revision.0);
+            }
+            let first = records.changes.entry(*position).or_insert_with(|| change.clone());
+            if first != change && !is_lost {
+                let detail = format!("at {position:?}: {change:?} here and {first:?} elsewhere");
+                return Err(Violation::of("equal replicas", detail));
+            }
+            let value = if let KeyEvent::Put(value) = &change.event { Some(value) } else { None };
+            if value.is_none() && !copy.values.contains_key(&change.key) {
+                let detail = format!("{:?} was deleted at {position:?}, and did not exist", change.key);
+                return Err(Violation::of("each change once", detail));
+            }
+            apply(&mut copy.values, &change.key, value);
+        }
+        feed.publish(&keys, through);
+        // A deadline may have passed before an entry that this replica cannot apply yet.
+        let is_whole = keys.kept_changes(copy.position, Index(u64::MAX)).next().is_none();
+        let is_equal = || keys.list("").map(|(key, entry)| (key, &entry.value)).eq(&copy.values);
+        if is_whole && !is_equal() {
+            return Err(Violation::of("the changes tell everything", format!("{:?}", copy.position)));
+        }
+        Ok(())
+    }
+
+    /// Writes or deletes random keys.
+    pub(super) fn use_keys(&mut self, endpoint: Endpoint) {
+        if self.phase != Phase::Faults {
+            return;
+        }
+        let own = self.own_key(endpoint);
+        let rng = &mut self.places[endpoint.place].rng;
+        let draw = |rng: &mut Random| {
+            let key = format!("k{}", rng.below(4));
+            let value = Bytes::from(rng.next().to_le_bytes().to_vec());
+            let condition = rng.chance(1, 4).then_some(Condition::Absent);
+            let lifetime = match rng.below(4) {
+                0 => Lifetime::Time(Duration::from_secs(1 + rng.below(3))),
+                _ => Lifetime::Unlimited,
+            };
+            KeyWrite { condition, ..write(key, rng.chance(3, 4).then_some(value), lifetime) }
+        };
+        let mut writes: Vec<KeyWrite> = (0..1 + rng.below(3)).map(|_| draw(rng)).collect();
+        if rng.chance(1, 4) {
+            writes.extend(own);
+        }
+        // This command follows a recovery. Here, it makes all watchers begin anew.
+        let rebase = rng.chance(1, 50).then_some(Command::Rebase { base: self.now });
+        self.ask(endpoint, &rebase.unwrap_or(Command::Write { writes, fence: None }), Question::Write);
+    }
+
+    /// A key that lives as long as the process.
+    fn own_key(&mut self, endpoint: Endpoint) -> Option<KeyWrite> {
+        let owner = self.callers(endpoint)?.observer.owner();
+        let name = format!("n{}", endpoint.place + 1);
+        Some(write(name, Some(Bytes::new()), Lifetime::Process { owner, lasts: Holder::lasts(ELECTION_TIMEOUT) }))
+    }
+
+    /// Ends the presence of a process that has no locks any more.
+    pub(super) fn delete_own_key(&mut self, endpoint: Endpoint) {
+        let writes = vec![write(format!("n{}", endpoint.place + 1), None, Lifetime::Unlimited)];
+        self.ask(endpoint, &Command::Write { writes, fence: None }, Question::Write);
+    }
+
+    /// Writes through a hold, now and once more when it may be lost.
+    pub(super) fn write_fenced(&mut self, endpoint: Endpoint, name: &str, token: Index, fence: Fence) {
+        if self.phase != Phase::Faults {
+            return;
+        }
+        let writes = vec![write(format!("of {name}"), Some(Bytes::new()), Lifetime::Unlimited)];
+        let command = Command::Write { writes, fence: Some(fence) };
+        self.ask(endpoint, &command, Question::Fenced(name.to_owned(), token));
+        let (delay, name) = (self.places[endpoint.place].rng.below(NOTICES_WITHIN), name.to_owned());
+        self.later(delay, move |world| {
+            world.ask(endpoint, &command, Question::Fenced(name, token));
+        });
+    }
+
+    pub(super) fn on_fenced(&mut self, name: String, token: Index, reply: Option<&Reply>) -> Verdict {
+        let Some(Reply::Written(revision)) = reply else { return Ok(()) };
+        let writes = self.records.fenced.entry(name.clone()).or_default();
+        writes.insert(*revision, token);
+        let is_in_order = writes.values().is_sorted();
+        let detail = || format!("{name}: a write with token {token} at {revision}, beside {writes:?}");
+        if is_in_order { Ok(()) } else { Err(Violation::of("no write after the hold", detail())) }
+    }
+
+    /// Reads the searched key or writes it, perhaps only if it has not changed.
+    pub(super) fn use_searched_key(&mut self, endpoint: Endpoint) {
+        let is_searched = |question: &Question| matches!(question, Question::Searched(_));
+        // With many calls at the same time, the search would have too many orders to try.
+        if self.callers(endpoint).is_none_or(|callers| callers.asked.values().any(is_searched)) {
+            return;
+        }
+        let rng = &mut self.places[endpoint.place].rng;
+        let (reads, depends) = (rng.chance(1, 2), rng.chance(1, 3));
+        let Searched { records, latest, .. } = &self.records.searched;
+        let (number, condition) = (records.len(), depends.then_some(*latest));
+        let value = number.to_string();
+        let question = Question::Searched(number);
+        let (call, is_sent) = if reads {
+            let Some(callers) = self.callers(endpoint) else { return };
+            let request = callers.begin(question);
+            self.deliver(endpoint, Input::Read { request, by_lease: false });
+            (KeyCall::Get, true)
+        } else {
+            let condition =
+                condition.map(|present| present.map_or(Condition::Absent, |at| Condition::Revision(Index(at))));
+            let put = write(SEARCHED.to_owned(), Some(value.clone().into()), Lifetime::Unlimited);
+            let command = Command::Write { writes: vec![KeyWrite { condition, ..put }], fence: None };
+            (KeyCall::Put { value, condition: depends.then_some(*latest) }, self.ask(endpoint, &command, question))
+        };
+        let record = Record { client: endpoint.place as u64, call, invoked: self.now, answer: None };
+        self.records.searched.records.push(is_sent.then_some(record));
+    }
+
+    /// A read was refused, and has no effect.
+    pub(crate) fn give_up_search(&mut self, endpoint: Endpoint, request: RequestId) {
+        let number = request.0.checked_sub(REQUESTS);
+        let asked = self.callers(endpoint).zip(number).and_then(|(callers, number)| callers.asked.remove(&number));
+        if let Some(Question::Searched(call)) = asked {
+            self.records.searched.records[call] = None;
+        }
+    }
+
+    /// The replica of the process may be read now. Returns false if the request belongs to the load.
+    pub(crate) fn read_searched_key(&mut self, endpoint: Endpoint, request: RequestId) -> bool {
+        let Some(number) = request.0.checked_sub(REQUESTS) else { return false };
+        let Some(callers) = self.callers(endpoint) else { return true };
+        let Some(Question::Searched(call)) = callers.asked.remove(&number) else { return true };
+        let found = callers.read(|state| {
+            let entry = state.keys().get(SEARCHED)?;
+            Some((entry.revision.0, String::from_utf8_lossy(&entry.value).into_owned()))
+        });
+        if let Some(found) = found {
+            self.records.searched.answer(self.now, call, KeyAnswer::Found(found));
+        }
+        true
+    }
+}
+
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);

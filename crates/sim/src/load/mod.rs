@@ -1,0 +1,12 @@
+//! The load: the clients that use the cluster while the faults occur.
+//!
+//! Reading order:
+//! * [`workload`]: the trait that decides which operations the clients send, and checks the answers;
+//! * [`clients`]: when and where an operation begins and ends;
+//! * [`registers`]: the workload of the project's own tests; [`register_machine`]: its state machine;
+//! * `coordination`: the callers that use locks, keys, schedules and rate limits.
+
+pub mod clients;
+pub(crate) mod coordination;
+pub mod registers;
+pub mod workload;

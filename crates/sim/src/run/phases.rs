@@ -1,0 +1,319 @@
+//! The phases of a run. First, faults occur under load. Then a majority is healthy, while the rest is permanently
+//! broken. Then all nodes are healthy. At last all nodes lose power, restart, and are checked.
+
+use slimcluster_core::node::io::Stage;
+use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::{Index, LogTime};
+
+use crate::checkers::liveness::Served;
+use crate::checkers::{Verdict, Violation, liveness};
+use crate::faults::inject::Trouble;
+use crate::load::workload::Wanted;
+use crate::world::disk::DiskFaults;
+use crate::world::network::NetworkFaults;
+use crate::world::node::process::Process;
+use crate::world::{Event, MILLISECOND, SECOND, World};
+
+/// A working majority must keep its leader for this long, about twelve of the longest election timeouts.
+const STABLE_FOR: u64 = 5 * SECOND;
+/// The load continues for this long after everything is healed.
+const LOAD_AFTER: u64 = 4 * SECOND;
+/// After the faults, everything must work within this time. A member that was declared dead takes longest, because such
+/// members are tried again one at a time, about every ten seconds.
+const SETTLED_WITHIN: u64 = 75 * SECOND;
+/// The length of the phase without load. The log must not grow in this time.
+const QUIET_FOR: u64 = 60 * SECOND;
+/// After the quiet phase, every node must serve a write and a read within this time.
+const SERVED_WITHIN: u64 = 2 * SECOND;
+/// Everything must work within this time after the cold restart.
+const RESTARTED_WITHIN: u64 = 30 * SECOND;
+/// A cluster without a quorum is watched for this long, so that any wrong behaviour can show.
+const RUINED_FOR: u64 = 10 * SECOND;
+/// An upper bound for reading an entry back and applying it.
+const REPLAY_OF_AN_ENTRY: u64 = 10 * MILLISECOND;
+/// The interval between two checks whether a phase can end.
+const LOOK: u64 = 100 * MILLISECOND;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// Faults and load.
+    Faults,
+    /// A majority is healthy and has the load. The rest is permanently broken.
+    Majority,
+    /// Load without faults.
+    Healed,
+    /// No load. The run waits until all nodes work.
+    Settling,
+    /// No load for a minute.
+    Quiet,
+    /// All machines have lost power and start again.
+    Restarted,
+    Done,
+}
+
+impl World {
+    /// Enters the next phase if the present one can end.
+    pub(crate) fn on_phase(&mut self) -> Verdict {
+        self.trace.event(self.now, [30, self.phase as u64, 0], || format!("end of phase {:?}?", self.phase));
+        match self.phase {
+            Phase::Faults if self.is_spared() => {
+                let detail = "not every node knows of a cluster, and nothing has gone wrong";
+                return Err(Violation::of("liveness of forming", detail));
+            }
+            Phase::Faults if self.now < self.faults_until => {}
+            Phase::Faults => {
+                self.end_faults();
+                self.roll_out()?;
+                self.end_unformed_namesakes()?;
+                if self.begin_majority()? {
+                    self.after(LOOK, Event::Phase);
+                } else {
+                    self.heal_all()?;
+                }
+            }
+            Phase::Majority if self.has_lost_its_premise() => self.heal_all()?,
+            Phase::Majority => {
+                if self.majority_is_done()? {
+                    if !self.stability.is_settled() {
+                        sometimes(Situation::LedFromOutside);
+                    }
+                    self.heal_all()?;
+                } else {
+                    self.after(LOOK, Event::Phase);
+                }
+            }
+            Phase::Healed => {
+                self.phase = Phase::Settling;
+                self.give_back_locks();
+                self.after(LOOK, Event::Phase);
+            }
+            Phase::Settling | Phase::Restarted if self.budget.exceeded_at().is_some() => {
+                match self.phase {
+                    _ if self.now <= self.phase_began + RUINED_FOR => {}
+                    // The restart checks each store: recovery must find all acknowledged data or name a damaged file.
+                    Phase::Settling => self.restart_all()?,
+                    _ => self.phase = Phase::Done,
+                }
+                self.after(LOOK, Event::Phase);
+            }
+            Phase::Settling => match self.missing() {
+                None if self.parameters.quiet_minute && !self.was_quiet => {
+                    self.enter(Phase::Quiet);
+                    self.after(QUIET_FOR, Event::Phase);
+                }
+                None => {
+                    self.stats.settled_after = self.now - self.phase_began;
+                    self.restart_all()?;
+                    self.after(LOOK, Event::Phase);
+                }
+                missing if self.was_quiet => self.look_again(missing, self.phase_began + SERVED_WITHIN)?,
+                missing => {
+                    self.look_again(missing, self.phase_began + SETTLED_WITHIN + replay_time(self.applied_before))?
+                }
+            },
+            // After short faults, the deadline for forming the cluster may come only now.
+            Phase::Quiet if self.now < self.phase_began + QUIET_FOR => {}
+            Phase::Quiet => {
+                // The leader may still remove nodes that no longer exist, and a deadline may pass. It may have waited
+                // for a node that lacked the state machine, until the leader removed this node.
+                let own = 2 * (self.changes() - self.changes_before) + u64::from(self.had_deadline);
+                if self.applied.0 > self.applied_before.0 + own {
+                    let detail = format!("the log grew from {} to {} by itself", self.applied_before, self.applied);
+                    return Err(Violation::of("troubles leave no trace", detail));
+                }
+                if self.deadline().is_some() {
+                    return Err(Violation::of("deadlines come", "one is still to come after a minute"));
+                }
+                self.check_no_problem_is_left()?;
+                self.was_quiet = true;
+                self.enter(Phase::Settling);
+                self.after(LOOK, Event::Phase);
+            }
+            Phase::Restarted => match self.missing() {
+                None => {
+                    self.stats.restarted_after = self.now - self.phase_began;
+                    self.audit()?;
+                    self.phase = Phase::Done;
+                }
+                missing => {
+                    self.look_again(missing, self.phase_began + RESTARTED_WITHIN + replay_time(self.applied_before))?
+                }
+            },
+            Phase::Done => {}
+        }
+        Ok(())
+    }
+
+    fn look_again(&mut self, missing: Option<String>, deadline: u64) -> Verdict {
+        if self.now > deadline {
+            return Err(Violation::of("convergence", missing.unwrap_or_default()));
+        }
+        self.ask_for_service(&vec![true; self.parameters.nodes]);
+        self.ask_for_coordination()?;
+        self.after(LOOK, Event::Phase);
+        Ok(())
+    }
+
+    /// Asks each of these nodes for a write and then a read, unless it has already served them in this phase.
+    fn ask_for_service(&mut self, places: &[bool]) {
+        for place in (0..self.parameters.nodes).filter(|place| places[*place]) {
+            let auditor = self.parameters.clients + place;
+            let wanted = match self.served[place] {
+                _ if self.clients[auditor].busy => continue,
+                Served { write: false, .. } => Wanted::Command,
+                Served { read: false, .. } => Wanted::Read,
+                Served { .. } => continue,
+            };
+            self.submit(auditor, place, wanted);
+        }
+    }
+
+    /// Checks that the majority works in time and keeps its leader. Returns true once both held for long enough.
+    fn majority_is_done(&mut self) -> Result<bool, Violation> {
+        let is_core = self.is_core.clone();
+        if self.stats.majority_after == 0 {
+            let processes: Vec<Option<&Process>> = self.places.iter().map(|place| place.process.as_ref()).collect();
+            let is_slow: Vec<bool> = self.places.iter().map(|place| place.trouble.is_slow(self.now)).collect();
+            let (is_core, served) = (&is_core[..], &self.served[..]);
+            let quorum = self.quorum;
+            let majority = liveness::Majority { is_core, served, is_slow: &is_slow, network: &self.network, quorum };
+            let is_late = self.now > self.phase_began + liveness::WORKS_WITHIN + replay_time(self.applied_before);
+            let missing = if is_late { liveness::missing_at_last } else { liveness::missing };
+            match missing(&processes, &majority) {
+                None => {
+                    self.stats.majority_after = self.now - self.phase_began;
+                    self.majority_until = self.now.max(self.links_are_new()) + STABLE_FOR;
+                }
+                Some(missing) if is_late => {
+                    return Err(Violation::of("liveness of a majority", missing));
+                }
+                Some(_) => self.ask_for_service(is_core),
+            }
+        }
+        self.check_leader(&is_core)?;
+        if let Some(attacker) = &self.attacker {
+            attacker.check_held(&self.network, self.now, self.phase_began, &is_core)?;
+        }
+        Ok(self.stats.majority_after > 0 && self.now >= self.majority_until)
+    }
+
+    /// Once a working majority follows one of its own nodes, this leader must stay until the phase ends. The check
+    /// waits until no process knows a higher term, because a candidate with a higher term may still depose the leader.
+    /// It also waits until the majority can answer. A node that has dialled the leader in vain waits for some seconds.
+    fn check_leader(&mut self, is_core: &[bool]) -> Verdict {
+        if self.stats.majority_after == 0 || self.now < self.links_are_new() {
+            return Ok(());
+        }
+        let core = || {
+            let places = self.places.iter().zip(is_core).filter(|(_, is_core)| **is_core);
+            places.flat_map(|(place, _)| &place.process)
+        };
+        let rafts = core().filter_map(|process| process.node.raft());
+        let views: Vec<_> = rafts.map(|raft| (raft.id(), raft.leader().map(|leader| (leader, raft.term())))).collect();
+        if !self.stability.is_settled()
+            && let Some((_, Some((leader, term)))) = views.first()
+            && views.iter().all(|(_, view)| *view == Some((*leader, *term)))
+            && views.iter().any(|(viewer, _)| viewer == leader)
+            && core().all(|process| process.node.status().stage == Stage::Working)
+            && self
+                .places
+                .iter()
+                .filter_map(|place| place.process.as_ref()?.node.raft())
+                .all(|raft| raft.term() <= *term)
+        {
+            self.stability.settle(*leader, *term);
+            self.cut_from_leader(*leader);
+        }
+        views.into_iter().try_for_each(|(viewer, view)| self.stability.on_view(viewer, view))
+    }
+
+    /// The time at which the nodes have given up all connections that hang because of an earlier fault.
+    fn links_are_new(&self) -> u64 {
+        self.phase_began + self.parameters.network.stall_max.max(NetworkFaults::HEALTHY.stall_max)
+    }
+
+    fn heal_all(&mut self) -> Verdict {
+        self.check_strangers()?;
+        self.enter(Phase::Healed);
+        self.heal_network();
+        if let Some(attacker) = &mut self.attacker {
+            attacker.withdraw(self.now, &mut self.network);
+        }
+        for place in 0..self.parameters.nodes {
+            self.heal_place(place)?;
+        }
+        self.after(LOAD_AFTER, Event::Phase);
+        Ok(())
+    }
+
+    /// Begins a phase after the faults. Only operations that begin from now on count for this phase.
+    pub(crate) fn enter(&mut self, phase: Phase) {
+        self.phase = phase;
+        self.phase_began = self.now;
+        self.applied_before = self.applied;
+        self.changes_before = self.changes();
+        self.had_deadline = self.deadline().is_some();
+        self.served.fill(Served::default());
+    }
+
+    fn deadline(&self) -> Option<LogTime> {
+        self.places.iter().flat_map(|place| &place.process).filter_map(|process| process.host.deadline()).min()
+    }
+
+    pub(crate) fn heal_network(&mut self) {
+        self.network.heal(self.now);
+        self.network.faults = NetworkFaults::HEALTHY;
+    }
+
+    pub(crate) fn heal_place(&mut self, place: usize) -> Verdict {
+        let now = self.now;
+        self.places[place].disk.set_faults(DiskFaults::default());
+        self.places[place].disk.limit_space(None);
+        self.places[place].disk.use_up_descriptors(0);
+        self.places[place].trouble = Trouble::default();
+        self.places[place].clock.freeze(now, false);
+        let Some(process) = self.places[place].process.as_ref() else {
+            // Start sooner than the fault had planned.
+            self.places[place].start_planned = false;
+            self.plan_start(place);
+            return Ok(());
+        };
+        process.orders.withdraw();
+        if process.stopped || process.is_stopping || process.orders.has_panicked() {
+            // The process is about to end anyway, and waiting for that would only take time.
+            return self.restart(place, false);
+        }
+        self.thaw(place);
+        Ok(())
+    }
+
+    fn restart_all(&mut self) -> Verdict {
+        self.enter(Phase::Restarted);
+        (0..self.parameters.nodes).try_for_each(|place| self.restart(place, true))
+    }
+
+    /// Ends a pause. Disk writes and apply work that are under way end now, too.
+    fn thaw(&mut self, place: usize) {
+        let now = self.now;
+        let Some(process) = self.places[place].process.as_mut() else { return };
+        let endpoint = process.endpoint;
+        process.busy_until = process.busy_until.min(now);
+        process.frozen_until = process.frozen_until.min(now);
+        let (writes, applies) = (process.writing_until.is_some(), process.applying_until.is_some());
+        process.writing_until = process.writing_until.map(|_| now);
+        process.applying_until = process.applying_until.map(|_| now);
+        if writes {
+            self.try_later(0, move |world| world.on_written(endpoint));
+        }
+        if applies {
+            self.try_later(0, move |world| world.on_slice(endpoint));
+        }
+        self.wake(endpoint, now);
+    }
+}
+
+/// An upper bound for replaying the log on a node that applies one entry at a time. Pass the length that the log had
+/// before the phase. Otherwise new load would postpone the deadline forever.
+pub(crate) fn replay_time(log: Index) -> u64 {
+    log.0 * REPLAY_OF_AN_ENTRY
+}

@@ -1,0 +1,223 @@
+//! Runs plans and seeds, one or many.
+
+use std::ops::ControlFlow;
+use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use slimcluster_core::situations;
+
+use super::panics;
+use super::parameters::Profile;
+use super::plan::Plan;
+use super::report::{Failure, Report, Stats};
+use super::trace::{Detail, Trace};
+use crate::checkers::{Verdict, Violation};
+use crate::load::registers::RegisterLoad;
+use crate::load::workload::Workload;
+use crate::special::gossip::Cluster;
+use crate::special::mishaps::Fleet;
+use crate::world::World;
+
+/// The options of a run that are not part of its plan.
+#[derive(Clone, Copy, Debug)]
+pub struct RunOptions {
+    /// How much of the trace is kept.
+    pub detail: Detail,
+    /// The family of worlds. `None`: the seed decides.
+    pub profile: Option<Profile>,
+    /// The deliberate bug of this run.
+    #[cfg(feature = "mutants")]
+    pub mutant: Option<slimcluster_core::mutants::Mutant>,
+}
+
+impl Default for RunOptions {
+    fn default() -> Self {
+        RunOptions {
+            detail: Detail::Hash,
+            profile: None,
+            #[cfg(feature = "mutants")]
+            mutant: None,
+        }
+    }
+}
+
+impl RunOptions {
+    /// The name of the deliberate bug, if the run has one.
+    pub fn mutant_name(&self) -> Option<String> {
+        #[cfg(feature = "mutants")]
+        return self.mutant.map(|mutant| mutant.to_string());
+        #[cfg(not(feature = "mutants"))]
+        None
+    }
+
+    /// Returns the same options with another `detail`.
+    #[must_use]
+    pub fn with_detail(mut self, detail: Detail) -> Self {
+        self.detail = detail;
+        self
+    }
+}
+
+pub type Outcome = Result<Report, Box<Failure>>;
+
+/// Runs one seed, as [`run_plan`] does.
+pub fn run_seed(seed: u64, options: RunOptions) -> Outcome {
+    run_plan(&Plan::draw(seed, options.profile), options)
+}
+
+/// Runs a plan with the project's own workload. A failing plan is run again to record the text for the report.
+pub fn run_plan(plan: &Plan, options: RunOptions) -> Outcome {
+    run_workload(plan, options, &registers)
+}
+
+/// Like [`run_plan`], but with a workload that `workload` creates anew for each run.
+pub fn run_workload(plan: &Plan, options: RunOptions, workload: &dyn Fn(&Plan) -> Box<dyn Workload>) -> Outcome {
+    match run_once(plan, options, workload(plan), u64::MAX) {
+        Err(_) if options.detail == Detail::Hash => {
+            let again = || run_once(plan, options.with_detail(Detail::Tail), workload(plan), u64::MAX);
+            panics::silently(again).and_then(|_| Err(Box::new(unlike_itself(plan))))
+        }
+        outcome => outcome,
+    }
+}
+
+fn unlike_itself(plan: &Plan) -> Failure {
+    Failure {
+        seed: plan.seed,
+        plan: plan.clone(),
+        violation: Violation::of("determinism", "it failed once and passed when it ran again"),
+        at: 0,
+        world: String::new(),
+        nodes: Vec::new(),
+        lines: Vec::new(),
+        mutant: None,
+    }
+}
+
+/// Creates the workload of the project's own tests.
+pub fn registers(plan: &Plan) -> Box<dyn Workload> {
+    Box::new(RegisterLoad::new(plan.swarm.keys, plan.swarm.padding, plan.swarm.long_command))
+}
+
+/// Runs a plan once, to its end or to the virtual time `until`.
+pub(crate) fn run_once(plan: &Plan, options: RunOptions, workload: Box<dyn Workload>, until: u64) -> Outcome {
+    if plan.swarm.members > 0 {
+        return run_in(Cluster::new(plan, options), plan, options, until);
+    }
+    if let Some(mishap) = plan.swarm.mishap {
+        return run_in(Fleet::new(plan, mishap, options), plan, options, until);
+    }
+    run_in(World::new(plan.clone(), workload, options), plan, options, until)
+}
+
+/// A world that a plan describes.
+pub(crate) trait Simulation {
+    fn run(&mut self, until: u64) -> Verdict;
+
+    fn trace(&self) -> &Trace;
+
+    fn stats(&self) -> Stats;
+
+    /// The world in one line, and its nodes in one line each.
+    fn describe(&self) -> (String, Vec<String>);
+}
+
+fn run_in(mut world: impl Simulation, plan: &Plan, options: RunOptions, until: u64) -> Outcome {
+    let seed = plan.seed;
+    situations::take();
+    #[cfg(feature = "mutants")]
+    let _planted = slimcluster_core::mutants::plant(options.mutant);
+    let verdict = panics::naming(seed, || world.run(until));
+    let Err(violation) = verdict else {
+        return Ok(Report { seed, hash: world.trace().hash(), stats: world.stats(), situations: situations::take() });
+    };
+    let (line, nodes) = panics::spared(AssertUnwindSafe(|| world.describe()));
+    Err(Box::new(Failure {
+        seed,
+        plan: plan.clone(),
+        violation,
+        at: world.stats().time,
+        world: line,
+        nodes,
+        lines: world.trace().lines().map(str::to_owned).collect(),
+        mutant: options.mutant_name(),
+    }))
+}
+
+/// Runs seeds on `threads` threads, until `judge` breaks or no seed is left. `judge` gets each outcome as soon as it is
+/// there. After a break, runs in progress still finish, and `judge` gets their outcomes too. So if several seeds fail,
+/// `judge` always sees the first of them in the order of `seeds`. Returns the CPU time that the threads used.
+pub fn run_each(
+    seeds: impl Iterator<Item = u64> + Send,
+    threads: usize,
+    options: RunOptions,
+    judge: impl FnMut(u64, Outcome) -> ControlFlow<()> + Send,
+) -> Duration {
+    let (seeds, judge) = (Mutex::new(Some(seeds.fuse())), Mutex::new(judge));
+    let work = || {
+        let began = core_time();
+        loop {
+            // If another thread panicked, this one still runs to its end. The panic is passed on below.
+            let next = seeds.lock().unwrap_or_else(PoisonError::into_inner).as_mut().and_then(Iterator::next);
+            let Some(seed) = next else { return core_time().saturating_sub(began) };
+            let outcome = run_seed(seed, options);
+            if judge.lock().unwrap_or_else(PoisonError::into_inner)(seed, outcome).is_break() {
+                *seeds.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..threads.max(1)).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().map(|worker| worker.join().unwrap_or_else(|panic| resume_unwind(panic))).sum()
+    })
+}
+
+/// The CPU time of the current thread: a fair measure of speed on a machine that runs other programs too.
+fn core_time() -> Duration {
+    let now = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    // The kernel counts up from 0, so both values are in range.
+    Duration::new(now.tv_sec.try_into().unwrap_or_default(), now.tv_nsec.try_into().unwrap_or_default())
+}
+
+/// Runs `seeds` on `threads` threads, up to the first failure if `stop_at_failure`. Both results are sorted by seed.
+pub fn run_seeds(
+    seeds: std::ops::Range<u64>,
+    threads: usize,
+    options: RunOptions,
+    stop_at_failure: bool,
+) -> (Vec<Report>, Vec<Failure>) {
+    let (mut reports, mut failures) = (Vec::new(), Vec::new());
+    run_each(seeds, threads, options, |_, outcome| match outcome {
+        Ok(report) => {
+            reports.push(report);
+            ControlFlow::Continue(())
+        }
+        Err(failure) => {
+            failures.push(*failure);
+            if stop_at_failure { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        }
+    });
+    reports.sort_by_key(|report| report.seed);
+    failures.sort_by_key(|failure| failure.seed);
+    (reports, failures)
+}
+
+/// The middle value; 0 if there is no value.
+pub fn median(values: impl IntoIterator<Item = u64>) -> u64 {
+    let mut values: Vec<u64> = values.into_iter().collect();
+    values.sort_unstable();
+    values.get(values.len() / 2).copied().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sleeping_costs_no_core_time() {
+        let began = core_time();
+        std::thread::sleep(Duration::from_millis(50));
+        assert!(core_time() - began < Duration::from_millis(40));
+    }
+}

@@ -1,0 +1,96 @@
+//! What an operator does: the commands `recover`, `backup` and `restore`, changes of the voters, and orderly stops.
+
+use slimcluster_core::node::io::{Change, Input, RequestId, Stage};
+use slimcluster_core::snapshots::SnapshotStore as _;
+use slimcluster_core::storage::Phase;
+use slimcluster_core::{ClusterUuid, WallTime};
+use slimcluster_wal::backup::{self, Backup, Head};
+use slimcluster_wal::{Wal, make_only_voter};
+
+use super::Fleet;
+use crate::checkers::{Verdict, Violation};
+use crate::world::SECOND;
+use crate::world::disk::SimDisk;
+use crate::world::node::lifecycle::CLUSTER_ID;
+
+/// The wall clock at the start of a world.
+const EPOCH: u64 = 1_800_000_000 * SECOND;
+const BACKUP: &str = "backup";
+
+impl Fleet {
+    /// Ends the process of the pod, and makes it the only voter of its cluster.
+    pub(super) fn recover(&mut self, pod: usize) -> Result<ClusterUuid, Violation> {
+        self.end(pod, false);
+        let (wal, _) = self.pods[pod].steady.open(CLUSTER_ID)?;
+        self.make_only_voter(pod, wal)
+    }
+
+    /// Ends the process of the pod, and makes a backup of its newest snapshot.
+    pub(super) fn back_up(&mut self, pod: usize) -> Result<Backup, Violation> {
+        self.end(pod, false);
+        let (name, disk) = (self.pods[pod].name.clone(), SimDisk::new(self.rng.fork(0)).mount());
+        let steady = &mut self.pods[pod].steady;
+        let (wal, mut recovered) = steady.open(CLUSTER_ID)?;
+        let (Phase::Formed { uuid, founders }, Some(baseline)) = (recovered.identity.phase, recovered.snapshots.pop())
+        else {
+            return Err(steady.broken("it has no snapshot"));
+        };
+        let write = || -> Result<Backup, Box<dyn std::error::Error>> {
+            let snapshot = wal.snapshots().open(baseline.last.index)?;
+            let head = Head { cluster_id: CLUSTER_ID.to_owned(), name, uuid, founders, baseline };
+            let frames: Vec<_> = backup::encode(&head, snapshot)?.collect::<Result<_, _>>()?;
+            disk.create(BACKUP)?.write_at(&frames.concat(), 0)?;
+            Ok(Backup::read(disk, BACKUP, BACKUP.to_owned())?)
+        };
+        write().map_err(|error| steady.broken(error))
+    }
+
+    /// The pod must have no data.
+    pub(super) fn restore(&mut self, pod: usize, backup: &Backup) -> Result<ClusterUuid, Violation> {
+        let steady = &mut self.pods[pod].steady;
+        let fresh = steady.fresh_ids();
+        let wal = backup.restore(steady.disk.mount(), fresh).map_err(|error| steady.broken(error))?;
+        self.make_only_voter(pod, wal)
+    }
+
+    fn make_only_voter(&mut self, pod: usize, mut wal: Wal) -> Result<ClusterUuid, Violation> {
+        self.trace.event(self.now, [41, pod as u64, 0], || format!("p{pod} becomes the only voter"));
+        let pod = &mut self.pods[pod];
+        let id = pod.steady.fresh_ids().node;
+        make_only_voter(&mut wal, id, &pod.name, WallTime(EPOCH + self.now)).map_err(|error| pod.steady.broken(error))
+    }
+
+    /// Waits until only the cluster `winner` runs. Each node of another one must stop or join it. The operator then
+    /// follows the advice of the stopped nodes, but only if they are among `with_data`.
+    pub(super) fn clear_away(&mut self, pods: &[usize], winner: ClusterUuid, with_data: &[usize]) -> Verdict {
+        let has_stopped =
+            |fleet: &Fleet, pod| fleet.status(pod).is_some_and(|status| matches!(status.stage, Stage::Stopped { .. }));
+        self.wait("one cluster never becomes two", 45 * SECOND, |fleet| {
+            let mut others = pods.iter().filter(|&&pod| fleet.uuid(pod) != Some(winner) && !has_stopped(fleet, pod));
+            others.next().map(|pod| format!("p{pod} goes on beside the cluster {winner}"))
+        })?;
+        for &pod in with_data {
+            if has_stopped(self, pod) {
+                self.wipe(pod);
+                self.start(&[pod], 5 * SECOND);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn change(&mut self, pod: usize, change: Change) -> Verdict {
+        self.tell(pod, Input::Change { request: RequestId(0), change })
+    }
+
+    /// Stops the pods in order, at the same time. An HTTP server first lets its node hand the leadership over.
+    pub(super) fn stop(&mut self, pods: &[usize]) -> Verdict {
+        if self.rng.chance(1, 2) {
+            pods.iter().try_for_each(|&pod| self.tell(pod, Input::HandOver { request: RequestId(0) }))?;
+            self.pause(SECOND / 100)?;
+        }
+        pods.iter().try_for_each(|&pod| self.tell(pod, Input::Shutdown))?;
+        self.wait("a node stops", 30 * SECOND, |fleet| {
+            pods.iter().find(|&&pod| fleet.node(pod).is_some()).map(|pod| format!("p{pod} still runs"))
+        })
+    }
+}

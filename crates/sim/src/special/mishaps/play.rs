@@ -1,0 +1,309 @@
+//! The scripts: one function for each mishap.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use serde::{Deserialize, Serialize};
+use slimcluster_core::node::io::{Change, MemberState, ProblemKind, Role};
+use slimcluster_core::{ClusterUuid, Durability};
+
+use super::Fleet;
+use super::fleet::Settings;
+use crate::checkers::{Verdict, Violation};
+use crate::run::report::Stats;
+use crate::run::runner::Simulation;
+use crate::run::trace::Trace;
+use crate::world::SECOND;
+
+/// What goes wrong in a world.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Mishap {
+    /// Most voters are lost, and the operator recovers one of the others. Lost nodes return empty or with their data.
+    Recovery,
+    /// All data is lost, and the operator restores a backup on one node or on several.
+    Restore,
+    /// A node has the seeds of a namesake for a moment. Then new nodes start, also at addresses of the namesake.
+    WrongSeeds,
+    /// Any nodes of a cluster in memory crash, several times.
+    CrashesInMemory,
+    /// The network divides a cluster in memory, and the side without a majority has enough nodes for a new one.
+    PartitionInMemory,
+    /// The operator shrinks the cluster to one node.
+    ScaleDown,
+    /// A voter answers probes, but cannot store entries. Later, it stops and is removed.
+    UnsoundVoter,
+}
+
+impl Mishap {
+    pub const ALL: &'static [Mishap] = &[
+        Mishap::Recovery,
+        Mishap::Restore,
+        Mishap::WrongSeeds,
+        Mishap::CrashesInMemory,
+        Mishap::PartitionInMemory,
+        Mishap::ScaleDown,
+        Mishap::UnsoundVoter,
+    ];
+}
+
+impl Simulation for Fleet {
+    /// A script is short, so it always runs to its end.
+    fn run(&mut self, _: u64) -> Verdict {
+        let nodes = self.plan.swarm.nodes;
+        match self.mishap {
+            Mishap::Recovery => self.recovery(nodes),
+            Mishap::Restore => self.restore_backup(nodes),
+            Mishap::WrongSeeds => self.wrong_seeds(nodes),
+            Mishap::CrashesInMemory => self.crashes_in_memory(nodes),
+            Mishap::PartitionInMemory => self.partition_in_memory(nodes),
+            Mishap::ScaleDown => self.scale_down(nodes),
+            Mishap::UnsoundVoter => self.unsound_voter(nodes.max(3)),
+        }
+    }
+
+    fn trace(&self) -> &Trace {
+        &self.trace
+    }
+
+    fn stats(&self) -> Stats {
+        Stats { time: self.now, ..self.stats.clone() }
+    }
+
+    fn describe(&self) -> (String, Vec<String>) {
+        let describe = |pod: usize| {
+            let members: Vec<_> = self.members(pod).into_iter().map(|m| format!("{}:{:?}", m.name, m.state)).collect();
+            let configuration = self.node(pod).and_then(|node| node.raft()).map(|raft| raft.configuration());
+            format!("p{pod}: {:?}; {members:?}; {configuration:?}", self.status(pod))
+        };
+        (format!("{:?}; {:?}", self.mishap, self.stats), (0..self.pods.len()).map(describe).collect())
+    }
+}
+
+impl Fleet {
+    /// Starts a cluster of `node_count` voters and `surplus` learners. No node may warn.
+    fn found(&mut self, node_count: usize, surplus: usize, durability: Durability) -> Result<Vec<usize>, Violation> {
+        let seeds = (self.pods.len()..).take(node_count + surplus).collect();
+        let settings = Settings { node_count, durability, seeds, follows_pods: self.rng.chance(1, 2) };
+        let pods = self.add(node_count + surplus, &settings);
+        if durability != Durability::Ephemeral {
+            self.start(&pods[..node_count], 2 * SECOND);
+            self.serve(&pods[..node_count], &[])?;
+        }
+        self.start(&pods, 2 * SECOND);
+        self.serve(&pods, &[])?;
+        self.pause(5 * SECOND)?;
+        self.warnings.first().map_or(Ok(pods), |text| Err(Violation::of("a healthy start is silent", text.clone())))
+    }
+
+    fn shuffled(&mut self, pods: &[usize]) -> Vec<usize> {
+        let mut pods = pods.to_vec();
+        self.rng.shuffle(&mut pods);
+        pods
+    }
+
+    fn leader_first(&mut self, pods: &[usize]) -> Vec<usize> {
+        let mut pods = self.shuffled(pods);
+        pods.sort_by_key(|&pod| self.status(pod).is_none_or(|status| status.role != Role::Leader));
+        pods
+    }
+
+    fn recovery(&mut self, nodes: usize) -> Verdict {
+        let pods = self.found(nodes, 0, Durability::Fsync)?;
+        let order = if self.rng.chance(2, 3) { self.leader_first(&pods) } else { self.shuffled(&pods) };
+        let (survivor, lost) = (order[0], &order[1..][..(nodes / 2 + 1).min(nodes - 1)]);
+        let (empty, old): (Vec<usize>, Vec<usize>) = lost.iter().partition(|_| self.rng.chance(2, 3));
+        old.iter().for_each(|&pod| self.end(pod, true));
+        empty.iter().for_each(|&pod| self.wipe(pod));
+        // A survivor that still knows a leader invites the empty nodes.
+        let within = if self.rng.chance(2, 3) { SECOND / 10 } else { 10 * SECOND };
+        self.start(&empty, within);
+        self.pause(20 * SECOND)?;
+        let with_data: Vec<usize> =
+            pods.iter().copied().filter(|&pod| old.contains(&pod) || self.has_entries(pod)).collect();
+        let kept = self.pods[survivor].steady.appends();
+        let recovered = self.recover(survivor)?;
+        self.start(&[survivor], 5 * SECOND);
+        // The old nodes may be a majority, but come later than the recovered one.
+        self.run_for(5 * SECOND)?;
+        self.start(&old, 10 * SECOND);
+        self.clear_away(&pods, recovered, &with_data)?;
+        self.serve(&pods, &kept).map(drop)
+    }
+
+    fn restore_backup(&mut self, nodes: usize) -> Verdict {
+        let pods = self.found(nodes, 0, Durability::Fsync)?;
+        let kept = self.pods[0].steady.appends();
+        // By then, a snapshot has these appends.
+        self.run_for(10 * SECOND)?;
+        let backup = self.back_up(0)?;
+        pods.iter().for_each(|&pod| self.wipe(pod));
+        let (order, count) = (self.shuffled(&pods), 1 + self.rng.below(nodes as u64) as usize);
+        let mut winner: Option<ClusterUuid> = None;
+        for &pod in &order[..count] {
+            self.pause(SECOND)?;
+            let restored = self.restore(pod, &backup)?;
+            winner = winner.filter(|earlier| earlier.succeeds(restored)).or(Some(restored));
+        }
+        self.start(&pods, 5 * SECOND);
+        if self.rng.chance(1, 2) {
+            // A node that leads has no reason to dial the others.
+            self.cut(&order[..1], &pods);
+            self.run_for(8 * SECOND)?;
+            self.network.heal(self.now);
+        }
+        // An empty node may get the data of a cluster that gives way later.
+        let with_data = if count > 1 { &pods[..] } else { &[] };
+        winner.into_iter().try_for_each(|winner| self.clear_away(&pods, winner, with_data))?;
+        self.serve(&pods, &kept).map(drop)
+    }
+
+    fn wrong_seeds(&mut self, nodes: usize) -> Verdict {
+        let mut clusters = [self.found(nodes, 0, Durability::Fsync)?, self.found(3, 1, Durability::Fsync)?];
+        let kept = clusters.each_ref().map(|pods| self.pods[pods[0]].steady.appends());
+        let [ours, theirs] = clusters.each_ref().map(|pods| self.pods[pods[0]].settings.clone());
+        let mistaken = self.shuffled(&clusters[0])[0];
+        for settings in [&theirs, &ours] {
+            self.end(mistaken, false);
+            self.pods[mistaken].settings = settings.clone();
+            self.start(&[mistaken], SECOND);
+            self.run_for(SECOND)?;
+            self.pause(5 * SECOND)?;
+        }
+        // The learner of the namesake crashes. Its cluster goes on calling its address, which a new node of ours gets.
+        let crashed = clusters[1].pop().unwrap_or_default();
+        self.end(crashed, false);
+        clusters[0].extend(self.add(2, &ours));
+        clusters[1].extend(self.add(1, &theirs));
+        let heir = clusters[0][nodes];
+        let address = SocketAddr::from((Ipv4Addr::new(10, 3, 0, 1), 7_000));
+        self.pods[heir].steady.address = std::mem::replace(&mut self.pods[crashed].steady.address, address);
+        self.start(&clusters.concat(), 3 * SECOND);
+        clusters.iter().zip(&kept).try_for_each(|(pods, kept)| self.serve(pods, kept).map(drop))
+    }
+
+    fn crashes_in_memory(&mut self, nodes: usize) -> Verdict {
+        let (node_count, surplus) = (1 + self.rng.below(nodes as u64) as usize, self.rng.below(5) as usize);
+        let pods = self.found(node_count, surplus, Durability::Ephemeral)?;
+        for round in 1..4 {
+            let (voters, appends) = (self.voters(&pods), self.pods[pods[0]].steady.appends());
+            let crashed: Vec<usize> = pods.iter().copied().filter(|_| self.rng.chance(1, 2)).collect();
+            for &pod in &crashed {
+                // The pods of a StatefulSet keep their names. Those of a Deployment do not.
+                let (moves, is_renamed) = (self.rng.chance(1, 2), self.rng.chance(1, 2));
+                self.end(pod, moves);
+                if moves {
+                    self.pods[pod].steady.address = (Ipv4Addr::new(10, 2, round, pod as u8 + 1), 7_000).into();
+                }
+                if is_renamed && self.pods[pod].settings.follows_pods {
+                    self.pods[pod].name = format!("p{pod}-{round}");
+                }
+            }
+            self.start(&crashed, 15 * SECOND);
+            let has_majority = 2 * voters.iter().filter(|voter| crashed.contains(voter)).count() < voters.len();
+            let survivor = self.shuffled(&pods).into_iter().find(|pod| !crashed.contains(pod));
+            // A node that expects no other one would form a cluster behind the cut.
+            if let Some(survivor) = survivor.filter(|_| node_count > 1 && !has_majority && self.rng.chance(1, 2)) {
+                // This node may miss that the others form a new cluster.
+                self.cut(&[survivor], &pods);
+                self.pause(55 * SECOND)?;
+                self.network.heal(self.now);
+            }
+            self.serve(&pods, if has_majority { &appends } else { &[] })?;
+        }
+        Ok(())
+    }
+
+    fn partition_in_memory(&mut self, nodes: usize) -> Verdict {
+        let mut pods = self.found(nodes, 0, Durability::Ephemeral)?;
+        let (mut seeds, kept) = (self.shuffled(&pods), self.pods[0].steady.appends());
+        let majority = seeds.split_off(nodes / 2);
+        // The discovery of the learners never lists the majority. It drops the address of a node that never starts.
+        seeds.extend(nodes..=2 * nodes);
+        let settings = Settings { seeds, follows_pods: false, ..self.pods[0].settings.clone() };
+        pods.extend(&self.add(nodes + 1, &settings)[..nodes]);
+        self.start(&pods, SECOND);
+        self.serve(&pods, &kept)?;
+        self.pods[nodes..].iter_mut().for_each(|pod| pod.settings.seeds.retain(|seed| *seed != 2 * nodes));
+        self.rejects = self.rng.chance(1, 2);
+        self.cut(&majority, &pods);
+        self.pause(55 * SECOND)?;
+        self.network.heal(self.now);
+        self.serve(&pods, &kept)?;
+        match self.acknowledged.len() {
+            1 => Ok(()),
+            count => {
+                Err(Violation::of("one cluster never becomes two", format!("{count} clusters have served writes")))
+            }
+        }
+    }
+
+    fn scale_down(&mut self, nodes: usize) -> Verdict {
+        let durability = if self.rng.chance(1, 3) { Durability::Ephemeral } else { Durability::Fsync };
+        let pods = self.found(nodes, 0, durability)?;
+        let (kept, asked) = (self.pods[0].steady.appends(), self.shuffled(&pods)[0]);
+        if durability == Durability::Fsync {
+            let named = self.node(asked).map(|node| Change::Voters(vec![node.id()])).filter(|_| self.rng.chance(1, 2));
+            self.change(0, named.unwrap_or(Change::KeepVoters(1)))?;
+            self.wait("the voters change", 10 * SECOND, |fleet| {
+                Some(fleet.voters(&pods)).filter(|voters| voters.len() > 1).map(|voters| format!("{voters:?} vote"))
+            })?;
+            self.pause(SECOND)?;
+        }
+        if durability == Durability::Fsync && self.rng.chance(1, 3) {
+            // The only voter restarts just when all learners have failed.
+            let (voter, learners): (Vec<usize>, Vec<usize>) =
+                pods.iter().partition(|pod| self.voters(&pods).contains(pod));
+            learners.iter().for_each(|&pod| self.end(pod, true));
+            self.run_for(SECOND / 20)?;
+            self.stop(&voter)?;
+            self.start(&voter, SECOND);
+            return self.serve(&voter, &kept).map(drop);
+        }
+        let at_once = if self.rng.chance(1, 2) { nodes } else { 1 };
+        pods[1..].rchunks(at_once).try_for_each(|stopped| self.stop(stopped))?;
+        self.serve(&pods[..1], &kept).map(drop)
+    }
+
+    fn unsound_voter(&mut self, nodes: usize) -> Verdict {
+        let pods = self.found(nodes, 0, Durability::Fsync)?;
+        let mut sound = self.leader_first(&pods);
+        let unsound = sound.pop().unwrap_or_default();
+        let tolerates = |count: usize, kinds: &'static [ProblemKind]| {
+            let sound = sound.clone();
+            move |fleet: &Fleet| {
+                let mut views = sound.iter().filter_map(|&pod| Some((pod, fleet.status(pod)?)));
+                let wrong = views.find(|(_, status)| {
+                    let is_named = status.problems.iter().any(|problem| kinds.contains(&problem.kind));
+                    status.tolerates != Some(count) || is_named == kinds.is_empty()
+                });
+                wrong.map(|(pod, status)| format!("p{pod} tolerates {:?}: {:?}", status.tolerates, status.problems))
+            }
+        };
+        let spare = (nodes - 1) / 2;
+        self.wait("health is true", SECOND, tolerates(spare, &[]))?;
+        if self.rng.chance(1, 2) {
+            self.pods[unsound].steady.is_disk_stuck = true;
+        } else {
+            sound.iter().for_each(|&pod| self.network.hole(pod, unsound, 1_000, true));
+        }
+        self.run_for(4 * SECOND)?;
+        for _ in 0..200 {
+            let kinds = &[ProblemKind::VoterBehind, ProblemKind::VoterSilent];
+            self.wait("health is true", 0, tolerates(spare - 1, kinds))?;
+            self.run_for(SECOND / 10)?;
+        }
+        self.pods[unsound].steady.is_disk_stuck = false;
+        self.network.heal(self.now);
+        self.serve(&pods, &[])?;
+        self.wait("health is true", SECOND, tolerates(spare, &[]))?;
+
+        let Some(id) = self.node(unsound).map(|node| node.id()) else { return Ok(()) };
+        self.stop(&[unsound])?;
+        self.wait("health is true", 2 * SECOND, tolerates(spare - 1, &[ProblemKind::VoterStopped]))?;
+        self.change(sound[0], Change::Remove(id))?;
+        self.wait("a removed node is no member", 30 * SECOND, |fleet| {
+            let lists = |pod: &&usize| fleet.members(**pod).iter().any(|m| m.id == id && m.state != MemberState::Left);
+            sound.iter().find(lists).map(|pod| format!("p{pod} lists p{unsound}"))
+        })
+    }
+}

@@ -1,0 +1,233 @@
+//! The node port of a process in a cluster with a key. It calls the same code as the driver: datagrams, handshakes and
+//! the first record of each stream are really sealed. Later frames are not, because that would cost much time and show
+//! nothing new.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{Bytes, BytesMut};
+use slimcluster_core::node::io::{Input, Lane, LinkId};
+use slimcluster_core::random::Random;
+use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_seal::{
+    Accepted, DatagramOpener, DatagramSealer, Dialling, KeyError, Keyring, Opener, Refused, Sealer, accept,
+};
+
+use crate::checkers::{Verdict, Violation};
+use crate::run::trace::digest;
+use crate::world::World;
+use crate::world::network::Endpoint;
+
+/// The steps in which the operator replaces one key by the next: `old`, then `old,new`, then `new,old`.
+const STEPS: u64 = 3;
+
+pub struct Gate {
+    ring: Keyring,
+    rng: Random,
+    sealer: DatagramSealer,
+    opener: DatagramOpener,
+    /// The links that are not open yet.
+    begun: BTreeMap<LinkId, Begun>,
+    /// The links on which this process has sent nothing yet. The first frame proves that it has the key.
+    unproven: BTreeMap<LinkId, Sealer>,
+    /// The hashes of the sealed datagrams that were opened.
+    opened: BTreeSet<u64>,
+    has_repeated: bool,
+}
+
+enum Begun {
+    /// This process has dialled, and waits for the answer.
+    Dialled(Box<Dialling>),
+    /// This process waits for the first message of the dialler.
+    Accepted,
+    /// The dialler has its answer, which it cannot use without the key.
+    Answered(Opener),
+}
+
+/// The effect of something that has arrived.
+pub enum Passage {
+    In(Input),
+    Out(LinkId, Bytes),
+    End(LinkId, Refused),
+}
+
+impl Gate {
+    pub fn new(ring: Keyring, mut rng: Random) -> Self {
+        let (sealer, opener) = (DatagramSealer::new(&ring, bytes(&mut rng)), DatagramOpener::new(&ring));
+        let (begun, unproven, opened) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        Gate { ring, rng, sealer, opener, begun, unproven, opened, has_repeated: false }
+    }
+
+    /// A process opens each sealed datagram at most once.
+    pub fn check(&self) -> Verdict {
+        if self.has_repeated { Err(Violation::of("no datagram counts twice", "a copy was opened")) } else { Ok(()) }
+    }
+
+    pub fn seal(&mut self, datagram: Bytes) -> Bytes {
+        self.sealer.seal(datagram)
+    }
+
+    /// Returns the bytes that cross the network when this process sends a frame.
+    pub fn send(&mut self, link: LinkId, frame: Bytes) -> Bytes {
+        match self.unproven.remove(&link).map(|mut sealer| sealer.seal(&frame)) {
+            Some(Ok(sealed)) => sealed.freeze(),
+            _ => frame,
+        }
+    }
+
+    pub fn forget(&mut self, link: LinkId) {
+        self.begun.remove(&link);
+        self.unproven.remove(&link);
+    }
+
+    pub fn receive(&mut self, input: Input) -> Vec<Passage> {
+        let link = match &input {
+            Input::Frame { link, .. } => *link,
+            _ => LinkId(0),
+        };
+        self.pass(input).unwrap_or_else(|reason| {
+            sometimes(Situation::WithoutTheKey);
+            self.forget(link);
+            if link == LinkId(0) { Vec::new() } else { vec![Passage::End(link, reason)] }
+        })
+    }
+
+    fn pass(&mut self, input: Input) -> Result<Vec<Passage>, Refused> {
+        match input {
+            Input::Datagram { from, bytes } => {
+                let (plain, key) = self.opener.open(&bytes)?;
+                self.has_repeated |= key.is_some() && !self.opened.insert(digest(&bytes));
+                Ok(vec![Passage::In(Input::Datagram { from, bytes: plain })])
+            }
+            Input::Connected(link) => {
+                let Some(key) = self.ring.sealing() else { return Ok(vec![Passage::In(input)]) };
+                let (dialling, opening) = Dialling::new(key, bytes(&mut self.rng))?;
+                self.begun.insert(link, Begun::Dialled(Box::new(dialling)));
+                Ok(vec![Passage::Out(link, Bytes::copy_from_slice(&opening))])
+            }
+            Input::Accepted { link, .. } => {
+                self.begun.insert(link, Begun::Accepted);
+                Ok(vec![Passage::In(input)])
+            }
+            Input::Frame { link, bytes: frame } => match self.begun.remove(&link) {
+                None => Ok(vec![Passage::In(Input::Frame { link, bytes: frame })]),
+                Some(Begun::Dialled(dialling)) => {
+                    let answer = frame[..].try_into().map_err(|_| Refused::Forged)?;
+                    self.unproven.insert(link, dialling.finish(&answer)?.sealer);
+                    Ok(vec![Passage::In(Input::Connected(link))])
+                }
+                Some(Begun::Accepted) => match accept(&self.ring, &frame, bytes(&mut self.rng))? {
+                    Accepted::NotYet => {
+                        self.begun.insert(link, Begun::Accepted);
+                        Ok(Vec::new())
+                    }
+                    Accepted::Plain => Ok(vec![Passage::In(Input::Frame { link, bytes: frame })]),
+                    Accepted::Sealed(session, answer, _) => {
+                        self.begun.insert(link, Begun::Answered(session.opener));
+                        let answer = Passage::Out(link, Bytes::copy_from_slice(&answer));
+                        Ok(vec![Passage::In(Input::Opened(link)), answer])
+                    }
+                },
+                Some(Begun::Answered(mut opener)) => {
+                    let (mut sealed, mut plain) = (BytesMut::from(&frame[..]), BytesMut::new());
+                    opener.open(&mut sealed, &mut plain)?;
+                    if plain.is_empty() {
+                        // The record is not complete. The core closes the link if nothing follows.
+                        self.begun.insert(link, Begun::Answered(opener));
+                        return Ok(Vec::new());
+                    }
+                    Ok(vec![Passage::In(Input::Frame { link, bytes: plain.freeze() })])
+                }
+            },
+            Input::Disconnected { link, .. } => {
+                self.forget(link);
+                Ok(vec![Passage::In(input)])
+            }
+            input => Ok(vec![Passage::In(input)]),
+        }
+    }
+}
+
+fn bytes<const N: usize>(rng: &mut Random) -> [u8; N] {
+    std::array::from_fn(|_| rng.next() as u8)
+}
+
+/// The list of keys after so many steps. With `begins_plain`, the cluster has no key at first.
+fn ring(step: u64, begins_plain: bool) -> Result<Keyring, KeyError> {
+    let key = |number: u64| match number {
+        0 if begins_plain => "none".to_owned(),
+        _ => format!("{:064x}", number + 1),
+    };
+    let (old, new) = (key(step / STEPS), key(step / STEPS + 1));
+    match step % STEPS {
+        0 if old == "none" => Ok(Keyring::plaintext()),
+        0 => old.parse(),
+        1 => format!("{old},{new}").parse(),
+        _ => format!("{new},{old}").parse(),
+    }
+}
+
+impl World {
+    /// The gate of a new process. `None` in a world without keys.
+    pub(crate) fn new_gate(&mut self, place: usize) -> Result<Option<Gate>, Violation> {
+        if !self.parameters.has_keys {
+            return Ok(None);
+        }
+        let place = &mut self.places[place];
+        let ring = ring(place.key_steps, self.parameters.begins_plain);
+        let ring = ring.map_err(|error| Violation::of("keys", error.to_string()))?;
+        Ok(Some(Gate::new(ring, place.rng.fork(1))))
+    }
+
+    /// The operator takes the next step of a key change on one node, and restarts it. All nodes take a step before any
+    /// of them takes the next one.
+    pub(crate) fn change_key(&mut self) -> Result<bool, Violation> {
+        let next = (0..self.parameters.nodes).min_by_key(|place| self.places[*place].key_steps);
+        let Some(place) = next.filter(|_| self.parameters.has_keys) else { return Ok(false) };
+        self.places[place].key_steps += 1;
+        if self.places[place].key_steps.is_multiple_of(STEPS) {
+            sometimes(Situation::OldKeyGone);
+        }
+        self.restart(place, false)?;
+        Ok(true)
+    }
+
+    /// Something arrives at a process. Its gate decides what becomes of it.
+    pub(crate) fn pass_gate(&mut self, endpoint: Endpoint, input: Input) {
+        let Some(process) = self.process(endpoint) else { return };
+        let Some(gate) = &mut process.gate else { return self.deliver(endpoint, input) };
+        for passage in gate.receive(input) {
+            match passage {
+                Passage::In(input) => self.deliver(endpoint, input),
+                Passage::Out(link, bytes) => {
+                    self.overhear_opening(&bytes);
+                    self.network.send_frame(self.now, endpoint, link, Lane::Control, bytes);
+                }
+                Passage::End(link, reason) => {
+                    self.network.close(self.now, endpoint, link);
+                    self.deliver(
+                        endpoint,
+                        Input::Disconnected { link, reason: reason.text().to_owned(), is_refused: false },
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_that_are_one_step_apart_understand_each_other() {
+        for begins_plain in [false, true] {
+            for step in 0..7 {
+                let [old, new] = [step, step + 1].map(|step| ring(step, begins_plain).unwrap());
+                for (from, to) in [(&old, &new), (&new, &old)] {
+                    let datagram = DatagramSealer::new(from, [1; 16]).seal(Bytes::from_static(b"hello"));
+                    assert!(DatagramOpener::new(to).open(&datagram).is_ok(), "{from:?} to {to:?}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! The simulated host of a node. Node, log and state machine host are those of production, but threads are queues.
+//!
+//! Reading order:
+//! * [`process`]: the state of one running node; [`lifecycle`]: its start and its crash;
+//! * [`event_loop`]: one step, and its outputs; [`threads`]: the work on the log and the state machines;
+//! * `gate`: the encryption at the node port; `keys`: the keys of a place, and their change;
+//! * `steady`: a simpler host without faults, for the second cluster and the worlds of mishaps.
+
+pub mod event_loop;
+mod gate;
+pub mod lifecycle;
+pub mod process;
+pub(crate) mod steady;
+pub mod threads;

@@ -1,0 +1,240 @@
+//! A node whose disk and state machine host answer immediately and never fail. The second cluster of a world and the
+//! worlds of mishaps consist of such nodes.
+
+use std::collections::VecDeque;
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use slimcluster_core::machine::{Budget, Host, Typed};
+use slimcluster_core::node::bootstrap::BootstrapOptions;
+use slimcluster_core::node::io::{Input, Meta, Output};
+use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions};
+use slimcluster_core::random::Random;
+use slimcluster_core::snapshots::SnapshotStore as _;
+use slimcluster_core::storage::Recovered;
+use slimcluster_core::types::StoreId;
+use slimcluster_core::write_queue::Job;
+use slimcluster_core::{Instant, MachineId, NodeId, Nonce, WallTime, WriteQueue, raft, swim};
+use slimcluster_wal::{FreshIds, Options as WalOptions, Snapshots, Wal, WalReader};
+
+use crate::checkers::{Verdict, Violation};
+use crate::load::registers::{MACHINE, Registers};
+use crate::run::parameters::Parameters;
+use crate::world::disk::SimDisk;
+use crate::world::network::Endpoint;
+
+/// Everything that can be applied is applied in one step.
+const UNBOUNDED: Budget = Budget { entries_max: usize::MAX, bytes_max: usize::MAX };
+
+/// Small segments for small logs. The change to a new segment is not tested here.
+const SEGMENT_BYTES: u64 = 32 * 1024;
+
+pub(crate) struct SteadyNode {
+    pub endpoint: Endpoint,
+    pub address: SocketAddr,
+    pub disk: SimDisk,
+    /// No write ends while this is set.
+    pub is_disk_stuck: bool,
+    /// Draws the ids, nonces and random seeds of the node.
+    pub rng: Random,
+    process: Option<Process>,
+}
+
+struct Process {
+    node: Node,
+    log: WriteQueue,
+    reader: WalReader,
+    snapshots: Snapshots,
+    host: Host,
+    state: Typed<Registers>,
+    machine: Option<MachineId>,
+    began: u64,
+    inbox: VecDeque<Input>,
+    step_at: Option<u64>,
+}
+
+impl SteadyNode {
+    pub fn new(place: usize, address: SocketAddr, mut rng: Random) -> Self {
+        let disk = SimDisk::new(rng.fork(0));
+        SteadyNode { endpoint: Endpoint { place, start: 0 }, address, disk, is_disk_stuck: false, rng, process: None }
+    }
+
+    /// `None` while the node is down.
+    pub fn node(&self) -> Option<&Node> {
+        self.process.as_ref().map(|process| &process.node)
+    }
+
+    /// `None` until the node can submit commands.
+    pub fn machine(&self) -> Option<MachineId> {
+        self.process.as_ref()?.machine
+    }
+
+    /// The appends that this node has applied, in their order.
+    pub fn appends(&self) -> Vec<u64> {
+        let ids = |state: &Registers| state.order.iter().map(|appended| appended.id).collect();
+        self.process.as_ref().and_then(|process| process.state.read(ids).ok()).unwrap_or_default()
+    }
+
+    pub fn fresh_ids(&mut self) -> FreshIds {
+        FreshIds { node: NodeId(self.rng.next_u128()), store: StoreId(self.rng.next_u128()) }
+    }
+
+    pub fn open(&mut self, cluster_id: &str) -> Result<(Wal, Recovered), Violation> {
+        let (options, fresh) = (WalOptions { segment_bytes: SEGMENT_BYTES, ..WalOptions::default() }, self.fresh_ids());
+        Wal::open(self.disk.mount(), options, cluster_id, fresh).map_err(|error| self.broken(error))
+    }
+
+    pub fn start(
+        &mut self,
+        now: u64,
+        cluster_id: &str,
+        bootstrap: BootstrapOptions,
+        parameters: &Parameters,
+    ) -> Verdict {
+        let (wal, recovered) = self.open(cluster_id)?;
+        let (reader, snapshots, identity) = (wal.reader(), wal.snapshots(), &recovered.identity);
+        let mut host =
+            Host::new(identity.node, identity.generation, Arc::new(wal.snapshots()), parameters.snapshot_after);
+        let state = Typed::new();
+        host.register(MACHINE, Box::new(state.clone())).map_err(|error| self.broken(error))?;
+        let node = Node::new(self.options(bootstrap, parameters), recovered, self.rng.next(), Instant::ZERO);
+        let node =
+            node.map_err(|reason| Violation::of("recovery", format!("the node at {}: {reason}", self.address)))?;
+        self.endpoint.start += 1;
+        let (log, inbox) = (WriteQueue::new(Box::new(wal)), VecDeque::new());
+        self.process = Some(Process {
+            node,
+            log,
+            reader,
+            snapshots,
+            host,
+            state,
+            machine: None,
+            began: now,
+            inbox,
+            step_at: None,
+        });
+        Ok(())
+    }
+
+    fn options(&mut self, bootstrap: BootstrapOptions, parameters: &Parameters) -> NodeOptions {
+        let swim = if parameters.quick_swim { swim::Options::local() } else { swim::Options::lan() };
+        NodeOptions {
+            name: bootstrap.name.clone(),
+            address: self.address,
+            meta: Meta::default(),
+            codec: parameters.codecs.get(self.endpoint.place % parameters.nodes).copied().unwrap_or_default(),
+            nonce: Nonce(self.rng.next()),
+            membership: if parameters.static_members { Membership::Static } else { Membership::Swim(swim) },
+            announce: false,
+            strangers_max: 256,
+            returns: !bootstrap.is_ephemeral(),
+            restart_within: Duration::from_secs(10),
+            consensus: Some(ConsensusOptions {
+                raft: raft::Options::lan(),
+                bootstrap,
+                proposals: ProposalOptions::default(),
+                replace_after: Duration::from_secs(60),
+            }),
+        }
+    }
+
+    pub fn end(&mut self) {
+        self.disk.process_crash();
+        self.process = None;
+    }
+
+    pub fn hand(&mut self, input: Input) {
+        if let Some(process) = &mut self.process {
+            process.inbox.push_back(input);
+        }
+    }
+
+    /// Returns the time for the node's next step, or `None` if a step is already scheduled in time.
+    pub fn plan_step(&mut self, now: u64) -> Option<u64> {
+        let process = self.process.as_mut()?;
+        let at = now.max(process.began + process.node.poll_timeout()?.as_micros());
+        if process.step_at.is_some_and(|planned| planned > now && planned <= at) {
+            return None;
+        }
+        process.step_at = Some(at);
+        Some(at)
+    }
+
+    /// Handles all waiting input, and returns the outputs that leave the node.
+    pub fn step(&mut self, now: u64) -> Result<Vec<Output>, Violation> {
+        let Some(process) = &mut self.process else { return Ok(Vec::new()) };
+        let mut outputs = Vec::new();
+        process.step(now, self.is_disk_stuck, &mut outputs).map_err(|error| self.broken(error))?;
+        Ok(outputs)
+    }
+
+    pub fn broken(&self, error: impl Display) -> Violation {
+        Violation::of("storage works", format!("the node at {}: {error}", self.address))
+    }
+}
+
+impl Process {
+    fn step(&mut self, now: u64, is_disk_stuck: bool, outputs: &mut Vec<Output>) -> Result<(), String> {
+        let time = Instant::from_micros(now - self.began);
+        loop {
+            self.node.begin_turn(time, WallTime(0));
+            self.inbox.drain(..).for_each(|input| self.node.handle(input));
+            self.node.end_turn();
+            while let Some(output) = self.node.poll_output() {
+                outputs.extend(self.carry_out(output)?);
+            }
+            self.apply();
+            for input in if is_disk_stuck { Vec::new() } else { self.log.finish(time) } {
+                match input {
+                    Input::StorageFailed(reason) => return Err(reason),
+                    input => self.inbox.push_back(input),
+                }
+            }
+            if self.inbox.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns the output if it leaves the node.
+    fn carry_out(&mut self, output: Output) -> Result<Option<Output>, String> {
+        let Process { log, reader, snapshots, host, inbox, .. } = self;
+        match output {
+            Output::Write(write) => log.push(Job::Write(write)),
+            Output::KeepSnapshot(baseline) => log.push(Job::KeepSnapshot(baseline)),
+            Output::FreeLog(baseline) => log.push(Job::FreeLog(baseline)),
+            Output::RememberPeers(peers) => log.push(Job::RememberPeers(peers)),
+            Output::Fetch { group, first, last, bytes_max } => {
+                let fetched = reader.fetch(group, first, last, bytes_max).map_err(|error| error.to_string())?;
+                inbox.push_back(Input::Fetched(fetched));
+            }
+            Output::ReadPiece { to, index, piece } => {
+                let read = snapshots.open(index).and_then(|snapshot| Ok((snapshot.read(piece)?, snapshot.pieces()?)));
+                inbox.push_back(Input::PieceRead { to, index, piece, read });
+            }
+            Output::Receive { index, piece } => {
+                inbox.push_back(Input::Received { index, received: host.receive(index, piece) });
+            }
+            Output::Restore(baseline) => host.restore(baseline).map_err(|error| error.to_string())?,
+            Output::Apply(runs) => host.apply(runs),
+            Output::TakeSnapshot { damaged } => host.demand_snapshot(damaged),
+            Output::Renamed { node, generation } => host.change_owner(node, generation),
+            output => return Ok(Some(output)),
+        }
+        Ok(None)
+    }
+
+    fn apply(&mut self) {
+        loop {
+            if let Some(snapshot) = self.host.begin_snapshot() {
+                self.inbox.extend(self.host.end_snapshot(snapshot.write()).map(Input::SnapshotTaken));
+            }
+            let Some(applied) = self.host.step(UNBOUNDED) else { return };
+            self.machine = applied.machines.first().map(|(_, machine)| *machine).or(self.machine);
+            self.inbox.push_back(Input::Applied(applied));
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! The log thread, the apply thread, and the threads that write snapshots and read the log. As in production,
+//! [`slimcluster_core::write_queue`] decides what the log thread does. This module draws how long everything takes.
+
+use bytes::Bytes;
+use slimcluster_core::machine::{Applied, Waiting};
+use slimcluster_core::node::io::Input;
+use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::snapshots::{Received, SnapshotStore as _};
+use slimcluster_core::storage::Fetched;
+use slimcluster_core::{Index, NodeId};
+
+use crate::checkers::{Verdict, Violation};
+use crate::faults::inject::{CrashPoint, PlannedCrash};
+use crate::run::phases::Phase;
+use crate::world::network::Endpoint;
+use crate::world::{MILLISECOND, Place, World};
+
+/// A snapshot that is written by its own thread takes less time than this many writes of the log.
+const PIECES: u64 = 32;
+
+impl World {
+    /// Gives the log thread its jobs, unless it is busy. All jobs together take as long as one write.
+    pub(crate) fn start_writing(&mut self, endpoint: Endpoint) {
+        let now = self.now;
+        let Some(process) = self.process(endpoint) else { return };
+        if process.writing_until.is_some() || process.stopped {
+            return;
+        }
+        process.take_jobs();
+        let Some(due) = process.log.poll_timeout().map(|at| process.began + at.as_micros()) else { return };
+        if due > now {
+            return self.later(due - now, move |world| world.on_rested(endpoint));
+        }
+        // The kernel finishes a batch even if the process is frozen. The next batch waits until the process continues.
+        let frozen = process.frozen_until.saturating_sub(now);
+        let latency = self.parameters.write_latency;
+        let mut delay = self.draw(endpoint.place, latency);
+        let Place { trouble, timing, .. } = &mut self.places[endpoint.place];
+        if trouble.slow_disk_until > now {
+            delay = delay * 10 + timing.below(200 * MILLISECOND);
+        }
+        delay = delay.max(trouble.stuck_disk_until.saturating_sub(now)) + frozen;
+        if let Some(process) = self.process(endpoint) {
+            process.writing_until = Some(now + delay);
+        }
+        self.try_later(delay, move |world| world.on_written(endpoint));
+    }
+
+    /// Wakes the log thread after a wait, unless an earlier write has already done the work.
+    pub(crate) fn on_rested(&mut self, endpoint: Endpoint) {
+        let now = self.now;
+        if self.process(endpoint).is_some_and(|process| process.is_log_due(now)) {
+            self.start_writing(endpoint);
+        }
+    }
+
+    /// The time of a write has passed, so the disk calls happen now, one by one.
+    pub(crate) fn on_written(&mut self, endpoint: Endpoint) -> Verdict {
+        let (now, place) = (self.now, endpoint.place);
+        if self.process(endpoint).is_none_or(|process| process.writing_until != Some(now)) {
+            return Ok(());
+        }
+        if let Some(PlannedCrash { point: CrashPoint::InWrite, power_loss }) = self.places[place].trouble.crash {
+            return self.restart(place, power_loss);
+        }
+        self.finish_writing(endpoint)?;
+        self.start_writing(endpoint);
+        Ok(())
+    }
+
+    /// A process that has stopped cleanly lets its log thread finish the waiting jobs, unless the disk is stuck.
+    pub(crate) fn end_writing(&mut self, endpoint: Endpoint) -> Verdict {
+        let stands_still = self.places[endpoint.place].trouble.stuck_disk_until > self.now;
+        match self.process(endpoint).filter(|process| process.is_stopping && process.stopped && !stands_still) {
+            Some(process) => {
+                process.take_jobs();
+                self.finish_writing(endpoint)
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn finish_writing(&mut self, endpoint: Endpoint) -> Verdict {
+        let (now, place) = (self.now, endpoint.place);
+        let Some(process) = self.process(endpoint) else { return Ok(()) };
+        process.writing_until = None;
+        if process.frozen_until > now {
+            sometimes(Situation::WriteEndedInPause);
+        }
+        for input in process.finish_log(now) {
+            let seq = if let Input::Written(seq) = &input { seq.0 } else { 0 };
+            self.trace.event(now, [10, place as u64, seq], || format!("n{} disk: {input:?}", place + 1));
+            match &input {
+                Input::Written(seq) => {
+                    self.checkers.on_written(place, *seq)?;
+                    self.stats.writes += 1;
+                }
+                Input::SnapshotKept(baseline) => {
+                    let is_ahead = self.checkers.stores[place].on_snapshot_kept(baseline);
+                    // The log begins anew with the next write, so other crashes hardly ever come in between.
+                    if is_ahead && self.phase == Phase::Faults && self.places[place].rng.chance(1, 4) {
+                        self.restart_after(0, endpoint);
+                    }
+                }
+                Input::StorageFull(why) => self.note_space(place, why.is_some()),
+                Input::StorageFailed(reason) => self.on_storage_failed(endpoint, reason)?,
+                _ => {}
+            }
+            self.deliver(endpoint, input);
+        }
+        Ok(())
+    }
+
+    /// Reads runs of entries back from the log, up to the index `last` and `bytes_max` bytes.
+    pub(crate) fn fetch(&mut self, endpoint: Endpoint, wanted: Fetched, last: Index, bytes_max: usize) -> Verdict {
+        let Some(process) = self.process(endpoint) else { return Ok(()) };
+        match process.reader.fetch(wanted.group, wanted.first, last, bytes_max) {
+            Ok(fetched) => {
+                self.checkers.on_runs(endpoint.place, &fetched.runs)?;
+                self.deliver(endpoint, Input::Fetched(fetched));
+                Ok(())
+            }
+            // An empty answer tells the core that nothing could be read. The driver in production does the same.
+            Err(_) if self.is_hurt(endpoint.place) => {
+                self.deliver(endpoint, Input::Fetched(wanted));
+                Ok(())
+            }
+            Err(error) => Err(Violation::of("storage works", format!("n{}: {error}", endpoint.place + 1))),
+        }
+    }
+
+    /// Reads a piece of a snapshot for a peer.
+    pub(crate) fn read_piece(&mut self, endpoint: Endpoint, to: NodeId, index: Index, piece: u64) {
+        let Some(process) = self.process(endpoint) else { return };
+        let opened = process.snapshots.open(index);
+        let read = opened.and_then(|snapshot| Ok((snapshot.read(piece)?, snapshot.pieces()?)));
+        self.deliver(endpoint, Input::PieceRead { to, index, piece, read });
+    }
+
+    /// The apply thread stores a piece of a snapshot from a peer.
+    pub(crate) fn receive(&mut self, endpoint: Endpoint, index: Index, piece: Option<(u64, Bytes)>) {
+        let Some(process) = self.process(endpoint) else { return };
+        let received = process.host.receive(index, piece);
+        let is_begun = matches!(received, Ok(Received { pieces: 1.., is_complete: false, .. }));
+        self.deliver(endpoint, Input::Received { index, received });
+        // Few snapshots have several pieces, so other crashes hardly ever interrupt one.
+        if is_begun && self.phase == Phase::Faults && self.places[endpoint.place].rng.chance(3, 4) {
+            self.restart_after(0, endpoint);
+        }
+    }
+
+    pub(crate) fn start_applying(&mut self, endpoint: Endpoint) {
+        let latency = self.parameters.apply_latency;
+        let mut delay = self.draw(endpoint.place, latency);
+        let now = self.now;
+        let Place { trouble, timing, .. } = &mut self.places[endpoint.place];
+        if trouble.slow_apply_until > now {
+            delay = delay * 20 + timing.below(100 * MILLISECOND);
+        }
+        if let Some(process) = self.process(endpoint)
+            && process.applying_until.is_none()
+        {
+            delay += process.frozen_until.saturating_sub(now);
+            process.applying_until = Some(now + delay);
+            self.try_later(delay, move |world| world.on_slice(endpoint));
+        }
+    }
+
+    pub(crate) fn on_slice(&mut self, endpoint: Endpoint) -> Verdict {
+        let World { places, workload, now, .. } = self;
+        let process = places[endpoint.place].process.as_mut().filter(|process| process.endpoint == endpoint);
+        let Some(process) = process.filter(|process| process.applying_until == Some(*now)) else { return Ok(()) };
+        process.applying_until = None;
+        if process.frozen_until > *now {
+            self.start_applying(endpoint);
+            return Ok(());
+        }
+        let applied = process.apply_slice(workload.machine_name());
+        if applied.is_some() && process.snapshot.is_some() {
+            sometimes(Situation::AppliedDuringASnapshot);
+        }
+        if let Some(snapshot) = process.host.begin_snapshot() {
+            let is_frozen = snapshot.is_frozen();
+            process.snapshot = Some(snapshot);
+            if is_frozen {
+                let latency = self.parameters.write_latency;
+                let delay = self.draw(endpoint.place, latency) * self.places[endpoint.place].timing.below(PIECES);
+                self.later(delay, move |world| world.write_snapshot(endpoint));
+            } else {
+                self.write_snapshot(endpoint);
+            }
+        }
+        if let Some(applied) = applied {
+            self.on_applied(endpoint, applied)?;
+        }
+        Ok(())
+    }
+
+    /// The time of writing a snapshot has passed, so the disk calls happen now.
+    fn write_snapshot(&mut self, endpoint: Endpoint) {
+        let Some(process) = self.process(endpoint) else { return };
+        let Some(snapshot) = process.snapshot.take() else { return };
+        let Some(taken) = process.host.end_snapshot(snapshot.write()) else { return };
+        sometimes(if taken.is_ok() { Situation::SnapshotTaken } else { Situation::SnapshotGivenUp });
+        self.deliver(endpoint, Input::SnapshotTaken(taken));
+    }
+
+    fn on_applied(&mut self, endpoint: Endpoint, applied: Applied) -> Verdict {
+        if matches!(applied.waiting, Some(Waiting::Halted(_))) && self.is_outdated(endpoint.place) {
+            return self.upgrade(endpoint.place);
+        }
+        self.checkers.on_applied(endpoint, &applied)?;
+        self.tell_callers(endpoint, &applied)?;
+        let Some(process) = self.process(endpoint) else { return Ok(()) };
+        let (through, ready) = (applied.through, process.ready_reads());
+        let is_done = through.next() >= process.next_apply;
+        self.applied = self.applied.max(through);
+        self.workload.on_applied(endpoint)?;
+        self.trace.event(self.now, [11, endpoint.place as u64, through.0], || {
+            format!("n{} applied through {through}", endpoint.place + 1)
+        });
+        self.deliver(endpoint, Input::Applied(applied));
+        for request in ready {
+            self.finish_read(endpoint, request)?;
+        }
+        if !is_done {
+            self.start_applying(endpoint);
+        }
+        Ok(())
+    }
+}
