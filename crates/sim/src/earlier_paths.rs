@@ -5,20 +5,45 @@
 #[doc(hidden)]
 pub use crate::checkers::{audit, linearizability};
 #[doc(hidden)]
-pub use crate::faults::{application, attacker, damage, majority, strangers};
-#[doc(hidden)]
-pub use crate::load::{registers, workload};
+pub use crate::faults::{attacker, damage, majority, strangers};
 #[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub use crate::run::mutants;
 #[doc(hidden)]
-pub use crate::run::{phases, plan, report, shrink, trace};
+pub use crate::run::{plan, shrink, trace};
 #[doc(hidden)]
 pub use crate::special::gossip;
 #[doc(hidden)]
-pub use crate::world::node::{event_loop, lifecycle, process, threads};
+pub use crate::world::node::{event_loop, process, threads};
 #[doc(hidden)]
 pub use crate::world::{clock, disk, network};
+
+#[doc(hidden)]
+pub mod application {
+    pub use crate::faults::sabotage::{Orders, PANIC, Sabotaged};
+}
+
+#[doc(hidden)]
+pub mod lifecycle {
+    pub use crate::run::parameters::CLUSTER_ID;
+}
+
+#[doc(hidden)]
+pub mod phases {
+    pub use crate::world::phase::Phase;
+}
+
+#[doc(hidden)]
+pub mod registers {
+    pub use crate::load::register_machine::{Append, Appended, Change, MACHINE, Registers};
+    pub use crate::load::registers::RegisterLoad;
+}
+
+#[doc(hidden)]
+pub mod report {
+    pub use crate::run::report::{Failure, Report, Totals};
+    pub use crate::run::stats::{Bursts, FaultCounts, Stats};
+}
 
 #[doc(hidden)]
 pub mod strike {
@@ -34,4 +59,11 @@ pub mod swarm {
 pub mod totals {
     #[deprecated(note = "use `slimcluster_sim::Totals`")]
     pub type Totals = crate::run::report::Totals;
+}
+
+#[doc(hidden)]
+pub mod workload {
+    pub use crate::checkers::Verdict;
+    pub use crate::load::workload::{Build, OperationId, Request, Wanted, Workload};
+    pub use crate::world::network::Endpoint;
 }

@@ -43,7 +43,9 @@ pub use kit::{ApplyContext, Fault, Faults, Random, Runs, Sim, StateMachine, Test
 #[doc(hidden)]
 pub use run::plan::{Plan, PlanError};
 #[doc(hidden)]
-pub use run::report::{Failure, FaultCounts, Report, Stats, Totals};
+pub use run::report::{Failure, Report, Totals};
+#[doc(hidden)]
+pub use run::stats::{FaultCounts, Stats};
 #[doc(hidden)]
 pub use run::trace::Detail;
 #[doc(hidden)]

@@ -23,9 +23,9 @@ use super::reads::{Confirmations, Reads};
 use super::replicas::{Effects, ExactlyOnce, Poison, Replicas, take};
 use super::storage::Store;
 use super::swim::Claims;
+use crate::run::parameters::CLUSTER_ID;
 use crate::world::clock::DRIFT_MAX;
 use crate::world::network::Endpoint;
-use crate::world::node::lifecycle::CLUSTER_ID;
 
 /// A property that does not hold.
 #[derive(Clone, Debug, PartialEq, Eq)]

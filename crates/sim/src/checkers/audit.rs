@@ -12,11 +12,11 @@ use slimcluster_wal::{FreshIds, Wal};
 use super::configurations::check_quorum;
 use super::liveness::not_converged;
 use super::{Verdict, Violation};
-use crate::run::phases::Phase;
+use crate::run::parameters::CLUSTER_ID;
 use crate::world::World;
 use crate::world::network::Endpoint;
-use crate::world::node::lifecycle::CLUSTER_ID;
 use crate::world::node::process::Process;
+use crate::world::phase::Phase;
 
 /// Longer messages carry commands or entries. To save time, the checkers do not see them.
 const BODY_BYTES_MAX: usize = 512;

@@ -1,13 +1,11 @@
 //! The whole cluster: it works while a majority is healthy, keeps its leader, and converges after the last fault.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use slimcluster_core::node::io::{MemberState, Stage, Status};
 use slimcluster_core::raft::{Configuration, Raft, Role};
-use slimcluster_core::{Index, Instant, LogId, NodeId, Term, raft};
+use slimcluster_core::{Index, NodeId, Term};
 
-use super::configurations::check_quorum;
 use super::{Verdict, Violation};
 use crate::world::network::Network;
 use crate::world::node::process::Process;
@@ -123,53 +121,6 @@ fn missing_at(place: usize, processes: &[Option<&Process>], majority: &Majority<
         return Some(format!("{name} and the leader n{} are not linked both ways", leader + 1));
     }
     None
-}
-
-/// Check-quorum (thesis 6.2): a leader soon steps down if no quorum answers it. The leader's clock measures the time.
-///
-/// This checker keeps the times of the answers to one leader in one term.
-#[derive(Debug, Default)]
-pub struct Contacts {
-    term: Option<Term>,
-    /// The entry with the configuration that the leader uses.
-    configured_at: LogId,
-    since: Instant,
-    answered: BTreeMap<NodeId, Instant>,
-}
-
-impl Contacts {
-    pub fn on_answer(&mut self, term: Term, voter: NodeId, at: Instant) {
-        if self.term == Some(term) {
-            self.answered.insert(voter, at);
-        }
-    }
-
-    /// Call this when the node has handled all input and its deadlines. `leads` is the term in which it leads, if any.
-    pub fn check(
-        &mut self,
-        node: NodeId,
-        leads: Option<Term>,
-        (configured_at, configuration): (LogId, &Configuration),
-        now: Instant,
-    ) -> Verdict {
-        if leads.is_none() || (leads, configured_at) != (self.term, self.configured_at) {
-            (self.term, self.configured_at, self.since) = (leads, configured_at, now);
-            self.answered.clear();
-            return Ok(());
-        }
-        let options = raft::Options::lan();
-        // The leader checks its contacts only once per heartbeat, so it may notice the silence one interval late.
-        let patience: Duration = options.election_timeout_max + options.heartbeat_interval;
-        let is_recent = |at: Instant| now.since(at) <= patience;
-        if is_recent(self.since) {
-            return Ok(());
-        }
-        let in_touch = |voter: NodeId| voter == node || self.answered.get(&voter).is_some_and(|at| is_recent(*at));
-        check_quorum(configuration, in_touch, |count| {
-            let detail = format!("node {node} leads in {leads:?}, and only {count} have answered it for {patience:?}");
-            Violation::of("a leader without a quorum steps down", detail)
-        })
-    }
 }
 
 /// A healthy majority must settle on a leader within this many elections, whatever the broken nodes do. Ties and
@@ -309,26 +260,7 @@ fn missing_votes(configuration: &Configuration, running: &BTreeSet<NodeId>) -> O
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample;
     use super::*;
-
-    #[test]
-    fn a_leader_that_nobody_answers_is_found_and_one_that_a_quorum_answers_is_not() {
-        let founders = sample::founders();
-        let (configured, term) = ((LogId::default(), &founders), Term(4));
-        let at = |millis: u64| Instant::from_micros(1_000 * millis);
-        let mut contacts = Contacts::default();
-        let check = |contacts: &mut Contacts, millis| contacts.check(NodeId(1), Some(term), configured, at(millis));
-        check(&mut contacts, 100).unwrap();
-        check(&mut contacts, 500).unwrap();
-        contacts.on_answer(term, NodeId(3), at(500));
-        check(&mut contacts, 900).unwrap();
-        assert!(check(&mut contacts, 1_500).is_err());
-        contacts.on_answer(Term(3), NodeId(3), at(1_500));
-        assert!(check(&mut contacts, 1_500).is_err(), "an answer to an earlier leadership");
-        contacts.check(NodeId(1), None, configured, at(1_500)).unwrap();
-        check(&mut contacts, 1_600).unwrap();
-    }
 
     #[test]
     fn a_leader_that_is_deposed_without_a_fault_is_found() {

@@ -1,7 +1,7 @@
 //! The checkers of a simulated run. The first lines of each checker state the property that must hold. A checker sees
 //! each event when it happens and keeps only the data for later comparisons. [`Checkers`] passes the events on.
 //!
-//! * Raft: [`elections`], [`log`], [`configurations`], [`answers`], [`reads`]
+//! * Raft: [`elections`], [`contacts`], [`log`], [`configurations`], [`answers`], [`reads`]
 //! * State machines: [`replicas`] compares their effects, [`registers`] the answers to the clients
 //! * Clusters and disks: [`clusters`], [`storage`]
 //! * SWIM: [`swim`]
@@ -13,6 +13,7 @@ pub mod answers;
 pub mod audit;
 pub mod clusters;
 pub mod configurations;
+pub mod contacts;
 pub mod elections;
 pub mod linearizability;
 pub mod liveness;

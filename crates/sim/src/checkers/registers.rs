@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::linearizability::{Failure, History, Model, OperationId, check};
 use super::{Verdict, Violation};
-use crate::load::registers::Appended;
+use crate::load::register_machine::Appended;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {

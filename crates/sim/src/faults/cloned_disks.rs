@@ -9,12 +9,13 @@ use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes, uncounted};
 use slimcluster_wal::inspect;
 
-use super::damage::DiskHealth;
+use super::budget::DiskHealth;
 use crate::checkers::storage::Store;
 use crate::checkers::{Verdict, Violation};
-use crate::run::phases::Phase;
+use crate::world::World;
+use crate::world::clock::SECOND;
 use crate::world::disk::SimDisk;
-use crate::world::{SECOND, World};
+use crate::world::phase::Phase;
 
 impl World {
     /// Clones a disk between two processes, and plans a start from the clone. Returns false if the disk is not sound.

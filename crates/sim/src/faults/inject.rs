@@ -1,5 +1,5 @@
 //! Begins the faults of a plan, and schedules their ends. Each fault has a random generator, which decides its target
-//! and duration. Damaged disks are in [`crate::faults::damage`], faults of the state machine in [`crate::faults::application`].
+//! and duration. Damaged disks are in [`super::damage`], faults of the state machine in [`super::application`].
 
 use std::collections::BTreeSet;
 
@@ -9,64 +9,19 @@ use slimcluster_core::situations::{Situation, sometimes};
 
 use super::attacker::Weapon;
 use super::one_fault::{FaultClass, OneFault};
+use super::trouble::{CrashPoint, PlannedCrash};
 use crate::checkers::{Verdict, Violation};
 use crate::run::parameters::log_uniform;
-use crate::run::phases::Phase;
+use crate::world::World;
+use crate::world::clock::{MILLISECOND, SECOND};
 use crate::world::network::{NetworkFaults, SlowReader};
-use crate::world::{MILLISECOND, SECOND, World};
+use crate::world::phase::Phase;
 
-/// Later than the end of any run.
-pub const FOREVER: u64 = 1 << 60;
 /// A path with a hole loses all packets above a limit, which is drawn from this range. Low limits affect gossip, too.
 const HOLE_BYTES: (u64, u64) = (256, 4_096);
 
 /// Network paths, each from one node to another.
 pub type Paths = Vec<(usize, usize)>;
-
-/// The present faults of one node. Times are virtual microseconds.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Trouble {
-    /// Steps of the event loop take longer until this time.
-    pub slow_until: u64,
-    /// Disk writes take longer until this time.
-    pub slow_disk_until: u64,
-    /// No disk write ends before this time.
-    pub stuck_disk_until: u64,
-    /// Apply takes longer until this time.
-    pub slow_apply_until: u64,
-    pub crash: Option<PlannedCrash>,
-    /// This many of the next starts crash during recovery or soon after.
-    pub crash_loop: u32,
-    /// The machine loses power soon after the next start.
-    pub power_loss_after_start: bool,
-    /// The next start first tries the id of another cluster.
-    pub wrong_cluster_id: bool,
-    /// The process is not started again.
-    pub is_held_down: bool,
-}
-
-impl Trouble {
-    pub fn is_slow(&self, now: u64) -> bool {
-        [self.slow_until, self.slow_disk_until, self.stuck_disk_until, self.slow_apply_until]
-            .iter()
-            .any(|until| *until > now)
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PlannedCrash {
-    pub point: CrashPoint,
-    /// The machine loses power as well.
-    pub power_loss: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CrashPoint {
-    /// Within the next batch that the process writes.
-    InWrite,
-    /// After this many more outputs of the event loop. The other outputs of that step are never executed.
-    AfterOutputs(u64),
-}
 
 impl World {
     pub(crate) fn on_fault(&mut self, fault: OneFault) -> Verdict {

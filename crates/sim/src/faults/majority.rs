@@ -1,75 +1,25 @@
 //! After the faults, a majority of the nodes is healthy and must work, while the others are permanently broken. This
 //! module chooses the majority and breaks the others.
 
-use serde::{Deserialize, Serialize};
 use slimcluster_core::NodeId;
 use slimcluster_core::raft::Configuration;
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
 
-use super::damage::DiskHealth;
-use super::inject::FOREVER;
+use super::breakage::Breakage;
+use super::budget::DiskHealth;
 use crate::checkers::liveness::Stability;
 use crate::checkers::storage::Store;
 use crate::checkers::{Verdict, Violation};
-use crate::run::phases::Phase;
 use crate::run::plan::{Concern, stream};
-use crate::world::{SECOND, World};
+use crate::world::World;
+use crate::world::clock::{FOREVER, SECOND};
+use crate::world::phase::Phase;
 
 /// The number of changes of a permanently flapping connection. No run is long enough for all of them.
 const FLAPS: u32 = 1 << 30;
 /// A leader notices a broken node after an election timeout. Its clock and its event loop may be slow.
 const BREAKAGE_KNOWN_WITHIN: u64 = 2 * SECOND;
-
-/// How a node breaks permanently while the majority must go on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Breakage {
-    /// The process has ended and is not started again.
-    Crashed,
-    /// The machine has lost power. It does not even refuse connections.
-    PoweredOff,
-    /// The node does not hear the majority.
-    Deaf,
-    /// The majority does not hear the node.
-    Mute,
-    /// The node and the majority do not hear each other.
-    CutOff,
-    /// The node and some of the majority do not hear each other.
-    CutFromSome,
-    /// The node does not hear the leader of the majority, and perhaps the leader does not hear the node either. The
-    /// node can talk to all others. Clients write nothing meanwhile, so the log of the node is complete, and the others
-    /// could vote for the node. Only their contact with the leader prevents this.
-    CutFromLeader,
-    /// The node loses and regains contact with the majority several times a second.
-    Flapping,
-    /// All threads of the process stand still.
-    Frozen,
-    SlowDisk,
-    /// No write ever ends.
-    StuckDisk,
-    SlowNode,
-    /// The process dies during each recovery or soon after.
-    CrashLoop,
-}
-
-impl Breakage {
-    pub const ALL: &'static [Breakage] = &[
-        Breakage::Crashed,
-        Breakage::PoweredOff,
-        Breakage::Deaf,
-        Breakage::Mute,
-        Breakage::CutOff,
-        Breakage::CutFromSome,
-        Breakage::CutFromLeader,
-        Breakage::Flapping,
-        Breakage::Frozen,
-        Breakage::SlowDisk,
-        Breakage::StuckDisk,
-        Breakage::SlowNode,
-        Breakage::CrashLoop,
-    ];
-}
 
 impl World {
     /// Heals a majority that has formed a cluster, and breaks the rest. Returns false if there is no such majority.

@@ -13,10 +13,14 @@
 
 pub mod application;
 pub mod attacker;
+pub mod breakage;
+pub mod budget;
 mod cloned_disks;
 pub mod damage;
 pub mod inject;
 pub mod majority;
 pub mod one_fault;
+pub mod sabotage;
 pub mod strangers;
-pub(crate) mod upgrades;
+pub mod trouble;
+mod upgrades;

@@ -7,17 +7,8 @@
 use slimcluster_core::situations::{Situation, sometimes};
 
 use crate::checkers::Verdict;
+use crate::load::workload::Build;
 use crate::world::{Place, World};
-
-/// A build of the state machine.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Build {
-    /// All nodes begin with this build.
-    #[default]
-    Old,
-    /// This build has new commands and fields, and a higher version.
-    New,
-}
 
 impl World {
     /// Deploys the other build at `place`, if the operator may do so now.

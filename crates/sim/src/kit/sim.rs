@@ -17,10 +17,11 @@ use super::replays;
 use super::replica::OldBuild;
 use super::show::{SEED_VARIABLE, TestFailure};
 use crate::checkers::Violation;
+use crate::run::options::RunOptions;
 use crate::run::panics;
 use crate::run::parameters::NODES_MAX;
 use crate::run::plan::{Concern, stream};
-use crate::run::runner::{RunOptions, run_once};
+use crate::run::runner::run_once;
 use crate::run::trace::Detail;
 
 /// Each client has one operation at a time, so this also limits how many operations overlap. The search for a

@@ -7,10 +7,11 @@ use slimcluster_core::{CommandId, Index};
 
 use super::workload::{Operation, Request, Wanted};
 use crate::checkers::{Verdict, Violation};
-use crate::run::phases::Phase;
+use crate::world::clock::MILLISECOND;
 use crate::world::network::Endpoint;
 use crate::world::node::process::Process;
-use crate::world::{Event, MILLISECOND, World};
+use crate::world::phase::Phase;
+use crate::world::{Event, World};
 
 /// A client that finds no running process tries again after this time.
 const RETRY: u64 = 50 * MILLISECOND;

@@ -8,5 +8,6 @@
 
 pub mod clients;
 pub(crate) mod coordination;
+pub mod register_machine;
 pub mod registers;
 pub mod workload;

@@ -11,9 +11,8 @@ use slimcluster_core::random::Random;
 use slimcluster_core::storage::Reply;
 use slimcluster_core::{CommandId, Index};
 
-pub use crate::checkers::Verdict;
-pub use crate::faults::upgrades::Build;
-pub use crate::world::network::Endpoint;
+use crate::checkers::Verdict;
+use crate::world::network::Endpoint;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Operation {
@@ -119,4 +118,14 @@ pub trait Workload: Send {
     fn applied(&self) -> u64 {
         0
     }
+}
+
+/// A build of the state machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Build {
+    /// All nodes begin with this build.
+    #[default]
+    Old,
+    /// This build has new commands and fields, and a higher version.
+    New,
 }

@@ -7,8 +7,10 @@
 //! * the result: [`trace`], [`stats`] (the counts), [`report`], `panics`;
 //! * many runs with a goal: [`shrink`] makes a failing plan small, `mutants` tests whether the simulator finds bugs.
 
+pub(crate) mod knobs;
 #[cfg(feature = "mutants")]
 pub mod mutants;
+pub(crate) mod options;
 pub(crate) mod panics;
 pub mod parameters;
 pub mod phases;
@@ -16,6 +18,10 @@ pub mod plan;
 pub mod report;
 pub(crate) mod runner;
 pub mod shrink;
+pub(crate) mod simulation;
+pub mod stats;
 pub mod trace;
 
-pub use runner::{Outcome, RunOptions, median, registers, run_each, run_plan, run_seed, run_seeds, run_workload};
+pub use options::RunOptions;
+pub use runner::{Outcome, registers, run_each, run_plan, run_seed, run_seeds, run_workload};
+pub use stats::median;

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 use slimcluster_core::mutants::Mutant;
 
+use super::options::RunOptions;
 use super::parameters::Profile;
-use super::runner::{RunOptions, run_seed, run_seeds};
+use super::runner::{run_seed, run_seeds};
 use crate::checkers::Violation;
 
 pub const SEEDS_MAX: u64 = 1_000;

@@ -1,7 +1,7 @@
 //! The parameters of a world, drawn from its seed. Every fault class is on or off. Rates are drawn log-uniformly.
 //!
-//! If all faults occurred in every world, the strong ones would hide the weak ones. Swarm testing gives each seed a
-//! different subset.
+//! If all faults occurred in every world, the strong ones would hide the weak ones. So each seed gets a different
+//! subset. The literature calls this swarm testing.
 
 use std::str::FromStr;
 
@@ -11,17 +11,17 @@ use slimcluster_core::node::io::RequestId;
 use slimcluster_core::random::Random;
 use slimcluster_core::wire::Codec;
 
-use crate::faults::damage::Budget;
-use crate::faults::majority::Breakage;
+use super::knobs::knobs;
+use crate::faults::breakage::Breakage;
+use crate::faults::budget::Budget;
 use crate::faults::one_fault::FaultClass;
-use crate::special::gossip::Act;
-use crate::special::mishaps::Mishap;
+use crate::special::gossip::act::Act;
+use crate::special::mishaps::mishap::Mishap;
+use crate::world::clock::SECOND;
 use crate::world::disk::DiskFaults;
 use crate::world::network::NetworkFaults;
-use crate::world::node::lifecycle::LOG_BYTES_MAX;
 
 const MILLION: u64 = 1_000_000;
-const SECOND: u64 = 1_000_000;
 const YEAR: u64 = 365 * 24 * 3_600 * SECOND;
 
 /// More voters show nothing new, and the bound keeps addresses and bit sets simple.
@@ -30,6 +30,11 @@ pub const NODES_MAX: usize = 9;
 /// More members show nothing new, and the cost grows with the square of their number.
 const MEMBERS_MAX: usize = 40;
 const ACTS_MAX: usize = 100;
+
+/// The id of the cluster under test.
+pub const CLUSTER_ID: &str = "sim";
+/// This is no limit in practice, because no simulated log grows to 1 GiB.
+pub(crate) const LOG_BYTES_MAX: u64 = 1 << 30;
 
 /// A family of worlds. Most seeds are general. The others find bugs that a mixture of all faults would hide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,35 +96,6 @@ impl FromStr for Profile {
         })
     }
 }
-
-/// Declares the parameters (knobs) of a world or of a part of it, each with its value in a world without faults.
-macro_rules! knobs {
-    (
-        $(#[$attribute:meta])*
-        $name:ident, $calm:ident = {
-            $($(#[$about:meta])* $knob:ident: $type:ty = $value:expr,)*
-        }
-    ) => {
-        $(#[$attribute])*
-        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-        #[serde(default, deny_unknown_fields)]
-        pub struct $name {
-            $($(#[$about])* pub $knob: $type,)*
-        }
-
-        impl $name {
-            pub const $calm: $name = $name { $($knob: $value,)* };
-        }
-
-        impl Default for $name {
-            fn default() -> Self {
-                $name::$calm
-            }
-        }
-    };
-}
-
-pub(crate) use knobs;
 
 knobs! {
     /// The parameters of a world. Times are virtual microseconds, probabilities are parts per million. The calm world

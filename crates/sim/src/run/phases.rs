@@ -7,12 +7,14 @@ use slimcluster_core::{Index, LogTime};
 
 use crate::checkers::liveness::Served;
 use crate::checkers::{Verdict, Violation, liveness};
-use crate::faults::inject::Trouble;
+use crate::faults::trouble::Trouble;
 use crate::load::workload::Wanted;
+use crate::world::clock::{MILLISECOND, SECOND};
 use crate::world::disk::DiskFaults;
 use crate::world::network::NetworkFaults;
 use crate::world::node::process::Process;
-use crate::world::{Event, MILLISECOND, SECOND, World};
+use crate::world::phase::Phase;
+use crate::world::{Event, World};
 
 /// A working majority must keep its leader for this long, about twelve of the longest election timeouts.
 const STABLE_FOR: u64 = 5 * SECOND;
@@ -33,23 +35,6 @@ const RUINED_FOR: u64 = 10 * SECOND;
 const REPLAY_OF_AN_ENTRY: u64 = 10 * MILLISECOND;
 /// The interval between two checks whether a phase can end.
 const LOOK: u64 = 100 * MILLISECOND;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
-    /// Faults and load.
-    Faults,
-    /// A majority is healthy and has the load. The rest is permanently broken.
-    Majority,
-    /// Load without faults.
-    Healed,
-    /// No load. The run waits until all nodes work.
-    Settling,
-    /// No load for a minute.
-    Quiet,
-    /// All machines have lost power and start again.
-    Restarted,
-    Done,
-}
 
 impl World {
     /// Enters the next phase if the present one can end.

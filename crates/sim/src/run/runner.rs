@@ -7,57 +7,18 @@ use std::time::Duration;
 
 use slimcluster_core::situations;
 
+use super::options::RunOptions;
 use super::panics;
-use super::parameters::Profile;
 use super::plan::Plan;
-use super::report::{Failure, Report, Stats};
-use super::trace::{Detail, Trace};
-use crate::checkers::{Verdict, Violation};
+use super::report::{Failure, Report};
+use super::simulation::Simulation;
+use super::trace::Detail;
+use crate::checkers::Violation;
 use crate::load::registers::RegisterLoad;
 use crate::load::workload::Workload;
 use crate::special::gossip::Cluster;
 use crate::special::mishaps::Fleet;
 use crate::world::World;
-
-/// The options of a run that are not part of its plan.
-#[derive(Clone, Copy, Debug)]
-pub struct RunOptions {
-    /// How much of the trace is kept.
-    pub detail: Detail,
-    /// The family of worlds. `None`: the seed decides.
-    pub profile: Option<Profile>,
-    /// The deliberate bug of this run.
-    #[cfg(feature = "mutants")]
-    pub mutant: Option<slimcluster_core::mutants::Mutant>,
-}
-
-impl Default for RunOptions {
-    fn default() -> Self {
-        RunOptions {
-            detail: Detail::Hash,
-            profile: None,
-            #[cfg(feature = "mutants")]
-            mutant: None,
-        }
-    }
-}
-
-impl RunOptions {
-    /// The name of the deliberate bug, if the run has one.
-    pub fn mutant_name(&self) -> Option<String> {
-        #[cfg(feature = "mutants")]
-        return self.mutant.map(|mutant| mutant.to_string());
-        #[cfg(not(feature = "mutants"))]
-        None
-    }
-
-    /// Returns the same options with another `detail`.
-    #[must_use]
-    pub fn with_detail(mut self, detail: Detail) -> Self {
-        self.detail = detail;
-        self
-    }
-}
 
 pub type Outcome = Result<Report, Box<Failure>>;
 
@@ -109,18 +70,6 @@ pub(crate) fn run_once(plan: &Plan, options: RunOptions, workload: Box<dyn Workl
         return run_in(Fleet::new(plan, mishap, options), plan, options, until);
     }
     run_in(World::new(plan.clone(), workload, options), plan, options, until)
-}
-
-/// A world that a plan describes.
-pub(crate) trait Simulation {
-    fn run(&mut self, until: u64) -> Verdict;
-
-    fn trace(&self) -> &Trace;
-
-    fn stats(&self) -> Stats;
-
-    /// The world in one line, and its nodes in one line each.
-    fn describe(&self) -> (String, Vec<String>);
 }
 
 fn run_in(mut world: impl Simulation, plan: &Plan, options: RunOptions, until: u64) -> Outcome {
@@ -201,13 +150,6 @@ pub fn run_seeds(
     reports.sort_by_key(|report| report.seed);
     failures.sort_by_key(|failure| failure.seed);
     (reports, failures)
-}
-
-/// The middle value; 0 if there is no value.
-pub fn median(values: impl IntoIterator<Item = u64>) -> u64 {
-    let mut values: Vec<u64> = values.into_iter().collect();
-    values.sort_unstable();
-    values.get(values.len() / 2).copied().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -9,9 +9,8 @@ use slimcluster_core::swim::{Event, Input, Local, Meta, Options, Output, Swim};
 use slimcluster_core::wire::{Codec, Envelope, encode_datagram, sizer};
 use slimcluster_core::{Generation, Instant, NodeId};
 
-use crate::run::runner::median;
-use crate::world::clock::Schedule;
-use crate::world::{MILLISECOND, SECOND};
+use crate::run::stats::median;
+use crate::world::clock::{MILLISECOND, SECOND, Schedule};
 
 /// A measured figure, and the most that it may be.
 #[derive(Debug)]

@@ -12,6 +12,11 @@ use slimcluster_core::random::Random;
 const MILLION: u64 = 1_000_000;
 /// The true wall time when a world begins: 15 June 2025, in microseconds since the Unix epoch.
 const WALL_TIME: u64 = 1_750_000_000 * MILLION;
+/// Virtual time is in microseconds.
+pub const SECOND: u64 = 1_000_000;
+pub const MILLISECOND: u64 = 1_000;
+/// Later than the end of any run.
+pub const FOREVER: u64 = 1 << 60;
 /// The largest error of a clock's speed, in parts per million.
 pub const DRIFT_MAX: u64 = 200_000;
 

@@ -15,11 +15,14 @@
 
 pub mod clock;
 pub mod disk;
+mod dispatch;
 pub mod network;
 pub mod node;
+pub mod phase;
 mod state;
 
-pub use state::{Event, MILLISECOND, Place, SECOND, World};
+pub use state::{Event, Place, World};
 
-// Programs for 82d91938 use this path.
-pub use crate::run::runner::RunOptions;
+// Programs for 82d91938 use these paths.
+pub use crate::run::options::RunOptions;
+pub use clock::{MILLISECOND, SECOND};

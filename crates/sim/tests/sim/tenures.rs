@@ -1,6 +1,6 @@
 //! How soon another node runs the leader tasks, with the default options and a healthy network.
 
-use slimcluster_sim::run::report::Stats;
+use slimcluster_sim::run::stats::Stats;
 use slimcluster_sim::{Plan, RunOptions, run_plan};
 
 /// One fault every six seconds. Not every one hits the leader.

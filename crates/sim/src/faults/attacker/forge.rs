@@ -15,7 +15,7 @@ use slimcluster_core::wire::{
 use slimcluster_core::{Generation, GroupId, Index, LogId, NodeId, Term, raft};
 
 use super::intruder::NOBODY;
-use crate::world::node::lifecycle::CLUSTER_ID;
+use crate::run::parameters::CLUSTER_ID;
 
 /// A sample keeps at most this many messages, to limit its memory.
 const KEPT_MAX: usize = 256;

@@ -8,12 +8,11 @@ use slimcluster_core::node::io::{Lane, LinkId};
 use slimcluster_core::situations::{Situation, sometimes};
 
 use super::forge::Tape;
-use super::siege::Weapon;
 use crate::checkers::swim::Amplification;
 use crate::checkers::{Verdict, Violation};
 use crate::run::plan::{Concern, Plan, stream};
+use crate::world::clock::{MILLISECOND, SECOND};
 use crate::world::network::{Arrival, Endpoint, Network};
-use crate::world::{MILLISECOND, SECOND};
 
 /// The attacker listens at this address.
 pub(super) const ADDRESS: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::new(10, 66, 0, 1), 7_000));
@@ -176,4 +175,18 @@ impl Attacker {
             }
         }
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Weapon {
+    /// Bytes that no node accepts as a datagram.
+    Garbage = 1,
+    /// Copies of recorded datagrams, from the address of the original sender or from another one.
+    Replay,
+    /// Links that are silent, send invalid frames, or begin with a copied or invented greeting.
+    Link,
+    /// Many pings and sync requests that seem to come from `NOBODY`.
+    Flood,
+    /// Messages in the name of members. They would destroy a cluster without a key.
+    Lie,
 }

@@ -33,5 +33,4 @@ mod forge;
 mod intruder;
 mod siege;
 
-pub use intruder::Attacker;
-pub use siege::Weapon;
+pub use intruder::{Attacker, Weapon};

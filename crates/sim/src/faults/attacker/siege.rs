@@ -12,14 +12,14 @@ use slimcluster_core::{ClusterUuid, Generation, Index, LogId, NodeId, Nonce, Ter
 use slimcluster_seal::OPENING_BYTES;
 
 use super::forge;
-use super::intruder::{ADDRESS, Attacker, Guise, NOBODY};
+use super::intruder::{ADDRESS, Attacker, Guise, NOBODY, Weapon};
 use crate::checkers::{Verdict, Violation};
-use crate::run::parameters::log_uniform;
-use crate::run::phases::Phase;
+use crate::run::parameters::{CLUSTER_ID, log_uniform};
 use crate::run::plan::{Concern, stream};
+use crate::world::clock::{MILLISECOND, SECOND};
 use crate::world::network::{Arrival, Endpoint};
-use crate::world::node::lifecycle::CLUSTER_ID;
-use crate::world::{MILLISECOND, Place, SECOND, World};
+use crate::world::phase::Phase;
+use crate::world::{Place, World};
 
 /// The mean pause between two messages of a siege while a healthy majority must work: about twenty messages per second.
 const PAUSE_OF_THE_MAJORITY: u64 = 50 * MILLISECOND;
@@ -33,20 +33,6 @@ const CROWD: (u64, u64, u64) = (600, 25 * MILLISECOND, 20 * SECOND);
 const GUEST_FRAMES: u64 = 6;
 /// A replayed datagram counts as old if it was sent longer ago than this.
 const OLD: u64 = 10 * SECOND;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Weapon {
-    /// Bytes that no node accepts as a datagram.
-    Garbage = 1,
-    /// Copies of recorded datagrams, from the address of the original sender or from another one.
-    Replay,
-    /// Links that are silent, send invalid frames, or begin with a copied or invented greeting.
-    Link,
-    /// Many pings and sync requests that seem to come from `NOBODY`.
-    Flood,
-    /// Messages in the name of members. They would destroy a cluster without a key.
-    Lie,
-}
 
 struct Siege {
     weapon: Weapon,

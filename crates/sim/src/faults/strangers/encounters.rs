@@ -1,150 +1,25 @@
 //! The effects of the second cluster on ours, and the checks that the two clusters never mix.
 
-use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use bytes::Bytes;
+use slimcluster_core::Durability;
 use slimcluster_core::node::Node;
 use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{Event as NodeEvent, Input, LinkId, MemberState, Output, Stage};
-use slimcluster_core::node::peers::message::PeerMessage;
+use slimcluster_core::node::io::{Event as NodeEvent, Input, LinkId, MemberState, Output};
+use slimcluster_core::node::message::PeerMessage;
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::wire::{Assembler, decode_peer_message};
-use slimcluster_core::{Durability, NodeId};
 
-use crate::checkers::{Verdict, Violation};
-use crate::faults::damage::DiskHealth;
-use crate::faults::one_fault::FaultClass;
-use crate::run::phases::Phase;
-use crate::run::plan::{Concern, Plan, stream};
+use super::cluster::{Kind, Presence};
+use crate::checkers::Verdict;
+use crate::faults::budget::DiskHealth;
 use crate::run::trace::digest;
+use crate::world::World;
+use crate::world::clock::MILLISECOND;
 use crate::world::network::Endpoint;
-use crate::world::node::lifecycle::CLUSTER_ID;
-use crate::world::node::steady::SteadyNode;
-use crate::world::{MILLISECOND, World};
-
-const FOREIGN_ID: &str = "foreign";
-/// The largest size of the second cluster.
-const NODES_MAX: u64 = 3;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    /// Foreigners have another cluster id.
-    Foreigners,
-    /// Namesakes have the same cluster id, but have formed their own cluster.
-    Namesakes,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Presence {
-    /// The second cluster has not started yet.
-    Awaited,
-    /// The second cluster runs, but is cut off from our nodes.
-    Apart,
-    /// The second cluster runs and can talk to our nodes.
-    Met,
-    Gone,
-}
-
-pub struct Strangers {
-    kind: Kind,
-    presence: Presence,
-    nodes: Vec<SteadyNode>,
-    /// All ids that the nodes of the second cluster have had.
-    ids: BTreeSet<NodeId>,
-}
-
-impl Strangers {
-    /// Returns `None` if no fault in the plan needs a second cluster. This cluster gets the last places (machines).
-    pub fn of(plan: &Plan) -> Option<Box<Self>> {
-        let comes = plan.strikes.iter().any(|fault| fault.class == FaultClass::Strangers);
-        comes.then(|| {
-            let mut rng = stream(plan.seed, Concern::Strangers, 0);
-            let count = 1 + rng.below(NODES_MAX);
-            let is_namesake = rng.chance(1, 3);
-            let nodes = (0..count).map(|number| {
-                let address = SocketAddr::from((Ipv4Addr::new(10, 77, 0, number as u8 + 1), 7_000));
-                let place = plan.swarm.nodes + 1 + number as usize;
-                SteadyNode::new(place, address, stream(plan.seed, Concern::Strangers, 1 + number))
-            });
-            Box::new(Strangers {
-                kind: if is_namesake { Kind::Namesakes } else { Kind::Foreigners },
-                presence: Presence::Awaited,
-                nodes: nodes.collect(),
-                ids: BTreeSet::new(),
-            })
-        })
-    }
-
-    pub fn places(&self) -> usize {
-        self.nodes.len()
-    }
-
-    fn cluster_id(&self) -> &'static str {
-        if self.kind == Kind::Foreigners { FOREIGN_ID } else { CLUSTER_ID }
-    }
-
-    /// Returns the addresses of the second cluster, or nothing until the two clusters can talk to each other.
-    fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        let are_there = self.presence == Presence::Met;
-        self.nodes.iter().filter(move |_| are_there).map(|node| node.address)
-    }
-
-    fn running(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().filter_map(SteadyNode::node)
-    }
-
-    fn are_working(&self) -> bool {
-        self.nodes.iter().all(|node| node.node().is_some_and(|node| node.status().stage == Stage::Working))
-    }
-
-    fn find(&mut self, endpoint: Endpoint) -> Option<&mut SteadyNode> {
-        self.nodes.iter_mut().find(|node| node.endpoint == endpoint && node.node().is_some())
-    }
-
-    fn is_place(&self, place: usize) -> bool {
-        self.nodes.iter().any(|node| node.endpoint.place == place)
-    }
-
-    /// Checks a message from one of the two clusters to the other.
-    fn check_said(&self, message: &PeerMessage) -> Verdict {
-        use PeerMessage::{Bootstrap, Hello, Refused, Welcome};
-        match (self.kind, message) {
-            (_, Hello(_) | Refused(_)) | (Kind::Namesakes, Welcome(_) | Bootstrap(_)) => {
-                if let Refused(_) = message {
-                    sometimes(Situation::StrangerRefused);
-                }
-                Ok(())
-            }
-            _ => Err(Violation::of("clusters never mix", format!("said to a node of another cluster: {message:?}"))),
-        }
-    }
-
-    /// Checks an event of a node in either cluster. Foreigners and our nodes must never see each other as members.
-    fn check_seen(&self, is_theirs: bool, event: &NodeEvent) -> Verdict {
-        match event.member() {
-            Some(member) if self.kind == Kind::Foreigners && self.ids.contains(&member.id) != is_theirs => {
-                Err(Violation::of("clusters never mix", format!("a member of another cluster: {event:?}")))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// No node may count a node of the other cluster as a voter.
-    fn check_voters<'a>(&self, ours: impl Iterator<Item = &'a Node>) -> Verdict {
-        let ours = ours.map(|node| (node, false));
-        for (node, is_theirs) in ours.chain(self.running().map(|node| (node, true))) {
-            let Some(raft) = node.raft() else { continue };
-            let mut voters = raft.configuration().voters();
-            if let Some(voter) = voters.find(|voter| self.ids.contains(voter) != is_theirs) {
-                let detail = format!("node {} counts {voter}, which is of another cluster", node.id());
-                return Err(Violation::of("clusters never mix", detail));
-            }
-        }
-        Ok(())
-    }
-}
+use crate::world::phase::Phase;
 
 impl World {
     /// Starts the second cluster, lets it meet ours, or restarts one of its nodes.

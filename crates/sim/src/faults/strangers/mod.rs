@@ -18,7 +18,10 @@
 //! * after the faults, no node lists a member of the other cluster, and the second cluster works, too.
 //!
 //! No node starts without data while namesakes run. The worlds of [`crate::special::mishaps`] test that.
+//!
+//! Reading order: `cluster` (its nodes), `encounters` (its effects on our cluster, and the checks).
 
+mod cluster;
 mod encounters;
 
-pub use encounters::Strangers;
+pub use cluster::Strangers;

@@ -1,82 +1,31 @@
 //! The callers that write and read keys. Three checks: replicas make the same changes, no write counts after its writer
 //! has lost the hold that it depends on, and one order explains all answers about a key.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use slimcluster_core::Index;
-use slimcluster_core::coordination::{
-    Command, Condition, Fence, Holder, KeyEvent, KeyWrite, Lifetime, Position, Reply,
-};
-use slimcluster_core::node::io::{Input, Outcome, RequestId};
+use slimcluster_core::coordination::{Command, Condition, Fence, Holder, KeyEvent, KeyWrite, Lifetime, Reply};
+use slimcluster_core::node::io::{Input, RequestId};
 use slimcluster_core::random::Random;
 
-use super::watches::apply;
-use super::{Callers, Question, REQUESTS};
-use crate::checkers::linearizability::{KeyAnswer, KeyCall, Record, check_key};
+use super::callers::{Callers, Question, REQUESTS};
+use super::records::Searched;
+use super::watchers::apply;
+use crate::checkers::linearizability::{KeyAnswer, KeyCall, Record};
 use crate::checkers::{Verdict, Violation};
-use crate::run::phases::Phase;
+use crate::world::World;
+use crate::world::clock::SECOND;
 use crate::world::network::Endpoint;
-use crate::world::{SECOND, World};
+use crate::world::phase::Phase;
 
 /// A writer may notice the end of its hold after up to this time, for example because its process stood still.
 const NOTICES_WITHIN: u64 = 3 * SECOND;
 /// The key whose history is searched. It never expires.
 const SEARCHED: &str = "searched";
-/// A history has some hundred calls, and most need one step.
-const WORK_MAX: u64 = 1_000_000;
-
-/// The keys as one process sees them.
-#[derive(Default)]
-pub struct KeyCopy {
-    values: BTreeMap<String, Bytes>,
-    position: Position,
-}
-
-/// The calls about the searched key, as their callers saw them.
-#[derive(Default)]
-pub struct Searched {
-    /// `None` for a call that certainly had no effect.
-    records: Vec<Option<Record<KeyCall, KeyAnswer>>>,
-    /// The revision of each value, from the changes of the keys.
-    revisions: BTreeMap<String, u64>,
-    /// The latest revision that any caller has seen.
-    latest: Option<u64>,
-}
 
 pub fn write(key: String, value: Option<Bytes>, lifetime: Lifetime) -> KeyWrite {
     KeyWrite { key, value, condition: None, lifetime }
-}
-
-impl Searched {
-    fn answer(&mut self, now: u64, call: usize, answer: KeyAnswer) {
-        self.latest = match &answer {
-            KeyAnswer::Found(found) => found.as_ref().map(|(revision, _)| *revision),
-            KeyAnswer::Written(revision) => Some(*revision),
-            KeyAnswer::Conflict(revision) => *revision,
-        };
-        if let Some(Some(record)) = self.records.get_mut(call) {
-            record.answer = Some((now, answer));
-        }
-    }
-
-    pub fn on_written(&mut self, now: u64, call: usize, outcome: &Outcome, reply: Option<Reply>) {
-        match (outcome, reply) {
-            (Outcome::NotCommitted(_), _) => self.records[call] = None,
-            (_, Some(Reply::Written(revision))) => self.answer(now, call, KeyAnswer::Written(revision.0)),
-            (_, Some(Reply::Conflict(_, revision))) => {
-                self.answer(now, call, KeyAnswer::Conflict(revision.map(|revision| revision.0)));
-            }
-            _ => {}
-        }
-    }
-
-    /// Call this at the end of the run.
-    pub fn check(&self) -> Verdict {
-        let records: Vec<_> = self.records.iter().flatten().cloned().collect();
-        check_key(&records, &self.revisions, WORK_MAX).map_err(|why| Violation::of("linearizable keys", why))
-    }
 }
 
 impl World {

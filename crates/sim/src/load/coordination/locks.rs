@@ -1,33 +1,23 @@
 //! The callers that use locks, and the check that no lock has more holders than permits.
 
+use slimcluster_core::Index;
 use slimcluster_core::coordination::{Coordination, Fence, LockEvent, LockRequest};
 use slimcluster_core::node::io::Input;
-use slimcluster_core::{Index, Instant};
 
-use super::STEADY_FOR;
+use super::callers::Caller;
+use super::records::{LOCKS, STEADY_FOR};
 use crate::checkers::{Verdict, Violation};
 use crate::run::parameters::log_uniform;
-use crate::run::phases::Phase;
-use crate::world::clock::Clock;
+use crate::world::clock::{Clock, MILLISECOND, SECOND};
 use crate::world::network::Endpoint;
 use crate::world::node::process::Process;
-use crate::world::{MILLISECOND, Place, SECOND, World};
+use crate::world::phase::Phase;
+use crate::world::{Place, World};
 
-/// The name and the permits of each lock. All but the first are shared evenly.
-pub const LOCKS: [(&str, usize); 3] = [("a", 1), ("b", 1), ("semaphore", 2)];
 /// The most waiters that a process has at the same time.
 const WAITERS_MAX: usize = 4;
 /// When the node stops, its locks come back after up to this time. Some take longer than the node waits.
 const ENDS_WITHIN: u64 = 4 * SECOND;
-
-/// A caller that wants a lock, or has it.
-pub struct Caller {
-    lock: usize,
-    /// The caller no longer wants the lock, and the node may not know that yet.
-    has_left: bool,
-    /// The fencing token and the end, if the caller holds the lock.
-    hold: Option<(Index, Instant)>,
-}
 
 impl Process {
     /// Whether this process may use its hold of a lock now, as far as it can tell.

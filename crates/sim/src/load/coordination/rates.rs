@@ -5,27 +5,17 @@ use std::time::Duration;
 use slimcluster_core::Instant;
 use slimcluster_core::coordination::{Allowance, Limit, Reply};
 
-use super::{Question, STEADY_FOR};
+use super::callers::{Question, Spenders};
+use super::records::STEADY_FOR;
 use crate::checkers::{Verdict, Violation};
-use crate::run::phases::Phase;
-use crate::world::clock::DRIFT_MAX;
+use crate::world::clock::{DRIFT_MAX, SECOND};
 use crate::world::network::Endpoint;
-use crate::world::{Place, SECOND, World};
+use crate::world::phase::Phase;
+use crate::world::{Place, World};
 
 const PERMITS: u32 = 8;
 const PER: Duration = Duration::from_secs(1);
 const MILLION: f64 = 1e6;
-
-/// The callers of one process that want permits.
-#[derive(Default)]
-pub struct Spenders {
-    allowance: Option<Allowance>,
-    /// How many permits they still want.
-    wanted: u32,
-    is_asking: bool,
-    /// Some caller of this process has got a permit.
-    is_served: bool,
-}
 
 impl World {
     /// Some callers of the process want a permit each.

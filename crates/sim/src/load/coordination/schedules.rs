@@ -5,10 +5,13 @@ use bytes::Bytes;
 use slimcluster_core::coordination::{self as core, Command, Fence, Lifetime, Notes, Reply, Schedule, Step};
 use slimcluster_core::{Index, WallTime};
 
-use super::{Question, keys};
+use super::callers::{Question, Running};
+use super::keys;
+use super::records::DueTimes;
 use crate::checkers::{Verdict, Violation};
+use crate::world::World;
+use crate::world::clock::SECOND;
 use crate::world::network::Endpoint;
-use crate::world::{SECOND, World};
 
 /// The keys with the notes of the schedule.
 const PROGRESS: &str = "schedule";
@@ -17,27 +20,6 @@ const PERIOD: u64 = 3 * SECOND;
 const RUNS_WITHIN: u64 = 2 * SECOND;
 /// A failed run begins again after this time.
 const PAUSE: u64 = SECOND;
-
-/// What all processes together know about the due times.
-#[derive(Default)]
-pub struct DueTimes {
-    /// Earlier ones do not count.
-    began: WallTime,
-    /// The latest one that has run to its end.
-    ran: WallTime,
-    /// The latest one whose end was noted.
-    done: WallTime,
-}
-
-/// The schedule on the process that runs it.
-pub struct Running {
-    schedule: Schedule,
-    /// The tenure of the process.
-    token: Index,
-    began: WallTime,
-    /// If the expression has changed, this due time of the old one may still run.
-    changed_after: Option<WallTime>,
-}
 
 /// Every [`PERIOD`], until the faults end.
 struct Times {

@@ -3,12 +3,13 @@
 use slimcluster_core::coordination::Fence;
 use slimcluster_core::node::io::{Input, Tenure};
 
-use super::STEADY_FOR;
+use super::records::STEADY_FOR;
 use crate::checkers::{Verdict, Violation};
-use crate::run::phases::Phase;
+use crate::world::clock::{MILLISECOND, SECOND};
 use crate::world::network::Endpoint;
 use crate::world::node::process::Process;
-use crate::world::{MILLISECOND, Place, SECOND, World};
+use crate::world::phase::Phase;
+use crate::world::{Place, World};
 
 /// The tasks of a stopping leader end after up to this time. Some take longer than the leader waits.
 const TASKS_END_WITHIN: u64 = 4 * SECOND;

@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use crate::load::workload::Workload;
+use crate::run::options::RunOptions;
 use crate::run::panics;
 use crate::run::plan::Plan;
 use crate::run::report::Failure;
-use crate::run::runner::{RunOptions, run_once};
+use crate::run::runner::run_once;
 use crate::run::trace::Detail;
-use crate::world::SECOND;
+use crate::world::clock::SECOND;
 
 /// A candidate stops this long after its faults end or the best plan fails, whichever is later.
 const PATIENCE: u64 = 2 * SECOND;

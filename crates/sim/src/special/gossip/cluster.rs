@@ -16,14 +16,13 @@ use slimcluster_core::{Generation, HardState, Instant, NodeId, Nonce, WallTime, 
 use super::talk::Talk;
 use crate::checkers::swim::{Claims, ProcessState, Subject, Verdicts};
 use crate::checkers::{Verdict, Violation};
+use crate::run::options::RunOptions;
+use crate::run::parameters::CLUSTER_ID;
 use crate::run::plan::{Concern, Plan, stream};
-use crate::run::report::Stats;
-use crate::run::runner::RunOptions;
+use crate::run::stats::Stats;
 use crate::run::trace::{Trace, digest};
-use crate::world::MILLISECOND;
-use crate::world::clock::Schedule;
+use crate::world::clock::{MILLISECOND, Schedule};
 use crate::world::network::{Arrival, Endpoint, Network, Packet};
-use crate::world::node::lifecycle::CLUSTER_ID;
 
 /// The time that discovery takes.
 const DISCOVERY: u64 = MILLISECOND;

@@ -11,13 +11,14 @@
 //!
 //! The act `Turmoil` mixes the others. While it lasts, only the last property is checked.
 //!
-//! Reading order: `cluster` (members, network and clock), `play` (the acts, and what must follow), `turmoil`, `talk`
-//! (messages between the members).
+//! Reading order: `act` (the disturbances), `cluster` (members, network and clock), `play` (each act, and what must
+//! follow), `turmoil`, `talk` (messages between the members).
 
+pub(crate) mod act;
 mod cluster;
 mod play;
 mod talk;
 mod turmoil;
 
+pub use act::Act;
 pub use cluster::Cluster;
-pub use play::Act;

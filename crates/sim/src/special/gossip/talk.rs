@@ -17,7 +17,7 @@ use slimcluster_core::random::Random;
 use super::Cluster;
 use crate::checkers::{Verdict, Violation};
 use crate::run::parameters::log_uniform;
-use crate::world::SECOND;
+use crate::world::clock::SECOND;
 use crate::world::network::{Endpoint, NetworkFaults};
 
 pub(super) struct Talk {

@@ -10,18 +10,17 @@ use slimcluster_core::node::io::{Event as NodeEvent, Input, LinkId, Outcome, Out
 use slimcluster_core::random::Random;
 use slimcluster_core::{ClusterUuid, Durability};
 
-use super::Mishap;
+use super::mishap::Mishap;
 use crate::checkers::Verdict;
-use crate::load::registers::{Append, Appended, Change};
+use crate::load::register_machine::{Append, Appended, Change};
+use crate::run::options::RunOptions;
+use crate::run::parameters::CLUSTER_ID;
 use crate::run::plan::{Concern, Plan, stream};
-use crate::run::report::Stats;
-use crate::run::runner::RunOptions;
+use crate::run::stats::Stats;
 use crate::run::trace::Trace;
-use crate::world::clock::Schedule;
+use crate::world::clock::{MILLISECOND, SECOND, Schedule};
 use crate::world::network::{Endpoint, Network, Packet};
-use crate::world::node::lifecycle::CLUSTER_ID;
 use crate::world::node::steady::SteadyNode;
-use crate::world::{MILLISECOND, SECOND};
 
 const PODS_MAX: usize = 32;
 /// The mean time between two writes of the clients.

@@ -7,7 +7,7 @@ use slimcluster_core::{ClusterUuid, Index};
 
 use super::Fleet;
 use crate::checkers::{Verdict, Violation};
-use crate::world::{MILLISECOND, SECOND};
+use crate::world::clock::{MILLISECOND, SECOND};
 
 /// A node in memory may wait for 30 s before it gives up a cluster, and a loss can take two such rounds.
 const BACK_WITHIN: u64 = 150 * SECOND;

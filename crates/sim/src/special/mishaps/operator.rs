@@ -9,9 +9,9 @@ use slimcluster_wal::{Wal, make_only_voter};
 
 use super::Fleet;
 use crate::checkers::{Verdict, Violation};
-use crate::world::SECOND;
+use crate::run::parameters::CLUSTER_ID;
+use crate::world::clock::SECOND;
 use crate::world::disk::SimDisk;
-use crate::world::node::lifecycle::CLUSTER_ID;
 
 /// The wall clock at the start of a world.
 const EPOCH: u64 = 1_800_000_000 * SECOND;

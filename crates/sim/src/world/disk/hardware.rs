@@ -11,7 +11,7 @@ use slimcluster_wal::Disk;
 use super::content::{Content, Sector};
 use super::mounted::{Mounted, dead, no_space, not_found};
 use super::names::Names;
-use crate::run::report::FaultCounts;
+use crate::run::stats::FaultCounts;
 
 /// Probabilities are given in parts per million.
 pub(super) const MILLION: u64 = 1_000_000;

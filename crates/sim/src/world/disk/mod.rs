@@ -9,6 +9,8 @@
 //! A medium can also be *wounded* (damaged): bits rot, a sector becomes unreadable, or a confirmed write never arrives
 //! or overwrites another sector. [`SimDisk`] remembers the correct data of each wounded sector. So the simulator can
 //! distinguish a wound that a node must notice from one that no single node can notice.
+//!
+//! Reading order: `hardware` (the disk and its faults), `mounted` (the calls of a process), `content`, `names`.
 
 mod content;
 mod hardware;

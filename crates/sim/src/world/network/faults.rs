@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use slimcluster_core::random::Random;
 
-use crate::run::parameters::knobs;
+use crate::run::knobs::knobs;
 
 pub(super) const MILLION: u64 = 1_000_000;
 

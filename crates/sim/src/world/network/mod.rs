@@ -7,8 +7,10 @@
 //! * A slow reader fills the queues of its senders.
 //! * In some seeds, streams also lose, duplicate and reorder whole frames. Raft must survive that.
 //!
-//! The network decides when each packet arrives. [`crate::world`] keeps the clock and hands arrivals to the processes.
-//! `faults.rs` has the faults. The other files follow the way of a packet: `network.rs`, `connections.rs`, `frames.rs`.
+//! The network decides when each packet arrives. [`World`](super::World) keeps the clock and passes arrivals to the
+//! processes.
+//!
+//! Reading order: `faults`, then the way of a packet: `network`, `connections`, `frames`.
 
 mod connections;
 mod faults;

@@ -10,7 +10,7 @@ use slimcluster_core::situations::{Situation, sometimes};
 
 use super::connections::{Connection, links_of};
 use super::faults::{MILLION, NetworkFaults, Paths, SlowReader};
-use crate::run::report::Bursts;
+use crate::run::stats::Bursts;
 
 /// One process, identified by its place and its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

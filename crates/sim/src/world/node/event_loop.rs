@@ -9,11 +9,12 @@ use slimcluster_core::{Index, Run, WallTime, raft};
 use super::gate::Gate;
 use super::process::Process;
 use crate::checkers::{Verdict, Violation};
-use crate::faults::inject::{CrashPoint, FOREVER, PlannedCrash};
-use crate::run::phases::Phase;
+use crate::faults::trouble::{CrashPoint, PlannedCrash};
 use crate::run::trace::digest;
+use crate::world::clock::{FOREVER, MILLISECOND, SECOND};
 use crate::world::network::Endpoint;
-use crate::world::{MILLISECOND, Place, SECOND, World};
+use crate::world::phase::Phase;
+use crate::world::{Place, World};
 
 impl World {
     /// Handles everything that has arrived, then lets the node check its deadlines, then executes its outputs.

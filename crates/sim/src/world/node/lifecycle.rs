@@ -17,15 +17,15 @@ use slimcluster_wal::{FreshIds, Options as WalOptions, Wal, WalError};
 
 use super::process::Process;
 use crate::checkers::{Verdict, Violation};
-use crate::faults::application::{Orders, Sabotaged};
+use crate::faults::sabotage::{Orders, Sabotaged};
 use crate::load::coordination::Callers;
-use crate::run::phases::Phase;
+use crate::run::parameters::{CLUSTER_ID, LOG_BYTES_MAX};
 use crate::run::plan::{Concern, stream};
-use crate::world::clock::DRIFT_MAX;
+use crate::world::clock::{DRIFT_MAX, MILLISECOND, SECOND};
 use crate::world::network::Endpoint;
-use crate::world::{Event, MILLISECOND, Place, SECOND, World};
+use crate::world::phase::Phase;
+use crate::world::{Event, Place, World};
 
-pub const CLUSTER_ID: &str = "sim";
 /// The cluster id that an operator configures by mistake.
 const OTHER_CLUSTER_ID: &str = "another";
 const MILLION: u64 = 1_000_000;
@@ -34,8 +34,6 @@ const CALLS_OF_A_RECOVERY: u64 = 120;
 /// Keeping a snapshot takes about this many disk calls, and a batch half as many. A crash during a write comes before
 /// one of them, chosen at random.
 const CALLS_OF_A_SNAPSHOT: u64 = 16;
-/// This is no limit in practice, because no simulated log grows to 1 GiB.
-pub(crate) const LOG_BYTES_MAX: u64 = 1 << 30;
 /// After more failed starts in a row than this, the next start is delayed.
 const FAILED_STARTS_QUICK: u32 = 8;
 /// A process that dies within this time has done little more than recover.

@@ -8,6 +8,7 @@
 
 pub mod event_loop;
 mod gate;
+mod keys;
 pub mod lifecycle;
 pub mod process;
 pub(crate) mod steady;

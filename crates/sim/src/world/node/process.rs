@@ -21,9 +21,9 @@ use slimcluster_core::{Index, Instant, MachineId, NodeId, WriteQueue};
 use slimcluster_wal::{Snapshots, Wal, WalReader};
 
 use super::gate::Gate;
-use crate::checkers::liveness::Contacts;
+use crate::checkers::contacts::Contacts;
 use crate::checkers::{Verdict, Violation};
-use crate::faults::application::Orders;
+use crate::faults::sabotage::Orders;
 use crate::load::coordination::Callers;
 use crate::load::workload::Operation;
 use crate::world::clock::Clock;

@@ -20,7 +20,7 @@ use slimcluster_core::{Instant, MachineId, NodeId, Nonce, WallTime, WriteQueue, 
 use slimcluster_wal::{FreshIds, Options as WalOptions, Snapshots, Wal, WalReader};
 
 use crate::checkers::{Verdict, Violation};
-use crate::load::registers::{MACHINE, Registers};
+use crate::load::register_machine::{MACHINE, Registers};
 use crate::run::parameters::Parameters;
 use crate::world::disk::SimDisk;
 use crate::world::network::Endpoint;

@@ -10,10 +10,11 @@ use slimcluster_core::storage::Fetched;
 use slimcluster_core::{Index, NodeId};
 
 use crate::checkers::{Verdict, Violation};
-use crate::faults::inject::{CrashPoint, PlannedCrash};
-use crate::run::phases::Phase;
+use crate::faults::trouble::{CrashPoint, PlannedCrash};
+use crate::world::clock::MILLISECOND;
 use crate::world::network::Endpoint;
-use crate::world::{MILLISECOND, Place, World};
+use crate::world::phase::Phase;
+use crate::world::{Place, World};
 
 /// A snapshot that is written by its own thread takes less time than this many writes of the log.
 const PIECES: u64 = 32;

@@ -1,0 +1,81 @@
+//! A leader steps down if it has lost contact with a quorum.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use slimcluster_core::raft::Configuration;
+use slimcluster_core::{Instant, LogId, NodeId, Term, raft};
+
+use super::configurations::check_quorum;
+use super::{Verdict, Violation};
+
+/// Check-quorum (thesis 6.2): a leader soon steps down if no quorum answers it. The leader's clock measures the time.
+///
+/// This checker keeps the times of the answers to one leader in one term.
+#[derive(Debug, Default)]
+pub struct Contacts {
+    term: Option<Term>,
+    /// The entry with the configuration that the leader uses.
+    configured_at: LogId,
+    since: Instant,
+    answered: BTreeMap<NodeId, Instant>,
+}
+
+impl Contacts {
+    pub fn on_answer(&mut self, term: Term, voter: NodeId, at: Instant) {
+        if self.term == Some(term) {
+            self.answered.insert(voter, at);
+        }
+    }
+
+    /// Call this when the node has handled all input and its deadlines. `leads` is the term in which it leads, if any.
+    pub fn check(
+        &mut self,
+        node: NodeId,
+        leads: Option<Term>,
+        (configured_at, configuration): (LogId, &Configuration),
+        now: Instant,
+    ) -> Verdict {
+        if leads.is_none() || (leads, configured_at) != (self.term, self.configured_at) {
+            (self.term, self.configured_at, self.since) = (leads, configured_at, now);
+            self.answered.clear();
+            return Ok(());
+        }
+        let options = raft::Options::lan();
+        // The leader checks its contacts only once per heartbeat, so it may notice the silence one interval late.
+        let patience: Duration = options.election_timeout_max + options.heartbeat_interval;
+        let is_recent = |at: Instant| now.since(at) <= patience;
+        if is_recent(self.since) {
+            return Ok(());
+        }
+        let in_touch = |voter: NodeId| voter == node || self.answered.get(&voter).is_some_and(|at| is_recent(*at));
+        check_quorum(configuration, in_touch, |count| {
+            let detail = format!("node {node} leads in {leads:?}, and only {count} have answered it for {patience:?}");
+            Violation::of("a leader without a quorum steps down", detail)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::sample;
+    use super::*;
+
+    #[test]
+    fn a_leader_that_nobody_answers_is_found_and_one_that_a_quorum_answers_is_not() {
+        let founders = sample::founders();
+        let (configured, term) = ((LogId::default(), &founders), Term(4));
+        let at = |millis: u64| Instant::from_micros(1_000 * millis);
+        let mut contacts = Contacts::default();
+        let check = |contacts: &mut Contacts, millis| contacts.check(NodeId(1), Some(term), configured, at(millis));
+        check(&mut contacts, 100).unwrap();
+        check(&mut contacts, 500).unwrap();
+        contacts.on_answer(term, NodeId(3), at(500));
+        check(&mut contacts, 900).unwrap();
+        assert!(check(&mut contacts, 1_500).is_err());
+        contacts.on_answer(Term(3), NodeId(3), at(1_500));
+        assert!(check(&mut contacts, 1_500).is_err(), "an answer to an earlier leadership");
+        contacts.check(NodeId(1), None, configured, at(1_500)).unwrap();
+        check(&mut contacts, 1_600).unwrap();
+    }
+}
