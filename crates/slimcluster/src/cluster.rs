@@ -14,11 +14,11 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::StateMachine;
-use crate::builder::{ClusterBuilder, check_http};
 use crate::driver::{Request, Shared, Traced, View};
 use crate::error::{ChangeError, LeaveError, ReplicateError, TransferError};
 use crate::events::Events;
 use crate::replicated::{CommandCodec, Replicated};
+use crate::settings::builder::{ClusterBuilder, check_http};
 use crate::status::{Leader, Member, MemberState, Status};
 
 /// A running node of a cluster. Clones are cheap, and refer to the same node.

@@ -6,13 +6,13 @@ use std::net::SocketAddr;
 use slimcluster_core::{CommandId, node::io, swim::TagError};
 
 use crate::driver::Shared;
-use crate::hold::Lost;
-use crate::kv::WriteError;
-use crate::lock::LockError;
-use crate::messages::MessageError;
-use crate::rate::RateError;
+use crate::services::hold::Lost;
+use crate::services::keys::kv::WriteError;
+use crate::services::locks::lock::LockError;
+use crate::services::messages::send::MessageError;
+use crate::services::rates::rate_limit::RateError;
+use crate::services::tasks::task::TaskError;
 use crate::storage::StorageError;
-use crate::tasks::TaskError;
 
 /// The result of an operation of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;

@@ -39,32 +39,20 @@ compile_error!("SlimCluster runs on Linux and macOS");
 #[cfg_attr(feature = "contract", doc = include_str!("../docs/plug-ins.md"))]
 mod guides {}
 
-mod builder;
 mod cluster;
-mod consensus;
-mod cron;
 mod descriptors;
 #[cfg_attr(
     not(feature = "http"),
     allow(dead_code, unused_imports, unfulfilled_lint_expectations, reason = "only the HTTP routes use some parts")
 )]
 mod driver;
-mod environment;
 mod error;
 mod excerpt;
-mod hold;
-mod kv;
-mod lock;
-mod membership;
-mod messages;
-mod rate;
 mod replicated;
-mod schedule;
 mod serialization;
+mod services;
 mod signals;
 mod spawn;
-mod tasks;
-mod watch;
 
 #[cfg(feature = "contract")]
 pub mod contract;
@@ -82,23 +70,25 @@ pub mod transport;
 /// Any error of a task.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-pub use builder::ClusterBuilder;
 pub use cluster::{Cluster, StatusWatch};
-pub use consensus::Raft;
 pub use discovery::{Discover, Seeds};
 pub use error::{
     ChangeError, Error, LeaveError, ReadError, Refused, ReplicateError, Result, StartError, SubmitError, TransferError,
 };
 pub use events::{Event, EventKind, Events};
-pub use hold::{Hold, Lost};
-pub use kv::{Entry, Kv, Write, WriteError};
-pub use lock::{Guard, Holder, Lock, LockError};
-pub use membership::{Membership, StaticMembers, Swim};
-pub use messages::{Message, MessageError, Subscription};
-pub use rate::{RateError, RateLimit};
 pub use replicated::Replicated;
-pub use schedule::Tick;
 pub use serialization::{Json, Protobuf, Serialization};
+pub use services::hold::{Hold, Lost};
+pub use services::keys::kv::{Entry, Kv, Write, WriteError};
+pub use services::keys::watch::{Change, Watch};
+pub use services::locks::lock::{Guard, Holder, Lock, LockError};
+pub use services::messages::send::{Message, MessageError, Subscription};
+pub use services::rates::rate_limit::{RateError, RateLimit};
+pub use services::tasks::schedule::Tick;
+pub use services::tasks::task::{Task, TaskError};
+pub use settings::builder::ClusterBuilder;
+pub use settings::consensus::Raft;
+pub use settings::membership::{Membership, StaticMembers, Swim};
 pub use slimcluster_core::machine::{ApplyContext, Codec, CodecError, MessagePack, StateMachine};
 pub use slimcluster_core::node::peers::topics::Unanswered;
 pub use slimcluster_core::swim::TagError;
@@ -107,6 +97,4 @@ pub use status::{
     Leader, Member, MemberState, Problem, ProblemKind, Receiving, Role, Stage, Status, StoredLog, StoredSnapshot,
 };
 pub use storage::{Memory, Storage, Wal};
-pub use tasks::{Task, TaskError};
 pub use transport::{IpTransport, MemoryNetwork, Transport};
-pub use watch::{Change, Watch};

@@ -18,27 +18,27 @@ use slimcluster_core::{Instant, WallTime};
 use slimcluster_wal::backup::Head;
 
 use super::answers::Answers;
-use super::apply_thread::{self, ApplyThread};
-use super::datagrams::{receive_announcements, receive_datagrams};
-use super::gate::Gate;
+use super::disk::read_thread::ReadThread;
+use super::disk::wal_thread::WalThread;
+use super::group::apply_thread::{self, ApplyThread};
 use super::inbox::Request;
-use super::links::Links;
-use super::locks::Locks;
+use super::net::datagrams::{receive_announcements, receive_datagrams};
+use super::net::gate::Gate;
+use super::net::links::Links;
+use super::net::resolve::Sources;
 use super::publish::Publisher;
-use super::read_thread::ReadThread;
-use super::resolve::Sources;
 use super::shared::Shared;
 use super::sleeper::Sleeper;
-use super::wal_thread::WalThread;
 use crate::discovery::Discover;
-use crate::hold::Hold;
+use crate::services::hold::Hold;
+use crate::services::locks::on_loop::Locks;
 use crate::spawn::spawn_local;
 use crate::storage::{Phase, SnapshotStore};
 use crate::transport::{DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener};
 
 /// The queue of inputs from tasks on the loop's own thread. Clones share the queue.
 #[derive(Clone)]
-pub(super) struct Arrivals(Rc<ArrivalsInner>);
+pub(crate) struct Arrivals(Rc<ArrivalsInner>);
 
 struct ArrivalsInner {
     waiting: RefCell<Vec<Arrival>>,

@@ -14,8 +14,8 @@ use slimcluster_core::{CommandId, Index, MachineId, NodeId};
 use slimcluster_wal::backup::Head;
 use tokio::sync::oneshot;
 
-use super::locks::NoLock;
-use crate::hold::Hold;
+use crate::services::hold::Hold;
+use crate::services::locks::on_loop::NoLock;
 use crate::storage::SnapshotStore;
 
 pub(crate) enum Request {

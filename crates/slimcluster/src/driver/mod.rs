@@ -24,34 +24,25 @@
 //! * `watchers` tells those who watch keys what has changed; `topics` hands on the messages of other members.
 //! * `publish` turns events and status into snapshots and log lines.
 
-mod address;
 mod answers;
-mod apply_thread;
-mod datagrams;
-mod event_loop;
-mod gate;
-mod inbox;
-mod links;
-mod locks;
+mod disk;
+pub(crate) mod event_loop;
+mod group;
+pub(crate) mod inbox;
+mod net;
 mod problem_log;
 mod publish;
 mod pulse;
-mod read_thread;
-mod resolve;
-mod shared;
+pub(crate) mod shared;
 mod sleeper;
 mod start;
-mod topics;
-mod traced;
-mod wal_thread;
-mod watchers;
 
+pub(crate) use crate::services::locks::on_loop::NoLock;
+pub(crate) use crate::services::messages::topics::Mailbox;
 pub(crate) use event_loop::Clock;
+pub(crate) use group::traced::Traced;
 pub(crate) use inbox::{Refusal, Request};
-pub(crate) use locks::NoLock;
 #[cfg(test)]
 pub(crate) use shared::tests::shared;
 pub(crate) use shared::{Note, Shared, View};
 pub(crate) use start::{StartOptions, start};
-pub(crate) use topics::Mailbox;
-pub(crate) use traced::Traced;

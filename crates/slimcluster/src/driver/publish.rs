@@ -8,7 +8,7 @@ use slimcluster_core::node::{Node, io};
 use slimcluster_core::raft::Raft;
 use slimcluster_core::{Instant, NodeId};
 
-use super::gate::Gate;
+use super::net::gate::Gate;
 use super::problem_log::ProblemLog;
 use super::shared::{Shared, View};
 use crate::events::{Event, EventKind};

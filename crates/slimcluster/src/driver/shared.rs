@@ -16,17 +16,17 @@ use slimcluster_core::{Generation, Index, MachineId, NodeId};
 use slimcluster_seal::{Key, Keyring};
 use tokio::sync::{broadcast, watch};
 
-use super::gate::key_name;
 use super::inbox::Inbox;
+use super::net::gate::key_name;
 use super::pulse::Pulse;
-use super::topics::Topics;
-use super::watchers::Watchers;
 use crate::events::{EVENTS_KEPT, Event, EventKind, Events};
-use crate::hold::Hold;
-use crate::rate::Budget;
 use crate::serialization::Serialization;
+use crate::services::hold::Hold;
+use crate::services::keys::watchers::Watchers;
+use crate::services::messages::topics::Topics;
+use crate::services::rates::rate_limit::Budget;
+use crate::services::tasks::task::Progress;
 use crate::status::{Member, MemberState, Problem, ProblemKind, Stage, Status};
-use crate::tasks::Progress;
 
 pub(crate) struct Shared {
     pub cluster_id: String,

@@ -16,7 +16,7 @@ use tower::{Layer, Service};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::answers;
-use crate::rate::NAME_BYTES_MAX;
+use crate::services::rates::rate_limit::NAME_BYTES_MAX;
 use crate::{Cluster, RateError};
 
 /// A layer logs that it cannot count at most this often.

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 use super::{answers, metrics, page};
 use crate::driver::Request;
-use crate::tasks::Progress;
+use crate::services::tasks::task::Progress;
 use crate::{Cluster, Member, MemberState, Problem, ProblemKind, Role, Stage, Status};
 
 impl Cluster {

@@ -11,7 +11,7 @@ use serde_json::Number;
 
 use super::answers;
 use crate::excerpt::Excerpt;
-use crate::kv::VALUES_BYTES_MAX;
+use crate::services::keys::kv::VALUES_BYTES_MAX;
 
 /// A sentence for the client of a wrong request.
 pub(super) struct Invalid(pub String);

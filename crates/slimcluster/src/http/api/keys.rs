@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::input::{Content, Invalid, NoParameters, Parameters, check_name};
 use crate::excerpt::Excerpt;
-use crate::kv::KEY_BYTES_MAX;
+use crate::services::keys::kv::KEY_BYTES_MAX;
 use crate::{Cluster, Entry, Error, WriteError};
 
 const REVISION: HeaderName = HeaderName::from_static("x-revision");

@@ -17,7 +17,7 @@ use super::answers;
 use super::input::{Content, Invalid, NoParameters, check_name, whole_number};
 use crate::excerpt::Excerpt;
 use crate::http::streams::{Closing, Place};
-use crate::lock::NAME_BYTES_MAX;
+use crate::services::locks::lock::NAME_BYTES_MAX;
 use crate::spawn::boxed;
 use crate::{Cluster, Error, LockError, Replicated, SubmitError};
 

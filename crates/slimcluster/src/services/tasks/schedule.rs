@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use slimcluster_core::WallTime;
 use slimcluster_core::coordination::{Notes, Schedule, Step};
 
-use crate::cron::Times;
-use crate::tasks::{NAME_BYTES_MAX, Task, TaskError};
+use super::cron::Times;
+use super::task::{NAME_BYTES_MAX, Task, TaskError};
 use crate::{BoxError, Cluster, Entry, Hold, WriteError};
 
 /// One due time of a schedule. It derefs to [`Hold`], which knows when another node may take over.

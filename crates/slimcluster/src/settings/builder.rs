@@ -8,13 +8,13 @@ use std::time::Duration;
 use slimcluster_core::swim::{HTTP_BYTES_MAX, Meta, NAME_BYTES_MAX, Tags, is_plain};
 use slimcluster_seal::Keyring;
 
+use super::consensus::Raft;
+use super::environment::{self, REQUIRE_TOKEN};
+use super::membership::{Membership, Swim};
 use crate::cluster::Cluster;
-use crate::consensus::Raft;
 use crate::discovery::{Discover, Seeds, check_address_text};
 use crate::driver::{self, StartOptions};
-use crate::environment::{self, REQUIRE_TOKEN};
 use crate::error::StartError;
-use crate::membership::{Membership, Swim};
 use crate::serialization::Serialization;
 use crate::settings;
 use crate::storage::Storage;

@@ -14,13 +14,13 @@ use slimcluster_core::WriteQueue;
 use slimcluster_core::node::io::Input;
 use slimcluster_core::write_queue::Job;
 
-use super::apply_thread::ends_within;
-use super::event_loop::Clock;
-use super::shared::Shared;
+use crate::driver::event_loop::Clock;
+use crate::driver::group::apply_thread::ends_within;
+use crate::driver::shared::Shared;
 use crate::storage::StorageWriter;
 
 /// Dropping `jobs` ends the thread after all queued jobs.
-pub(super) struct WalThread {
+pub(in crate::driver) struct WalThread {
     // This queue needs no limit, because the core limits the uncommitted bytes.
     // `None` only wakes the thread.
     jobs: Sender<Option<Job>>,
@@ -73,7 +73,7 @@ impl WalThread {
 }
 
 /// Starts a thread that works for the storage. A panic counts as a storage failure, so that the node does not hang.
-pub(super) fn spawn(
+pub(in crate::driver) fn spawn(
     name: String,
     shared: Arc<Shared>,
     work: impl FnOnce() + Send + 'static,

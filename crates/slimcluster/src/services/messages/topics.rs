@@ -11,8 +11,8 @@ use slimcluster_core::node::peers::topics::{self, BYTES_MAX, OVERHEAD_BYTES, QUE
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 
-use super::event_loop::Arrivals;
-use crate::messages::{Message, MessageError};
+use super::send::{Message, MessageError};
+use crate::driver::event_loop::Arrivals;
 use crate::spawn::spawn_local;
 
 /// The most bytes of all senders that wait in one subscription.
@@ -66,19 +66,19 @@ impl Topics {
         Ok(())
     }
 
-    pub(super) fn on_heard(&self, from: NodeId, topic: &str, bytes: &Bytes) {
+    pub(crate) fn on_heard(&self, from: NodeId, topic: &str, bytes: &Bytes) {
         for mailbox in lock(&self.0).mailboxes.get(topic).into_iter().flatten().filter_map(Weak::upgrade) {
             mailbox.change(|unread| unread.push(from, Some(bytes.clone())));
         }
     }
 
-    pub(super) fn on_missed(&self, from: NodeId) {
+    pub(crate) fn on_missed(&self, from: NodeId) {
         for mailbox in lock(&self.0).mailboxes.values().flatten().filter_map(Weak::upgrade) {
             mailbox.change(|unread| unread.push(from, None));
         }
     }
 
-    pub(super) fn on_asked(&self, from: NodeId, number: u64, topic: String, bytes: Bytes, arrivals: Arrivals) {
+    pub(crate) fn on_asked(&self, from: NodeId, number: u64, topic: String, bytes: Bytes, arrivals: Arrivals) {
         let started = self.start(from, &topic, bytes);
         spawn_local(async move {
             let answer = async {
@@ -99,7 +99,7 @@ impl Topics {
     }
 
     /// Ends all subscriptions, and drops the handlers, which may refer to the node.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         let registry = std::mem::replace(&mut *lock(&self.0), Registry { is_closed: true, ..Registry::default() });
         for mailbox in registry.mailboxes.values().flatten().filter_map(Weak::upgrade) {
             mailbox.change(|unread| unread.is_closed = true);

@@ -13,7 +13,7 @@ use crate::error::StartError;
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
 /// The address at which other nodes reach this one.
-pub(super) async fn advertised(
+pub(in crate::driver) async fn advertised(
     advertise: Option<&str>,
     bound: SocketAddr,
     sources: &[Arc<dyn Discover>],

@@ -10,8 +10,8 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::kv::Entry;
 use crate::error::ReadError;
-use crate::kv::Entry;
 use crate::replicated::Replicated;
 
 /// The changes of all keys that begin with a prefix: each one once, in order. First come the present keys, as

@@ -7,10 +7,10 @@ use slimcluster_core::coordination::{Fence, LockEvent, Reply};
 use slimcluster_core::node::io::Refused;
 use tokio::sync::oneshot;
 
-use super::event_loop::Clock;
-use super::inbox::Request;
-use super::shared::Shared;
-use crate::hold::Hold;
+use crate::driver::event_loop::Clock;
+use crate::driver::inbox::Request;
+use crate::driver::shared::Shared;
+use crate::services::hold::Hold;
 
 /// Why a caller got no lock.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub(crate) enum NoLock {
 
 /// These maps need no limit, because the core limits the waiters in all queues.
 #[derive(Default)]
-pub(super) struct Locks {
+pub(crate) struct Locks {
     waiting: HashMap<u64, oneshot::Sender<Result<Hold, NoLock>>>,
     holds: HashMap<u64, Hold>,
     leaving: HashMap<u64, oneshot::Sender<Result<(), Refused>>>,

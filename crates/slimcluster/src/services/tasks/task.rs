@@ -14,10 +14,10 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::cron::Times;
+use super::cron::Times;
 use crate::driver::{Request, Shared};
 use crate::excerpt::Excerpt;
-use crate::hold::Hold;
+use crate::services::hold::Hold;
 use crate::spawn::boxed;
 use crate::{BoxError, Cluster};
 

@@ -16,10 +16,10 @@ use slimcluster_core::node::io;
 use slimcluster_core::{CommandId, Generation, Index, NodeId};
 use tokio::time::Instant;
 
+use super::watch::Watch;
 use crate::error::{ReadError, Refused, SubmitError};
 use crate::excerpt::Excerpt;
 use crate::replicated::Replicated;
-use crate::watch::Watch;
 use crate::{Cluster, Hold};
 
 /// Keys and values that all nodes share. Clones are cheap.

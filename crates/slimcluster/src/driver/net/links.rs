@@ -21,12 +21,12 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::event_loop::Arrivals;
 use super::gate::{Entered, Gate};
+use crate::driver::event_loop::Arrivals;
 use crate::spawn::spawn_local;
 use crate::transport::{Stream, StreamListener};
 
-pub(super) struct Links {
+pub(in crate::driver) struct Links {
     links: HashMap<LinkId, Link>,
     /// Links that were asked to close. They may still be sending.
     closing: Vec<JoinHandle<()>>,

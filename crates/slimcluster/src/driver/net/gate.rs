@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::transport::Stream;
 
-pub(super) struct Gate {
+pub(in crate::driver) struct Gate {
     ring: Keyring,
     started: Instant,
     /// The wall clock minus the time since the start, when the sealer was made.
@@ -28,7 +28,7 @@ pub(super) struct Gate {
 }
 
 /// A stream after its handshake.
-pub(super) struct Entered {
+pub(in crate::driver) struct Entered {
     pub stream: Box<dyn Stream>,
     /// `None` if the stream is not sealed.
     pub session: Option<Session>,
@@ -149,7 +149,7 @@ impl Gate {
 const CLOCK_JUMP: Duration = Duration::from_secs(1);
 
 /// The name of a key for people. `None` stands for plaintext.
-pub(super) fn key_name(key: Option<KeyName>) -> String {
+pub(in crate::driver) fn key_name(key: Option<KeyName>) -> String {
     key.map_or("none".to_owned(), |name| name.to_string())
 }
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use slimcluster_core::swim::{NAME_BYTES_MAX, is_plain};
 
-use crate::builder::PORT_DEFAULT;
+use super::builder::PORT_DEFAULT;
 use crate::error::StartError;
 use crate::{Cluster, ClusterBuilder, IpTransport, Memory, Raft, Serialization, Wal, settings};
 

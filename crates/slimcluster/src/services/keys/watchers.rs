@@ -9,7 +9,7 @@ use slimcluster_core::coordination::{Batch, Coordination, Keys, Notifier, Positi
 use slimcluster_core::machine::Typed;
 use tokio::sync::{Notify, broadcast};
 
-use super::shared::Shared;
+use crate::driver::shared::Shared;
 
 /// A watcher that is further behind reads the latest changes from the replicated state.
 const BATCHES_KEPT: usize = 16;

@@ -23,9 +23,9 @@ use slimcluster_core::storage::Baseline;
 use slimcluster_core::{CommandId, Generation, Index, NodeId, Run};
 use tokio::sync::oneshot;
 
-use super::shared::{AppliedState, Shared};
+use crate::driver::shared::{AppliedState, Shared};
 
-pub(super) enum Job {
+pub(in crate::driver) enum Job {
     Restore(Baseline),
     Apply(Vec<Run>),
     /// Write a snapshot, if one is due.
@@ -44,7 +44,7 @@ pub(super) enum Job {
     End,
 }
 
-pub(super) struct ApplyThread {
+pub(in crate::driver) struct ApplyThread {
     // This queue needs no limit, because the core limits the bytes that wait to be applied.
     jobs: Sender<Job>,
     work: Arc<Work>,
@@ -103,7 +103,7 @@ impl ApplyThread {
     }
 }
 
-pub(super) fn ends_within(wait: Duration, thread: &JoinHandle<()>) -> bool {
+pub(in crate::driver) fn ends_within(wait: Duration, thread: &JoinHandle<()>) -> bool {
     let deadline = Instant::now() + wait;
     while !thread.is_finished() && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(1));

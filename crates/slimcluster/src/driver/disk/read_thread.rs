@@ -8,12 +8,12 @@ use slimcluster_core::node::io::Input;
 use slimcluster_core::storage::Fetched;
 use slimcluster_core::{GroupId, Index, NodeId};
 
-use super::shared::Shared;
 use super::wal_thread::spawn;
+use crate::driver::shared::Shared;
 use crate::storage::{SnapshotStore, StorageReader};
 
 /// Dropping this value ends the thread after all queued reads.
-pub(super) struct ReadThread {
+pub(in crate::driver) struct ReadThread {
     // This queue needs no limit, because the core requests only a few reads at a time.
     wanted: Sender<Wanted>,
 }

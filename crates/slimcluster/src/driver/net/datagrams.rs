@@ -9,11 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use slimcluster_core::node::io::Input;
 
-use super::event_loop::Arrivals;
 use super::gate::Gate;
+use crate::driver::event_loop::Arrivals;
 use crate::transport::{DatagramSocket, MulticastSocket};
 
-pub(super) async fn receive_datagrams(socket: Arc<dyn DatagramSocket>, gate: Rc<Gate>, arrivals: Arrivals) {
+pub(in crate::driver) async fn receive_datagrams(socket: Arc<dyn DatagramSocket>, gate: Rc<Gate>, arrivals: Arrivals) {
     let mut buffer = [0; BUFFER_BYTES];
     loop {
         let received = poll_fn(|cx| socket.poll_receive(cx, &mut buffer)).await;
@@ -21,7 +21,11 @@ pub(super) async fn receive_datagrams(socket: Arc<dyn DatagramSocket>, gate: Rc<
     }
 }
 
-pub(super) async fn receive_announcements(socket: Arc<dyn MulticastSocket>, gate: Rc<Gate>, arrivals: Arrivals) {
+pub(in crate::driver) async fn receive_announcements(
+    socket: Arc<dyn MulticastSocket>,
+    gate: Rc<Gate>,
+    arrivals: Arrivals,
+) {
     let mut buffer = [0; BUFFER_BYTES];
     loop {
         let received = poll_fn(|cx| socket.poll_receive(cx, &mut buffer)).await;

@@ -1,0 +1,2 @@
+pub(crate) mod read_thread;
+pub(crate) mod wal_thread;

@@ -1,0 +1,2 @@
+pub(crate) mod apply_thread;
+pub(crate) mod traced;

@@ -1,0 +1,3 @@
+pub(crate) mod kv;
+pub(crate) mod watch;
+pub(crate) mod watchers;

@@ -1,0 +1,2 @@
+pub(crate) mod send;
+pub(crate) mod topics;

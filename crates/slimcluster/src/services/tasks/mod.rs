@@ -1,0 +1,3 @@
+pub(crate) mod cron;
+pub(crate) mod schedule;
+pub(crate) mod task;
