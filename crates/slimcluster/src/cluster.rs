@@ -328,7 +328,7 @@ impl Cluster {
     /// Makes the voter with this name the leader. Any node may ask. Returns when this node knows the new leader.
     ///
     /// Leader tasks get up to 3 s to end first. Commands do not fail: they wait some milliseconds for the new leader. A
-    /// leader that stops hands over by itself, so a deployment needs no call.
+    /// leader that stops transfers its leadership by itself, so a deployment needs no call.
     ///
     /// # Errors
     /// [`TransferError`] says whether the leadership may still move.
@@ -372,7 +372,7 @@ impl Cluster {
     pub async fn drain(&self) -> Result<(), ChangeError> {
         let shared = self.shared();
         if shared.consensus {
-            self.ask(|answer| Request::HandOver { answer }).await.map_err(ChangeError::new)?;
+            self.ask(|answer| Request::TransferLeadership { answer }).await.map_err(ChangeError::new)?;
             let is_led_elsewhere = |status: &Status| status.leader.as_ref().is_some_and(|leader| !leader.is_self);
             let elected = timeout(shared.request_timeout, self.watch_status().wait_for(is_led_elsewhere)).await;
             elected.map_err(|_| ChangeError { reason: "no other node has become the leader: try again".to_owned() })?;

@@ -327,7 +327,7 @@ impl EventLoop {
                 let request = answers.changes.add(answer);
                 self.node.handle(Input::Change { request, change });
             }
-            Request::HandOver { answer } => {
+            Request::TransferLeadership { answer } => {
                 let request = answers.changes.add(answer);
                 self.node.handle(Input::HandOver { request });
             }

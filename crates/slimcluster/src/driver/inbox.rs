@@ -36,7 +36,7 @@ pub(crate) enum Request {
     /// Change the configuration.
     Change { change: Change, answer: oneshot::Sender<Result<(), io::Unchanged>> },
     /// Give the leadership to another node.
-    HandOver { answer: oneshot::Sender<Result<(), io::Unchanged>> },
+    TransferLeadership { answer: oneshot::Sender<Result<(), io::Unchanged>> },
     /// Save the state now.
     TakeSnapshot,
     /// Ask for the newest snapshot. There is no answer without one.
@@ -103,7 +103,7 @@ impl Request {
             Request::Submit { answer, .. } => drop(answer.send(Outcome::NotCommitted(io::Refused::ShuttingDown))),
             Request::Resubmit { id, answer } => drop(answer.send(Outcome::Unknown { id })),
             Request::Read { answer, .. } => drop(answer.send(Err(io::Refused::ShuttingDown))),
-            Request::Change { answer, .. } | Request::HandOver { answer } | Request::Leave { answer } => {
+            Request::Change { answer, .. } | Request::TransferLeadership { answer } | Request::Leave { answer } => {
                 drop(answer.send(Err(io::Unchanged::Unavailable("this node is stopping".to_owned()))))
             }
             _ => {}

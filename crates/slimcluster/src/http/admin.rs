@@ -32,7 +32,7 @@ struct Name {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Successor {
+struct NextLeader {
     to: String,
 }
 
@@ -71,7 +71,7 @@ impl Cluster {
         let remove = |Query(Name { name }): Query<Name>| async move {
             removed.remove(&name).await.map(|()| Json(json!({ "removed": name })))
         };
-        let transfer = |Query(Successor { to }): Query<Successor>| async move {
+        let transfer = |Query(NextLeader { to }): Query<NextLeader>| async move {
             moved.transfer_leadership(&to).await.map(|()| Json(json!({ "leader": to })))
         };
         let drain = || async move { drained.drain().await.map(|()| Json(json!({ "drained": drained.node_name() }))) };
@@ -167,8 +167,8 @@ async fn save(cluster: &Cluster) -> Response {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
-    let has_news = cluster.status().snapshot.is_none_or(|saved| saved.index < wanted);
-    if has_news && cluster.shared().inbox.push(Order::TakeSnapshot).is_err() {
+    let is_unsaved = cluster.status().snapshot.is_none_or(|saved| saved.index < wanted);
+    if is_unsaved && cluster.shared().inbox.push(Order::TakeSnapshot).is_err() {
         return answers::not_applied("this node is stopping");
     }
     match timeout(cluster.shared().request_timeout, saved).await {

@@ -6,7 +6,7 @@ use axum::extract::Request;
 use tokio::sync::watch;
 
 use super::delegate::DelegateToLeader;
-use super::standing::{LeaderSource, Standing};
+use super::leader_view::{LeaderSource, LeaderView};
 use crate::driver;
 use crate::{Cluster, Status};
 
@@ -27,19 +27,19 @@ impl Cluster {
     /// # }
     /// ```
     pub fn delegate_to_leader(&self, selects: impl Fn(&Request) -> bool + Send + Sync + 'static) -> DelegateToLeader {
-        DelegateToLeader::new(Arc::new(SharedStandpoint(Arc::clone(self.shared()))), selects)
+        DelegateToLeader::new(Arc::new(NodeSource(Arc::clone(self.shared()))), selects)
     }
 }
 
 /// Holds no [`Cluster`], because a layer must not keep the node running.
-struct SharedStandpoint(Arc<driver::Shared>);
+struct NodeSource(Arc<driver::Shared>);
 
-impl LeaderSource for SharedStandpoint {
-    fn standing(&self) -> Standing {
+impl LeaderSource for NodeSource {
+    fn leader_view(&self) -> LeaderView {
         let view = self.0.view.load();
         let Status { uuid, leader, .. } = &view.status;
         let waiting = view.status.waiting().map(str::to_owned);
-        Standing { cluster: *uuid, own: view.own, leader: leader.clone(), waiting }
+        LeaderView { cluster: *uuid, own: view.own, leader: leader.clone(), waiting }
     }
 
     fn changes(&self) -> watch::Receiver<u64> {

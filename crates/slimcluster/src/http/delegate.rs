@@ -22,7 +22,7 @@ use super::answers;
 use super::body::{Download, Patience, Payload, PayloadError};
 use super::client::{Client, SendError};
 use super::headers;
-use super::standing::{LeaderSource, wait_for_leader};
+use super::leader_view::{LeaderSource, wait_for_leader};
 use crate::Leader;
 
 /// A tower layer that sends selected requests to the leader, and streams both bodies. See
@@ -52,7 +52,7 @@ pub struct DelegateToLeader {
 }
 
 struct Shared {
-    standpoint: Arc<dyn LeaderSource>,
+    source: Arc<dyn LeaderSource>,
     selects: Box<dyn Fn(&Request) -> bool + Send + Sync>,
     client: Client,
     slots: Arc<Semaphore>,
@@ -60,11 +60,11 @@ struct Shared {
 
 impl DelegateToLeader {
     pub(super) fn new(
-        standpoint: Arc<dyn LeaderSource>,
+        source: Arc<dyn LeaderSource>,
         selects: impl Fn(&Request) -> bool + Send + Sync + 'static,
     ) -> Self {
         let shared = Shared {
-            standpoint,
+            source,
             selects: Box::new(selects),
             client: Client::default(),
             slots: Arc::new(Semaphore::new(DELEGATED_MAX)),
@@ -163,11 +163,11 @@ impl DelegateToLeader {
     fn echo_if_addressed(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         let addressee = headers.get(&headers::TO)?;
         let once = headers::is_exactly(headers, &headers::TO, addressee);
-        once.then(|| self.shared.standpoint.standing().echo_if_addressed(addressee)).flatten()
+        once.then(|| self.shared.source.leader_view().echo_if_addressed(addressee)).flatten()
     }
 
     async fn route(&self, request: Request) -> Routed {
-        if self.shared.standpoint.standing().is_led_here() {
+        if self.shared.source.leader_view().is_led_here() {
             return Routed::Here(request);
         }
         if request.method() == Method::CONNECT || headers::wants_web_socket(request.headers()) {
@@ -213,15 +213,15 @@ enum Failure {
 
 impl Errand<'_> {
     async fn run(mut self) -> Routed {
-        let standpoint = &*self.layer.shared.standpoint;
+        let source = &*self.layer.shared.source;
         let deadline = Instant::now() + self.layer.leader_wait;
         let mut refusal = "no leader is known".to_owned();
         let mut unknown: Option<String> = None;
         loop {
             // Subscribe first, because the leader may change while the request is on its way.
-            let mut changes = standpoint.changes();
-            let standing = wait_for_leader(standpoint, deadline).await;
-            if let (Some(cluster), Some(leader)) = (standing.cluster, standing.leader) {
+            let mut changes = source.changes();
+            let view = wait_for_leader(source, deadline).await;
+            if let (Some(cluster), Some(leader)) = (view.cluster, view.leader) {
                 if leader.is_self {
                     return Routed::Here(Request::from_parts(self.parts, self.payload.into_body()));
                 }
@@ -242,7 +242,7 @@ impl Errand<'_> {
                 } else {
                     refusal = format!("the leader, node {}, advertises no HTTP address", leader.id);
                 }
-            } else if let Some(waiting) = standing.waiting {
+            } else if let Some(waiting) = view.waiting {
                 refusal = format!("no leader is known: {waiting}");
             }
             if self.payload.is_spent() || Instant::now() >= deadline {

@@ -28,7 +28,7 @@
 //! Redirects (a client may be unable to reach the leader), a second hop, retries of requests that may have had an
 //! effect, HTTP/2 and TLS between nodes, trailers, and WebSockets through a follower.
 
-// `delegate` is the tower layer that forwards requests. It uses `standing` (who leads), `client` (connections to the
+// `delegate` is the tower layer that forwards requests. It uses `leader_view` (who leads), `client` (connections to the
 // leader), `body` (streamed bodies) and `headers` (forwarded headers). `answers` and `errors` create responses. `serve`
 // is the server, and `connections` decides which clients lose their connection. `ops` has the health checks, `metrics`
 // the numbers for Prometheus, `admin` the routes for operators, and `api` those for services in other languages.
@@ -46,12 +46,12 @@ mod connections;
 mod delegate;
 mod errors;
 mod headers;
+mod leader_view;
 mod limit;
 mod metrics;
 mod ops;
 mod page;
 mod serve;
-mod standing;
 mod streams;
 #[cfg(test)]
 mod tests;

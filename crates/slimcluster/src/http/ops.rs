@@ -84,7 +84,7 @@ fn judge(status: &Status, has_consensus: bool, stopping: bool, drained: bool) ->
     if let Some(waiting) = status.waiting() {
         return Some(waiting.to_owned());
     }
-    // A drained leader has just got a successor, and catches up with it in a moment.
+    // A drained leader has just transferred its leadership, and catches up with the new leader in a moment.
     if drained {
         return Some("drained: restart it to use it again".to_owned());
     }

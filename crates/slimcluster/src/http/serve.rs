@@ -84,10 +84,10 @@ impl Cluster {
 
         let begin = Instant::now();
         let deadline = begin + STOP_MAX;
-        // The other nodes delegate requests to a leader. So it must serve until it has handed over.
+        // The other nodes delegate requests to a leader. So it must serve until it has transferred its leadership.
         tokio::select! {
         () = server.accept(&listener) => {}
-        _ = timeout(HAND_OVER_MAX, self.ask(|answer| driver::Request::HandOver { answer })) => {}
+        _ = timeout(TRANSFER_MAX, self.ask(|answer| driver::Request::TransferLeadership { answer })) => {}
         }
         // This ends the streams first, because the last clients may need their room.
         server.stopping.send_replace(true);
@@ -253,8 +253,8 @@ async fn connection(socket: Socket, peer: SocketAddr, app: Router, mut stopping:
 
 /// Supervisors often kill a process ten seconds after SIGTERM.
 const STOP_MAX: Duration = Duration::from_millis(9_000);
-/// Leader tasks get 3 s to end, and the successor an election timeout to catch up.
-const HAND_OVER_MAX: Duration = Duration::from_secs(4);
+/// Leader tasks get 3 s to end, and the next leader an election timeout to catch up.
+const TRANSFER_MAX: Duration = Duration::from_secs(4);
 /// The rest of the stop is for the node, whose holders of locks get 3 s.
 const DRAINED_BY: Duration = Duration::from_secs(5);
 /// Requests may take this long before the node begins to stop. The stopping node answers those that wait for a quorum.

@@ -28,27 +28,27 @@ const KEPT_FREE_MAX: usize = 1_024;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The descriptors belong to the process, so all its nodes count together.
-static PLACES_TAKEN: AtomicUsize = AtomicUsize::new(0);
+static SLOTS_TAKEN: AtomicUsize = AtomicUsize::new(0);
 
 /// The right to keep a connection for long.
-pub(super) struct Place(());
+pub(super) struct Slot(());
 
-impl Place {
+impl Slot {
     /// The error is a sentence that names the limit.
-    pub fn take() -> Result<Place, String> {
+    pub fn take() -> Result<Slot, String> {
         let connections = descriptors::clients_max().min(CONNECTIONS_MAX);
         let most = connections - (connections / 4).min(KEPT_FREE_MAX);
-        let (place, taken) = (Place(()), PLACES_TAKEN.fetch_add(1, Ordering::Relaxed));
+        let (slot, taken) = (Slot(()), SLOTS_TAKEN.fetch_add(1, Ordering::Relaxed));
         let remedy = if connections < CONNECTIONS_MAX { ", or raise its `ulimit -n`" } else { "" };
         let full =
             || format!("this node has {most} streams and waiting clients, which is its limit: ask another one{remedy}");
-        if taken < most { Ok(place) } else { Err(full()) }
+        if taken < most { Ok(slot) } else { Err(full()) }
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
-        PLACES_TAKEN.fetch_sub(1, Ordering::Relaxed);
+        SLOTS_TAKEN.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

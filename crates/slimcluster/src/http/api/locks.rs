@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::answers;
 use super::input::{Content, Invalid, NoParameters, check_name, whole_number};
 use crate::excerpt::Excerpt;
-use crate::http::streams::{Closing, Place};
+use crate::http::streams::{Closing, Slot};
 use crate::services::locks::lock::NAME_BYTES_MAX;
 use crate::spawn::boxed;
 use crate::{Cluster, Error, LockError, Replicated, SubmitError};
@@ -29,7 +29,7 @@ const STOPPING: &str = "not acquired: this node is stopping";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wish {
+struct AcquireBody {
     owner: String,
     #[serde(deserialize_with = "whole_number")]
     ttl_ms: u64,
@@ -39,7 +39,7 @@ struct Wish {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Lease {
+struct TokenBody {
     owner: String,
     #[serde(deserialize_with = "whole_number")]
     token: u64,
@@ -56,10 +56,10 @@ pub(super) async fn change(
     match path.rsplit_once('/').map(|(name, verb)| (name.to_owned(), verb)) {
         Some((name, "acquire")) => acquire(cluster, name, &body, closing).await,
         Some((name, "renew")) => {
-            with_lease(&cluster, name, &body, |lock, owner, token| Command::Extend { lock, owner, token }).await
+            with_client_lock(&cluster, name, &body, |lock, owner, token| Command::Extend { lock, owner, token }).await
         }
         Some((name, "release")) => {
-            with_lease(&cluster, name, &body, |lock, owner, token| Command::Return { lock, owner, token }).await
+            with_client_lock(&cluster, name, &body, |lock, owner, token| Command::Return { lock, owner, token }).await
         }
         _ => {
             let text = format_args!("{} has no verb: give /v1/locks/NAME/acquire, /renew or /release", Excerpt(&path));
@@ -69,7 +69,7 @@ pub(super) async fn change(
 }
 
 async fn acquire(cluster: Cluster, name: String, body: &Content, closing: Closing) -> Result<Response> {
-    let Wish { owner, ttl_ms, wait_ms } = body.parse(r#"{"owner":"worker-1","ttl_ms":10000}"#)?;
+    let AcquireBody { owner, ttl_ms, wait_ms } = body.parse(r#"{"owner":"worker-1","ttl_ms":10000}"#)?;
     check_names(&name, &owner)?;
     if !TTL_MS.contains(&ttl_ms) {
         return Err(Invalid(format!("ttl_ms {ttl_ms} is refused: give 1000 to 2592000000, which is 30 days")).into());
@@ -97,14 +97,14 @@ struct Turn {
 
 impl Turn {
     async fn run(self, mut client: oneshot::Sender<Response>, mut closing: Closing) {
-        // Without a place, the client can still get a lock that is free.
-        let place = (!self.wait.is_zero()).then(Place::take);
+        // Without a slot, the client can still get a lock that is free.
+        let slot = (!self.wait.is_zero()).then(Slot::take);
         let mut refusal =
-            place.as_ref().and_then(|place| place.as_ref().err()).map(|reason| format!("not acquired: {reason}"));
-        let waits = matches!(place, Some(Ok(_)));
+            slot.as_ref().and_then(|slot| slot.as_ref().err()).map(|reason| format!("not acquired: {reason}"));
+        let waits = matches!(slot, Some(Ok(_)));
         let until = Instant::now() + if waits { self.wait } else { Duration::ZERO };
         let (mut asked, mut reply) = (Instant::now(), self.ask(until).await);
-        // A request that does not wait must leave the place of another request of its client alone.
+        // A request that does not wait must leave the waiter of another request of its client alone.
         while waits && let Ok(Reply::ClientLock { token: None, since, .. }) = reply {
             let is_last = until <= asked + WAIT_AT_ONCE;
             let asks_again = tokio::select! {
@@ -121,10 +121,10 @@ impl Turn {
                 reply = self.give_up(since).await.map(|_| Reply::Busy);
                 continue;
             }
-            // The same command renews the place, or takes the lock if it was granted.
+            // The same command renews the waiter, or takes the lock if it was granted.
             asked = Instant::now();
             match self.ask(until).await {
-                // The place outlasts some refusals, for example during an election.
+                // The waiter outlasts some refusals, for example during an election.
                 Err(SubmitError::NotCommitted(_)) if Instant::now() < until => sleep(PAUSE).await,
                 answered => reply = answered,
             }
@@ -143,7 +143,7 @@ impl Turn {
         }
     }
 
-    /// Asks for the lock, and for a place in its queue until then. An outcome stays unknown only beyond that time.
+    /// Asks for the lock, and for a waiter in its queue until then. An outcome stays unknown only beyond that time.
     async fn ask(&self, until: Instant) -> std::result::Result<Reply, SubmitError> {
         let wait = until.saturating_duration_since(Instant::now()).min(WAIT_AT_ONCE);
         let (lock, owner) = (self.lock.clone(), self.owner.clone());
@@ -179,13 +179,13 @@ impl Turn {
 }
 
 /// Renews or releases a lock.
-async fn with_lease(
+async fn with_client_lock(
     cluster: &Cluster,
     name: String,
     body: &Content,
     command: impl FnOnce(String, String, Index) -> Command,
 ) -> Result<Response> {
-    let Lease { owner, token } = body.parse(r#"{"owner":"worker-1","token":7}"#)?;
+    let TokenBody { owner, token } = body.parse(r#"{"owner":"worker-1","token":7}"#)?;
     check_names(&name, &owner)?;
     let state = cluster.coordination().map_err(Error::from)?;
     match state.submit(command(name.clone(), owner, Index(token))).await? {

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::input::{Invalid, Parameters};
 use super::keys::json_of;
 use crate::excerpt::Excerpt;
-use crate::http::streams::{self, Closing, Place, notice};
+use crate::http::streams::{self, Closing, Slot, notice};
 use crate::{Change, Cluster, Entry, Watch};
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
@@ -43,7 +43,7 @@ pub(super) async fn watch(
 ) -> Result<Response> {
     let wrong = |from: &str| Invalid(format!("from={} is refused: give a revision, or the last id", Excerpt(from)));
     let from = from.as_deref().map(|from| read_id(from).ok_or_else(|| wrong(from))).transpose()?;
-    let place = Place::take().map_err(|reason| streams::refused(&headers, reason))?;
+    let slot = Slot::take().map_err(|reason| streams::refused(&headers, reason))?;
     // A browser that connects again sends the last id, beside the old address. No cluster has an unreadable id.
     let last = headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty());
     let last = last.map(|id| id.to_str().ok().and_then(read_id).unwrap_or((0, Some(""))));
@@ -58,7 +58,7 @@ pub(super) async fn watch(
         }
     }
     let (told, is_list) = (start.map(|(revision, _)| revision), start.is_none());
-    let watcher = Watcher { cluster, changes, full_ids, is_list, told, closing, _place: place };
+    let watcher = Watcher { cluster, changes, full_ids, is_list, told, closing, _slot: slot };
     Ok(streams::events(stream::unfold(watcher, |mut watcher| async { Some((watcher.next().await?, watcher)) })))
 }
 
@@ -90,7 +90,7 @@ struct Watcher {
     /// The id that the client has.
     told: Option<u64>,
     closing: Closing,
-    _place: Place,
+    _slot: Slot,
 }
 
 impl Watcher {

@@ -59,7 +59,7 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(cluster: &Cluster) -> Rou
 struct Picture {
     cluster: Cluster,
     nodes: Mutex<(Option<Instant>, Arc<[Value]>)>,
-    /// Operators have places of their own, so that viewers without the token cannot lock them out.
+    /// Operators have slots of their own, so that viewers without the token cannot lock them out.
     operators: Arc<Semaphore>,
     guests: Arc<Semaphore>,
 }
@@ -67,21 +67,21 @@ struct Picture {
 fn live(picture: Arc<Picture>, closing: Closing, request: &Request) -> Response {
     // The names of locks may tell about the data of the service, so they need the same token as `/v1/locks`.
     let sees_locks = Access::Clients.check(picture.cluster.shared(), request).is_ok();
-    let places = if sees_locks { &picture.operators } else { &picture.guests };
-    let Ok(place) = Arc::clone(places).try_acquire_owned() else {
+    let slots = if sees_locks { &picture.operators } else { &picture.guests };
+    let Ok(slot) = Arc::clone(slots).try_acquire_owned() else {
         let reason = format_args!("this node has {VIEWERS_MAX} viewers already: ask another node");
         return streams::refused(request.headers(), reason);
     };
     let mut ticks = interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let viewer = (picture, closing, ticks, place);
-    let events = stream::unfold(viewer, move |(picture, mut closing, mut ticks, place)| async move {
+    let viewer = (picture, closing, ticks, slot);
+    let events = stream::unfold(viewer, move |(picture, mut closing, mut ticks, slot)| async move {
         tokio::select! {
             _ = ticks.tick() => {}
             () = closing.wait() => return None,
         }
         let data = picture.look(sees_locks).await;
-        Some((Event::default().data(data.to_string()), (picture, closing, ticks, place)))
+        Some((Event::default().data(data.to_string()), (picture, closing, ticks, slot)))
     });
     streams::events(events)
 }

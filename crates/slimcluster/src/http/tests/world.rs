@@ -20,7 +20,7 @@ use tokio::time::Sleep;
 use tower::ServiceExt as _;
 
 use super::super::delegate::DelegateToLeader;
-use super::super::standing::{LeaderSource, Standing};
+use super::super::leader_view::{LeaderSource, LeaderView};
 use crate::Leader;
 
 pub const CLUSTER: ClusterUuid = ClusterUuid(0xc0ffee);
@@ -28,14 +28,14 @@ pub const TERM: Term = Term(7);
 
 #[derive(Clone)]
 pub struct TestNode {
-    standing: Arc<Mutex<Standing>>,
+    view: Arc<Mutex<LeaderView>>,
     changes: Arc<watch::Sender<u64>>,
     pub handled: Arc<AtomicUsize>,
 }
 
 impl LeaderSource for TestNode {
-    fn standing(&self) -> Standing {
-        self.standing.lock().unwrap().clone()
+    fn leader_view(&self) -> LeaderView {
+        self.view.lock().unwrap().clone()
     }
 
     fn changes(&self) -> watch::Receiver<u64> {
@@ -45,12 +45,8 @@ impl LeaderSource for TestNode {
 
 impl TestNode {
     pub fn new(id: u128) -> Self {
-        let standing = Standing { cluster: Some(CLUSTER), own: NodeId(id), leader: None, waiting: None };
-        TestNode {
-            standing: Arc::new(Mutex::new(standing)),
-            changes: Arc::new(watch::Sender::new(0)),
-            handled: Arc::default(),
-        }
+        let view = LeaderView { cluster: Some(CLUSTER), own: NodeId(id), leader: None, waiting: None };
+        TestNode { view: Arc::new(Mutex::new(view)), changes: Arc::new(watch::Sender::new(0)), handled: Arc::default() }
     }
 
     pub fn leader(id: u128) -> Self {
@@ -67,11 +63,11 @@ impl TestNode {
     }
 
     pub fn led_by(&self, id: u128, term: Term, http: Option<&str>) {
-        let mut standing = self.standing.lock().unwrap();
-        let is_self = standing.own == NodeId(id);
+        let mut view = self.view.lock().unwrap();
+        let is_self = view.own == NodeId(id);
         let (name, http) = (format!("n{id}"), http.map(str::to_owned));
-        standing.leader = Some(Leader { id: NodeId(id), name, term, http, is_self, since: UNIX_EPOCH });
-        drop(standing);
+        view.leader = Some(Leader { id: NodeId(id), name, term, http, is_self, since: UNIX_EPOCH });
+        drop(view);
         self.changes.send_modify(|count| *count += 1);
     }
 

@@ -64,7 +64,7 @@ pub enum Change {
     /// Some changes are missing, because this watch was too far behind, or because the cluster has gone back to a
     /// backup. The present keys follow, and all others are deleted.
     Compacted,
-    /// The keys may change without news, because this node has not reached a majority for some seconds.
+    /// The keys may change unnoticed, because this node has not reached a majority for some seconds.
     Stale {
         /// The reason, in plain words.
         reason: String,
@@ -155,7 +155,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Waits for news, but not beyond the next look. Returns `None` if the node has stopped.
+    /// Waits for changes, but not beyond the next look. Returns `None` if the node has stopped.
     async fn hear(&mut self) -> Option<()> {
         let told = self.told();
         let events = self.events.as_mut()?;

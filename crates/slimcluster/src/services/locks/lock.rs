@@ -109,14 +109,14 @@ impl Cluster {
 
 impl Lock {
     /// Waits until the lock is free, and takes it. Callers get it in the order in which they came. Dropping the future
-    /// gives up the waiter in the queue.
+    /// leaves the queue.
     ///
     /// There is no time limit. Use [`tokio::time::timeout`] if you need one.
     ///
     /// # Errors
     /// The name is invalid, no leader was found in time, or the node is stopping.
     pub async fn acquire(&self) -> Result<Guard, LockError> {
-        // This waiter may wait, so the lock is never busy for it.
+        // This caller waits, so the lock is never busy for it.
         self.take(true).await?.ok_or(LockError::TooMany)
     }
 
@@ -155,7 +155,7 @@ impl Lock {
         let coordination = self.cluster.coordination().map_err(|_| LockError::NoConsensus)?;
         let refused = |refused| LockError::Refused(Refused::new(refused, shared));
         coordination.machine_id(shared, Instant::now() + shared.request_timeout).await.map_err(refused)?;
-        // If this future is dropped, so is the waiter.
+        // Dropping this future drops the waiter, which leaves the queue.
         let number = shared.last_waiter.fetch_add(1, Ordering::Relaxed) + 1;
         let waiter = Waiter { number, shared: Arc::clone(shared) };
         let request = LockRequest { lock: name, permits: self.permits, waits, is_share: self.is_share };
@@ -217,7 +217,7 @@ impl fmt::Debug for Lock {
     }
 }
 
-/// A waiter in the queue of a lock, given up on drop.
+/// A caller's entry in the queue of a lock. Dropping it leaves the queue, or releases the lock.
 struct Waiter {
     number: u64,
     shared: Arc<Shared>,

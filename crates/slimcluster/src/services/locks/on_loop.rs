@@ -40,7 +40,7 @@ impl Locks {
         self.leaving.extend(answer.map(|answer| (waiter, answer)));
     }
 
-    /// Every send fails if the caller no longer waits. Then the caller has also given up the waiter.
+    /// Every send fails if the caller no longer waits. Then its waiter has also left the queue.
     pub fn on_event(&mut self, event: LockEvent, clock: Clock, shared: &Arc<Shared>) {
         match event {
             LockEvent::Granted { waiter, token, until } => {
@@ -99,7 +99,7 @@ mod tests {
 
     /// The core forgets the waiter, and releases it soon.
     #[test]
-    fn a_refused_place_is_no_longer_held() {
+    fn a_refused_waiter_is_no_longer_held() {
         let (shared, clock, mut locks) = (Arc::new(shared()), Clock::start(), Locks::default());
         let (answer, mut answered) = oneshot::channel();
         locks.acquire(1, answer);

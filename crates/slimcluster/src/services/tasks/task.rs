@@ -137,7 +137,7 @@ impl Cluster {
         F: Fn(Hold) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        self.run(name.into(), Place::Leader, task)
+        self.run(name.into(), RunsOn::Leader, task)
     }
 
     /// Runs `task` on one node: the one with the fewest such tasks. Call this on every node, once for each of many
@@ -171,10 +171,10 @@ impl Cluster {
         F: Fn(Hold) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        self.run(name.into(), Place::One, task)
+        self.run(name.into(), RunsOn::One, task)
     }
 
-    fn run<F, Fut>(&self, name: String, place: Place, task: F) -> Result<Task, TaskError>
+    fn run<F, Fut>(&self, name: String, runs_on: RunsOn, task: F) -> Result<Task, TaskError>
     where
         F: Fn(Hold) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
@@ -188,7 +188,7 @@ impl Cluster {
             return Err(TaskError::Name { name, bytes_max });
         }
         let runtime = Handle::current();
-        if place == Place::Leader {
+        if runs_on == RunsOn::Leader {
             shared.inbox.push(Request::LeaderTasks).map_err(|_| TaskError::ShuttingDown)?;
         }
         let name: Arc<str> = name.into();
@@ -197,7 +197,7 @@ impl Cluster {
             Entry::Occupied(_) => return Err(TaskError::InUse { name: name.to_string() }),
         }
         let stop = watch::Sender::new(false);
-        let runner = Runner { name: Arc::clone(&name), place, shared, stop: stop.subscribe() };
+        let runner = Runner { name: Arc::clone(&name), runs_on, shared, stop: stop.subscribe() };
         Ok(Task { name, stop, runner: runtime.spawn(boxed(runner.run(task))) })
     }
 }
@@ -226,7 +226,7 @@ impl fmt::Debug for Task {
 
 /// The node that runs a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum RunsOn {
     Leader,
     /// The node that holds the lock of the task.
     One,
@@ -235,7 +235,7 @@ enum Place {
 /// Runs a task each time that it is this node's turn.
 struct Runner {
     name: Arc<str>,
-    place: Place,
+    runs_on: RunsOn,
     shared: Arc<Shared>,
     stop: watch::Receiver<bool>,
 }
@@ -252,9 +252,9 @@ impl Runner {
             () = async { if stop.wait_for(|stop| *stop).await.is_err() { std::future::pending().await } } => {}
             () = shared.wait_stopped() => {}
             () = async {
-                match self.place {
-                    Place::Leader => self.run_in_each_tenure(task).await,
-                    Place::One => self.run_with_lock(task).await,
+                match self.runs_on {
+                    RunsOn::Leader => self.run_in_each_tenure(task).await,
+                    RunsOn::One => self.run_with_lock(task).await,
                 }
             } => {}
         }
@@ -343,7 +343,7 @@ impl Runner {
             }
         }
         loop {
-            let running = (self.place == Place::Leader).then(|| Running::begin(&self.shared));
+            let running = (self.runs_on == RunsOn::Leader).then(|| Running::begin(&self.shared));
             // A leader that stops counts the running tasks after it has taken the hold.
             if !hold.is_held() {
                 return;

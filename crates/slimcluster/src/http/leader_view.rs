@@ -9,7 +9,7 @@ use super::headers;
 use crate::Leader;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct LeaderView {
     pub cluster: Option<ClusterUuid>,
     pub own: NodeId,
     pub leader: Option<Leader>,
@@ -17,7 +17,7 @@ pub(super) struct Standing {
     pub waiting: Option<String>,
 }
 
-impl Standing {
+impl LeaderView {
     pub fn is_led_here(&self) -> bool {
         self.leader.as_ref().is_some_and(|leader| leader.is_self)
     }
@@ -32,27 +32,27 @@ impl Standing {
 }
 
 pub(super) trait LeaderSource: Send + Sync + 'static {
-    fn standing(&self) -> Standing;
-    /// Returns a receiver whose value changes after every change of the standing.
+    fn leader_view(&self) -> LeaderView;
+    /// Returns a receiver whose value changes after every change of the view.
     fn changes(&self) -> watch::Receiver<u64>;
 }
 
 /// Waits until there is a leader that can be asked, or until `deadline`.
-pub(super) async fn wait_for_leader(standpoint: &dyn LeaderSource, deadline: Instant) -> Standing {
-    let mut changes = standpoint.changes();
+pub(super) async fn wait_for_leader(source: &dyn LeaderSource, deadline: Instant) -> LeaderView {
+    let mut changes = source.changes();
     loop {
         changes.mark_unchanged();
-        let standing = standpoint.standing();
+        let view = source.leader_view();
         // A leader without an HTTP address cannot be asked. Gossip needs a moment to spread the address.
-        let found = standing.cluster.is_some()
-            && standing.leader.as_ref().is_some_and(|leader| leader.is_self || leader.http.is_some());
+        let found = view.cluster.is_some()
+            && view.leader.as_ref().is_some_and(|leader| leader.is_self || leader.http.is_some());
         if found {
-            return standing;
+            return view;
         }
         match timeout_at(deadline, changes.changed()).await {
             Ok(Ok(())) => {}
             // The deadline has passed, or the node has stopped and nothing will change any more.
-            Ok(Err(_)) | Err(_) => return standpoint.standing(),
+            Ok(Err(_)) | Err(_) => return source.leader_view(),
         }
     }
 }
