@@ -6,8 +6,7 @@ use std::fmt;
 use std::sync::{Arc, PoisonError};
 
 use slimcluster_core::NodeId;
-use slimcluster_core::coordination::Coordination;
-use slimcluster_core::machine::{BUILT_IN, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, MessagePack, Typed};
+use slimcluster_core::machine::{CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, MessagePack, Typed};
 use slimcluster_core::node::io::{Change, Meta, Unchanged};
 use slimcluster_core::swim::TagError;
 use tokio::sync::oneshot;
@@ -17,8 +16,11 @@ use crate::StateMachine;
 use crate::driver::{Request, Shared, Traced, View};
 use crate::error::{ChangeError, LeaveError, ReplicateError, TransferError};
 use crate::events::Events;
+#[cfg(feature = "http")]
+use crate::http::Tokens;
 use crate::replicated::{CommandCodec, Replicated};
-use crate::settings::builder::{ClusterBuilder, check_http};
+use crate::services::Services;
+use crate::settings::builder::check_http;
 use crate::status::{Leader, Member, MemberState, Status};
 
 /// A running node of a cluster. Clones are cheap, and refer to the same node.
@@ -47,6 +49,9 @@ pub struct Cluster {
 
 struct Handle {
     shared: Arc<Shared>,
+    services: Arc<Services>,
+    #[cfg(feature = "http")]
+    tokens: Arc<Tokens>,
     /// Whether the node runs as long as this handle.
     is_owner: bool,
 }
@@ -61,18 +66,39 @@ impl Drop for Handle {
 }
 
 impl Cluster {
-    /// Describes a node. Nodes with the same cluster id form one cluster. Nodes with other cluster ids are refused.
-    pub fn builder(cluster_id: impl Into<String>) -> ClusterBuilder {
-        ClusterBuilder::new(cluster_id.into())
-    }
-
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Cluster { handle: Arc::new(Handle { shared, is_owner: true }) }
+    pub(crate) fn new(shared: Arc<Shared>, services: Arc<Services>) -> Self {
+        let handle = Handle {
+            #[cfg(feature = "http")]
+            tokens: Arc::new(Tokens::new(&shared.settings.ring)),
+            shared,
+            services,
+            is_owner: true,
+        };
+        Cluster { handle: Arc::new(handle) }
     }
 
     /// A handle that does not keep the node running.
-    pub(crate) fn unowned(shared: Arc<Shared>) -> Self {
-        Cluster { handle: Arc::new(Handle { shared, is_owner: false }) }
+    pub(crate) fn unowned(&self) -> Self {
+        if !self.handle.is_owner {
+            return self.clone();
+        }
+        let handle = Handle {
+            shared: Arc::clone(&self.handle.shared),
+            services: Arc::clone(&self.handle.services),
+            #[cfg(feature = "http")]
+            tokens: Arc::clone(&self.handle.tokens),
+            is_owner: false,
+        };
+        Cluster { handle: Arc::new(handle) }
+    }
+
+    pub(crate) fn services(&self) -> &Services {
+        &self.handle.services
+    }
+
+    #[cfg(feature = "http")]
+    pub(crate) fn tokens(&self) -> &Tokens {
+        &self.handle.tokens
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -81,7 +107,7 @@ impl Cluster {
 
     /// The id that all nodes of the cluster share.
     pub fn cluster_id(&self) -> &str {
-        &self.shared().cluster_id
+        &self.shared().settings.cluster_id
     }
 
     /// The id of this node: random, and stored with its data. It can change until the cluster has formed, and after an
@@ -92,7 +118,7 @@ impl Cluster {
 
     /// The name of this node, for people.
     pub fn node_name(&self) -> &str {
-        &self.shared().node_name
+        &self.shared().settings.node_name
     }
 
     /// The leader, or `None` if this node knows none.
@@ -145,7 +171,7 @@ impl Cluster {
 
     /// Whether this node takes part in consensus.
     pub fn has_consensus(&self) -> bool {
-        self.shared().consensus
+        self.shared().settings.has_consensus()
     }
 
     /// Attaches a state machine. All nodes that use the same name share its state.
@@ -156,12 +182,16 @@ impl Cluster {
     /// # Errors
     /// The node has no consensus or is stopping, or the name is invalid or in use for another type. Nothing changed.
     pub async fn replicate<S: StateMachine>(&self, name: impl Into<String>) -> Result<Replicated<S>, ReplicateError> {
-        self.attach(name.into(), Typed::new(), CommandCodec::Library(self.shared().serialization.command_codec()))
+        self.attach(
+            name.into(),
+            Typed::new(),
+            CommandCodec::Library(self.shared().settings.serialization.command_codec()),
+        )
     }
 
     /// Like [`Cluster::replicate`], with a codec for the commands, whatever the
-    /// [`serialization`](ClusterBuilder::serialization) is. [`MessagePack`] suits commands with many bytes, because
-    /// JSON writes each byte as a number. Every node needs a codec of your own to apply the commands.
+    /// [`serialization`](crate::ClusterBuilder::serialization) is. [`MessagePack`] suits commands with many bytes,
+    /// because JSON writes each byte as a number. Every node needs a codec of your own to apply the commands.
     ///
     /// # Errors
     /// Like [`Cluster::replicate`], or the id of your own codec is below 128.
@@ -179,20 +209,14 @@ impl Cluster {
         self.attach(name.into(), Typed::with_codecs(vec![Box::new(codec.clone())]), CommandCodec::Own(Arc::new(codec)))
     }
 
-    /// The state machine behind the locks. The node registers it at its start.
-    pub(crate) fn coordination(&self) -> Result<Replicated<Coordination>, ReplicateError> {
-        // Values are bytes, which JSON would write as numbers.
-        self.attach(BUILT_IN.to_owned(), Typed::new(), CommandCodec::Library(CODEC_MESSAGE_PACK))
-    }
-
-    fn attach<S: StateMachine>(
+    pub(crate) fn attach<S: StateMachine>(
         &self,
         name: String,
         machine: Typed<S>,
         codec: CommandCodec<S>,
     ) -> Result<Replicated<S>, ReplicateError> {
         let shared = self.shared();
-        if !shared.consensus {
+        if !shared.settings.has_consensus() {
             return Err(ReplicateError::NoConsensus);
         }
         if name.is_empty() || name.len() > MACHINE_NAME_BYTES_MAX {
@@ -230,8 +254,8 @@ impl Cluster {
         self.advertise(|meta| meta.http = address);
     }
 
-    /// Adds or changes a [tag](ClusterBuilder::tag) of this node until it stops. An empty value removes the tag. The
-    /// members, also this one, see the change within about a second.
+    /// Adds or changes a [tag](crate::ClusterBuilder::tag) of this node until it stops. An empty value removes the
+    /// tag. The members, also this one, see the change within about a second.
     ///
     /// # Errors
     /// The tag has a forbidden character, or all tags would exceed 256 bytes. Nothing changed.
@@ -353,7 +377,12 @@ impl Cluster {
         self.ask(|answer| Request::Change { change, answer }).await.map_err(ChangeError::new)
     }
 
-    pub(crate) async fn ask(
+    /// Transfers the leadership to any other node, if this one leads.
+    pub(crate) async fn give_up_leadership(&self) -> Result<(), Unchanged> {
+        self.ask(|answer| Request::TransferLeadership { answer }).await
+    }
+
+    async fn ask(
         &self,
         request: impl FnOnce(oneshot::Sender<Result<(), Unchanged>>) -> Request,
     ) -> Result<(), Unchanged> {
@@ -371,10 +400,11 @@ impl Cluster {
     /// No other node can lead, or none has taken over in time. `/readyz` and the shared tasks are as before.
     pub async fn drain(&self) -> Result<(), ChangeError> {
         let shared = self.shared();
-        if shared.consensus {
-            self.ask(|answer| Request::TransferLeadership { answer }).await.map_err(ChangeError::new)?;
+        if shared.settings.has_consensus() {
+            self.give_up_leadership().await.map_err(ChangeError::new)?;
             let is_led_elsewhere = |status: &Status| status.leader.as_ref().is_some_and(|leader| !leader.is_self);
-            let elected = timeout(shared.request_timeout, self.watch_status().wait_for(is_led_elsewhere)).await;
+            let elected =
+                timeout(shared.settings.request_timeout, self.watch_status().wait_for(is_led_elsewhere)).await;
             elected.map_err(|_| ChangeError { reason: "no other node has become the leader: try again".to_owned() })?;
         }
         shared.drained.send_replace(true);

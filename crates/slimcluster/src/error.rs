@@ -5,77 +5,10 @@ use std::net::SocketAddr;
 
 use slimcluster_core::{CommandId, node::io, swim::TagError};
 
-use crate::driver::Shared;
-use crate::services::hold::Lost;
-use crate::services::keys::kv::WriteError;
-use crate::services::locks::lock::LockError;
-use crate::services::messages::send::MessageError;
-use crate::services::rates::rate_limit::RateError;
-use crate::services::tasks::task::TaskError;
 use crate::storage::StorageError;
 
-/// The result of an operation of this crate.
-pub type Result<T, E = Error> = std::result::Result<T, E>;
-
-/// Any error of this crate. `Debug` prints the sentence of `Display`, because `main` prints its error with `Debug`.
-#[derive(thiserror::Error)]
-#[non_exhaustive]
-pub enum Error {
-    /// The node did not start. Nothing runs.
-    #[error(transparent)]
-    Start(#[from] StartError),
-    /// The state machine was not attached. Nothing changed.
-    #[error(transparent)]
-    Replicate(#[from] ReplicateError),
-    /// A command has no reply. The inner error says whether it was applied.
-    #[error(transparent)]
-    Submit(#[from] SubmitError),
-    /// Nothing was read.
-    #[error(transparent)]
-    Read(#[from] ReadError),
-    /// The voters or the nodes of the cluster were not changed.
-    #[error(transparent)]
-    Change(#[from] ChangeError),
-    /// The wanted node does not lead.
-    #[error(transparent)]
-    Transfer(#[from] TransferError),
-    /// The storage or consensus of this node has failed. A restart may repair that.
-    #[error("this node has stopped: {0}")]
-    Failed(String),
-    /// The node did not leave the cluster. It continues as before.
-    #[error(transparent)]
-    Leave(#[from] LeaveError),
-    /// The task was not accepted. Nothing runs.
-    #[error(transparent)]
-    Task(#[from] TaskError),
-    /// The lock was not acquired.
-    #[error(transparent)]
-    Lock(#[from] LockError),
-    /// Nothing was written, or the outcome is unknown.
-    #[error(transparent)]
-    Write(#[from] WriteError),
-    /// It is unknown whether a permit is left.
-    #[error(transparent)]
-    Rate(#[from] RateError),
-    /// The hold was lost before the work was done.
-    #[error(transparent)]
-    Lost(#[from] Lost),
-    /// A message was not sent, or a request has no answer.
-    #[error(transparent)]
-    Message(#[from] MessageError),
-    /// The tag was not set.
-    #[error(transparent)]
-    Tag(#[from] TagError),
-    /// An operation of the operating system failed.
-    #[error(transparent)]
-    Io(#[from] std::io::Error),
-}
-
-impl fmt::Debug for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+/// Any error of a task.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why a node did not start. Nothing runs, and nothing is bound.
 #[derive(Debug, thiserror::Error)]
@@ -283,19 +216,6 @@ pub enum Refused {
     Codec(String),
 }
 
-impl Refused {
-    pub(crate) fn new(refused: io::Refused, shared: &Shared) -> Self {
-        match refused {
-            io::Refused::NoLeader => Refused::NoLeader { reason: shared.status().why_no_leader() },
-            io::Refused::Unreadable(nodes) => Refused::Unreadable { nodes: shared.names_of(&nodes) },
-            io::Refused::Overloaded => Refused::Overloaded,
-            io::Refused::TooLarge { bytes, bytes_max } => Refused::TooLarge { bytes, bytes_max },
-            io::Refused::ShuttingDown => Refused::ShuttingDown,
-            io::Refused::Failed => Refused::Failed { reason: shared.why_failed() },
-        }
-    }
-}
-
 impl From<Refused> for SubmitError {
     fn from(refused: Refused) -> Self {
         SubmitError::NotCommitted(refused)
@@ -330,21 +250,6 @@ pub enum ReadError {
         /// The reason, in plain words.
         reason: String,
     },
-}
-
-impl ReadError {
-    pub(crate) fn new(refused: io::Refused, shared: &Shared) -> Self {
-        match refused {
-            io::Refused::NoLeader => ReadError::NoLeader { reason: shared.status().why_no_leader() },
-            io::Refused::Overloaded | io::Refused::TooLarge { .. } => ReadError::Overloaded,
-            io::Refused::ShuttingDown => ReadError::ShuttingDown,
-            io::Refused::Failed | io::Refused::Unreadable(_) => ReadError::failed(shared),
-        }
-    }
-
-    pub(crate) fn failed(shared: &Shared) -> Self {
-        ReadError::Failed { reason: shared.why_failed() }
-    }
 }
 
 /// Why the voters or the nodes of the cluster were not changed.

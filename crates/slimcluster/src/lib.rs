@@ -39,6 +39,9 @@ compile_error!("SlimCluster runs on Linux and macOS");
 #[cfg_attr(feature = "contract", doc = include_str!("../docs/plug-ins.md"))]
 mod guides {}
 
+// The layers, from the top: `http`, `services`, `driver`, `settings`. `start` joins them, and `cluster` and
+// `replicated` are the handles that the services build on.
+mod any_error;
 mod cluster;
 mod descriptors;
 #[cfg_attr(
@@ -48,11 +51,14 @@ mod descriptors;
 mod driver;
 mod error;
 mod excerpt;
+#[cfg(feature = "http")]
+mod operations;
 mod replicated;
 mod serialization;
 mod services;
 mod signals;
 mod spawn;
+mod start;
 
 #[cfg(feature = "contract")]
 pub mod contract;
@@ -61,31 +67,29 @@ pub mod events;
 #[cfg(feature = "http")]
 pub mod http;
 pub mod prelude;
+#[cfg(not(doc))]
 #[doc(hidden)]
 pub mod settings;
+// Rustdoc's JSON drops every type of a hidden module, even one that is re-exported. It keeps those of a private module.
+#[cfg(doc)]
+mod settings;
 pub mod status;
 pub mod storage;
 pub mod transport;
 
-/// Any error of a task.
-pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
-
+pub use any_error::{Error, Result};
 pub use cluster::{Cluster, StatusWatch};
 pub use discovery::{Discover, Seeds};
 pub use error::{
-    ChangeError, Error, LeaveError, ReadError, Refused, ReplicateError, Result, StartError, SubmitError, TransferError,
+    BoxError, ChangeError, LeaveError, ReadError, Refused, ReplicateError, StartError, SubmitError, TransferError,
 };
 pub use events::{Event, EventKind, Events};
 pub use replicated::Replicated;
 pub use serialization::{Json, Protobuf, Serialization};
-pub use services::hold::{Hold, Lost};
-pub use services::keys::kv::{Entry, Kv, Write, WriteError};
-pub use services::keys::watch::{Change, Watch};
-pub use services::locks::lock::{Guard, Holder, Lock, LockError};
-pub use services::messages::send::{Message, MessageError, Subscription};
-pub use services::rates::rate_limit::{RateError, RateLimit};
-pub use services::tasks::schedule::Tick;
-pub use services::tasks::task::{Task, TaskError};
+pub use services::{
+    Change, Entry, Guard, Hold, Holder, Kv, Lock, LockError, Lost, Message, MessageError, RateError, RateLimit,
+    Subscription, Task, TaskError, Tick, Watch, Write, WriteError,
+};
 pub use settings::builder::ClusterBuilder;
 pub use settings::consensus::Raft;
 pub use settings::membership::{Membership, StaticMembers, Swim};

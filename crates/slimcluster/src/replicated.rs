@@ -101,7 +101,7 @@ impl<S: StateMachine> Replicated<S> {
         let machine = match self.id.get() {
             Some(id) => *id,
             // The box keeps this rare wait out of every caller's future.
-            None => Box::pin(self.machine_id(shared, Instant::now() + shared.request_timeout))
+            None => Box::pin(self.machine_id(shared, Instant::now() + shared.settings.request_timeout))
                 .await
                 .map_err(|refused| Refused::new(refused, shared))?,
         };
@@ -187,7 +187,7 @@ impl<S: StateMachine> Replicated<S> {
     /// # Errors
     /// Like [`Replicated::read`], or [`ReadError::LeasesOff`].
     pub async fn read_leased<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
-        if !self.cluster.shared().has_leases {
+        if !self.cluster.shared().settings.has_leases() {
             return Err(ReadError::LeasesOff);
         }
         self.read_latest(true, read).await
@@ -195,7 +195,7 @@ impl<S: StateMachine> Replicated<S> {
 
     async fn read_latest<R>(&self, by_lease: bool, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
         let shared = self.cluster.shared();
-        let deadline = Instant::now() + shared.request_timeout;
+        let deadline = Instant::now() + shared.settings.request_timeout;
         self.machine_id(shared, deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
         let index = read_index(shared, by_lease, deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
         wait_applied(shared, index, deadline).await?;

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use slimcluster_core::Index;
 use slimcluster_core::node::io::{Outcome, Refused, RequestId, Unchanged};
-use slimcluster_core::node::peers::topics::Unanswered;
 use tokio::sync::oneshot;
 
 /// These maps need no limit, because the core answers every request, and refuses new ones when too many are pending.
@@ -14,11 +12,10 @@ pub(super) struct Answers {
     pub submits: Pending<Outcome>,
     pub reads: Pending<Result<Index, Refused>>,
     pub changes: Pending<Result<(), Unchanged>>,
-    pub requests: Pending<Result<Bytes, Unanswered>>,
 }
 
 /// The pending requests of one kind.
-pub(super) struct Pending<T> {
+pub(crate) struct Pending<T> {
     last: u64,
     waiting: BTreeMap<RequestId, oneshot::Sender<T>>,
 }

@@ -1,21 +1,15 @@
 //! The only queue from other threads into the event loop.
 
-use std::sync::Arc;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::any::Any;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
-use bytes::Bytes;
-use slimcluster_core::coordination::LockRequest;
 use slimcluster_core::machine::{CommandStatus, Machine};
 use slimcluster_core::node::io::{self, Change, Input, Meta, Outcome};
-use slimcluster_core::node::peers::topics::{self, Unanswered};
-use slimcluster_core::{CommandId, Index, MachineId, NodeId};
+use slimcluster_core::{CommandId, Index, MachineId};
 use slimcluster_wal::backup::Head;
 use tokio::sync::oneshot;
 
-use crate::services::hold::Hold;
-use crate::services::locks::on_loop::NoLock;
 use crate::storage::SnapshotStore;
 
 pub(crate) enum Request {
@@ -43,28 +37,10 @@ pub(crate) enum Request {
     Backup { answer: oneshot::Sender<(Head, Arc<dyn SnapshotStore>)> },
     /// Attach a state machine.
     Register { name: String, machine: Box<dyn Machine> },
-    /// Take a waiter in the queue of a lock.
-    Acquire { waiter: u64, request: LockRequest, answer: oneshot::Sender<Result<Hold, NoLock>> },
-    /// Give up a waiter.
-    Release { waiter: u64, answer: Option<oneshot::Sender<Result<(), io::Refused>>> },
-    /// The application has a task for the leader.
-    LeaderTasks,
-    /// All tasks have ended on this leader, which is stopping.
-    TasksEnded,
-    /// The tenure ended before the event loop could make it longer.
-    TenureLost,
     /// Advertise another HTTP address, or other tags.
     Advertise(Meta),
-    /// Send a message to other members.
-    Message(messages::Input),
-    /// Send a request to a member.
-    Ask {
-        to: NodeId,
-        topic: String,
-        bytes: Bytes,
-        timeout: Duration,
-        answer: oneshot::Sender<Result<Bytes, Unanswered>>,
-    },
+    /// A [`ServiceRequest`]. The driver passes it on unread.
+    Service { room: Room, request: Box<dyn Any + Send> },
     /// Leave the cluster permanently, then stop.
     Leave { answer: oneshot::Sender<Result<(), io::Unchanged>> },
     /// Stop cleanly, and tell the other nodes.
@@ -73,28 +49,33 @@ pub(crate) enum Request {
     Abort,
 }
 
-impl Request {
-    fn bytes(&self) -> usize {
-        match self {
-            Request::Submit { bytes, .. } => *bytes,
-            Request::Message(messages::Input::Broadcast { bytes, .. } | messages::Input::Send { bytes, .. })
-            | Request::Ask { bytes, .. } => bytes.len(),
-            _ => 0,
-        }
-    }
+/// A request of a service to its own half in the event loop. It is dropped if the node stops first.
+pub(crate) trait ServiceRequest: Any + Send {
+    fn room(&self) -> Room;
+}
 
-    /// Whether a full queue refuses this request. All others are few, or give something back.
-    fn is_bounded(&self) -> bool {
-        matches!(
-            self,
-            Request::Submit { .. }
-                | Request::Resubmit { .. }
-                | Request::Read { .. }
-                | Request::CommandStatus { .. }
-                | Request::Acquire { .. }
-                | Request::Message(_)
-                | Request::Ask { .. }
-        )
+/// The part of the queue that requests of one kind may fill.
+#[derive(Clone, Copy)]
+pub(crate) enum Room {
+    /// A full queue takes the request, too. Such requests are few, or give something back.
+    Always,
+    Whole {
+        bytes: usize,
+    },
+    /// A burst of such requests leaves half of the queue to commands.
+    Half {
+        bytes: usize,
+    },
+}
+
+impl Request {
+    fn room(&self) -> Room {
+        match self {
+            Request::Submit { bytes, .. } => Room::Whole { bytes: *bytes },
+            Request::Resubmit { .. } | Request::Read { .. } | Request::CommandStatus { .. } => Room::Whole { bytes: 0 },
+            Request::Service { room, .. } => *room,
+            _ => Room::Always,
+        }
     }
 
     fn refuse(self) {
@@ -175,16 +156,19 @@ impl Inbox {
         self.push_with(request, &[])
     }
 
+    pub(crate) fn push_for_service(&self, request: impl ServiceRequest) -> Result<(), Refusal> {
+        self.push(Request::Service { room: request.room(), request: Box::new(request) })
+    }
+
     /// Queues a [`Request::Submit`] and its command. The request must state the exact length of `command`.
     pub(crate) fn push_with(&self, request: Request, command: &[u8]) -> Result<(), Refusal> {
         let mut queue = self.lock();
         if queue.closed {
             return Err(Refusal::Stopped);
         }
-        if request.is_bounded() {
-            let bytes = request.bytes();
-            // A burst of messages leaves half of the queue to commands.
-            let parts = if matches!(request, Request::Message(_) | Request::Ask { .. }) { 2 } else { 1 };
+        let room = request.room();
+        if let Room::Whole { bytes } | Room::Half { bytes } = room {
+            let parts = if matches!(room, Room::Half { .. }) { 2 } else { 1 };
             if queue.bounded >= REQUESTS_MAX / parts || queue.bytes + bytes > REQUEST_BYTES_MAX / parts {
                 return Err(Refusal::Overloaded);
             }
@@ -199,7 +183,7 @@ impl Inbox {
 
     /// Queues a report of one of the node's own threads. The reports need no limit, because threads only report work
     /// that the loop has given them.
-    pub(super) fn report(&self, input: Input) {
+    pub(crate) fn report(&self, input: Input) {
         let mut queue = self.lock();
         if queue.closed {
             return;
@@ -255,6 +239,8 @@ impl Inbox {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::driver::{Clock, sleeper::Sleeper};
 
@@ -263,6 +249,20 @@ mod tests {
         let (inbox, clock) = (Inbox::default(), Clock::start());
         Sleeper::new(clock).wait(&inbox, Some(clock.now() + Duration::from_millis(5))).await;
         assert!(inbox.lock().waker.is_none());
+    }
+
+    #[test]
+    fn a_burst_of_a_service_leaves_half_of_the_queue_to_commands() {
+        struct Burst;
+        impl ServiceRequest for Burst {
+            fn room(&self) -> Room {
+                Room::Half { bytes: REQUEST_BYTES_MAX / 2 }
+            }
+        }
+        let inbox = Inbox::default();
+        assert_eq!([Burst, Burst].map(|burst| inbox.push_for_service(burst)), [Ok(()), Err(Refusal::Overloaded)]);
+        let (bytes, answer) = (REQUEST_BYTES_MAX / 2, oneshot::channel().0);
+        assert!(inbox.push(Request::Submit { machine: MachineId(1), codec: 1, version: 1, bytes, answer }).is_ok());
     }
 
     #[test]

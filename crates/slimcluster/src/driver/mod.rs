@@ -13,36 +13,42 @@
 //! In each turn, the loop reads the sockets, gives all input to the core, carries out the outputs, lets the links write
 //! their frames, publishes what has changed, and waits. Input that arrives meanwhile is for the next turn.
 //!
+//! The driver names no service. It passes their requests on unread, and gives them the outputs that it does not know.
+//!
 //! * `start` creates the thread and the node. If a step fails, nothing is left behind.
 //! * `inbox` is the only queue from other threads into the loop; `shared` is what these threads see of the node.
-//! * `event_loop` runs the turns; `sleeper` waits between them.
-//! * `gate` seals and opens everything that passes the node port.
-//! * `links` are the streams to peers; `datagrams` receives datagrams; `resolve` asks the discovery sources.
-//! * `wal_thread` writes and syncs the log, `read_thread` reads it back, `apply_thread` applies its commands.
-//! * `answers` are the application's pending requests, and `locks` those for locks.
-//! * `traced` gives each command a span for log lines.
-//! * `watchers` tells those who watch keys what has changed; `topics` hands on the messages of other members.
-//! * `publish` turns events and status into snapshots and log lines.
+//! * `event_loop` runs the turns, by the time of `clock`; `sleeper` waits between them, and `pulse` shows a stall.
+//! * `hooks` has the traits that the services implement.
+//! * `answers` are the application's pending requests; `refusals` turns the refusals of the core into errors.
+//! * `net` has the sockets. Its tasks reach the loop through `arrivals`.
+//! * `group` applies the log, and `disk` writes and reads it. `threads` starts and ends their threads.
+//! * `publish` turns events and status into snapshots and log lines; `problem_log` warns of problems that last.
 
 mod answers;
+mod arrivals;
+mod clock;
 mod disk;
-pub(crate) mod event_loop;
+mod event_loop;
 mod group;
-pub(crate) mod inbox;
+mod hooks;
+mod inbox;
 mod net;
 mod problem_log;
 mod publish;
 mod pulse;
-pub(crate) mod shared;
+mod refusals;
+mod shared;
 mod sleeper;
 mod start;
+mod threads;
 
-pub(crate) use crate::services::locks::on_loop::NoLock;
-pub(crate) use crate::services::messages::topics::Mailbox;
-pub(crate) use event_loop::Clock;
-pub(crate) use group::traced::Traced;
-pub(crate) use inbox::{Refusal, Request};
+pub(crate) use answers::Pending;
+pub(crate) use arrivals::Arrivals;
+pub(crate) use clock::{Clock, wall_time};
+pub(crate) use group::Traced;
+pub(crate) use hooks::{ApplyObserver, Hooks, LoopHooks};
+pub(crate) use inbox::{Inbox, Refusal, Request, Room, ServiceRequest};
 #[cfg(test)]
 pub(crate) use shared::tests::shared;
 pub(crate) use shared::{Note, Shared, View};
-pub(crate) use start::{StartOptions, start};
+pub(crate) use start::start;

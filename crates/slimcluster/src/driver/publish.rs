@@ -8,11 +8,12 @@ use slimcluster_core::node::{Node, io};
 use slimcluster_core::raft::Raft;
 use slimcluster_core::{Instant, NodeId};
 
-use super::net::gate::Gate;
+use super::hooks::LoopHooks;
+use super::net::{Gate, key_name};
 use super::problem_log::ProblemLog;
 use super::shared::{Shared, View};
 use crate::events::{Event, EventKind};
-use crate::status::{Leader, Member, MemberState, Problem, ProblemKind, Receiving, Stage, Status, StoredLog};
+use crate::status::{Leader, Member, MemberState, Problem, Receiving, Stage, Status, StoredLog};
 
 pub(super) struct Publisher {
     shared: Arc<Shared>,
@@ -25,19 +26,21 @@ pub(super) struct Publisher {
     /// The leader that was last known.
     led: Option<NodeId>,
     problems: ProblemLog,
-    /// The keys count as full until then.
-    keys_full_until: Instant,
 }
 
 // `last_seen` is only for people, so it may be this old.
 const MEMBERS_REFRESH: Duration = Duration::from_millis(500);
-/// A refused key is a problem for as long as the core counts a refused command as one.
-const KEYS_FULL_FOR: Duration = Duration::from_secs(3);
 
 impl Publisher {
     pub fn new(shared: Arc<Shared>) -> Self {
-        let (members_at, keys_full_until, problems) = (Instant::ZERO, Instant::ZERO, ProblemLog::default());
-        Publisher { shared, last: None, members_at, events: Vec::new(), led: None, problems, keys_full_until }
+        Publisher {
+            shared,
+            last: None,
+            members_at: Instant::ZERO,
+            events: Vec::new(),
+            led: None,
+            problems: ProblemLog::default(),
+        }
     }
 
     pub fn event(&mut self, now: Instant, node: &Node, event: io::Event) {
@@ -56,14 +59,21 @@ impl Publisher {
         self.events.push(Event { at: self.shared.started + since_start, since_start, kind });
     }
 
-    pub fn view(&mut self, now: Instant, node: &Node, gate: &Gate, datagrams_dropped: u64) {
+    pub fn view(
+        &mut self,
+        now: Instant,
+        node: &Node,
+        gate: &Gate,
+        datagrams_dropped: u64,
+        services: &mut impl LoopHooks,
+    ) {
         let mut status = node.status();
         if let Stage::Forming { waiting } | Stage::WaitingForLeader { waiting } = &mut status.stage
             && let Some(conflict) = gate.conflict()
         {
             *waiting = format!("{waiting}; {conflict}");
         }
-        self.add_full_keys(now, &mut status);
+        services.add_problems(now, &mut status);
         self.shared.commit_index.store(status.commit.0, Ordering::Relaxed);
         // These change all the time. So they alone are no reason for a new view.
         let (commit, applied) = (std::mem::take(&mut status.commit), std::mem::take(&mut status.applied));
@@ -95,12 +105,13 @@ impl Publisher {
         }
         if !view.configuration.voters().eq(before.configuration.voters()) {
             let text = format!("the voters are now {}", view.status.voters.join(", "));
-            tracing::info!(node = self.shared.node_name, "{text}");
+            tracing::info!(node = self.shared.settings.node_name, "{text}");
             self.shared.note(text, None);
         }
-        self.problems.look(now, &self.shared.node_name, &view.status.problems);
+        self.problems.look(now, &self.shared.settings.node_name, &view.status.problems);
         let differs = changed || !same_members(&before.members, &view.members);
         drop(before);
+        services.before_view(node);
         self.shared.view.store(Arc::new(view));
         self.events.drain(..).for_each(|event| self.shared.emit(event));
         if differs {
@@ -118,7 +129,7 @@ impl Publisher {
         };
         if let Some(storage) = held {
             reason += &format!("; its disk does not answer, so this process still holds {storage}");
-            tracing::error!(node = self.shared.node_name, "{reason}");
+            tracing::error!(node = self.shared.settings.node_name, "{reason}");
         }
         view.status.stage = Stage::Stopped { reason };
         view.status.problems = Problem::of_stage(&view.status.stage).into_iter().collect();
@@ -130,7 +141,7 @@ impl Publisher {
         self.shared.view.store(Arc::new(view));
         self.shared.changes.send_modify(|count| *count += 1);
         self.shared.end_events();
-        tracing::info!(node = self.shared.node_name, "the node has stopped");
+        tracing::info!(node = self.shared.settings.node_name, "the node has stopped");
     }
 
     fn kind(&self, node: &Node, event: io::Event) -> EventKind {
@@ -163,7 +174,7 @@ impl Publisher {
     }
 
     fn narrate(&self, kind: &EventKind, text: &str) {
-        let node = self.shared.node_name.as_str();
+        let node = self.shared.settings.node_name.as_str();
         match kind {
             EventKind::Failed(_)
             | EventKind::Flapping { .. }
@@ -180,18 +191,6 @@ impl Publisher {
     /// A node that has lost its data has a new id, and the members still know its former self for a while.
     fn has_namesake(&self, member: &io::Member) -> bool {
         self.shared.view.load().members.iter().any(|other| other.name == member.name && other.id != member.id)
-    }
-
-    /// The core does not read the replies of the state machine that has the keys.
-    fn add_full_keys(&mut self, now: Instant, status: &mut io::Status) {
-        if self.shared.has_refused_a_key.load(Ordering::Relaxed) {
-            self.shared.has_refused_a_key.store(false, Ordering::Relaxed);
-            self.keys_full_until = now + KEYS_FULL_FOR;
-        }
-        if now < self.keys_full_until {
-            let full = Problem::new(ProblemKind::KeysFull, "new keys are refused, because the limit is reached");
-            status.problems = status.problems.iter().cloned().chain([full]).collect();
-        }
     }
 
     /// The former leader, and its state, which is often the reason for a new one.
@@ -219,12 +218,12 @@ impl Publisher {
             Stage::Working => "working".to_owned(),
             Stage::Stopped { reason } => format!("stopped: {reason}"),
         };
-        tracing::info!(node = self.shared.node_name, "{text}");
+        tracing::info!(node = self.shared.settings.node_name, "{text}");
         self.shared.note(text, None);
     }
 }
 
-pub(super) fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
+fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
     let members = make_members(node, shared);
     let own = node.id();
     let self_node = members.iter().find(|member| member.is_self).cloned();
@@ -258,15 +257,14 @@ pub(super) fn make_view(node: &Node, shared: &Shared, status: io::Status) -> Vie
             snapshot: None,
             receiving: status.receiving,
             damage: status.damage.as_deref().map(str::to_owned),
-            key: shared.key.clone(),
-            keys_accepted: shared.keys_accepted.clone(),
+            key: shared.settings.key_name(),
+            keys_accepted: shared.settings.ring.accepted().map(key_name).collect(),
             keys_heard: Vec::new(),
         },
         self_node: self_node.unwrap_or_else(|| shared.view.load().self_node.clone()),
         members: members.into(),
         dropped: Arc::default(),
         configuration,
-        revision_base: node.revision_base(),
     }
 }
 

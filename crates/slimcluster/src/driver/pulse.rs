@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use slimcluster_core::Instant;
 
-use super::event_loop::Clock;
+use super::clock::Clock;
 
 /// By then, the other nodes have elected a leader without this one.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 pub(crate) struct Pulse {
-    pub(super) clock: Clock,
+    pub clock: Clock,
     /// When the next turn must begin, in microseconds.
     due: AtomicU64,
 }

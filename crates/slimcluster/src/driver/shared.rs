@@ -2,48 +2,27 @@
 
 use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Once, PoisonError, RwLock};
-use std::time::{Duration, SystemTime};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
-use slimcluster_core::coordination::{Limit, Owner};
 use slimcluster_core::machine::{StateMachine, Typed};
 use slimcluster_core::node::io::Meta;
 use slimcluster_core::raft::Configuration;
 use slimcluster_core::storage::Stored;
-use slimcluster_core::{Generation, Index, MachineId, NodeId};
-use slimcluster_seal::{Key, Keyring};
+use slimcluster_core::{Index, MachineId, NodeId};
 use tokio::sync::{broadcast, watch};
 
 use super::inbox::Inbox;
-use super::net::gate::key_name;
 use super::pulse::Pulse;
 use crate::events::{EVENTS_KEPT, Event, EventKind, Events};
-use crate::serialization::Serialization;
-use crate::services::hold::Hold;
-use crate::services::keys::watchers::Watchers;
-use crate::services::messages::topics::Topics;
-use crate::services::rates::rate_limit::Budget;
-use crate::services::tasks::task::Progress;
-use crate::status::{Member, MemberState, Problem, ProblemKind, Stage, Status};
+use crate::settings::Settings;
+use crate::status::{Member, MemberState, Problem, ProblemKind, Stage, Status, tags_of};
 
 pub(crate) struct Shared {
-    pub cluster_id: String,
-    pub node_name: String,
-    /// The name of the key that seals.
-    pub key: Option<String>,
-    pub keys_accepted: Vec<String>,
-    /// The tokens that allow administrative requests. Empty without a key.
-    #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only HTTP requests need them"))]
-    pub admin_tokens: Vec<String>,
-    /// Whether clients on this host need the token, too. `None` if the user has not decided it.
-    pub requires_token: Option<bool>,
-    pub warning_about_token: Once,
-    pub consensus: bool,
-    pub has_leases: bool,
-    pub serialization: Serialization,
-    pub request_timeout: Duration,
+    pub settings: Settings,
     pub started: SystemTime,
     pub inbox: Inbox,
     pub pulse: Pulse,
@@ -59,26 +38,8 @@ pub(crate) struct Shared {
     pub attached: Mutex<BTreeMap<String, Box<dyn Any + Send + Sync>>>,
     /// Every reader of a state machine holds this lock. So the event loop can see whether applying would block.
     pub readers: RwLock<()>,
-    /// The present tenure, in which this node runs leader tasks.
-    pub tenure: watch::Sender<Option<Hold>>,
-    /// The number of the last place that the application has wanted in the queue of a lock.
-    pub last_waiter: AtomicU64,
-    pub watchers: Watchers,
-    pub topics: Topics,
-    /// The most nodes outside the configuration that this node has links with.
-    pub strangers_max: usize,
     /// The latest that the application has asked to advertise.
     pub meta: Mutex<Meta>,
-    /// The last entry that gave a lock to a client of the HTTP API.
-    pub client_granted: watch::Sender<Index>,
-    /// The part of this process in each rate limit.
-    pub budgets: Mutex<BTreeMap<(String, Limit), Arc<Budget>>>,
-    /// This process as the owner of locks and keys, and the length of its presence.
-    pub owner: Mutex<(Owner, Duration)>,
-    /// The application's tasks, by name.
-    pub tasks: Mutex<BTreeMap<Arc<str>, Progress>>,
-    /// How many tasks run now.
-    pub tasks_running: AtomicUsize,
     /// Why the storage or consensus has failed, if it has.
     pub failed: watch::Sender<Option<Arc<str>>>,
     /// Whether the node has ended and released everything, except a disk or a state machine that hangs.
@@ -87,9 +48,6 @@ pub(crate) struct Shared {
     pub commit_index: AtomicU64,
     /// What the storage holds. It changes with every write, so it is not part of `view`.
     pub stored: Mutex<Stored>,
-    /// Whether this crate handles SIGTERM and Ctrl-C.
-    #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "asked by whoever serves HTTP"))]
-    pub handle_signals: bool,
     /// Whether the HTTP server handles the signals, and stops the node itself.
     pub signals_taken: AtomicBool,
     /// Whether the node was told to stop.
@@ -100,12 +58,6 @@ pub(crate) struct Shared {
     pub drained: watch::Sender<bool>,
     /// How many times the log was written and synced, and the microseconds that this has taken.
     pub log_writes: (AtomicU64, AtomicU64),
-    /// A key was refused for lack of room, since the event loop has last looked.
-    pub has_refused_a_key: AtomicBool,
-    /// When a node of an older release has last prevented a new base of the revisions.
-    pub rebase_refused: Mutex<Option<tokio::time::Instant>>,
-    /// How many administrative requests were refused.
-    pub admin_refusals: AtomicU64,
     events: Mutex<Option<broadcast::Sender<Event>>>,
     /// The last events, the oldest first.
     #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "the page about the cluster shows them"))]
@@ -135,25 +87,32 @@ pub(crate) struct View {
     pub self_node: Member,
     pub dropped: Arc<[(String, u64)]>,
     pub configuration: Configuration,
-    /// The base that the revisions of keys must have. It is 0 unless the cluster was recovered.
-    pub revision_base: u64,
 }
 
 impl Shared {
-    pub fn new(parts: SharedParts, view: View) -> Self {
+    /// The view before the first turn: this node is alone, and starts.
+    pub fn new(settings: Settings, own: NodeId, address: SocketAddr) -> Self {
+        let started = SystemTime::now();
+        let self_node = Member {
+            id: own,
+            name: settings.node_name.clone(),
+            address,
+            http: settings.meta.http.clone(),
+            tags: tags_of(&settings.meta),
+            state: MemberState::Alive,
+            restarting: false,
+            is_self: true,
+            joined_at: started,
+            last_seen: started,
+        };
+        let stage = Stage::Forming { waiting: "starting".to_owned() };
+        let status = Status { key: settings.key_name(), ..Status::in_stage(stage) };
+        let (members, (dropped, configuration)) = (Arc::new([self_node.clone()]), Default::default());
+        let view = View { own, status, members, self_node, dropped, configuration };
         Shared {
-            cluster_id: parts.cluster_id,
-            node_name: parts.node_name,
-            key: parts.ring.sealing().map(|key| key.name().to_string()),
-            keys_accepted: parts.ring.accepted().map(key_name).collect(),
-            admin_tokens: parts.ring.keys().map(Key::admin_token).collect(),
-            requires_token: parts.requires_token,
-            warning_about_token: Once::new(),
-            consensus: parts.consensus,
-            has_leases: parts.has_leases,
-            serialization: parts.serialization,
-            request_timeout: parts.request_timeout,
-            started: parts.started,
+            meta: Mutex::new(settings.meta.clone()),
+            settings,
+            started,
             inbox: Inbox::default(),
             pulse: Pulse::new(),
             view: ArcSwap::from_pointee(view),
@@ -163,30 +122,15 @@ impl Shared {
             machines: watch::Sender::default(),
             attached: Mutex::default(),
             readers: RwLock::default(),
-            tenure: watch::Sender::default(),
-            last_waiter: AtomicU64::new(0),
-            watchers: Watchers::default(),
-            topics: Topics::default(),
-            strangers_max: crate::descriptors::strangers_max(),
-            meta: Mutex::new(parts.meta),
-            client_granted: watch::Sender::default(),
-            budgets: Mutex::default(),
-            owner: Mutex::new((Owner { node: NodeId(0), generation: Generation(0) }, Duration::ZERO)),
-            tasks: Mutex::default(),
-            tasks_running: AtomicUsize::new(0),
             failed: watch::Sender::default(),
             stopped: watch::Sender::new(false),
             commit_index: AtomicU64::new(0),
             stored: Mutex::default(),
-            handle_signals: parts.handle_signals,
             signals_taken: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             ending: AtomicBool::new(false),
             drained: watch::Sender::new(false),
             log_writes: (AtomicU64::new(0), AtomicU64::new(0)),
-            has_refused_a_key: AtomicBool::new(false),
-            rebase_refused: Mutex::default(),
-            admin_refusals: AtomicU64::new(0),
             events: Mutex::new(Some(broadcast::Sender::new(EVENTS_KEPT))),
             history: Mutex::default(),
         }
@@ -281,57 +225,14 @@ impl Shared {
 /// As many as people want to read.
 const NOTES_KEPT: usize = 50;
 
-pub(crate) struct SharedParts {
-    pub cluster_id: String,
-    pub node_name: String,
-    pub ring: Keyring,
-    pub requires_token: Option<bool>,
-    pub meta: Meta,
-    pub consensus: bool,
-    pub has_leases: bool,
-    pub serialization: Serialization,
-    pub request_timeout: Duration,
-    pub started: SystemTime,
-    pub handle_signals: bool,
-}
-
 #[cfg(test)]
 pub mod tests {
-    use std::net::SocketAddr;
-
     use super::*;
 
     /// Lets tests run a thread of a node without the node.
     pub fn shared() -> Shared {
-        let (own, started) = (NodeId(1), SystemTime::UNIX_EPOCH);
-        let self_node = Member {
-            id: own,
-            name: "n1".to_owned(),
-            address: SocketAddr::from(([127, 0, 0, 1], 7_000)),
-            http: None,
-            tags: BTreeMap::new(),
-            state: MemberState::Alive,
-            restarting: false,
-            is_self: true,
-            joined_at: started,
-            last_seen: started,
-        };
-        let status = Status::in_stage(Stage::Working);
-        let parts = SharedParts {
-            cluster_id: "test".to_owned(),
-            node_name: "n1".to_owned(),
-            ring: Keyring::plaintext(),
-            requires_token: None,
-            meta: Meta::default(),
-            consensus: true,
-            has_leases: false,
-            serialization: Serialization::default(),
-            request_timeout: Duration::from_secs(5),
-            started,
-            handle_signals: false,
-        };
-        let members = Arc::new([self_node.clone()]);
-        let (dropped, configuration, revision_base) = Default::default();
-        Shared::new(parts, View { own, status, members, self_node, dropped, configuration, revision_base })
+        let consensus = Some(crate::Raft::nodes(1));
+        let settings = Settings { node_name: "n1".to_owned(), consensus, ..Settings::new("test".to_owned()) };
+        Shared::new(settings, NodeId(1), SocketAddr::from(([127, 0, 0, 1], 7_000)))
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use slimcluster_core::Instant;
 use tokio::time::{Sleep, sleep};
 
-use super::event_loop::Clock;
+use super::clock::Clock;
 use super::inbox::Inbox;
 
 pub(super) struct Sleeper {

@@ -2,85 +2,69 @@
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use rand::TryRng;
 use rand::rngs::SysRng;
-use slimcluster_core::coordination::{Holder, Observer, Owner};
-use slimcluster_core::machine::{BUILT_IN, Host};
+use slimcluster_core::machine::Host;
 use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{MemberState, Meta};
 use slimcluster_core::node::{ConsensusOptions, Membership as CoreMembership, Node, NodeOptions, ProposalOptions};
 use slimcluster_core::storage::{Identity, LogSummary, Phase, Recovered};
 use slimcluster_core::types::StoreId;
 use slimcluster_core::wire::Codec;
 use slimcluster_core::{Durability, Generation, HardState, Instant, NodeId, Nonce, raft};
-use slimcluster_seal::{DATAGRAM_OVERHEAD, Keyring};
+use slimcluster_seal::DATAGRAM_OVERHEAD;
 use tokio::sync::oneshot;
 
-use super::disk::read_thread::ReadThread;
-use super::disk::wal_thread::WalThread;
-use super::event_loop::{Arrivals, EventLoop, Io, Workers};
-use super::group::apply_thread::ApplyThread;
+use super::arrivals::Arrivals;
+use super::event_loop::EventLoop;
+use super::group::{Store, Workers};
+use super::hooks::Hooks;
 use super::inbox::Request;
-use super::net::address::advertised;
-use super::net::gate::Gate;
+use super::net::{Gate, Network, advertised};
 use super::publish::Publisher;
-use super::shared::{Shared, SharedParts, View};
-use crate::cluster::Cluster;
+use super::shared::Shared;
 use crate::descriptors;
 use crate::discovery::{Discover, Seeds};
 use crate::error::StartError;
 use crate::serialization::Serialization;
-use crate::services::keys::watchers::Watchers;
-use crate::services::locks::on_loop::Locks;
 use crate::settings::consensus::Raft;
 use crate::settings::membership::{Membership, StaticMembers};
+use crate::settings::{PlugIns, Settings};
 use crate::signals::Signals;
 use crate::spawn::spawn_local;
-use crate::status::{Member, Stage, Status, tags_of};
-use crate::storage::{OpenOptions, Opened, Storage};
-use crate::transport::{BindOptions, Endpoint, Transport};
-
-pub(crate) struct StartOptions {
-    pub cluster_id: String,
-    /// The id without the spaces or quotes that its variable has. The storage may have this one.
-    pub tidy_cluster_id: Option<String>,
-    pub node_name: String,
-    pub transport: Arc<dyn Transport>,
-    pub advertise: Option<String>,
-    pub meta: Meta,
-    pub ring: Keyring,
-    pub requires_token: Option<bool>,
-    pub allow_insecure: bool,
-    pub serialization: Serialization,
-    pub storage: Option<Arc<dyn Storage>>,
-    pub membership: Membership,
-    pub consensus: Option<Raft>,
-    pub seeds: Seeds,
-    pub discovery: Vec<Arc<dyn Discover>>,
-    pub request_timeout: Duration,
-    pub handle_signals: bool,
-    pub stable_identity: bool,
-}
+use crate::storage::{OpenOptions, Opened};
+use crate::transport::{BindOptions, Endpoint};
 
 /// Starts a node on its own thread, which sends back the only handle. If the caller no longer waits, the handle is
 /// dropped, and that stops the node.
-pub(crate) async fn start(options: StartOptions) -> Result<Cluster, StartError> {
+pub(crate) async fn start<T: Send + 'static>(
+    settings: Settings,
+    plug_ins: PlugIns,
+    hooks: Arc<impl Hooks>,
+    handle: impl FnOnce(Arc<Shared>) -> T + Send + 'static,
+) -> Result<T, StartError> {
     let (report, started) = oneshot::channel();
-    let name = format!("node-{}", options.node_name);
-    std::thread::Builder::new().name(name).spawn(move || run(options, report)).map_err(StartError::Thread)?;
+    let thread = std::thread::Builder::new().name(format!("node-{}", settings.node_name));
+    // The send fails if the caller no longer waits.
+    let report = move |opened: Result<_, _>| drop(report.send(opened.map(handle)));
+    thread.spawn(move || run(settings, plug_ins, hooks, report)).map_err(StartError::Thread)?;
     match started.await {
         Ok(result) => result,
         Err(_) => Err(StartError::State("the node's thread ended while it started".to_owned())),
     }
 }
 
-fn run(options: StartOptions, report: oneshot::Sender<Result<Cluster, StartError>>) {
+fn run(
+    settings: Settings,
+    plug_ins: PlugIns,
+    hooks: Arc<impl Hooks>,
+    report: impl FnOnce(Result<Arc<Shared>, StartError>),
+) {
     // `ended` is dropped last, even if this thread panics, so that no caller waits forever for a node that has ended.
-    let ended = Ended::default();
+    let ended = Ended { shared: RefCell::default(), hooks: Arc::clone(&hooks) };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         // Custom sources of addresses may resolve names on these threads.
@@ -89,24 +73,24 @@ fn run(options: StartOptions, report: oneshot::Sender<Result<Cluster, StartError
         .build_local(tokio::runtime::LocalOptions::default());
     let runtime = match runtime {
         Ok(runtime) => runtime,
-        Err(error) => return drop(report.send(Err(StartError::Thread(error)))),
+        Err(error) => return report(Err(StartError::Thread(error))),
     };
     runtime.block_on(async {
-        match open(options).await {
+        match open(settings, plug_ins, Arc::clone(&hooks)).await {
             Ok(event_loop) => {
                 let shared = Arc::clone(&event_loop.shared);
-                drop(report.send(Ok(Cluster::new(Arc::clone(&shared)))));
-                ended.0.replace(Some(Arc::clone(&shared)));
+                let services = hooks.on_loop(event_loop.arrivals.clone());
+                report(Ok(Arc::clone(&shared)));
+                ended.shared.replace(Some(Arc::clone(&shared)));
                 // Run the loop as a task, so that socket tasks that were woken earlier also run earlier.
-                if spawn_local(event_loop.run()).await.is_err() {
+                if spawn_local(event_loop.run(services)).await.is_err() {
                     // A custom transport runs on this thread, and may panic.
                     let reason = "the node's event loop panicked";
-                    tracing::error!(node = shared.node_name, "{reason}");
+                    tracing::error!(node = shared.settings.node_name, "{reason}");
                     Publisher::new(shared).stopped(reason, None);
                 }
             }
-            // The send fails if the caller no longer waits.
-            Err(error) => drop(report.send(Err(error))),
+            Err(error) => report(Err(error)),
         }
     });
     // Dropping the tasks releases their sockets. That must happen before `ended` reports the end.
@@ -114,91 +98,80 @@ fn run(options: StartOptions, report: oneshot::Sender<Result<Cluster, StartError
 }
 
 /// Reports on drop that the node has ended.
-#[derive(Default)]
-struct Ended(RefCell<Option<Arc<Shared>>>);
+struct Ended<H: Hooks> {
+    /// `None` if the start has failed.
+    shared: RefCell<Option<Arc<Shared>>>,
+    hooks: Arc<H>,
+}
 
-impl Drop for Ended {
+impl<H: Hooks> Drop for Ended<H> {
     fn drop(&mut self) {
-        if let Some(shared) = self.0.take() {
+        if let Some(shared) = self.shared.take() {
             shared.inbox.close();
-            // The hold and the budgets refer to `shared`.
-            shared.tenure.send_replace(None);
-            shared.budgets.lock().unwrap_or_else(PoisonError::into_inner).clear();
-            shared.watchers.close();
-            shared.topics.close();
+            self.hooks.close();
             shared.end_events();
             shared.stopped.send_replace(true);
         }
     }
 }
 
-async fn open(mut options: StartOptions) -> Result<EventLoop, StartError> {
-    let (recovered, storage) = match (&options.consensus, &options.storage) {
+async fn open<H: Hooks>(
+    mut settings: Settings,
+    plug_ins: PlugIns,
+    hooks: Arc<H>,
+) -> Result<EventLoop<H::Observer>, StartError> {
+    let (recovered, store) = match (&settings.consensus, &plug_ins.storage) {
         (Some(_), Some(storage)) => {
             let ids = OpenOptions {
-                cluster_id: options.cluster_id.clone(),
+                cluster_id: settings.cluster_id.clone(),
                 node: NodeId(random_u128()?),
                 store: StoreId(random_u128()?),
             };
             // Verifying a large store takes seconds, and a silent start looks like a hang.
-            tracing::info!(node = options.node_name, "reading the storage: {}", storage.describe());
+            tracing::info!(node = settings.node_name, "reading the storage: {}", storage.describe());
             let Opened { recovered, writer, reader, snapshots } = storage.open(&ids).or_else(|error| {
-                let Some(cluster_id) = options.tidy_cluster_id.take() else { return Err(error) };
-                options.cluster_id.clone_from(&cluster_id);
+                let Some(cluster_id) = settings.tidy_cluster_id.take() else { return Err(error) };
+                settings.cluster_id.clone_from(&cluster_id);
                 storage.open(&OpenOptions { cluster_id, ..ids }).map_err(|_| error)
             })?;
-            (recovered, Some((writer, reader, snapshots, storage.describe())))
+            (recovered, Some(Store { writer, reader, snapshots, description: storage.describe() }))
         }
-        _ => (nothing_recovered(&options.cluster_id)?, None),
+        _ => (nothing_recovered(&settings.cluster_id)?, None),
     };
-    if let Some(tidy) = &options.tidy_cluster_id {
-        let typed = &options.cluster_id;
+    if let Some(tidy) = &settings.tidy_cluster_id {
+        let typed = &settings.cluster_id;
         let text =
             format!("SLIMCLUSTER_CLUSTER {typed:?} has spaces or quotes, so this node is not in the cluster {tidy:?}");
-        tracing::warn!(node = options.node_name, "{text}: remove them, unless all nodes have them");
+        tracing::warn!(node = settings.node_name, "{text}: remove them, unless all nodes have them");
     }
     // A list with `none` and a key accepts plaintext explicitly, like `allow_insecure()`.
-    let has_key = options.ring.keys().next().is_some();
-    let endpoint = options.transport.bind(BindOptions::new(has_key, options.allow_insecure)).await?;
-    let sources = sources(&options);
-    let address = advertised(options.advertise.as_deref(), endpoint.address, &sources).await?;
-    say_what_runs(&options, &endpoint, address);
+    let endpoint = plug_ins.transport.bind(BindOptions::new(settings.has_key(), settings.allow_insecure)).await?;
+    let sources = sources(&settings, &plug_ins);
+    let address = advertised(settings.advertise.as_deref(), endpoint.address, &sources).await?;
+    say_what_runs(&settings, &plug_ins, &endpoint, address);
 
     let (own, generation) = (recovered.identity.node, recovered.identity.generation);
-    let shared = Arc::new(make_shared(&options, own, address));
-    let clock = shared.pulse.clock;
-    let node_options = node_options(&options, &endpoint, address)?;
+    let node_options = node_options(&settings, &plug_ins, &endpoint, address)?;
+    let shared = Arc::new(Shared::new(settings, own, address));
+    let (settings, clock) = (&shared.settings, shared.pulse.clock);
     let node = Node::new(node_options, recovered, random_u64()?, Instant::ZERO).map_err(StartError::State)?;
-    let workers = match storage {
-        Some((writer, reader, snapshots, storage)) => {
-            let snapshot_after = options.consensus.as_ref().map_or(u64::MAX, |raft| raft.snapshot_after);
-            let mut host = Host::new(own, generation, Arc::clone(&snapshots), snapshot_after);
-            let owner = Owner { node: own, generation };
-            let observer = Observer::register(&mut host, owner);
+    let workers = match store {
+        Some(store) => {
+            let snapshot_after = settings.consensus.as_ref().map_or(u64::MAX, |raft| raft.snapshot_after);
+            let mut host = Host::new(own, generation, Arc::clone(&store.snapshots), snapshot_after);
+            let observer = hooks.observer(&shared, &mut host, own, generation);
             let observer = observer.map_err(|error| StartError::State(error.to_string()))?;
-            shared.attach(BUILT_IN, observer.machine());
-            spawn_local(Watchers::run(Arc::clone(&shared), observer.machine()));
-            let election_timeout = options.consensus.as_ref().map(|raft| raft.options.election_timeout_max);
-            let lasts = Holder::lasts(election_timeout.unwrap_or_default());
-            *shared.owner.lock().unwrap_or_else(PoisonError::into_inner) = (owner, lasts);
-            Some(Workers {
-                wal: WalThread::start(&options.node_name, writer, Arc::clone(&shared)).map_err(StartError::Thread)?,
-                read: ReadThread::start(&options.node_name, reader, Arc::clone(&snapshots), Arc::clone(&shared))
-                    .map_err(StartError::Thread)?,
-                apply: ApplyThread::start(&options.node_name, host, observer, Arc::clone(&shared))
-                    .map_err(StartError::Thread)?,
-                snapshots,
-                storage,
-            })
+            Some(Workers::start(store, host, observer, &shared).map_err(StartError::Thread)?)
         }
         None => None,
     };
-    if options.handle_signals {
+    if settings.handle_signals {
         stop_on_signals(&shared)?;
     }
-    let gate = Gate::new(options.ring.clone()).map_err(StartError::Thread)?;
-    let io = Io::new(endpoint, gate, sources, Arrivals::new(Arc::clone(&shared)));
-    Ok(EventLoop { node, clock, shared, io, workers, locks: Locks::default() })
+    let gate = Gate::new(settings.ring.clone()).map_err(StartError::Thread)?;
+    let arrivals = Arrivals::new(Arc::clone(&shared));
+    let network = Network::start(endpoint, gate, sources, &arrivals);
+    Ok(EventLoop { node, clock, shared, arrivals, network, workers })
 }
 
 /// A node without consensus keeps nothing. It gets a new identity at each start.
@@ -221,11 +194,16 @@ fn nothing_recovered(cluster_id: &str) -> Result<Recovered, StartError> {
     })
 }
 
-fn node_options(options: &StartOptions, endpoint: &Endpoint, address: SocketAddr) -> Result<NodeOptions, StartError> {
-    let membership = match &options.membership {
+fn node_options(
+    settings: &Settings,
+    plug_ins: &PlugIns,
+    endpoint: &Endpoint,
+    address: SocketAddr,
+) -> Result<NodeOptions, StartError> {
+    let membership = match &settings.membership {
         Membership::Swim(swim) => {
             let mut swim = swim.options.clone();
-            if options.ring.keys().next().is_some() {
+            if settings.has_key() {
                 swim.datagram_bytes_max -= DATAGRAM_OVERHEAD;
             }
             CoreMembership::Swim(swim)
@@ -233,10 +211,10 @@ fn node_options(options: &StartOptions, endpoint: &Endpoint, address: SocketAddr
         Membership::Static(_) => CoreMembership::Static,
     };
     Ok(NodeOptions {
-        name: options.node_name.clone(),
+        name: settings.node_name.clone(),
         address,
-        meta: options.meta.clone(),
-        codec: match options.serialization {
+        meta: settings.meta.clone(),
+        codec: match settings.serialization {
             Serialization::Protobuf => Codec::Protobuf,
             Serialization::Json => Codec::Json,
         },
@@ -244,28 +222,28 @@ fn node_options(options: &StartOptions, endpoint: &Endpoint, address: SocketAddr
         membership,
         announce: endpoint.multicast.is_some(),
         strangers_max: descriptors::strangers_max(),
-        consensus: match (&options.consensus, &options.storage) {
+        consensus: match (&settings.consensus, &plug_ins.storage) {
             (Some(raft), Some(storage)) => {
-                let has_discovery = !sources(options).is_empty() || endpoint.multicast.is_some();
-                Some(consensus_options(options, raft, storage.durability(), has_discovery))
+                let has_discovery = !sources(settings, plug_ins).is_empty() || endpoint.multicast.is_some();
+                Some(consensus_options(settings, raft, storage.durability(), has_discovery))
             }
             _ => None,
         },
         // Data in memory does not come back.
-        returns: options.stable_identity
-            && options.storage.as_ref().is_none_or(|storage| storage.durability() == Durability::Fsync),
+        returns: settings.stable_identity
+            && plug_ins.storage.as_ref().is_none_or(|storage| storage.durability() == Durability::Fsync),
         restart_within: RESTART_WITHIN,
     })
 }
 
 fn consensus_options(
-    options: &StartOptions,
+    settings: &Settings,
     raft: &Raft,
     durability: Durability,
     has_discovery: bool,
 ) -> ConsensusOptions {
     let bootstrap =
-        BootstrapOptions::new(options.node_name.clone(), if raft.may_found { raft.node_count } else { 0 }, durability);
+        BootstrapOptions::new(settings.node_name.clone(), if raft.may_found { raft.node_count } else { 0 }, durability);
     ConsensusOptions {
         raft: raft::Options {
             lease_drift: raft.lease_drift.map(|drift| (drift * 1e6).ceil() as u32),
@@ -279,64 +257,30 @@ fn consensus_options(
         },
         replace_after: raft.replace_after,
         proposals: ProposalOptions {
-            submit_deadline: options.request_timeout,
-            leader_wait: options.request_timeout.mul_f64(LEADER_WAIT_SHARE),
+            submit_deadline: settings.request_timeout,
+            leader_wait: settings.request_timeout.mul_f64(LEADER_WAIT_SHARE),
             ..ProposalOptions::default()
         },
     }
 }
 
-fn sources(options: &StartOptions) -> Vec<Arc<dyn Discover>> {
+fn sources(settings: &Settings, plug_ins: &PlugIns) -> Vec<Arc<dyn Discover>> {
     let mut sources: Vec<Arc<dyn Discover>> = Vec::new();
-    if !options.seeds.addresses().is_empty() {
-        sources.push(Arc::new(options.seeds.clone()));
+    if !settings.seeds.addresses().is_empty() {
+        sources.push(Arc::new(settings.seeds.clone()));
     }
-    if let Membership::Static(StaticMembers { addresses }) = &options.membership {
+    if let Membership::Static(StaticMembers { addresses }) = &settings.membership {
         sources.push(Arc::new(Seeds::new(addresses.iter().cloned())));
     }
-    sources.extend(options.discovery.iter().cloned());
+    sources.extend(plug_ins.discovery.iter().cloned());
     sources
 }
 
-fn make_shared(options: &StartOptions, own: NodeId, address: SocketAddr) -> Shared {
-    let started = SystemTime::now();
-    let self_node = Member {
-        id: own,
-        name: options.node_name.clone(),
-        address,
-        http: options.meta.http.clone(),
-        tags: tags_of(&options.meta),
-        state: MemberState::Alive,
-        restarting: false,
-        is_self: true,
-        joined_at: started,
-        last_seen: started,
-    };
-    let key = options.ring.sealing().map(|key| key.name().to_string());
-    let status = Status { key, ..Status::in_stage(Stage::Forming { waiting: "starting".to_owned() }) };
-    let parts = SharedParts {
-        cluster_id: options.cluster_id.clone(),
-        node_name: options.node_name.clone(),
-        ring: options.ring.clone(),
-        requires_token: options.requires_token,
-        meta: options.meta.clone(),
-        consensus: options.consensus.is_some(),
-        has_leases: options.consensus.as_ref().is_some_and(|raft| raft.lease_drift.is_some()),
-        serialization: options.serialization,
-        request_timeout: options.request_timeout,
-        started,
-        handle_signals: options.handle_signals,
-    };
-    let members = Arc::new([self_node.clone()]);
-    let (dropped, configuration, revision_base) = Default::default();
-    Shared::new(parts, View { own, status, members, self_node, dropped, configuration, revision_base })
-}
-
-fn say_what_runs(options: &StartOptions, endpoint: &Endpoint, address: SocketAddr) {
-    let node = options.node_name.as_str();
+fn say_what_runs(settings: &Settings, plug_ins: &PlugIns, endpoint: &Endpoint, address: SocketAddr) {
+    let node = settings.node_name.as_str();
     let bound = endpoint.address;
-    match options.ring.sealing() {
-        Some(key) if options.ring.accepts_plaintext() => {
+    match settings.ring.sealing() {
+        Some(key) if settings.ring.accepts_plaintext() => {
             tracing::warn!(
                 node,
                 "key {} is in use, but `none` in the list of keys lets nodes without a key in",
@@ -345,10 +289,10 @@ fn say_what_runs(options: &StartOptions, endpoint: &Endpoint, address: SocketAdd
         }
         Some(key) => {
             let others: String =
-                options.ring.keys().skip(1).map(|key| format!(", and key {} is accepted", key.name())).collect();
+                settings.ring.keys().skip(1).map(|key| format!(", and key {} is accepted", key.name())).collect();
             tracing::info!(node, "key {} is in use{others}", key.name());
         }
-        None if options.ring.keys().next().is_some() => {
+        None if settings.has_key() => {
             tracing::warn!(node, "messages are not encrypted, because `none` is the first in the list of keys");
         }
         None if !bound.ip().is_loopback() => {
@@ -359,12 +303,12 @@ fn say_what_runs(options: &StartOptions, endpoint: &Endpoint, address: SocketAdd
         }
         None => {}
     }
-    let cluster = &options.cluster_id;
+    let cluster = &settings.cluster_id;
     tracing::info!(node, "node of cluster {cluster:?}: bound to {bound}, advertised as {address}");
-    if let (Some(_), Some(storage)) = (&options.consensus, &options.storage) {
+    if let (Some(_), Some(storage)) = (&settings.consensus, &plug_ins.storage) {
         tracing::info!(node, "its state is kept in {}", storage.describe());
     }
-    for source in sources(options) {
+    for source in sources(settings, plug_ins) {
         tracing::info!(node, "looking for members by {}", source.describe());
     }
     if let Some(multicast) = &endpoint.multicast {
@@ -378,7 +322,7 @@ fn stop_on_signals(shared: &Arc<Shared>) -> Result<(), StartError> {
         loop {
             let signal = signals.next().await;
             if !shared.signals_taken.load(Ordering::SeqCst) {
-                tracing::info!(node = shared.node_name, "{signal}: stopping");
+                tracing::info!(node = shared.settings.node_name, "{signal}: stopping");
                 // The push fails only if the node has already stopped.
                 let _ = shared.inbox.push(Request::Shutdown);
             }

@@ -4,7 +4,6 @@
 //! of the two it has, and `require_token` turns the guess off.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use axum::Router;
@@ -17,7 +16,6 @@ use http::{HeaderName, StatusCode, Version};
 
 use super::answers;
 use crate::Cluster;
-use crate::driver::Shared;
 
 /// With one of these headers, the request comes from a proxy or another node.
 const PASSED_ON: [&str; 4] = ["slimcluster-from", "forwarded", "x-forwarded-for", "via"];
@@ -45,10 +43,10 @@ pub(super) enum Denial {
 impl Cluster {
     /// Refuses and counts the requests that have no access.
     pub(super) fn guard<S: Clone + Send + Sync + 'static>(&self, routes: Router<S>, access: Access) -> Router<S> {
-        let shared = Arc::clone(self.shared());
+        let cluster = self.unowned();
         routes.route_layer(from_fn(move |request: Request, next: Next| {
-            let denial = access.check(&shared, &request).err();
-            shared.admin_refusals.fetch_add(u64::from(denial.is_some()), Ordering::Relaxed);
+            let denial = access.check(&cluster, &request).err();
+            cluster.tokens().refusals.fetch_add(u64::from(denial.is_some()), Ordering::Relaxed);
             async move {
                 match denial {
                     None => next.run(request).await,
@@ -60,11 +58,11 @@ impl Cluster {
 
     /// Warns once if a proxy in front of this node could let strangers in. `listens` is one of its addresses.
     pub(super) fn warn_of_proxies(&self, listens: IpAddr) {
-        let shared = self.shared();
-        if !shared.admin_tokens.is_empty() && shared.requires_token.is_none() && !listens.to_canonical().is_loopback() {
-            shared.warning_about_token.call_once(|| {
+        let settings = &self.shared().settings;
+        if settings.has_key() && settings.requires_token.is_none() && !listens.to_canonical().is_loopback() {
+            self.tokens().warning_about_proxies.call_once(|| {
                 tracing::warn!(
-                    node = shared.node_name,
+                    node = settings.node_name,
                     "HTTP clients on this host need no token, and a proxy on this host may pass for one: set \
                      SLIMCLUSTER_REQUIRE_TOKEN to true, or to false if there is no proxy"
                 );
@@ -74,9 +72,9 @@ impl Cluster {
 }
 
 impl Access {
-    pub fn check(self, shared: &Shared, request: &Request) -> Result<(), Denial> {
-        let trusts_this_host = self == Access::Clients && shared.requires_token != Some(true);
-        check(&shared.admin_tokens, trusts_this_host, request)
+    pub fn check(self, cluster: &Cluster, request: &Request) -> Result<(), Denial> {
+        let trusts_this_host = self == Access::Clients && cluster.shared().settings.requires_token != Some(true);
+        check(&cluster.tokens().accepted, trusts_this_host, request)
     }
 }
 

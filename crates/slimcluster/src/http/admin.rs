@@ -19,8 +19,6 @@ use super::answers;
 use super::backup::backup;
 use super::client::{SendError, ask};
 use super::headers::strip_hop_by_hop;
-use super::ops::tasks;
-use crate::driver::Request as Order;
 use crate::excerpt::Excerpt;
 use crate::{ChangeError, Cluster, Error, ProblemKind};
 
@@ -149,7 +147,7 @@ async fn voters(cluster: &Cluster, query: &[(String, String)]) -> Response {
 
 /// Asks for a run of a schedule. The request is durable, so it outlasts a change of the leader.
 async fn run(cluster: &Cluster, name: &str) -> Response {
-    if !tasks(cluster).any(|(known, progress)| *known == *name && progress.times.is_some()) {
+    if !cluster.tasks().any(|(known, progress)| *known == *name && progress.times.is_some()) {
         let text = format_args!("{} is no schedule of this node: `slimcluster tasks` lists them", Excerpt(name));
         return answers::text(StatusCode::CONFLICT, text);
     }
@@ -168,10 +166,10 @@ async fn save(cluster: &Cluster) -> Response {
         }
     };
     let is_unsaved = cluster.status().snapshot.is_none_or(|saved| saved.index < wanted);
-    if is_unsaved && cluster.shared().inbox.push(Order::TakeSnapshot).is_err() {
+    if is_unsaved && cluster.request_snapshot().is_err() {
         return answers::not_applied("this node is stopping");
     }
-    match timeout(cluster.shared().request_timeout, saved).await {
+    match timeout(cluster.shared().settings.request_timeout, saved).await {
         Ok(saved) => Json(json!({ "index": saved.index.0, "bytes": saved.bytes })).into_response(),
         Err(_) => match cluster.status().problems.iter().find(|problem| problem.kind == ProblemKind::SnapshotFailed) {
             Some(problem) => {

@@ -11,12 +11,11 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http::header::{self, HeaderValue};
-use slimcluster_core::coordination::Limit;
 use tower::{Layer, Service};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::answers;
-use crate::services::rates::rate_limit::NAME_BYTES_MAX;
+use crate::services::rates::{Limit, NAME_BYTES_MAX};
 use crate::{Cluster, RateError};
 
 /// A layer logs that it cannot count at most this often.
@@ -52,7 +51,7 @@ impl Cluster {
         name: impl Fn(&Request) -> Option<String> + Send + Sync + 'static,
     ) -> LimitRequests {
         // A layer must not keep the node running.
-        let cluster = Cluster::unowned(Arc::clone(self.shared()));
+        let cluster = self.unowned();
         let limit = Limit { permits, per, burst: None };
         LimitRequests { cluster, limit, name: Arc::new(name), passes_if_unknown: true, warned: Arc::default() }
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 
-use super::ops::{state_name, tasks, why_not_ready};
+use super::ops::{state_name, why_not_ready};
 use crate::{Cluster, MemberState, ProblemKind, Role};
 
 pub(super) fn response(cluster: &Cluster) -> Response {
@@ -50,7 +50,7 @@ fn text(cluster: &Cluster) -> String {
     let keys = cluster.kv().bytes();
     page.gauge("keys_bytes", "The size of all keys and values, of at most 268435456.", keys);
 
-    let tasks: Vec<_> = tasks(cluster).collect();
+    let tasks: Vec<_> = cluster.tasks().collect();
     let running = tasks.iter().map(|(name, progress)| (&**name, u8::from(progress.stage.is_running())));
     page.family("task_runs", "gauge", "Whether the task runs on this node.", "task", running);
     let failures = tasks.iter().map(|(name, progress)| (&**name, progress.failures));
@@ -58,7 +58,7 @@ fn text(cluster: &Cluster) -> String {
     let dropped = cluster.dropped();
     let dropped = dropped.iter().map(|(reason, count)| (reason.as_str(), count));
     page.family("refused_messages_total", "counter", "The messages that this node has refused.", "reason", dropped);
-    let refusals = shared.admin_refusals.load(Ordering::Relaxed);
+    let refusals = cluster.tokens().refusals.load(Ordering::Relaxed);
     page.counter("refused_admin_requests_total", "The requests that lacked the token of an operator.", refusals);
     page.0
 }
@@ -113,7 +113,7 @@ mod tests {
     /// Every metric is explained in the guide, and the guide explains no other.
     #[test]
     fn the_guide_explains_each_metric() {
-        let page = text(&Cluster::unowned(Arc::new(driver::shared())));
+        let page = text(&Cluster::new(Arc::new(driver::shared()), Arc::default()));
         let mut names: Vec<&str> =
             page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
         let guide = include_str!("../../docs/operations.md");

@@ -28,11 +28,16 @@
 //! Redirects (a client may be unable to reach the leader), a second hop, retries of requests that may have had an
 //! effect, HTTP/2 and TLS between nodes, trailers, and WebSockets through a follower.
 
-// `delegate` is the tower layer that forwards requests. It uses `leader_view` (who leads), `client` (connections to the
-// leader), `body` (streamed bodies) and `headers` (forwarded headers). `answers` and `errors` create responses. `serve`
-// is the server, and `connections` decides which clients lose their connection. `ops` has the health checks, `metrics`
-// the numbers for Prometheus, `admin` the routes for operators, and `api` those for services in other languages.
-// `access` decides who may use those, `streams` limits long answers, and `limit` is the tower layer with a rate limit.
+// This folder only translates: it calls `Cluster` and the services, and builds no command and no request of the driver.
+//
+// * `delegate` is the tower layer that forwards requests, and `cluster` makes it. It uses `leader_view` (who leads),
+//   `client` (connections to the leader), `body` (streamed bodies) and `headers` (forwarded headers).
+// * `answers` and `errors` create responses.
+// * `serve` is the server; `connections` decides which clients lose their connection; `streams` limits long answers.
+// * `ops` has the health checks, `metrics` the numbers for Prometheus, and `page` the page for people.
+// * `admin` and `backup` have the routes for operators, and `api` those for services in other languages. `access`
+//   decides who may use them, by the `tokens` of the node.
+// * `limit` is the tower layer with a rate limit.
 
 mod access;
 mod admin;
@@ -55,6 +60,8 @@ mod serve;
 mod streams;
 #[cfg(test)]
 mod tests;
+mod tokens;
 
 pub use delegate::{DelegateToLeader, DelegateToLeaderService};
 pub use limit::{LimitRequests, LimitRequestsService};
+pub(crate) use tokens::Tokens;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
@@ -10,14 +9,10 @@ use axum::routing::get;
 use axum::{Json, Router};
 use http::StatusCode;
 use serde::Serialize;
-
-use slimcluster_core::coordination::DueTimes as _;
 use slimcluster_core::machine::CommandStatus;
-use tokio::sync::oneshot;
 
 use super::{answers, metrics, page};
-use crate::driver::Request;
-use crate::services::tasks::task::Progress;
+use crate::services::tasks::Progress;
 use crate::{Cluster, Member, MemberState, Problem, ProblemKind, Role, Stage, Status};
 
 impl Cluster {
@@ -49,15 +44,12 @@ async fn command(cluster: &Cluster, id: &str) -> Response {
         let text = format_args!("{id:?} is no id of a command: take it from the header slimcluster-command");
         return answers::text(StatusCode::BAD_REQUEST, text);
     };
-    let (answer, command_status) = oneshot::channel();
-    let request = Request::CommandStatus { id: command, answer };
-    let pushed = cluster.shared().inbox.push(request);
-    match (pushed, command_status.await) {
-        (Ok(()), Ok(CommandStatus::Applied(index))) => format!("applied at {index}\n").into_response(),
-        (Ok(()), Ok(CommandStatus::Refused)) => "refused\n".into_response(),
-        (Ok(()), Ok(CommandStatus::Open)) => "open\n".into_response(),
-        (Ok(()), Ok(CommandStatus::Forgotten)) => "forgotten\n".into_response(),
-        _ => answers::not_applied("this node cannot answer now"),
+    match cluster.command_status(command).await {
+        Some(CommandStatus::Applied(index)) => format!("applied at {index}\n").into_response(),
+        Some(CommandStatus::Refused) => "refused\n".into_response(),
+        Some(CommandStatus::Open) => "open\n".into_response(),
+        Some(CommandStatus::Forgotten) => "forgotten\n".into_response(),
+        None => answers::not_applied("this node cannot answer now"),
     }
 }
 
@@ -232,7 +224,7 @@ impl ClusterView {
             problems: status.problems.into_iter().map(ProblemView::of).collect(),
             tolerates: status.tolerates,
             drained: *cluster.shared().drained.borrow(),
-            tasks: tasks(cluster).map(|(name, progress)| TaskView::of(cluster, &name, progress)).collect(),
+            tasks: cluster.tasks().map(|(name, progress)| TaskView::of(cluster, &name, progress)).collect(),
             leader_seconds: status.leader.as_ref().map(|leader| leader.since.elapsed().unwrap_or_default().as_secs()),
             leader: status.leader.map(|leader| leader.name),
             voters: status.voters,
@@ -262,11 +254,6 @@ fn members(cluster: &Cluster) -> Vec<MemberView> {
     view.members.iter().filter(|member| !is_replaced(member)).map(MemberView::of).collect()
 }
 
-/// The tasks of this node, sorted by name.
-pub(super) fn tasks(cluster: &Cluster) -> impl Iterator<Item = (Arc<str>, Progress)> {
-    cluster.shared().tasks.lock().unwrap_or_else(PoisonError::into_inner).clone().into_iter()
-}
-
 impl ProblemView {
     fn of(Problem { kind, text, .. }: Problem) -> Self {
         ProblemView { kind: kind.name(), text, remedy: kind.remedy(), stops_writes: kind.stops_writes() }
@@ -278,7 +265,7 @@ impl TaskView {
         let schedule = times.map(|times| {
             let [last_run, next_run] = cluster.runs_of(name, &times).map(|run| times.show(run?));
             let set_back_seconds = set_back.map(|time| time.as_secs());
-            ScheduleView { cron: times.text().to_owned(), last_run, next_run, set_back_seconds }
+            ScheduleView { cron: times.expression().to_owned(), last_run, next_run, set_back_seconds }
         });
         TaskView { name: name.to_owned(), state: stage.name(), failures, last_error, schedule }
     }
@@ -308,6 +295,7 @@ pub(super) fn state_name(state: MemberState) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::UNIX_EPOCH;
 
     use slimcluster_core::{NodeId, Term};
@@ -318,7 +306,7 @@ mod tests {
     /// `cargo xtask interface` guards the other fields. Its nodes are healthy, so they never show these.
     #[test]
     fn the_rare_fields_keep_their_names() {
-        let mut view = ClusterView::of(&Cluster::unowned(Arc::new(crate::driver::shared())));
+        let mut view = ClusterView::of(&Cluster::new(Arc::new(crate::driver::shared()), Arc::default()));
         view.damage = Some("a snapshot".to_owned());
         view.receiving = Some(ReceivingView { index: 1, bytes: 2, of: 3 });
         let tags = BTreeMap::from([("zone".to_owned(), "a".to_owned())]);

@@ -87,7 +87,7 @@ impl Cluster {
         // The other nodes delegate requests to a leader. So it must serve until it has transferred its leadership.
         tokio::select! {
         () = server.accept(&listener) => {}
-        _ = timeout(TRANSFER_MAX, self.ask(|answer| driver::Request::TransferLeadership { answer })) => {}
+        _ = timeout(TRANSFER_MAX, self.give_up_leadership()) => {}
         }
         // This ends the streams first, because the last clients may need their room.
         server.stopping.send_replace(true);
@@ -155,7 +155,7 @@ struct TakenSignals {
 
 impl TakenSignals {
     fn new(shared: &Arc<driver::Shared>) -> io::Result<Self> {
-        let signals = shared.handle_signals.then(Signals::listen).transpose()?;
+        let signals = shared.settings.handle_signals.then(Signals::listen).transpose()?;
         shared.signals_taken.store(true, Ordering::SeqCst);
         Ok(TakenSignals { shared: Arc::clone(shared), signals })
     }
@@ -163,7 +163,7 @@ impl TakenSignals {
     async fn stop(&mut self) {
         let Some(signals) = &mut self.signals else { return std::future::pending().await };
         let name = signals.next().await;
-        tracing::info!(node = self.shared.node_name, "{name}: stopping");
+        tracing::info!(node = self.shared.settings.node_name, "{name}: stopping");
     }
 }
 

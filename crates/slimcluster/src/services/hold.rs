@@ -3,17 +3,11 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use slimcluster_core::coordination::Fence;
-use slimcluster_core::{Index, Instant};
-use tokio::sync::watch;
-use tokio::time::timeout;
-
-use crate::driver::{Clock, Shared};
+use super::grant::Grant;
+use crate::cluster::Cluster;
 
 /// The right to run a task that only one process may run at a time. Clones are cheap.
 ///
@@ -24,26 +18,9 @@ use crate::driver::{Clock, Shared};
 /// [`Hold::fencing_token`] to systems that can refuse old tokens.
 #[derive(Clone)]
 pub struct Hold {
-    shared: Arc<SharedHold>,
-}
-
-struct SharedHold {
-    node: Arc<Shared>,
-    token: Index,
-    /// How the log can tell whether the hold is lost.
-    fence: Fence,
-    clock: Clock,
-    /// When the hold ends, in microseconds of `clock`. 0 if it has ended.
-    until: AtomicU64,
-    stage: watch::Sender<Stage>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
-    Held,
-    /// The hold ends soon, because the node stops, or another one should take over.
-    Ending,
-    Ended,
+    /// This handle does not keep the node running.
+    cluster: Cluster,
+    grant: Grant,
 }
 
 /// The hold was lost before the work was done.
@@ -52,91 +29,32 @@ enum Stage {
 pub struct Lost;
 
 impl Hold {
-    pub(crate) fn new(node: &Arc<Shared>, (token, fence): (Index, Fence), clock: Clock, until: Instant) -> Self {
-        let (until, stage) = (AtomicU64::new(until.as_micros()), watch::Sender::new(Stage::Held));
-        Hold { shared: Arc::new(SharedHold { node: Arc::clone(node), token, fence, clock, until, stage }) }
+    pub(super) fn new(cluster: &Cluster, grant: Grant) -> Self {
+        Hold { cluster: cluster.unowned(), grant }
     }
 
-    pub(crate) fn node(&self) -> &Arc<Shared> {
-        &self.shared.node
+    pub(super) fn cluster(&self) -> &Cluster {
+        &self.cluster
     }
 
-    pub(crate) fn fence(&self) -> &Fence {
-        &self.shared.fence
-    }
-
-    pub(crate) fn token(&self) -> Index {
-        self.shared.token
-    }
-
-    /// Returns false if the hold has ended. That is final.
-    pub(crate) fn extend(&self, until: Instant) -> bool {
-        let seen = self.shared.until.load(Ordering::SeqCst);
-        // If a holder sees the end at this moment, only one of the two changes succeeds.
-        self.is_valid()
-            && self.shared.until.compare_exchange(seen, until.as_micros(), Ordering::SeqCst, Ordering::SeqCst).is_ok()
-    }
-
-    /// Tells the holder to end soon.
-    pub(crate) fn warn(&self) {
-        self.enter(Stage::Ending);
-    }
-
-    pub(crate) fn end(&self) {
-        self.shared.until.store(0, Ordering::SeqCst);
-        self.enter(Stage::Ended);
-    }
-
-    fn enter(&self, next: Stage) {
-        self.shared.stage.send_if_modified(|stage| std::mem::replace(stage, next.max(*stage)) < next);
+    pub(super) fn grant(&self) -> &Grant {
+        &self.grant
     }
 
     /// A number that is higher than those of all earlier holders. A system that remembers the highest number can refuse
     /// an earlier holder that does not know yet that it has lost its hold.
     pub fn fencing_token(&self) -> u64 {
-        self.shared.token.0
+        self.grant.token().0
     }
 
     /// Whether the hold is not lost yet.
     pub fn is_held(&self) -> bool {
-        *self.shared.stage.borrow() == Stage::Held && self.is_valid()
-    }
-
-    /// Whether work may go on. After [`Hold::lost`], a task of a stopping node still has some seconds to end in order.
-    pub(crate) fn is_valid(&self) -> bool {
-        self.left().is_some()
-    }
-
-    /// The time until the end. The first one who sees the end makes it final, so that nobody sees the hold come back.
-    fn left(&self) -> Option<Duration> {
-        let until = &self.shared.until;
-        loop {
-            let (seen, now) = (until.load(Ordering::SeqCst), self.shared.clock.now().as_micros());
-            if now < seen {
-                return Some(Duration::from_micros(seen - now));
-            }
-            // This fails if the hold became longer in the meantime.
-            if until.compare_exchange(seen, 0, Ordering::SeqCst, Ordering::SeqCst).is_ok() {
-                return None;
-            }
-        }
+        self.grant.is_held()
     }
 
     /// Waits until the hold is lost.
     pub async fn lost(&self) {
-        let mut stage = self.shared.stage.subscribe();
-        tokio::select! {
-            _ = stage.wait_for(|stage| *stage > Stage::Held) => {}
-            () = self.invalid() => {}
-        }
-    }
-
-    async fn invalid(&self) {
-        let mut stage = self.shared.stage.subscribe();
-        while let Some(left) = self.left() {
-            // The end may come earlier than planned.
-            let _ = timeout(left, stage.wait_for(|stage| *stage == Stage::Ended)).await;
-        }
+        self.grant.lost().await;
     }
 
     /// Waits for this time, or until the hold is lost.
@@ -152,12 +70,12 @@ impl Hold {
     /// # Errors
     /// The hold is lost. A part of the work may be done.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, Lost> {
-        self.guard(work, self.lost(), Hold::is_held).await.ok_or(Lost)
+        self.guard(work, self.lost(), Grant::is_held).await.ok_or(Lost)
     }
 
     /// Like [`Hold::run`], but gives a task of a stopping node time to end in order.
-    pub(crate) async fn run_to_the_end<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        self.guard(work, self.invalid(), Hold::is_valid).await
+    pub(super) async fn run_to_the_end<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        self.guard(work, self.grant.invalid(), Grant::is_valid).await
     }
 
     /// Checks `may_go_on` before each step, because the process may have stood still since the last one.
@@ -165,11 +83,11 @@ impl Hold {
         &self,
         work: impl Future<Output = T>,
         end: impl Future<Output = ()>,
-        may_go_on: impl Fn(&Hold) -> bool,
+        may_go_on: impl Fn(&Grant) -> bool,
     ) -> Option<T> {
         let (mut work, mut end) = (pin!(work), pin!(end));
         poll_fn(|cx| {
-            if !may_go_on(self) || end.as_mut().poll(cx).is_ready() {
+            if !may_go_on(&self.grant) || end.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(None);
             }
             work.as_mut().poll(cx).map(Some)
@@ -180,36 +98,31 @@ impl Hold {
 
 impl fmt::Debug for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Hold").field("fencing_token", &self.shared.token).field("is_held", &self.is_held()).finish()
+        f.debug_struct("Hold").field("fencing_token", &self.grant.token()).field("is_held", &self.is_held()).finish()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use slimcluster_core::Term;
+    use std::sync::Arc;
+
+    use slimcluster_core::coordination::Fence;
+    use slimcluster_core::{Index, Term};
+    use tokio::time::timeout;
 
     use super::*;
-    use crate::driver::shared;
-
-    #[test]
-    fn an_end_that_was_seen_is_final() {
-        let clock = Clock::start();
-        let (node, fence) = (Arc::new(shared()), Fence::Leader(Term(1)));
-        let hold = Hold::new(&node, (Index(7), fence), clock, clock.now() + Duration::from_secs(60));
-        assert!(hold.extend(clock.now()) && !hold.is_held());
-        assert!(!hold.extend(clock.now() + Duration::from_secs(60)) && !hold.is_held());
-    }
+    use crate::driver::{Clock, shared};
 
     /// Another process may begin at once, so nothing of the work may live on.
     #[tokio::test]
     async fn work_is_dropped_as_soon_as_its_hold_ends() {
         let clock = Clock::start();
         let until = clock.now() + Duration::from_secs(60);
-        let hold = Hold::new(&Arc::new(shared()), (Index(7), Fence::Leader(Term(1))), clock, until);
-        let held = hold.clone();
+        let grant = Grant::new(Index(7), Fence::Leader(Term(1)), clock, until);
+        let held = Hold::new(&Cluster::new(Arc::new(shared()), Arc::default()), grant.clone());
         let work = tokio::spawn(async move { held.run_to_the_end(std::future::pending::<()>()).await });
         tokio::task::yield_now().await;
-        hold.end();
+        grant.end();
         assert_eq!(timeout(Duration::from_secs(10), work).await.unwrap().unwrap(), None);
     }
 }

@@ -1,6 +1,37 @@
-pub(crate) mod hold;
+//! The services that a node offers beside replicated state: locks, keys, tasks, rate limits and messages.
+//!
+//! ```text
+//!  application ──► handle ──► inbox ──► dispatch ──► on_loop ──► core
+//!                    ▲                                  │
+//!                    └────────────── state ◄────────────┘
+//! ```
+//!
+//! Each service is a folder with up to three parts: the handles that the application gets from a
+//! [`Cluster`](crate::Cluster), the state that all its handles share, and `on_loop`, its half in the event loop. Only
+//! the handles know `Cluster`.
+//!
+//! * `state` has one field for each service; `dispatch` connects all services to the driver. A new service adds a
+//!   folder, and a few lines to these two files.
+//! * `coordination` is the built-in state machine, and `owner` is this process in it.
+//! * `grant` is the right to work that the event loop extends; `hold` is its handle for the application.
+//! * `locks`, `keys`, `tasks`, `rates` and `messages` are the services.
+
+mod coordination;
+mod dispatch;
+mod grant;
+mod hold;
 pub(crate) mod keys;
 pub(crate) mod locks;
-pub(crate) mod messages;
+mod messages;
+mod owner;
 pub(crate) mod rates;
+mod state;
 pub(crate) mod tasks;
+
+pub use hold::{Hold, Lost};
+pub use keys::{Change, Entry, Kv, Watch, Write, WriteError};
+pub use locks::{Guard, Holder, Lock, LockError};
+pub use messages::{Message, MessageError, Subscription};
+pub use rates::{RateError, RateLimit};
+pub(crate) use state::Services;
+pub use tasks::{Task, TaskError, Tick};

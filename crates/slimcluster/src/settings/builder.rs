@@ -1,26 +1,26 @@
-//! The options of a node.
+//! The builder fills the settings of a node, and checks them before the start.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use slimcluster_core::swim::{HTTP_BYTES_MAX, Meta, NAME_BYTES_MAX, Tags, is_plain};
+use slimcluster_core::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, is_plain};
 use slimcluster_seal::Keyring;
 
 use super::consensus::Raft;
 use super::environment::{self, REQUIRE_TOKEN};
-use super::membership::{Membership, Swim};
-use crate::cluster::Cluster;
+use super::membership::Membership;
+use super::node::{PlugIns, Settings};
+use super::values;
 use crate::discovery::{Discover, Seeds, check_address_text};
-use crate::driver::{self, StartOptions};
 use crate::error::StartError;
 use crate::serialization::Serialization;
-use crate::settings;
 use crate::storage::Storage;
-use crate::transport::{IpTransport, Transport};
+use crate::transport::Transport;
 
-/// Describes a node. Create the builder with [`Cluster::builder`], set the options, and call [`ClusterBuilder::start`].
+/// Describes a node. Create the builder with [`Cluster::builder`](crate::Cluster::builder), set the options, and call
+/// [`ClusterBuilder::start`].
 ///
 /// ```no_run
 /// # use slimcluster::prelude::*;
@@ -39,54 +39,23 @@ use crate::transport::{IpTransport, Transport};
 /// ```
 #[must_use = "nothing runs before start()"]
 pub struct ClusterBuilder {
-    cluster_id: String,
+    settings: Settings,
+    plug_ins: PlugIns,
     /// `SLIMCLUSTER_CLUSTER` without spaces and quotes, if the options come from variables.
     variable: Option<String>,
+    // These three enter `settings` at the start, because reading or checking them can fail.
     node_name: Option<String>,
-    transport: Arc<dyn Transport>,
-    advertise: Option<String>,
-    advertise_http: Option<String>,
     tags: Vec<(String, String)>,
     key: Option<KeySource>,
-    requires_token: Option<bool>,
-    allow_insecure: bool,
-    serialization: Serialization,
-    storage: Option<Arc<dyn Storage>>,
-    membership: Membership,
-    consensus: Option<Raft>,
-    seeds: Seeds,
-    discovery: Vec<Arc<dyn Discover>>,
-    request_timeout: Duration,
-    handle_signals: bool,
-    stable_identity: bool,
 }
 
 impl ClusterBuilder {
     pub(crate) fn new(cluster_id: String) -> Self {
-        ClusterBuilder {
-            cluster_id,
-            variable: None,
-            node_name: None,
-            transport: Arc::new(IpTransport::port(PORT_DEFAULT)),
-            advertise: None,
-            advertise_http: None,
-            tags: Vec::new(),
-            key: None,
-            requires_token: None,
-            allow_insecure: false,
-            serialization: Serialization::default(),
-            storage: None,
-            membership: Membership::Swim(Swim::lan()),
-            consensus: None,
-            seeds: Seeds::new([] as [String; 0]),
-            discovery: Vec::new(),
-            request_timeout: REQUEST_TIMEOUT_DEFAULT,
-            handle_signals: true,
-            stable_identity: true,
-        }
+        let (settings, plug_ins) = (Settings::new(cluster_id), PlugIns::default());
+        ClusterBuilder { settings, plug_ins, variable: None, node_name: None, tags: Vec::new(), key: None }
     }
 
-    pub(crate) fn of_variables(self, cluster: String) -> Self {
+    pub(super) fn of_variables(self, cluster: String) -> Self {
         ClusterBuilder { variable: Some(cluster), ..self }
     }
 
@@ -98,24 +67,25 @@ impl ClusterBuilder {
 
     /// The transport carries the messages between nodes. Default: `IpTransport::port(60001)`, on loopback only.
     pub fn transport(mut self, transport: impl Transport) -> Self {
-        self.transport = Arc::new(transport);
+        self.plug_ins.transport = Arc::new(transport);
         self
     }
 
     /// The `HOST` or `HOST:PORT` at which other nodes reach this node, if it differs from the bound address (NAT).
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
-        self.advertise = Some(address.into());
+        self.settings.advertise = Some(address.into());
         self
     }
 
     /// The address of this node's HTTP server, `HOST:PORT`. Other nodes forward requests to it while this node leads.
     pub fn advertise_http(mut self, address: impl Into<String>) -> Self {
-        self.advertise_http = Some(address.into());
+        self.settings.meta.http = Some(address.into());
         self
     }
 
-    /// Describes this node to the others, for example with `tag("zone", "a")`; see [`Cluster::members_with`]. All tags
-    /// have at most 256 bytes, written as `rack=7,zone=a`, and contain no commas or quotes.
+    /// Describes this node to the others, for example with `tag("zone", "a")`; see
+    /// [`Cluster::members_with`](crate::Cluster::members_with). All tags have at most 256 bytes, written as
+    /// `rack=7,zone=a`, and contain no commas or quotes.
     pub fn tag(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.tags.push((name.into(), value.into()));
         self
@@ -149,66 +119,66 @@ impl ClusterBuilder {
     /// Default: the environment variable `SLIMCLUSTER_REQUIRE_TOKEN`. Without either, local clients need no token, and
     /// a node with a key that other hosts can reach logs a warning.
     pub fn require_token(mut self, required: bool) -> Self {
-        self.requires_token = Some(required);
+        self.settings.requires_token = Some(required);
         self
     }
 
     /// Allows addresses that other hosts can reach, although the node has no key. Use it only in a network that you
     /// trust.
     pub fn allow_insecure(mut self) -> Self {
-        self.allow_insecure = true;
+        self.settings.allow_insecure = true;
         self
     }
 
     /// The format of messages: [`Protobuf`](crate::Protobuf), the default, or the readable [`Json`](crate::Json).
     pub fn serialization(mut self, serialization: impl Into<Serialization>) -> Self {
-        self.serialization = serialization.into();
+        self.settings.serialization = serialization.into();
         self
     }
 
     /// Where the node keeps its data: `Wal::at("directory")`, or `Memory`. Required with consensus, otherwise unused.
     pub fn storage(mut self, storage: impl Storage) -> Self {
-        self.storage = Some(Arc::new(storage));
+        self.plug_ins.storage = Some(Arc::new(storage));
         self
     }
 
-    /// How the node knows the other members. Default: [`Swim::lan`].
+    /// How the node knows the other members. Default: [`Swim::lan`](crate::Swim::lan).
     pub fn membership(mut self, membership: impl Into<Membership>) -> Self {
-        self.membership = membership.into();
+        self.settings.membership = membership.into();
         self
     }
 
     /// Adds a leader and replicated state. Without consensus, the cluster has only members and events.
     pub fn consensus(mut self, raft: Raft) -> Self {
-        self.consensus = Some(raft);
+        self.settings.consensus = Some(raft);
         self
     }
 
     /// Looks for other members at these addresses, each `HOST:PORT`. Each search resolves the host names again. This
     /// node's own address may be in the list.
     pub fn seeds<A: Into<String>>(mut self, addresses: impl IntoIterator<Item = A>) -> Self {
-        let all = self.seeds.addresses().iter().cloned().chain(addresses.into_iter().map(Into::into));
-        self.seeds = Seeds::new(all.collect::<Vec<_>>());
+        let all = self.settings.seeds.addresses().iter().cloned().chain(addresses.into_iter().map(Into::into));
+        self.settings.seeds = Seeds::new(all.collect::<Vec<_>>());
         self
     }
 
     /// Adds another source of addresses, besides the seeds.
     pub fn discovery(mut self, source: impl Discover) -> Self {
-        self.discovery.push(Arc::new(source));
+        self.plug_ins.discovery.push(Arc::new(source));
         self
     }
 
     /// How long a submit or a read may take before it fails. Default: 5 s.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
-        self.request_timeout = timeout;
+        self.settings.request_timeout = timeout;
         self
     }
 
     /// Whether SIGTERM and Ctrl-C stop only the node, not the process. Default: yes. If so, `main` must wait for
-    /// [`Cluster::stopped`] and return. After the last node of the process has stopped, both signals end the process
-    /// again. So say no if your program handles them itself.
+    /// [`Cluster::stopped`](crate::Cluster::stopped) and return. After the last node of the process has stopped, both
+    /// signals end the process again. So say no if your program handles them itself.
     pub fn handle_signals(mut self, handle: bool) -> Self {
-        self.handle_signals = handle;
+        self.settings.handle_signals = handle;
         self
     }
 
@@ -216,39 +186,36 @@ impl ClusterBuilder {
     /// [`Memory`](crate::Memory). A voter that does not come back gives its vote to another node before it stops. Use
     /// `false` for copies without a disk or a name of their own, such as those of a Kubernetes Deployment.
     pub fn stable_identity(mut self, stable: bool) -> Self {
-        self.stable_identity = stable;
+        self.settings.stable_identity = stable;
         self
     }
 
-    /// Starts the node. It forms or joins its cluster in the background, as [`Cluster::status`] shows.
-    ///
-    /// # Errors
-    /// The error names the wrong value and the remedy. Nothing runs.
-    pub async fn start(self) -> Result<Cluster, StartError> {
-        let has_variables = self.variable.is_some();
-        let options =
-            self.validated().map_err(|error| if has_variables { environment::with_variable(error) } else { error })?;
-        if has_variables {
-            environment::warn_of_slips(&options.cluster_id, &options.node_name);
+    /// Checks and completes the settings. If they come from variables, an error names the variable.
+    pub(crate) fn finish(self) -> Result<(Settings, PlugIns), StartError> {
+        if self.variable.is_none() {
+            return self.validated();
         }
-        driver::start(options).await
+        let (settings, plug_ins) = self.validated().map_err(environment::with_variable)?;
+        environment::warn_of_slips(&settings.cluster_id, &settings.node_name);
+        Ok((settings, plug_ins))
     }
 
-    fn validated(self) -> Result<StartOptions, StartError> {
-        check_text("cluster id", &self.cluster_id, "give the cluster a name that all its nodes share")?;
-        let node_name = match self.node_name {
+    fn validated(self) -> Result<(Settings, PlugIns), StartError> {
+        let (mut settings, plug_ins) = (self.settings, self.plug_ins);
+        check_text("cluster id", &settings.cluster_id, "give the cluster a name that all its nodes share")?;
+        settings.node_name = match self.node_name {
             Some(name) => name,
             None => host_name().ok_or_else(|| {
                 StartError::option("node_name", "", "this host has no name that could be read; call .node_name(..)")
             })?,
         };
-        check_text("node_name", &node_name, "give each node of the cluster a name of its own")?;
-        self.transport.validate()?;
-        self.membership.validate()?;
-        self.seeds.validate()?;
-        if let Some(raft) = &self.consensus {
-            raft.validate(&node_name)?;
-            if self.storage.is_none() {
+        check_text("node_name", &settings.node_name, "give each node of the cluster a name of its own")?;
+        plug_ins.transport.validate()?;
+        settings.membership.validate()?;
+        settings.seeds.validate()?;
+        if let Some(raft) = &settings.consensus {
+            raft.validate(&settings.node_name)?;
+            if plug_ins.storage.is_none() {
                 return Err(StartError::option(
                     "storage",
                     "none",
@@ -256,65 +223,48 @@ impl ClusterBuilder {
                 ));
             }
         }
-        if self.discovery.len() > DISCOVERY_MAX {
+        if plug_ins.discovery.len() > DISCOVERY_MAX {
             return Err(StartError::option(
                 "discovery",
-                self.discovery.len(),
+                plug_ins.discovery.len(),
                 format!("at most {DISCOVERY_MAX} sources"),
             ));
         }
-        if let Some(advertise) = &self.advertise {
+        if let Some(advertise) = &settings.advertise {
             check_advertise(advertise)?;
         }
-        if let Some(http) = &self.advertise_http {
+        if let Some(http) = &settings.meta.http {
             check_http(http)?;
         }
-        if self.request_timeout < REQUEST_TIMEOUT_MIN || self.request_timeout > REQUEST_TIMEOUT_MAX {
+        if settings.request_timeout < REQUEST_TIMEOUT_MIN || settings.request_timeout > REQUEST_TIMEOUT_MAX {
             return Err(StartError::option(
                 "request_timeout",
-                format!("{:?}", self.request_timeout),
+                format!("{:?}", settings.request_timeout),
                 format!("it must be between {REQUEST_TIMEOUT_MIN:?} and {REQUEST_TIMEOUT_MAX:?}"),
             ));
         }
-        let mut tags = Tags::default();
-        self.tags.iter().try_for_each(|(name, value)| tags.set(name, value))?;
+        self.tags.iter().try_for_each(|(name, value)| settings.meta.tags.set(name, value))?;
         let key = self.key.map_or_else(KeySource::from_environment, |key| Ok(Some(key)))?;
-        let ring = key.map_or_else(|| Ok(Keyring::plaintext()), KeySource::read)?;
-        let requires_token = self.requires_token.map_or_else(environment::requires_token, |given| Ok(Some(given)))?;
-        if requires_token == Some(true) && ring.keys().next().is_none() {
+        settings.ring = key.map_or_else(|| Ok(Keyring::plaintext()), KeySource::read)?;
+        settings.requires_token =
+            settings.requires_token.map_or_else(environment::requires_token, |given| Ok(Some(given)))?;
+        if settings.requires_token == Some(true) && !settings.has_key() {
             return Err(StartError::option(
                 REQUIRE_TOKEN,
                 true,
                 format!("the token comes from the key: set {KEY}, too"),
             ));
         }
-        Ok(StartOptions {
-            ring,
-            requires_token,
-            tidy_cluster_id: self.variable.filter(|tidy| *tidy != self.cluster_id),
-            cluster_id: self.cluster_id,
-            node_name,
-            transport: self.transport,
-            advertise: self.advertise,
-            meta: Meta { http: self.advertise_http, consensus: self.consensus.is_some(), tags },
-            allow_insecure: self.allow_insecure,
-            serialization: self.serialization,
-            storage: self.storage,
-            membership: self.membership,
-            consensus: self.consensus,
-            seeds: self.seeds,
-            discovery: self.discovery,
-            request_timeout: self.request_timeout,
-            handle_signals: self.handle_signals,
-            stable_identity: self.stable_identity,
-        })
+        settings.meta.consensus = settings.has_consensus();
+        settings.tidy_cluster_id = self.variable.filter(|tidy| *tidy != settings.cluster_id);
+        Ok((settings, plug_ins))
     }
 }
 
 impl fmt::Debug for ClusterBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClusterBuilder")
-            .field("cluster_id", &self.cluster_id)
+            .field("cluster_id", &self.settings.cluster_id)
             .field("node_name", &self.node_name)
             .finish_non_exhaustive()
     }
@@ -328,8 +278,8 @@ enum KeySource {
 
 impl KeySource {
     fn from_environment() -> Result<Option<Self>, StartError> {
-        let given = |name| std::env::var_os(settings::unless_empty(name)?);
-        let text = || settings::variable(KEY).map(|key| KeySource::Text(KEY, key));
+        let given = |name| std::env::var_os(values::unless_empty(name)?);
+        let text = || values::variable(KEY).map(|key| KeySource::Text(KEY, key));
         match (given(KEY), given(KEY_FILE)) {
             (Some(_), Some(_)) => {
                 let problem = format!("{KEY_FILE} is set too; set only one of them");
@@ -337,25 +287,23 @@ impl KeySource {
             }
             (None, Some(path)) => {
                 let refused = |problem| StartError::Key { origin: KEY_FILE.to_owned(), problem };
-                Ok(Some(KeySource::File(settings::path(path).map_err(refused)?)))
+                Ok(Some(KeySource::File(values::path(path).map_err(refused)?)))
             }
             // A secret that nothing has filled in must not leave the node without a key.
-            (None, None) if settings::variable(KEY_FILE).is_some() => {
-                Ok(Some(KeySource::Text(KEY_FILE, String::new())))
-            }
+            (None, None) if values::variable(KEY_FILE).is_some() => Ok(Some(KeySource::Text(KEY_FILE, String::new()))),
             (_, None) => Ok(text()),
         }
     }
 
     fn read(self) -> Result<Keyring, StartError> {
         let (origin, ring) = match self {
-            KeySource::Text(source, text) => (source.to_owned(), settings::keys(&text)),
+            KeySource::Text(source, text) => (source.to_owned(), values::keys(&text)),
             // Somebody may have given the key itself instead of a path.
-            KeySource::File(path) if settings::keys(&path.to_string_lossy()).is_ok() => {
+            KeySource::File(path) if values::keys(&path.to_string_lossy()).is_ok() => {
                 let problem = format!("this is a key, not the path of a file: use {KEY} or .key(..)");
                 ("the key file".to_owned(), Err(problem))
             }
-            KeySource::File(path) => (format!("the file {}", path.display()), settings::keys_in(&path)),
+            KeySource::File(path) => (format!("the file {}", path.display()), values::keys_in(&path)),
         };
         ring.map_err(|problem| StartError::Key { origin, problem })
     }
@@ -413,16 +361,14 @@ fn host_name() -> Option<String> {
 
 const KEY: &str = "SLIMCLUSTER_KEY";
 const KEY_FILE: &str = "SLIMCLUSTER_KEY_FILE";
-pub(crate) const PORT_DEFAULT: u16 = 60001;
 const DISCOVERY_MAX: usize = 16;
-const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_millis(10);
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Memory, StaticMembers};
+    use crate::{IpTransport, Memory, StaticMembers};
 
     fn builder() -> ClusterBuilder {
         ClusterBuilder::new("c".to_owned()).node_name("n1")

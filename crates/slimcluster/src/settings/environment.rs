@@ -4,118 +4,74 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use slimcluster_core::swim::{NAME_BYTES_MAX, is_plain};
 
-use super::builder::PORT_DEFAULT;
+use super::builder::ClusterBuilder;
+use super::consensus::Raft;
+use super::node::PORT_DEFAULT;
+use super::values;
 use crate::error::StartError;
-use crate::{Cluster, ClusterBuilder, IpTransport, Memory, Raft, Serialization, Wal, settings};
+use crate::serialization::Serialization;
+use crate::storage::{Memory, Wal};
+use crate::transport::IpTransport;
 
-impl Cluster {
-    /// Describes a node by environment variables, so that the same program runs as every copy:
-    ///
-    /// | Variable | |
-    /// |---|---|
-    /// | `SLIMCLUSTER_CLUSTER` | the cluster to form or join |
-    /// | `SLIMCLUSTER_NAME` | the name of this node, unique in its cluster. Default: the host name |
-    /// | `SLIMCLUSTER_NODES` | the number of nodes that form the cluster |
-    /// | `SLIMCLUSTER_DATA` | the data directory, which keeps everything that a restart needs |
-    /// | `SLIMCLUSTER_EPHEMERAL` | `true`: the node keeps its data in memory, and gives its vote away before it stops |
-    /// | `SLIMCLUSTER_SEEDS` | addresses of other nodes, such as `n1:60001,n2:60001` |
-    /// | `SLIMCLUSTER_MULTICAST` | a multicast group through which the nodes find each other, such as `239.1.1.1` |
-    /// | `SLIMCLUSTER_BIND`, `SLIMCLUSTER_PORT` | where to listen for other nodes. Default: `127.0.0.1` and `60001` |
-    /// | `SLIMCLUSTER_TRANSPORT` | `tcp`. For `quic`, call `slimcluster_quic::from_env` instead of this function |
-    /// | `SLIMCLUSTER_ADVERTISE` | the host at which others reach this node, if it is not the bound address |
-    /// | `SLIMCLUSTER_HTTP` | the address of the HTTP server. Pass it to [`Cluster::serve`](crate::Cluster::serve) |
-    /// | `SLIMCLUSTER_KEY`, `SLIMCLUSTER_KEY_FILE` | the secret key of the cluster, or a file with it |
-    /// | `SLIMCLUSTER_REQUIRE_TOKEN` | `true`: HTTP clients on this host need the token, too. Set it behind a proxy |
-    /// | `SLIMCLUSTER_SERIALIZATION` | `protobuf`, or the readable `json` |
-    /// | `SLIMCLUSTER_JOIN` | `true`: the node never forms a cluster; it only joins one |
-    /// | `SLIMCLUSTER_NO_VOTE` | `true`: the node joins a cluster and never votes |
-    /// | `SLIMCLUSTER_SNAPSHOT_BYTES` | the state is saved after this much log, such as `64MiB` |
-    /// | `SLIMCLUSTER_REPLACE_AFTER` | another node takes the place of a voter after this much silence, such as `60s` |
-    /// | `SLIMCLUSTER_LEASES` | allows lease reads, if no clock drifts by more than this share, such as 0.1 |
-    ///
-    /// White space and quotes around a value do not count, and an empty value counts as missing. `yes`, `on` and `1`
-    /// mean `true`. A path may begin with `~`.
-    ///
-    /// ```no_run
-    /// # use slimcluster::prelude::*;
-    /// # async fn example() -> slimcluster::Result<()> {
-    /// let http = std::env::var("SLIMCLUSTER_HTTP").unwrap_or_else(|_| "127.0.0.1:8081".to_owned());
-    /// let cluster = Cluster::from_env()?.start().await?;
-    /// cluster.serve(http, axum::Router::new().merge(cluster.ops_router())).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// A variable is missing or wrong. The error names it, its value and the remedy.
-    pub fn from_env() -> Result<ClusterBuilder, StartError> {
-        Cluster::from_variables(settings::variable)
+/// Describes a node by variables. [`Cluster::from_env`](crate::Cluster::from_env) lists them.
+pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) -> Result<ClusterBuilder, StartError> {
+    let variables = Variables(&variable);
+    let remedy = "give tcp, or quic to a program that calls slimcluster_quic::from_env()";
+    variables.read("SLIMCLUSTER_TRANSPORT", |text| values::word(text, &["tcp"]).map_err(|_| remedy.to_owned()))?;
+    let nodes = variables.read("SLIMCLUSTER_NODES", values::nodes)?;
+    let nodes = required("SLIMCLUSTER_NODES", nodes, "give the number of nodes that form the cluster")?;
+    let (joins, never_votes) = (variables.flag("SLIMCLUSTER_JOIN")?, variables.flag("SLIMCLUSTER_NO_VOTE")?);
+    let seeds = variables.get("SLIMCLUSTER_SEEDS").unwrap_or_default();
+    let seeds = values::list(&seeds);
+    let transport = IpTransport::from_variables(&variable)?;
+    let is_alone = nodes == 1 && !joins && !never_votes;
+    if seeds.is_empty() && variables.get("SLIMCLUSTER_MULTICAST").is_none() && !is_alone {
+        let remedy = "how are the other nodes found? Give addresses of some, or a group in SLIMCLUSTER_MULTICAST";
+        return Err(missing("SLIMCLUSTER_SEEDS", remedy));
     }
 
-    /// Like [`Cluster::from_env`], but the variables come from elsewhere, for example from a command line.
-    ///
-    /// # Errors
-    /// Like [`Cluster::from_env`].
-    pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Result<ClusterBuilder, StartError> {
-        let variables = Variables(&variable);
-        let remedy = "give tcp, or quic to a program that calls slimcluster_quic::from_env()";
-        variables
-            .read("SLIMCLUSTER_TRANSPORT", |text| settings::word(text, &["tcp"]).map_err(|_| remedy.to_owned()))?;
-        let nodes = variables.read("SLIMCLUSTER_NODES", settings::nodes)?;
-        let nodes = required("SLIMCLUSTER_NODES", nodes, "give the number of nodes that form the cluster")?;
-        let (joins, never_votes) = (variables.flag("SLIMCLUSTER_JOIN")?, variables.flag("SLIMCLUSTER_NO_VOTE")?);
-        let seeds = variables.get("SLIMCLUSTER_SEEDS").unwrap_or_default();
-        let seeds = settings::list(&seeds);
-        let transport = IpTransport::from_variables(&variable)?;
-        let is_alone = nodes == 1 && !joins && !never_votes;
-        if seeds.is_empty() && variables.get("SLIMCLUSTER_MULTICAST").is_none() && !is_alone {
-            let remedy = "how are the other nodes found? Give addresses of some, or a group in SLIMCLUSTER_MULTICAST";
-            return Err(missing("SLIMCLUSTER_SEEDS", remedy));
-        }
-
-        let mut raft = Raft::nodes(nodes);
-        if let Some(bytes) = variables.read("SLIMCLUSTER_SNAPSHOT_BYTES", settings::bytes)? {
-            raft = raft.snapshot_after(bytes);
-        }
-        if let Some(time) = variables.read("SLIMCLUSTER_REPLACE_AFTER", settings::duration)? {
-            raft = raft.replace_after(time);
-        }
-        if let Some(drift) = variables.read("SLIMCLUSTER_LEASES", settings::share)? {
-            raft = raft.leases(drift);
-        }
-        raft = if joins { raft.never_founds() } else { raft };
-        raft = if never_votes { raft.never_votes() } else { raft };
-
-        let tidy = variables.get("SLIMCLUSTER_CLUSTER");
-        let tidy = required("SLIMCLUSTER_CLUSTER", tidy, "give the cluster a name that all its nodes share")?;
-        // Release 4a616ad0 kept spaces and single quotes, and its nodes must stay in one cluster with this one.
-        let cluster = variable("SLIMCLUSTER_CLUSTER").filter(|typed| is_plain(typed, NAME_BYTES_MAX));
-        let cluster = cluster.unwrap_or_else(|| tidy.clone());
-        let mut builder = Cluster::builder(cluster).transport(transport).consensus(raft).seeds(seeds);
-        builder = if variables.flag("SLIMCLUSTER_EPHEMERAL")? {
-            builder.storage(Memory)
-        } else {
-            let data = variables.read("SLIMCLUSTER_DATA", |text| settings::path(text))?;
-            let remedy = "set it to a directory, or SLIMCLUSTER_EPHEMERAL to true to keep nothing";
-            builder.storage(Wal::at(required("SLIMCLUSTER_DATA", data, remedy)?))
-        };
-        if let Some(name) = variables.get("SLIMCLUSTER_NAME") {
-            builder = builder.node_name(name);
-        }
-        if let Some(required) = variables.read(REQUIRE_TOKEN, settings::flag)? {
-            builder = builder.require_token(required);
-        }
-        let serialization =
-            variables.read("SLIMCLUSTER_SERIALIZATION", |text| settings::word(text, &["protobuf", "json"]))?;
-        if serialization.as_deref() == Some("json") {
-            builder = builder.serialization(Serialization::Json);
-        }
-        variables.advertised(builder.of_variables(tidy))
+    let mut raft = Raft::nodes(nodes);
+    if let Some(bytes) = variables.read("SLIMCLUSTER_SNAPSHOT_BYTES", values::bytes)? {
+        raft = raft.snapshot_after(bytes);
     }
+    if let Some(time) = variables.read("SLIMCLUSTER_REPLACE_AFTER", values::duration)? {
+        raft = raft.replace_after(time);
+    }
+    if let Some(drift) = variables.read("SLIMCLUSTER_LEASES", values::share)? {
+        raft = raft.leases(drift);
+    }
+    raft = if joins { raft.never_founds() } else { raft };
+    raft = if never_votes { raft.never_votes() } else { raft };
+
+    let tidy = variables.get("SLIMCLUSTER_CLUSTER");
+    let tidy = required("SLIMCLUSTER_CLUSTER", tidy, "give the cluster a name that all its nodes share")?;
+    // Release 4a616ad0 kept spaces and single quotes, and its nodes must stay in one cluster with this one.
+    let cluster = variable("SLIMCLUSTER_CLUSTER").filter(|typed| is_plain(typed, NAME_BYTES_MAX));
+    let cluster = cluster.unwrap_or_else(|| tidy.clone());
+    let mut builder = ClusterBuilder::new(cluster).transport(transport).consensus(raft).seeds(seeds);
+    builder = if variables.flag("SLIMCLUSTER_EPHEMERAL")? {
+        builder.storage(Memory)
+    } else {
+        let data = variables.read("SLIMCLUSTER_DATA", |text| values::path(text))?;
+        let remedy = "set it to a directory, or SLIMCLUSTER_EPHEMERAL to true to keep nothing";
+        builder.storage(Wal::at(required("SLIMCLUSTER_DATA", data, remedy)?))
+    };
+    if let Some(name) = variables.get("SLIMCLUSTER_NAME") {
+        builder = builder.node_name(name);
+    }
+    if let Some(required) = variables.read(REQUIRE_TOKEN, values::flag)? {
+        builder = builder.require_token(required);
+    }
+    let serialization =
+        variables.read("SLIMCLUSTER_SERIALIZATION", |text| values::word(text, &["protobuf", "json"]))?;
+    if serialization.as_deref() == Some("json") {
+        builder = builder.serialization(Serialization::Json);
+    }
+    variables.advertised(builder.of_variables(tidy))
 }
 
 /// Names the variable instead of the option that it has set.
-pub(crate) fn with_variable(error: StartError) -> StartError {
+pub(super) fn with_variable(error: StartError) -> StartError {
     let StartError::Option { option, value, problem } = error else { return error };
     let option = match option {
         "cluster id" => "SLIMCLUSTER_CLUSTER",
@@ -133,9 +89,9 @@ pub(crate) fn with_variable(error: StartError) -> StartError {
 }
 
 /// Warns of variables that are probably not meant as they stand. Release 4a616ad0 accepted them, so they are no errors.
-pub(crate) fn warn_of_slips(cluster_id: &str, node_name: &str) {
+pub(super) fn warn_of_slips(cluster_id: &str, node_name: &str) {
     for (variable, value) in [("SLIMCLUSTER_CLUSTER", cluster_id), ("SLIMCLUSTER_NAME", node_name)] {
-        if let Some(problem) = settings::leftover(value) {
+        if let Some(problem) = values::leftover(value) {
             tracing::warn!(node = node_name, "{variable} {value:?} counts as it stands, although {problem}");
         }
     }
@@ -143,26 +99,26 @@ pub(crate) fn warn_of_slips(cluster_id: &str, node_name: &str) {
         let name = name.to_string_lossy();
         let is_known =
             name.strip_prefix("SLIMCLUSTER_").is_some_and(|rest| KNOWN.split(' ').any(|known| known == rest));
-        if !is_known && settings::clean(&name).to_uppercase().starts_with("SLIMCLUSTER_") {
+        if !is_known && values::clean(&name).to_uppercase().starts_with("SLIMCLUSTER_") {
             tracing::warn!(node = node_name, "the variable {name:?} is unknown, and has no effect: check its spelling");
         }
     }
 }
 
 /// Reads `SLIMCLUSTER_REQUIRE_TOKEN`. Like the key, it counts for every node of the process.
-pub(crate) fn requires_token() -> Result<Option<bool>, StartError> {
-    Variables(settings::variable).read(REQUIRE_TOKEN, settings::flag)
+pub(super) fn requires_token() -> Result<Option<bool>, StartError> {
+    Variables(values::variable).read(REQUIRE_TOKEN, values::flag)
 }
 
 impl IpTransport {
     /// Reads `SLIMCLUSTER_BIND`, `SLIMCLUSTER_PORT` and `SLIMCLUSTER_MULTICAST`, for transports that build on this one.
     ///
     /// # Errors
-    /// Like [`Cluster::from_env`].
+    /// Like [`Cluster::from_env`](crate::Cluster::from_env).
     pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Result<Self, StartError> {
         let variables = Variables(variable);
         let group = variables.get("SLIMCLUSTER_MULTICAST").map(|text| multicast(&text)).transpose()?;
-        let port = variables.read("SLIMCLUSTER_PORT", settings::port)?.unwrap_or(PORT_DEFAULT);
+        let port = variables.read("SLIMCLUSTER_PORT", values::port)?.unwrap_or(PORT_DEFAULT);
         let transport = IpTransport::port(port).bind(variables.get("SLIMCLUSTER_BIND").unwrap_or(BIND.to_owned()));
         Ok(match group {
             Some(group) => transport.multicast_on(group.ip(), group.port()),
@@ -176,23 +132,23 @@ struct Variables<F>(F);
 
 impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
     fn get(&self, name: &'static str) -> Option<String> {
-        self.0(name).map(|text| settings::clean(&text).to_owned()).filter(|text| !text.is_empty())
+        self.0(name).map(|text| values::clean(&text).to_owned()).filter(|text| !text.is_empty())
     }
 
     fn read<T>(&self, name: &'static str, read: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>, StartError> {
-        let Some(text) = self.0(name).filter(|text| !settings::clean(text).is_empty()) else { return Ok(None) };
+        let Some(text) = self.0(name).filter(|text| !values::clean(text).is_empty()) else { return Ok(None) };
         read(&text).map(Some).map_err(|remedy| StartError::option(name, text, remedy))
     }
 
     fn flag(&self, name: &'static str) -> Result<bool, StartError> {
-        Ok(self.read(name, settings::flag)?.unwrap_or_default())
+        Ok(self.read(name, values::flag)?.unwrap_or_default())
     }
 
     /// Advertises the host at which other nodes reach this one, if it is not the bound address.
     fn advertised(&self, builder: ClusterBuilder) -> Result<ClusterBuilder, StartError> {
         let Some(host) = self.get("SLIMCLUSTER_ADVERTISE") else { return Ok(builder) };
         let builder = builder.advertise(&host);
-        let http = self.read("SLIMCLUSTER_HTTP", settings::address)?;
+        let http = self.read("SLIMCLUSTER_HTTP", values::address)?;
         let Some(http) = http.filter(|http| http.ip().is_unspecified()) else { return Ok(builder) };
         let advertised = with_port(&host, http.port());
         if http.is_ipv4() && advertised.starts_with('[') {
@@ -229,7 +185,7 @@ fn multicast(text: &str) -> Result<SocketAddr, StartError> {
     address.filter(|group: &SocketAddr| group.ip().is_multicast()).ok_or_else(wrong)
 }
 
-pub(crate) const REQUIRE_TOKEN: &str = "SLIMCLUSTER_REQUIRE_TOKEN";
+pub(super) const REQUIRE_TOKEN: &str = "SLIMCLUSTER_REQUIRE_TOKEN";
 /// The variables of nodes and of the command `slimcluster`, without their prefix.
 const KNOWN: &str = "ADVERTISE BIND CLUSTER DATA EPHEMERAL HTTP JOIN KEY KEY_FILE LEASES MULTICAST NAME NODES NO_VOTE PORT \
                      REPLACE_AFTER REQUIRE_TOKEN SEEDS SERIALIZATION SNAPSHOT_BYTES TOKEN TRANSPORT URL";
@@ -244,7 +200,7 @@ mod tests {
     fn problem(variables: &[(&str, &str)]) -> String {
         let found =
             |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
-        Cluster::from_variables(found).map_or_else(|error| error.to_string(), |_| String::new())
+        builder_from(found).map_or_else(|error| error.to_string(), |_| String::new())
     }
 
     #[test]

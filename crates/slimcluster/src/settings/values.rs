@@ -147,7 +147,7 @@ fn meant_path(text: &str, home: Option<PathBuf>) -> Result<PathBuf, String> {
 }
 
 /// Names a part of a template or an env file that has remained in a value.
-pub(crate) fn leftover(text: &str) -> Option<&'static str> {
+pub(super) fn leftover(text: &str) -> Option<&'static str> {
     let is_variable =
         |part: &str| part.starts_with('$') || part.len() > 2 && part.starts_with('%') && part.ends_with('%');
     if text.split('/').any(is_variable) || ["${", "$(", "{{"].iter().any(|start| text.contains(start)) {

@@ -8,8 +8,8 @@ use slimcluster_core::node::io::Input;
 use slimcluster_core::storage::Fetched;
 use slimcluster_core::{GroupId, Index, NodeId};
 
-use super::wal_thread::spawn;
 use crate::driver::shared::Shared;
+use crate::driver::threads::spawn_for_storage;
 use crate::storage::{SnapshotStore, StorageReader};
 
 /// Dropping this value ends the thread after all queued reads.
@@ -34,12 +34,12 @@ impl ReadThread {
     ) -> io::Result<Self> {
         let (wanted, waiting) = mpsc::channel();
         let answers = Arc::clone(&shared);
-        spawn(format!("read-{node_name}"), shared, move || {
+        spawn_for_storage(format!("read-{node_name}"), shared, move || {
             for wanted in waiting {
                 answers.inbox.report(match wanted {
                     Wanted::Runs { group, first, last, bytes_max } => {
                         let fetched = reader.fetch(group, first, last, bytes_max).unwrap_or_else(|error| {
-                            let node = &answers.node_name;
+                            let node = &answers.settings.node_name;
                             tracing::error!(node, "entries {first} to {last} cannot be read back: {error}");
                             // To the core, an empty answer means that the storage has lost acknowledged entries.
                             Fetched { group, first, runs: Vec::new() }

@@ -3,7 +3,6 @@
 //! The event loop itself writes to a storage that [is quick](StorageWriter::is_quick), while the thread has no work.
 
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,9 +13,9 @@ use slimcluster_core::WriteQueue;
 use slimcluster_core::node::io::Input;
 use slimcluster_core::write_queue::Job;
 
-use crate::driver::event_loop::Clock;
-use crate::driver::group::apply_thread::ends_within;
+use crate::driver::clock::Clock;
 use crate::driver::shared::Shared;
+use crate::driver::threads::{ends_within, spawn_for_storage};
 use crate::storage::StorageWriter;
 
 /// Dropping `jobs` ends the thread after all queued jobs.
@@ -38,7 +37,7 @@ impl WalThread {
         let work = Arc::new(Work { queue, sent: Arc::clone(&sent), clock, shared: Arc::clone(&shared) });
         work.publish(&work.queue());
         let inline = is_quick.then(|| Arc::clone(&work));
-        let thread = spawn(format!("wal-{node_name}"), shared, move || work.run(&waiting))?;
+        let thread = spawn_for_storage(format!("wal-{node_name}"), shared, move || work.run(&waiting))?;
         Ok(WalThread { jobs, inline, sent, thread })
     }
 
@@ -70,22 +69,6 @@ impl WalThread {
         drop(self.jobs);
         ends_within(END_WAIT_MAX, &self.thread)
     }
-}
-
-/// Starts a thread that works for the storage. A panic counts as a storage failure, so that the node does not hang.
-pub(in crate::driver) fn spawn(
-    name: String,
-    shared: Arc<Shared>,
-    work: impl FnOnce() + Send + 'static,
-) -> io::Result<JoinHandle<()>> {
-    std::thread::Builder::new().name(name).spawn(move || {
-        // A panic may leave the state half changed, but the node writes nothing after a storage failure.
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without a message");
-            shared.inbox.report(Input::StorageFailed(format!("it panicked: {text}")));
-        }
-    })
 }
 
 struct Work {

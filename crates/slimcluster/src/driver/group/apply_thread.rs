@@ -15,7 +15,6 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use slimcluster_core::coordination::{Observer, Owner};
 use slimcluster_core::format::LogFormat;
 use slimcluster_core::machine::{Applied, Budget, CommandStatus, Host, Machine, NewSnapshot, Waiting, Written};
 use slimcluster_core::node::io::Input;
@@ -23,9 +22,11 @@ use slimcluster_core::storage::Baseline;
 use slimcluster_core::{CommandId, Generation, Index, NodeId, Run};
 use tokio::sync::oneshot;
 
+use crate::driver::hooks::ApplyObserver;
 use crate::driver::shared::{AppliedState, Shared};
+use crate::driver::threads::ends_within;
 
-pub(in crate::driver) enum Job {
+pub(super) enum Job {
     Restore(Baseline),
     Apply(Vec<Run>),
     /// Write a snapshot, if one is due.
@@ -44,15 +45,15 @@ pub(in crate::driver) enum Job {
     End,
 }
 
-pub(in crate::driver) struct ApplyThread {
+pub(super) struct ApplyThread<O> {
     // This queue needs no limit, because the core limits the bytes that wait to be applied.
     jobs: Sender<Job>,
-    work: Arc<Work>,
+    work: Arc<Work<O>>,
     thread: JoinHandle<()>,
 }
 
-impl ApplyThread {
-    pub fn start(node_name: &str, host: Host, observer: Observer, shared: Arc<Shared>) -> io::Result<Self> {
+impl<O: ApplyObserver> ApplyThread<O> {
+    pub fn start(node_name: &str, host: Host, observer: O, shared: Arc<Shared>) -> io::Result<Self> {
         let (jobs, queue) = mpsc::channel();
         let applier = Applier { host, observer, entries_max: 1, warned_at: None };
         let work = Arc::new(Work { applier: Mutex::new(applier), queued: AtomicUsize::new(0), shared });
@@ -103,31 +104,22 @@ impl ApplyThread {
     }
 }
 
-pub(in crate::driver) fn ends_within(wait: Duration, thread: &JoinHandle<()>) -> bool {
-    let deadline = Instant::now() + wait;
-    while !thread.is_finished() && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    thread.is_finished()
-}
-
-struct Work {
-    applier: Mutex<Applier>,
+struct Work<O> {
+    applier: Mutex<Applier<O>>,
     queued: AtomicUsize,
     shared: Arc<Shared>,
 }
 
-struct Applier {
+struct Applier<O> {
     host: Host,
-    /// Finds changes in the locks of this process.
-    observer: Observer,
+    observer: O,
     /// How many entries take about 1 ms, estimated from the last slice.
     entries_max: usize,
     /// When the log last said that `apply` is too slow for the event loop.
     warned_at: Option<Instant>,
 }
 
-impl Work {
+impl<O: ApplyObserver> Work<O> {
     fn run(&self, queue: &Receiver<Job>, frozen: &Sender<NewSnapshot>) {
         // `recv` blocks only when nothing is left to apply.
         while let Ok(job) = queue.recv() {
@@ -165,7 +157,7 @@ impl Work {
         }
     }
 
-    fn end_snapshot(&self, applier: &mut Applier, written: Written) {
+    fn end_snapshot(&self, applier: &mut Applier<O>, written: Written) {
         if let Some(taken) = applier.host.end_snapshot(written) {
             self.shared.inbox.report(Input::SnapshotTaken(taken));
         }
@@ -187,9 +179,7 @@ impl Work {
             Job::Register(name, machine) => applier.register(name, machine),
             Job::ChangeOwner(node, generation) => {
                 applier.host.change_owner(node, generation);
-                let owner = Owner { node, generation };
-                applier.observer.change_owner(owner);
-                self.shared.owner.lock().unwrap_or_else(PoisonError::into_inner).0 = owner;
+                applier.observer.change_owner(node, generation);
             }
             // The send fails if the caller no longer waits.
             Job::CommandStatus(id, answer) => drop(answer.send(applier.host.command_status(id))),
@@ -229,7 +219,7 @@ impl Work {
         // The built-in state machine is no concern of the application.
         if self.shared.attached.lock().unwrap_or_else(PoisonError::into_inner).len() > 1 {
             tracing::warn!(
-                node = self.shared.node_name,
+                node = self.shared.settings.node_name,
                 "an INLINE state machine held up this node for {} ms, which can cause elections: if its apply is slow, \
                  set INLINE = false",
                 took.as_millis()
@@ -237,35 +227,27 @@ impl Work {
         }
     }
 
-    fn applier(&self) -> MutexGuard<'_, Applier> {
+    fn applier(&self) -> MutexGuard<'_, Applier<O>> {
         // The host catches panics of user code, so its state is valid even after a panic.
         self.applier.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn publish(&self, applier: &mut Applier, applied: Applied) {
-        // A deadline may have changed keys before an entry that had to wait until now.
-        let (keys, published) = (applier.observer.keys(), self.shared.applied.borrow().index);
-        // At the first slice, the state comes from a snapshot, so the conversion is no news.
+    fn publish(&self, applier: &mut Applier<O>, applied: Applied) {
+        let published = self.shared.applied.borrow().index;
+        // At the first slice, the state comes from a snapshot, so the conversion is old.
         if let LogFormat::Converted { at } = applied.format
             && (Index(1)..at).contains(&published)
         {
-            let node = &self.shared.node_name;
+            let node = &self.shared.settings.node_name;
             tracing::info!(node, "entry {at} has converted the data of release 82d91938; older builds cannot open it");
         }
-        if let Some(own_locks) = applier.observer.poll_own_locks() {
-            self.shared.inbox.report(Input::OwnLocks(own_locks));
-        }
-        let client_granted = applier.observer.client_granted();
-        self.shared.client_granted.send_if_modified(|last| std::mem::replace(last, client_granted) != client_granted);
+        applier.observer.before_publish(&self.shared);
         let halted = match &applied.waiting {
             Some(Waiting::Halted(reason)) => Some(reason.as_str().into()),
             _ => None,
         };
         self.shared.applied.send_replace(AppliedState { index: applied.through, halted });
-        let (_, changed_by) = keys;
-        if applier.observer.keys() != keys || changed_by > published {
-            self.shared.watchers.wake();
-        }
+        applier.observer.after_publish(published);
         let machines = applied.machines.clone();
         self.shared.inbox.report(Input::Applied(applied));
         if !machines.is_empty() {
@@ -275,7 +257,7 @@ impl Work {
     }
 }
 
-impl Applier {
+impl<O> Applier<O> {
     fn restore(&mut self, baseline: Baseline) {
         if let Err(error) = self.host.restore(baseline) {
             tracing::error!("the state cannot be restored: {error}");
@@ -342,6 +324,14 @@ mod tests {
         }
     }
 
+    struct Nobody;
+
+    impl ApplyObserver for Nobody {
+        fn change_owner(&mut self, _: NodeId, _: Generation) {}
+        fn before_publish(&mut self, _: &Shared) {}
+        fn after_publish(&mut self, _: Index) {}
+    }
+
     const OWNER: NodeId = NodeId(1);
     const GENERATION: Generation = Generation(1);
 
@@ -382,8 +372,7 @@ mod tests {
         let mut host = Host::new(OWNER, GENERATION, Arc::new(MemorySnapshots::default()), u64::MAX);
         host.restore(Baseline { last: LogId::new(Term(1), Index(1)), ..Baseline::default() }).unwrap();
         host.register("sum", Box::new(sum.clone())).unwrap();
-        let observer = Observer::register(&mut host, Owner { node: OWNER, generation: GENERATION }).unwrap();
-        let applier = Applier { host, observer, entries_max: 2, warned_at: None };
+        let applier = Applier { host, observer: Nobody, entries_max: 2, warned_at: None };
         let work = Work { applier: Mutex::new(applier), queued: AtomicUsize::new(0), shared: Arc::new(shared()) };
         let total = || sum.read(|sum| sum.0).unwrap();
 

@@ -10,10 +10,10 @@ use bytes::Bytes;
 use slimcluster_core::node::io::Input;
 
 use super::gate::Gate;
-use crate::driver::event_loop::Arrivals;
+use crate::driver::arrivals::Arrivals;
 use crate::transport::{DatagramSocket, MulticastSocket};
 
-pub(in crate::driver) async fn receive_datagrams(socket: Arc<dyn DatagramSocket>, gate: Rc<Gate>, arrivals: Arrivals) {
+pub(super) async fn receive_datagrams(socket: Arc<dyn DatagramSocket>, gate: Rc<Gate>, arrivals: Arrivals) {
     let mut buffer = [0; BUFFER_BYTES];
     loop {
         let received = poll_fn(|cx| socket.poll_receive(cx, &mut buffer)).await;
@@ -21,11 +21,7 @@ pub(in crate::driver) async fn receive_datagrams(socket: Arc<dyn DatagramSocket>
     }
 }
 
-pub(in crate::driver) async fn receive_announcements(
-    socket: Arc<dyn MulticastSocket>,
-    gate: Rc<Gate>,
-    arrivals: Arrivals,
-) {
+pub(super) async fn receive_announcements(socket: Arc<dyn MulticastSocket>, gate: Rc<Gate>, arrivals: Arrivals) {
     let mut buffer = [0; BUFFER_BYTES];
     loop {
         let received = poll_fn(|cx| socket.poll_receive(cx, &mut buffer)).await;

@@ -22,11 +22,11 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::gate::{Entered, Gate};
-use crate::driver::event_loop::Arrivals;
+use crate::driver::arrivals::Arrivals;
 use crate::spawn::spawn_local;
 use crate::transport::{Stream, StreamListener};
 
-pub(in crate::driver) struct Links {
+pub(super) struct Links {
     links: HashMap<LinkId, Link>,
     /// Links that were asked to close. They may still be sending.
     closing: Vec<JoinHandle<()>>,

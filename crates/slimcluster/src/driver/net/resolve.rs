@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use slimcluster_core::node::io::Input;
 
-use crate::MemberState;
 use crate::discovery::{Discover, wait_for_answers};
-use crate::driver::event_loop::Arrivals;
+use crate::driver::arrivals::Arrivals;
 use crate::spawn::spawn_local;
+use crate::status::MemberState;
 use crate::transport::StreamListener;
 
-pub(in crate::driver) struct Sources {
+pub(super) struct Sources {
     sources: Rc<[Rc<Source>]>,
     running: Rc<Cell<bool>>,
     streams: Arc<dyn StreamListener>,
@@ -145,7 +145,7 @@ const SILENT_FOR: Duration = Duration::from_secs(10);
 const WARN_EVERY: Duration = Duration::from_secs(60);
 const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 const SILENT_SHOWN: usize = 5;
-pub(in crate::driver) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
+pub(super) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 // One address that answers is enough, so a long list may be cut.
 const ADDRESSES_MAX: usize = 512;
 

@@ -9,9 +9,9 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize as _, Deserializer};
 use serde_json::Number;
 
-use super::answers;
 use crate::excerpt::Excerpt;
-use crate::services::keys::kv::VALUES_BYTES_MAX;
+use crate::http::answers;
+use crate::services::keys::VALUES_BYTES_MAX;
 
 /// A sentence for the client of a wrong request.
 pub(super) struct Invalid(pub String);

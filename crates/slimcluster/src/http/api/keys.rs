@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::input::{Content, Invalid, NoParameters, Parameters, check_name};
 use crate::excerpt::Excerpt;
-use crate::services::keys::kv::KEY_BYTES_MAX;
+use crate::services::keys::{KEY_BYTES_MAX, Page};
 use crate::{Cluster, Entry, Error, WriteError};
 
 const REVISION: HeaderName = HeaderName::from_static("x-revision");
@@ -39,7 +39,7 @@ pub(super) struct Conditions {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Page {
+pub(super) struct PageQuery {
     #[serde(default)]
     prefix: String,
     #[serde(default)]
@@ -111,7 +111,7 @@ async fn write(cluster: &Cluster, key: &str, conditions: Conditions, value: Opti
 
 pub(super) async fn list(
     State(cluster): State<Cluster>,
-    Parameters(Page { prefix, after, limit }): Parameters<Page>,
+    Parameters(PageQuery { prefix, after, limit }): Parameters<PageQuery>,
 ) -> Result<Response> {
     let limit = limit.unwrap_or(LISTED_MAX);
     if limit == 0 || limit > LISTED_MAX {
@@ -119,19 +119,12 @@ pub(super) async fn list(
             Invalid(format!("limit={limit} is refused: give 1 to {LISTED_MAX}, and go on with after=KEY")).into()
         );
     }
-    let (keys, through) = cluster.kv().copy().await?;
-    let revision = keys.position().revision.min(keys.revision_at(through));
-    // A slow client must not keep all keys of this moment in memory, so only its page is kept.
-    let mut found = keys.list_after(&prefix, &after);
-    let page: Vec<_> = found.by_ref().take(limit).map(|(key, entry)| (key.clone(), entry.clone())).collect();
-    let headers = [
-        (REVISION, revision.to_string()),
-        (MORE, found.next().is_some().to_string()),
-        (CONTENT_TYPE, "application/json".to_owned()),
-    ];
+    let Page { entries, revision, has_more } = cluster.kv().page(&prefix, &after, limit).await?;
+    let headers =
+        [(REVISION, revision.to_string()), (MORE, has_more.to_string()), (CONTENT_TYPE, "application/json".to_owned())];
     // The keys are written one by one, because a page may take 256 MiB.
-    let entries = page.into_iter().enumerate().map(|(number, (key, entry))| {
-        let entry = json!({ "key": key, "value": json_of(&entry.value), "revision": entry.revision.0 });
+    let entries = entries.into_iter().enumerate().map(|(number, entry)| {
+        let entry = json!({ "key": &*entry.key, "value": json_of(&entry.value), "revision": entry.revision });
         format!("{}{entry}", if number == 0 { "" } else { "," })
     });
     let pieces = std::iter::once("[".to_owned()).chain(entries).chain(["]".to_owned()]);

@@ -7,8 +7,6 @@ mod keys;
 mod locks;
 mod watch;
 
-pub(super) use locks::owner_of;
-
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Json, Router};

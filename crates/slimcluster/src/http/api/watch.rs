@@ -70,11 +70,8 @@ fn read_id(id: &str) -> Option<(u64, Option<&str>)> {
 
 /// Refuses a revision of the future. If this node cannot tell now, the stream begins, and tells the client later.
 async fn check_revision(cluster: &Cluster, from: u64) -> Result<(), Invalid> {
-    if cluster.shared().may_be_outdated() {
-        return Ok(());
-    }
-    match cluster.kv().copy().await.map(|(keys, through)| keys.revision_at(through).0) {
-        Ok(present) if from > present => {
+    match cluster.kv().present_revision().await {
+        Some(present) if from > present => {
             Err(Invalid(format!("from={from} is refused: the present revision is {present}; begin without `from`")))
         }
         _ => Ok(()),

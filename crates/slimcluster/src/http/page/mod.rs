@@ -19,10 +19,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::access::Access;
-use super::api::owner_of;
 use super::client::ask;
 use super::ops::ClusterView;
 use super::streams::{self, Closing};
+use crate::services::locks::HeldLock;
 use crate::{Cluster, EventKind};
 
 const PAGE: &str = concat!(
@@ -66,7 +66,7 @@ struct Picture {
 
 fn live(picture: Arc<Picture>, closing: Closing, request: &Request) -> Response {
     // The names of locks may tell about the data of the service, so they need the same token as `/v1/locks`.
-    let sees_locks = Access::Clients.check(picture.cluster.shared(), request).is_ok();
+    let sees_locks = Access::Clients.check(&picture.cluster, request).is_ok();
     let slots = if sees_locks { &picture.operators } else { &picture.guests };
     let Ok(slot) = Arc::clone(slots).try_acquire_owned() else {
         let reason = format_args!("this node has {VIEWERS_MAX} viewers already: ask another node");
@@ -145,12 +145,9 @@ fn notes(cluster: &Cluster) -> Vec<Value> {
 
 /// The locks that this node knows, or `None` without consensus.
 fn locks(cluster: &Cluster) -> Option<Vec<Value>> {
-    let held = cluster.coordination().ok()?.read_local(|state| state.all_held().take(LOCKS_MAX).collect::<Vec<_>>());
-    let view = |held: slimcluster_core::coordination::Held| {
-        let (name, token) = (held.lock.clone(), held.token.0);
-        json!({ "name": name, "owner": owner_of(cluster, held), "token": token })
-    };
-    Some(held.ok()?.into_iter().map(view).collect())
+    let held = cluster.client_locks().ok()?.held(LOCKS_MAX).ok()?;
+    let view = |HeldLock { name, owner, token, .. }| json!({ "name": name, "owner": owner, "token": token });
+    Some(held.into_iter().map(view).collect())
 }
 
 fn millis(at: SystemTime) -> u64 {

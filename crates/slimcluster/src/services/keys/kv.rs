@@ -4,23 +4,21 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::future::IntoFuture;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use slimcluster_core::coordination::{
-    self, Command, Condition, Coordination, Fence, KeyWrite, Keys, Lifetime, Owner, Reply,
-};
-use slimcluster_core::node::io;
+use slimcluster_core::coordination::{self, Command, Condition, Coordination, Fence, KeyWrite, Lifetime, Owner, Reply};
 use slimcluster_core::{CommandId, Generation, Index, NodeId};
-use tokio::time::Instant;
 
 use super::watch::Watch;
+use crate::cluster::Cluster;
 use crate::error::{ReadError, Refused, SubmitError};
 use crate::excerpt::Excerpt;
 use crate::replicated::Replicated;
-use crate::{Cluster, Hold};
+use crate::services::hold::Hold;
+use crate::services::owner::presence_lasts;
 
 /// Keys and values that all nodes share. Clones are cheap.
 ///
@@ -52,6 +50,15 @@ pub struct Entry {
     pub value: Bytes,
     /// The revision that wrote the value. Later revisions are higher, also those of other keys.
     pub revision: u64,
+}
+
+/// A part of a long list of keys.
+#[cfg(feature = "http")]
+pub(crate) struct Page {
+    pub entries: Vec<Entry>,
+    /// A watch that continues from this revision misses no change of the entries.
+    pub revision: u64,
+    pub has_more: bool,
 }
 
 /// Changes of some keys. `.await` commits all of them or none, and returns the revision.
@@ -115,8 +122,7 @@ impl Hold {
     /// The keys and values of the cluster. What is written through this handle counts only if the hold is not lost at
     /// that moment of the log, even if this process stood still in between.
     pub fn kv(&self) -> Kv {
-        let cluster = Cluster::unowned(Arc::clone(self.node()));
-        Kv { state: cluster.coordination().ok(), fence: Some(self.fence().clone()) }
+        Kv { state: self.cluster().coordination().ok(), fence: Some(self.grant().fence().clone()) }
     }
 }
 
@@ -174,10 +180,23 @@ impl Kv {
         self.state.as_ref().and_then(|state| state.read_local(|state| state.keys().bytes()).ok()).unwrap_or_default()
     }
 
-    /// See [`Replicated::latest_keys`].
+    /// Reads at most `limit` keys that begin with `prefix` and come after `after`.
     #[cfg(feature = "http")]
-    pub(crate) async fn copy(&self) -> Result<(Keys, Index), ReadError> {
-        self.state()?.latest_keys().await
+    pub(crate) async fn page(&self, prefix: &str, after: &str, limit: usize) -> Result<Page, ReadError> {
+        let (keys, through) = self.state()?.latest_keys().await?;
+        // A slow client must not keep all keys of this moment in memory, so only its page is kept.
+        let mut found = keys.list_after(prefix, after);
+        let entries = found.by_ref().take(limit).filter_map(|(key, found)| entry(key, found)).collect();
+        let revision = keys.position().revision.min(keys.revision_at(through)).0;
+        Ok(Page { entries, revision, has_more: found.next().is_some() })
+    }
+
+    /// The highest revision that a watch can continue from. `None` if this node cannot tell now.
+    #[cfg(feature = "http")]
+    pub(crate) async fn present_revision(&self) -> Option<u64> {
+        let state = self.state.as_ref().filter(|state| !state.cluster().shared().may_be_outdated())?;
+        let (keys, through) = state.latest_keys().await.ok()?;
+        Some(keys.revision_at(through).0)
     }
 
     /// Writes count only while somebody holds this lock with this token.
@@ -192,51 +211,6 @@ impl Kv {
 
     fn state(&self) -> Result<&Replicated<Coordination>, ReadError> {
         self.state.as_ref().ok_or_else(|| ReadError::Failed { reason: NO_CONSENSUS.to_owned() })
-    }
-}
-
-impl Replicated<Coordination> {
-    /// The latest keys, and the last log entry that they contain as a whole.
-    pub(crate) async fn latest_keys(&self) -> Result<(Keys, Index), ReadError> {
-        self.rebase().await.map_err(|refused| ReadError::new(refused, self.cluster().shared()))?;
-        self.read(|state| self.keys_of(state)).await
-    }
-
-    /// The same, as this node has them.
-    pub(crate) fn local_keys(&self) -> Result<(Keys, Index), ReadError> {
-        self.read_applied(|state| self.keys_of(state))
-    }
-
-    fn keys_of(&self, state: &Coordination) -> (Keys, Index) {
-        (state.keys().clone(), self.cluster().shared().applied.borrow().index)
-    }
-
-    /// Waits until the cluster has formed. After a recovery, also until the revisions have their new base (rule 50).
-    async fn rebase(&self) -> Result<(), io::Refused> {
-        let shared = self.cluster().shared();
-        self.machine_id(shared, Instant::now() + shared.request_timeout).await?;
-        let base = shared.view.load().revision_base;
-        if base == 0 || self.read_applied(|state| state.keys().base() >= base) == Ok(true) {
-            return Ok(());
-        }
-        let refused_at = || shared.rebase_refused.lock().unwrap_or_else(PoisonError::into_inner);
-        if refused_at().is_some_and(|at| at.elapsed() < REBASE_AGAIN_AFTER) {
-            return Ok(());
-        }
-        match Box::pin(self.submit(Command::Rebase { base })).await {
-            Ok(_) => Ok(()),
-            // A node of release 4a616ad0 must not stop the keys. The base follows after its upgrade.
-            Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) => {
-                *refused_at() = Some(Instant::now());
-                Ok(())
-            }
-            Err(SubmitError::NotCommitted(Refused::Overloaded)) => Err(io::Refused::Overloaded),
-            Err(SubmitError::NotCommitted(Refused::ShuttingDown)) => Err(io::Refused::ShuttingDown),
-            Err(SubmitError::NotCommitted(Refused::Failed { .. }) | SubmitError::Halted { .. }) => {
-                Err(io::Refused::Failed)
-            }
-            Err(_) => Err(io::Refused::NoLeader),
-        }
     }
 }
 
@@ -352,7 +326,7 @@ impl IntoFuture for Write {
         Box::pin(async move {
             self.check()?;
             let state = self.kv.state.as_ref().ok_or_else(no_consensus)?;
-            let shared = state.cluster().shared();
+            let (shared, services) = (state.cluster().shared(), state.cluster().services());
             state.rebase().await.map_err(|refused| SubmitError::from(Refused::new(refused, shared)))?;
             let of_process = |write: &&mut KeyWrite| matches!(write.lifetime, Lifetime::Process { .. });
             for write in self.writes.iter_mut().filter(of_process) {
@@ -360,12 +334,12 @@ impl IntoFuture for Write {
                     // The key would outlive the process.
                     return Err(SubmitError::NotCommitted(Refused::ShuttingDown).into());
                 }
-                let (owner, lasts) = *shared.owner.lock().unwrap_or_else(PoisonError::into_inner);
+                let (owner, lasts) = (services.owner.current(), presence_lasts(&shared.settings));
                 write.lifetime = Lifetime::Process { owner, lasts };
             }
             let reply = state.submit(Command::Write { writes: self.writes, fence: self.kv.fence }).await?;
             if matches!(reply, Reply::Full) {
-                shared.has_refused_a_key.store(true, Ordering::Relaxed);
+                services.keys.has_refused_a_key.store(true, Ordering::Relaxed);
             }
             outcome(reply)
         })
@@ -389,5 +363,4 @@ const WRITES_MAX: usize = 128;
 pub(crate) const VALUES_BYTES_MAX: usize = 1 << 20;
 const TIME_MIN: Duration = Duration::from_secs(1);
 const TIME_MAX: Duration = Duration::from_secs(30 * 86_400);
-const REBASE_AGAIN_AFTER: Duration = Duration::from_secs(60);
 const NO_CONSENSUS: &str = "it has no consensus, so it has no keys; call .consensus(..) on the builder";

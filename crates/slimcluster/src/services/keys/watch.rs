@@ -74,7 +74,7 @@ pub enum Change {
 }
 
 impl Watch {
-    pub(crate) fn new(state: Option<Replicated<Coordination>>, prefix: &str) -> Self {
+    pub(super) fn new(state: Option<Replicated<Coordination>>, prefix: &str) -> Self {
         let (watcher, next_look) = (Watcher::new(prefix), Instant::now() + LOOK_EVERY);
         Watch { state, watcher, events: None, unconfirmed_since: None, is_stale: false, next_look, origin: None }
     }
@@ -107,7 +107,7 @@ impl Watch {
 
     /// Call this before looking at `events`. If a change is told after this, `events` is not empty.
     fn told(&self) -> Position {
-        self.state.as_ref().map(|state| state.cluster().shared().watchers.told()).unwrap_or_default()
+        self.state.as_ref().map(|state| state.cluster().services().keys.watchers.told()).unwrap_or_default()
     }
 
     /// Waits for the next change. Returns `None` once the node has stopped. Dropping the future loses nothing.
@@ -144,7 +144,7 @@ impl Watch {
         let state = self.state.as_ref().ok_or(ReadError::ShuttingDown)?;
         let shared = state.cluster().shared();
         // Subscribe first, so that no change is missed in between.
-        let events = shared.watchers.subscribe(self.watcher.prefix());
+        let events = state.cluster().services().keys.watchers.subscribe(self.watcher.prefix());
         let (keys, through) = state.latest_keys().await?;
         let is_own = |origin: String| shared.view.load().status.uuid.is_some_and(|own| own.to_string() == origin);
         if !self.origin.take().is_none_or(is_own) {

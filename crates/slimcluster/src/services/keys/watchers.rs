@@ -2,14 +2,14 @@
 //! that it concerns.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use slimcluster_core::Index;
 use slimcluster_core::coordination::{Batch, Coordination, Keys, Notifier, Position};
 use slimcluster_core::machine::Typed;
 use tokio::sync::{Notify, broadcast};
 
-use crate::driver::shared::Shared;
+use crate::driver::Shared;
 
 /// A watcher that is further behind reads the latest changes from the replicated state.
 const BATCHES_KEPT: usize = 16;
@@ -17,7 +17,7 @@ const BATCHES_KEPT: usize = 16;
 const CLEANED_EVERY: usize = 1_000;
 
 #[derive(Default)]
-pub(crate) struct Watchers {
+pub(in crate::services) struct Watchers {
     hub: Mutex<Hub>,
     changed: Notify,
 }
@@ -53,13 +53,13 @@ impl Watchers {
         self.hub.lock().unwrap_or_else(PoisonError::into_inner).by_prefix.clear();
     }
 
-    pub async fn run(shared: Arc<Shared>, machine: Typed<Coordination>) {
+    pub async fn run(&self, shared: &Shared, machine: Typed<Coordination>) {
         loop {
-            shared.watchers.changed.notified().await;
+            self.changed.notified().await;
             // Later changes may belong to an entry that is not applied as a whole yet.
             let through = shared.applied.borrow().index;
             let Ok(keys) = machine.read(|state| state.keys().clone()) else { continue };
-            while shared.watchers.tell(&keys, through) {
+            while self.tell(&keys, through) {
                 tokio::task::yield_now().await;
             }
         }

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use slimcluster_core::NodeId;
 use slimcluster_core::coordination::{Held, LockRequest, Owner};
@@ -11,10 +10,12 @@ use slimcluster_core::node::io;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::driver::{NoLock, Request, Shared};
+use super::on_loop::{NoLock, Request};
+use crate::cluster::Cluster;
+use crate::driver::Shared;
 use crate::error::{ReadError, Refused};
 use crate::excerpt::Excerpt;
-use crate::{Cluster, Hold};
+use crate::services::hold::Hold;
 
 /// A lock that all nodes share, or a semaphore. Clones are cheap. Creating one does nothing; acquire it.
 #[derive(Clone)]
@@ -102,7 +103,7 @@ impl Cluster {
     }
 
     /// One of many locks, which all processes that want them hold in equal numbers.
-    pub(crate) fn share(&self, name: String) -> Lock {
+    pub(in crate::services) fn share(&self, name: String) -> Lock {
         Lock { is_share: true, ..self.lock(name) }
     }
 }
@@ -154,18 +155,18 @@ impl Lock {
         }
         let coordination = self.cluster.coordination().map_err(|_| LockError::NoConsensus)?;
         let refused = |refused| LockError::Refused(Refused::new(refused, shared));
-        coordination.machine_id(shared, Instant::now() + shared.request_timeout).await.map_err(refused)?;
+        coordination.machine_id(shared, Instant::now() + shared.settings.request_timeout).await.map_err(refused)?;
         // Dropping this future drops the waiter, which leaves the queue.
-        let number = shared.last_waiter.fetch_add(1, Ordering::Relaxed) + 1;
+        let number = self.cluster.services().locks.next_waiter();
         let waiter = Waiter { number, shared: Arc::clone(shared) };
         let request = LockRequest { lock: name, permits: self.permits, waits, is_share: self.is_share };
         let (answer, answered) = oneshot::channel();
         shared
             .inbox
-            .push(Request::Acquire { waiter: number, request, answer })
+            .push_for_service(Request::Acquire { waiter: number, request, answer })
             .map_err(|error| refused(error.into()))?;
         match answered.await {
-            Ok(Ok(hold)) => Ok(Some(Guard { hold, waiter })),
+            Ok(Ok(grant)) => Ok(Some(Guard { hold: Hold::new(&self.cluster, grant), waiter })),
             Ok(Err(NoLock::Busy)) => Ok(None),
             Ok(Err(NoLock::Full)) => Err(LockError::TooMany),
             Ok(Err(NoLock::Refused(why))) => Err(refused(why)),
@@ -182,10 +183,10 @@ impl Guard {
     pub async fn release(self) -> Result<(), LockError> {
         let shared = Arc::clone(&self.waiter.shared);
         let (answer, answered) = oneshot::channel();
-        self.hold.end();
+        self.hold.grant().end();
         let request = Request::Release { waiter: self.waiter.number, answer: Some(answer) };
         let refused = |refused| LockError::Refused(Refused::new(refused, &shared));
-        shared.inbox.push(request).map_err(|error| refused(error.into()))?;
+        shared.inbox.push_for_service(request).map_err(|error| refused(error.into()))?;
         answered.await.unwrap_or(Err(io::Refused::ShuttingDown)).map_err(refused)
     }
 }
@@ -201,7 +202,7 @@ impl Deref for Guard {
 impl Drop for Guard {
     fn drop(&mut self) {
         // Clones of the hold may live on. They must see the end before others get the lock.
-        self.hold.end();
+        self.hold.grant().end();
     }
 }
 
@@ -226,7 +227,7 @@ struct Waiter {
 impl Drop for Waiter {
     fn drop(&mut self) {
         // The push fails only if the node has already stopped.
-        let _ = self.shared.inbox.push(Request::Release { waiter: self.number, answer: None });
+        let _ = self.shared.inbox.push_for_service(Request::Release { waiter: self.number, answer: None });
     }
 }
 

@@ -1,20 +1,34 @@
-//! The locks of the application: who waits for one, and who holds one.
+//! The half of the locks in the event loop: the callers that wait for a lock, and those that hold one.
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError};
 
-use slimcluster_core::coordination::{Fence, LockEvent, Reply};
-use slimcluster_core::node::io::Refused;
+use slimcluster_core::coordination::{Fence, LockEvent, LockRequest, Reply};
+use slimcluster_core::node::io::{Input, Refused};
 use tokio::sync::oneshot;
 
-use crate::driver::event_loop::Clock;
-use crate::driver::inbox::Request;
-use crate::driver::shared::Shared;
-use crate::services::hold::Hold;
+use crate::driver::{Clock, Inbox, Room, ServiceRequest};
+use crate::services::grant::Grant;
+use crate::services::owner::ProcessOwner;
+
+pub(in crate::services) enum Request {
+    /// Add a waiter to the queue of a lock.
+    Acquire { waiter: u64, request: LockRequest, answer: oneshot::Sender<Result<Grant, NoLock>> },
+    /// Remove a waiter from its queue, and release its lock if it has one.
+    Release { waiter: u64, answer: Option<oneshot::Sender<Result<(), Refused>>> },
+}
+
+impl ServiceRequest for Request {
+    fn room(&self) -> Room {
+        match self {
+            Request::Acquire { .. } => Room::Whole { bytes: 0 },
+            Request::Release { .. } => Room::Always,
+        }
+    }
+}
 
 /// Why a caller got no lock.
 #[derive(Clone, Debug)]
-pub(crate) enum NoLock {
+pub(in crate::services) enum NoLock {
     Busy,
     /// There are too many callers in all queues.
     Full,
@@ -23,42 +37,46 @@ pub(crate) enum NoLock {
 
 /// These maps need no limit, because the core limits the waiters in all queues.
 #[derive(Default)]
-pub(crate) struct Locks {
-    waiting: HashMap<u64, oneshot::Sender<Result<Hold, NoLock>>>,
-    holds: HashMap<u64, Hold>,
+pub(in crate::services) struct LocksOnLoop {
+    waiting: HashMap<u64, oneshot::Sender<Result<Grant, NoLock>>>,
+    grants: HashMap<u64, Grant>,
     leaving: HashMap<u64, oneshot::Sender<Result<(), Refused>>>,
 }
 
-impl Locks {
-    pub fn acquire(&mut self, waiter: u64, answer: oneshot::Sender<Result<Hold, NoLock>>) {
-        self.waiting.insert(waiter, answer);
-    }
-
-    pub fn release(&mut self, waiter: u64, answer: Option<oneshot::Sender<Result<(), Refused>>>) {
-        self.waiting.remove(&waiter);
-        self.end(waiter);
-        self.leaving.extend(answer.map(|answer| (waiter, answer)));
+impl LocksOnLoop {
+    pub fn on_request(&mut self, request: Request) -> Input {
+        match request {
+            Request::Acquire { waiter, request, answer } => {
+                self.waiting.insert(waiter, answer);
+                Input::Acquire { waiter, request }
+            }
+            Request::Release { waiter, answer } => {
+                self.waiting.remove(&waiter);
+                self.end_grant(waiter);
+                self.leaving.extend(answer.map(|answer| (waiter, answer)));
+                Input::Release { waiter }
+            }
+        }
     }
 
     /// Every send fails if the caller no longer waits. Then its waiter has also left the queue.
-    pub fn on_event(&mut self, event: LockEvent, clock: Clock, shared: &Arc<Shared>) {
+    pub fn on_event(&mut self, event: LockEvent, owner: &ProcessOwner, clock: Clock, inbox: &Inbox) {
         match event {
             LockEvent::Granted { waiter, token, until } => {
                 let Some(answer) = self.waiting.remove(&waiter) else { return };
-                let (owner, _) = *shared.owner.lock().unwrap_or_else(PoisonError::into_inner);
-                let hold = Hold::new(shared, (token, Fence::Lock { owner, waiter, token }), clock, until);
-                self.holds.insert(waiter, hold.clone());
-                let _ = answer.send(Ok(hold));
+                let grant = Grant::new(token, Fence::Lock { owner: owner.current(), waiter, token }, clock, until);
+                self.grants.insert(waiter, grant.clone());
+                let _ = answer.send(Ok(grant));
             }
             LockEvent::Held { until } => {
-                for (waiter, _) in self.holds.iter().filter(|(_, hold)| !hold.extend(until)) {
+                for (waiter, _) in self.grants.iter().filter(|(_, grant)| !grant.extend(until)) {
                     // The caller has seen the end, which is final.
-                    let _ = shared.inbox.push(Request::Release { waiter: *waiter, answer: None });
+                    let _ = inbox.push_for_service(Request::Release { waiter: *waiter, answer: None });
                 }
             }
-            LockEvent::Ending => self.holds.values().for_each(Hold::warn),
-            LockEvent::GiveBack { waiter } => self.holds.get(&waiter).into_iter().for_each(Hold::warn),
-            LockEvent::Lost { waiter } => self.end(waiter),
+            LockEvent::Ending => self.grants.values().for_each(Grant::warn),
+            LockEvent::GiveBack { waiter } => self.grants.get(&waiter).into_iter().for_each(Grant::warn),
+            LockEvent::Lost { waiter } => self.end_grant(waiter),
             LockEvent::Refused { waiter, why } => {
                 let why = if why == Reply::Busy { NoLock::Busy } else { NoLock::Full };
                 self.waiting.remove(&waiter).map(|answer| answer.send(Err(why)));
@@ -71,20 +89,25 @@ impl Locks {
     }
 
     pub fn on_refused(&mut self, waiter: u64, refused: Refused) {
-        self.end(waiter);
+        self.end_grant(waiter);
         self.waiting.remove(&waiter).map(|answer| answer.send(Err(NoLock::Refused(refused.clone()))));
         self.leaving.remove(&waiter).map(|answer| answer.send(Err(refused)));
     }
 
-    fn end(&mut self, waiter: u64) {
-        self.holds.remove(&waiter).iter().for_each(Hold::end);
+    /// Ends all grants, and tells the waiting callers that the node stops.
+    pub fn end(&mut self) {
+        drop(std::mem::take(self));
+    }
+
+    fn end_grant(&mut self, waiter: u64) {
+        self.grants.remove(&waiter).iter().for_each(Grant::end);
     }
 }
 
-/// Without the event loop, nobody renews the holds. The next process of this node may use the locks at once.
-impl Drop for Locks {
+/// Without the event loop, nobody renews the grants. The next process of this node may use the locks at once.
+impl Drop for LocksOnLoop {
     fn drop(&mut self) {
-        self.holds.values().for_each(Hold::end);
+        self.grants.values().for_each(Grant::end);
     }
 }
 
@@ -95,22 +118,23 @@ mod tests {
     use slimcluster_core::Index;
 
     use super::*;
-    use crate::driver::shared::tests::shared;
 
     /// The core forgets the waiter, and releases it soon.
     #[test]
     fn a_refused_waiter_is_no_longer_held() {
-        let (shared, clock, mut locks) = (Arc::new(shared()), Clock::start(), Locks::default());
+        let (owner, inbox, clock) = (ProcessOwner::default(), Inbox::default(), Clock::start());
+        let mut locks = LocksOnLoop::default();
         let (answer, mut answered) = oneshot::channel();
-        locks.acquire(1, answer);
+        let request = LockRequest { lock: "a".to_owned(), permits: 1, waits: true, is_share: false };
+        locks.on_request(Request::Acquire { waiter: 1, request, answer });
         let until = clock.now() + Duration::from_millis(50);
-        locks.on_event(LockEvent::Granted { waiter: 1, token: Index(7), until }, clock, &shared);
-        let hold = answered.try_recv().unwrap().unwrap();
+        locks.on_event(LockEvent::Granted { waiter: 1, token: Index(7), until }, &owner, clock, &inbox);
+        let grant = answered.try_recv().unwrap().unwrap();
         locks.on_refused(1, Refused::Overloaded);
         // Another lock of this process is renewed.
         let until = clock.now() + Duration::from_secs(60);
-        locks.on_event(LockEvent::Held { until }, clock, &shared);
+        locks.on_event(LockEvent::Held { until }, &owner, clock, &inbox);
         std::thread::sleep(Duration::from_millis(100));
-        assert!(!hold.is_held(), "it is held for another minute");
+        assert!(!grant.is_held(), "it is held for another minute");
     }
 }

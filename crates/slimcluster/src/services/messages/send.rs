@@ -9,9 +9,12 @@ use slimcluster_core::node::peers::topics::{BYTES_MAX, Input, MEMBERS_MAX, TOPIC
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use crate::driver::{Mailbox, Refusal, Request};
+use super::message::{Message, MessageError};
+use super::on_loop::Request;
+use super::topics::Mailbox;
+use crate::cluster::Cluster;
+use crate::descriptors;
 use crate::spawn::boxed;
-use crate::{Cluster, descriptors};
 
 impl Cluster {
     /// Sends up to 1 MiB to the [subscribers](Cluster::subscribe) of a topic on every other member. This node does not
@@ -24,7 +27,7 @@ impl Cluster {
     /// The error names the limit. Nothing was sent.
     pub fn broadcast(&self, topic: &str, bytes: impl Into<Bytes>) -> Result<(), MessageError> {
         let (topic, bytes) = self.checked(None, topic, bytes.into())?;
-        Ok(self.shared().inbox.push(Request::Message(Input::Broadcast { topic, bytes }))?)
+        Ok(self.shared().inbox.push_for_service(Request::Send(Input::Broadcast { topic, bytes }))?)
     }
 
     /// Like [`Cluster::broadcast`], but to one member, which may be this node. Give a `&Member` or its id.
@@ -34,7 +37,7 @@ impl Cluster {
     pub fn send(&self, member: impl Into<NodeId>, topic: &str, bytes: impl Into<Bytes>) -> Result<(), MessageError> {
         let to = member.into();
         let (topic, bytes) = self.checked(Some(to), topic, bytes.into())?;
-        Ok(self.shared().inbox.push(Request::Message(Input::Send { to, topic, bytes }))?)
+        Ok(self.shared().inbox.push_for_service(Request::Send(Input::Send { to, topic, bytes }))?)
     }
 
     /// Receives the messages of a topic from now on. Each subscription gets all of them.
@@ -42,7 +45,7 @@ impl Cluster {
     /// # Errors
     /// The topic is empty, or has more than 64 bytes.
     pub fn subscribe(&self, topic: &str) -> Result<Subscription, MessageError> {
-        Ok(Subscription(self.shared().topics.subscribe(checked_topic(topic)?)))
+        Ok(Subscription(self.services().topics.subscribe(checked_topic(topic)?)))
     }
 
     /// Asks one member, which may be this node, and waits at most for `timeout`. The member's
@@ -60,7 +63,7 @@ impl Cluster {
         let to = member.into();
         let (topic, bytes) = self.checked(Some(to), topic, bytes.into())?;
         let (answer, answered) = oneshot::channel();
-        self.shared().inbox.push(Request::Ask { to, topic: topic.clone(), bytes, timeout, answer })?;
+        self.shared().inbox.push_for_service(Request::Ask { to, topic: topic.clone(), bytes, timeout, answer })?;
         answered.await.unwrap_or(Err(Unanswered::Gone)).map_err(|reason| MessageError::Unanswered {
             member: self.shared().names_of(&[to]).concat(),
             topic,
@@ -91,7 +94,7 @@ impl Cluster {
             let handler = Arc::clone(&handler);
             runtime.spawn(boxed(async move { handler(from, bytes).await.into() }))
         };
-        self.shared().topics.answer(checked_topic(topic)?, Box::new(start))
+        self.services().topics.answer(checked_topic(topic)?, Box::new(start))
     }
 
     fn checked(&self, to: Option<NodeId>, topic: &str, bytes: Bytes) -> Result<(String, Bytes), MessageError> {
@@ -104,7 +107,7 @@ impl Cluster {
         if members > MEMBERS_MAX {
             return Err(MessageError::TooManyMembers { members });
         }
-        if members > self.shared().strangers_max {
+        if members > self.services().topics.strangers_max {
             return Err(MessageError::TooFewFiles { members, files: descriptors::needed_for(members) });
         }
         match to.filter(|to| !present.any(|member| member.id == *to)) {
@@ -129,92 +132,5 @@ impl Subscription {
     /// Up to 8 MiB of each sender wait here, and 64 MiB in all. Further messages become [`Message::Missed`].
     pub async fn next(&mut self) -> Option<Message> {
         self.0.next().await
-    }
-}
-
-/// An item of a [`Subscription`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Message {
-    /// A member has sent a message.
-    Heard {
-        /// The sender.
-        from: NodeId,
-        /// The message.
-        bytes: Bytes,
-    },
-    /// Messages of a member may be lost, so a cache should empty itself. A connection broke, a queue was full, or the
-    /// member has stopped, or has only now met this node.
-    Missed {
-        /// The sender.
-        from: NodeId,
-    },
-}
-
-/// Why a message was not sent, or a request has no answer.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum MessageError {
-    /// The topic is empty or too long.
-    #[error("the topic {topic:?} is refused: give it 1 to {TOPIC_BYTES_MAX} bytes")]
-    Topic {
-        /// The topic.
-        topic: String,
-    },
-    /// The topic has a handler already.
-    #[error("the topic {topic:?} has a handler already: call answer(..) once for each topic")]
-    InUse {
-        /// The topic.
-        topic: String,
-    },
-    /// The message is too large.
-    #[error("a message of {bytes} bytes is refused: send at most {BYTES_MAX} at a time")]
-    TooLarge {
-        /// The size of the message.
-        bytes: usize,
-    },
-    /// This node knows no such member, or the member is dead or has left.
-    #[error("{id} is no living member: choose one from members()")]
-    UnknownMember {
-        /// The id that was given.
-        id: NodeId,
-    },
-    /// The cluster is too large for a connection between each two members.
-    #[error("the cluster has {members} members, and messages work with at most {MEMBERS_MAX}")]
-    TooManyMembers {
-        /// The number of living members.
-        members: usize,
-    },
-    /// This process may not open enough connections.
-    #[error("messages between {members} members need more open files: start the process with `ulimit -n {files}`")]
-    TooFewFiles {
-        /// The number of living members.
-        members: usize,
-        /// The lowest limit of open files that is enough.
-        files: usize,
-    },
-    /// The application sends faster than the node works.
-    #[error("too many messages and commands wait in this node: try again")]
-    Overloaded,
-    /// The node has stopped.
-    #[error("the node is stopping")]
-    ShuttingDown,
-    /// A request has no answer.
-    #[error("{member} gave no answer on the topic {topic:?}: {reason}")]
-    Unanswered {
-        /// The name of the member.
-        member: String,
-        /// The topic.
-        topic: String,
-        /// The reason, which also says whether the handler may have run.
-        reason: Unanswered,
-    },
-}
-
-impl From<Refusal> for MessageError {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::Overloaded => MessageError::Overloaded,
-            Refusal::Stopped => MessageError::ShuttingDown,
-        }
     }
 }

@@ -6,14 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 use slimcluster_core::NodeId;
-use slimcluster_core::node::io::Input;
-use slimcluster_core::node::peers::topics::{self, BYTES_MAX, OVERHEAD_BYTES, QUEUE_BYTES_MAX, Unanswered};
+use slimcluster_core::node::messages::{OVERHEAD_BYTES, QUEUE_BYTES_MAX, Unanswered};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 
-use super::send::{Message, MessageError};
-use crate::driver::event_loop::Arrivals;
-use crate::spawn::spawn_local;
+use super::message::{Message, MessageError};
+use crate::descriptors;
 
 /// The most bytes of all senders that wait in one subscription.
 const MAILBOX_BYTES_MAX: usize = 8 * QUEUE_BYTES_MAX;
@@ -25,8 +23,17 @@ const REQUEST_BYTES_MIN: usize = 16 << 10;
 /// Starts the application's handler of one request.
 type Start = Box<dyn Fn(NodeId, Bytes) -> JoinHandle<Bytes> + Send>;
 
-#[derive(Default)]
-pub(crate) struct Topics(Mutex<Registry>);
+pub(in crate::services) struct Topics {
+    registry: Mutex<Registry>,
+    /// The most nodes outside the configuration that this node has links with, as of its start.
+    pub(super) strangers_max: usize,
+}
+
+impl Default for Topics {
+    fn default() -> Self {
+        Topics { registry: Mutex::default(), strangers_max: descriptors::strangers_max() }
+    }
+}
 
 #[derive(Default)]
 struct Registry {
@@ -42,8 +49,8 @@ struct Handler {
 }
 
 impl Topics {
-    pub fn subscribe(&self, topic: String) -> Arc<Mailbox> {
-        let mut registry = lock(&self.0);
+    pub(super) fn subscribe(&self, topic: String) -> Arc<Mailbox> {
+        let mut registry = lock(&self.registry);
         registry.mailboxes.retain(|_, mailboxes| {
             mailboxes.retain(|mailbox| mailbox.strong_count() > 0);
             !mailboxes.is_empty()
@@ -54,8 +61,8 @@ impl Topics {
         mailbox
     }
 
-    pub fn answer(&self, topic: String, start: Start) -> Result<(), MessageError> {
-        let mut registry = lock(&self.0);
+    pub(super) fn answer(&self, topic: String, start: Start) -> Result<(), MessageError> {
+        let mut registry = lock(&self.registry);
         if registry.is_closed {
             return Err(MessageError::ShuttingDown);
         }
@@ -66,53 +73,35 @@ impl Topics {
         Ok(())
     }
 
-    pub(crate) fn on_heard(&self, from: NodeId, topic: &str, bytes: &Bytes) {
-        for mailbox in lock(&self.0).mailboxes.get(topic).into_iter().flatten().filter_map(Weak::upgrade) {
+    pub(super) fn on_heard(&self, from: NodeId, topic: &str, bytes: &Bytes) {
+        for mailbox in lock(&self.registry).mailboxes.get(topic).into_iter().flatten().filter_map(Weak::upgrade) {
             mailbox.change(|unread| unread.push(from, Some(bytes.clone())));
         }
     }
 
-    pub(crate) fn on_missed(&self, from: NodeId) {
-        for mailbox in lock(&self.0).mailboxes.values().flatten().filter_map(Weak::upgrade) {
+    pub(super) fn on_missed(&self, from: NodeId) {
+        for mailbox in lock(&self.registry).mailboxes.values().flatten().filter_map(Weak::upgrade) {
             mailbox.change(|unread| unread.push(from, None));
         }
     }
 
-    pub(crate) fn on_asked(&self, from: NodeId, number: u64, topic: String, bytes: Bytes, arrivals: Arrivals) {
-        let started = self.start(from, &topic, bytes);
-        spawn_local(async move {
-            let answer = async {
-                let (task, _share) = started?;
-                match task.await {
-                    Ok(answer) if answer.len() > BYTES_MAX => Err(Unanswered::TooLarge),
-                    Ok(answer) => Ok(answer),
-                    // The application's runtime has ended.
-                    Err(error) if error.is_cancelled() => Err(Unanswered::Gone),
-                    Err(error) => {
-                        tracing::error!(node = arrivals.shared().node_name, "the handler of {topic:?} failed: {error}");
-                        Err(Unanswered::Panicked)
-                    }
-                }
-            };
-            arrivals.push(Input::Message(messages::Input::Answer { to: from, number, answer: answer.await }));
-        });
-    }
-
     /// Ends all subscriptions, and drops the handlers, which may refer to the node.
-    pub(crate) fn close(&self) {
-        let registry = std::mem::replace(&mut *lock(&self.0), Registry { is_closed: true, ..Registry::default() });
+    pub(in crate::services) fn close(&self) {
+        let registry =
+            std::mem::replace(&mut *lock(&self.registry), Registry { is_closed: true, ..Registry::default() });
         for mailbox in registry.mailboxes.values().flatten().filter_map(Weak::upgrade) {
             mailbox.change(|unread| unread.is_closed = true);
         }
     }
 
-    fn start(
+    /// Starts the handler of a request. The permit is the part of the sender's share that the request takes.
+    pub(super) fn start(
         &self,
         from: NodeId,
         topic: &str,
         bytes: Bytes,
     ) -> Result<(JoinHandle<Bytes>, OwnedSemaphorePermit), Unanswered> {
-        let mut registry = lock(&self.0);
+        let mut registry = lock(&self.registry);
         let Handler { start, shares } = registry.handlers.get_mut(topic).ok_or(Unanswered::NoHandler)?;
         shares.retain(|_, share| share.available_permits() < HANDLED_BYTES_MAX);
         let share = shares.entry(from).or_insert_with(|| Arc::new(Semaphore::new(HANDLED_BYTES_MAX)));
@@ -123,7 +112,7 @@ impl Topics {
 
 /// The messages that wait in one subscription.
 #[derive(Debug, Default)]
-pub(crate) struct Mailbox {
+pub(super) struct Mailbox {
     unread: Mutex<Unread>,
     changed: Notify,
 }
@@ -208,6 +197,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use slimcluster_core::node::messages::BYTES_MAX;
+
     use super::*;
 
     #[test]

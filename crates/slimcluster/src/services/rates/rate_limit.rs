@@ -1,15 +1,14 @@
 //! Rate limits that all copies share.
 
 use std::fmt;
-use std::ops::Bound::{Included, Unbounded};
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use slimcluster_core::coordination::{Allowance, Coordination, Limit, Permits, Reply};
+use slimcluster_core::coordination::{Coordination, Limit, Permits, Reply};
 
-use crate::Cluster;
-use crate::driver::Clock;
+use super::state::{Budget, RateError};
+use crate::cluster::Cluster;
 use crate::error::{ReadError, Refused, SubmitError};
 use crate::excerpt::Excerpt;
 use crate::replicated::Replicated;
@@ -17,44 +16,9 @@ use crate::replicated::Replicated;
 /// A limit for all copies together: this many permits in each period. Clones are cheap.
 #[derive(Clone)]
 pub struct RateLimit {
-    budget: Arc<Budget>,
-}
-
-/// Why it is unknown whether a permit is left. The caller decides whether to go on.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum RateError {
-    /// The limit can never be asked.
-    #[error("the rate limit is refused: {problem}")]
-    Invalid {
-        /// The value, the limit and the remedy.
-        problem: String,
-    },
-    /// The cluster has too many rate limits in use.
-    #[error("more than 65,536 rate limits are in use: use fewer names, or a shorter period")]
-    TooMany,
-    /// No leader answered in time, or this node is stopping.
-    #[error("the rate limit could not be asked: {0}")]
-    Refused(Refused),
-    /// The answer did not come in time.
-    #[error("the rate limit did not answer in time")]
-    TimedOut,
-}
-
-/// The part of this process in a limit.
-pub(crate) struct Budget {
-    name: String,
-    limit: Limit,
+    /// This handle does not keep the node running.
     cluster: Cluster,
-    /// `None` on a node without consensus.
-    state: Option<Replicated<Coordination>>,
-    here: Mutex<Allowance>,
-    clock: Clock,
-    /// Only one caller asks the cluster at a time. This keeps the last failure.
-    asking: tokio::sync::Mutex<Option<RateError>>,
-    failures: AtomicU64,
-    /// The callers that have no answer yet.
-    callers: AtomicU32,
+    budget: Arc<Budget>,
 }
 
 impl Cluster {
@@ -78,33 +42,9 @@ impl Cluster {
     }
 
     pub(crate) fn limit(&self, name: String, limit: Limit) -> RateLimit {
-        let key = (name, limit);
-        let mut budgets = self.shared().budgets.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = budgets.get(&key) {
-            return RateLimit { budget: Arc::clone(known) };
-        }
-        if budgets.len() >= BUDGETS_KEPT {
-            // An unused budget only forgets a few permits.
-            budgets.retain(|_, budget| Arc::strong_count(budget) > 1);
-        }
-        let clock = Clock::start();
-        let cluster = Cluster::unowned(Arc::clone(self.shared()));
-        let budget = Arc::new(Budget {
-            name: key.0.clone(),
-            limit,
-            state: cluster.coordination().ok(),
-            cluster,
-            here: Mutex::new(Allowance::new(limit, clock.now())),
-            clock,
-            asking: tokio::sync::Mutex::default(),
-            failures: AtomicU64::new(0),
-            callers: AtomicU32::new(0),
-        });
-        // A stopped node must not refer to itself, or it would stay in memory.
-        if !self.is_stopped() && key.0.len() <= NAME_BYTES_MAX {
-            budgets.insert(key, Arc::clone(&budget));
-        }
-        RateLimit { budget }
+        // A stopped node has dropped its budgets, and a long name must not take memory.
+        let keeps = !self.is_stopped() && name.len() <= NAME_BYTES_MAX;
+        RateLimit { cluster: self.unowned(), budget: self.services().budgets.of(name, limit, keeps) }
     }
 }
 
@@ -122,8 +62,8 @@ impl RateLimit {
     /// ```
     #[must_use]
     pub fn burst(self, burst: u32) -> RateLimit {
-        let Budget { name, limit, cluster, .. } = &*self.budget;
-        cluster.limit(name.clone(), Limit { burst: Some(burst), ..*limit })
+        let Budget { name, limit, .. } = &*self.budget;
+        self.cluster.limit(name.clone(), Limit { burst: Some(burst), ..*limit })
     }
 
     /// Waits for a permit, and spends it.
@@ -135,7 +75,7 @@ impl RateLimit {
             return Ok(());
         }
         let _caller = Caller::new(&self.budget.callers);
-        while let Err(wait) = self.budget.take(true).await? {
+        while let Err(wait) = self.take_or_ask(true).await? {
             tokio::time::sleep(wait).await;
         }
         Ok(())
@@ -155,7 +95,7 @@ impl RateLimit {
             return Ok(known);
         }
         let _caller = Caller::new(&self.budget.callers);
-        self.budget.take(false).await
+        self.take_or_ask(false).await
     }
 }
 
@@ -175,40 +115,38 @@ impl Drop for Caller<'_> {
     }
 }
 
-impl Budget {
-    async fn take(&self, waits: bool) -> Result<Result<(), Duration>, RateError> {
-        let failures = self.failures.load(Ordering::Relaxed);
-        let mut last_failure = self.asking.lock().await;
+impl RateLimit {
+    /// Asks the cluster, unless another caller has just done so.
+    async fn take_or_ask(&self, waits: bool) -> Result<Result<(), Duration>, RateError> {
+        let failures = self.budget.failures.load(Ordering::Relaxed);
+        let mut last_failure = self.budget.asking.lock().await;
         loop {
             // Another caller may have asked meanwhile.
-            if let Some(known) = self.take_here(waits) {
+            if let Some(known) = self.budget.take_here(waits) {
                 return Ok(known);
             }
             // Otherwise the callers would each wait for a leader, one after the other.
-            if let Some(error) = last_failure.as_ref().filter(|_| self.failures.load(Ordering::Relaxed) > failures) {
+            if let Some(error) =
+                last_failure.as_ref().filter(|_| self.budget.failures.load(Ordering::Relaxed) > failures)
+            {
                 return Err(error.clone());
             }
-            let asked = self.clock.now();
+            let asked = self.budget.clock.now();
             let permits = self.ask(waits).await.inspect_err(|error| {
                 *last_failure = Some(error.clone());
-                self.failures.fetch_add(1, Ordering::Relaxed);
+                self.budget.failures.fetch_add(1, Ordering::Relaxed);
             })?;
-            if let Some(known) = self.here().answered(asked, self.clock.now(), permits, waits) {
+            if let Some(known) = self.budget.here().answered(asked, self.budget.clock.now(), permits, waits) {
                 return Ok(known);
             }
         }
     }
 
-    /// Decides without the cluster if possible.
-    fn take_here(&self, waits: bool) -> Option<Result<(), Duration>> {
-        self.here().take(self.clock.now(), waits)
-    }
-
     async fn ask(&self, waits: bool) -> Result<Permits, RateError> {
         let state = self.checked().map_err(|problem| RateError::Invalid { problem })?;
         let submit = async |rate| {
-            let callers = self.callers.load(Ordering::Relaxed);
-            let question = self.here().question(rate, self.clock.now(), callers, waits);
+            let callers = self.budget.callers.load(Ordering::Relaxed);
+            let question = self.budget.here().question(rate, self.budget.clock.now(), callers, waits);
             match state.submit(question).await {
                 Ok(Reply::Permits(permits)) => Ok(permits),
                 Ok(_) => Err(RateError::TooMany),
@@ -216,18 +154,18 @@ impl Budget {
                 Err(_) => Err(RateError::TimedOut),
             }
         };
-        if self.limit.burst.is_none() && self.continues_plain_budget(state).await? {
-            let permits = submit(self.name.clone()).await?;
-            if self.limit.explains(permits) {
+        if self.budget.limit.burst.is_none() && self.continues_plain_budget(&state).await? {
+            let permits = submit(self.budget.name.clone()).await?;
+            if self.budget.limit.explains(permits) {
                 return Ok(permits);
             }
         }
-        submit(self.limit.budget(&self.name)).await
+        submit(self.budget.limit.budget(&self.budget.name)).await
     }
 
     /// Release 4a616ad0 has one budget for each name. It stays in force unless two limits here have that name.
     async fn continues_plain_budget(&self, state: &Replicated<Coordination>) -> Result<bool, RateError> {
-        let continues = |state: &Coordination| self.limit.continues_plain_budget(&self.name, state);
+        let continues = |state: &Coordination| self.budget.limit.continues_plain_budget(&self.budget.name, state);
         let continues = match state.read_local(continues) {
             Ok(continues) => continues,
             Err(_) => state.read(continues).await.map_err(|error| match error {
@@ -238,19 +176,13 @@ impl Budget {
                 _ => RateError::TimedOut,
             })?,
         };
-        Ok(continues && !self.has_namesake())
+        Ok(continues && !self.cluster.services().budgets.has_namesake(&self.budget.name))
     }
 
-    fn has_namesake(&self) -> bool {
-        let budgets = self.cluster.shared().budgets.lock().unwrap_or_else(PoisonError::into_inner);
-        let first = (self.name.clone(), Limit { permits: 0, per: Duration::ZERO, burst: None });
-        budgets.range((Included(first), Unbounded)).nth(1).is_some_and(|((name, _), _)| *name == self.name)
-    }
-
-    fn checked(&self) -> Result<&Replicated<Coordination>, String> {
-        let Limit { permits, per, burst } = self.limit;
-        if self.name.is_empty() || self.name.len() > NAME_BYTES_MAX {
-            return Err(format!("the name {} must have 1 to {NAME_BYTES_MAX} bytes", Excerpt(&self.name)));
+    fn checked(&self) -> Result<Replicated<Coordination>, String> {
+        let Limit { permits, per, burst } = self.budget.limit;
+        if self.budget.name.is_empty() || self.budget.name.len() > NAME_BYTES_MAX {
+            return Err(format!("the name {} must have 1 to {NAME_BYTES_MAX} bytes", Excerpt(&self.budget.name)));
         }
         if permits == 0 || per.is_zero() {
             return Err(format!("{permits} permits per {per:?}: give at least 1, and a period above zero"));
@@ -258,11 +190,9 @@ impl Budget {
         if burst == Some(0) {
             return Err("a burst of 0 allows nothing: give at least 1".to_owned());
         }
-        self.state.as_ref().ok_or_else(|| "this node has no consensus: call .consensus(..) on the builder".to_owned())
-    }
-
-    fn here(&self) -> std::sync::MutexGuard<'_, Allowance> {
-        self.here.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cluster
+            .coordination()
+            .map_err(|_| "this node has no consensus: call .consensus(..) on the builder".to_owned())
     }
 }
 
@@ -273,4 +203,3 @@ impl fmt::Debug for RateLimit {
 }
 
 pub(crate) const NAME_BYTES_MAX: usize = 512;
-const BUDGETS_KEPT: usize = 65_536;

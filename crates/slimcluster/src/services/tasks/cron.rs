@@ -36,6 +36,11 @@ impl Times {
         if times.next(now).is_some() { Ok(times) } else { Err("this date never comes".to_owned()) }
     }
 
+    #[cfg(feature = "http")]
+    pub fn expression(&self) -> &str {
+        &self.text
+    }
+
     /// The time in the zone of the schedule, as RFC 3339.
     #[cfg(any(feature = "http", test))]
     pub fn show(&self, time: WallTime) -> Option<String> {

@@ -1,3 +1,18 @@
-pub(crate) mod cron;
-pub(crate) mod schedule;
-pub(crate) mod task;
+//! Tasks that one node at a time runs.
+//!
+//! * `task` runs a task on the leader, or on the node that holds its lock.
+//! * `on_loop` tells the leader tasks how long they may run; `state` has that tenure, and the progress of each task.
+//! * `schedule` is a leader task that keeps its due times in keys; `cron` reads its expression.
+
+mod cron;
+mod on_loop;
+mod schedule;
+mod state;
+mod task;
+
+pub(super) use on_loop::{on_request, on_tenure};
+pub use schedule::Tick;
+#[cfg(feature = "http")]
+pub(crate) use state::Progress;
+pub(super) use state::TaskState;
+pub use task::{Task, TaskError};

@@ -10,7 +10,11 @@ use slimcluster_core::coordination::{Notes, Schedule, Step};
 
 use super::cron::Times;
 use super::task::{NAME_BYTES_MAX, Task, TaskError};
-use crate::{BoxError, Cluster, Entry, Hold, WriteError};
+use crate::cluster::Cluster;
+use crate::driver::wall_time;
+use crate::error::BoxError;
+use crate::services::hold::Hold;
+use crate::services::keys::{Entry, WriteError};
 
 /// One due time of a schedule. It derefs to [`Hold`], which knows when another node may take over.
 #[derive(Clone)]
@@ -49,7 +53,8 @@ impl Cluster {
         F: Fn(Tick) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        let times = Times::read(cron, now()).map_err(|problem| TaskError::Cron { cron: cron.to_owned(), problem })?;
+        let times =
+            Times::read(cron, wall_time()).map_err(|problem| TaskError::Cron { cron: cron.to_owned(), problem })?;
         let (name, bytes_max) = (name.into(), NAME_BYTES_MAX - PROGRESS.len());
         if name.len() > bytes_max {
             return Err(TaskError::Name { name, bytes_max });
@@ -60,7 +65,7 @@ impl Cluster {
             let (runner, task) = (runner.clone(), Arc::clone(&task));
             async move { runner.run(hold, &*task).await }
         })?;
-        self.shared().change_task(&name, |progress| progress.times = Some(times));
+        self.services().tasks.change(&name, |progress| progress.times = Some(times));
         Ok(running)
     }
 
@@ -69,7 +74,7 @@ impl Cluster {
     pub(crate) fn runs_of(&self, name: &str, times: &Times) -> [Option<WallTime>; 2] {
         let kv = self.kv();
         let schedule = continued([PROGRESS, PLAN].map(|keys| kv.get_local(&format!("{keys}{name}"))));
-        [schedule.last_run(times), schedule.next_run(times, now())]
+        [schedule.last_run(times), schedule.next_run(times, wall_time())]
     }
 
     /// Lets the leader run a schedule as soon as possible.
@@ -119,7 +124,7 @@ impl Runner {
         let mut schedule = continued([kv.get(&progress_key).await?, kv.get(&plan_key).await?]);
         let mut requests = kv.watch(&request_key);
         loop {
-            match schedule.step(&*self.times, now(), kv.get_local(&request_key).is_some()) {
+            match schedule.step(&*self.times, wall_time(), kv.get_local(&request_key).is_some()) {
                 Step::Note(Notes { progress, plan, ends_request }) => {
                     let progress = || match kv.put(&progress_key, progress.clone()) {
                         write if ends_request => write.delete(&request_key),
@@ -132,7 +137,7 @@ impl Runner {
                     };
                 }
                 Step::Run(due) => {
-                    hold.node().change_task(&self.name, |progress| progress.set_back = None);
+                    hold.cluster().services().tasks.change(&self.name, |progress| progress.set_back = None);
                     task(Tick { hold: hold.clone(), due }).await?;
                 }
                 Step::SetBack(time) => self.report(&hold, time),
@@ -145,23 +150,18 @@ impl Runner {
     }
 
     fn report(&self, hold: &Hold, set_back: Duration) {
-        let (shared, seconds) = (hold.node(), set_back.as_secs());
+        let (shared, seconds) = (hold.cluster().shared(), set_back.as_secs());
         let text =
             format!("the date went back by {seconds} s for the schedule {:?}: let NTP set all clocks", self.name);
-        tracing::warn!(node = shared.node_name, "{text}");
+        tracing::warn!(node = shared.settings.node_name, "{text}");
         shared.note(text, None);
-        shared.change_task(&self.name, |progress| progress.set_back = Some(set_back));
+        hold.cluster().services().tasks.change(&self.name, |progress| progress.set_back = Some(set_back));
     }
 }
 
 fn continued(notes: [Option<Entry>; 2]) -> Schedule {
     let [progress, plan] = notes.map(|note| note.map(|entry| entry.value));
     Schedule::new(progress.as_deref(), plan.as_deref())
-}
-
-fn now() -> WallTime {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    WallTime(u64::try_from(now.as_micros()).unwrap_or(u64::MAX))
 }
 
 // The keys of each schedule: its last due time, its expression, and the request of an operator. The first prefix is

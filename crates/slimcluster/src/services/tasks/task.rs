@@ -1,11 +1,10 @@
 //! Tasks that one node at a time runs: the leader, or the node with the fewest tasks.
 
-use std::collections::btree_map::Entry;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -14,12 +13,14 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::cron::Times;
-use crate::driver::{Request, Shared};
+use super::on_loop::Request;
+use super::state::{Progress, TaskStage};
+use crate::cluster::Cluster;
+use crate::error::BoxError;
 use crate::excerpt::Excerpt;
+use crate::services::grant::Grant;
 use crate::services::hold::Hold;
 use crate::spawn::boxed;
-use crate::{BoxError, Cluster};
 
 /// A task that the cluster runs on one node at a time. It continues if this handle is dropped.
 pub struct Task {
@@ -60,46 +61,6 @@ pub enum TaskError {
     /// The node is stopping or has stopped.
     #[error("the node is stopping")]
     ShuttingDown,
-}
-
-/// How far a task is on this node.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Progress {
-    pub stage: TaskStage,
-    pub failures: u64,
-    pub last_error: Option<String>,
-    /// The due times, if the task is a schedule.
-    pub times: Option<Arc<Times>>,
-    /// How far the date went back since the last run of a schedule.
-    pub set_back: Option<Duration>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum TaskStage {
-    /// Another node runs the task, or none.
-    #[default]
-    Waits,
-    Runs,
-    /// The task has failed, and begins again soon.
-    Failed,
-    /// The task has returned `Ok(())`.
-    Done,
-}
-
-#[cfg(feature = "http")]
-impl TaskStage {
-    pub fn is_running(self) -> bool {
-        self == TaskStage::Runs
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            TaskStage::Waits => "waits",
-            TaskStage::Runs => "runs",
-            TaskStage::Failed => "failed",
-            TaskStage::Done => "done",
-        }
-    }
 }
 
 impl Cluster {
@@ -174,13 +135,19 @@ impl Cluster {
         self.run(name.into(), RunsOn::One, task)
     }
 
+    /// The tasks of this node, sorted by name.
+    #[cfg(feature = "http")]
+    pub(crate) fn tasks(&self) -> impl Iterator<Item = (Arc<str>, Progress)> {
+        self.services().tasks.by_name().clone().into_iter()
+    }
+
     fn run<F, Fut>(&self, name: String, runs_on: RunsOn, task: F) -> Result<Task, TaskError>
     where
         F: Fn(Hold) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        let shared = Arc::clone(self.shared());
-        if !shared.consensus {
+        let shared = self.shared();
+        if !shared.settings.has_consensus() {
             return Err(TaskError::NoConsensus);
         }
         let bytes_max = NAME_BYTES_MAX - LOCKS.len();
@@ -189,22 +156,15 @@ impl Cluster {
         }
         let runtime = Handle::current();
         if runs_on == RunsOn::Leader {
-            shared.inbox.push(Request::LeaderTasks).map_err(|_| TaskError::ShuttingDown)?;
+            shared.inbox.push_for_service(Request::LeaderTasks).map_err(|_| TaskError::ShuttingDown)?;
         }
         let name: Arc<str> = name.into();
-        match shared.tasks.lock().unwrap_or_else(PoisonError::into_inner).entry(Arc::clone(&name)) {
-            Entry::Vacant(free) => drop(free.insert(Progress::default())),
-            Entry::Occupied(_) => return Err(TaskError::InUse { name: name.to_string() }),
+        if !self.services().tasks.add(Arc::clone(&name)) {
+            return Err(TaskError::InUse { name: name.to_string() });
         }
         let stop = watch::Sender::new(false);
-        let runner = Runner { name: Arc::clone(&name), runs_on, shared, stop: stop.subscribe() };
+        let runner = Runner { name: Arc::clone(&name), runs_on, cluster: self.unowned(), stop: stop.subscribe() };
         Ok(Task { name, stop, runner: runtime.spawn(boxed(runner.run(task))) })
-    }
-}
-
-impl Shared {
-    pub(crate) fn change_task(&self, name: &str, change: impl FnOnce(&mut Progress)) {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).get_mut(name).map(change);
     }
 }
 
@@ -236,7 +196,8 @@ enum RunsOn {
 struct Runner {
     name: Arc<str>,
     runs_on: RunsOn,
-    shared: Arc<Shared>,
+    /// This handle does not keep the node running.
+    cluster: Cluster,
     stop: watch::Receiver<bool>,
 }
 
@@ -246,11 +207,11 @@ impl Runner {
         F: Fn(Hold) -> Fut,
         Fut: Future<Output = Result<(), BoxError>>,
     {
-        let (mut stop, shared) = (self.stop.clone(), Arc::clone(&self.shared));
+        let (mut stop, cluster) = (self.stop.clone(), self.cluster.clone());
         tokio::select! {
             // A dropped handle does not stop the task.
             () = async { if stop.wait_for(|stop| *stop).await.is_err() { std::future::pending().await } } => {}
-            () = shared.wait_stopped() => {}
+            () = cluster.stopped() => {}
             () = async {
                 match self.runs_on {
                     RunsOn::Leader => self.run_in_each_tenure(task).await,
@@ -258,7 +219,7 @@ impl Runner {
                 }
             } => {}
         }
-        self.shared.tasks.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.name);
+        self.cluster.services().tasks.remove(&self.name);
     }
 
     async fn run_in_each_tenure<F, Fut>(&mut self, task: F)
@@ -266,14 +227,15 @@ impl Runner {
         F: Fn(Hold) -> Fut,
         Fut: Future<Output = Result<(), BoxError>>,
     {
-        let mut tenures = self.shared.tenure.subscribe();
+        let mut tenures = self.cluster.services().tasks.tenure.subscribe();
         let mut last = None;
         loop {
-            let is_new = |tenure: &Option<Hold>| tenure.as_ref().is_some_and(|hold| Some(hold.token()) != last);
-            // The sender lives in `shared`.
-            let Ok(hold) = tenures.wait_for(is_new).await.map(|tenure| tenure.clone()) else { return };
-            let Some(hold) = hold else { continue };
-            last = Some(hold.token());
+            let is_new = |tenure: &Option<Grant>| tenure.as_ref().is_some_and(|grant| Some(grant.token()) != last);
+            // The sender lives as long as the cluster handle.
+            let Ok(grant) = tenures.wait_for(is_new).await.map(|tenure| tenure.clone()) else { return };
+            let Some(grant) = grant else { continue };
+            last = Some(grant.token());
+            let hold = Hold::new(&self.cluster, grant);
             self.run_until_done(&task, &hold).await;
             hold.lost().await;
             self.note(|progress| progress.stage = TaskStage::Waits);
@@ -285,8 +247,8 @@ impl Runner {
         F: Fn(Hold) -> Fut,
         Fut: Future<Output = Result<(), BoxError>>,
     {
-        let lock = Cluster::unowned(Arc::clone(&self.shared)).share(format!("{LOCKS}{}", self.name));
-        let mut drained = self.shared.drained.subscribe();
+        let lock = self.cluster.share(format!("{LOCKS}{}", self.name));
+        let mut drained = self.cluster.shared().drained.subscribe();
         loop {
             let is_drained = *drained.borrow();
             let acquired = if is_drained {
@@ -303,14 +265,18 @@ impl Runner {
                 Ok(Some(guard)) => guard,
                 Ok(None) => continue,
                 Err(error) => {
-                    tracing::debug!(node = self.shared.node_name, "task {:?} waits: {error}", self.name);
+                    tracing::debug!(
+                        node = self.cluster.shared().settings.node_name,
+                        "task {:?} waits: {error}",
+                        self.name
+                    );
                     tokio::time::sleep(PAUSE_MIN).await;
                     continue;
                 }
             };
             let end = async {
                 drop(drained.wait_for(|drained| *drained && !is_drained).await);
-                guard.warn();
+                guard.grant().warn();
                 tokio::time::sleep(ENDS_WITHIN).await;
             };
             let work = async {
@@ -326,7 +292,7 @@ impl Runner {
     }
 
     fn note(&self, change: impl FnOnce(&mut Progress)) {
-        self.shared.change_task(&self.name, change);
+        self.cluster.services().tasks.change(&self.name, change);
     }
 
     async fn run_until_done<F, Fut>(&self, task: &F, hold: &Hold)
@@ -334,16 +300,16 @@ impl Runner {
         F: Fn(Hold) -> Fut,
         Fut: Future<Output = Result<(), BoxError>>,
     {
-        let node = self.shared.node_name.as_str();
-        let (mut pause, mut changes) = (PAUSE_MIN, self.shared.changes.subscribe());
+        let node = self.cluster.shared().settings.node_name.as_str();
+        let (mut pause, mut changes) = (PAUSE_MIN, self.cluster.shared().changes.subscribe());
         // Until then, `read_local` would refuse.
-        while !self.shared.was_ready.load(Ordering::Relaxed) {
+        while !self.cluster.shared().was_ready.load(Ordering::Relaxed) {
             if hold.run(changes.changed()).await.is_err() {
                 return;
             }
         }
         loop {
-            let running = (self.runs_on == RunsOn::Leader).then(|| Running::begin(&self.shared));
+            let running = (self.runs_on == RunsOn::Leader).then(|| Running::begin(&self.cluster));
             // A leader that stops counts the running tasks after it has taken the hold.
             if !hold.is_held() {
                 return;
@@ -365,7 +331,7 @@ impl Runner {
                 Err(error) => {
                     let text = format!("task {:?} failed, and begins again in {pause:?}: {error}", self.name);
                     tracing::error!(node, "{text}");
-                    self.shared.note(text, None);
+                    self.cluster.shared().note(text, None);
                     let error = Some(error.to_string());
                     self.note(|Progress { stage, failures, last_error, .. }| {
                         (*stage, *failures, *last_error) = (TaskStage::Failed, *failures + 1, error);
@@ -384,21 +350,22 @@ impl Runner {
 }
 
 /// Counts a running task. The last one that ends lets a stopping node go on.
-struct Running<'a>(&'a Shared);
+struct Running<'a>(&'a Cluster);
 
 impl<'a> Running<'a> {
-    fn begin(shared: &'a Shared) -> Self {
-        shared.tasks_running.fetch_add(1, Ordering::SeqCst);
-        Running(shared)
+    fn begin(cluster: &'a Cluster) -> Self {
+        cluster.services().tasks.running.fetch_add(1, Ordering::SeqCst);
+        Running(cluster)
     }
 }
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        let is_last = self.0.tasks_running.fetch_sub(1, Ordering::SeqCst) == 1;
-        if is_last && self.0.tenure.borrow().as_ref().is_some_and(|hold| !hold.is_held()) {
+        let tasks = &self.0.services().tasks;
+        let is_last = tasks.running.fetch_sub(1, Ordering::SeqCst) == 1;
+        if is_last && tasks.tenure.borrow().as_ref().is_some_and(|grant| !grant.is_held()) {
             // The push fails only if the node has already stopped.
-            let _ = self.0.inbox.push(Request::TasksEnded);
+            let _ = self.0.shared().inbox.push_for_service(Request::TasksEnded);
         }
     }
 }
@@ -432,7 +399,7 @@ impl<Fut> Drop for Work<Fut> {
     }
 }
 
-pub(crate) const NAME_BYTES_MAX: usize = 512;
+pub(super) const NAME_BYTES_MAX: usize = 512;
 /// The names of the locks behind [`Cluster::run_on_one`] begin with this.
 const LOCKS: &str = "slimcluster/task/";
 /// How often a drained node looks for tasks that no other node wants.

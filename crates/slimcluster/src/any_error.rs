@@ -1,0 +1,71 @@
+//! The error that unites the errors of all operations, for programs that only pass them on.
+
+use std::fmt;
+
+use slimcluster_core::swim::TagError;
+
+use crate::error::{ChangeError, LeaveError, ReadError, ReplicateError, StartError, SubmitError, TransferError};
+use crate::services::{LockError, Lost, MessageError, RateError, TaskError, WriteError};
+
+/// The result of an operation of this crate.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Any error of this crate. `Debug` prints the sentence of `Display`, because `main` prints its error with `Debug`.
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The node did not start. Nothing runs.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// The state machine was not attached. Nothing changed.
+    #[error(transparent)]
+    Replicate(#[from] ReplicateError),
+    /// A command has no reply. The inner error says whether it was applied.
+    #[error(transparent)]
+    Submit(#[from] SubmitError),
+    /// Nothing was read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// The voters or the nodes of the cluster were not changed.
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+    /// The wanted node does not lead.
+    #[error(transparent)]
+    Transfer(#[from] TransferError),
+    /// The storage or consensus of this node has failed. A restart may repair that.
+    #[error("this node has stopped: {0}")]
+    Failed(String),
+    /// The node did not leave the cluster. It continues as before.
+    #[error(transparent)]
+    Leave(#[from] LeaveError),
+    /// The task was not accepted. Nothing runs.
+    #[error(transparent)]
+    Task(#[from] TaskError),
+    /// The lock was not acquired.
+    #[error(transparent)]
+    Lock(#[from] LockError),
+    /// Nothing was written, or the outcome is unknown.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+    /// It is unknown whether a permit is left.
+    #[error(transparent)]
+    Rate(#[from] RateError),
+    /// The hold was lost before the work was done.
+    #[error(transparent)]
+    Lost(#[from] Lost),
+    /// A message was not sent, or a request has no answer.
+    #[error(transparent)]
+    Message(#[from] MessageError),
+    /// The tag was not set.
+    #[error(transparent)]
+    Tag(#[from] TagError),
+    /// An operation of the operating system failed.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+}
+
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}

@@ -1,0 +1,92 @@
+//! The queue into the event loop for the tasks on its own thread. Unlike the inbox, it needs no mutex.
+
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use slimcluster_core::node::io::{Input, LinkId};
+
+use super::shared::Shared;
+use crate::transport::Stream;
+
+/// Clones share the queue.
+#[derive(Clone)]
+pub(crate) struct Arrivals(Rc<ArrivalsInner>);
+
+struct ArrivalsInner {
+    waiting: RefCell<Vec<Arrival>>,
+    bytes: Cell<usize>,
+    dropped: Cell<u64>,
+    shared: Arc<Shared>,
+}
+
+pub(super) enum Arrival {
+    Input(Input),
+    Stream(Box<dyn Stream>, SocketAddr),
+    /// The flag says that the dialled host has refused the connection.
+    Ended(LinkId, String, bool),
+}
+
+// The limit for the bytes that wait for the next turn. Beyond it, stream readers wait and datagrams are dropped.
+const ARRIVED_BYTES_MAX: usize = 16 << 20;
+
+impl Arrivals {
+    pub fn new(shared: Arc<Shared>) -> Self {
+        let inner = ArrivalsInner { waiting: RefCell::default(), bytes: Cell::new(0), dropped: Cell::new(0), shared };
+        Arrivals(Rc::new(inner))
+    }
+
+    pub fn shared(&self) -> &Arc<Shared> {
+        &self.0.shared
+    }
+
+    pub fn push(&self, input: Input) {
+        self.0.bytes.set(self.0.bytes.get() + input.waiting_bytes());
+        self.add(Arrival::Input(input));
+    }
+
+    pub fn push_stream(&self, stream: Box<dyn Stream>, from: SocketAddr) {
+        self.add(Arrival::Stream(stream, from));
+    }
+
+    pub fn push_ended(&self, link: LinkId, reason: String, is_refused: bool) {
+        self.add(Arrival::Ended(link, reason, is_refused));
+    }
+
+    pub fn push_datagram(&self, input: Input) {
+        if self.0.bytes.get() < ARRIVED_BYTES_MAX {
+            self.push(input);
+        } else {
+            self.drop_datagram();
+        }
+    }
+
+    pub fn drop_datagram(&self) {
+        self.0.dropped.set(self.0.dropped.get() + 1);
+    }
+
+    pub fn dropped(&self) -> u64 {
+        self.0.dropped.get()
+    }
+
+    /// Waits while the queue is full.
+    pub async fn wait_for_room(&self) {
+        while self.0.bytes.get() >= ARRIVED_BYTES_MAX {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn add(&self, arrival: Arrival) {
+        let mut waiting = self.0.waiting.borrow_mut();
+        if waiting.is_empty() {
+            self.0.shared.inbox.wake();
+        }
+        waiting.push(arrival);
+    }
+
+    pub(super) fn take(&self) -> Vec<Arrival> {
+        self.0.bytes.set(0);
+        self.0.waiting.take()
+    }
+}

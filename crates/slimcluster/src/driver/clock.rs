@@ -1,0 +1,46 @@
+//! The two times that the core gets in each turn.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rustix::time::{ClockId, clock_gettime};
+use slimcluster_core::{Instant, WallTime};
+
+/// The node's clock. It starts with the node and never goes back. Unlike the clock of the standard library, it also
+/// counts the time in which the machine sleeps, because the other nodes go on meanwhile.
+#[derive(Clone, Copy)]
+pub(crate) struct Clock {
+    started: Duration,
+}
+
+impl Clock {
+    pub fn start() -> Self {
+        Clock { started: uptime() }
+    }
+
+    pub fn now(self) -> Instant {
+        let elapsed = uptime().saturating_sub(self.started);
+        Instant::from_micros(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX))
+    }
+
+    pub(super) fn at(self, instant: Instant) -> tokio::time::Instant {
+        // Wait at most one year, because a later deadline could exceed the range of the clock.
+        let never = Duration::from_secs(86_400 * 365);
+        tokio::time::Instant::now() + instant.since(self.now()).min(never)
+    }
+}
+
+/// The time since the machine was started.
+fn uptime() -> Duration {
+    #[cfg(target_os = "linux")]
+    let clock = ClockId::Boottime;
+    #[cfg(not(target_os = "linux"))]
+    let clock = ClockId::Monotonic;
+    let time = clock_gettime(clock);
+    Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
+}
+
+/// The wall clock. A clock that is set to a time before 1970 counts as 1970.
+pub(crate) fn wall_time() -> WallTime {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    WallTime(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
+}

@@ -1,0 +1,84 @@
+//! Gives each output of the core to the thread that does its work.
+
+use std::io;
+use std::sync::Arc;
+
+use slimcluster_core::machine::{CommandStatus, Host, Machine};
+use slimcluster_core::node::io::Output;
+use slimcluster_core::{CommandId, write_queue};
+use tokio::sync::oneshot;
+
+use super::apply_thread::{ApplyThread, Job};
+use crate::driver::disk::{ReadThread, WalThread};
+use crate::driver::hooks::ApplyObserver;
+use crate::driver::shared::Shared;
+use crate::storage::{SnapshotStore, StorageReader, StorageWriter};
+
+/// An open storage.
+pub(in crate::driver) struct Store {
+    pub writer: Box<dyn StorageWriter>,
+    pub reader: Arc<dyn StorageReader>,
+    pub snapshots: Arc<dyn SnapshotStore>,
+    pub description: String,
+}
+
+/// The threads of a node with consensus.
+pub(in crate::driver) struct Workers<O> {
+    wal: WalThread,
+    read: ReadThread,
+    apply: ApplyThread<O>,
+    snapshots: Arc<dyn SnapshotStore>,
+    description: String,
+}
+
+impl<O: ApplyObserver> Workers<O> {
+    pub fn start(store: Store, host: Host, observer: O, shared: &Arc<Shared>) -> io::Result<Self> {
+        let (Store { writer, reader, snapshots, description }, name) = (store, &shared.settings.node_name);
+        Ok(Workers {
+            wal: WalThread::start(name, writer, Arc::clone(shared))?,
+            read: ReadThread::start(name, reader, Arc::clone(&snapshots), Arc::clone(shared))?,
+            apply: ApplyThread::start(name, host, observer, Arc::clone(shared))?,
+            snapshots,
+            description,
+        })
+    }
+
+    /// Returns the output if it is for none of the threads.
+    pub fn carry_out(&self, output: Output) -> Option<Output> {
+        match output {
+            Output::Write(write) => self.wal.send(write_queue::Job::Write(write)),
+            Output::RememberPeers(peers) => self.wal.send(write_queue::Job::RememberPeers(peers)),
+            Output::KeepSnapshot(baseline) => self.wal.send(write_queue::Job::KeepSnapshot(baseline)),
+            Output::GiveUpDamaged => self.wal.send(write_queue::Job::GiveUpDamaged),
+            Output::FreeLog(baseline) => self.wal.send(write_queue::Job::FreeLog(baseline)),
+            Output::Fetch { group, first, last, bytes_max } => self.read.fetch(group, first, last, bytes_max),
+            Output::ReadPiece { to, index, piece } => self.read.read_piece(to, index, piece),
+            Output::Restore(baseline) => self.apply.send(Job::Restore(baseline)),
+            Output::Apply(runs) => self.apply.apply(runs),
+            Output::Renamed { node, generation } => self.apply.send(Job::ChangeOwner(node, generation)),
+            Output::TakeSnapshot { damaged } => self.apply.send(Job::TakeSnapshot { damaged }),
+            Output::Receive { index, piece } => self.apply.send(Job::Receive(index, piece)),
+            output => return Some(output),
+        }
+        None
+    }
+
+    pub fn register(&self, name: String, machine: Box<dyn Machine>) {
+        self.apply.send(Job::Register(name, machine));
+    }
+
+    pub fn command_status(&self, id: CommandId, answer: oneshot::Sender<CommandStatus>) {
+        self.apply.send(Job::CommandStatus(id, answer));
+    }
+
+    pub fn snapshots(&self) -> Arc<dyn SnapshotStore> {
+        Arc::clone(&self.snapshots)
+    }
+
+    /// Ends the threads. Returns the description of the storage if its disk does not answer.
+    pub fn end(self) -> Option<String> {
+        let is_free = self.wal.end();
+        self.apply.end();
+        (!is_free).then_some(self.description)
+    }
+}

@@ -1,0 +1,65 @@
+//! The three traits through which the driver runs the services without knowing them.
+//!
+//! The driver is generic over them, so a command costs no dynamic call.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use slimcluster_core::machine::{Host, MachineError};
+use slimcluster_core::node::Node;
+use slimcluster_core::node::io::{Input, Output, Status};
+use slimcluster_core::{Generation, Index, Instant, NodeId};
+
+use super::arrivals::Arrivals;
+use super::shared::Shared;
+
+/// The part of the services in the start and the end of a node. All calls are on the thread of the node.
+pub(crate) trait Hooks: Send + Sync + 'static {
+    type Observer: ApplyObserver;
+    type Loop: LoopHooks;
+
+    /// Registers the built-in state machines, before any entry is applied. A node without consensus does not call this.
+    fn observer(
+        self: Arc<Self>,
+        shared: &Arc<Shared>,
+        host: &mut Host,
+        node: NodeId,
+        generation: Generation,
+    ) -> Result<Self::Observer, MachineError>;
+
+    fn on_loop(self: Arc<Self>, arrivals: Arrivals) -> Self::Loop;
+
+    /// The node has ended, perhaps by a panic. The inbox is closed, and no caller has heard of the end yet.
+    fn close(&self);
+}
+
+/// The part of the services in the event loop. A panic of the loop drops it without [`LoopHooks::end`].
+pub(crate) trait LoopHooks: 'static {
+    /// Takes a [`ServiceRequest`](super::inbox::ServiceRequest), and returns the input for the core.
+    fn on_request(&mut self, request: Box<dyn Any + Send>) -> Option<Input>;
+
+    /// Takes each output that the driver does not carry out itself.
+    fn on_output(&mut self, output: Output);
+
+    /// Adds the problems that the core cannot see. The loop calls this in every turn, so it must be quick.
+    fn add_problems(&mut self, now: Instant, status: &mut Status);
+
+    /// The loop is about to publish a new view of `node`.
+    fn before_view(&mut self, node: &Node);
+
+    /// The last turn is over. The node still has its storage.
+    fn end(&mut self);
+}
+
+/// The part of the services in applying entries. The calls come from the apply thread or from the event loop, never at
+/// the same time.
+pub(crate) trait ApplyObserver: Send + 'static {
+    /// The node has taken a new id.
+    fn change_owner(&mut self, node: NodeId, generation: Generation);
+
+    /// A slice of entries is applied. Readers and the core do not know that yet.
+    fn before_publish(&mut self, shared: &Shared);
+
+    /// Readers can see the slice now. Until then, they saw the entries up to `previous`.
+    fn after_publish(&mut self, previous: Index);
+}

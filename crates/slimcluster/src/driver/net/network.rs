@@ -1,0 +1,115 @@
+//! The network as the event loop sees it: arrivals become inputs, and outputs become datagrams and frames.
+
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use slimcluster_core::node::Node;
+use slimcluster_core::node::io::{Input, Output};
+
+use super::datagrams::{receive_announcements, receive_datagrams};
+use super::gate::Gate;
+use super::links::Links;
+use super::resolve::Sources;
+use crate::discovery::Discover;
+use crate::driver::arrivals::{Arrival, Arrivals};
+use crate::spawn::spawn_local;
+use crate::transport::{DatagramSocket, Endpoint, MulticastSocket, StreamListener};
+
+pub(in crate::driver) struct Network {
+    gate: Rc<Gate>,
+    links: Links,
+    datagrams: Arc<dyn DatagramSocket>,
+    multicast: Option<Arc<dyn MulticastSocket>>,
+    sources: Sources,
+}
+
+impl Network {
+    /// Starts the tasks that receive and accept.
+    pub fn start(endpoint: Endpoint, gate: Gate, sources: Vec<Arc<dyn Discover>>, arrivals: &Arrivals) -> Self {
+        let gate = Rc::new(gate);
+        let Endpoint { datagrams, streams, multicast, .. } = endpoint;
+        let datagrams: Arc<dyn DatagramSocket> = datagrams.into();
+        let multicast: Option<Arc<dyn MulticastSocket>> = multicast.map(Into::into);
+        spawn_local(receive_datagrams(Arc::clone(&datagrams), Rc::clone(&gate), arrivals.clone()));
+        if let Some(multicast) = &multicast {
+            spawn_local(receive_announcements(Arc::clone(multicast), Rc::clone(&gate), arrivals.clone()));
+        }
+        spawn_local(accept(Arc::clone(&streams), arrivals.clone()));
+        let sources = Sources::new(sources, Arc::clone(&streams), arrivals.clone());
+        let links = Links::new(streams, Rc::clone(&gate), arrivals.clone());
+        Network { gate, links, datagrams, multicast, sources }
+    }
+
+    pub fn gate(&self) -> &Gate {
+        &self.gate
+    }
+
+    pub fn arrived(&mut self, arrival: Arrival, node: &mut Node) {
+        match arrival {
+            // The core may have closed the link after this input arrived.
+            Arrival::Input(Input::Frame { link, .. } | Input::Connected(link)) if !self.links.contains(link) => {}
+            Arrival::Input(input) => node.handle(input),
+            Arrival::Stream(stream, from) => {
+                let link = self.links.accept(stream, from);
+                node.handle(Input::Accepted { link, from });
+            }
+            Arrival::Ended(link, reason, is_refused) => {
+                if self.links.ended(link) {
+                    tracing::debug!("connection {} ended: {reason}", link.0);
+                    node.handle(Input::Disconnected { link, reason, is_refused });
+                }
+            }
+        }
+    }
+
+    /// Returns the output if it is not for the network.
+    pub fn carry_out(&mut self, output: Output, node: &Node) -> Option<Output> {
+        match output {
+            Output::Datagram { to, bytes } => {
+                if let Err(error) = self.datagrams.try_send(&self.gate.seal(bytes), to) {
+                    tracing::trace!("a datagram to {to} was lost: {error}");
+                }
+            }
+            Output::Discover => self.sources.ask(),
+            Output::Announce(bytes) => {
+                if let Some(multicast) = &self.multicast
+                    && let Err(error) = multicast.try_send(&self.gate.seal(bytes))
+                {
+                    tracing::debug!("an announcement was lost: {error}");
+                }
+            }
+            Output::Connect { link, to } => self.links.connect(link, to),
+            Output::Frame { link, lane, bytes } => self.links.queue(link, lane, bytes, node.lane_bytes_max(lane)),
+            Output::Close(link) => self.links.close(link),
+            output => return Some(output),
+        }
+        None
+    }
+
+    /// Lets the links write the frames of this turn.
+    pub fn flush(&mut self) {
+        self.links.flush();
+    }
+
+    /// Sends the queued frames, and closes all links.
+    pub async fn close_all(&mut self) {
+        self.links.close_all().await;
+    }
+}
+
+async fn accept(listener: Arc<dyn StreamListener>, arrivals: Arrivals) {
+    loop {
+        match poll_fn(|cx| listener.poll_accept(cx)).await {
+            Ok((stream, from)) => arrivals.push_stream(stream, from),
+            Err(error) => {
+                // The process has no file descriptors left, or the peer went away before it was accepted.
+                tracing::debug!("accepting a connection failed: {error}");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -1,0 +1,34 @@
+//! Turns a refusal of the core into an error for the application, with the reason that the status knows.
+
+use slimcluster_core::node::io;
+
+use super::shared::Shared;
+use crate::error::{ReadError, Refused};
+
+impl Refused {
+    pub(crate) fn new(refused: io::Refused, shared: &Shared) -> Self {
+        match refused {
+            io::Refused::NoLeader => Refused::NoLeader { reason: shared.status().why_no_leader() },
+            io::Refused::Unreadable(nodes) => Refused::Unreadable { nodes: shared.names_of(&nodes) },
+            io::Refused::Overloaded => Refused::Overloaded,
+            io::Refused::TooLarge { bytes, bytes_max } => Refused::TooLarge { bytes, bytes_max },
+            io::Refused::ShuttingDown => Refused::ShuttingDown,
+            io::Refused::Failed => Refused::Failed { reason: shared.why_failed() },
+        }
+    }
+}
+
+impl ReadError {
+    pub(crate) fn new(refused: io::Refused, shared: &Shared) -> Self {
+        match refused {
+            io::Refused::NoLeader => ReadError::NoLeader { reason: shared.status().why_no_leader() },
+            io::Refused::Overloaded | io::Refused::TooLarge { .. } => ReadError::Overloaded,
+            io::Refused::ShuttingDown => ReadError::ShuttingDown,
+            io::Refused::Failed | io::Refused::Unreadable(_) => ReadError::failed(shared),
+        }
+    }
+
+    pub(crate) fn failed(shared: &Shared) -> Self {
+        ReadError::Failed { reason: shared.why_failed() }
+    }
+}

@@ -1,0 +1,21 @@
+//! The tokens that open the routes under `/admin` and `/v1`. All routers of a node share this value.
+
+use std::sync::Once;
+use std::sync::atomic::AtomicU64;
+
+use slimcluster_seal::{Key, Keyring};
+
+pub(crate) struct Tokens {
+    /// One token for each key. Empty without a key.
+    pub(super) accepted: Vec<String>,
+    /// How many requests were refused.
+    pub(super) refusals: AtomicU64,
+    pub(super) warning_about_proxies: Once,
+}
+
+impl Tokens {
+    pub fn new(ring: &Keyring) -> Self {
+        let accepted = ring.keys().map(Key::admin_token).collect();
+        Tokens { accepted, refusals: AtomicU64::new(0), warning_about_proxies: Once::new() }
+    }
+}

@@ -1,0 +1,24 @@
+//! The built-in state machine that locks, keys and rate limits share.
+
+use slimcluster_core::coordination::Coordination;
+use slimcluster_core::machine::{BUILT_IN, CODEC_MESSAGE_PACK, Typed};
+
+use crate::cluster::Cluster;
+use crate::error::ReplicateError;
+use crate::replicated::{CommandCodec, Replicated};
+
+impl Cluster {
+    /// The node registers this state machine at its start.
+    pub(super) fn coordination(&self) -> Result<Replicated<Coordination>, ReplicateError> {
+        // Values are bytes, which JSON would write as numbers.
+        self.attach(BUILT_IN.to_owned(), Typed::new(), CommandCodec::Library(CODEC_MESSAGE_PACK))
+    }
+
+    /// Waits until this node has applied every command that was acknowledged before the call.
+    #[cfg(feature = "http")]
+    pub(crate) async fn catch_up(&self) -> Result<(), crate::error::ReadError> {
+        // A node without consensus has no commands.
+        let Ok(state) = self.coordination() else { return Ok(()) };
+        state.read(|_| ()).await
+    }
+}

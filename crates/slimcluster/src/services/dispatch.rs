@@ -1,0 +1,127 @@
+//! Implements the hooks of the driver, and passes each call on to the service that it concerns.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use slimcluster_core::coordination::{Observer, Owner, Position};
+use slimcluster_core::machine::{BUILT_IN, Host, MachineError};
+use slimcluster_core::node::Node;
+use slimcluster_core::node::io::{Input, Output, Status};
+use slimcluster_core::{Generation, Index, Instant, NodeId};
+
+use super::keys::KeysOnLoop;
+use super::locks::LocksOnLoop;
+use super::messages::MessagesOnLoop;
+use super::state::Services;
+use super::tasks;
+use crate::driver::{ApplyObserver, Arrivals, Hooks, LoopHooks, Shared};
+use crate::spawn::spawn_local;
+
+impl Hooks for Services {
+    type Observer = ServicesOnApply;
+    type Loop = ServicesOnLoop;
+
+    fn observer(
+        self: Arc<Self>,
+        shared: &Arc<Shared>,
+        host: &mut Host,
+        node: NodeId,
+        generation: Generation,
+    ) -> Result<ServicesOnApply, MachineError> {
+        let owner = Owner { node, generation };
+        let observer = Observer::register(host, owner)?;
+        shared.attach(BUILT_IN, observer.machine());
+        self.owner.change(owner);
+        let (services, shared, machine) = (Arc::clone(&self), Arc::clone(shared), observer.machine());
+        spawn_local(async move { services.keys.watchers.run(&shared, machine).await });
+        Ok(ServicesOnApply { services: self, keys_before: observer.keys(), observer })
+    }
+
+    fn on_loop(self: Arc<Self>, arrivals: Arrivals) -> ServicesOnLoop {
+        let (locks, keys, messages) = Default::default();
+        ServicesOnLoop { services: self, arrivals, locks, keys, messages }
+    }
+
+    fn close(&self) {
+        self.tasks.close();
+        self.budgets.close();
+        self.keys.watchers.close();
+        self.topics.close();
+    }
+}
+
+/// The halves of all services in the event loop.
+pub(crate) struct ServicesOnLoop {
+    services: Arc<Services>,
+    arrivals: Arrivals,
+    locks: LocksOnLoop,
+    keys: KeysOnLoop,
+    messages: MessagesOnLoop,
+}
+
+impl LoopHooks for ServicesOnLoop {
+    fn on_request(&mut self, request: Box<dyn Any + Send>) -> Option<Input> {
+        // Each service has one type of request.
+        let input = (request.downcast().map(|request| self.messages.on_request(*request)))
+            .or_else(|other| other.downcast().map(|request| self.locks.on_request(*request)))
+            .or_else(|other| other.downcast().map(|request| tasks::on_request(*request)));
+        debug_assert!(input.is_ok(), "no service takes this request");
+        input.ok()
+    }
+
+    fn on_output(&mut self, output: Output) {
+        let (services, shared) = (&*self.services, self.arrivals.shared());
+        let (clock, inbox) = (shared.pulse.clock, &shared.inbox);
+        match output {
+            Output::Lock(event) => self.locks.on_event(event, &services.owner, clock, inbox),
+            Output::LockRefused { waiter, refused } => self.locks.on_refused(waiter, refused),
+            Output::Tenure(tenure) => tasks::on_tenure(tenure, &services.tasks, clock, inbox),
+            Output::Message(output) => self.messages.on_output(output, &services.topics, &self.arrivals),
+            _ => {}
+        }
+    }
+
+    fn add_problems(&mut self, now: Instant, status: &mut Status) {
+        self.keys.add_problems(now, &self.services.keys, status);
+    }
+
+    fn before_view(&mut self, node: &Node) {
+        self.services.keys.set_revision_base(node.revision_base());
+    }
+
+    fn end(&mut self) {
+        self.locks.end();
+    }
+}
+
+/// Finds the changes of the built-in state machine that concern this process.
+pub(crate) struct ServicesOnApply {
+    services: Arc<Services>,
+    observer: Observer,
+    /// The latest change of a key before the present slice, and the entry that made it.
+    keys_before: (Position, Index),
+}
+
+impl ApplyObserver for ServicesOnApply {
+    fn change_owner(&mut self, node: NodeId, generation: Generation) {
+        let owner = Owner { node, generation };
+        self.observer.change_owner(owner);
+        self.services.owner.change(owner);
+    }
+
+    fn before_publish(&mut self, shared: &Shared) {
+        self.keys_before = self.observer.keys();
+        if let Some(own_locks) = self.observer.poll_own_locks() {
+            shared.inbox.report(Input::OwnLocks(own_locks));
+        }
+        self.services.locks.note_client_grant(self.observer.client_granted());
+    }
+
+    fn after_publish(&mut self, previous: Index) {
+        // A deadline may have changed keys before an entry that had to wait until now.
+        let (_, changed_by) = self.keys_before;
+        if self.observer.keys() != self.keys_before || changed_by > previous {
+            self.services.keys.watchers.wake();
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! The half of the keys in the event loop. It reports that the keys are full, because the core does not read the
+//! replies of the state machine.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use slimcluster_core::Instant;
+use slimcluster_core::node::io::Status;
+
+use super::state::KeyState;
+use crate::status::{Problem, ProblemKind};
+
+/// A refused key is a problem for as long as the core counts a refused command as one.
+const FULL_FOR: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub(in crate::services) struct KeysOnLoop {
+    full_until: Option<Instant>,
+}
+
+impl KeysOnLoop {
+    pub fn add_problems(&mut self, now: Instant, state: &KeyState, status: &mut Status) {
+        if state.has_refused_a_key.load(Ordering::Relaxed) {
+            state.has_refused_a_key.store(false, Ordering::Relaxed);
+            self.full_until = Some(now + FULL_FOR);
+        }
+        if self.full_until.is_some_and(|until| now < until) {
+            let full = Problem::new(ProblemKind::KeysFull, "new keys are refused, because the limit is reached");
+            status.problems = status.problems.iter().cloned().chain([full]).collect();
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Reads the keys together with the log entry that they belong to, and keeps their revisions rising after a recovery.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use slimcluster_core::Index;
+use slimcluster_core::coordination::{Command, Coordination, Keys};
+use slimcluster_core::node::io;
+use tokio::time::Instant;
+
+use crate::error::{ReadError, Refused, SubmitError};
+use crate::replicated::Replicated;
+
+const REBASE_AGAIN_AFTER: Duration = Duration::from_secs(60);
+
+impl Replicated<Coordination> {
+    /// The latest keys, and the last log entry that they contain as a whole.
+    pub(super) async fn latest_keys(&self) -> Result<(Keys, Index), ReadError> {
+        self.rebase().await.map_err(|refused| ReadError::new(refused, self.cluster().shared()))?;
+        self.read(|state| self.keys_of(state)).await
+    }
+
+    /// The same, as this node has them.
+    pub(super) fn local_keys(&self) -> Result<(Keys, Index), ReadError> {
+        self.read_applied(|state| self.keys_of(state))
+    }
+
+    fn keys_of(&self, state: &Coordination) -> (Keys, Index) {
+        (state.keys().clone(), self.cluster().shared().applied.borrow().index)
+    }
+
+    /// Waits until the cluster has formed. After a recovery, also until the revisions have their new base (rule 50).
+    pub(super) async fn rebase(&self) -> Result<(), io::Refused> {
+        let (shared, keys) = (self.cluster().shared(), &self.cluster().services().keys);
+        self.machine_id(shared, Instant::now() + shared.settings.request_timeout).await?;
+        let base = keys.revision_base();
+        if base == 0 || self.read_applied(|state| state.keys().base() >= base) == Ok(true) {
+            return Ok(());
+        }
+        let refused_at = || keys.rebase_refused.lock().unwrap_or_else(PoisonError::into_inner);
+        if refused_at().is_some_and(|at| at.elapsed() < REBASE_AGAIN_AFTER) {
+            return Ok(());
+        }
+        match Box::pin(self.submit(Command::Rebase { base })).await {
+            Ok(_) => Ok(()),
+            // A node of release 4a616ad0 must not stop the keys. The base follows after its upgrade.
+            Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) => {
+                *refused_at() = Some(Instant::now());
+                Ok(())
+            }
+            Err(SubmitError::NotCommitted(Refused::Overloaded)) => Err(io::Refused::Overloaded),
+            Err(SubmitError::NotCommitted(Refused::ShuttingDown)) => Err(io::Refused::ShuttingDown),
+            Err(SubmitError::NotCommitted(Refused::Failed { .. }) | SubmitError::Halted { .. }) => {
+                Err(io::Refused::Failed)
+            }
+            Err(_) => Err(io::Refused::NoLeader),
+        }
+    }
+}

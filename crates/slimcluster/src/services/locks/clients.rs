@@ -1,0 +1,203 @@
+//! Client locks: the locks of HTTP clients. Such a client is no process of the cluster. It names itself, and says how
+//! long its lock lasts without a renewal.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use slimcluster_core::coordination::{Command, Coordination, Held, Reply, WAIT_AT_ONCE, WAIT_RENEWED_EVERY};
+use slimcluster_core::{Index, LogTime};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::cluster::Cluster;
+use crate::error::{ReadError, ReplicateError, SubmitError};
+use crate::replicated::Replicated;
+use crate::spawn::boxed;
+
+/// Before a command is sent again.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The locks of the cluster, as clients use them.
+pub(crate) struct ClientLocks {
+    state: Replicated<Coordination>,
+}
+
+/// The answer to a client that acquires, renews or releases a lock.
+pub(crate) enum ClientAnswer {
+    Done {
+        token: u64,
+    },
+    /// The client does not hold the lock. `owner` is `None` if nobody holds it now.
+    Busy {
+        owner: Option<String>,
+    },
+    /// There are too many callers in all queues.
+    TooMany,
+    /// The client has no lock, and can wait no longer on this node.
+    Stopping,
+}
+
+/// A lock that a process or a client holds.
+pub(crate) struct HeldLock {
+    pub name: String,
+    /// The name that a client gave itself, or the name of the node.
+    pub owner: String,
+    pub token: u64,
+    pub until: LogTime,
+}
+
+impl Cluster {
+    pub(crate) fn client_locks(&self) -> Result<ClientLocks, ReplicateError> {
+        Ok(ClientLocks { state: self.coordination()? })
+    }
+}
+
+impl ClientLocks {
+    /// Takes the lock for the time `lasts`. Waits for it at most for `wait`, and only until `closing` ends.
+    pub async fn acquire(
+        self,
+        (lock, owner): (String, String),
+        lasts: Duration,
+        wait: Duration,
+        closing: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<ClientAnswer, SubmitError> {
+        let (client, answer) = oneshot::channel();
+        // This goes on if the client leaves. Otherwise, the client could have a lock that it does not know of.
+        tokio::spawn(boxed(Attempt { locks: self, lock, owner, lasts, wait }.run(client, boxed(closing))));
+        answer.await.unwrap_or(Ok(ClientAnswer::Stopping))
+    }
+
+    pub async fn renew(&self, lock: &str, owner: String, token: u64) -> Result<ClientAnswer, SubmitError> {
+        self.change(lock, token, Command::Extend { lock: lock.to_owned(), owner, token: Index(token) }).await
+    }
+
+    pub async fn release(&self, lock: &str, owner: String, token: u64) -> Result<ClientAnswer, SubmitError> {
+        self.change(lock, token, Command::Return { lock: lock.to_owned(), owner, token: Index(token) }).await
+    }
+
+    /// The present time of the log, which only the leader knows.
+    pub async fn log_time(&self) -> Result<Option<LogTime>, SubmitError> {
+        Ok(match self.state.submit(Command::TellTime).await? {
+            Reply::Time(now) => Some(now),
+            _ => None,
+        })
+    }
+
+    /// The first `count_max` locks that are held, as this node knows them.
+    pub fn held(&self, count_max: usize) -> Result<Vec<HeldLock>, ReadError> {
+        let held: Vec<Held> = self.state.read_local(|state| state.all_held().take(count_max).collect())?;
+        Ok(held.into_iter().map(|held| self.described(held)).collect())
+    }
+
+    async fn change(&self, lock: &str, token: u64, command: Command) -> Result<ClientAnswer, SubmitError> {
+        Ok(match self.state.submit(command).await? {
+            Reply::Done | Reply::ClientLock { .. } => ClientAnswer::Done { token },
+            _ => self.busy(lock),
+        })
+    }
+
+    fn busy(&self, lock: &str) -> ClientAnswer {
+        let holder = self.state.read_local(|state| state.holders(lock).pop()).ok().flatten();
+        ClientAnswer::Busy { owner: holder.map(|held| self.described(held).owner) }
+    }
+
+    fn described(&self, Held { lock, owner, client, token, until }: Held) -> HeldLock {
+        let owner = client.unwrap_or_else(|| self.state.cluster().shared().names_of(&[owner.node]).concat());
+        HeldLock { name: lock, owner, token: token.0, until }
+    }
+}
+
+/// One request of a client that wants a lock.
+struct Attempt {
+    locks: ClientLocks,
+    lock: String,
+    owner: String,
+    lasts: Duration,
+    wait: Duration,
+}
+
+impl Attempt {
+    async fn run(
+        self,
+        mut client: oneshot::Sender<Result<ClientAnswer, SubmitError>>,
+        mut closing: Pin<Box<dyn Future<Output = ()> + Send>>,
+    ) {
+        let (waits, until, mut is_closing) = (!self.wait.is_zero(), Instant::now() + self.wait, false);
+        let (mut asked, mut reply) = (Instant::now(), self.ask(until).await);
+        // A request that does not wait must leave the waiter of another request of its client alone.
+        while waits && let Ok(Reply::ClientLock { token: None, since, .. }) = reply {
+            let is_last = until <= asked + WAIT_AT_ONCE;
+            let asks_again = tokio::select! {
+                granted = timeout_at(if is_last { until } else { asked + WAIT_RENEWED_EVERY }, self.granted()) => {
+                    granted.is_ok() || !is_last
+                }
+                () = client.closed() => false,
+                () = &mut closing => {
+                    is_closing = true;
+                    false
+                }
+            };
+            if !asks_again {
+                reply = self.give_up(since).await.map(|_| Reply::Busy);
+                break;
+            }
+            // The same command renews the waiter, or takes the lock if it was granted.
+            asked = Instant::now();
+            match self.ask(until).await {
+                // The waiter outlasts some refusals, for example during an election.
+                Err(SubmitError::NotCommitted(_)) if Instant::now() < until => sleep(PAUSE).await,
+                answered => reply = answered,
+            }
+        }
+        let (answer, undo) = match reply {
+            Ok(Reply::ClientLock { token: Some(token), since, is_new }) => {
+                (Ok(ClientAnswer::Done { token: token.0 }), is_new.then_some(since))
+            }
+            Ok(Reply::Full) => (Ok(ClientAnswer::TooMany), None),
+            Ok(_) if is_closing => (Ok(ClientAnswer::Stopping), None),
+            Ok(_) => (Ok(self.locks.busy(&self.lock)), None),
+            Err(error) => (Err(error), None),
+        };
+        if client.send(answer).is_err()
+            && let Some(since) = undo
+        {
+            // If this fails, the lock is free when its time is over.
+            let _ = self.give_up(since).await;
+        }
+    }
+
+    /// Asks for the lock, and for a waiter in its queue until then. An outcome stays unknown only beyond that time.
+    async fn ask(&self, until: Instant) -> Result<Reply, SubmitError> {
+        let wait = until.saturating_duration_since(Instant::now()).min(WAIT_AT_ONCE);
+        let (lock, owner) = (self.lock.clone(), self.owner.clone());
+        let mut reply =
+            self.locks.state.submit(Command::AcquireForClient { lock, owner, lasts: self.lasts, wait }).await;
+        while let Err(SubmitError::Unknown { id }) = reply
+            && timeout_at(until, sleep(PAUSE)).await.is_ok()
+        {
+            reply = self.locks.state.resubmit(id).await;
+        }
+        reply
+    }
+
+    /// Waits until this client has the lock. Meanwhile, takes the lock from clients that have gone.
+    async fn granted(&self) {
+        let (mut client_granted, lock, owner) =
+            (self.locks.state.cluster().services().locks.client_grants(), &self.lock, &self.owner);
+        loop {
+            client_granted.mark_unchanged();
+            match self.locks.state.read_local(|state| (state.token_of(lock, owner), state.eviction_by(lock, owner))) {
+                Ok((Some(_), _)) => return,
+                // If this fails, the lock is free after some seconds.
+                Ok((None, Some(eviction))) => drop(self.locks.state.submit(eviction).await),
+                _ => {}
+            }
+            // The sender lives as long as the cluster handle.
+            let _ = client_granted.changed().await;
+        }
+    }
+
+    async fn give_up(&self, since: Index) -> Result<Reply, SubmitError> {
+        self.locks.state.submit(Command::GiveUp { lock: self.lock.clone(), owner: self.owner.clone(), since }).await
+    }
+}

@@ -1,0 +1,94 @@
+//! The item of a subscription, and the errors of messages.
+
+use bytes::Bytes;
+use slimcluster_core::NodeId;
+use slimcluster_core::node::messages::{BYTES_MAX, MEMBERS_MAX, TOPIC_BYTES_MAX, Unanswered};
+
+use crate::driver::Refusal;
+
+/// An item of a [`Subscription`](crate::Subscription).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Message {
+    /// A member has sent a message.
+    Heard {
+        /// The sender.
+        from: NodeId,
+        /// The message.
+        bytes: Bytes,
+    },
+    /// Messages of a member may be lost, so a cache should empty itself. A connection broke, a queue was full, or the
+    /// member has stopped, or has only now met this node.
+    Missed {
+        /// The sender.
+        from: NodeId,
+    },
+}
+
+/// Why a message was not sent, or a request has no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum MessageError {
+    /// The topic is empty or too long.
+    #[error("the topic {topic:?} is refused: give it 1 to {TOPIC_BYTES_MAX} bytes")]
+    Topic {
+        /// The topic.
+        topic: String,
+    },
+    /// The topic has a handler already.
+    #[error("the topic {topic:?} has a handler already: call answer(..) once for each topic")]
+    InUse {
+        /// The topic.
+        topic: String,
+    },
+    /// The message is too large.
+    #[error("a message of {bytes} bytes is refused: send at most {BYTES_MAX} at a time")]
+    TooLarge {
+        /// The size of the message.
+        bytes: usize,
+    },
+    /// This node knows no such member, or the member is dead or has left.
+    #[error("{id} is no living member: choose one from members()")]
+    UnknownMember {
+        /// The id that was given.
+        id: NodeId,
+    },
+    /// The cluster is too large for a connection between each two members.
+    #[error("the cluster has {members} members, and messages work with at most {MEMBERS_MAX}")]
+    TooManyMembers {
+        /// The number of living members.
+        members: usize,
+    },
+    /// This process may not open enough connections.
+    #[error("messages between {members} members need more open files: start the process with `ulimit -n {files}`")]
+    TooFewFiles {
+        /// The number of living members.
+        members: usize,
+        /// The lowest limit of open files that is enough.
+        files: usize,
+    },
+    /// The application sends faster than the node works.
+    #[error("too many messages and commands wait in this node: try again")]
+    Overloaded,
+    /// The node has stopped.
+    #[error("the node is stopping")]
+    ShuttingDown,
+    /// A request has no answer.
+    #[error("{member} gave no answer on the topic {topic:?}: {reason}")]
+    Unanswered {
+        /// The name of the member.
+        member: String,
+        /// The topic.
+        topic: String,
+        /// The reason, which also says whether the handler may have run.
+        reason: Unanswered,
+    },
+}
+
+impl From<Refusal> for MessageError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Overloaded => MessageError::Overloaded,
+            Refusal::Stopped => MessageError::ShuttingDown,
+        }
+    }
+}

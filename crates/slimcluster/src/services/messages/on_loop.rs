@@ -1,0 +1,86 @@
+//! The half of the messages in the event loop: the requests that wait for an answer, in both directions.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use slimcluster_core::NodeId;
+use slimcluster_core::node::io::Input;
+use slimcluster_core::node::messages::{self, BYTES_MAX, Output, Unanswered};
+use tokio::sync::oneshot;
+
+use super::topics::Topics;
+use crate::driver::{Arrivals, Pending, Room, ServiceRequest};
+use crate::spawn::spawn_local;
+
+pub(in crate::services) enum Request {
+    /// Send a message to other members.
+    Send(messages::Input),
+    /// Send a request to a member.
+    Ask {
+        to: NodeId,
+        topic: String,
+        bytes: Bytes,
+        timeout: Duration,
+        answer: oneshot::Sender<Result<Bytes, Unanswered>>,
+    },
+}
+
+impl ServiceRequest for Request {
+    fn room(&self) -> Room {
+        match self {
+            Request::Send(messages::Input::Broadcast { bytes, .. } | messages::Input::Send { bytes, .. })
+            | Request::Ask { bytes, .. } => Room::Half { bytes: bytes.len() },
+            Request::Send(_) => Room::Half { bytes: 0 },
+        }
+    }
+}
+
+#[derive(Default)]
+pub(in crate::services) struct MessagesOnLoop {
+    /// This needs no limit, because the core answers every request, and refuses new ones when too many are pending.
+    asked: Pending<Result<Bytes, Unanswered>>,
+}
+
+impl MessagesOnLoop {
+    pub fn on_request(&mut self, request: Request) -> Input {
+        Input::Message(match request {
+            Request::Send(input) => input,
+            Request::Ask { to, topic, bytes, timeout, answer } => {
+                messages::Input::Request { request: self.asked.add(answer), to, topic, bytes, timeout }
+            }
+        })
+    }
+
+    pub fn on_output(&mut self, output: Output, topics: &Topics, arrivals: &Arrivals) {
+        match output {
+            Output::Heard { from, topic, bytes } => topics.on_heard(from, &topic, &bytes),
+            Output::Missed { from } => topics.on_missed(from),
+            Output::Asked { from, number, topic, bytes } => {
+                on_asked(topics, arrivals.clone(), from, number, topic, bytes)
+            }
+            Output::Answered { request, answer } => self.asked.answer(request, answer),
+        }
+    }
+}
+
+/// Starts the handler of a request, and gives its answer to the core when it is ready.
+fn on_asked(topics: &Topics, arrivals: Arrivals, from: NodeId, number: u64, topic: String, bytes: Bytes) {
+    let started = topics.start(from, &topic, bytes);
+    spawn_local(async move {
+        let answer = async {
+            let (task, _share) = started?;
+            match task.await {
+                Ok(answer) if answer.len() > BYTES_MAX => Err(Unanswered::TooLarge),
+                Ok(answer) => Ok(answer),
+                // The application's runtime has ended.
+                Err(error) if error.is_cancelled() => Err(Unanswered::Gone),
+                Err(error) => {
+                    let node = &arrivals.shared().settings.node_name;
+                    tracing::error!(node, "the handler of {topic:?} failed: {error}");
+                    Err(Unanswered::Panicked)
+                }
+            }
+        };
+        arrivals.push(Input::Message(messages::Input::Answer { to: from, number, answer: answer.await }));
+    });
+}

@@ -1,0 +1,35 @@
+//! This process as the owner of locks and keys.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use slimcluster_core::coordination::{Holder, Owner};
+use slimcluster_core::{Generation, NodeId};
+
+use crate::settings::Settings;
+
+/// The owner changes when the node takes a new id.
+pub(super) struct ProcessOwner(Mutex<Owner>);
+
+impl ProcessOwner {
+    pub fn current(&self) -> Owner {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn change(&self, owner: Owner) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = owner;
+    }
+}
+
+/// A node without consensus keeps this value, and never uses it.
+impl Default for ProcessOwner {
+    fn default() -> Self {
+        ProcessOwner(Mutex::new(Owner { node: NodeId(0), generation: Generation(0) }))
+    }
+}
+
+/// How long the presence of this process lasts without a renewal.
+pub(super) fn presence_lasts(settings: &Settings) -> Duration {
+    let election_timeout = settings.consensus.as_ref().map(|raft| raft.options.election_timeout_max);
+    Holder::lasts(election_timeout.unwrap_or_default())
+}

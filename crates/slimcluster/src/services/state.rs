@@ -1,0 +1,20 @@
+//! The state of all services of one node, which their handles share with their halves in the driver.
+
+use super::keys::KeyState;
+use super::locks::LockState;
+use super::messages::Topics;
+use super::owner::ProcessOwner;
+use super::rates::Budgets;
+use super::tasks::TaskState;
+
+/// No part refers to a [`Cluster`](crate::Cluster), so a node that has stopped does not keep itself in memory. The
+/// handlers of the application in `topics` are the exception, and the end of the node drops them.
+#[derive(Default)]
+pub(crate) struct Services {
+    pub(super) owner: ProcessOwner,
+    pub(super) locks: LockState,
+    pub(super) keys: KeyState,
+    pub(super) tasks: TaskState,
+    pub(super) budgets: Budgets,
+    pub(super) topics: Topics,
+}

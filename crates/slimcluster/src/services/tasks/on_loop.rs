@@ -1,0 +1,58 @@
+//! The half of the tasks in the event loop. It turns the tenure of the core into a grant for the leader tasks.
+
+use std::sync::atomic::Ordering;
+
+use slimcluster_core::coordination::Fence;
+use slimcluster_core::node::io::{Input, Tenure};
+
+use super::state::TaskState;
+use crate::driver::{Clock, Inbox, Room, ServiceRequest};
+use crate::services::grant::Grant;
+
+pub(in crate::services) enum Request {
+    /// The application has a task for the leader.
+    LeaderTasks,
+    /// All tasks have ended on this leader, which is stopping.
+    TasksEnded,
+    /// The tenure ended before the event loop could make it longer.
+    TenureLost,
+}
+
+impl ServiceRequest for Request {
+    fn room(&self) -> Room {
+        Room::Always
+    }
+}
+
+pub(in crate::services) fn on_request(request: Request) -> Input {
+    match request {
+        Request::LeaderTasks => Input::LeaderTasks,
+        Request::TasksEnded => Input::TasksEnded,
+        Request::TenureLost => Input::TenureLost,
+    }
+}
+
+pub(in crate::services) fn on_tenure(tenure: Option<Tenure>, state: &TaskState, clock: Clock, inbox: &Inbox) {
+    let before = state.tenure.borrow().clone();
+    match (&before, tenure) {
+        (Some(grant), Some(Tenure { until, is_ending, .. })) => {
+            if !grant.extend(until) {
+                let _ = inbox.push_for_service(Request::TenureLost);
+            }
+            if is_ending && grant.is_held() {
+                grant.warn();
+                if state.running.load(Ordering::SeqCst) == 0 {
+                    // There is nothing to wait for. This request is handled in the next turn.
+                    let _ = inbox.push_for_service(Request::TasksEnded);
+                }
+            }
+        }
+        (None, Some(Tenure { term, token, until, .. })) => {
+            state.tenure.send_replace(Some(Grant::new(token, Fence::Leader(term), clock, until)));
+        }
+        (grant, None) => {
+            grant.iter().for_each(Grant::end);
+            state.tenure.send_replace(None);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The tasks of this node and their progress, and the tenure in which it runs leader tasks.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::cron::Times;
+use crate::services::grant::Grant;
+
+#[derive(Default)]
+pub(in crate::services) struct TaskState {
+    /// The present tenure of this node as the leader.
+    pub(super) tenure: watch::Sender<Option<Grant>>,
+    /// How many leader tasks run now.
+    pub(super) running: AtomicUsize,
+    by_name: Mutex<BTreeMap<Arc<str>, Progress>>,
+}
+
+impl TaskState {
+    /// Returns false if the name is in use.
+    pub fn add(&self, name: Arc<str>) -> bool {
+        match self.by_name().entry(name) {
+            Entry::Vacant(free) => free.insert(Progress::default()),
+            Entry::Occupied(_) => return false,
+        };
+        true
+    }
+
+    pub fn change(&self, name: &str, change: impl FnOnce(&mut Progress)) {
+        self.by_name().get_mut(name).map(change);
+    }
+
+    pub fn remove(&self, name: &str) {
+        self.by_name().remove(name);
+    }
+
+    pub fn close(&self) {
+        self.tenure.send_replace(None);
+    }
+
+    pub(super) fn by_name(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Progress>> {
+        self.by_name.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// How far a task is on this node.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Progress {
+    pub stage: TaskStage,
+    pub failures: u64,
+    pub last_error: Option<String>,
+    /// The due times, if the task is a schedule.
+    pub times: Option<Arc<Times>>,
+    /// How far the date went back since the last run of a schedule.
+    pub set_back: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum TaskStage {
+    /// Another node runs the task, or none.
+    #[default]
+    Waits,
+    Runs,
+    /// The task has failed, and begins again soon.
+    Failed,
+    /// The task has returned `Ok(())`.
+    Done,
+}
+
+#[cfg(feature = "http")]
+impl TaskStage {
+    pub fn is_running(self) -> bool {
+        self == TaskStage::Runs
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            TaskStage::Waits => "waits",
+            TaskStage::Runs => "runs",
+            TaskStage::Failed => "failed",
+            TaskStage::Done => "done",
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The settings of one node, with their defaults. [`ClusterBuilder`](crate::ClusterBuilder) explains each of them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use slimcluster_core::swim::Meta;
+use slimcluster_seal::Keyring;
+
+use super::consensus::Raft;
+use super::membership::{Membership, Swim};
+use crate::discovery::{Discover, Seeds};
+use crate::serialization::Serialization;
+use crate::storage::Storage;
+use crate::transport::{IpTransport, Transport};
+
+/// The builder fills this value, the start reads it, and the running node keeps it.
+pub(crate) struct Settings {
+    pub cluster_id: String,
+    /// The id without the spaces or quotes that its variable has. The storage may have this one.
+    pub tidy_cluster_id: Option<String>,
+    pub node_name: String,
+    pub advertise: Option<String>,
+    /// The HTTP address and the tags at the start. The application may advertise others later.
+    pub meta: Meta,
+    pub ring: Keyring,
+    /// Whether clients on this host need the token, too. `None` if the user has not decided it.
+    pub requires_token: Option<bool>,
+    pub allow_insecure: bool,
+    pub serialization: Serialization,
+    pub membership: Membership,
+    pub consensus: Option<Raft>,
+    pub seeds: Seeds,
+    pub request_timeout: Duration,
+    pub handle_signals: bool,
+    pub stable_identity: bool,
+}
+
+/// The parts that an application can replace. They may own resources, so a stopped node must not keep them, as it keeps
+/// its [`Settings`].
+pub(crate) struct PlugIns {
+    pub transport: Arc<dyn Transport>,
+    pub storage: Option<Arc<dyn Storage>>,
+    pub discovery: Vec<Arc<dyn Discover>>,
+}
+
+impl Settings {
+    pub fn new(cluster_id: String) -> Self {
+        Settings {
+            cluster_id,
+            tidy_cluster_id: None,
+            node_name: String::new(),
+            advertise: None,
+            meta: Meta::default(),
+            ring: Keyring::plaintext(),
+            requires_token: None,
+            allow_insecure: false,
+            serialization: Serialization::default(),
+            membership: Membership::Swim(Swim::lan()),
+            consensus: None,
+            seeds: Seeds::new([] as [String; 0]),
+            request_timeout: REQUEST_TIMEOUT_DEFAULT,
+            handle_signals: true,
+            stable_identity: true,
+        }
+    }
+
+    pub fn has_consensus(&self) -> bool {
+        self.consensus.is_some()
+    }
+
+    pub fn has_leases(&self) -> bool {
+        self.consensus.as_ref().is_some_and(|raft| raft.lease_drift.is_some())
+    }
+
+    pub fn has_key(&self) -> bool {
+        self.ring.keys().next().is_some()
+    }
+
+    /// The name of the key that seals.
+    pub fn key_name(&self) -> Option<String> {
+        self.ring.sealing().map(|key| key.name().to_string())
+    }
+}
+
+impl Default for PlugIns {
+    fn default() -> Self {
+        PlugIns { transport: Arc::new(IpTransport::port(PORT_DEFAULT)), storage: None, discovery: Vec::new() }
+    }
+}
+
+pub(super) const PORT_DEFAULT: u16 = 60001;
+const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);

@@ -1,0 +1,80 @@
+//! The ways to describe a node, and its start, which joins the settings, the driver and the services.
+
+use std::sync::Arc;
+
+use crate::cluster::Cluster;
+use crate::driver;
+use crate::error::StartError;
+use crate::services::Services;
+use crate::settings;
+use crate::settings::builder::ClusterBuilder;
+
+impl Cluster {
+    /// Describes a node. Nodes with the same cluster id form one cluster. Nodes with other cluster ids are refused.
+    pub fn builder(cluster_id: impl Into<String>) -> ClusterBuilder {
+        ClusterBuilder::new(cluster_id.into())
+    }
+
+    /// Describes a node by environment variables, so that the same program runs as every copy:
+    ///
+    /// | Variable | |
+    /// |---|---|
+    /// | `SLIMCLUSTER_CLUSTER` | the cluster to form or join |
+    /// | `SLIMCLUSTER_NAME` | the name of this node, unique in its cluster. Default: the host name |
+    /// | `SLIMCLUSTER_NODES` | the number of nodes that form the cluster |
+    /// | `SLIMCLUSTER_DATA` | the data directory, which keeps everything that a restart needs |
+    /// | `SLIMCLUSTER_EPHEMERAL` | `true`: the node keeps its data in memory, and gives its vote away before it stops |
+    /// | `SLIMCLUSTER_SEEDS` | addresses of other nodes, such as `n1:60001,n2:60001` |
+    /// | `SLIMCLUSTER_MULTICAST` | a multicast group through which the nodes find each other, such as `239.1.1.1` |
+    /// | `SLIMCLUSTER_BIND`, `SLIMCLUSTER_PORT` | where to listen for other nodes. Default: `127.0.0.1` and `60001` |
+    /// | `SLIMCLUSTER_TRANSPORT` | `tcp`. For `quic`, call `slimcluster_quic::from_env` instead of this function |
+    /// | `SLIMCLUSTER_ADVERTISE` | the host at which others reach this node, if it is not the bound address |
+    /// | `SLIMCLUSTER_HTTP` | the address of the HTTP server. Pass it to [`Cluster::serve`] |
+    /// | `SLIMCLUSTER_KEY`, `SLIMCLUSTER_KEY_FILE` | the secret key of the cluster, or a file with it |
+    /// | `SLIMCLUSTER_REQUIRE_TOKEN` | `true`: HTTP clients on this host need the token, too. Set it behind a proxy |
+    /// | `SLIMCLUSTER_SERIALIZATION` | `protobuf`, or the readable `json` |
+    /// | `SLIMCLUSTER_JOIN` | `true`: the node never forms a cluster; it only joins one |
+    /// | `SLIMCLUSTER_NO_VOTE` | `true`: the node joins a cluster and never votes |
+    /// | `SLIMCLUSTER_SNAPSHOT_BYTES` | the state is saved after this much log, such as `64MiB` |
+    /// | `SLIMCLUSTER_REPLACE_AFTER` | another node takes the place of a voter after this much silence, such as `60s` |
+    /// | `SLIMCLUSTER_LEASES` | allows lease reads, if no clock drifts by more than this share, such as 0.1 |
+    ///
+    /// White space and quotes around a value do not count, and an empty value counts as missing. `yes`, `on` and `1`
+    /// mean `true`. A path may begin with `~`.
+    ///
+    /// ```no_run
+    /// # use slimcluster::prelude::*;
+    /// # async fn example() -> slimcluster::Result<()> {
+    /// let http = std::env::var("SLIMCLUSTER_HTTP").unwrap_or_else(|_| "127.0.0.1:8081".to_owned());
+    /// let cluster = Cluster::from_env()?.start().await?;
+    /// cluster.serve(http, axum::Router::new().merge(cluster.ops_router())).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// A variable is missing or wrong. The error names it, its value and the remedy.
+    pub fn from_env() -> Result<ClusterBuilder, StartError> {
+        Cluster::from_variables(settings::variable)
+    }
+
+    /// Like [`Cluster::from_env`], but the variables come from elsewhere, for example from a command line.
+    ///
+    /// # Errors
+    /// Like [`Cluster::from_env`].
+    pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Result<ClusterBuilder, StartError> {
+        settings::builder_from(variable)
+    }
+}
+
+impl ClusterBuilder {
+    /// Starts the node. It forms or joins its cluster in the background, as [`Cluster::status`] shows.
+    ///
+    /// # Errors
+    /// The error names the wrong value and the remedy. Nothing runs.
+    pub async fn start(self) -> Result<Cluster, StartError> {
+        let (settings, plug_ins) = self.finish()?;
+        let services = Arc::<Services>::default();
+        driver::start(settings, plug_ins, Arc::clone(&services), |shared| Cluster::new(shared, services)).await
+    }
+}
