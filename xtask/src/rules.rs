@@ -25,7 +25,41 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ("crates/core/src/raft/", &["swim::", "node::", "machine::", "wire::"]),
     ("crates/core/src/swim/", &["raft::", "node::", "machine::", "wire::"]),
     ("crates/core/src/machine/", &["raft::", "swim::", "node::"]),
+    ("crates/slimcluster/src/services/", &["http::"]),
+    ("crates/slimcluster/src/settings/", &["http::", "services::", "driver::", "cluster::"]),
 ];
+
+const DRIVER: &str = "crates/slimcluster/src/driver/";
+/// The modules, types, inputs and outputs of the services. Each word also forbids the longer names that it begins.
+const SERVICES: &[&str] = &[
+    "services::",
+    "cluster::",
+    "coordination",
+    "messages::",
+    "Services",
+    "Hold",
+    "Grant",
+    "Lock",
+    "OwnLocks",
+    "Input::Acquire",
+    "Input::Release",
+    "Kv",
+    "Watch",
+    "revision",
+    "Task",
+    "LeaderTasks",
+    "Tenure",
+    "tenure",
+    "Rate",
+    "Input::Message",
+    "Output::Message",
+    "Topic",
+    "topic",
+];
+
+const HTTP: &str = "crates/slimcluster/src/http/";
+/// The ways past the handles of the services: to the built-in state machine, to their state, and to the driver.
+const BEHIND_SERVICES: &[&str] = &["coordination", "Command::", "submit(", "services()", "inbox"];
 
 /// The packages of this repository that a package may use.
 const PACKAGES: &[(&str, &[&str])] = &[
@@ -73,20 +107,46 @@ fn read(folder: &Path, prefix: &str, tree: &mut Tree) -> io::Result<()> {
 }
 
 pub fn check(tree: &Tree) -> Vec<String> {
-    let rules = [layers, packages, sizes, names, comments, architecture, program, citations, links];
+    let rules = [
+        layers,
+        driver_names_no_service,
+        http_only_translates,
+        packages,
+        sizes,
+        names,
+        comments,
+        architecture,
+        program,
+        citations,
+        links,
+    ];
     rules.iter().flat_map(|rule| rule(tree)).collect()
 }
 
-/// `core` is pure, and `raft` and `swim` do not know each other (architecture invariants 1 and 2).
+/// `core` is pure, and `raft` and `swim` do not know each other (architecture invariants 1 and 2). The layers of
+/// `slimcluster` point one way.
 fn layers(tree: &Tree) -> Vec<String> {
+    FORBIDDEN.iter().flat_map(|(folder, words)| forbidden(tree, folder, words, "")).collect()
+}
+
+/// A new service needs no change of the driver, which knows the services only through the traits in `hooks.rs`.
+fn driver_names_no_service(tree: &Tree) -> Vec<String> {
+    forbidden(tree, DRIVER, SERVICES, ": the driver names no service")
+}
+
+/// Another protocol can offer the same services only if `http` has none of their logic.
+fn http_only_translates(tree: &Tree) -> Vec<String> {
+    forbidden(tree, HTTP, BEHIND_SERVICES, ": http only translates, so move this to services/")
+}
+
+/// Finds the words in the code of a folder. Comments and tests may have them.
+fn forbidden(tree: &Tree, folder: &str, words: &[&str], reason: &str) -> Vec<String> {
     let mut found = Vec::new();
-    for (folder, forbidden) in FORBIDDEN {
-        for (path, text) in sources(tree).filter(|(path, _)| path.starts_with(folder)) {
-            for (number, line) in (1..).zip(without_tests(text).lines()) {
-                let code = line.split("//").next().unwrap_or_default();
-                let words = forbidden.iter().filter(|word| begins_a_word(code, word));
-                found.extend(words.map(|word| format!("{path}:{number}: `{word}` is forbidden in {folder}")));
-            }
+    for (path, text) in sources(tree).filter(|(path, _)| path.starts_with(folder)) {
+        for (number, line) in (1..).zip(without_tests(text).lines()) {
+            let code = line.split("//").next().unwrap_or_default();
+            let words = words.iter().filter(|word| begins_a_word(code, word));
+            found.extend(words.map(|word| format!("{path}:{number}: `{word}` is forbidden in {folder}{reason}")));
         }
     }
     found
@@ -239,12 +299,32 @@ mod tests {
     }
 
     #[test]
+    fn a_service_in_the_driver_is_found() {
+        let found = |text| violations(driver_names_no_service, "crates/slimcluster/src/driver/group/a.rs", text);
+        assert_eq!(found("use crate::services::keys;"), 1);
+        assert_eq!(found("use slimcluster_core::coordination::Observer;"), 1);
+        assert_eq!(found("Output::Lock(event) => {}\nOutput::Tenure(_) => {}\npub topics: T,"), 3);
+        assert_eq!(found("// A `Hold` ends.\nlet readers: RwLock<()> = queue.lock();\nservices.end();"), 0);
+        assert_eq!(violations(driver_names_no_service, "crates/slimcluster/src/services/a.rs", "Output::Lock(_)"), 0);
+    }
+
+    #[test]
+    fn logic_of_a_service_in_http_is_found() {
+        let found = |text| violations(http_only_translates, "crates/slimcluster/src/http/api/a.rs", text);
+        assert_eq!(found("cluster.coordination()?.submit(Command::TellTime)"), 3);
+        assert_eq!(found("cluster.shared().inbox.push(request);"), 1);
+        assert_eq!(found("cluster.services().locks"), 1);
+        assert_eq!(found("use crate::services::locks::HeldLock;\ncluster.client_locks()?.held(1)"), 0);
+    }
+
+    #[test]
     fn each_rule_finds_its_violations() {
         let leader = "crates/core/src/raft/leader.rs";
         assert_eq!(violations(layers, leader, "use crate::{NodeId, swim::Member};"), 1);
         assert_eq!(violations(layers, leader, "use std::fs;\nfs::read(path);"), 1);
         assert_eq!(violations(layers, leader, "// See `swim::Member`.\nuse super::my_node::Node;"), 0);
         assert_eq!(violations(layers, leader, "#[cfg(test)]\nmod tests {\n    use crate::wire::Codec;"), 0);
+        assert_eq!(violations(layers, "crates/slimcluster/src/settings/a.rs", "use crate::driver::Shared;"), 1);
 
         assert_eq!(violations(packages, "crates/wal/Cargo.toml", "slimcluster-sim.workspace = true"), 1);
         assert_eq!(violations(packages, "crates/wal/Cargo.toml", "tokio-util = \"1\""), 1);
