@@ -1,4 +1,4 @@
-//! Reads the log from its first record to its end, and distinguishes a torn end from damage.
+//! Reads the log from its oldest segment to its end, and distinguishes a torn end from damage.
 //!
 //! The log ends at the first record that is invalid or does not continue the record before it. Batch k+1 is written
 //! only after batch k is synced. So if a valid record of a later batch follows anywhere, the batch at the end of the
