@@ -25,6 +25,7 @@ compile_error!("SlimCluster runs on Linux and macOS");
 /// Compiles the examples of the book.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/first-hour.md")]
+#[doc = include_str!("../docs/writing-a-state-machine.md")]
 #[doc = include_str!("../docs/changing-your-state-machine.md")]
 #[doc = include_str!("../docs/expiry.md")]
 #[doc = include_str!("../docs/leader-tasks.md")]
