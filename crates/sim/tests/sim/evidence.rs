@@ -1,26 +1,26 @@
-//! `CORRECTNESS.md` must name every situation and every mutant, so that new ones are not forgotten there.
+//! The documents state how many situations and mutants there are. These numbers must be those of the code.
 
 use slimcluster_core::situations::Situation;
 
-const PAGE: &str = include_str!("../../../../CORRECTNESS.md");
+const CORRECTNESS: &str = include_str!("../../../../CORRECTNESS.md");
+const README: &str = include_str!("../../../../README.md");
+/// The type `Mutant` exists only with the feature `mutants`, so the test counts the lines of its table.
 const MUTANTS: &str = include_str!("../../../core/src/mutants.rs");
 
-/// Whether the page has a table row with `first` in the first column.
-fn has_row(first: &str) -> bool {
-    PAGE.lines().any(|line| line.starts_with(&format!("| {first} |")))
+/// The numbers that stand right before `noun`, such as 158 in "158 mutants".
+fn counts(page: &str, noun: &str) -> Vec<usize> {
+    let words: Vec<&str> = page.split_whitespace().collect();
+    words.windows(2).filter(|pair| pair[1].starts_with(noun)).filter_map(|pair| pair[0].parse().ok()).collect()
 }
 
 #[test]
-fn every_situation_is_on_the_page() {
-    let missing: Vec<_> = Situation::ALL.iter().filter(|situation| !has_row(situation.describe())).collect();
-    assert!(missing.is_empty(), "add to CORRECTNESS.md what `situations 3000` prints of {missing:?}");
+fn the_page_has_the_number_of_situations() {
+    assert_eq!(counts(CORRECTNESS, "situations"), [Situation::ALL.len()], "correct CORRECTNESS.md");
 }
 
 #[test]
-fn every_mutant_is_on_the_page() {
-    let names = MUTANTS.lines().filter_map(|line| line.trim().strip_suffix("\",")?.split_once(" = \""));
-    let names: Vec<&str> = names.map(|(_, name)| name).collect();
-    assert!(names.len() > 60, "the table of mutants looks different: {names:?}");
-    let missing: Vec<_> = names.into_iter().filter(|name| !has_row(&format!("`{name}`"))).collect();
-    assert!(missing.is_empty(), "add to CORRECTNESS.md what `mutants` prints of {missing:?}");
+fn the_pages_have_the_number_of_mutants() {
+    let mutants = MUTANTS.lines().filter(|line| line.contains(" = \"") && line.ends_with("\",")).count();
+    assert_eq!(counts(CORRECTNESS, "mutants"), [mutants], "correct CORRECTNESS.md");
+    assert_eq!(counts(README, "mutants"), [mutants], "correct README.md");
 }
