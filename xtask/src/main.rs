@@ -2,6 +2,8 @@
 
 mod interface;
 mod recording;
+#[cfg(test)]
+mod reference;
 mod rolling;
 mod rules;
 
