@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use slimcluster_core::NodeId;
 use slimcluster_core::node::Node;
 use slimcluster_core::node::io::{Event as NodeEvent, Stage};
-use slimcluster_core::node::message::PeerMessage;
+use slimcluster_core::node::peers::message::PeerMessage;
 use slimcluster_core::situations::{Situation, sometimes};
 
 use crate::checkers::{Verdict, Violation};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use slimcluster_core::NodeId;
 use slimcluster_core::node::io::Input;
-use slimcluster_core::node::messages::{self, BYTES_MAX, Output, Unanswered};
+use slimcluster_core::node::peers::topics::{self, BYTES_MAX, Output, Unanswered};
 use tokio::sync::oneshot;
 
 use super::topics::Topics;
@@ -14,7 +14,7 @@ use crate::spawn::spawn_local;
 
 pub(in crate::services) enum Request {
     /// Send a message to other members.
-    Send(messages::Input),
+    Send(topics::Input),
     /// Send a request to a member.
     Ask {
         to: NodeId,
@@ -28,7 +28,7 @@ pub(in crate::services) enum Request {
 impl ServiceRequest for Request {
     fn room(&self) -> Room {
         match self {
-            Request::Send(messages::Input::Broadcast { bytes, .. } | messages::Input::Send { bytes, .. })
+            Request::Send(topics::Input::Broadcast { bytes, .. } | topics::Input::Send { bytes, .. })
             | Request::Ask { bytes, .. } => Room::Half { bytes: bytes.len() },
             Request::Send(_) => Room::Half { bytes: 0 },
         }
@@ -46,7 +46,7 @@ impl MessagesOnLoop {
         Input::Message(match request {
             Request::Send(input) => input,
             Request::Ask { to, topic, bytes, timeout, answer } => {
-                messages::Input::Request { request: self.asked.add(answer), to, topic, bytes, timeout }
+                topics::Input::Request { request: self.asked.add(answer), to, topic, bytes, timeout }
             }
         })
     }
@@ -81,6 +81,6 @@ fn on_asked(topics: &Topics, arrivals: Arrivals, from: NodeId, number: u64, topi
                 }
             }
         };
-        arrivals.push(Input::Message(messages::Input::Answer { to: from, number, answer: answer.await }));
+        arrivals.push(Input::Message(topics::Input::Answer { to: from, number, answer: answer.await }));
     });
 }
