@@ -25,6 +25,11 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ("crates/core/src/raft/", &["swim::", "node::", "machine::", "wire::"]),
     ("crates/core/src/swim/", &["raft::", "node::", "machine::", "wire::"]),
     ("crates/core/src/machine/", &["raft::", "swim::", "node::"]),
+    ("crates/core/src/coordination/", &["raft::", "swim::", "node::", "group::"]),
+    ("crates/core/src/group/", &["Node ", "Node,", "Node;", "Node}", "Node::", "Node)"]),
+    ("crates/core/src/node/bootstrap/", &["group::"]),
+    ("crates/core/src/node/members/", &["group::"]),
+    ("crates/core/src/node/peers/", &["group::", "members::"]),
     ("crates/slimcluster/src/services/", &["http::"]),
     ("crates/slimcluster/src/settings/", &["http::", "services::", "driver::", "cluster::"]),
 ];
@@ -324,6 +329,7 @@ mod tests {
         assert_eq!(violations(layers, leader, "use std::fs;\nfs::read(path);"), 1);
         assert_eq!(violations(layers, leader, "// See `swim::Member`.\nuse super::my_node::Node;"), 0);
         assert_eq!(violations(layers, leader, "#[cfg(test)]\nmod tests {\n    use crate::wire::Codec;"), 0);
+        assert_eq!(violations(layers, "crates/core/src/group/a.rs", "impl Node {\nfn a(id: NodeId) {}"), 1);
         assert_eq!(violations(layers, "crates/slimcluster/src/settings/a.rs", "use crate::driver::Shared;"), 1);
 
         assert_eq!(violations(packages, "crates/wal/Cargo.toml", "slimcluster-sim.workspace = true"), 1);

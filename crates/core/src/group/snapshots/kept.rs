@@ -73,9 +73,9 @@ impl KeptSnapshots {
         cx.outbox.extend(self.taken.take_if(|_| is_durable && !is_needed).map(Output::KeepSnapshot));
     }
 
-    /// The log after the older of two snapshots stays, so that a damaged snapshot costs nothing. If the storage is full,
-    /// only the log after the newest one stays. The same holds until no Postcard command is left. Returns the last
-    /// entry that is freed now.
+    /// The log after the older of two snapshots stays, so that a damaged snapshot costs nothing. If the storage is
+    /// full, only the log after the newest one stays. The same holds until no Postcard command is left. Returns the
+    /// last entry that is freed now.
     pub(crate) fn maybe_free_log(&self, cx: &mut Context, state: &mut State) -> Option<Index> {
         let older = self.older();
         let has_postcard =

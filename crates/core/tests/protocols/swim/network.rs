@@ -1,5 +1,5 @@
-//! Members find each other, and do not accuse each other without a reason. `crates/sim/src/gossip` simulates more
-//! members, with random crashes, partitions and pauses.
+//! Members find each other, and do not accuse each other without a reason. `crates/sim/src/special/gossip` simulates
+//! more members, with random crashes, partitions and pauses.
 
 use std::time::Duration;
 
