@@ -17,11 +17,16 @@ use crate::machine::{
 use crate::storage;
 
 pub(super) const ENCODING: Encoding<Coordination> =
-    Encoding { encode_command, decode_command, encode_reply, decode_reply, write_state, read_state };
+    Encoding { encode_command, write_command, decode_command, encode_reply, decode_reply, write_state, read_state };
 
 fn encode_command(codec: u8, command: &Command) -> Result<Bytes, CodecError> {
     check(codec)?;
     encode_message_pack(command)
+}
+
+fn write_command(codec: u8, command: &Command, out: &mut Vec<u8>) -> Result<(), CodecError> {
+    check(codec)?;
+    write_message_pack(out, command)
 }
 
 fn decode_command(_: LogFormat, codec: u8, bytes: &[u8]) -> Result<Command, CodecError> {

@@ -141,6 +141,10 @@ impl<C: Serialize + DeserializeOwned> Codec<C> for Json {
     }
 }
 
+pub(super) fn write_json<T: Serialize>(out: impl io::Write, value: &T) -> Result<(), CodecError> {
+    serde_json::to_writer(out, value).map_err(describe)
+}
+
 /// Decodes a command of release 82d91938 with one of the library's codecs. That release wrote Postcard where later ones
 /// write MessagePack, and it ignored unknown fields of JSON.
 pub(super) fn decode_postcard_era<C: DeserializeOwned>(codec: u8, bytes: &[u8]) -> Result<C, CodecError> {
@@ -162,7 +166,7 @@ pub fn encode_reply<R: Serialize>(command_codec: u8, reply: &R) -> Result<Reply,
     if command_codec != CODEC_JSON {
         return encode_message_pack_reply(reply);
     }
-    reply_of(CODEC_JSON, |bytes| serde_json::to_writer(bytes, reply).map_err(describe))
+    reply_of(CODEC_JSON, |bytes| write_json(bytes, reply))
 }
 
 pub(crate) fn encode_message_pack_reply<R: Serialize>(reply: &R) -> Result<Reply, CodecError> {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::codec::{
     CODEC_JSON, CODEC_MESSAGE_PACK, Codec as _, CodecError, Json, MessagePack, decode_postcard_era, decode_reply,
-    encode_reply, read_message_pack, write_message_pack,
+    encode_reply, read_message_pack, write_json, write_message_pack,
 };
 use super::snapshot::EncodedState;
 use super::state_machine::StateMachine;
@@ -20,6 +20,8 @@ use crate::storage::Reply;
 #[expect(clippy::type_complexity, reason = "each field is a signature")]
 pub struct Encoding<S: StateMachine> {
     pub encode_command: fn(u8, &S::Command) -> Result<Bytes, CodecError>,
+    /// Appends the bytes of `encode_command`. After an error, the buffer may end with a part of them.
+    pub write_command: fn(u8, &S::Command, &mut Vec<u8>) -> Result<(), CodecError>,
     pub decode_command: fn(LogFormat, u8, &[u8]) -> Result<S::Command, CodecError>,
     pub encode_reply: fn(u8, &S::Reply) -> Result<Reply, CodecError>,
     pub decode_reply: fn(&[u8]) -> Result<S::Reply, CodecError>,
@@ -33,6 +35,10 @@ impl<S: StateMachine> Encoding<S> {
         encode_command: |codec, command| match codec {
             CODEC_JSON => Json.encode(command),
             _ => MessagePack.encode(command),
+        },
+        write_command: |codec, command, out| match codec {
+            CODEC_JSON => write_json(out, command),
+            _ => write_message_pack(out, command),
         },
         decode_command: |format, codec, bytes| match (format, codec) {
             (LogFormat::Postcard, _) => decode_postcard_era(codec, bytes),
