@@ -8,11 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use slimcluster_core::machine::{
-    ApplyContext, Budget, CODEC_MESSAGE_PACK, Codec as _, Host, MessagePack, StateMachine, Typed, decode_reply,
-};
+use slimcluster_core::machine::{ApplyContext, Budget, CODEC_MESSAGE_PACK, Host, StateMachine, Typed, decode_reply};
 use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{Input, LinkId, Meta, Outcome, Output, RequestId, Role, Submit};
+use slimcluster_core::node::io::{CommandBuffer, CommandKind, Input, LinkId, Meta, Outcome, Output, RequestId, Role};
 use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions};
 use slimcluster_core::snapshots::MemorySnapshots;
 use slimcluster_core::storage::Recovered;
@@ -105,11 +103,20 @@ impl Cluster {
 
     fn commit(&mut self, commands: u64) {
         let leader = self.nodes.iter().position(|(node, _)| node.status().role == Role::Leader).unwrap();
-        let (machine, codec, end) = (self.machine.unwrap(), CODEC_MESSAGE_PACK, self.replies + commands);
-        for request in (self.replies..end).map(RequestId) {
-            let command = MessagePack.encode(&Command::Add { value: Bytes::from_static(&[7; 256]) }).unwrap();
-            self.arrived[leader].push(Input::Submit(Submit { request, machine, codec, version: 1, command }));
+        let kind = CommandKind { machine: self.machine.unwrap(), codec: CODEC_MESSAGE_PACK, version: 1 };
+        let (mut bytes, end) = (Vec::with_capacity(512), self.replies + commands);
+        let mut batch: Option<CommandBuffer> = None;
+        for _ in 0..commands {
+            bytes.clear();
+            let command = Command::Add { value: Bytes::from_static(&[7; 256]) };
+            (Total::ENCODING.write_command)(kind.codec, &command, &mut bytes).unwrap();
+            match &mut batch {
+                Some(batch) => assert!(batch.push(kind, &bytes)),
+                None => batch = Some(CommandBuffer::new(kind, &bytes, commands as usize * (bytes.len() + 4))),
+            }
         }
+        let (request, commands) = (RequestId(self.replies), batch.unwrap().freeze());
+        self.arrived[leader].push(Input::Submit { request, commands });
         self.settle();
         assert_eq!(self.replies, end);
     }
@@ -154,8 +161,9 @@ impl Cluster {
                         arrived[at].push(Input::Applied(applied));
                     }
                 }
-                Output::Submitted { outcome: Outcome::Committed { reply, .. }, .. } => {
-                    self.replies += u64::from(decode_reply::<usize>(&reply).is_ok())
+                Output::Submitted { outcomes, .. } => {
+                    let is_reply = |outcome: &&Outcome| matches!(outcome, Outcome::Committed { reply, .. } if decode_reply::<usize>(reply).is_ok());
+                    self.replies += outcomes.iter().filter(is_reply).count() as u64;
                 }
                 _ => {}
             }

@@ -24,6 +24,15 @@ use crate::{CommandId, GroupId, Index, LogId, LogTime, MachineId, SessionId, Ter
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 76;
 const BLOCK_BYTES: usize = 28;
+/// Runs are joined only up to this size. Beyond it, the copy costs more than another run does.
+pub const JOINED_BYTES_MAX: usize = 32 << 10;
+/// A longer run has arrived in several frames, so it shares its memory with nothing but its message.
+const SHARED_BYTES_MAX: usize = 64 << 10;
+
+/// Reads the lengths of the entries of a run.
+pub(crate) fn lengths_in(bytes: &[u8]) -> impl Iterator<Item = usize> {
+    bytes.as_chunks().0.iter().map(|length| u32::from_le_bytes(*length) as usize)
+}
 
 /// The kind of a run's entries. Only [`RunKind::Command`] runs have more than one entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -232,7 +241,7 @@ impl Run {
         (data.split_to(lengths), data)
     }
 
-    fn assemble(header: RunHeader, blocks: Vec<Block>, lengths: Bytes, data: Bytes) -> Self {
+    pub(crate) fn assemble(header: RunHeader, blocks: Vec<Block>, lengths: Bytes, data: Bytes) -> Self {
         Run { header, blocks, lengths, data, chain_end: OnceLock::new() }
     }
 
@@ -364,8 +373,11 @@ impl Run {
     }
 
     /// Returns a copy with its own memory. A received run shares the buffer of its link. In the log, even a short run
-    /// would keep that whole buffer in memory.
+    /// would keep that whole buffer in memory. A long run is not copied.
     pub fn detached(&self) -> Run {
+        if self.data.len() > SHARED_BYTES_MAX {
+            return self.clone();
+        }
         let (lengths, data) = Run::copy_bytes(std::slice::from_ref(self));
         Run { lengths, data, ..self.clone() }
     }
@@ -516,7 +528,7 @@ impl Run {
             return contradiction("blocks and commands differ in number");
         }
         let lengths = rest.split_to(lengths_len as usize);
-        let sum: u64 = lengths.chunks_exact(4).map(|l| u64::from(u32::from_le_bytes([l[0], l[1], l[2], l[3]]))).sum();
+        let sum: u64 = lengths_in(&lengths).map(|length| length as u64).sum();
         if sum != u64::from(data_len) {
             return contradiction("lengths and data differ");
         }

@@ -90,6 +90,7 @@ situations! {
     CommandUnreadable: "a command was refused because some node could not read it",
     BackToTheOldBuild: "a node went back to the old build before the last node was upgraded",
     CommandOfSeveralFrames: "a command that was longer than a frame was applied",
+    BatchSplit: "only a part of a batch of commands got its outcomes",
     NeverSent: "a command expired and was provably not committed",
 
     // Locks.

@@ -1,23 +1,22 @@
 //! The handle of a replicated state machine.
 
-use std::fmt;
+use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
+use std::{fmt, vec};
 
-use bytes::Bytes;
 use slimcluster_core::format::LogFormat;
 use slimcluster_core::machine::{CODEC_JSON, Codec, Typed};
 use slimcluster_core::node::ProposalOptions;
-use slimcluster_core::node::io::{self, Outcome};
+use slimcluster_core::node::io::{self, CommandBuffer, CommandKind, Outcome};
 use slimcluster_core::{CommandId, Index, MachineId};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
-use tracing::{Instrument as _, Span};
 
 use crate::StateMachine;
 use crate::cluster::Cluster;
-use crate::driver::{Request, Shared};
+use crate::driver::{Callers, Request, Shared};
 use crate::error::{ReadError, Refused, SubmitError};
 
 /// State that all nodes share. Clones are cheap, and every method works on every node, leader or not.
@@ -60,6 +59,14 @@ pub(crate) enum CommandCodec<S: StateMachine> {
     Own(Arc<dyn Codec<S::Command>>),
 }
 
+/// Consecutive commands of one call of [`Replicated::submit_all`].
+struct Part {
+    /// Those that could be encoded.
+    commands: Option<CommandBuffer>,
+    /// One item for each command of the list: why it is not among `commands`, if so.
+    refused: Vec<Option<Box<Refused>>>,
+}
+
 impl<S: StateMachine> Replicated<S> {
     pub(crate) fn new(cluster: Cluster, name: String, machine: Typed<S>, codec: CommandCodec<S>) -> Self {
         Replicated { cluster, name: name.into(), id: Arc::default(), machine, codec }
@@ -82,34 +89,136 @@ impl<S: StateMachine> Replicated<S> {
     /// finds out.
     pub async fn submit(&self, command: S::Command) -> Result<S::Reply, SubmitError> {
         let span = tracing::debug_span!("submit", machine = &*self.name, command = tracing::field::Empty);
-        self.submit_in(&span, command).instrument(span.clone()).await
+        let machine = self.known_id().await?;
+        let (answer, outcome) = oneshot::channel();
+        span.in_scope(|| {
+            let inbox = &self.cluster.shared().inbox;
+            self.encoded(machine, command, |kind, bytes| inbox.submit(kind, bytes, answer))?
+                .map_err(|refusal| self.refused(refusal.into()))
+        })?;
+        let outcome = outcome.await.or(Err(SubmitError::NodeStopped))?;
+        if let Outcome::Committed { id, .. } | Outcome::Unknown { id } = &outcome {
+            span.record("command", tracing::field::display(id));
+        }
+        self.reply(outcome)
     }
 
-    async fn submit_in(&self, span: &Span, command: S::Command) -> Result<S::Reply, SubmitError> {
-        let shared = self.cluster.shared();
+    /// Submits many commands, and returns the result of each, in the same order. That costs much less than a
+    /// [`submit`](Replicated::submit) for each command.
+    ///
+    /// * Each command is applied at most once. Those that are applied are applied in the order of the list.
+    /// * The list is no transaction. Some commands may fail while others succeed, commands of other callers may come in
+    ///   between, and a reader may see only the first ones.
+    /// * A long list goes in parts of up to 4,096 commands or 512 KiB, one after the other. If an outcome is unknown,
+    ///   the later parts are not sent. They fail with [`Refused::AfterUnknown`], so they cannot overtake that command.
+    ///
+    /// A dropped future cancels only the parts that were not sent yet.
+    ///
+    /// # Errors
+    /// Each command has its own [`SubmitError`]. To keep the order, [`resubmit`](Replicated::resubmit) the unknown ones
+    /// one after the other, before you submit the refused ones again.
+    pub async fn submit_all(
+        &self,
+        commands: impl IntoIterator<Item = S::Command>,
+    ) -> Vec<Result<S::Reply, SubmitError>> {
+        let commands: Vec<S::Command> = commands.into_iter().collect();
+        let machine = match self.known_id().await {
+            Ok(machine) => machine,
+            Err(refused) => return commands.iter().map(|_| Err(refused.clone().into())).collect(),
+        };
+        let mut results = Vec::with_capacity(commands.len());
+        let (mut commands, mut next) = (commands.into_iter(), None);
+        let mut is_unknown = false;
+        while next.is_some() || commands.len() > 0 {
+            let part = self.next_part(machine, &mut next, &mut commands);
+            let mut outcomes = match part.commands {
+                Some(_) if is_unknown => Err(Refused::AfterUnknown.into()),
+                Some(commands) => self.submit_part(commands).await,
+                None => Ok(Vec::new().into_iter()),
+            };
+            for refused in part.refused {
+                let result = match (refused, &mut outcomes) {
+                    (Some(refused), _) => Err(SubmitError::from(*refused)),
+                    (None, Ok(outcomes)) => {
+                        outcomes.next().map_or(Err(SubmitError::NodeStopped), |one| self.reply(one))
+                    }
+                    (None, Err(error)) => Err(error.clone()),
+                };
+                is_unknown |= !matches!(result, Ok(_) | Err(SubmitError::NotCommitted(_) | SubmitError::Reply(_)));
+                results.push(result);
+            }
+        }
+        results
+    }
+
+    /// Encodes commands until a batch is full. `next` keeps the command that begins the batch after it.
+    fn next_part(
+        &self,
+        machine: MachineId,
+        next: &mut Option<CommandBuffer>,
+        commands: &mut vec::IntoIter<S::Command>,
+    ) -> Part {
+        let mut part = Part { refused: next.iter().map(|_| None).collect(), commands: next.take() };
+        while next.is_none()
+            && let Some(command) = commands.next()
+        {
+            let added = self.encoded(machine, command, |kind, bytes| {
+                let begin = || CommandBuffer::new(kind, bytes, (commands.len() + 1).saturating_mul(bytes.len() + 4));
+                match &mut part.commands {
+                    Some(batch) => *next = (!batch.push(kind, bytes)).then(begin),
+                    None => part.commands = Some(begin()),
+                }
+            });
+            part.refused.extend(next.is_none().then(|| added.err().map(Box::new)));
+        }
+        part
+    }
+
+    async fn submit_part(&self, commands: CommandBuffer) -> Result<vec::IntoIter<Outcome>, SubmitError> {
+        let (answer, outcomes) = oneshot::channel();
+        let request = Request::Submit { commands, callers: Callers::one(answer) };
+        self.cluster.shared().inbox.push(request).map_err(|refusal| self.refused(refusal.into()))?;
+        outcomes.await.map(Vec::into_iter).or(Err(SubmitError::NodeStopped))
+    }
+
+    /// Encodes and checks a command, and lends its bytes to `take`.
+    fn encoded<T>(
+        &self,
+        machine: MachineId,
+        command: S::Command,
+        take: impl FnOnce(CommandKind, &mut Vec<u8>) -> T,
+    ) -> Result<T, Refused> {
         let version = S::since(&command);
         if version > S::VERSION {
             let reason = format!("`since` returns {version}, and VERSION is only {}: raise VERSION", S::VERSION);
-            return Err(Refused::Codec(reason).into());
+            return Err(Refused::Codec(reason));
         }
-        let (codec, command) = (self.codec.id(), self.codec.encode(&command)?);
-        // The inbox copies the command under its lock, which must not take long.
-        let (bytes, bytes_max) = (command.len(), ProposalOptions::default().command_bytes_max);
-        if bytes > bytes_max {
-            return Err(Refused::new(io::Refused::TooLarge { bytes, bytes_max }, shared).into());
+        let mut bytes = SCRATCH.take();
+        self.codec.encode(&command, &mut bytes)?;
+        let bytes_max = ProposalOptions::default().command_bytes_max;
+        if bytes.len() > bytes_max {
+            return Err(self.refused(io::Refused::TooLarge { bytes: bytes.len(), bytes_max }));
         }
-        let machine = match self.id.get() {
-            Some(id) => *id,
-            // The box keeps this rare wait out of every caller's future.
-            None => Box::pin(self.machine_id(shared, Instant::now() + shared.settings.request_timeout))
-                .await
-                .map_err(|refused| Refused::new(refused, shared))?,
-        };
-        let (answer, outcome) = oneshot::channel();
-        let request = Request::Submit { machine, codec, version, bytes, answer };
-        shared.inbox.push_with(request, &command).map_err(|refusal| Refused::new(refusal.into(), shared))?;
-        drop(command);
-        self.outcome(span, outcome).await
+        let taken = take(CommandKind { machine, codec: self.codec.id(), version }, &mut bytes);
+        if bytes.capacity() <= SCRATCH_BYTES_MAX {
+            bytes.clear();
+            SCRATCH.set(bytes);
+        }
+        Ok(taken)
+    }
+
+    async fn known_id(&self) -> Result<MachineId, Refused> {
+        if let Some(id) = self.id.get() {
+            return Ok(*id);
+        }
+        let shared = self.cluster.shared();
+        // The box keeps this rare wait out of every caller's future.
+        let id = Box::pin(self.machine_id(shared, Instant::now() + shared.settings.request_timeout)).await;
+        id.map_err(|refused| self.refused(refused))
+    }
+
+    fn refused(&self, refused: io::Refused) -> Refused {
+        Refused::new(refused, self.cluster.shared())
     }
 
     /// Returns the outcome of a command after [`SubmitError::Unknown`]. Applies the command first if necessary.
@@ -124,22 +233,17 @@ impl<S: StateMachine> Replicated<S> {
         // If the node cannot take the request, the outcome stays unknown.
         let pushed = self.cluster.shared().inbox.push(Request::Resubmit { id, answer });
         pushed.map_err(|_| SubmitError::Unknown { id })?;
-        self.outcome(&Span::none(), outcome).await
+        self.reply(outcome.await.or(Err(SubmitError::NodeStopped))?)
     }
 
-    async fn outcome(&self, span: &Span, outcome: oneshot::Receiver<Outcome>) -> Result<S::Reply, SubmitError> {
-        let outcome = outcome.await;
-        if let Ok(Outcome::Committed { id, .. } | Outcome::Unknown { id }) = &outcome {
-            span.record("command", tracing::field::display(id));
-        }
+    fn reply(&self, outcome: Outcome) -> Result<S::Reply, SubmitError> {
         match outcome {
-            Ok(Outcome::Committed { reply, .. }) => {
+            Outcome::Committed { reply, .. } => {
                 (S::ENCODING.decode_reply)(&reply).map_err(|error| SubmitError::Reply(error.to_string()))
             }
-            Ok(Outcome::NotCommitted(refused)) => Err(Refused::new(refused, self.cluster.shared()).into()),
-            Ok(Outcome::Unknown { id }) => Err(self.halted(id).unwrap_or(SubmitError::Unknown { id })),
-            Ok(Outcome::Forgotten { id }) => Err(self.halted(id).unwrap_or(SubmitError::Forgotten { id })),
-            Err(_) => Err(SubmitError::NodeStopped),
+            Outcome::NotCommitted(refused) => Err(self.refused(refused).into()),
+            Outcome::Unknown { id } => Err(self.halted(id).unwrap_or(SubmitError::Unknown { id })),
+            Outcome::Forgotten { id } => Err(self.halted(id).unwrap_or(SubmitError::Forgotten { id })),
         }
     }
 
@@ -196,7 +300,9 @@ impl<S: StateMachine> Replicated<S> {
     async fn read_latest<R>(&self, by_lease: bool, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
         let shared = self.cluster.shared();
         let deadline = Instant::now() + shared.settings.request_timeout;
-        self.machine_id(shared, deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
+        if self.id.get().is_none() {
+            Box::pin(self.machine_id(shared, deadline)).await.map_err(|refused| ReadError::new(refused, shared))?;
+        }
         let index = read_index(shared, by_lease, deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
         wait_applied(shared, index, deadline).await?;
         self.read_applied(read)
@@ -235,25 +341,26 @@ impl<S: StateMachine> CommandCodec<S> {
         }
     }
 
-    fn encode(&self, command: &S::Command) -> Result<Bytes, Refused> {
-        let bytes = match self {
-            CommandCodec::Library(id) => (S::ENCODING.encode_command)(*id, command),
-            CommandCodec::Own(codec) => codec.encode(command),
+    /// `bytes` must be empty.
+    fn encode(&self, command: &S::Command, bytes: &mut Vec<u8>) -> Result<(), Refused> {
+        let written = match self {
+            CommandCodec::Library(id) => (S::ENCODING.write_command)(*id, command, bytes),
+            CommandCodec::Own(codec) => codec.encode(command).map(|encoded| *bytes = encoded.into()),
         };
-        let bytes = bytes.map_err(|error| Refused::Codec(error.to_string()))?;
+        written.map_err(|error| Refused::Codec(error.to_string()))?;
         // Check this before the commit. A committed command that cannot be decoded would halt every replica
         // permanently.
         let (decoded, remedy) = match self {
             CommandCodec::Library(id) => (
-                (S::ENCODING.decode_command)(LogFormat::MessagePack, *id, &bytes),
+                (S::ENCODING.decode_command)(LogFormat::MessagePack, *id, bytes),
                 if *id == CODEC_JSON { JSON_REMEDY } else { MESSAGE_PACK_REMEDY },
             ),
             CommandCodec::Own(codec) => {
-                (codec.decode(&bytes), "decode of the codec must read whatever its encode writes")
+                (codec.decode(bytes), "decode of the codec must read whatever its encode writes")
             }
         };
         match decoded {
-            Ok(_) => Ok(bytes),
+            Ok(_) => Ok(()),
             Err(error) => Err(Refused::Codec(format!("it was written and cannot be read back ({error}); {remedy}"))),
         }
     }
@@ -270,14 +377,9 @@ impl<S: StateMachine> Clone for CommandCodec<S> {
 
 /// Asks the leader for the index that a linearizable read must wait for.
 async fn read_index(shared: &Shared, by_lease: bool, deadline: Instant) -> Result<Index, io::Refused> {
-    let (answer, index) = oneshot::channel();
-    shared.inbox.push(Request::Read { by_lease, answer }).map_err(io::Refused::from)?;
+    let index = shared.inbox.read(by_lease)?;
     // The core always answers before the deadline. The margin is for a core that hangs.
-    match timeout_at(deadline + MARGIN, index).await {
-        Ok(Ok(index)) => index,
-        Ok(Err(_)) => Err(io::Refused::ShuttingDown),
-        Err(_) => Err(io::Refused::NoLeader),
-    }
+    timeout_at(deadline + MARGIN, index.wait()).await.unwrap_or(Err(io::Refused::NoLeader))
 }
 
 async fn wait_applied(shared: &Shared, index: Index, deadline: Instant) -> Result<(), ReadError> {
@@ -298,6 +400,12 @@ async fn wait_applied(shared: &Shared, index: Index, deadline: Instant) -> Resul
     }
 }
 
+thread_local! {
+    /// The memory in which this thread encodes commands. It is empty between two uses.
+    static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+const SCRATCH_BYTES_MAX: usize = 64 << 10;
 const MARGIN: Duration = Duration::from_millis(500);
 
 const JSON_REMEDY: &str = "its Deserialize must read whatever its Serialize writes";
@@ -356,8 +464,8 @@ mod tests {
             fn apply(&mut self, _: &ApplyContext, _: OnlyWritten) {}
         }
         for serialization in [Serialization::Protobuf, Serialization::Json] {
-            let refused =
-                CommandCodec::<Notes>::Library(serialization.command_codec()).encode(&OnlyWritten { note: 1 });
+            let refused = CommandCodec::<Notes>::Library(serialization.command_codec())
+                .encode(&OnlyWritten { note: 1 }, &mut Vec::new());
             assert!(matches!(refused, Err(Refused::Codec(_))), "{refused:?}");
         }
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use slimcluster_core::coordination::LockRequest;
 use slimcluster_core::machine::{Budget, CODEC_MESSAGE_PACK, Host};
 use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{Input, LinkId, Meta, Output, RequestId, Submit};
+use slimcluster_core::node::io::{CommandBuffer, CommandKind, Input, LinkId, Meta, Output, RequestId};
 use slimcluster_core::node::peers::message::{
     Change, Forward, ForwardOutcome, ForwardResponse, Hello, Kind, PeerMessage, Piece,
 };
@@ -281,13 +281,14 @@ impl Trial {
                 let id = CommandId { session: SessionId(draw.edgy()), number: draw.edgy() };
                 Input::Resubmit { request, id }
             }
-            _ => Input::Submit(Submit {
-                request,
-                machine: MachineId(draw.edgy()),
-                codec: CODEC_MESSAGE_PACK,
-                version: 1,
-                command: Bytes::copy_from_slice(draw.short_piece()),
-            }),
+            _ => {
+                let kind = CommandKind { machine: MachineId(draw.edgy()), codec: CODEC_MESSAGE_PACK, version: 1 };
+                let command = draw.short_piece();
+                let mut batch = CommandBuffer::new(kind, command, 0);
+                // The first byte says how often the command is repeated in its batch.
+                (0..command.first().map_or(0, |byte| byte % 4)).for_each(|_| assert!(batch.push(kind, command)));
+                Input::Submit { request, commands: batch.freeze() }
+            }
         };
         self.handle(input);
     }

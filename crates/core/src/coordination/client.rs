@@ -6,7 +6,7 @@ use super::holder::Holder;
 use super::presence::Owner;
 use super::state::Coordination;
 use crate::machine::{BUILT_IN, CODEC_MESSAGE_PACK, StateMachine as _};
-use crate::proposal::{Outcome, Proposal, Refused};
+use crate::proposal::{CommandKind, Commands, Outcome, Refused};
 use crate::{Instant, MachineId};
 
 pub(crate) struct Client {
@@ -27,11 +27,12 @@ impl Client {
     }
 
     /// Takes the next command, with its number for [`Client::on_outcome`].
-    pub(crate) fn poll_proposal(&mut self) -> Option<(u64, Result<Proposal, Refused>)> {
+    pub(crate) fn poll_proposal(&mut self) -> Option<(u64, Result<Commands, Refused>)> {
         let (number, command) = self.holder.poll_command()?;
         let proposal = self.machine.ok_or(Refused::NoLeader).and_then(|machine| {
             let command = (Coordination::ENCODING.encode_command)(CODEC_MESSAGE_PACK, &command);
-            Ok(Proposal { machine, codec: CODEC_MESSAGE_PACK, version: 1, command: command.or(Err(Refused::Failed))? })
+            let kind = CommandKind { machine, codec: CODEC_MESSAGE_PACK, version: 1 };
+            Ok(Commands::one(kind, &command.or(Err(Refused::Failed))?))
         });
         Some((number, proposal))
     }

@@ -17,12 +17,12 @@ use crate::coordination::{Client, Holder, LockRequest};
 use crate::format::FORMAT_CONVERTED;
 use crate::machine::{Applied, Waiting};
 use crate::mutants::mutant;
-use crate::node::io::{Event, Lane, Output, RequestId, Role, Stage, Status, Submit};
+use crate::node::io::{Event, Lane, Output, RequestId, Role, Stage, Status};
 use crate::node::peers::links::Sender;
 use crate::node::peers::message::{Change, ChangeRefusal, Forward, ForwardResponse, PeerMessage};
 use crate::node::problem::{Problem, ProblemKind};
 use crate::node::warnings::Subject;
-use crate::proposal::{Outcome, Proposal, Refused};
+use crate::proposal::{Commands, Outcome, Refused};
 use crate::raft::{self, LeaderInfo, Raft, RecoveredLog};
 use crate::snapshots::Received;
 use crate::storage::{Baseline, Fetched, StorageError, Write};
@@ -123,11 +123,11 @@ impl Group {
 
 /// Requests of the application.
 impl Group {
-    pub(crate) fn submit(&mut self, cx: &Context, Submit { request, machine, codec, version, command }: Submit) {
+    pub(crate) fn submit(&mut self, cx: &Context, request: RequestId, commands: Commands) {
         let origin = Origin::Application(request);
         match readiness::refusal(cx, &self.state) {
-            Some(refused) => self.proposals.refuse(origin, refused),
-            None => self.proposals.submit(cx.now, origin, Proposal { machine, codec, version, command }),
+            Some(refused) => self.proposals.refuse(origin, &commands, refused),
+            None => self.proposals.submit(cx.now, origin, commands),
         }
     }
 
@@ -280,9 +280,7 @@ impl Group {
         if applied.has_lost_session {
             self.proposals.lose_session();
         }
-        for (id, index, outcome) in applied.outcomes {
-            self.proposals.applied(id, index, outcome);
-        }
+        self.proposals.on_outcomes(applied.outcomes);
         // Handle outcomes first, because they may belong to the previous session.
         if let Some(session) = applied.closed {
             self.proposals.closed(session);
@@ -433,26 +431,30 @@ impl Group {
             has_commands = true;
             match self.refusal_unless_full(cx).map_or(proposal, Err) {
                 Ok(proposal) => self.proposals.submit(cx.now, Origin::Locks(number), proposal),
-                Err(refused) => self.on_outcome(cx, Origin::Locks(number), Outcome::NotCommitted(refused)),
+                Err(refused) => self.on_outcomes(cx, Origin::Locks(number), vec![Outcome::NotCommitted(refused)]),
             }
         }
-        while let Some((origin, outcome)) = self.proposals.poll_answer() {
-            self.on_outcome(cx, origin, outcome);
+        while let Some((origin, outcomes)) = self.proposals.poll_answer() {
+            self.on_outcomes(cx, origin, outcomes);
         }
         cx.outbox.extend(self.reads.take_outputs());
         has_commands
     }
 
-    fn on_outcome(&mut self, cx: &mut Context, origin: Origin, outcome: Outcome) {
+    fn on_outcomes(&mut self, cx: &mut Context, origin: Origin, outcomes: Vec<Outcome>) {
         match origin {
             Origin::Application(request) => {
-                if let Outcome::NotCommitted(refused) = &outcome {
-                    self.health.note_refusal(cx.now, &self.state, refused);
+                for outcome in &outcomes {
+                    if let Outcome::NotCommitted(refused) = outcome {
+                        self.health.note_refusal(cx.now, &self.state, refused);
+                    }
                 }
-                cx.outbox.push(Output::Submitted { request, outcome });
+                cx.outbox.push(Output::Submitted { request, outcomes });
             }
-            Origin::Locks(number) => {
-                if let Some((waiter, refused)) = self.locks.on_outcome(cx.now, number, outcome) {
+            Origin::Locks(first) => {
+                let ended = (first..).zip(outcomes);
+                let refused = ended.filter_map(|(number, outcome)| self.locks.on_outcome(cx.now, number, outcome));
+                for (waiter, refused) in refused {
                     cx.outbox.push(Output::LockRefused { waiter, refused });
                 }
             }

@@ -11,13 +11,13 @@ use super::peers::topics;
 pub use super::problem::{Problem, ProblemKind};
 use crate::coordination::{self, LockRequest, OwnLocks};
 use crate::machine::Applied;
-pub use crate::proposal::{Outcome, Refused};
+pub use crate::proposal::{CommandBuffer, CommandKind, Commands, Outcome, Refused};
 pub use crate::raft::LeaderInfo;
 use crate::snapshots::Received;
 use crate::storage::{Baseline, Fetched, KnownPeer, StorageError, Write};
 use crate::swim;
 pub use crate::swim::{Member, MemberState, Meta};
-use crate::{CommandId, Generation, GroupId, Index, Instant, LogId, MachineId, NodeId, Run, Term, WriteSeq};
+use crate::{CommandId, Generation, GroupId, Index, Instant, LogId, NodeId, Run, Term, WriteSeq};
 
 /// A stream connection. Links that the core dials get odd numbers. Accepted links get rising even numbers from the
 /// driver.
@@ -90,7 +90,11 @@ pub enum Input {
         received: Result<Received, String>,
     },
 
-    Submit(Submit),
+    /// A batch of commands. `request` is that of the first one, and the others have the following numbers.
+    Submit {
+        request: RequestId,
+        commands: Commands,
+    },
     /// Asks again for the outcome of a command that was reported as [`Outcome::Unknown`].
     Resubmit {
         request: RequestId,
@@ -153,17 +157,6 @@ impl Input {
         // Even an empty frame takes memory and time.
         64 + carried
     }
-}
-
-#[derive(Clone, Debug)]
-pub struct Submit {
-    pub request: RequestId,
-    pub machine: MachineId,
-    /// The id of the codec that encoded the command.
-    pub codec: u8,
-    /// The lowest version of the state machine that can read the command.
-    pub version: u32,
-    pub command: Bytes,
 }
 
 /// The host may execute every output as soon as it is polled, in the order of polling.
@@ -236,10 +229,11 @@ pub enum Output {
     /// Save the peers' addresses and generations. Nothing waits for this, so it is not part of the write stream.
     RememberPeers(Vec<KnownPeer>),
 
-    /// Answers [`Input::Submit`] and [`Input::Resubmit`].
+    /// Answers [`Input::Submit`] and [`Input::Resubmit`]: the outcomes of `request` and of those that follow it. The
+    /// outcomes of a batch may come in several parts.
     Submitted {
         request: RequestId,
-        outcome: Outcome,
+        outcomes: Vec<Outcome>,
     },
     /// Answers [`Input::Read`]: the state may be read once the machine has applied this index.
     ReadReady {

@@ -157,7 +157,7 @@ impl Node {
             Input::PieceRead { to, index, piece, read } => group.on_piece_read(cx, to, index, piece, read),
             Input::Received { index, received } => group.on_piece_stored(cx, index, received),
 
-            Input::Submit(submit) => group.submit(cx, submit),
+            Input::Submit { request, commands } => group.submit(cx, request, commands),
             Input::Resubmit { request, id } => group.resubmit(now, request, id),
             Input::Read { request, by_lease } => group.read(cx, request, by_lease),
             Input::Acquire { waiter, request } => group.acquire(cx, waiter, request),

@@ -120,7 +120,8 @@ impl Leader {
             return Err(Refusal::Proposal(ProposeError::NotLeader { leader: None }));
         }
         let (bytes, bytes_max) = (run.payload_bytes(), state.options.entry_bytes_max);
-        if let Some(bytes) = run.entries().map(|entry| entry.payload.len()).find(|bytes| *bytes > bytes_max) {
+        let mut lengths = run.entries().map(|entry| entry.payload.len()).take_while(|_| bytes > bytes_max);
+        if let Some(bytes) = lengths.find(|bytes| *bytes > bytes_max) {
             return Err(Refusal::Proposal(ProposeError::TooLarge { bytes, bytes_max }));
         }
         if self.uncommitted_bytes() + bytes > state.options.uncommitted_bytes_max {

@@ -1,6 +1,7 @@
 //! Joins the commands that the leader accepts between two polls into one run: consecutive entries of one term. No timer
 //! delays them.
 
+use crate::run::JOINED_BYTES_MAX;
 use crate::{Run, RunHeader, RunKind};
 
 /// A run under construction. The ids of its entries are fixed, but their bytes are joined only at the append.
@@ -31,7 +32,7 @@ impl Staged {
         let of = |header: &RunHeader| (header.kind, header.machine, header.codec, header.command_version);
         part.kind() == RunKind::Command
             && of(&self.header) == of(part.header())
-            && self.bytes + part.payload_bytes() <= bytes_max
+            && self.bytes + part.payload_bytes() <= bytes_max.min(JOINED_BYTES_MAX)
     }
 
     pub(super) fn count(&self) -> u64 {

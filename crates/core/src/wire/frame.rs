@@ -109,8 +109,37 @@ pub struct Assembled {
 /// [`HANDSHAKE_BYTES_MAX`] on an [unproven](Assembler::unproven) link.
 #[derive(Debug)]
 pub struct Assembler {
-    unfinished: Option<(Codec, BytesMut)>,
+    unfinished: Option<Unfinished>,
     message_bytes_max: usize,
+}
+
+/// The parts of a message so far. They are copied once, when the length of the message is known.
+#[derive(Debug)]
+struct Unfinished {
+    codec: Codec,
+    /// The parts of full frames, which share the buffers of their link.
+    full: Vec<Bytes>,
+    /// Everything from the first shorter part on. A short part must not keep a whole buffer in memory.
+    rest: Vec<u8>,
+}
+
+impl Unfinished {
+    fn len(&self) -> usize {
+        self.full.len() * PART_BYTES_MAX + self.rest.len()
+    }
+
+    fn push(&mut self, part: Bytes) {
+        if part.len() == PART_BYTES_MAX && self.rest.is_empty() {
+            self.full.push(part);
+        } else {
+            self.rest.extend_from_slice(&part);
+        }
+    }
+
+    fn finish(self, last: &[u8]) -> Result<Assembled, FrameError> {
+        let parts: Vec<&[u8]> = self.full.iter().map(|part| &part[..]).chain([&self.rest[..], last]).collect();
+        assembled(self.codec, parts.concat().into())
+    }
 }
 
 impl Default for Assembler {
@@ -127,7 +156,7 @@ impl Assembler {
     }
 
     pub fn held_bytes(&self) -> usize {
-        self.unfinished.as_ref().map_or(0, |(_, message)| message.capacity())
+        self.unfinished.as_ref().map_or(0, |message| message.len() + message.rest.capacity() - message.rest.len())
     }
 
     /// Takes the next frame and returns the message that it completes. After an error the link must be closed.
@@ -150,27 +179,21 @@ impl Assembler {
             return Err(FrameError::Checksum);
         }
         let part = frame.slice(HEADER_BYTES..);
-        let held = self.unfinished.as_ref().filter(|_| frame[3] & FIRST == 0).map_or(0, |(_, message)| message.len());
+        let held = self.unfinished.as_ref().filter(|_| frame[3] & FIRST == 0).map_or(0, Unfinished::len);
         if held + part.len() > self.message_bytes_max {
             return Err(FrameError::MessageTooLong(self.message_bytes_max));
         }
         match (frame[3] & FIRST != 0, frame[3] & LAST != 0) {
             (true, true) => assembled(codec, part).map(Some),
             (true, false) if self.unfinished.is_none() => {
-                let mut message = BytesMut::with_capacity(part.len() * 2);
-                message.put_slice(&part);
-                self.unfinished = Some((codec, message));
+                self.unfinished.insert(Unfinished { codec, full: Vec::new(), rest: Vec::new() }).push(part);
                 Ok(None)
             }
-            (false, last) => {
-                let (codec, mut message) = self.unfinished.take().ok_or(FrameError::OutOfOrder)?;
-                message.put_slice(&part);
-                if last {
-                    return assembled(codec, message.freeze()).map(Some);
-                }
-                self.unfinished = Some((codec, message));
+            (false, false) => {
+                self.unfinished.as_mut().ok_or(FrameError::OutOfOrder)?.push(part);
                 Ok(None)
             }
+            (false, true) => self.unfinished.take().ok_or(FrameError::OutOfOrder)?.finish(&part).map(Some),
             _ => Err(FrameError::OutOfOrder),
         }
     }

@@ -1,6 +1,6 @@
 //! The load: the operations that clients send to the nodes, and the answers.
 
-use slimcluster_core::node::io::{Input, Outcome, Refused, RequestId, Submit};
+use slimcluster_core::node::io::{CommandKind, Input, Outcome, Refused, RequestId};
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::storage::Reply;
 use slimcluster_core::{CommandId, Index};
@@ -36,7 +36,9 @@ impl World {
         } else {
             place
         };
-        if !self.submit(client, place, Wanted::Anything) {
+        if self.submit(client, place, Wanted::Anything) {
+            self.submit_with_companions(client, place);
+        } else {
             self.after(RETRY, Event::Client(client));
         }
     }
@@ -49,14 +51,8 @@ impl World {
         let client_state = &mut clients[client];
         let (id, asked) = workload.begin(*now, client, wanted, &mut client_state.rng);
         let command = matches!(asked, Request::Command { .. });
-        let request = process.begin(Operation { id, client, echo: false, began: *now });
+        let request = process.begin(Operation { id, client, echo: false, follows: false, began: *now });
         let endpoint = process.endpoint;
-        let input = match asked {
-            Request::Command { codec, version, bytes } => {
-                Input::Submit(Submit { request, machine, codec, version, command: bytes })
-            }
-            Request::Read => Input::Read { request, by_lease: self.parameters.is_by_lease(request) },
-        };
         let leads = process.leads;
         client_state.busy = true;
         stats.operations += 1;
@@ -67,7 +63,14 @@ impl World {
         if leads.is_some_and(|term| self.is_succeeded(term)) {
             sometimes(if command { Situation::FormerLeaderAskedToWrite } else { Situation::FormerLeaderAskedToRead });
         }
-        self.deliver(endpoint, input);
+        match asked {
+            Request::Command { codec, version, bytes } => {
+                self.deliver_command(endpoint, request, CommandKind { machine, codec, version }, &bytes);
+            }
+            Request::Read => {
+                self.deliver(endpoint, Input::Read { request, by_lease: self.parameters.is_by_lease(request) });
+            }
+        }
         true
     }
 
@@ -108,6 +111,9 @@ impl World {
         match outcome {
             Outcome::Committed { id, index, reply } => {
                 self.check_quorum_is_left(operation.began)?;
+                if operation.follows {
+                    self.check_order_in_batch(endpoint, request)?;
+                }
                 self.check_acknowledged(endpoint, (id, index), &reply)?;
                 self.workload.on_committed(self.now, operation.id, index, &reply)?;
                 self.stats.acknowledged += 1;
@@ -128,7 +134,8 @@ impl World {
             }
             Outcome::Unknown { id } | Outcome::Forgotten { id } => {
                 self.stats.unknown += 1;
-                self.clients[operation.client].unknown = Some((endpoint, id, operation));
+                self.clients[operation.client].unknown =
+                    Some((endpoint, id, Operation { follows: false, ..operation }));
             }
         }
         self.finish(operation);

@@ -2,10 +2,11 @@
 //!
 //! Reading order:
 //! * [`workload`]: the trait that decides which operations the clients send, and checks the answers;
-//! * [`clients`]: when and where an operation begins and ends;
+//! * [`clients`]: when and where an operation begins and ends; `batches`: commands that arrive together;
 //! * [`registers`]: the workload of the project's own tests; [`register_machine`]: its state machine;
 //! * `coordination`: the callers that use locks, keys, schedules and rate limits.
 
+mod batches;
 pub mod clients;
 pub(crate) mod coordination;
 pub mod register_machine;

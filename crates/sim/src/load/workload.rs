@@ -20,6 +20,8 @@ pub struct Operation {
     pub client: usize,
     /// The second of two simultaneous requests for one outcome. The answers must not contradict each other.
     pub echo: bool,
+    /// The command is in one batch with that of the request before it.
+    pub follows: bool,
     /// In virtual microseconds.
     pub began: u64,
 }

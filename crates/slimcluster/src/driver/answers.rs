@@ -1,42 +1,176 @@
-//! The application's pending requests, each with the channel for its answer.
+//! The application's pending requests, and the ways in which their answers reach the callers.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 use slimcluster_core::Index;
 use slimcluster_core::node::io::{Outcome, Refused, RequestId, Unchanged};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 /// These maps need no limit, because the core answers every request, and refuses new ones when too many are pending.
 #[derive(Default)]
 pub(super) struct Answers {
-    pub submits: Pending<Outcome>,
-    pub reads: Pending<Result<Index, Refused>>,
+    pub submits: Submits,
+    pub reads: Requests<ReadAnswer>,
     pub changes: Pending<Result<(), Unchanged>>,
 }
 
-/// The pending requests of one kind.
-pub(crate) struct Pending<T> {
+/// The pending requests of one kind, each with a value that takes its answer.
+pub(crate) struct Requests<T> {
     last: u64,
-    waiting: BTreeMap<RequestId, oneshot::Sender<T>>,
+    waiting: BTreeMap<RequestId, T>,
 }
 
-impl<T> Pending<T> {
-    pub fn add(&mut self, answer: oneshot::Sender<T>) -> RequestId {
+/// Pending requests that have one caller each.
+pub(crate) type Pending<T> = Requests<oneshot::Sender<T>>;
+
+impl<T> Requests<T> {
+    pub fn add(&mut self, answer: T) -> RequestId {
         self.last += 1;
         self.waiting.insert(RequestId(self.last), answer);
         RequestId(self.last)
     }
 
+    pub fn take(&mut self, request: RequestId) -> Option<T> {
+        self.waiting.remove(&request)
+    }
+}
+
+impl<T> Pending<T> {
     pub fn answer(&mut self, request: RequestId, value: T) {
-        if let Some(answer) = self.waiting.remove(&request) {
+        if let Some(answer) = self.take(request) {
             // The send fails if the caller no longer waits.
             let _ = answer.send(value);
         }
     }
 }
 
-impl<T> Default for Pending<T> {
+impl<T> Default for Requests<T> {
     fn default() -> Self {
-        Pending { last: 0, waiting: BTreeMap::new() }
+        Requests { last: 0, waiting: BTreeMap::new() }
+    }
+}
+
+/// The callers that wait for the outcomes of one batch of commands.
+pub(crate) enum Callers {
+    /// One caller for each command. An answered one is `None`.
+    Each(Vec<Option<oneshot::Sender<Outcome>>>),
+    /// One caller for all commands, and the outcomes that have come so far, by their position in the batch.
+    One(Option<oneshot::Sender<Vec<Outcome>>>, BTreeMap<usize, Vec<Outcome>>),
+}
+
+impl Callers {
+    pub fn one(answer: oneshot::Sender<Vec<Outcome>>) -> Self {
+        Callers::One(Some(answer), BTreeMap::new())
+    }
+
+    /// Passes on the outcomes of the commands from position `first` on. A send fails if its caller no longer waits.
+    pub(super) fn answer(&mut self, first: usize, outcomes: Vec<Outcome>, are_last: bool) {
+        match self {
+            Callers::Each(callers) => {
+                for (caller, outcome) in callers.iter_mut().skip(first).zip(outcomes) {
+                    drop(caller.take().map(|caller| caller.send(outcome)));
+                }
+            }
+            Callers::One(caller, parts) => {
+                parts.insert(first, outcomes);
+                if let Some(caller) = caller.take_if(|_| are_last) {
+                    let join = |mut all: Vec<Outcome>, mut part: Vec<Outcome>| {
+                        all.append(&mut part);
+                        all
+                    };
+                    drop(caller.send(std::mem::take(parts).into_values().reduce(join).unwrap_or_default()));
+                }
+            }
+        }
+    }
+}
+
+/// The batches of commands that lack an outcome, by the request of their first command.
+#[derive(Default)]
+pub(super) struct Submits {
+    last: u64,
+    /// The callers, and how many outcomes they still need.
+    batches: BTreeMap<u64, (Callers, usize)>,
+}
+
+impl Submits {
+    pub fn add(&mut self, callers: Callers, count: usize) -> RequestId {
+        let first = self.last + 1;
+        self.last += count as u64;
+        self.batches.insert(first, (callers, count));
+        RequestId(first)
+    }
+
+    pub fn answer(&mut self, RequestId(request): RequestId, outcomes: Vec<Outcome>) {
+        let Some((&first, (callers, missing))) = self.batches.range_mut(..=request).next_back() else { return };
+        *missing = missing.saturating_sub(outcomes.len());
+        callers.answer((request - first) as usize, outcomes, *missing == 0);
+        if *missing == 0 {
+            self.batches.remove(&first);
+        }
+    }
+}
+
+/// The index that some linearizable reads must wait for. All reads that arrive between two turns share one.
+#[derive(Default)]
+pub(crate) struct ReadIndex {
+    index: OnceLock<Result<Index, Refused>>,
+    is_set: Notify,
+}
+
+impl ReadIndex {
+    pub async fn wait(&self) -> Result<Index, Refused> {
+        loop {
+            // This future notices every notification after its creation.
+            let is_set = self.is_set.notified();
+            match self.index.get() {
+                Some(index) => return index.clone(),
+                None => is_set.await,
+            }
+        }
+    }
+}
+
+/// The right to set a [`ReadIndex`]. If it is dropped unused, the node has stopped.
+#[derive(Default)]
+pub(super) struct ReadAnswer(pub Arc<ReadIndex>);
+
+impl ReadAnswer {
+    pub fn send(self, index: Result<Index, Refused>) {
+        self.0.index.get_or_init(|| index);
+    }
+}
+
+impl Drop for ReadAnswer {
+    fn drop(&mut self) {
+        self.0.index.get_or_init(|| Err(Refused::ShuttingDown));
+        self.0.is_set.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use slimcluster_core::{CommandId, SessionId};
+
+    use super::*;
+
+    fn unknown(numbers: std::ops::Range<u64>) -> Vec<Outcome> {
+        numbers.map(|number| Outcome::Unknown { id: CommandId { session: SessionId(1), number } }).collect()
+    }
+
+    #[test]
+    fn outcomes_that_come_in_parts_reach_their_callers_in_order() {
+        let mut submits = Submits::default();
+        let ((all, mut of_all), (second, mut of_second)) = (oneshot::channel(), oneshot::channel());
+        assert_eq!(submits.add(Callers::one(all), 3), RequestId(1));
+        assert_eq!(submits.add(Callers::Each(vec![Some(oneshot::channel().0), Some(second)]), 2), RequestId(4));
+        submits.answer(RequestId(3), unknown(3..4));
+        submits.answer(RequestId(5), unknown(5..6));
+        assert!(of_all.try_recv().is_err() && of_second.try_recv().ok() == unknown(5..6).pop());
+        submits.answer(RequestId(1), unknown(1..3));
+        submits.answer(RequestId(4), unknown(4..5));
+        assert_eq!(of_all.try_recv(), Ok(unknown(1..4)));
+        assert!(submits.batches.is_empty());
     }
 }

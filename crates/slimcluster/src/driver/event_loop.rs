@@ -4,18 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use slimcluster_core::Instant;
 use slimcluster_core::node::Node;
-use slimcluster_core::node::io::{Input, Output, Submit};
+use slimcluster_core::node::io::{Input, Output};
 use slimcluster_wal::backup::Head;
 
-use super::answers::Answers;
+use super::answers::{Answers, Callers};
 use super::arrivals::Arrivals;
 use super::clock::{Clock, wall_time};
 use super::group::Workers;
 use super::hooks::{ApplyObserver, LoopHooks};
-use super::inbox::Request;
+use super::inbox::{Request, Work};
 use super::net::Network;
 use super::publish::Publisher;
 use super::shared::Shared;
@@ -42,11 +41,11 @@ impl<O: ApplyObserver> EventLoop<O> {
     /// Runs the node until it has stopped and its threads have ended.
     pub async fn run(mut self, mut services: impl LoopHooks) {
         let mut publisher = Publisher::new(Arc::clone(&self.shared));
-        let mut answers = Answers::default();
+        let (mut answers, mut work) = (Answers::default(), Work::default());
         let mut stop_by = None;
         let mut sleeper = Sleeper::new(self.clock);
         let end = loop {
-            match self.turn(&mut publisher, &mut answers, &mut services, &mut stop_by) {
+            match self.turn(&mut work, &mut publisher, &mut answers, &mut services, &mut stop_by) {
                 Turn::Wait => {}
                 end => break end,
             }
@@ -71,24 +70,29 @@ impl<O: ApplyObserver> EventLoop<O> {
 
     fn turn(
         &mut self,
+        work: &mut Work,
         publisher: &mut Publisher,
         answers: &mut Answers,
         services: &mut impl LoopHooks,
         stop_by: &mut Option<Instant>,
     ) -> Turn {
         // Read the clock after the requests, because a lease must be valid after its read has arrived.
-        let waiting = self.shared.inbox.take();
+        self.shared.inbox.take(work);
         let now = self.clock.now();
         self.node.begin_turn(now, wall_time());
         for arrival in self.arrivals.take() {
             self.network.arrived(arrival, &mut self.node);
         }
 
-        for report in waiting.reports {
+        for report in work.reports.drain(..) {
             self.node.handle(report);
         }
-        let mut commands = &waiting.commands[..];
-        for request in waiting.requests {
+        for (by_lease, answer) in [false, true].into_iter().zip(&mut work.reads) {
+            if let Some(answer) = answer.take() {
+                self.node.handle(Input::Read { request: answers.reads.add(answer), by_lease });
+            }
+        }
+        for request in work.requests.drain(..) {
             match request {
                 Request::Abort => return Turn::Aborted,
                 Request::Shutdown => {
@@ -96,15 +100,19 @@ impl<O: ApplyObserver> EventLoop<O> {
                     self.shared.stopping.store(true, Ordering::Relaxed);
                     self.node.handle(Input::Shutdown);
                 }
-                request => self.requested(request, &mut commands, answers, services),
+                request => self.requested(request, answers, services),
             }
         }
         self.node.end_turn();
         let mut turn = Turn::Wait;
         while let Some(output) = self.node.poll_output() {
             match output {
-                Output::Submitted { request, outcome } => answers.submits.answer(request, outcome),
-                Output::ReadReady { request, index } => answers.reads.answer(request, index),
+                Output::Submitted { request, outcomes } => answers.submits.answer(request, outcomes),
+                Output::ReadReady { request, index } => {
+                    if let Some(answer) = answers.reads.take(request) {
+                        answer.send(index);
+                    }
+                }
                 Output::Changed { request, result } => answers.changes.answer(request, result),
                 Output::Event(event) => publisher.event(now, &self.node, event),
                 Output::Stopped => turn = Turn::Stopped,
@@ -116,26 +124,15 @@ impl<O: ApplyObserver> EventLoop<O> {
         turn
     }
 
-    fn requested(
-        &mut self,
-        request: Request,
-        commands: &mut &[u8],
-        answers: &mut Answers,
-        services: &mut impl LoopHooks,
-    ) {
+    fn requested(&mut self, request: Request, answers: &mut Answers, services: &mut impl LoopHooks) {
         match request {
-            Request::Submit { machine, codec, version, bytes, answer } => {
-                let (request, command) = (answers.submits.add(answer), Bytes::copy_from_slice(&commands[..bytes]));
-                *commands = &commands[bytes..];
-                self.node.handle(Input::Submit(Submit { request, machine, codec, version, command }));
+            Request::Submit { commands, callers } => {
+                let request = answers.submits.add(callers, commands.count());
+                self.node.handle(Input::Submit { request, commands: commands.freeze() });
             }
             Request::Resubmit { id, answer } => {
-                let request = answers.submits.add(answer);
+                let request = answers.submits.add(Callers::Each(vec![Some(answer)]), 1);
                 self.node.handle(Input::Resubmit { request, id });
-            }
-            Request::Read { by_lease, answer } => {
-                let request = answers.reads.add(answer);
-                self.node.handle(Input::Read { request, by_lease });
             }
             Request::Change { change, answer } => {
                 let request = answers.changes.add(answer);

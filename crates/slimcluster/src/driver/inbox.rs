@@ -1,48 +1,68 @@
 //! The only queue from other threads into the event loop.
+//!
+//! Commands that arrive one after the other are collected in one batch, and all reads share one request. So the loop
+//! pays for many callers as it would for one.
 
 use std::any::Any;
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use slimcluster_core::CommandId;
 use slimcluster_core::machine::{CommandStatus, Machine};
-use slimcluster_core::node::io::{self, Change, Input, Meta, Outcome};
-use slimcluster_core::{CommandId, Index, MachineId};
+use slimcluster_core::node::io::{self, Change, CommandBuffer, CommandKind, Input, Meta, Outcome};
 use slimcluster_wal::backup::Head;
 use tokio::sync::oneshot;
 
+use super::answers::{Callers, ReadAnswer, ReadIndex};
 use crate::storage::SnapshotStore;
 
 pub(crate) enum Request {
     Submit {
-        machine: MachineId,
-        codec: u8,
-        version: u32,
-        /// The length of the command, whose bytes are in [`Waiting::commands`].
-        bytes: usize,
-        answer: oneshot::Sender<Outcome>,
+        commands: CommandBuffer,
+        callers: Callers,
     },
     /// Ask for the outcome of an earlier command.
-    Resubmit { id: CommandId, answer: oneshot::Sender<Outcome> },
-    /// Ask for the log index that a linearizable read must wait for.
-    Read { by_lease: bool, answer: oneshot::Sender<Result<Index, io::Refused>> },
+    Resubmit {
+        id: CommandId,
+        answer: oneshot::Sender<Outcome>,
+    },
     /// Ask what became of a command of any node.
-    CommandStatus { id: CommandId, answer: oneshot::Sender<CommandStatus> },
+    CommandStatus {
+        id: CommandId,
+        answer: oneshot::Sender<CommandStatus>,
+    },
     /// Change the configuration.
-    Change { change: Change, answer: oneshot::Sender<Result<(), io::Unchanged>> },
+    Change {
+        change: Change,
+        answer: oneshot::Sender<Result<(), io::Unchanged>>,
+    },
     /// Give the leadership to another node.
-    TransferLeadership { answer: oneshot::Sender<Result<(), io::Unchanged>> },
+    TransferLeadership {
+        answer: oneshot::Sender<Result<(), io::Unchanged>>,
+    },
     /// Save the state now.
     TakeSnapshot,
     /// Ask for the newest snapshot. There is no answer without one.
-    Backup { answer: oneshot::Sender<(Head, Arc<dyn SnapshotStore>)> },
+    Backup {
+        answer: oneshot::Sender<(Head, Arc<dyn SnapshotStore>)>,
+    },
     /// Attach a state machine.
-    Register { name: String, machine: Box<dyn Machine> },
+    Register {
+        name: String,
+        machine: Box<dyn Machine>,
+    },
     /// Advertise another HTTP address, or other tags.
     Advertise(Meta),
     /// A [`ServiceRequest`]. The driver passes it on unread.
-    Service { room: Room, request: Box<dyn Any + Send> },
+    Service {
+        room: Room,
+        request: Box<dyn Any + Send>,
+    },
     /// Leave the cluster permanently, then stop.
-    Leave { answer: oneshot::Sender<Result<(), io::Unchanged>> },
+    Leave {
+        answer: oneshot::Sender<Result<(), io::Unchanged>>,
+    },
     /// Stop cleanly, and tell the other nodes.
     Shutdown,
     /// Stop without telling the other nodes, as in a crash.
@@ -71,19 +91,29 @@ pub(crate) enum Room {
 impl Request {
     fn room(&self) -> Room {
         match self {
-            Request::Submit { bytes, .. } => Room::Whole { bytes: *bytes },
-            Request::Resubmit { .. } | Request::Read { .. } | Request::CommandStatus { .. } => Room::Whole { bytes: 0 },
+            Request::Submit { commands, .. } => Room::Whole { bytes: commands.bytes() },
+            Request::Resubmit { .. } | Request::CommandStatus { .. } => Room::Whole { bytes: 0 },
             Request::Service { room, .. } => *room,
             _ => Room::Always,
+        }
+    }
+
+    /// How much this request counts toward the limits.
+    fn load(&self) -> Load {
+        let count = if let Request::Submit { commands, .. } = self { commands.count() } else { 1 };
+        match self.room() {
+            Room::Always => Load::default(),
+            Room::Whole { bytes } | Room::Half { bytes } => Load { count, bytes },
         }
     }
 
     fn refuse(self) {
         // The send fails if the caller no longer waits.
         match self {
-            Request::Submit { answer, .. } => drop(answer.send(Outcome::NotCommitted(io::Refused::ShuttingDown))),
+            Request::Submit { commands, mut callers } => {
+                callers.answer(0, vec![Outcome::NotCommitted(io::Refused::ShuttingDown); commands.count()], true);
+            }
             Request::Resubmit { id, answer } => drop(answer.send(Outcome::Unknown { id })),
-            Request::Read { answer, .. } => drop(answer.send(Err(io::Refused::ShuttingDown))),
             Request::Change { answer, .. } | Request::TransferLeadership { answer } | Request::Leave { answer } => {
                 drop(answer.send(Err(io::Unchanged::Unavailable("this node is stopping".to_owned()))))
             }
@@ -107,19 +137,29 @@ impl From<Refusal> for io::Refused {
     }
 }
 
+/// The work of one turn.
 #[derive(Default)]
-pub(super) struct Waiting {
+pub(super) struct Work {
     pub reports: Vec<Input>,
+    /// The reads that need a quorum, and those that a lease may answer.
+    pub reads: [Option<ReadAnswer>; 2],
     pub requests: Vec<Request>,
-    /// The commands of the requests, one after the other. So each thread frees the memory that it has allocated.
-    pub commands: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Load {
+    count: usize,
+    bytes: usize,
 }
 
 #[derive(Default)]
 struct Queue {
-    waiting: Waiting,
-    bounded: usize,
-    bytes: usize,
+    reports: Vec<Input>,
+    reads: [Option<ReadAnswer>; 2],
+    requests: VecDeque<Request>,
+    load: Load,
+    /// The last batch of single commands. The next one is probably as large.
+    last_batch: Load,
     closed: bool,
     /// Something has arrived that is not in this queue.
     is_woken: bool,
@@ -129,7 +169,20 @@ struct Queue {
 
 impl Queue {
     fn has_work(&self) -> bool {
-        self.is_woken || !self.waiting.requests.is_empty() || !self.waiting.reports.is_empty()
+        self.is_woken || !self.requests.is_empty() || !self.reports.is_empty() || self.reads.iter().any(Option::is_some)
+    }
+
+    /// Counts more load, unless that would exceed the limits, divided by `parts`.
+    fn admit(&mut self, more: Load, parts: usize) -> Result<(), Refusal> {
+        let load = Load { count: self.load.count + more.count, bytes: self.load.bytes + more.bytes };
+        if self.closed {
+            return Err(Refusal::Stopped);
+        }
+        if more.count > 0 && (load.count > QUEUE_MAX.count / parts || load.bytes > QUEUE_MAX.bytes / parts) {
+            return Err(Refusal::Overloaded);
+        }
+        self.load = load;
+        Ok(())
     }
 }
 
@@ -140,45 +193,71 @@ fn wake(mut queue: MutexGuard<'_, Queue>) {
     waker.into_iter().for_each(Waker::wake);
 }
 
-/// Any thread can push. The event loop takes everything at once, so many requests wake a busy loop only once.
+/// Any thread can push. The event loop takes many requests at once, so they wake a busy loop only once.
 #[derive(Default)]
 pub(crate) struct Inbox {
     queue: Mutex<Queue>,
 }
 
-// The event loop empties the queue every few milliseconds. If this much is waiting, the node is stalled, and a refusal
-// is better than a long queue. The core has the same limits for commands in flight and for uncommitted bytes.
-const REQUESTS_MAX: usize = 65_536;
-const REQUEST_BYTES_MAX: usize = 64 << 20;
+/// If this much is waiting, the node is stalled, and a refusal is better than a long queue. The core has the same limits
+/// for commands in flight and for uncommitted bytes.
+const QUEUE_MAX: Load = Load { count: 65_536, bytes: 64 << 20 };
+/// A turn takes no further request once it has this much. So the leader sends its heartbeats during a flood, too.
+const TURN_MAX: Load = Load { count: 4_096, bytes: 2 << 20 };
+/// A longer command is a batch by itself, so that it is never copied under the lock.
+const COPIED_BYTES_MAX: usize = 32 << 10;
 
 impl Inbox {
     pub(crate) fn push(&self, request: Request) -> Result<(), Refusal> {
-        self.push_with(request, &[])
+        let mut queue = self.lock();
+        queue.admit(request.load(), if matches!(request.room(), Room::Half { .. }) { 2 } else { 1 })?;
+        queue.requests.push_back(request);
+        wake(queue);
+        Ok(())
     }
 
     pub(crate) fn push_for_service(&self, request: impl ServiceRequest) -> Result<(), Refusal> {
         self.push(Request::Service { room: request.room(), request: Box::new(request) })
     }
 
-    /// Queues a [`Request::Submit`] and its command. The request must state the exact length of `command`.
-    pub(crate) fn push_with(&self, request: Request, command: &[u8]) -> Result<(), Refusal> {
+    /// Adds a command to the batch at the end of the queue, or begins a batch. May take the memory of `command`.
+    pub(crate) fn submit(
+        &self,
+        kind: CommandKind,
+        command: &mut Vec<u8>,
+        answer: oneshot::Sender<Outcome>,
+    ) -> Result<(), Refusal> {
+        if command.len() > COPIED_BYTES_MAX {
+            let commands = CommandBuffer::with_first(kind, std::mem::take(command));
+            return self.push(Request::Submit { commands, callers: Callers::Each(vec![Some(answer)]) });
+        }
         let mut queue = self.lock();
-        if queue.closed {
-            return Err(Refusal::Stopped);
+        queue.admit(Load { count: 1, bytes: command.len() }, 1)?;
+        let Queue { requests, last_batch, .. } = &mut *queue;
+        if let Some(Request::Submit { commands, callers: Callers::Each(callers) }) = requests.back_mut()
+            && commands.push(kind, command)
+        {
+            callers.push(Some(answer));
+            *last_batch = Load { count: commands.count(), bytes: commands.bytes() };
+            // The first command of the batch has woken the loop.
+            return Ok(());
         }
-        let room = request.room();
-        if let Room::Whole { bytes } | Room::Half { bytes } = room {
-            let parts = if matches!(room, Room::Half { .. }) { 2 } else { 1 };
-            if queue.bounded >= REQUESTS_MAX / parts || queue.bytes + bytes > REQUEST_BYTES_MAX / parts {
-                return Err(Refusal::Overloaded);
-            }
-            queue.bounded += 1;
-            queue.bytes += bytes;
-        }
-        queue.waiting.requests.push(request);
-        queue.waiting.commands.extend_from_slice(command);
+        let Load { count, bytes } = std::mem::take(last_batch);
+        let mut callers = Vec::with_capacity(count.max(1));
+        callers.push(Some(answer));
+        let commands = CommandBuffer::new(kind, command, bytes + 4 * count);
+        requests.push_back(Request::Submit { commands, callers: Callers::Each(callers) });
         wake(queue);
         Ok(())
+    }
+
+    /// Asks for the index that a linearizable read must wait for. The loop has not asked the leader for it yet.
+    pub(crate) fn read(&self, by_lease: bool) -> Result<Arc<ReadIndex>, Refusal> {
+        let mut queue = self.lock();
+        queue.admit(Load::default(), 1)?;
+        let index = Arc::clone(&queue.reads[usize::from(by_lease)].get_or_insert_default().0);
+        wake(queue);
+        Ok(index)
     }
 
     /// Queues a report of one of the node's own threads. The reports need no limit, because threads only report work
@@ -188,14 +267,26 @@ impl Inbox {
         if queue.closed {
             return;
         }
-        queue.waiting.reports.push(input);
+        queue.reports.push(input);
         wake(queue);
     }
 
-    pub(super) fn take(&self) -> Waiting {
+    /// Moves the work of the next turn into `work`, which must be empty. Both sides keep their memory.
+    pub(super) fn take(&self, work: &mut Work) {
         let mut queue = self.lock();
-        (queue.bounded, queue.bytes, queue.is_woken) = (0, 0, false);
-        std::mem::take(&mut queue.waiting)
+        queue.is_woken = false;
+        std::mem::swap(&mut work.reports, &mut queue.reports);
+        std::mem::swap(&mut work.reads, &mut queue.reads);
+        let mut taken = Load::default();
+        while taken.count < TURN_MAX.count
+            && taken.bytes < TURN_MAX.bytes
+            && let Some(request) = queue.requests.pop_front()
+        {
+            let Load { count, bytes } = request.load();
+            queue.load = Load { count: queue.load.count - count, bytes: queue.load.bytes - bytes };
+            taken = Load { count: taken.count + count.max(1), bytes: taken.bytes + bytes };
+            work.requests.push(request);
+        }
     }
 
     /// Wakes the loop for something that is not in this queue.
@@ -226,8 +317,7 @@ impl Inbox {
     /// Refuses all waiting and all future requests.
     pub(super) fn close(&self) {
         let mut queue = self.lock();
-        queue.closed = true;
-        let waiting = std::mem::take(&mut queue.waiting);
+        let waiting = std::mem::replace(&mut *queue, Queue { closed: true, ..Queue::default() });
         drop(queue);
         waiting.requests.into_iter().for_each(Request::refuse);
     }
@@ -244,6 +334,8 @@ mod tests {
     use super::*;
     use crate::driver::{Clock, sleeper::Sleeper};
 
+    const KIND: CommandKind = CommandKind { machine: slimcluster_core::MachineId(1), codec: 1, version: 1 };
+
     #[tokio::test]
     async fn a_loop_that_its_timer_has_woken_leaves_no_waker() {
         let (inbox, clock) = (Inbox::default(), Clock::start());
@@ -256,31 +348,49 @@ mod tests {
         struct Burst;
         impl ServiceRequest for Burst {
             fn room(&self) -> Room {
-                Room::Half { bytes: REQUEST_BYTES_MAX / 2 }
+                Room::Half { bytes: QUEUE_MAX.bytes / 2 }
             }
         }
         let inbox = Inbox::default();
         assert_eq!([Burst, Burst].map(|burst| inbox.push_for_service(burst)), [Ok(()), Err(Refusal::Overloaded)]);
-        let (bytes, answer) = (REQUEST_BYTES_MAX / 2, oneshot::channel().0);
-        assert!(inbox.push(Request::Submit { machine: MachineId(1), codec: 1, version: 1, bytes, answer }).is_ok());
+        assert_eq!(inbox.submit(KIND, &mut vec![0; QUEUE_MAX.bytes / 2], oneshot::channel().0), Ok(()));
+    }
+
+    #[tokio::test]
+    async fn a_full_queue_refuses_at_once_and_a_closed_one_answers_what_waits() {
+        let inbox = Inbox::default();
+        let (answer, outcome) = oneshot::channel();
+        assert_eq!(inbox.submit(KIND, &mut vec![1], answer), Ok(()));
+        let submit = || inbox.submit(KIND, &mut vec![1], oneshot::channel().0);
+        assert!((1..QUEUE_MAX.count).all(|_| submit().is_ok()));
+        assert_eq!(submit(), Err(Refusal::Overloaded));
+        assert!(inbox.push(Request::Shutdown).is_ok(), "a shutdown always finds room");
+        let read = inbox.read(false).unwrap();
+
+        inbox.close();
+        assert_eq!(outcome.await, Ok(Outcome::NotCommitted(io::Refused::ShuttingDown)));
+        assert_eq!(read.wait().await, Err(io::Refused::ShuttingDown));
+        assert_eq!(inbox.push(Request::Shutdown), Err(Refusal::Stopped));
     }
 
     #[test]
-    fn a_full_queue_refuses_at_once_and_a_closed_one_answers_what_waits() {
-        let inbox = Inbox::default();
-        for _ in 0..REQUESTS_MAX {
-            assert!(inbox.push(Request::Read { by_lease: false, answer: oneshot::channel().0 }).is_ok());
+    fn a_flood_is_spread_over_turns() {
+        for (count, bytes) in [(10 * TURN_MAX.count, 1), (20, TURN_MAX.bytes / 2)] {
+            let inbox = Inbox::default();
+            assert!((0..count).all(|_| inbox.submit(KIND, &mut vec![0; bytes], oneshot::channel().0).is_ok()));
+            let turns = std::iter::from_fn(|| inbox.has_work().then(|| inbox.take(&mut Work::default())));
+            assert_eq!(turns.count(), 10);
+            assert_eq!(inbox.lock().load.count, 0);
         }
-        let (answer, _index) = oneshot::channel();
-        assert_eq!(inbox.push(Request::Read { by_lease: false, answer }), Err(Refusal::Overloaded));
-        assert!(inbox.push(Request::Shutdown).is_ok(), "a shutdown always finds room");
-        assert_eq!(inbox.take().requests.len(), REQUESTS_MAX + 1);
+    }
 
-        let (answer, mut outcome) = oneshot::channel();
-        let bytes = REQUEST_BYTES_MAX;
-        assert!(inbox.push(Request::Submit { machine: MachineId(1), codec: 1, version: 1, bytes, answer }).is_ok());
-        inbox.close();
-        assert_eq!(outcome.try_recv(), Ok(Outcome::NotCommitted(io::Refused::ShuttingDown)));
-        assert_eq!(inbox.push(Request::Shutdown), Err(Refusal::Stopped));
+    /// A read that joined a question under way could miss a write that was acknowledged in between.
+    #[test]
+    fn reads_share_a_request_only_until_the_loop_takes_it() {
+        let inbox = Inbox::default();
+        let [first, second, by_lease] = [false, false, true].map(|by_lease| inbox.read(by_lease).unwrap());
+        inbox.take(&mut Work::default());
+        assert!(Arc::ptr_eq(&first, &second) && !Arc::ptr_eq(&first, &by_lease));
+        assert!(!Arc::ptr_eq(&first, &inbox.read(false).unwrap()));
     }
 }

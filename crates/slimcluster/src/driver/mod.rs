@@ -42,7 +42,7 @@ mod sleeper;
 mod start;
 mod threads;
 
-pub(crate) use answers::Pending;
+pub(crate) use answers::{Callers, Pending};
 pub(crate) use arrivals::Arrivals;
 pub(crate) use clock::{Clock, wall_time};
 pub(crate) use group::Traced;

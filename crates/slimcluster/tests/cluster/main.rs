@@ -15,6 +15,7 @@ mod keys;
 mod keys_and_values;
 mod leader_tasks;
 mod locks;
+mod many_commands;
 mod memory_network;
 mod messages;
 #[cfg(feature = "http")]

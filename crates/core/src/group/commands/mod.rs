@@ -4,17 +4,19 @@
 //! commands to the leader of one term, which appends or refuses it once. The outcome of a command comes from this
 //! node's own state machine host.
 //!
-//! Reading order: `proposals` (from submit to outcome), `sent` (forwards without an answer), `received` (the leader's
-//! answers), `forwarding` (the two ends of a forward), `registration` (the session, and what this build can read).
+//! Reading order: `proposals` (from submit to outcome), `pending` (its batches), `sent` (forwards without an answer),
+//! `received` (the leader's answers), `forwarding` (the two ends of a forward), `registration` (the session, and what
+//! this build can read).
 
 mod forwarding;
-mod numbered;
+mod pending;
 mod proposals;
 mod received;
 mod registration;
 mod sent;
 
 pub(super) use forwarding::{forward, on_forward};
-pub(super) use proposals::{Origin, Proposals};
+pub(super) use pending::Origin;
+pub(super) use proposals::Proposals;
 pub(super) use received::ReceivedForwards;
 pub(super) use registration::Registration;

@@ -10,93 +10,45 @@
 //! therefore holds each command once, even if a disk or a state machine is slow.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use bytes::Bytes;
-
-use super::numbered::Numbered;
+use super::pending::{Batch, Origin, Pending, Sent};
 use super::sent::{Forwarded, SentForwards};
 use crate::machine::CommandOutcome;
 use crate::mutants::mutant;
-use crate::node::io::RequestId;
 use crate::node::options::ProposalOptions;
 use crate::node::peers::message::ForwardOutcome;
-use crate::proposal::{Outcome, Proposal, Refused};
+use crate::proposal::{CommandKind, Commands, Outcome, Refused};
+use crate::run::JOINED_BYTES_MAX;
 use crate::situations::{Situation, sometimes};
-use crate::{Block, CommandId, GroupId, Index, Instant, MachineId, Run, RunHeader, RunKind, SessionId, Term};
+use crate::{Block, CommandId, GroupId, Index, Instant, Run, RunHeader, RunKind, SessionId, Term};
 
 /// The most command numbers in flight. Replicas remember this many applied numbers, to apply no command twice.
-const WINDOW: usize = 65_536;
+const WINDOW: u64 = 65_536;
 /// After a refusal, this node sends no commands for this time.
 const PAUSE: Duration = Duration::from_millis(30);
 /// The application can ask for an unknown outcome within this time, unless new commands need the room.
 const KEPT_FOR: Duration = Duration::from_secs(120);
-/// The most bytes of commands in one forward. A larger command is sent alone. Links take up to 4 MiB.
-const FORWARD_BYTES_MAX: usize = 512 * 1024;
-
-/// The part that waits for the outcome of a proposal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
-    Application(RequestId),
-    /// The client of the locks, with its own number for the command.
-    Locks(u64),
-}
-
-#[derive(Debug)]
-struct Pending {
-    request: Option<Origin>,
-    machine: MachineId,
-    codec: u8,
-    version: u32,
-    command: Bytes,
-    leader_deadline: Instant,
-    /// When the request gets its outcome at the latest. Without a request: when the command is forgotten.
-    deadline: Instant,
-    /// Set while a leader may have a copy that can still be applied.
-    sent: Option<Sent>,
-    done: Option<(Index, CommandOutcome)>,
-}
-
-impl Pending {
-    fn is_awaited(&self) -> bool {
-        self.done.is_none() && self.request.is_some()
-    }
-
-    /// The size of the command, or of the reply that replaced it.
-    fn bytes(&self) -> usize {
-        let reply = if let Some((_, CommandOutcome::Applied(reply))) = &self.done { reply.len() } else { 0 };
-        self.command.len() + reply
-    }
-}
-
-/// The forward that carried a command to a leader. No other forward can still bring the command into the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Sent {
-    term: Term,
-    forward: u64,
-}
 
 #[derive(Debug)]
 pub(crate) struct Proposals {
     options: ProposalOptions,
     group: GroupId,
     session: Option<SessionId>,
-    /// Commands that wait for a session. They have no numbers yet.
-    unnumbered: VecDeque<Pending>,
-    pending: Numbered<Pending>,
+    /// Batches that wait for a session, and how many commands they have. They have no numbers yet.
+    unnumbered: VecDeque<Batch>,
+    unnumbered_count: u64,
+    pending: Pending,
     pending_bytes: usize,
     /// The part of `pending_bytes` for commands without a waiting request.
     kept_bytes: usize,
     /// The deadlines and numbers of the commands in `pending` without a waiting request.
     kept: BTreeSet<(Instant, u64)>,
-    /// No command from this number on was sent yet.
-    fresh: u64,
-    /// Earlier commands that need a new forward: they were refused, or sent in a term that is over.
-    unsent: BTreeSet<u64>,
     forwards: SentForwards,
     /// The term of the last entry that this node has applied.
     settled: Term,
-    answers: VecDeque<(Origin, Outcome)>,
+    answers: VecDeque<(Origin, Vec<Outcome>)>,
     checked_at: Instant,
     /// Nothing is sent before this time, because a leader that has just refused would refuse again.
     paused_until: Instant,
@@ -110,12 +62,11 @@ impl Proposals {
             group,
             session: None,
             unnumbered: VecDeque::new(),
-            pending: Numbered::new(1),
+            unnumbered_count: 0,
+            pending: Pending::new(),
             pending_bytes: 0,
             kept_bytes: 0,
             kept: BTreeSet::new(),
-            fresh: 1,
-            unsent: BTreeSet::new(),
             forwards: SentForwards::new(first_forward),
             settled: Term(0),
             answers: VecDeque::new(),
@@ -124,7 +75,8 @@ impl Proposals {
         }
     }
 
-    pub(crate) fn poll_answer(&mut self) -> Option<(Origin, Outcome)> {
+    /// Takes the outcomes of consecutive commands, with the origin of the first one.
+    pub(crate) fn poll_answer(&mut self) -> Option<(Origin, Vec<Outcome>)> {
         self.answers.pop_front()
     }
 
@@ -133,46 +85,46 @@ impl Proposals {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.unnumbered.is_empty() && self.pending.iter().all(|(_, pending)| pending.request.is_none())
+        self.unnumbered.is_empty() && self.pending.iter().all(|(_, batch)| batch.origin.is_none())
     }
 
-    pub(crate) fn refuse(&mut self, request: Origin, refused: Refused) {
-        self.answer(request, Outcome::NotCommitted(refused));
+    pub(crate) fn refuse(&mut self, origin: Origin, commands: &Commands, refused: Refused) {
+        self.answers.push_back((origin, vec![Outcome::NotCommitted(refused); commands.count() as usize]));
     }
 
-    pub(crate) fn submit(&mut self, now: Instant, request: Origin, proposal: Proposal) {
-        let bytes = proposal.command.len();
-        if bytes > self.options.command_bytes_max {
-            let bytes_max = self.options.command_bytes_max;
-            self.answer(request, Outcome::NotCommitted(Refused::TooLarge { bytes, bytes_max }));
-            return;
+    /// Takes the whole batch, or refuses all of it.
+    pub(crate) fn submit(&mut self, now: Instant, origin: Origin, commands: Commands) {
+        let (count, bytes, bytes_max) = (commands.count(), commands.bytes(), self.options.command_bytes_max);
+        if bytes > bytes_max
+            && let Some(bytes) = commands.iter().map(<[u8]>::len).find(|bytes| *bytes > bytes_max)
+        {
+            return self.refuse(origin, &commands, Refused::TooLarge { bytes, bytes_max });
         }
-        while self.is_window_full() && self.pending.get(self.pending.lowest()).is_some_and(|old| old.request.is_none())
+        while !self.fits_window(count)
+            && self.pending.get(self.pending.lowest()).is_some_and(|old| old.origin.is_none())
         {
             self.give_up(self.pending.lowest());
         }
         self.make_room(bytes);
-        if self.pending_bytes + bytes > self.options.pending_bytes_max || self.is_window_full() {
-            self.answer(request, Outcome::NotCommitted(Refused::Overloaded));
-            return;
+        if self.pending_bytes + bytes > self.options.pending_bytes_max || !self.fits_window(count) {
+            return self.refuse(origin, &commands, Refused::Overloaded);
         }
         self.pending_bytes += bytes;
-        self.unnumbered.push_back(Pending {
-            request: Some(request),
-            machine: proposal.machine,
-            codec: proposal.codec,
-            version: proposal.version,
-            command: proposal.command,
-            leader_deadline: now + self.options.leader_wait,
-            deadline: now + self.options.submit_deadline,
-            sent: None,
-            done: None,
-        });
-        self.number();
+        let (leader_deadline, deadline) = (now + self.options.leader_wait, now + self.options.submit_deadline);
+        self.enqueue(Batch { origin: Some(origin), commands, leader_deadline, deadline, sent: None, done: None });
     }
 
-    fn is_window_full(&self) -> bool {
-        self.pending.next() - self.pending.lowest() + self.unnumbered.len() as u64 >= WINDOW as u64
+    fn enqueue(&mut self, batch: Batch) {
+        if self.session.is_some() {
+            self.pending.push(batch);
+        } else {
+            self.unnumbered_count += batch.commands.count();
+            self.unnumbered.push_back(batch);
+        }
+    }
+
+    fn fits_window(&self, count: u64) -> bool {
+        self.pending.span() + self.unnumbered_count + count <= WINDOW
     }
 
     /// Gives up commands that no request waits for, so that they do not block the memory.
@@ -187,40 +139,37 @@ impl Proposals {
         }
     }
 
-    pub(crate) fn resubmit(&mut self, now: Instant, request: Origin, id: CommandId) {
-        let deadline = now + self.options.submit_deadline;
-        let pending = self.pending.get_mut(id.number).filter(|_| self.session == Some(id.session));
-        match pending {
-            Some(pending) if pending.request.is_none() => {
-                pending.request = Some(request);
-                self.kept_bytes -= pending.bytes();
-                self.kept.remove(&(pending.deadline, id.number));
-                pending.deadline = deadline;
-                pending.leader_deadline = deadline;
-                if pending.done.is_some() {
-                    sometimes(Situation::ResubmitFoundOutcome);
-                    self.finish(id.number);
-                } else if pending.sent.is_none() {
-                    self.unsent.insert(id.number);
-                }
-            }
+    pub(crate) fn resubmit(&mut self, now: Instant, origin: Origin, id: CommandId) {
+        if self.session != Some(id.session) || self.pending.containing(id.number).is_none() {
+            return self.answers.push_back((origin, vec![Outcome::Forgotten { id }]));
+        }
+        let Some(kept) = self.pending.get_mut(id.number).filter(|batch| batch.origin.is_none()) else {
             // Another request already waits for the command.
-            Some(_) => self.answer(request, Outcome::Unknown { id }),
-            None => self.answer(request, Outcome::Forgotten { id }),
+            return self.answers.push_back((origin, vec![Outcome::Unknown { id }]));
+        };
+        self.kept_bytes -= kept.bytes();
+        self.kept.remove(&(kept.deadline, id.number));
+        let deadline = now + self.options.submit_deadline;
+        (kept.origin, kept.deadline, kept.leader_deadline) = (Some(origin), deadline, deadline);
+        if let Some((index, outcome)) = kept.done.clone() {
+            sometimes(Situation::ResubmitFoundOutcome);
+            self.resolve(id.number, |id| outcome_of(id, index, outcome.clone()));
+        } else if kept.sent.is_none() {
+            self.pending.send_again(id.number);
         }
     }
 
-    /// Starts a new session. The caller has already passed all earlier outcomes to `applied`.
+    /// Starts a new session. The caller has already passed on all earlier outcomes.
     pub(crate) fn opened(&mut self, session: SessionId) {
         if self.session.is_some_and(|open| open >= session) {
             return;
         }
         self.leave_session();
-        self.session = Some(session);
-        self.number();
+        (self.session, self.unnumbered_count) = (Some(session), 0);
+        self.unnumbered.drain(..).for_each(|batch| self.pending.push(batch));
     }
 
-    /// An entry has closed the session without opening another one. The caller has passed all outcomes to `applied`.
+    /// An entry has closed the session without opening another one. The caller has passed on all outcomes.
     pub(crate) fn closed(&mut self, session: SessionId) {
         if self.session == Some(session) {
             self.leave_session();
@@ -230,67 +179,46 @@ impl Proposals {
     /// The session is closed, and all its outcomes are known. A command without an outcome can never be applied in it,
     /// so the command moves to the next session.
     fn leave_session(&mut self) {
-        for number in self.pending.lowest()..self.pending.next() {
-            if self.pending.get(number).is_some_and(Pending::is_awaited) {
-                let moved = self.pending.remove(number);
-                self.unnumbered.extend(moved.map(|p| Pending { sent: None, leader_deadline: p.deadline, ..p }));
-            } else {
-                self.give_up(number);
-            }
-        }
-        self.forget_sent();
+        self.pending.select(|batch| !batch.is_awaited()).into_iter().for_each(|first| self.give_up(first));
         self.session = None;
+        while let Some(batch) = self.pending.remove(self.pending.lowest()) {
+            self.enqueue(Batch { sent: None, leader_deadline: batch.deadline, ..batch });
+        }
+        self.forwards.clear();
     }
 
     /// The session was closed in a part of the log that this node has skipped. If a leader got a command, this node can
     /// no longer learn the outcome.
     pub(crate) fn lose_session(&mut self) {
-        let sent = self.pending.iter().filter(|(_, pending)| pending.sent.is_some() && pending.done.is_none());
-        for number in sent.map(|(number, _)| number).collect::<Vec<_>>() {
-            self.give_up(number);
-        }
+        let sent = self.pending.select(|batch| batch.sent.is_some() && batch.done.is_none());
+        sent.into_iter().for_each(|first| self.give_up(first));
         self.leave_session();
-    }
-
-    fn number(&mut self) {
-        if self.session.is_none() {
-            return;
-        }
-        while let Some(pending) = self.unnumbered.pop_front() {
-            self.pending.push(pending);
-        }
     }
 
     /// Returns the runs for the leader of `term`, each with the number of its forward. Lost forwards come first.
     pub(crate) fn runs_for(&mut self, now: Instant, term: Term) -> Vec<(u64, Run)> {
         let mut runs = Vec::new();
-        let Some(session) = self.session.filter(|_| now >= self.paused_until) else {
+        let Some(session) = self.session.filter(|_| now >= self.paused_until && !self.pending.is_empty()) else {
             return runs;
         };
-        for (forward, commands) in self.forwards.lost(term) {
+        for (forward, numbers) in self.forwards.lost(term) {
             if !self.has_room() {
                 break;
             }
             // The leader appends only one of the copies, so every copy must hold all commands without an outcome.
-            let undone = self.pending.range(commands).filter(|(_, pending)| pending.done.is_none());
-            let numbers: Vec<u64> = undone.map(|(number, _)| number).collect();
-            if let Some(run) = self.make_run(session, term, &numbers) {
+            let undone = self.pending.range(numbers).filter(|(_, batch)| batch.done.is_none());
+            if let Some(run) = self.make_run(session, term, undone) {
                 sometimes(Situation::CommandSentAgain);
                 self.forwards.send_again(now, forward);
                 runs.push((forward, run));
             }
         }
-        while self.has_room() && !self.forwards.is_far_ahead() {
-            let numbers = self.next_together();
-            let Some(run) = self.make_run(session, term, &numbers) else { break };
-            let commands = numbers[0]..=numbers[numbers.len() - 1];
-            let forward = self.forwards.send(now, term, commands, run.payload_bytes());
-            for number in numbers {
-                if let Some(pending) = self.pending.get_mut(number) {
-                    pending.sent = Some(Sent { term, forward });
-                }
-            }
-            runs.push((forward, run));
+        while self.has_room()
+            && !self.forwards.is_far_ahead()
+            && let Some(numbers) = self.next_together(Sent { term, forward: self.forwards.upcoming() })
+            && let Some(run) = self.make_run(session, term, self.pending.range(numbers.clone()))
+        {
+            runs.push((self.forwards.send(now, term, numbers, run.payload_bytes()), run));
         }
         runs
     }
@@ -299,55 +227,47 @@ impl Proposals {
         self.forwards.bytes() < self.options.forwarded_bytes_max
     }
 
-    /// Takes the next unsent commands that fit into one run.
-    fn next_together(&mut self) -> Vec<u64> {
-        let mut numbers: Vec<u64> = Vec::new();
-        let mut bytes = 0;
-        while let Some(number) = self.next_unsent() {
-            if let Some(pending) = self.pending.get(number).filter(|pending| pending.is_awaited()) {
-                let before = numbers.last().and_then(|last| self.pending.get(*last).filter(|_| last + 1 == number));
-                let joins = before.is_some_and(|before| {
-                    (before.machine, before.codec, before.version) == (pending.machine, pending.codec, pending.version)
-                        && bytes + pending.command.len() <= FORWARD_BYTES_MAX
+    /// Marks the next unsent batch as `sent`, and with it the small ones that follow. Returns their numbers. A batch
+    /// never goes into two forwards, so its commands keep their order.
+    fn next_together(&mut self, sent: Sent) -> Option<RangeInclusive<u64>> {
+        let mut together: Option<(RangeInclusive<u64>, CommandKind, usize)> = None;
+        while let Some((first, batch)) = self.pending.peek_unsent() {
+            let (end, kind, bytes) = (first + batch.commands.count(), batch.commands.kind(), batch.commands.bytes());
+            if batch.is_awaited() {
+                together = Some(match &together {
+                    None => (first..=end - 1, kind, bytes),
+                    Some((numbers, same, before))
+                        if numbers.end() + 1 == first && *same == kind && before + bytes <= JOINED_BYTES_MAX =>
+                    {
+                        (*numbers.start()..=end - 1, kind, before + bytes)
+                    }
+                    Some(_) => break,
                 });
-                if !joins && !numbers.is_empty() {
-                    break;
-                }
-                bytes += pending.command.len();
-                numbers.push(number);
+                self.pending.get_mut(first)?.sent = Some(sent);
             }
-            if self.unsent.pop_first().is_none() {
-                self.fresh = number + 1;
-            }
+            self.pending.pass_unsent(end);
         }
-        numbers
+        together.map(|(numbers, ..)| numbers)
     }
 
-    fn next_unsent(&self) -> Option<u64> {
-        let fresh = self.fresh.max(self.pending.lowest());
-        self.unsent.first().copied().or((fresh < self.pending.next()).then_some(fresh))
-    }
-
-    /// The numbers must rise, and their commands must have the same machine, codec and version.
-    fn make_run(&self, session: SessionId, term: Term, numbers: &[u64]) -> Option<Run> {
-        let first = self.pending.get(*numbers.first()?)?;
-        let header = RunHeader {
-            machine: first.machine,
-            codec: first.codec,
-            command_version: first.version,
-            ..RunHeader::unplaced(self.group, RunKind::Command, term)
-        };
-        // A repeated forward leaves out commands with an outcome, so its numbers may have gaps.
-        let blocks = numbers.chunk_by(|before, next| before + 1 == *next).map(|numbers| Block {
-            session,
-            first_number: numbers[0],
-            count: numbers.len() as u32,
-            acked_below: self.pending.lowest(),
+    /// The batches must be of one kind. One alone becomes the run without a copy.
+    fn make_run<'a>(
+        &self,
+        session: SessionId,
+        term: Term,
+        batches: impl Iterator<Item = (u64, &'a Batch)>,
+    ) -> Option<Run> {
+        let mut parts = batches.map(|(first_number, Batch { commands, .. })| {
+            let CommandKind { machine, codec, version: command_version } = commands.kind();
+            let unplaced = RunHeader::unplaced(self.group, RunKind::Command, term);
+            let (count, acked_below) = (commands.count() as u32, self.pending.lowest());
+            let block = Block { session, first_number, count, acked_below };
+            commands.to_run(RunHeader { machine, codec, command_version, ..unplaced }, block)
         });
-        let commands =
-            numbers.iter().filter_map(|number| self.pending.get(*number)).map(|pending| &pending.command[..]);
-        // This never fails, because the blocks count exactly these commands.
-        Run::commands(header, blocks.collect(), commands).ok()
+        let first = parts.next()?;
+        let Some(second) = parts.next() else { return Some(first) };
+        let header = *first.header();
+        Some(Run::join(header, &[first, second].into_iter().chain(parts).collect::<Vec<_>>()))
     }
 
     pub(crate) fn answered_below(&self) -> u64 {
@@ -367,19 +287,15 @@ impl Proposals {
             return;
         }
         self.paused_until = now + PAUSE;
-        let hit = if mutant!(RefusalHitsAll) { 0..=u64::MAX } else { commands };
-        for number in self.pending.range(hit).map(|(number, _)| number).collect::<Vec<_>>() {
-            let Some(pending) = self.pending.get_mut(number).filter(|pending| pending.done.is_none()) else {
-                continue;
-            };
-            if pending.sent.is_none_or(|sent| sent.forward != forward && !mutant!(RefusalHitsAll)) {
-                continue;
-            }
-            pending.sent = None;
-            if outcome == ForwardOutcome::Overloaded && pending.request.is_some() {
-                self.resolve(number, Outcome::NotCommitted(Refused::Overloaded));
+        let numbers = if mutant!(RefusalHitsAll) { 0..=u64::MAX } else { commands };
+        let is_hit = |sent: Sent| sent.forward == forward || mutant!(RefusalHitsAll);
+        let hit =
+            self.pending.range(numbers).filter(|(_, batch)| batch.done.is_none() && batch.sent.is_some_and(is_hit));
+        for (first, is_awaited) in hit.map(|(first, batch)| (first, batch.is_awaited())).collect::<Vec<_>>() {
+            if outcome == ForwardOutcome::Overloaded && is_awaited {
+                self.resolve(first, |_| Outcome::NotCommitted(Refused::Overloaded));
             } else {
-                self.unsent.insert(number);
+                self.pending.send_again(first);
             }
         }
     }
@@ -401,12 +317,9 @@ impl Proposals {
             return;
         }
         for number in lost.into_iter().filter_map(|forward| self.forwards.forget(forward)).flat_map(|f| f.commands) {
-            let Some(retried) = self.pending.get_mut(number) else { continue };
-            retried.sent = None;
+            self.pending.send_again(number);
             if numbers_anew && let Some(retried) = self.pending.remove(number) {
                 self.pending.push(retried);
-            } else {
-                self.unsent.insert(number);
             }
         }
     }
@@ -418,78 +331,85 @@ impl Proposals {
             return;
         }
         self.settled = term;
-        for (number, pending) in self.pending.iter_mut() {
-            if pending.done.is_none() && pending.sent.is_some_and(|sent| sent.term < term) {
-                pending.sent = None;
-                // There is a leader, so from now on only the command's own deadline counts.
-                pending.leader_deadline = pending.deadline;
-                self.unsent.insert(number);
-            }
+        for first in
+            self.pending.select(|batch| batch.done.is_none() && batch.sent.is_some_and(|sent| sent.term < term))
+        {
+            self.pending.send_again(first);
+            // There is a leader, so from now on only the deadline of the commands counts.
+            self.pending.get_mut(first).into_iter().for_each(|batch| batch.leader_deadline = batch.deadline);
         }
         self.forwards.end_terms_before(term);
     }
 
-    pub(crate) fn applied(&mut self, id: CommandId, index: Index, outcome: CommandOutcome) {
-        if self.session != Some(id.session) {
-            return;
-        }
-        if outcome == CommandOutcome::UnknownSession {
-            // The replicas closed the session to make room for sessions of other nodes.
-            return self.leave_session();
-        }
-        let oldest = || self.pending.iter().find(|(_, pending)| pending.done.is_none()).map(|(number, _)| number);
-        let number = if mutant!(OutcomesInOrder) { oldest().unwrap_or(id.number) } else { id.number };
-        let Some(pending) = self.pending.get_mut(number).filter(|pending| pending.done.is_none()) else {
-            return;
-        };
-        let before = pending.bytes();
-        pending.command = Bytes::new();
-        pending.done = Some((index, outcome));
-        let after = pending.bytes();
-        self.pending_bytes = self.pending_bytes - before + after;
-        if pending.request.is_some() {
-            self.finish(number);
-        } else {
-            self.kept_bytes = self.kept_bytes - before + after;
-            self.make_room(0);
-        }
-    }
-
-    /// Gives the outcome to the request that waits for it.
-    fn finish(&mut self, number: u64) {
-        let Some(id) = self.session.map(|session| CommandId { session, number }) else { return };
-        let outcome = match self.pending.get_mut(number).and_then(|pending| pending.done.take()) {
-            Some((index, CommandOutcome::Applied(reply))) => {
-                self.pending_bytes -= reply.len();
-                Outcome::Committed { id, index, reply }
+    /// Takes the outcomes of applied commands, in the order of the log. Those of one batch make one answer.
+    pub(crate) fn on_outcomes(&mut self, outcomes: Vec<(CommandId, Index, CommandOutcome)>) {
+        let mut outcomes = outcomes.into_iter();
+        while let Some((id, index, outcome)) = outcomes.next() {
+            if self.session != Some(id.session) {
+                continue;
             }
-            Some((_, CommandOutcome::Unreadable(nodes))) => Outcome::NotCommitted(Refused::Unreadable(nodes)),
-            _ => Outcome::Unknown { id },
-        };
-        self.resolve(number, outcome);
-    }
-
-    fn resolve(&mut self, number: u64, outcome: Outcome) {
-        self.unsent.remove(&number);
-        if let Some(pending) = self.pending.remove(number) {
-            self.pending_bytes -= pending.bytes();
-            match pending.request {
-                Some(request) => self.answer(request, outcome),
-                None => {
-                    self.kept_bytes -= pending.bytes();
-                    self.kept.remove(&(pending.deadline, number));
-                }
+            if outcome == CommandOutcome::UnknownSession {
+                // The replicas closed the session to make room for sessions of other nodes.
+                self.leave_session();
+                continue;
             }
+            let oldest = || self.pending.iter().find(|(_, batch)| batch.done.is_none()).map(|(first, _)| first);
+            let number = if mutant!(OutcomesInOrder) { oldest().unwrap_or(id.number) } else { id.number };
+            let Some((first, batch)) = self.pending.containing(number).filter(|(_, batch)| batch.done.is_none()) else {
+                continue;
+            };
+            if batch.origin.is_none() {
+                self.keep_outcome(number, index, outcome);
+                continue;
+            }
+            let end = first + batch.commands.count();
+            let in_a_row = (number + 1..end).zip(outcomes.as_slice()).take_while(|(next, (later, _, outcome))| {
+                *later == CommandId { number: *next, ..id } && *outcome != CommandOutcome::UnknownSession
+            });
+            let more = in_a_row.count();
+            if (first, end) != (number, number + 1 + more as u64) {
+                self.pending.split_before(number);
+                self.pending.split_before(number + 1 + more as u64);
+            }
+            let mut answers = Vec::with_capacity(1 + more);
+            answers.push(outcome_of(CommandId { number, ..id }, index, outcome));
+            answers.extend(outcomes.by_ref().take(more).map(|(id, index, outcome)| outcome_of(id, index, outcome)));
+            let origin = self.remove(number).and_then(|batch| batch.origin);
+            self.answers.extend(origin.map(|origin| (origin, answers)));
         }
     }
 
-    fn give_up(&mut self, number: u64) {
-        let Some(session) = self.session else { return };
-        self.resolve(number, Outcome::Unknown { id: CommandId { session, number } });
+    /// Keeps the outcome of a command that no request waits for, in the place of its bytes.
+    fn keep_outcome(&mut self, number: u64, index: Index, outcome: CommandOutcome) {
+        let Some(kept) = self.pending.get_mut(number) else { return };
+        let before = kept.bytes();
+        (kept.commands, kept.done) = (Commands::one(kept.commands.kind(), &[]), Some((index, outcome)));
+        self.pending_bytes = self.pending_bytes - before + kept.bytes();
+        self.kept_bytes = self.kept_bytes - before + kept.bytes();
+        self.make_room(0);
     }
 
-    fn answer(&mut self, request: Origin, outcome: Outcome) {
-        self.answers.push_back((request, outcome));
+    fn remove(&mut self, first: u64) -> Option<Batch> {
+        let batch = self.pending.remove(first)?;
+        self.pending_bytes -= batch.bytes();
+        if batch.origin.is_none() {
+            self.kept_bytes -= batch.bytes();
+            self.kept.remove(&(batch.deadline, first));
+        }
+        Some(batch)
+    }
+
+    /// Ends a batch. If a request waits, each command gets its `outcome`.
+    fn resolve(&mut self, first: u64, outcome: impl Fn(CommandId) -> Outcome) {
+        if let (Some(session), Some(Batch { origin: Some(origin), commands, .. })) = (self.session, self.remove(first))
+        {
+            let ids = (first..first + commands.count()).map(|number| CommandId { session, number });
+            self.answers.push_back((origin, ids.map(outcome).collect()));
+        }
+    }
+
+    fn give_up(&mut self, first: u64) {
+        self.resolve(first, |id| Outcome::Unknown { id });
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
@@ -501,26 +421,16 @@ impl Proposals {
             return; // Deadlines are seconds away: checking them 50 times a second is enough.
         }
         self.checked_at = now;
-        let waited_out = |pending: &Pending| pending.leader_deadline <= now || pending.deadline <= now;
-        while self.unnumbered.front().is_some_and(waited_out) {
-            if let Some(pending) = self.unnumbered.pop_front() {
-                self.pending_bytes -= pending.command.len();
-                if let Some(request) = pending.request {
-                    self.answer(request, Outcome::NotCommitted(Refused::NoLeader));
-                }
-            }
+        while self.unnumbered.front().is_some_and(|batch| batch.leader_deadline.min(batch.deadline) <= now) {
+            self.refuse_unnumbered(Refused::NoLeader);
         }
-        let is_due = |pending: &Pending| {
-            let has_waited = pending.sent.is_none() && pending.leader_deadline <= now;
-            pending.request.is_some() && (pending.deadline <= now || has_waited)
+        let is_due = |batch: &Batch| {
+            let has_waited = batch.sent.is_none() && batch.leader_deadline <= now;
+            batch.origin.is_some() && (batch.deadline <= now || has_waited)
         };
-        let due: Vec<u64> =
-            self.pending.iter().filter(|(_, pending)| is_due(pending)).map(|(number, _)| number).collect();
-        for number in due {
-            self.expire(now, number);
-        }
+        self.pending.select(is_due).into_iter().for_each(|first| self.expire(now, first));
         let pending = &self.pending;
-        self.forwards.forget_done(|commands| pending.range(commands).all(|(_, pending)| pending.done.is_some()));
+        self.forwards.forget_done(|numbers| pending.range(numbers).all(|(_, batch)| batch.done.is_some()));
         let lost = self.forwards.lose_silent(now);
         self.break_up(lost);
         while self.kept.first().is_some_and(|(until, _)| *until <= now)
@@ -530,16 +440,32 @@ impl Proposals {
         }
     }
 
-    fn expire(&mut self, now: Instant, number: u64) {
-        let (Some(session), Some(pending)) = (self.session, self.pending.get_mut(number)) else { return };
-        if pending.sent.is_none() || mutant!(TimeOutIsNotCommitted) {
+    /// Refuses the first batch that waits for a session.
+    fn refuse_unnumbered(&mut self, refused: Refused) {
+        let Some(Batch { origin, commands, .. }) = self.unnumbered.pop_front() else { return };
+        self.pending_bytes -= commands.bytes();
+        self.unnumbered_count -= commands.count();
+        origin.into_iter().for_each(|origin| self.refuse(origin, &commands, refused.clone()));
+    }
+
+    /// The time of a batch is over. If it was sent, each of its commands is kept by itself for a resubmit.
+    fn expire(&mut self, now: Instant, first: u64) {
+        let Some(Batch { commands, sent, .. }) = self.pending.get(first) else { return };
+        let (commands, sent) = (commands.clone(), *sent);
+        if sent.is_none() || mutant!(TimeOutIsNotCommitted) {
             sometimes(Situation::NeverSent);
-            self.resolve(number, Outcome::NotCommitted(Refused::NoLeader));
-        } else if let Some(request) = pending.request.take() {
-            self.kept_bytes += pending.bytes();
-            pending.deadline = now + KEPT_FOR;
-            self.kept.insert((pending.deadline, number));
-            self.answer(request, Outcome::Unknown { id: CommandId { session, number } });
+            return self.resolve(first, |_| Outcome::NotCommitted(Refused::NoLeader));
+        }
+        self.give_up(first);
+        self.pending_bytes += commands.bytes();
+        self.kept_bytes += commands.bytes();
+        let deadline = now + KEPT_FOR;
+        for (number, command) in (first..).zip(commands.iter()) {
+            // The copy lets go of the memory of the whole batch.
+            let commands = Commands::one(commands.kind(), command);
+            let kept = Batch { origin: None, commands, leader_deadline: deadline, deadline, sent, done: None };
+            self.pending.put_back(number, kept);
+            self.kept.insert((deadline, number));
         }
     }
 
@@ -549,33 +475,29 @@ impl Proposals {
         }
         // Most commands only wait for an outcome. It is enough to check their deadlines every 250 ms.
         let coarse = self.checked_at + Duration::from_millis(250);
-        let first = self.unnumbered.front().map(|pending| pending.leader_deadline.min(pending.deadline));
+        let first = self.unnumbered.front().map(|batch| batch.leader_deadline.min(batch.deadline));
         let next = first.map_or(coarse, |first| first.min(coarse)).max(self.checked_at + Duration::from_millis(20));
-        let resume =
-            Some(self.paused_until).filter(|_| self.paused_until > self.checked_at && self.next_unsent().is_some());
-        Some(resume.map_or(next, |resume| resume.min(next)))
+        let is_paused = self.paused_until > self.checked_at && self.pending.peek_unsent().is_some();
+        Some(if is_paused { self.paused_until.min(next) } else { next })
     }
 
     pub(crate) fn shut_down(&mut self, reason: &Refused) {
-        for pending in std::mem::take(&mut self.unnumbered) {
-            self.pending_bytes -= pending.command.len();
-            if let Some(request) = pending.request {
-                self.answer(request, Outcome::NotCommitted(reason.clone()));
-            }
+        while !self.unnumbered.is_empty() {
+            self.refuse_unnumbered(reason.clone());
         }
-        for number in self.pending.lowest()..self.pending.next() {
-            if self.pending.get(number).is_some_and(|pending| pending.sent.is_none()) {
-                self.resolve(number, Outcome::NotCommitted(reason.clone()));
-            } else {
-                self.give_up(number);
-            }
+        for first in self.pending.select(|batch| batch.sent.is_none()) {
+            self.resolve(first, |_| Outcome::NotCommitted(reason.clone()));
         }
-        self.forget_sent();
-    }
-
-    fn forget_sent(&mut self) {
-        self.unsent.clear();
+        self.pending.select(|_| true).into_iter().for_each(|first| self.give_up(first));
         self.forwards.clear();
+    }
+}
+
+fn outcome_of(id: CommandId, index: Index, outcome: CommandOutcome) -> Outcome {
+    match outcome {
+        CommandOutcome::Applied(reply) => Outcome::Committed { id, index, reply },
+        CommandOutcome::Unreadable(nodes) => Outcome::NotCommitted(Refused::Unreadable(nodes)),
+        CommandOutcome::Evicted | CommandOutcome::UnknownSession => Outcome::Unknown { id },
     }
 }
 
@@ -583,9 +505,11 @@ impl Proposals {
 mod tests {
     use super::super::received::{Known, ReceivedForwards, UNANSWERED_MAX};
     use super::*;
+    use crate::node::io::RequestId;
     use crate::node::peers::message::Forward;
+    use crate::proposal::CommandBuffer;
     use crate::storage::Reply;
-    use crate::{NodeId, Nonce};
+    use crate::{MachineId, NodeId, Nonce};
 
     const LEADER: Term = Term(3);
     const SUCCESSOR: Term = Term(4);
@@ -598,8 +522,22 @@ mod tests {
         Origin::Application(RequestId(request))
     }
 
-    fn command(request: u64, bytes: usize) -> Proposal {
-        Proposal { machine: MachineId(2), codec: 1, version: 1, command: Bytes::from(vec![request as u8; bytes]) }
+    const KIND: CommandKind = CommandKind { machine: MachineId(2), codec: 1, version: 1 };
+
+    fn command(request: u64, bytes: usize) -> Commands {
+        Commands::one(KIND, &vec![request as u8; bytes])
+    }
+
+    fn batch(count: u8) -> Commands {
+        let mut buffer = CommandBuffer::new(KIND, &[1], 0);
+        assert!((2..=count).all(|command| buffer.push(KIND, &[command])));
+        buffer.freeze()
+    }
+
+    impl Proposals {
+        fn applied(&mut self, id: CommandId, index: Index, outcome: CommandOutcome) {
+            self.on_outcomes(vec![(id, index, outcome)]);
+        }
     }
 
     fn opened() -> Proposals {
@@ -609,9 +547,8 @@ mod tests {
     }
 
     fn outcomes(proposals: &mut Proposals) -> Vec<(u64, Outcome)> {
-        std::iter::from_fn(|| proposals.poll_answer())
-            .map(|(Origin::Application(RequestId(request)) | Origin::Locks(request), outcome)| (request, outcome))
-            .collect()
+        let each = |(Origin::Application(RequestId(first)) | Origin::Locks(first), outcomes)| (first..).zip(outcomes);
+        std::iter::from_fn(|| proposals.poll_answer()).flat_map(each).collect()
     }
 
     fn numbers(runs: &[(u64, Run)]) -> Vec<Vec<u64>> {
@@ -622,13 +559,63 @@ mod tests {
         CommandId { session: SessionId(7), number }
     }
 
+    fn applied(numbers: &[u64]) -> Vec<(CommandId, Index, CommandOutcome)> {
+        numbers.iter().map(|number| (id(*number), Index(10 + number), CommandOutcome::Applied(Reply::new()))).collect()
+    }
+
+    #[test]
+    fn a_batch_becomes_a_run_without_a_copy_and_gets_one_answer() {
+        let (mut proposals, commands) = (opened(), batch(5));
+        let bytes = commands.iter().next().unwrap().as_ptr();
+        proposals.submit(at(0), app(1), commands);
+        assert_eq!(proposals.runs_for(at(0), LEADER)[0].1.payload().as_ptr(), bytes);
+        proposals.on_outcomes(applied(&[1, 2, 3, 4, 5]));
+        assert_eq!(proposals.poll_answer().map(|(origin, outcomes)| (origin, outcomes.len())), Some((app(1), 5)));
+        assert!(proposals.is_idle() && proposals.pending_bytes == 0);
+    }
+
+    #[test]
+    fn the_rest_of_a_batch_goes_to_the_next_leader_in_order() {
+        let mut proposals = opened();
+        proposals.submit(at(0), app(21), batch(5));
+        proposals.runs_for(at(0), LEADER);
+        proposals.on_outcomes(applied(&[1, 2]));
+        proposals.settle(SUCCESSOR);
+        let runs = proposals.runs_for(at(1), SUCCESSOR);
+        assert_eq!(numbers(&runs), [vec![3, 4, 5]]);
+        assert!(runs[0].1.entries().map(|entry| entry.payload[0]).eq(3..=5));
+        proposals.on_outcomes(applied(&[4, 2, 3, 5]));
+        let committed = |(request, outcome)| match outcome {
+            Outcome::Committed { id, .. } => (request, id.number),
+            other => panic!("{other:?}"),
+        };
+        let ended: Vec<_> = outcomes(&mut proposals).into_iter().map(committed).collect();
+        assert_eq!(ended, [(21, 1), (22, 2), (24, 4), (23, 3), (25, 5)]);
+    }
+
+    #[test]
+    fn each_command_of_an_unknown_batch_can_be_asked_for() {
+        let mut proposals = opened();
+        proposals.submit(at(0), app(1), batch(3));
+        proposals.runs_for(at(0), LEADER);
+        proposals.resubmit(at(1), app(4), id(2));
+        proposals.handle_timeout(at(5_000));
+        let unknown =
+            [(4, 2), (1, 1), (2, 2), (3, 3)].map(|(request, number)| (request, Outcome::Unknown { id: id(number) }));
+        assert_eq!(outcomes(&mut proposals), unknown);
+        proposals.on_outcomes(applied(&[1, 2, 3]));
+        proposals.resubmit(at(5_001), app(5), id(2));
+        let committed = Outcome::Committed { id: id(2), index: Index(12), reply: Reply::new() };
+        assert_eq!(outcomes(&mut proposals), [(5, committed)]);
+    }
+
     #[test]
     fn what_arrives_together_travels_together() {
         let mut proposals = opened();
         for request in 1..=3 {
             proposals.submit(at(0), app(request), command(request, 10));
         }
-        proposals.submit(at(0), app(4), command(4, FORWARD_BYTES_MAX));
+        proposals.submit(at(0), app(4), command(4, JOINED_BYTES_MAX));
         let runs = proposals.runs_for(at(0), LEADER);
         assert_eq!(numbers(&runs), [vec![1, 2, 3], vec![4]]);
         assert_eq!(runs[0].1.term(), LEADER);
@@ -682,11 +669,11 @@ mod tests {
     #[test]
     fn all_commands_in_flight_can_be_asked_for_after_they_were_unknown_together() {
         let mut proposals = opened();
-        let all = 1..=WINDOW as u64;
+        let all = 1..=WINDOW;
         all.clone().for_each(|request| proposals.submit(at(0), app(request), command(request, 1)));
         proposals.runs_for(at(0), LEADER);
         proposals.handle_timeout(at(5_000));
-        assert_eq!(outcomes(&mut proposals).len(), WINDOW);
+        assert_eq!(outcomes(&mut proposals).len(), WINDOW as usize);
         for number in all {
             let (index, reply) = (Index(number), Reply::new());
             proposals.applied(id(number), index, CommandOutcome::Applied(Reply::new()));
@@ -887,7 +874,7 @@ mod tests {
         proposals.submit(at(0), app(1), command(1, 0));
         proposals.runs_for(at(0), LEADER);
         proposals.handle_timeout(at(5_000));
-        for number in 2..=WINDOW as u64 + 10 {
+        for number in 2..=WINDOW + 10 {
             proposals.submit(at(5_000), app(number), command(number, 0));
             proposals.runs_for(at(5_000), LEADER);
             proposals.applied(id(number), Index(number), CommandOutcome::Applied(Reply::new()));
@@ -948,7 +935,7 @@ mod tests {
         }
         proposals.handle_timeout(at(5_000));
         assert_eq!(outcomes(&mut proposals).len(), 100);
-        assert!(proposals.pending.is_empty() && proposals.unsent.is_empty(), "{} numbers", proposals.unsent.len());
+        assert!(proposals.pending.is_empty() && proposals.pending.peek_unsent().is_none(), "{:?}", proposals.pending);
     }
 
     #[test]

@@ -58,6 +58,11 @@ impl SentForwards {
         self.next_number - 1
     }
 
+    /// The number that the next forward will get.
+    pub(super) fn upcoming(&self) -> u64 {
+        self.next_number
+    }
+
     /// The lowest number that still waits for an answer.
     pub(super) fn lowest(&self) -> u64 {
         self.forwards.first_key_value().map_or(self.next_number, |(number, _)| *number)

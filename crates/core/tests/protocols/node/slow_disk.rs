@@ -11,7 +11,7 @@ use slimcluster_core::machine::{
     ApplyContext, Budget, CODEC_MESSAGE_PACK, Codec as _, Host, MessagePack, StateMachine, Typed,
 };
 use slimcluster_core::node::Node;
-use slimcluster_core::node::io::{Input, Outcome, Output, RequestId, Submit};
+use slimcluster_core::node::io::{CommandKind, Commands, Input, Outcome, Output, RequestId};
 use slimcluster_core::snapshots::MemorySnapshots;
 use slimcluster_core::storage::Write;
 use slimcluster_core::{Generation, Instant, MachineId, NodeId, RunKind};
@@ -74,13 +74,8 @@ impl Trial {
         self.last_request += 1;
         let request = RequestId(self.last_request);
         let (machine, command) = (self.machine, MessagePack.encode(&()).unwrap());
-        self.arrived.push_back(Input::Submit(Submit {
-            request,
-            machine,
-            codec: CODEC_MESSAGE_PACK,
-            version: 1,
-            command,
-        }));
+        let commands = Commands::one(CommandKind { machine, codec: CODEC_MESSAGE_PACK, version: 1 }, &command);
+        self.arrived.push_back(Input::Submit { request, commands });
     }
 
     /// Runs until `end`. Before `submits_until`, each outcome is followed by a new command.
@@ -123,9 +118,9 @@ impl Trial {
                     self.arrived.push_back(Input::Applied(applied));
                 }
             }
-            Output::Submitted { outcome, .. } => {
-                match outcome {
-                    Outcome::Committed { .. } => self.applied += 1,
+            Output::Submitted { outcomes, .. } => {
+                match outcomes[..] {
+                    [Outcome::Committed { .. }] => self.applied += 1,
                     _ => self.failed += 1,
                 }
                 if self.now < submits_until {

@@ -2,7 +2,7 @@
 
 use slimcluster_core::coordination::{Command, Coordination};
 use slimcluster_core::machine::{Applied, BUILT_IN, CODEC_MESSAGE_PACK, StateMachine as _};
-use slimcluster_core::node::io::{Input, Outcome, RequestId, Submit};
+use slimcluster_core::node::io::{CommandKind, Commands, Input, Outcome, RequestId};
 
 use super::callers::{Callers, Question, REQUESTS};
 use crate::checkers::{Verdict, Violation};
@@ -66,8 +66,8 @@ impl World {
         let command = (Coordination::ENCODING.encode_command)(CODEC_MESSAGE_PACK, command);
         let (Some(machine), Ok(command)) = (callers.machine, command) else { return false };
         let request = callers.begin(question);
-        let submit = Submit { request, machine, codec: CODEC_MESSAGE_PACK, version: 1, command };
-        self.deliver(endpoint, Input::Submit(submit));
+        let commands = Commands::one(CommandKind { machine, codec: CODEC_MESSAGE_PACK, version: 1 }, &command);
+        self.deliver(endpoint, Input::Submit { request, commands });
         true
     }
 

@@ -6,7 +6,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use slimcluster_core::machine::{CODEC_MESSAGE_PACK, Codec as _, MessagePack};
 use slimcluster_core::node::Node;
 use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{Event as NodeEvent, Input, LinkId, Outcome, Output, RequestId, Status, Submit};
+use slimcluster_core::node::io::{
+    CommandKind, Commands, Event as NodeEvent, Input, LinkId, Outcome, Output, RequestId, Status,
+};
 use slimcluster_core::random::Random;
 use slimcluster_core::{ClusterUuid, Durability};
 
@@ -216,8 +218,8 @@ impl Fleet {
         let id = self.stats.operations;
         let append = Append { appended: Appended { key: 0, id }, padding: vec![0; PADDING_BYTES], note: None };
         let command = MessagePack.encode(&Change::Append(append)).unwrap_or_default();
-        let submit = Submit { request: RequestId(id), machine, codec: CODEC_MESSAGE_PACK, version: 1, command };
-        self.tell(pod, Input::Submit(submit))
+        let commands = Commands::one(CommandKind { machine, codec: CODEC_MESSAGE_PACK, version: 1 }, &command);
+        self.tell(pod, Input::Submit { request: RequestId(id), commands })
     }
 
     fn step(&mut self, endpoint: Endpoint, input: Option<Input>) -> Verdict {
@@ -249,7 +251,7 @@ impl Fleet {
             },
             Output::Frame { link, lane, bytes } => self.network.send_frame(now, endpoint, link, lane, bytes),
             Output::Close(link) => self.network.close(now, endpoint, link),
-            Output::Submitted { request, outcome: Outcome::Committed { .. } } => {
+            Output::Submitted { request, outcomes } if matches!(outcomes[..], [Outcome::Committed { .. }]) => {
                 self.stats.acknowledged += 1;
                 pod.served = pod.served.max(request.0);
                 if let Some(uuid) = node.status().uuid {

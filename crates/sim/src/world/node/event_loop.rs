@@ -1,6 +1,6 @@
 //! One step of a node's event loop, and the execution of its outputs.
 
-use slimcluster_core::node::io::{Event as NodeEvent, Input, Output};
+use slimcluster_core::node::io::{Event as NodeEvent, Input, Output, RequestId};
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::storage::{Baseline, Fetched};
 use slimcluster_core::write_queue::Job;
@@ -246,7 +246,11 @@ impl World {
                 self.checkers.on_renamed(endpoint, node)?;
             }
             Output::RememberPeers(peers) => self.give_job(endpoint, Job::RememberPeers(peers)),
-            Output::Submitted { request, outcome } => return self.on_submitted(endpoint, request, outcome),
+            Output::Submitted { request, outcomes } => {
+                for (request, outcome) in (request.0..).zip(outcomes) {
+                    self.on_submitted(endpoint, RequestId(request), outcome)?;
+                }
+            }
             Output::ReadReady { request, index } => return self.on_read_ready(endpoint, request, index),
             Output::Changed { .. } => {
                 if let Some(process) = self.process(endpoint) {

@@ -12,11 +12,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use slimcluster_core::node::io::{Input, Lane, LinkId};
 use slimcluster_core::wire::{FRAME_BYTES_MAX, LENGTH_BYTES, put_frame, take_frame};
 use slimcluster_seal::{Opener, Refused, Sealer};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWrite as _, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -285,21 +285,30 @@ async fn write_frames(
     lanes: &Lanes,
 ) -> io::Result<()> {
     let mut batch = BytesMut::new();
+    // A long frame goes to the socket from its own memory, unless it must be sealed.
+    let is_direct = sealer.is_none() && writer.is_write_vectored();
     loop {
+        let mut long = Bytes::new();
         // Take only enough frames for one write, so that new control frames can overtake the rest.
         while batch.len() < WRITE_BYTES
+            && long.is_empty()
             && let Some(frame) = lanes.pop()
         {
             if batch.is_empty() {
                 batch.reserve(WRITE_BYTES);
             }
-            put_frame(&mut batch, &frame);
+            if is_direct && frame.len() >= DIRECT_BYTES_MIN {
+                batch.put_u32_le(frame.len() as u32);
+                long = frame;
+            } else {
+                put_frame(&mut batch, &frame);
+            }
         }
         if !batch.is_empty() {
             if let Some(sealer) = &mut sealer {
                 batch = sealer.seal(&batch).map_err(|reason| io::Error::other(reason.text()))?;
             }
-            writer.write_all_buf(&mut batch).await?;
+            writer.write_all_buf(&mut (&mut batch).chain(long)).await?;
             writer.flush().await?;
         } else if lanes.closed.get() {
             return writer.shutdown().await;
@@ -312,6 +321,7 @@ async fn write_frames(
 const READ_BYTES: usize = 128 << 10;
 const READ_BYTES_MIN: usize = 16 << 10;
 const WRITE_BYTES: usize = 64 << 10;
+const DIRECT_BYTES_MIN: usize = 32 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
