@@ -389,7 +389,7 @@ impl Run {
         }
         let (mut bytes, mut block, mut last) = (HEADER_BYTES, None, self.first());
         for entry in self.entries() {
-            let block_of_entry = entry.block.map(|(at, _)| at);
+            let block_of_entry = entry.block_position();
             bytes += 4 + entry.payload.len() + if block_of_entry == block { 0 } else { BLOCK_BYTES };
             block = block_of_entry;
             if bytes > bytes_max && entry.index > self.first() {
@@ -562,7 +562,14 @@ pub struct EntryRef<'a> {
 }
 
 impl EntryRef<'_> {
+    /// The position of the entry's block in the run; `None` for entries that are not commands.
+    #[inline]
+    pub(crate) fn block_position(&self) -> Option<usize> {
+        self.block.map(|(position, _)| position)
+    }
+
     /// Returns the hash of everything up to and including this entry. The hash does not depend on how runs are cut.
+    #[inline]
     fn chain(&self, header: &RunHeader, before: u64) -> u64 {
         let mut head = [0u8; 80];
         let (session, number) = self.command.map_or((0, 0), |c| (c.session.0, c.number));
@@ -594,12 +601,23 @@ pub struct Cursor {
     in_block: u32,
 }
 
+#[derive(Clone)]
 pub struct Entries<'a> {
     run: &'a Run,
     at: Cursor,
 }
 
-impl Entries<'_> {
+impl<'a> Entries<'a> {
+    pub(crate) fn header(&self) -> &'a RunHeader {
+        &self.run.header
+    }
+
+    /// The number of entries that are still to come.
+    pub(crate) fn left(&self) -> usize {
+        self.run.count() as usize - self.at.next
+    }
+
+    #[inline]
     pub fn cursor(&self) -> Cursor {
         self.at
     }
@@ -608,6 +626,7 @@ impl Entries<'_> {
 impl<'a> Iterator for Entries<'a> {
     type Item = EntryRef<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<EntryRef<'a>> {
         let at = self.at.next * 4;
         let length = self.run.lengths.get(at..at + 4)?;

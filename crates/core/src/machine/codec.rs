@@ -8,6 +8,7 @@ use rmp_serde::decode::ReadSlice;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::skipped::decode_unless_skipped;
 use crate::mutants::mutant;
 use crate::storage::Reply;
 
@@ -52,7 +53,13 @@ impl<C: Serialize + DeserializeOwned> Codec<C> for MessagePack {
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<C, CodecError> {
-        read_message_pack(|| rmp_serde::Deserializer::from_read_ref(bytes))
+        let open = || rmp_serde::Deserializer::from_read_ref(bytes);
+        let mut deserializer = open();
+        match decode_unless_skipped(&mut deserializer) {
+            Some(command) => check_end(&mut deserializer).map(|()| command),
+            // The slow way decides, and it names the unknown field.
+            None => read_message_pack(open),
+        }
     }
 }
 
@@ -72,6 +79,7 @@ pub(crate) fn write_message_pack<T: Serialize>(out: impl io::Write, value: &T) -
 }
 
 /// Reads a value and refuses bytes after it. `open` begins to read the bytes, and may be called twice.
+#[cold]
 pub(super) fn read_message_pack<'de, R: ReadSlice<'de>, T: Deserialize<'de>>(
     open: impl Fn() -> rmp_serde::Deserializer<R>,
 ) -> Result<T, CodecError> {
@@ -173,13 +181,55 @@ pub(crate) fn encode_message_pack_reply<R: Serialize>(reply: &R) -> Result<Reply
     reply_of(CODEC_MESSAGE_PACK, |bytes| write_message_pack(bytes, reply))
 }
 
-fn reply_of(codec: u8, write: impl FnOnce(&mut Reply) -> Result<(), CodecError>) -> Result<Reply, CodecError> {
-    let mut bytes = Reply::new();
-    bytes.push(codec);
-    write(&mut bytes)?;
+fn reply_of(codec: u8, write: impl FnOnce(&mut ReplyWriter) -> Result<(), CodecError>) -> Result<Reply, CodecError> {
+    let mut writer = ReplyWriter { short: Default::default(), length: 1, long: Vec::new() };
+    writer.short[0] = codec;
+    write(&mut writer)?;
+    if writer.long.is_empty() {
+        return Ok(Reply::from_buf_and_len(writer.short, writer.length));
+    }
     // Sessions keep replies, and their limit counts only the lengths.
-    bytes.shrink_to_fit();
-    Ok(bytes)
+    writer.long.shrink_to_fit();
+    Ok(Reply::from_vec(writer.long))
+}
+
+/// Gathers a reply, without an allocation if it is short. The writer of [`Reply`] itself calls `memmove` and `memcpy`
+/// even for one byte.
+struct ReplyWriter {
+    short: [u8; 24],
+    length: usize,
+    /// All bytes, once they no longer fit into `short`.
+    long: Vec<u8>,
+}
+
+impl ReplyWriter {
+    fn write_long(&mut self, bytes: &[u8]) {
+        if self.long.is_empty() {
+            self.long.reserve(USUAL_BYTES.max(self.length + bytes.len()));
+            self.long.extend_from_slice(&self.short[..self.length]);
+        }
+        self.long.extend_from_slice(bytes);
+    }
+}
+
+impl io::Write for ReplyWriter {
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self.short.get_mut(self.length..self.length + bytes.len()) {
+            Some(room) => room.copy_from_slice(bytes),
+            None => self.write_long(bytes),
+        }
+        self.length += bytes.len();
+        Ok(())
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Decodes what [`encode_reply`] returned.
@@ -211,6 +261,37 @@ mod tests {
         assert_eq!(&encode_reply(200, &5u8).unwrap()[..], [CODEC_MESSAGE_PACK, 5]);
         assert!(decode_reply::<u8>(&[]).is_err());
         assert!(decode_reply::<u8>(&[9, 9]).is_err());
+    }
+
+    #[test]
+    fn a_reply_of_any_length_has_the_bytes_of_its_codec() {
+        for length in (0..40).chain([600]) {
+            let reply = (300u64, "x".repeat(length), 70_000u64);
+            for codec in [&MessagePack as &dyn Codec<(u64, String, u64)>, &Json] {
+                let encoded = encode_reply(codec.id(), &reply).unwrap();
+                assert_eq!(encoded[..], [&[codec.id()], &codec.encode(&reply).unwrap()[..]].concat());
+                assert_eq!(encoded.capacity(), encoded.len().max(encoded.inline_size()));
+            }
+        }
+    }
+
+    #[test]
+    fn an_unknown_field_is_found_at_any_depth() {
+        #[derive(Debug, Serialize, Deserialize)]
+        struct Wrapped<T>(T);
+        #[derive(Debug, Serialize, Deserialize)]
+        enum Nested<T> {
+            Pair(u8, T),
+            Named { inner: T },
+        }
+        type Deep<T> = Vec<Option<Wrapped<Result<std::collections::BTreeMap<u8, Nested<Nested<T>>>, ()>>>>;
+        let decode = |by: Option<&str>| {
+            let inner = New::Set { by: by.map(str::to_owned), flag: String::new() };
+            let deep: Deep<New> = vec![Some(Wrapped(Ok([(1, Nested::Pair(2, Nested::Named { inner }))].into())))];
+            Codec::<Deep<Old>>::decode(&MessagePack, &MessagePack.encode(&deep).unwrap())
+        };
+        assert!(decode(None).is_ok());
+        assert!(decode(Some("eve")).unwrap_err().0.ends_with("inner.by\""));
     }
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]

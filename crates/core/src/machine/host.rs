@@ -8,33 +8,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::commands::{Commands, Progress};
 use super::entry::{MachineEntry, SessionEntry};
-use super::outcome::{Applied, CommandOutcome, CommandStatus, Waiting};
+use super::outcome::{Applied, CommandStatus, Waiting};
 use super::readable::ReadableCommands;
 use super::replicated::{Named, Replicated};
-use super::session::Known;
+use super::slice::{Budget, Slice};
 use super::snapshot::{self, Contents, EncodedState, NewSnapshot, Source, StoredState, Written, unwritable};
 use super::state_machine::ApplyContext;
-use super::typed::{Command, Machine, MachineError};
+use super::typed::{Machine, MachineError};
 use crate::format::{self, FORMAT_CONVERTED, LogFormat};
 use crate::mutants::mutant;
 use crate::run::{Cursor, EntryRef};
 use crate::situations::{Situation, sometimes};
 use crate::snapshots::{PieceReader, Received, SnapshotStore};
 use crate::sorted::VecMap;
-use crate::storage::{Baseline, Reply};
+use crate::storage::Baseline;
 use crate::{CommandId, Generation, Index, LogTime, MachineId, NodeId, Opening, Run, RunHeader, RunKind, SessionId};
 
 /// The entry with the first configuration of the cluster.
 const FOUNDING: Index = Index(1);
-
-/// The most work of one step. A step applies at least one entry if it can.
-#[derive(Clone, Copy, Debug)]
-pub struct Budget {
-    pub entries_max: usize,
-    /// The most bytes of payload in one step, unless its first entry alone has more.
-    pub bytes_max: usize,
-}
 
 pub struct Host {
     owner: NodeId,
@@ -397,25 +390,27 @@ impl Host {
         if let Some(reason) = &self.halted {
             return Err(Waiting::Halted(reason.clone()));
         }
-        let (mut entries, mut bytes) = (0, 0);
+        let mut slice = Slice::new(budget);
         while let Some(run) = self.queue.front().cloned() {
-            let machine = self.machine_of(run.header());
             let mut rest = run.entries_from(self.cursor);
             while let Some(entry) = rest.next() {
                 if entry.index > self.replicated.applied {
-                    bytes += entry.payload.len();
-                    if entries > 0 && (entries >= budget.entries_max || bytes > budget.bytes_max) {
+                    if !slice.has_room_for(entry.payload) {
                         return Ok(());
                     }
-                    entries += 1;
                     self.pass_deadlines(run.header(), entry.index)?;
                     match run.kind() {
-                        RunKind::Command => self.on_command(machine.as_ref(), run.header(), &entry, applied)?,
+                        RunKind::Command => {
+                            self.on_commands(&run, &entry, &mut slice, applied)?;
+                            rest = run.entries_from(self.cursor);
+                            continue;
+                        }
                         RunKind::Session => self.on_session(&entry, applied)?,
                         RunKind::Machine => self.on_machine(run.header(), &entry)?,
                         RunKind::Noop => self.on_noop(&entry, applied),
                         RunKind::Configuration => {}
                     }
+                    slice.add(entry.payload);
                     self.replicated.applied = entry.index;
                 }
                 self.cursor = rest.cursor();
@@ -444,115 +439,71 @@ impl Host {
         Ok(())
     }
 
-    fn machine_of(&self, header: &RunHeader) -> Option<Arc<dyn Machine>> {
-        let named = self.replicated.machines.get(&header.machine)?;
-        self.registered.get(&named.name).map(|(machine, _)| Arc::clone(machine))
-    }
-
     /// Calls the machines whose deadlines come before this entry.
     fn pass_deadlines(&mut self, header: &RunHeader, index: Index) -> Result<(), Waiting> {
         if self.passed >= index {
             return Ok(());
         }
-        let due = self.replicated.with_deadline().filter(|(.., deadline)| *deadline <= header.log_time);
-        let due: Vec<_> = due
-            .map(|(id, named, _)| match self.registered.get(&named.name) {
+        let due: Vec<_> = self
+            .replicated
+            .due_at(header.log_time)
+            .map(|(id, named)| match self.registered.get(&named.name) {
                 Some((machine, _)) => Ok((id, named.version, Arc::clone(machine))),
                 None => Err(Waiting::Unregistered(named.name.clone())),
             })
             .collect::<Result<_, _>>()?;
         for (id, version, machine) in due {
-            let nobody = CommandId { session: SessionId(0), number: 0 };
-            let cx = ApplyContext::new(&RunHeader { machine: id, ..*header }, index, nobody, version);
-            self.change_machine(&cx, || {
+            let cx = ApplyContext::without_command(&RunHeader { machine: id, ..*header }, index, version);
+            let deadline = guarded(|| {
                 if machine.deadline(&cx)?.is_some_and(|deadline| deadline <= cx.log_time()) {
                     sometimes(Situation::DeadlineCame);
                     machine.on_deadline(&cx)?;
                 }
-                Ok(((), machine.deadline(&cx)?))
-            })?;
+                machine.deadline(&cx)
+            });
+            let deadline = deadline.map_err(|error| self.halt_for(id, index, &error))?;
+            if let Some(named) = self.replicated.machines.get_mut(&id) {
+                named.note_change(version, deadline);
+            }
         }
         self.passed = index;
         Ok(())
     }
 
-    /// Runs `change`, which also returns the new deadline of the machine.
-    fn change_machine<T>(
+    /// Applies the commands of `run` from `first` on, until the slice is full or a deadline comes.
+    fn on_commands(
         &mut self,
-        cx: &ApplyContext,
-        change: impl FnOnce() -> Result<(T, Option<LogTime>), MachineError>,
-    ) -> Result<T, Waiting> {
-        let result = guarded(change);
-        let Some(named) = self.replicated.machines.get_mut(&cx.machine) else {
-            return Err(self.halt(cx.index, format!("there is no machine {}", cx.machine.0)));
-        };
-        match result {
-            Ok((value, deadline)) => {
-                (named.touched, named.deadline, named.asked_by) = (true, deadline, cx.version);
-                Ok(value)
-            }
-            Err(error) => {
-                let reason = format!("machine {:?}: {error}", named.name);
-                Err(self.halt(cx.index, reason))
-            }
-        }
-    }
-
-    /// `machine` is `None` if the application has not registered it.
-    fn on_command(
-        &mut self,
-        machine: Option<&Arc<dyn Machine>>,
-        header: &RunHeader,
-        entry: &EntryRef<'_>,
+        run: &Run,
+        first: &EntryRef<'_>,
+        slice: &mut Slice,
         applied: &mut Applied,
     ) -> Result<(), Waiting> {
-        let Some(command) = entry.command else {
-            return Err(self.halt(entry.index, "a command without a session".to_owned()));
+        if first.command.is_none() {
+            return Err(self.halt(first.index, "a command without a session".to_owned()));
+        }
+        let id = run.header().machine;
+        let registered = self.replicated.machines.get(&id).and_then(|named| self.registered.get(&named.name));
+        let (rest, own_version) = (run.entries_from(self.cursor), registered.map(|(_, readable)| readable.version));
+        let mut commands =
+            Commands::new(rest, &mut self.replicated, slice, self.own_session, &mut applied.outcomes, own_version);
+        let result = match registered {
+            Some((machine, _)) => guarded(|| machine.apply_run(&mut commands)).map_err(Some),
+            // Copies and refused commands need no machine.
+            None => commands.apply_each(|_, _| Err(None)),
         };
-        let is_own = self.own_session == Some(command.session);
-        let (index, outcome) = match self.look_up(command, entry.acked_below) {
-            Known::Settled(index, outcome) => {
-                self.replicated.sessions.acknowledge(command.session, entry.acked_below);
-                (index.unwrap_or(entry.index), Some(outcome).filter(|_| is_own))
-            }
-            Known::New => (entry.index, self.on_new_command(machine, header, entry, command, is_own)?),
-        };
-        applied.outcomes.extend(outcome.map(|outcome| (command, index, outcome)));
-        Ok(())
-    }
-
-    fn on_new_command(
-        &mut self,
-        machine: Option<&Arc<dyn Machine>>,
-        header: &RunHeader,
-        entry: &EntryRef<'_>,
-        command: CommandId,
-        is_own: bool,
-    ) -> Result<Option<CommandOutcome>, Waiting> {
-        let (named, version) = match self.replicated.admit(header, entry.payload) {
-            Ok(admitted) => admitted,
-            Err(unable) => {
-                sometimes(Situation::CommandUnreadable);
-                self.replicated.sessions.refuse(command, entry.acked_below);
-                return Ok(is_own.then_some(CommandOutcome::Unreadable(unable)));
-            }
-        };
-        let Some(machine) = machine else { return Err(Waiting::Unregistered(named.name.clone())) };
-        let version = if mutant!(VersionOfTheBuild) { machine.readable().version } else { version };
-        let format = self.replicated.format;
-        let cx = ApplyContext { format, ..ApplyContext::new(header, entry.index, command, version) };
-        let reply = self.change_machine(&cx, || {
-            Ok((machine.apply(&cx, Command { codec: header.codec, bytes: entry.payload })?, machine.deadline(&cx)?))
-        })?;
-        let outcome = is_own.then(|| CommandOutcome::Applied(Reply::from_slice(&reply)));
-        self.replicated.sessions.record(command, entry.acked_below, entry.index, reply);
-        Ok(outcome)
-    }
-
-    fn look_up(&self, command: CommandId, acked_below: u64) -> Known {
-        let known = self.replicated.sessions.look_up(command, acked_below);
-        let is_unknown = matches!(known, Known::Settled(_, CommandOutcome::UnknownSession));
-        if mutant!(SessionDedupSkipped) && !is_unknown { Known::New } else { known }
+        let Progress { applied: last, cursor, asked } = commands.progress();
+        (self.replicated.applied, self.cursor) = (last, cursor);
+        if let (Some(named), Some((version, deadline))) = (self.replicated.machines.get_mut(&id), asked) {
+            named.note_change(version, deadline);
+        }
+        // No deadline comes before the entry that has failed, or else the commands would have ended there.
+        self.passed = if result.is_ok() { last } else { last.next() };
+        match result {
+            Ok(()) if last < first.index => Err(self.halt(first.index, "its machine has ignored it".to_owned())),
+            Ok(()) => Ok(()),
+            Err(Some(error)) => Err(self.halt_for(id, last.next(), &error)),
+            Err(None) => Err(Waiting::Unregistered(self.name_of(id).to_owned())),
+        }
     }
 
     fn on_noop(&mut self, entry: &EntryRef<'_>, applied: &mut Applied) {
@@ -635,13 +586,21 @@ impl Host {
         unannounced
     }
 
+    fn name_of(&self, machine: MachineId) -> &str {
+        self.replicated.machines.get(&machine).map_or("", |named| &named.name)
+    }
+
+    fn halt_for(&mut self, machine: MachineId, index: Index, error: &MachineError) -> Waiting {
+        self.halt(index, format!("machine {:?}: {error}", self.name_of(machine)))
+    }
+
     fn halt(&mut self, index: Index, reason: String) -> Waiting {
         let reason = format!("entry {index} cannot be applied: {reason}");
         Waiting::Halted(self.halted.insert(reason).clone())
     }
 }
 
-/// Runs the user's code. Panics are caught only here.
+/// Runs the user's code. Panics end only here.
 pub(super) fn guarded<T>(user_code: impl FnOnce() -> Result<T, MachineError>) -> Result<T, MachineError> {
     // A panic may leave a state half changed. It also poisons the lock, so nobody reads that state any more.
     catch_unwind(AssertUnwindSafe(user_code)).unwrap_or_else(|panic| Err(MachineError::panicked(panic)))

@@ -2,7 +2,8 @@
 //!
 //! A user writes a [`StateMachine`]: plain serde types and one method. [`Typed`] puts it behind a lock that apply and
 //! readers share, and hides its types behind the trait [`Machine`]. The [`Host`] of a group gets the committed log
-//! entries and applies them in slices. The effect of an entry depends only on the entry and the replicated state:
+//! entries and applies them in slices. A machine gets the [`Commands`] of a run in one call, and locks its state once
+//! for them. The effect of an entry depends only on the entry and the replicated state:
 //!
 //! * *Command*: the host looks up the command in its session, which remembers the applied commands of one process. A
 //!   command of an unknown session is never applied. A command is not applied if it was applied before, or if its owner
@@ -22,7 +23,9 @@
 //! Deliberately absent: a clock (log time comes with the entry), retries (a command that fails halts apply), and a
 //! query type (readers borrow the state).
 
+mod admission;
 mod codec;
+mod commands;
 mod encoding;
 mod entry;
 mod host;
@@ -30,6 +33,8 @@ mod outcome;
 mod readable;
 mod replicated;
 mod session;
+mod skipped;
+mod slice;
 mod snapshot;
 mod state_machine;
 mod typed;
@@ -41,14 +46,16 @@ pub use codec::{
     CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, CodecError, Json, MessagePack, decode_reply, encode_reply,
 };
 pub(crate) use codec::{encode_message_pack, encode_message_pack_reply, read_plain_message_pack, write_message_pack};
+pub use commands::Commands;
 pub use encoding::Encoding;
 pub(crate) use encoding::open_state;
 pub use entry::{EntryError, MachineEntry, SessionEntry};
-pub use host::{Budget, Host};
+pub use host::Host;
 pub use outcome::{Applied, CommandOutcome, CommandStatus, Waiting};
 pub use readable::ReadableCommands;
 pub use replicated::{BUILT_IN, REGISTERS_WITHIN};
 pub use session::{REPLIES_BYTES_MAX, SESSIONS_MAX, WINDOW_NUMBERS};
+pub use slice::Budget;
 pub use snapshot::{EncodedState, NewSnapshot, Written, version_of_snapshot};
 pub use state_machine::{ApplyContext, StateMachine};
 pub use typed::{Command, Machine, MachineError, Typed};

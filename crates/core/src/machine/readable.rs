@@ -54,6 +54,12 @@ impl ReadableCommands {
 
 /// The name of the variant in an encoded enum; `None` if the codec of the command does not show it.
 pub(super) fn variant_of(codec: u8, bytes: &[u8]) -> Option<&str> {
+    std::str::from_utf8(variant_bytes_of(codec, bytes)?).ok().filter(|name| !name.contains('\\'))
+}
+
+/// The bytes that alone decide what [`variant_of`] returns.
+#[inline]
+pub(super) fn variant_bytes_of(codec: u8, bytes: &[u8]) -> Option<&[u8]> {
     let name = match codec {
         CODEC_MESSAGE_PACK => {
             // A variant with data is a map with one entry. 0x81 begins such a map, and 0xa0 to 0xbf a short text.
@@ -69,7 +75,7 @@ pub(super) fn variant_of(codec: u8, bytes: &[u8]) -> Option<&str> {
         }
         _ => return None,
     };
-    std::str::from_utf8(name).ok().filter(|name| !name.contains('\\'))
+    Some(name)
 }
 
 /// A deserializer without a value. It notes the names of the variants if it is asked for an enum.

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use super::entry::MachineEntry;
-use super::readable::{ReadableCommands, variant_of};
+use super::readable::ReadableCommands;
 use super::session::Sessions;
 use crate::format::{FORMAT_CONVERTED, LogFormat};
-use crate::mutants::mutant;
-use crate::sorted::{VecMap, VecSet};
-use crate::{Index, LogTime, MachineId, NodeId, RunHeader};
+use crate::sorted::VecMap;
+use crate::{Index, LogTime, MachineId, NodeId};
 
 /// An application registers its state machines one by one. A machine that is missing after this time is not part of its
 /// build.
@@ -93,34 +92,9 @@ impl Replicated {
         machines.filter_map(|(id, named)| Some((*id, named, named.deadline()?)))
     }
 
-    /// The machine of a command, and the version under which it is applied. Fails with the nodes that cannot read it.
-    pub(super) fn admit(&self, header: &RunHeader, command: &[u8]) -> Result<(&Named, u32), Vec<NodeId>> {
-        let named = self.machines.get(&header.machine).ok_or(Vec::new())?;
-        if self.format == LogFormat::Postcard {
-            return Ok((named, header.command_version));
-        }
-        // Without any build there is no version in force.
-        if named.readable_by.is_empty() {
-            return Err(Vec::new());
-        }
-        let unable = self.unable(named, header, command);
-        if unable.is_empty() { Ok((named, named.version)) } else { Err(unable) }
-    }
-
-    fn unable(&self, named: &Named, header: &RunHeader, command: &[u8]) -> Vec<NodeId> {
-        mutant!(UnreadableApplied => return Vec::new());
-        let variant = variant_of(header.codec, command);
-        let reads = |readable: &ReadableCommands| readable.reads(header.codec, header.command_version, variant);
-        // This is the usual case, and commands are many.
-        if named.is_everywhere && named.readable_by.values().all(reads) {
-            return Vec::new();
-        }
-        let is_unable = |node: &NodeId| match named.readable_by.get(node) {
-            Some(readable) => !reads(readable),
-            None => self.nodes.get(node).is_some_and(|since| header.log_time > *since + REGISTERS_WITHIN),
-        };
-        let nodes: VecSet<NodeId> = self.nodes.keys().chain(named.readable_by.keys()).copied().collect();
-        nodes.iter().copied().skip(usize::from(mutant!(NodeForgotten))).filter(is_unable).collect()
+    /// The machines whose deadlines come before an entry of this time.
+    pub(super) fn due_at(&self, log_time: LogTime) -> impl Iterator<Item = (MachineId, &Named)> {
+        self.with_deadline().filter(move |(.., deadline)| *deadline <= log_time).map(|(id, named, _)| (id, named))
     }
 }
 
@@ -142,6 +116,11 @@ pub(super) struct Named {
 }
 
 impl Named {
+    /// Notes that the machine has changed under `version`, and has this deadline now.
+    pub(super) fn note_change(&mut self, version: u32, deadline: Option<LogTime>) {
+        (self.touched, self.deadline, self.asked_by) = (true, deadline, version);
+    }
+
     /// Another version may have another deadline, so the machine must be asked again immediately.
     fn deadline(&self) -> Option<LogTime> {
         if self.touched && self.asked_by != self.version { Some(LogTime(0)) } else { self.deadline }

@@ -51,13 +51,30 @@ impl Replies {
         at.map(|at| &self.0[at].1)
     }
 
+    #[inline]
+    fn is_below(&self, number: u64) -> bool {
+        self.0.back().is_none_or(|(last, _)| *last < number)
+    }
+
+    #[inline]
     fn insert(&mut self, number: u64, reply: (Index, Reply)) {
-        let at = if self.0.back().is_none_or(|(last, _)| number > *last) {
-            self.0.len()
+        if self.is_below(number) {
+            self.0.push_back((number, reply));
         } else {
-            self.0.partition_point(|(at, _)| *at < number)
-        };
-        self.0.insert(at, (number, reply));
+            self.0.insert(self.count_below(number), (number, reply));
+        }
+    }
+
+    fn count_below(&self, number: u64) -> usize {
+        self.0.partition_point(|(at, _)| *at < number)
+    }
+
+    /// Returns the bytes of the removed replies.
+    fn remove_below(&mut self, number: u64) -> usize {
+        let count = self.count_below(number);
+        let bytes = self.0.range(..count).map(|(_, (_, reply))| reply.len()).sum();
+        self.0.drain(..count);
+        bytes
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &(u64, (Index, Reply))> {
@@ -111,48 +128,8 @@ impl Sessions {
         self.iter().find(|(_, session)| session.node == node && session.generation == generation).map(|(id, _)| id)
     }
 
-    /// The owner no longer waits for replies below `acked_below`.
-    pub(super) fn look_up(&self, command: CommandId, acked_below: u64) -> Known {
-        let Some(session) = self.open.get(&command.session) else {
-            return Known::Settled(None, CommandOutcome::UnknownSession);
-        };
-        if mutant!(HighestNumberOnly)
-            && let Some((highest, (index, reply))) = session.replies.0.back()
-            && *highest >= command.number
-        {
-            return Known::Settled(Some(*index), CommandOutcome::Applied(reply.clone()));
-        }
-        if let Some((index, reply)) = session.replies.get(command.number) {
-            return Known::Settled(Some(*index), CommandOutcome::Applied(reply.clone()));
-        }
-        if let Some(index) = session.settled.get(&command.number) {
-            return Known::Settled(*index, CommandOutcome::Evicted);
-        }
-        if command.number < session.acked_below.max(acked_below) {
-            return Known::Settled(None, CommandOutcome::Evicted);
-        }
-        Known::New
-    }
-
-    pub(super) fn acknowledge(&mut self, id: SessionId, acked_below: u64) {
-        if let Some(session) = self.open.get_mut(&id) {
-            session.forget_below(acked_below);
-        }
-    }
-
-    pub(super) fn record(&mut self, command: CommandId, acked_below: u64, index: Index, reply: Reply) {
-        if let Some(session) = self.open.get_mut(&command.session) {
-            session.forget_below(acked_below);
-            session.record(command.number, index, reply);
-        }
-    }
-
-    /// Notes that a command was not applied. A later copy of it must not be applied either.
-    pub(super) fn refuse(&mut self, command: CommandId, acked_below: u64) {
-        if let Some(session) = self.open.get_mut(&command.session) {
-            session.forget_below(acked_below.max(command.number.saturating_sub(WINDOW_NUMBERS - 1)));
-            session.settled.insert(command.number, None);
-        }
+    pub(super) fn get_mut(&mut self, id: SessionId) -> Option<&mut Session> {
+        self.open.get_mut(&id)
     }
 
     /// The fate of a command, as far as this replica has applied the log.
@@ -174,7 +151,7 @@ impl Sessions {
         let numbers = session.replies.iter().map(|(number, _)| number).chain(session.settled.keys());
         let settled = numbers.filter_map(|&number| {
             let command = CommandId { session: id, number };
-            match self.look_up(command, 0) {
+            match session.look_up(number, 0) {
                 Known::Settled(index, outcome) => Some((command, index.unwrap_or(applied), outcome)),
                 Known::New => None,
             }
@@ -214,23 +191,62 @@ impl Session {
         Session { node, generation, acked_below, replies, settled, reply_bytes }
     }
 
-    fn forget_below(&mut self, acked_below: u64) {
-        if acked_below <= self.acked_below {
-            return;
+    /// Whether this number and all higher ones are new. The owner no longer waits for replies below `acked_below`.
+    pub(super) fn is_fresh(&self, number: u64, acked_below: u64) -> bool {
+        number >= self.acked_below.max(acked_below)
+            && self.replies.is_below(number)
+            && self.settled.last_key_value().is_none_or(|(last, _)| *last < number)
+    }
+
+    pub(super) fn look_up(&self, number: u64, acked_below: u64) -> Known {
+        if mutant!(HighestNumberOnly)
+            && let Some((highest, (index, reply))) = self.replies.0.back()
+            && *highest >= number
+        {
+            return Known::Settled(Some(*index), CommandOutcome::Applied(reply.clone()));
         }
+        if let Some((index, reply)) = self.replies.get(number) {
+            return Known::Settled(Some(*index), CommandOutcome::Applied(reply.clone()));
+        }
+        if let Some(index) = self.settled.get(&number) {
+            return Known::Settled(*index, CommandOutcome::Evicted);
+        }
+        if number < self.acked_below.max(acked_below) {
+            return Known::Settled(None, CommandOutcome::Evicted);
+        }
+        Known::New
+    }
+
+    #[inline]
+    pub(super) fn forget_below(&mut self, acked_below: u64) {
+        if acked_below > self.acked_below {
+            self.move_window(acked_below);
+        }
+    }
+
+    fn move_window(&mut self, acked_below: u64) {
         self.acked_below = acked_below;
-        while let Some((_, (_, reply))) = self.replies.0.front().filter(|(number, _)| *number < acked_below) {
-            self.reply_bytes -= reply.len();
-            self.replies.0.pop_front();
-        }
+        self.reply_bytes -= self.replies.remove_below(acked_below);
         while let Some(first) = self.settled.first_entry().filter(|first| *first.key() < acked_below) {
             first.remove();
         }
     }
 
-    fn record(&mut self, number: u64, index: Index, reply: Reply) {
-        // Commands with numbers below the window are given up. They are never applied from now on.
-        self.forget_below(number.saturating_sub(WINDOW_NUMBERS - 1));
+    /// Commands with numbers below the window are given up. They are never applied from now on.
+    #[inline]
+    fn make_room_for(&mut self, number: u64, acked_below: u64) {
+        self.forget_below(acked_below.max(number.saturating_sub(WINDOW_NUMBERS - 1)));
+    }
+
+    /// Notes that a command was not applied. A later copy of it must not be applied either.
+    pub(super) fn refuse(&mut self, number: u64, acked_below: u64) {
+        self.make_room_for(number, acked_below);
+        self.settled.insert(number, None);
+    }
+
+    #[inline]
+    pub(super) fn record(&mut self, number: u64, acked_below: u64, index: Index, reply: Reply) {
+        self.make_room_for(number, acked_below);
         mutant!(NumbersForgottenEarly => (self.replies.0, self.reply_bytes) = Default::default());
         self.reply_bytes += reply.len();
         self.replies.insert(number, (index, reply));
@@ -258,10 +274,6 @@ mod tests {
         sessions
     }
 
-    fn command(number: u64) -> CommandId {
-        CommandId { session: ID, number }
-    }
-
     fn applied(index: u64, reply: &'static str) -> Known {
         Known::Settled(Some(Index(index)), CommandOutcome::Applied(Reply::from_slice(reply.as_bytes())))
     }
@@ -276,9 +288,9 @@ mod tests {
         assert_eq!(sessions.open(Index(11), NODE, Generation(2)), None);
         assert_eq!(sessions.open(Index(12), NODE, Generation(3)), None, "one session per process start");
         assert_eq!(sessions.open(Index(13), NodeId(2), Generation(1)), Some(SessionId(13)));
-        assert_eq!(sessions.look_up(command(1), 1), Known::New);
+        assert!(sessions.is_open(ID));
         assert_eq!(sessions.open(Index(14), NODE, Generation(4)), Some(SessionId(14)));
-        assert_eq!(sessions.look_up(command(1), 1), Known::Settled(None, CommandOutcome::UnknownSession));
+        assert!(!sessions.is_open(ID));
         assert_eq!(sessions.of(NODE, Generation(4)), Some(SessionId(14)));
         sessions.close(SessionId(14));
         assert_eq!(sessions.of(NODE, Generation(4)), None);
@@ -287,47 +299,47 @@ mod tests {
 
     #[test]
     fn numbers_apply_in_any_order_each_once() {
-        let mut sessions = opened();
+        let mut session = Session::new(NODE, Generation(3));
         for (number, index) in [(5, 20), (3, 21), (4, 22)] {
-            assert_eq!(sessions.look_up(command(number), 3), Known::New);
-            sessions.record(command(number), 3, Index(index), Reply::from_slice(b"r"));
+            assert_eq!(session.look_up(number, 3), Known::New);
+            session.record(number, 3, Index(index), Reply::from_slice(b"r"));
         }
-        assert_eq!(sessions.look_up(command(3), 3), applied(21, "r"));
-        assert_eq!(sessions.look_up(command(2), 3), evicted(None), "its owner no longer awaits it");
+        assert_eq!(session.look_up(3, 3), applied(21, "r"));
+        assert_eq!(session.look_up(2, 3), evicted(None), "its owner no longer awaits it");
         // A copy with an older acknowledgement changes nothing.
-        sessions.acknowledge(ID, 5);
-        sessions.acknowledge(ID, 3);
-        assert_eq!(sessions.look_up(command(4), 3), evicted(None));
-        assert_eq!(sessions.look_up(command(5), 3), applied(20, "r"));
-        assert_eq!(sessions.look_up(command(6), 3), Known::New);
+        session.forget_below(5);
+        session.forget_below(3);
+        assert_eq!(session.look_up(4, 3), evicted(None));
+        assert_eq!(session.look_up(5, 3), applied(20, "r"));
+        assert_eq!(session.look_up(6, 3), Known::New);
     }
 
     #[test]
     fn the_window_moves_over_what_it_leaves_behind() {
-        let mut sessions = opened();
-        sessions.record(command(0), 0, Index(20), Reply::from_slice(b"a"));
-        sessions.record(command(WINDOW_NUMBERS - 1), 0, Index(21), Reply::from_slice(b"b"));
-        assert_eq!(sessions.look_up(command(0), 0), applied(20, "a"));
-        sessions.record(command(WINDOW_NUMBERS), 0, Index(22), Reply::from_slice(b"c"));
-        assert_eq!(sessions.look_up(command(0), 0), evicted(None));
-        assert_eq!(sessions.look_up(command(1), 0), Known::New);
+        let mut session = Session::new(NODE, Generation(3));
+        session.record(0, 0, Index(20), Reply::from_slice(b"a"));
+        session.record(WINDOW_NUMBERS - 1, 0, Index(21), Reply::from_slice(b"b"));
+        assert_eq!(session.look_up(0, 0), applied(20, "a"));
+        session.record(WINDOW_NUMBERS, 0, Index(22), Reply::from_slice(b"c"));
+        assert_eq!(session.look_up(0, 0), evicted(None));
+        assert_eq!(session.look_up(1, 0), Known::New);
     }
 
     #[test]
     fn beyond_the_byte_bound_the_lowest_replies_go_but_not_their_marks() {
-        let mut sessions = opened();
+        let mut session = Session::new(NODE, Generation(3));
         let big = Reply::from(vec![7; REPLIES_BYTES_MAX / 2]);
         for number in [2, 1] {
-            sessions.record(command(number), 1, Index(20 + number), big.clone());
+            session.record(number, 1, Index(20 + number), big.clone());
         }
-        assert!(matches!(sessions.look_up(command(1), 1), Known::Settled(Some(Index(21)), CommandOutcome::Applied(_))));
-        sessions.record(command(3), 1, Index(23), Reply::from_slice(b"x"));
-        assert_eq!(sessions.look_up(command(1), 1), evicted(Some(21)));
-        assert!(matches!(sessions.look_up(command(2), 1), Known::Settled(_, CommandOutcome::Applied(_))));
+        assert!(matches!(session.look_up(1, 1), Known::Settled(Some(Index(21)), CommandOutcome::Applied(_))));
+        session.record(3, 1, Index(23), Reply::from_slice(b"x"));
+        assert_eq!(session.look_up(1, 1), evicted(Some(21)));
+        assert!(matches!(session.look_up(2, 1), Known::Settled(_, CommandOutcome::Applied(_))));
         // A reply that exceeds the limit by itself is not kept at all.
-        sessions.record(command(4), 1, Index(24), Reply::from(vec![7; REPLIES_BYTES_MAX + 1]));
-        assert_eq!(sessions.look_up(command(4), 1), evicted(Some(24)));
-        assert_eq!(sessions.look_up(command(5), 1), Known::New);
+        session.record(4, 1, Index(24), Reply::from(vec![7; REPLIES_BYTES_MAX + 1]));
+        assert_eq!(session.look_up(4, 1), evicted(Some(24)));
+        assert_eq!(session.look_up(5, 1), Known::New);
     }
 
     #[test]

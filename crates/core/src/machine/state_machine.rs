@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::encoding::Encoding;
 use crate::format::LogFormat;
 use crate::random::Random;
-use crate::{CommandId, Index, LogTime, MachineId, RunHeader, Term, WallTime};
+use crate::{CommandId, Index, LogTime, MachineId, RunHeader, SessionId, Term, WallTime};
 
 /// A replicated state: every node applies the same commands in the same order.
 ///
@@ -168,6 +168,17 @@ impl ApplyContext {
         let RunHeader { term, log_time, wall_time, machine, .. } = *header;
         let format = LogFormat::default();
         ApplyContext { index, term, log_time, wall_time, machine, command, version, format, draws: Cell::new(0) }
+    }
+
+    /// Creates a context with an id that no command has.
+    pub(super) fn without_command(header: &RunHeader, index: Index, version: u32) -> Self {
+        ApplyContext::new(header, index, CommandId { session: SessionId(0), number: 0 }, version)
+    }
+
+    /// Makes this the context of another command of the same run.
+    #[inline]
+    pub(super) fn move_to(&mut self, index: Index, command: CommandId) {
+        (self.index, self.command, self.draws) = (index, command, Cell::new(0));
     }
 
     /// The command's position in the log. It is unique and rising, so it can serve as a fencing token. `on_deadline`

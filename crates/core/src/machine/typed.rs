@@ -2,11 +2,13 @@
 
 use std::any::Any;
 use std::io;
-use std::sync::{Arc, RwLock};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::{Arc, LockResult, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 
 use super::codec::{CODEC_USER_MIN, Codec, CodecError};
+use super::commands::Commands;
 use super::encoding::is_of_the_library;
 use super::readable::ReadableCommands;
 use super::snapshot::EncodedState;
@@ -76,6 +78,14 @@ pub trait Machine: Send + Sync {
     /// Panics if the user's code does. The host catches the panic, and the state cannot be read any more.
     fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError>;
 
+    /// Applies the commands of a run: it calls [`Commands::apply_each`] once. The host applies commands only this way.
+    /// Errors and panics are treated like those of [`Machine::apply`].
+    ///
+    /// The default takes the lock for each command. It suits a wrapper that looks at the state between two commands.
+    fn apply_run(&self, commands: &mut Commands<'_>) -> Result<(), MachineError> {
+        commands.apply_each(|cx, command| Ok((self.apply(cx, command)?, self.deadline(cx)?)))
+    }
+
     /// When [`Machine::on_deadline`] is due.
     fn deadline(&self, _cx: &ApplyContext) -> Result<Option<LogTime>, MachineError> {
         Ok(None)
@@ -109,7 +119,7 @@ pub trait Machine: Send + Sync {
 
 /// The user's state machine behind one lock. Clones share it.
 pub struct Typed<S: StateMachine> {
-    state: Arc<RwLock<S>>,
+    state: Arc<FairLock<S>>,
     codecs: Arc<Vec<Box<dyn Codec<S::Command>>>>,
 }
 
@@ -133,7 +143,7 @@ impl<S: StateMachine> Typed<S> {
 
     /// Also accepts commands of the user's own codecs.
     pub fn with_codecs(codecs: Vec<Box<dyn Codec<S::Command>>>) -> Self {
-        Typed { state: Arc::new(RwLock::new(S::default())), codecs: Arc::new(codecs) }
+        Typed { state: Arc::new(FairLock::new(S::default())), codecs: Arc::new(codecs) }
     }
 
     /// Whether `codec` is one of the library's ids or was given to this machine.
@@ -149,19 +159,55 @@ impl<S: StateMachine> Typed<S> {
         }
     }
 
+    /// Like [`Machine::apply_run`]. `enter` is called before each command, and its result lives until the command ends.
+    pub fn apply_run_within<G>(
+        &self,
+        commands: &mut Commands<'_>,
+        mut enter: impl FnMut(&ApplyContext) -> G,
+    ) -> Result<(), MachineError> {
+        let (mut locked, mut is_changing) = (self.state.write(), false);
+        let apply = |cx: &ApplyContext, command: Command<'_>| {
+            let _entered = enter(cx);
+            let decoded = self.decode(cx, command)?;
+            let state = locked.as_mut().map_err(|_| half_changed())?;
+            is_changing = true;
+            let reply = state.apply(cx, decoded);
+            is_changing = false;
+            Ok((Self::encode_reply(command.codec, &reply)?, state.deadline(cx)))
+        };
+        catch_unwind(AssertUnwindSafe(|| commands.apply_each(apply))).unwrap_or_else(|panic| {
+            // Only a panic of `apply` may poison the lock. After a panic in a codec, the state is still whole.
+            if !is_changing {
+                drop(locked);
+            }
+            resume_unwind(panic)
+        })
+    }
+
     fn check_version(cx: &ApplyContext) -> Result<(), MachineError> {
         let known = S::VERSION;
         if cx.version > known { Err(MachineError::Version { found: cx.version, known }) } else { Ok(()) }
     }
 
-    fn decode(&self, format: LogFormat, command: Command<'_>) -> Result<S::Command, MachineError> {
-        let Command { codec, bytes } = command;
+    #[inline]
+    fn decode(&self, cx: &ApplyContext, command: Command<'_>) -> Result<S::Command, MachineError> {
+        Self::check_version(cx)?;
+        let (Command { codec, bytes }, format) = (command, cx.format);
         let decoded = if is_of_the_library(codec) {
             (S::ENCODING.decode_command)(format, codec, bytes)
         } else {
             self.codecs.iter().find(|own| own.id() == codec).ok_or(MachineError::UnknownCodec(codec))?.decode(bytes)
         };
         decoded.map_err(|error| unreadable_command(format, &error))
+    }
+
+    #[inline]
+    fn encode_reply(codec: u8, reply: &S::Reply) -> Result<Reply, MachineError> {
+        (S::ENCODING.encode_reply)(codec, reply).map_err(|error| MachineError::Codec {
+            what: "reply",
+            done: "written",
+            error,
+        })
     }
 }
 
@@ -176,16 +222,13 @@ impl<S: StateMachine> Machine for Typed<S> {
     }
 
     fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
-        Self::check_version(cx)?;
-        let decoded = self.decode(cx.format, command)?;
-        let mut state = self.state.write().map_err(|_| half_changed())?;
-        let reply = state.apply(cx, decoded);
-        drop(state);
-        (S::ENCODING.encode_reply)(command.codec, &reply).map_err(|error| MachineError::Codec {
-            what: "reply",
-            done: "written",
-            error,
-        })
+        let decoded = self.decode(cx, command)?;
+        let reply = self.state.write().map_err(|_| half_changed())?.apply(cx, decoded);
+        Self::encode_reply(command.codec, &reply)
+    }
+
+    fn apply_run(&self, commands: &mut Commands<'_>) -> Result<(), MachineError> {
+        self.apply_run_within(commands, |_| ())
     }
 
     fn deadline(&self, cx: &ApplyContext) -> Result<Option<LogTime>, MachineError> {
@@ -200,7 +243,7 @@ impl<S: StateMachine> Machine for Typed<S> {
 
     fn frozen(&self) -> Result<Option<Arc<dyn Machine>>, MachineError> {
         let Some(copy) = self.read(S::frozen)? else { return Ok(None) };
-        let state = Arc::new(RwLock::new(copy));
+        let state = Arc::new(FairLock::new(copy));
         Ok(Some(Arc::new(Typed { state, codecs: Arc::clone(&self.codecs) })))
     }
 
@@ -236,8 +279,34 @@ impl<S: StateMachine> Machine for Typed<S> {
         let mut state = self.state.write().unwrap_or_else(|poisoned| poisoned.into_inner());
         *state = restored;
         drop(state);
-        self.state.clear_poison();
+        self.state.value.clear_poison();
         Ok(())
+    }
+}
+
+/// A lock that lets waiting readers in before the next write. With a plain `RwLock`, a busy writer would take the lock
+/// again before the readers have woken up.
+struct FairLock<S> {
+    value: RwLock<S>,
+    /// Readers hold this lock while they wait for the other one.
+    waiting: RwLock<()>,
+}
+
+impl<S> FairLock<S> {
+    fn new(value: S) -> Self {
+        FairLock { value: RwLock::new(value), waiting: RwLock::new(()) }
+    }
+
+    fn read(&self) -> LockResult<RwLockReadGuard<'_, S>> {
+        self.value.try_read().or_else(|_| {
+            let _waiting = self.waiting.read();
+            self.value.read()
+        })
+    }
+
+    fn write(&self) -> LockResult<RwLockWriteGuard<'_, S>> {
+        drop(self.waiting.write());
+        self.value.write()
     }
 }
 

@@ -4,7 +4,9 @@ use std::io;
 use std::sync::Arc;
 
 use slimcluster_core::LogTime;
-use slimcluster_core::machine::{ApplyContext, Command, EncodedState, Machine, MachineError, ReadableCommands, Typed};
+use slimcluster_core::machine::{
+    ApplyContext, Command, Commands, EncodedState, Machine, MachineError, ReadableCommands, Typed,
+};
 use slimcluster_core::storage::Reply;
 
 use crate::StateMachine;
@@ -18,12 +20,26 @@ impl<S: StateMachine> Traced<S> {
     pub fn new(name: &str, machine: Typed<S>) -> Self {
         Traced { name: name.to_owned(), machine }
     }
+
+    fn span(&self, cx: &ApplyContext) -> tracing::Span {
+        tracing::debug_span!("apply", machine = self.name, command = %cx.command())
+    }
 }
 
 impl<S: StateMachine> Machine for Traced<S> {
     fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
-        let _span = tracing::debug_span!("apply", machine = self.name, command = %cx.command()).entered();
+        let _span = self.span(cx).entered();
         self.machine.apply(cx, command)
+    }
+
+    fn apply_run(&self, commands: &mut Commands<'_>) -> Result<(), MachineError> {
+        // If the span of the first command is disabled, the other commands of the run do not ask again.
+        let mut is_enabled = true;
+        self.machine.apply_run_within(commands, |cx| {
+            let span = is_enabled.then(|| self.span(cx))?;
+            is_enabled = !span.is_disabled();
+            Some(span.entered())
+        })
     }
 
     fn inline(&self) -> bool {

@@ -1,0 +1,90 @@
+//! Decides whether all nodes can read a command. Within a run, the answer depends only on the command's variant.
+
+use smallvec::SmallVec;
+
+use super::readable::{ReadableCommands, variant_bytes_of, variant_of};
+use super::replicated::{Named, REGISTERS_WITHIN};
+use crate::format::LogFormat;
+use crate::mutants::mutant;
+use crate::sorted::{VecMap, VecSet};
+use crate::{LogTime, NodeId, RunHeader};
+
+/// The most variants that are remembered for one run. The limit keeps the search short.
+const ADMITTED_MAX: usize = 8;
+
+/// Admits the commands of one run.
+pub(super) struct Admission<'a> {
+    header: &'a RunHeader,
+    /// `None` if the log has not named the machine of the run.
+    named: Option<&'a Named>,
+    nodes: &'a VecMap<NodeId, LogTime>,
+    format: LogFormat,
+    /// Some build has announced the names of its variants. Otherwise all commands of the run get the same answer.
+    has_variants: bool,
+    /// The variants that were admitted in this run. `None` stands for the commands that show no variant.
+    admitted: SmallVec<[Option<&'a [u8]>; ADMITTED_MAX]>,
+}
+
+impl<'a> Admission<'a> {
+    /// `nodes` says when each node announced the first state machine of its application.
+    pub(super) fn new(
+        header: &'a RunHeader,
+        named: Option<&'a Named>,
+        nodes: &'a VecMap<NodeId, LogTime>,
+        format: LogFormat,
+    ) -> Self {
+        let has_variants = named.is_some_and(|named| named.readable_by.values().any(|it| !it.variants.is_empty()));
+        Admission { header, named, nodes, format, has_variants, admitted: SmallVec::new() }
+    }
+
+    /// The version under which the admitted commands are applied.
+    pub(super) fn version(&self) -> u32 {
+        match self.named {
+            Some(named) if self.format != LogFormat::Postcard => named.version,
+            _ => self.header.command_version,
+        }
+    }
+
+    /// Fails with the nodes that cannot read `command`.
+    #[inline]
+    pub(super) fn admit(&mut self, command: &'a [u8]) -> Result<(), Vec<NodeId>> {
+        let variant = if self.has_variants { variant_bytes_of(self.header.codec, command) } else { None };
+        if !self.admitted.contains(&variant) {
+            self.ask_builds(command)?;
+            if self.admitted.len() < ADMITTED_MAX {
+                self.admitted.push(variant);
+            }
+        }
+        Ok(())
+    }
+
+    fn ask_builds(&self, command: &[u8]) -> Result<(), Vec<NodeId>> {
+        let named = self.named.ok_or(Vec::new())?;
+        if self.format == LogFormat::Postcard {
+            return Ok(());
+        }
+        // Without any build there is no version in force.
+        if named.readable_by.is_empty() {
+            return Err(Vec::new());
+        }
+        let unable = self.unable(named, command);
+        if unable.is_empty() { Ok(()) } else { Err(unable) }
+    }
+
+    fn unable(&self, named: &Named, command: &[u8]) -> Vec<NodeId> {
+        mutant!(UnreadableApplied => return Vec::new());
+        let header = self.header;
+        let variant = variant_of(header.codec, command);
+        let reads = |readable: &ReadableCommands| readable.reads(header.codec, header.command_version, variant);
+        // This is the usual case, and it needs no allocation.
+        if named.is_everywhere && named.readable_by.values().all(reads) {
+            return Vec::new();
+        }
+        let is_unable = |node: &NodeId| match named.readable_by.get(node) {
+            Some(readable) => !reads(readable),
+            None => self.nodes.get(node).is_some_and(|since| header.log_time > *since + REGISTERS_WITHIN),
+        };
+        let nodes: VecSet<NodeId> = self.nodes.keys().chain(named.readable_by.keys()).copied().collect();
+        nodes.iter().copied().skip(usize::from(mutant!(NodeForgotten))).filter(is_unable).collect()
+    }
+}

@@ -1,0 +1,144 @@
+//! The commands of one run, as a machine gets them in one call. The machine sees only those that it must apply.
+//!
+//! Each entry is finished before the next one begins. So the state does not depend on how the log is cut, and after an
+//! error or a panic, all earlier commands count as applied.
+
+use super::admission::Admission;
+use super::outcome::CommandOutcome;
+use super::replicated::Replicated;
+use super::session::{Known, Session, Sessions};
+use super::slice::Slice;
+use super::state_machine::ApplyContext;
+use super::typed::Command;
+use crate::mutants::mutant;
+use crate::run::{Cursor, Entries, EntryRef};
+use crate::situations::{Situation, sometimes};
+use crate::storage::Reply;
+use crate::{CommandId, Index, LogTime, SessionId};
+
+/// The rest of a run. It ends early where the slice is full, or where a deadline comes between two commands.
+pub struct Commands<'a> {
+    rest: Entries<'a>,
+    codec: u8,
+    /// The context of the current command.
+    cx: ApplyContext,
+    sessions: &'a mut Sessions,
+    admission: Admission<'a>,
+    slice: &'a mut Slice,
+    own_session: Option<SessionId>,
+    outcomes: &'a mut Vec<(CommandId, Index, CommandOutcome)>,
+    /// All nodes have the machine, so its deadlines pass.
+    has_deadlines: bool,
+    /// Some machine has a deadline that comes before the next entry.
+    is_deadline_due: bool,
+    progress: Progress,
+}
+
+/// How far the commands have come.
+#[derive(Clone, Copy)]
+pub(super) struct Progress {
+    /// The last entry that is finished, and the position after it.
+    pub(super) applied: Index,
+    pub(super) cursor: Cursor,
+    /// The version in force and the deadline after the last command that the machine has applied, if there is one.
+    pub(super) asked: Option<(u32, Option<LogTime>)>,
+}
+
+impl<'a> Commands<'a> {
+    /// The deadlines before the first entry of `rest` must have passed. `own_version` is the version of this build.
+    pub(super) fn new(
+        rest: Entries<'a>,
+        replicated: &'a mut Replicated,
+        slice: &'a mut Slice,
+        own_session: Option<SessionId>,
+        outcomes: &'a mut Vec<(CommandId, Index, CommandOutcome)>,
+        own_version: Option<u32>,
+    ) -> Self {
+        let header = rest.header();
+        // A machine may do only a part of its work and leave its deadline in the past.
+        let is_deadline_due = replicated.due_at(header.log_time).next().is_some();
+        let Replicated { applied, sessions, machines, nodes, format, .. } = replicated;
+        let named = machines.get(&header.machine);
+        let admission = Admission::new(header, named, nodes, *format);
+        let version = own_version.filter(|_| mutant!(VersionOfTheBuild)).unwrap_or(admission.version());
+        Commands {
+            codec: header.codec,
+            cx: ApplyContext { format: *format, ..ApplyContext::without_command(header, applied.next(), version) },
+            sessions,
+            admission,
+            slice,
+            own_session,
+            outcomes,
+            has_deadlines: named.is_some_and(|named| named.is_everywhere),
+            is_deadline_due,
+            progress: Progress { applied: *applied, cursor: rest.cursor(), asked: None },
+            rest,
+        }
+    }
+
+    /// Calls `apply` for each command that is new and that all nodes can read. `apply` returns the encoded reply, and
+    /// the machine's deadline after the command. The first error ends the commands.
+    pub fn apply_each<E>(
+        &mut self,
+        mut apply: impl FnMut(&ApplyContext, Command<'_>) -> Result<(Reply, Option<LogTime>), E>,
+    ) -> Result<(), E> {
+        let mut rest = self.rest.clone();
+        let (mut block, mut session, mut is_own, mut is_fresh) = (None, None, false, false);
+        while let Some(entry) = rest.next().filter(|entry| self.slice.has_room_for(entry.payload)) {
+            let Some(id) = entry.command else { break };
+            if block != entry.block_position() {
+                block = entry.block_position();
+                session = self.sessions.get_mut(id.session);
+                is_own = self.own_session == Some(id.session);
+                // The numbers of a block rise. If the first one is fresh, all are.
+                is_fresh = session.as_ref().is_some_and(|session| session.is_fresh(id.number, entry.acked_below));
+                if is_own {
+                    self.outcomes.reserve(self.slice.entries_left().min(rest.left() + 1));
+                }
+            }
+            let mut report = |index, outcome| {
+                if is_own {
+                    self.outcomes.push((id, index, outcome));
+                }
+            };
+            if let Some(session) = &mut session {
+                if !is_fresh && let Some((index, outcome)) = settled(session, id, &entry) {
+                    report(index, outcome);
+                } else if let Err(unable) = self.admission.admit(entry.payload) {
+                    sometimes(Situation::CommandUnreadable);
+                    session.refuse(id.number, entry.acked_below);
+                    report(entry.index, CommandOutcome::Unreadable(unable));
+                } else {
+                    self.cx.move_to(entry.index, id);
+                    let (reply, deadline) = apply(&self.cx, Command { codec: self.codec, bytes: entry.payload })?;
+                    if is_own {
+                        report(entry.index, CommandOutcome::Applied(Reply::from_slice(&reply)));
+                    }
+                    session.record(id.number, entry.acked_below, entry.index, reply);
+                    self.progress.asked = Some((self.cx.version, deadline));
+                    self.is_deadline_due |= self.has_deadlines && deadline.is_some_and(|at| at <= self.cx.log_time);
+                }
+            } else {
+                report(entry.index, CommandOutcome::UnknownSession);
+            }
+            self.slice.add(entry.payload);
+            (self.progress.applied, self.progress.cursor) = (entry.index, rest.cursor());
+            if self.is_deadline_due {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn progress(self) -> Progress {
+        self.progress
+    }
+}
+
+/// The outcome of a command that must not be applied again, with its index. `None` if the command is new.
+fn settled(session: &mut Session, id: CommandId, entry: &EntryRef<'_>) -> Option<(Index, CommandOutcome)> {
+    mutant!(SessionDedupSkipped => return None);
+    let Known::Settled(index, outcome) = session.look_up(id.number, entry.acked_below) else { return None };
+    session.forget_below(entry.acked_below);
+    Some((index.unwrap_or(entry.index), outcome))
+}

@@ -1,0 +1,38 @@
+//! A slice is the part of the log that one step of the host applies.
+
+/// The most work of one step. A step applies at least one entry if it can.
+#[derive(Clone, Copy, Debug)]
+pub struct Budget {
+    pub entries_max: usize,
+    /// The most bytes of payload in one step, unless its first entry alone has more.
+    pub bytes_max: usize,
+}
+
+/// The work that a step has done so far.
+pub(super) struct Slice {
+    budget: Budget,
+    entries: usize,
+    bytes: usize,
+}
+
+impl Slice {
+    pub(super) fn new(budget: Budget) -> Self {
+        Slice { budget, entries: 0, bytes: 0 }
+    }
+
+    #[inline]
+    pub(super) fn has_room_for(&self, payload: &[u8]) -> bool {
+        self.entries == 0 || self.entries_left() > 0 && self.bytes + payload.len() <= self.budget.bytes_max
+    }
+
+    #[inline]
+    pub(super) fn entries_left(&self) -> usize {
+        self.budget.entries_max.saturating_sub(self.entries)
+    }
+
+    #[inline]
+    pub(super) fn add(&mut self, payload: &[u8]) {
+        self.entries += 1;
+        self.bytes += payload.len();
+    }
+}
