@@ -1,7 +1,8 @@
-//! Two servers without Raft, which show what this machine allows.
+//! Three servers without Raft, which show what this machine allows.
 //!
 //! The ceiling sends each batch of values to two followers, and answers when two of the three logs have it. It has no
-//! terms, checksums, state or snapshots. The plain server only changes its own map.
+//! terms, checksums, state or snapshots. The ceiling that applies also has a state: each process decodes and applies
+//! every command, and the leader does so before it answers. The plain server only changes its own map.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -10,6 +11,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 
+use bytes::BytesMut;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::oneshot;
 
@@ -53,6 +55,7 @@ impl Ring {
 #[derive(Clone, Default)]
 struct Ceiling {
     is_leader: bool,
+    applies: bool,
     log: Arc<Mutex<Log>>,
     has_batch: Arc<Condvar>,
 }
@@ -64,13 +67,29 @@ struct Log {
     end: u64,
     durable: [u64; 3],
     waiting: VecDeque<(u64, oneshot::Sender<()>)>,
+    /// The commands after `applied` that were sent to the followers.
+    unapplied: BytesMut,
+    applied: u64,
+    /// A thread takes the state out while it applies, so that it does not hold up the clients.
+    store: Option<Store>,
 }
 
-pub async fn run(layout: Layout, number: u16, folder: &Path) -> Result<()> {
+impl Log {
+    /// Takes the callers whose commands are in two of the three logs.
+    fn take_committed(&mut self) -> Vec<(u64, oneshot::Sender<()>)> {
+        let mut ends = self.durable;
+        ends.sort_unstable();
+        let count = self.waiting.partition_point(|(end, _)| *end <= ends[1]);
+        self.waiting.drain(..count).collect()
+    }
+}
+
+pub async fn run(layout: Layout, number: u16, folder: &Path, applies: bool) -> Result<()> {
     let ring = Ring::create(layout, folder)?;
-    let ceiling = Ceiling { is_leader: number == 1, ..Ceiling::default() };
+    let log = Arc::new(Mutex::new(Log { store: applies.then(Store::default), ..Log::default() }));
+    let ceiling = Ceiling { is_leader: number == 1, applies, log, has_batch: Arc::default() };
     if !ceiling.is_leader {
-        std::thread::spawn(move || follow(number, ring));
+        std::thread::spawn(move || follow(number, ring, applies));
         return node::obey(number, ceiling).await;
     }
     let mut followers = Vec::new();
@@ -92,17 +111,39 @@ pub async fn run(layout: Layout, number: u16, folder: &Path) -> Result<()> {
     node::obey(number, ceiling).await
 }
 
-fn follow(number: u16, mut ring: Option<Ring>) -> io::Result<()> {
+/// A follower applies commands as soon as it has them, because this leader never takes one back.
+fn follow(number: u16, mut ring: Option<Ring>, applies: bool) -> io::Result<()> {
     let listener = std::net::TcpListener::bind(node::peer_address(number))?;
     let (mut batches, mut answers) = (listener.accept()?.0, listener.accept()?.0);
     answers.set_nodelay(true)?;
     let (mut buffer, mut end) = (vec![0; 4 << 20], 0);
-    while let count @ 1.. = batches.read(&mut buffer)? {
-        ring.as_mut().map_or(Ok(()), |ring| ring.append(&buffer[..count]))?;
+    // A read may end inside a command. The first `kept` bytes of the buffer are its beginning.
+    let (mut store, mut kept) = (Store::default(), 0);
+    while let count @ 1.. = batches.read(&mut buffer[kept..])? {
+        let filled = kept + count;
+        ring.as_mut().map_or(Ok(()), |ring| ring.append(&buffer[kept..filled]))?;
         end += count as u64;
         answers.write_all(&end.to_le_bytes())?;
+        if applies {
+            kept = apply(&mut store, &buffer[..filled]);
+            buffer.copy_within(filled - kept..filled, 0);
+        }
     }
     Ok(())
+}
+
+/// Applies all complete commands. Returns how many bytes are left.
+fn apply(store: &mut Store, mut commands: &[u8]) -> usize {
+    loop {
+        match postcard::take_from_bytes(commands) {
+            Ok((put, rest)) => {
+                store.put(put);
+                commands = rest;
+            }
+            Err(postcard::Error::DeserializeUnexpectedEnd) => return commands.len(),
+            Err(error) => panic!("a command cannot be decoded: {error}"),
+        }
+    }
 }
 
 impl Ceiling {
@@ -111,6 +152,9 @@ impl Ceiling {
         loop {
             let mut log = self.has_batch.wait_while(self.log.lock().unwrap(), |log| log.batch.is_empty()).unwrap();
             std::mem::swap(&mut batch, &mut log.batch);
+            if self.applies {
+                log.unapplied.extend_from_slice(&batch);
+            }
             let end = log.end;
             drop(log);
             followers.iter_mut().try_for_each(|follower| follower.write_all(&batch))?;
@@ -123,14 +167,31 @@ impl Ceiling {
     fn on_durable(&self, number: u16, end: u64) {
         let mut log = self.log.lock().unwrap();
         log.durable[usize::from(number) - 1] = end;
-        let mut ends = log.durable;
-        ends.sort_unstable();
-        let count = log.waiting.partition_point(|(end, _)| *end <= ends[1]);
-        let committed: Vec<_> = log.waiting.drain(..count).collect();
-        drop(log);
-        for (_, answer) in committed {
-            let _ = answer.send(());
+        if !self.applies {
+            let committed = log.take_committed();
+            drop(log);
+            return answer(committed);
         }
+        // If another thread has the state, it also applies the commands that were committed now.
+        let Some(mut store) = log.store.take() else { return };
+        while let committed = log.take_committed()
+            && let Some(&(end, _)) = committed.last()
+        {
+            let length = end - std::mem::replace(&mut log.applied, end);
+            let commands = log.unapplied.split_to(length as usize);
+            drop(log);
+            apply(&mut store, &commands);
+            drop(commands);
+            answer(committed);
+            log = self.log.lock().unwrap();
+        }
+        log.store = Some(store);
+    }
+}
+
+fn answer(committed: Vec<(u64, oneshot::Sender<()>)>) {
+    for (_, caller) in committed {
+        let _ = caller.send(());
     }
 }
 
@@ -140,8 +201,12 @@ impl Client for Ceiling {
         let is_first = {
             let log = &mut *self.log.lock().unwrap();
             let before = log.batch.len();
-            log.batch.extend_from_slice(&put.key.to_le_bytes());
-            log.batch.extend_from_slice(&put.value);
+            if self.applies {
+                postcard::to_io(&put, &mut log.batch).map_err(|error| error.to_string())?;
+            } else {
+                log.batch.extend_from_slice(&put.key.to_le_bytes());
+                log.batch.extend_from_slice(&put.value);
+            }
             log.end += (log.batch.len() - before) as u64;
             log.waiting.push_back((log.end, answer));
             before == 0

@@ -82,6 +82,21 @@ impl Cluster {
         Ok(Duration::from_nanos(fs::read_dir(format!("/proc/{process}/task"))?.flatten().filter_map(nanos).sum()))
     }
 
+    /// The processor time of all nodes and of this process, which may run the clients. It includes threads that have
+    /// ended, but counts in steps of 10 ms.
+    pub fn total_processor_time(&self) -> Result<Duration> {
+        let mut ticks = 0;
+        for process in self.nodes.iter().map(|node| node.child.id()).chain([std::process::id()]) {
+            let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
+            let (_, after_name) = stat.rsplit_once(") ").ok_or("the system does not describe a process")?;
+            // These are the fields `utime` and `stime`.
+            for field in after_name.split(' ').skip(11).take(2) {
+                ticks += field.parse::<u64>()?;
+            }
+        }
+        Ok(Duration::from_millis(10 * ticks))
+    }
+
     pub fn kill(&mut self, number: u16) -> Result<()> {
         Ok(self.nodes[usize::from(number) - 1].child.kill()?)
     }

@@ -1,6 +1,6 @@
 //! The cases that compare systems. Each round starts every system anew, so that a slow minute hits all of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,8 @@ use crate::load::{Client as _, KEYS, Put, Work};
 use crate::node::Layout;
 
 const KILLS_PER_ROUND: usize = 20;
+const CALLERS: usize = 16;
+const COMMANDS_PER_CALL: u32 = 256;
 
 #[derive(clap::Args)]
 pub struct Plan {
@@ -39,6 +41,16 @@ pub struct Plan {
 impl Plan {
     pub fn puts(&self) -> Work {
         Work::Put { bytes: self.bytes.into(), keys: self.keys }
+    }
+
+    /// The number of clients and their work, so that `in_flight` requests wait at a time.
+    fn load(system: System, in_flight: usize, work: Work) -> (usize, Work) {
+        match (system, work) {
+            (System::SubmitAll, Work::Put { bytes, keys }) => {
+                (in_flight / COMMANDS_PER_CALL as usize, Work::PutAll { bytes, keys, commands: COMMANDS_PER_CALL })
+            }
+            _ => (in_flight, work),
+        }
     }
 
     /// The systems in the order of their measurements.
@@ -86,6 +98,25 @@ impl Table {
             println!("| {clients} | {system} |{}", (0..rounds[0].len()).map(cell).collect::<String>());
         }
     }
+
+    /// Divides the median rate of `subject` by that of each other system. The rate is the first column.
+    fn print_ratios(&self, subject: System) {
+        let rate = |clients, system| Some(median(self.0.get(&(clients, system))?.iter().map(|row| row[0].1).collect()));
+        let others: BTreeSet<System> = self.0.keys().map(|key| key.1).filter(|system| *system != subject).collect();
+        let own: Vec<_> = self.0.keys().filter(|key| key.1 == subject).map(|key| key.0).collect();
+        if others.is_empty() || own.is_empty() {
+            return;
+        }
+        let names: String = others.iter().map(|other| format!(" {subject} / {other} |")).collect();
+        println!("\n| clients |{names}\n| --: |{}", " --: |".repeat(others.len()));
+        for clients in own {
+            let cell = |other: &System| match rate(clients, subject).zip(rate(clients, *other)) {
+                Some((own, other)) => format!(" {:.2} |", own / other),
+                None => " |".to_owned(),
+            };
+            println!("| {clients} |{}", others.iter().map(cell).collect::<String>());
+        }
+    }
 }
 
 pub fn median(values: Vec<f64>) -> f64 {
@@ -115,31 +146,45 @@ async fn with_costs(cluster: &mut Cluster, measure: impl AsyncFnOnce(&mut Cluste
     Ok(row)
 }
 
+/// Compares the first of the systems with the others.
 pub async fn throughput(plan: &Plan, systems: &[System], layout: Layout, work: Work, is_outside: bool) -> Result<()> {
     let mut table = Table::default();
     for system in plan.turns(systems) {
         let mut cluster = Cluster::start_as(system, layout).await?;
         if matches!(work, Work::Get) {
             cluster.measure(256, plan.puts(), 1, is_outside).await?;
-        } else if (system, layout) == (System::Slimcluster, Layout::Durable) {
+        } else if matches!(system, System::Slimcluster | System::SubmitAll) && layout == Layout::Durable {
             // A log that has run for a while uses its files again. The ceiling and openraft begin with a complete file.
             growth::write(&cluster, COMMANDS_PER_GIB / 4, 1).await?;
         }
         for &clients in &plan.clients {
             let measure = async |cluster: &mut Cluster| {
-                let got = cluster.measure(clients, work, plan.seconds, is_outside).await?;
+                let (callers, work) = Plan::load(system, clients, work);
+                let before = cluster.total_processor_time()?;
+                let got = cluster.measure(callers, work, plan.seconds, is_outside).await?;
+                // Both the time and `answered` include the warm-up.
+                let used = cluster.total_processor_time()? - before;
                 Ok(vec![
                     ("per_second", got.per_second),
                     ("p50_ms", got.p50_ms),
                     ("p99_ms", got.p99_ms),
                     ("errors", got.errors as f64),
+                    ("cpu_us_per_command", used.as_secs_f64() * 1e6 / got.answered as f64),
                 ])
             };
             table.add(clients, system, with_costs(&mut cluster, measure).await?);
         }
     }
     table.print_medians();
+    table.print_ratios(systems[0]);
     Ok(())
+}
+
+/// Each system has the same number of commands in flight, which the table shows as its clients.
+pub async fn submit_all(plan: Plan) -> Result<()> {
+    let plan = Plan { clients: vec![CALLERS * COMMANDS_PER_CALL as usize], ..plan };
+    let systems = [System::SubmitAll, System::Slimcluster, System::Applying];
+    throughput(&plan, &systems, Layout::Durable, plan.puts(), false).await
 }
 
 /// An entry of the log is useful if a client got its reply.

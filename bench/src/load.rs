@@ -36,6 +36,11 @@ pub trait Client: Send + 'static {
     /// Returns when a majority has the command on disk.
     fn put(&mut self, put: Put) -> impl Future<Output = Result<(), String>> + Send;
 
+    /// Like [`Client::put`] for many commands, with one wait. Fails if one of them fails.
+    fn put_all(&mut self, _puts: impl Iterator<Item = Put> + Send) -> impl Future<Output = Result<(), String>> + Send {
+        async { Err("this client sends only single commands".to_owned()) }
+    }
+
     /// A linearizable read.
     fn get(&mut self, _key: u32) -> impl Future<Output = Result<(), String>> + Send {
         async { Err("this client cannot read".to_owned()) }
@@ -46,11 +51,17 @@ pub trait Client: Send + 'static {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Work {
     Put { bytes: usize, keys: u32 },
+    PutAll { bytes: usize, keys: u32, commands: u32 },
     Get,
 }
 
 impl Work {
     pub const USUAL: Work = Work::Put { bytes: 256, keys: KEYS };
+
+    /// How much one request counts in the figures. Only the latencies are those of whole requests.
+    fn weight(self) -> u32 {
+        if let Work::PutAll { commands, .. } = self { commands } else { 1 }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -102,7 +113,8 @@ async fn measure<T, C: Client>(event: impl Future<Output = T>, clients: Vec<C>, 
     micros.sort_unstable();
     let [p50_ms, p99_ms] =
         [50, 99].map(|percent| micros.get(micros.len() * percent / 100).map_or(0.0, |at| f64::from(*at) / 1e3));
-    (result, Figures { per_second: in_time as f64 / seconds, p50_ms, p99_ms, errors, answered })
+    let per_second = in_time as f64 * f64::from(work.weight()) / seconds;
+    (result, Figures { per_second, p50_ms, p99_ms, errors, answered: answered * u64::from(work.weight()) })
 }
 
 /// Notes the latencies of the requests that succeed between `begin` and `end`.
@@ -114,10 +126,12 @@ async fn keep_busy(
     end: Arc<OnceLock<Instant>>,
 ) -> Tally {
     let (mut tally, mut sent) = (Tally::default(), Instant::now());
-    for key in (first_key..).map(|number| number % KEYS) {
+    let put = |key, bytes| Put { key, value: Bytes::from_static(&VALUE[..bytes]) };
+    for key in (first_key..).step_by(work.weight() as usize).map(|number| number % KEYS) {
         let result = match work {
-            Work::Put { bytes, keys } => {
-                client.put(Put { key: key % keys, value: Bytes::from_static(&VALUE[..bytes]) }).await
+            Work::Put { bytes, keys } => client.put(put(key % keys, bytes)).await,
+            Work::PutAll { bytes, keys, commands } => {
+                client.put_all((key..key + commands).map(|key| put(key % keys, bytes))).await
             }
             Work::Get => client.get(key).await,
         };

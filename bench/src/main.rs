@@ -30,6 +30,8 @@ use node::Layout;
 enum Args {
     /// The clients run in the leader's process. Clients of etcd use gRPC, because etcd is a program of its own.
     Durable(Plan),
+    /// Like `durable`, with 16 callers that submit 256 commands per call, beside 4,096 clients. Ignores `--clients`.
+    SubmitAll(Plan),
     /// The clients run outside the cluster and use HTTP. Clients of etcd use gRPC.
     DurableHttp(Plan),
     /// Like `durable`, but the logs are in memory.
@@ -68,7 +70,11 @@ enum Args {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 enum System {
     Slimcluster,
+    /// SlimCluster, with many commands per call.
+    SubmitAll,
     Ceiling,
+    /// The ceiling that applies each command to a state.
+    Applying,
     Axum,
     Openraft,
     Openraft09,
@@ -77,16 +83,18 @@ enum System {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    use System::{Axum, Ceiling, Etcd, Openraft, Openraft09, Slimcluster};
+    use System::{Applying, Axum, Ceiling, Etcd, Openraft, Openraft09, Slimcluster, SubmitAll};
     match Args::parse() {
         Args::Durable(plan) => {
-            throughput(&plan, &[Slimcluster, Ceiling, Openraft, Etcd], Layout::Durable, plan.puts(), false).await
+            let systems = [Slimcluster, Ceiling, Applying, Openraft, Etcd];
+            throughput(&plan, &systems, Layout::Durable, plan.puts(), false).await
         }
+        Args::SubmitAll(plan) => compare::submit_all(plan).await,
         Args::DurableHttp(plan) => {
             throughput(&plan, &[Slimcluster, Ceiling, Axum, Openraft, Etcd], Layout::Durable, plan.puts(), true).await
         }
         Args::Memory(plan) => {
-            throughput(&plan, &[Slimcluster, Ceiling, Openraft], Layout::Memory, plan.puts(), false).await
+            throughput(&plan, &[Slimcluster, Ceiling, Applying, Openraft], Layout::Memory, plan.puts(), false).await
         }
         Args::OneProcess(plan) => {
             throughput(&plan, &[Slimcluster, Openraft, Openraft09], Layout::OneProcess, plan.puts(), false).await
@@ -104,8 +112,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::Broadcast => broadcast::run().await,
         Args::Coordination => coordination::run().await,
         Args::Node { system, layout, number, folder } => match system {
-            Slimcluster => slim::run(layout, number, &folder).await,
-            Ceiling => ceiling::run(layout, number, &folder).await,
+            Slimcluster | SubmitAll => slim::run(layout, number, &folder).await,
+            Ceiling => ceiling::run(layout, number, &folder, false).await,
+            Applying => ceiling::run(layout, number, &folder, true).await,
             Axum => node::obey(number, ceiling::Plain::default()).await,
             Openraft => openraft_node::run(layout, number, &folder).await,
             Openraft09 => openraft_node::old::run().await,
@@ -116,6 +125,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 impl std::fmt::Display for System {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&format!("{self:?}").to_lowercase())
+        f.write_str(self.to_possible_value().ok_or(std::fmt::Error)?.get_name())
     }
 }

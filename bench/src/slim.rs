@@ -63,6 +63,11 @@ impl Client for Slim {
         self.store.submit(put).await.map_err(|error| error.to_string())
     }
 
+    async fn put_all(&mut self, puts: impl Iterator<Item = Put> + Send) -> Result<(), String> {
+        let outcomes = futures_util::future::join_all(puts.map(|put| self.store.submit(put))).await;
+        outcomes.into_iter().collect::<Result<(), _>>().map_err(|error| error.to_string())
+    }
+
     async fn get(&mut self, key: u32) -> Result<(), String> {
         self.store.read(|store| store.0.get(&key).cloned()).await.map(drop).map_err(|error| error.to_string())
     }
