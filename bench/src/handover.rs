@@ -12,9 +12,6 @@ use crate::growth::CLIENTS;
 use crate::journal::Journal;
 use crate::load;
 
-/// Each round has a new cluster, because every command adds a key. `docs/performance.md` shows one long round, too.
-const ROUNDS: usize = 5;
-const RUNS_PER_ROUND: usize = 20;
 /// A gap counts only once a command has ended it. So the load continues for this time.
 const AFTERWARDS: Duration = Duration::from_millis(500);
 
@@ -32,34 +29,10 @@ struct Handover {
     restart_gap_ms_p99: u128,
 }
 
-pub async fn run() -> Result<()> {
-    let (mut gaps, mut restart_gaps, mut failed) = (Vec::new(), Vec::new(), 0);
-    for _ in 0..ROUNDS {
-        failed += round(&mut gaps, &mut restart_gaps).await?;
-    }
-    eprintln!("the gaps of all runs, in ms: {gaps:?}\nthe gaps of the restarts: {restart_gaps:?}");
-    let [[gap_ms_p50, gap_ms_p99], [restart_gap_ms_p50, restart_gap_ms_p99]] = [gaps, restart_gaps].map(|mut gaps| {
-        gaps.sort_unstable();
-        [50, 99].map(|percent| gaps[(gaps.len() * percent).div_ceil(100) - 1])
-    });
-    let handover = Handover {
-        case: "handover",
-        runs: ROUNDS * RUNS_PER_ROUND,
-        failed,
-        gap_ms_p50,
-        gap_ms_p99,
-        restart_gap_ms_p50,
-        restart_gap_ms_p99,
-    };
-    println!("{}", serde_json::to_string(&handover)?);
-    Ok(())
-}
-
-/// Adds the gaps of one cluster's runs, in ms. Returns how many commands failed.
-async fn round(gaps: &mut Vec<u128>, restart_gaps: &mut Vec<u128>) -> Result<u64> {
+pub async fn run(runs: usize) -> Result<()> {
     let mut cluster = Cluster::start(System::Slimcluster).await?;
-    let (journal, mut failed) = (Journal::default(), 0);
-    for run in 0..RUNS_PER_ROUND {
+    let (journal, mut gaps, mut restart_gaps, mut failed) = (Journal::default(), Vec::new(), Vec::new(), 0);
+    for run in 0..runs {
         for number in 1..=3 {
             until(async || is_ready(number).await).await?;
         }
@@ -95,5 +68,14 @@ async fn round(gaps: &mut Vec<u128>, restart_gaps: &mut Vec<u128>) -> Result<u64
     for number in 1..=3 {
         until(async || is_ready(number).await).await?;
     }
-    Ok(failed + journal.compare(&[1, 2, 3]).await?.1 as u64)
+    failed += journal.compare(&[1, 2, 3]).await?.1 as u64;
+    eprintln!("the gaps of all runs, in ms: {gaps:?}\nthe gaps of the restarts: {restart_gaps:?}");
+    let [[gap_ms_p50, gap_ms_p99], [restart_gap_ms_p50, restart_gap_ms_p99]] = [gaps, restart_gaps].map(|mut gaps| {
+        gaps.sort_unstable();
+        [50, 99].map(|percent| gaps[(gaps.len() * percent).div_ceil(100) - 1])
+    });
+    let handover =
+        Handover { case: "handover", runs, failed, gap_ms_p50, gap_ms_p99, restart_gap_ms_p50, restart_gap_ms_p99 };
+    println!("{}", serde_json::to_string(&handover)?);
+    Ok(())
 }

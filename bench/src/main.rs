@@ -56,8 +56,12 @@ enum Args {
     Swap,
     /// SlimCluster: rolling restarts that change nothing, bring a key into the cluster, and replace it.
     Rolling,
-    /// SlimCluster: 100 transfers and orderly stops of the leader under load. No command may fail or wait long.
-    Handover,
+    /// SlimCluster: transfers and orderly stops of the leader under load. No command may fail or wait long.
+    Handover {
+        /// How often the leadership moves. All runs use the same cluster, whose state grows with each command.
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(2..))]
+        runs: u16,
+    },
     /// SlimCluster: locks, keys and watchers, beside a write.
     Coordination,
     /// SlimCluster: 1,000 broadcasts per second to 19 nodes, with and without a quorum.
@@ -107,7 +111,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::Growth => growth::run().await,
         Args::Transfer => transfer::run().await,
         Args::Swap => swap::run().await,
-        Args::Handover => handover::run().await,
+        Args::Handover { runs } => handover::run(runs.into()).await,
         Args::Rolling => rolling::run().await,
         Args::Broadcast => broadcast::run().await,
         Args::Coordination => coordination::run().await,
