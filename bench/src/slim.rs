@@ -64,7 +64,7 @@ impl Client for Slim {
     }
 
     async fn put_all(&mut self, puts: impl Iterator<Item = Put> + Send) -> Result<(), String> {
-        let outcomes = futures_util::future::join_all(puts.map(|put| self.store.submit(put))).await;
+        let outcomes = self.store.submit_all(puts).await;
         outcomes.into_iter().collect::<Result<(), _>>().map_err(|error| error.to_string())
     }
 
