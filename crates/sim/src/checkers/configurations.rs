@@ -12,24 +12,31 @@ pub fn check_quorum(
     agrees: impl Fn(NodeId) -> bool,
     violation: impl FnOnce(String) -> Violation,
 ) -> Verdict {
-    for half in halves(configuration) {
-        let agreeing = half.iter().filter(|voter| agrees(**voter)).count();
-        if agreeing * 2 <= half.len() {
-            return Err(violation(format!("{agreeing} of {} voters", half.len())));
+    let is_joint =
+        configuration.nodes().iter().any(|node| !matches!(node.standing, Standing::Voter | Standing::Learner));
+    for half in &HALVES[..1 + usize::from(is_joint)] {
+        let count = voters(configuration, half).count();
+        let agreeing = voters(configuration, half).filter(|voter| agrees(*voter)).count();
+        if agreeing * 2 <= count {
+            return Err(violation(format!("{agreeing} of {count} voters")));
         }
     }
     Ok(())
 }
 
+/// The standings of the new voters and of the old voters. Without a change, both are the same nodes.
+const HALVES: [&[Standing]; 2] =
+    [&[Standing::Voter, Standing::Incoming], &[Standing::Voter, Standing::Outgoing, Standing::Demoting]];
+
+fn voters(configuration: &Configuration, half: &[Standing]) -> impl Iterator<Item = NodeId> {
+    configuration.nodes().iter().filter(|node| half.contains(&node.standing)).map(|node| node.id)
+}
+
 /// The new voters, and the old voters if a change is under way.
 fn halves(configuration: &Configuration) -> Vec<Vec<NodeId>> {
-    let votes_in = |half: &[Standing]| {
-        let voters = configuration.nodes().iter().filter(|node| half.contains(&node.standing));
-        voters.map(|node| node.id).collect::<Vec<NodeId>>()
-    };
-    let new = votes_in(&[Standing::Voter, Standing::Incoming]);
-    let old = votes_in(&[Standing::Voter, Standing::Outgoing, Standing::Demoting]);
-    if new == old { vec![new] } else { vec![new, old] }
+    let mut halves: Vec<Vec<NodeId>> = HALVES.iter().map(|half| voters(configuration, half).collect()).collect();
+    halves.dedup();
+    halves
 }
 
 /// The configuration without the old half.

@@ -5,7 +5,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use bytes::Bytes;
+use serde::{Deserialize, Deserializer, Serialize};
 use slimcluster_core::LogTime;
 use slimcluster_core::machine::{
     ApplyContext, Codec as _, Command, EncodedState, Machine, MachineError, MessagePack, ReadableCommands,
@@ -52,10 +53,16 @@ pub enum Change {
 pub struct Append {
     pub appended: Appended,
     /// Meaningless bytes, so that commands differ in size.
+    #[serde(deserialize_with = "at_once")]
     pub padding: Vec<u8>,
     /// The old build does not have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<u8>,
+}
+
+/// Serde reads a `Vec<u8>` byte by byte, which would take a tenth of a run's time.
+fn at_once<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+    Bytes::deserialize(deserializer).map(Vec::from)
 }
 
 impl StateMachine for Registers {
@@ -118,6 +125,7 @@ enum OldChange {
 #[derive(Serialize, Deserialize)]
 struct OldAppend {
     appended: Appended,
+    #[serde(deserialize_with = "at_once")]
     padding: Vec<u8>,
 }
 

@@ -105,16 +105,19 @@ fn signed(rng: &mut Random, range: u64) -> i64 {
 
 /// Future events in order of time. Events of the same moment come in the order in which they were planned.
 ///
-/// Events are large, so they stay in `things`. The heap moves only three numbers for each.
+/// Events are large, so they stay in `things`. The heap moves only one number for each, which compares fast.
 #[derive(Debug)]
 pub struct Schedule<T> {
-    /// The time, a sequence number, and the index in `things`.
-    heap: BinaryHeap<Reverse<(u64, u64, usize)>>,
+    /// From the highest bits: the time, a sequence number, and the index in `things`.
+    heap: BinaryHeap<Reverse<u128>>,
     things: Vec<Option<T>>,
     /// Free indices of `things`. Invariant: `heap` holds each used index exactly once.
     empty: Vec<usize>,
     planned: u64,
 }
+
+/// The bits for the index of an event. The other 40 bits of that half number more events than any run has.
+const PLACE_BITS: u32 = 24;
 
 impl<T> Default for Schedule<T> {
     fn default() -> Self {
@@ -130,7 +133,8 @@ impl<T> Schedule<T> {
             self.things.len() - 1
         });
         self.things[place] = Some(thing);
-        self.heap.push(Reverse((at, self.planned, place)));
+        assert!(place >> PLACE_BITS == 0, "{place} events are planned at the same time");
+        self.heap.push(Reverse(u128::from(at) << 64 | u128::from(self.planned << PLACE_BITS | place as u64)));
     }
 
     pub fn is_empty(&self) -> bool {
@@ -139,8 +143,12 @@ impl<T> Schedule<T> {
 
     /// Removes and returns the next event, unless it comes after `until`.
     pub fn pop(&mut self, until: u64) -> Option<(u64, T)> {
-        self.heap.peek().filter(|Reverse((at, ..))| *at <= until)?;
-        let Reverse((at, _, place)) = self.heap.pop()?;
+        let &Reverse(key) = self.heap.peek()?;
+        let (at, place) = ((key >> 64) as u64, key as usize & ((1 << PLACE_BITS) - 1));
+        if at > until {
+            return None;
+        }
+        self.heap.pop();
         self.empty.push(place);
         Some((at, self.things[place].take()?))
     }

@@ -196,7 +196,7 @@ impl World {
     /// Schedules the packets that were sent during the event.
     fn post(&mut self) {
         for (at, packet) in self.network.take_sent() {
-            self.at(at, Event::Packet(packet));
+            self.schedule.push(at.max(self.now), Event::Packet(packet));
         }
     }
 

@@ -258,7 +258,7 @@ impl World {
     pub(crate) fn set_alarm(&mut self, endpoint: Endpoint) {
         let Some(process) = self.process(endpoint) else { return };
         let Some(at) = process.step_at else { return };
-        if process.alarms.first().is_none_or(|first| at < *first) {
+        if process.alarms.iter().next().is_none_or(|first| at < *first) {
             process.alarms.insert(at);
             self.at(at, Event::Step(endpoint));
         }

@@ -233,7 +233,7 @@ impl Cluster {
 
     fn next_event(&mut self, end: u64) -> Option<(u64, Event)> {
         for (at, packet) in self.network.take_sent() {
-            self.at(at, Event::Packet(packet));
+            self.schedule.push(at.max(self.now), Event::Packet(packet));
         }
         self.schedule.pop(end)
     }

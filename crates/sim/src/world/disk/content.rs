@@ -1,6 +1,8 @@
 //! One file: the contents of its cache and of its medium, and the differences between them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
 
 use slimcluster_core::random::Random;
 
@@ -21,9 +23,11 @@ pub(super) enum Sector {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
-    pub cache: Vec<u8>,
-    medium: Vec<u8>,
-    dirty: BTreeSet<usize>,
+    /// Copies of a disk share the bytes of each file until it changes.
+    pub cache: Arc<Vec<u8>>,
+    medium: Arc<Vec<u8>>,
+    /// Invariant: the sectors rise strictly.
+    dirty: Vec<usize>,
     /// Sectors that the cache serves although the medium never got them. No sync will write them.
     lost: BTreeSet<usize>,
     /// The correct data of each sector that was damaged after its sync.
@@ -35,23 +39,35 @@ pub(super) struct Content {
 }
 
 /// Adds zeros up to `length`. In a test build, `Vec::resize` writes each byte by itself.
-fn grow(bytes: &mut Vec<u8>, length: usize) {
-    while bytes.len() < length {
-        bytes.extend_from_slice(&[0; 4096][..(length - bytes.len()).min(4096)]);
+fn grow(file: &mut Arc<Vec<u8>>, length: usize) {
+    if file.len() < length {
+        let file = Arc::make_mut(file);
+        file.reserve(length - file.len());
+        while file.len() < length {
+            file.extend_from_slice(&[0; 4096][..(length - file.len()).min(4096)]);
+        }
     }
+}
+
+/// Writes `bytes` at `offset`, and makes the file longer if necessary.
+fn put(file: &mut Arc<Vec<u8>>, bytes: &[u8], offset: usize) {
+    grow(file, offset);
+    let file = Arc::make_mut(file);
+    let (inside, beyond) = bytes.split_at(bytes.len().min(file.len() - offset));
+    file[offset..offset + inside.len()].copy_from_slice(inside);
+    file.extend_from_slice(beyond);
 }
 
 impl Content {
     pub fn write(&mut self, bytes: &[u8], offset: usize) {
         let end = offset + bytes.len();
-        if self.cache.len() < end {
-            // A write beyond the end of the file fills the gap with zeros. They must be synced like the new bytes.
-            self.dirty.extend(self.cache.len() / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES));
-            grow(&mut self.cache, end);
+        // A write beyond the end of the file fills the gap with zeros. They must be synced like the new bytes.
+        self.mark_dirty(offset.min(self.cache.len()) / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES));
+        put(&mut self.cache, bytes, offset);
+        if self.is_sound() {
+            return;
         }
-        self.cache[offset..end].copy_from_slice(bytes);
         for sector in offset / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES) {
-            self.dirty.insert(sector);
             self.lost.remove(&sector);
             if let Some(is_cached) = self.unreadable.get_mut(&sector) {
                 *is_cached = true;
@@ -67,15 +83,25 @@ impl Content {
         }
     }
 
-    /// Writes a sector, or only its first `bytes` bytes, to the medium.
+    fn mark_dirty(&mut self, sectors: Range<usize>) {
+        let place = |sector| self.dirty.partition_point(|dirty| *dirty < sector);
+        let known = place(sectors.start)..place(sectors.end);
+        self.dirty.splice(known, sectors);
+    }
+
+    /// Whether no sector has a fault.
+    fn is_sound(&self) -> bool {
+        !self.is_wounded() && self.lost.is_empty() && self.astray.is_empty()
+    }
+
+    /// Writes `bytes` bytes to the medium, from the start of `sector`. Only a sound file may get more than one sector.
     pub fn persist(&mut self, sector: usize, bytes: usize) {
         let start = sector * SECTOR_BYTES;
         let end = (start + bytes).min(self.cache.len());
         if start >= end {
             return;
         }
-        grow(&mut self.medium, end);
-        self.medium[start..end].copy_from_slice(&self.cache[start..end]);
+        put(&mut self.medium, &self.cache[start..end], start);
         if bytes >= SECTOR_BYTES {
             self.unreadable.remove(&sector);
             // The sector stays wounded if the cache held damaged bytes next to the new ones.
@@ -87,11 +113,15 @@ impl Content {
     }
 
     pub fn sync(&mut self) {
-        for sector in std::mem::take(&mut self.dirty) {
-            self.persist(sector, SECTOR_BYTES);
+        for sectors in std::mem::take(&mut self.dirty).chunk_by(|sector, next| sector + 1 == *next) {
+            if self.is_sound() {
+                self.persist(sectors[0], sectors.len() * SECTOR_BYTES);
+            } else {
+                sectors.iter().for_each(|sector| self.persist(*sector, SECTOR_BYTES));
+            }
         }
         // The length is metadata. It becomes durable even if an earlier failed sync lost some of the data.
-        self.medium.resize(self.cache.len(), 0);
+        grow(&mut self.medium, self.cache.len());
     }
 
     /// A failed sync marks every page clean, although only some reach the medium.
@@ -125,17 +155,17 @@ impl Content {
             }
         }
         if self.medium.len() < self.cache.len() && rng.chance(kept, MILLION) {
-            self.medium.resize(self.cache.len(), 0);
+            grow(&mut self.medium, self.cache.len());
         }
         self.lost.clear();
         self.unreadable.values_mut().for_each(|is_cached| *is_cached = false);
-        self.cache = self.medium.clone();
+        self.cache = Arc::clone(&self.medium);
     }
 
     pub fn image(&self) -> Content {
-        let (medium, mut unreadable) = (self.medium.clone(), self.unreadable.clone());
+        let (medium, mut unreadable) = (Arc::clone(&self.medium), self.unreadable.clone());
         unreadable.values_mut().for_each(|is_cached| *is_cached = false);
-        Content { cache: medium.clone(), medium, unreadable, ..Content::default() }
+        Content { cache: Arc::clone(&medium), medium, unreadable, ..Content::default() }
     }
 
     pub fn is_dirty(&self) -> bool {
@@ -148,9 +178,9 @@ impl Content {
 
     pub fn write_back_one(&mut self, rng: &mut Random) {
         let at = rng.below(self.dirty.len() as u64) as usize;
-        if let Some(sector) = self.dirty.iter().nth(at).copied() {
+        if at < self.dirty.len() {
+            let sector = self.dirty.remove(at);
             self.persist(sector, SECTOR_BYTES);
-            self.dirty.remove(&sector);
         }
     }
 
@@ -198,7 +228,7 @@ impl Content {
     /// Syncs, but leaves one sector of the medium unchanged. Returns that sector and the bytes that it should hold.
     pub fn sync_without_one(&mut self, rng: &mut Random) -> Option<(usize, Vec<u8>)> {
         let at = rng.below(self.dirty.len() as u64) as usize;
-        let sector = self.dirty.iter().nth(at).copied()?;
+        let sector = self.dirty.get(at).copied()?;
         let before = read(&self.medium, sector);
         self.sync();
         let bytes = read(&self.medium, sector);
@@ -246,8 +276,8 @@ fn read(file: &[u8], sector: usize) -> Vec<u8> {
     file.chunks(SECTOR_BYTES).nth(sector).unwrap_or_default().to_vec()
 }
 
-fn overwrite(file: &mut [u8], sector: usize, bytes: &[u8]) {
-    for (to, from) in file.iter_mut().skip(sector * SECTOR_BYTES).zip(bytes) {
+fn overwrite(file: &mut Arc<Vec<u8>>, sector: usize, bytes: &[u8]) {
+    for (to, from) in Arc::make_mut(file).iter_mut().skip(sector * SECTOR_BYTES).zip(bytes) {
         *to = *from;
     }
 }

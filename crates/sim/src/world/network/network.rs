@@ -114,8 +114,8 @@ impl Network {
         }
     }
 
-    pub fn take_sent(&mut self) -> Vec<(u64, Packet)> {
-        std::mem::take(&mut self.sent)
+    pub fn take_sent(&mut self) -> impl Iterator<Item = (u64, Packet)> {
+        self.sent.drain(..)
     }
 
     pub fn listen(&mut self, address: SocketAddr, endpoint: Endpoint) {

@@ -4,7 +4,7 @@
 //! log thread takes all queued writes as one batch. The apply thread applies a few commands at a time.
 //! [`crate::world::node::event_loop`] and [`crate::world::node::threads`] decide how long this work takes.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use slimcluster_core::node::io::{Input, LinkId, Output, RequestId, Tenure};
 use slimcluster_core::node::peers::message::PeerMessage;
 use slimcluster_core::node::{Node, NodeOptions};
 use slimcluster_core::raft::{self, Observed};
+use slimcluster_core::sorted::VecSet;
 use slimcluster_core::storage::Recovered;
 use slimcluster_core::wire::{Assembler, decode_peer_message};
 use slimcluster_core::write_queue::Job;
@@ -68,7 +69,7 @@ pub struct Process {
     /// The time of the next step of the event loop. Invariant: `alarms` contains this time or an earlier one.
     pub step_at: Option<u64>,
     /// The times of the events that check whether a step is due.
-    pub alarms: BTreeSet<u64>,
+    pub alarms: VecSet<u64>,
     pub log: WriteQueue,
     pub reader: WalReader,
     pub snapshots: Snapshots,
@@ -139,7 +140,7 @@ impl Process {
             frozen_until: now,
             deadline,
             step_at: None,
-            alarms: BTreeSet::new(),
+            alarms: VecSet::new(),
             log: WriteQueue::new(Box::new(wal)),
             reader,
             snapshots,
@@ -229,8 +230,8 @@ impl Process {
         let Some(raft) = self.node.raft() else { return Ok(()) };
         let is_troubled = self.is_full || self.has_halted;
         let durable = if is_troubled { Index(0) } else { raft.durable_index() };
-        let can_go = if self.is_full { raft.is_dispensable() } else { raft.has_successor() };
-        let should = raft.commit_index() > durable && can_go && !self.node.is_handing_over();
+        let can_go = || if self.is_full { raft.is_dispensable() } else { raft.has_successor() };
+        let should = raft.commit_index() > durable && can_go() && !self.node.is_handing_over();
         self.unfit = should.then(|| self.unfit.filter(|(_, then)| *then == durable).unwrap_or((time, durable)));
         let patience =
             if raft.fitness() == raft::Fitness::Unfit { TRANSFERS_LEADERSHIP_WITHIN } else { Duration::from_secs(1) };
