@@ -94,11 +94,13 @@ impl WallTime {
 }
 
 /// The earliest of some deadlines. `None` stands for no deadline.
-#[inline]
+#[inline(always)]
 pub(crate) fn earliest<const N: usize>(deadlines: [Option<Instant>; N]) -> Option<Instant> {
-    let earlier = |one: Option<Instant>, other: Option<Instant>| match (one, other) {
-        (Some(one), Some(other)) => Some(one.min(other)),
-        _ => one.or(other),
-    };
-    deadlines.into_iter().fold(None, earlier)
+    // Every turn asks for the deadline. In this form, it takes no branch and no copy of the array.
+    let (mut first, mut has_any) = (u64::MAX, false);
+    for deadline in &deadlines {
+        first = first.min(deadline.map_or(u64::MAX, Instant::as_micros));
+        has_any |= deadline.is_some();
+    }
+    has_any.then_some(Instant(first))
 }

@@ -8,6 +8,7 @@ use super::observer::OwnLocks;
 use super::presence::Owner;
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
+use crate::time::earliest;
 use crate::{Index, Instant};
 
 /// How long the application may take to give back its locks when the node stops.
@@ -136,7 +137,8 @@ impl Holder {
         let has_work = self.has_presence() || self.own_locks.has_predecessor;
         let check = has_work.then_some(self.next_check);
         let end = self.ends_by.filter(|_| !self.waiters.is_empty());
-        [check, self.until().filter(|_| self.holds()), end, self.next_move()].into_iter().flatten().min()
+        let loss = if self.holds() { self.until() } else { None };
+        earliest([check, loss, end, self.next_move()])
     }
 
     /// When to ask the application for a share, or to take it away.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::commands::{self, Origin, Proposals, ReceivedForwards, Registration};
 use super::configuration::{self, Changes, Departure};
@@ -382,13 +383,23 @@ impl Group {
 
 /// The end of a turn.
 impl Group {
+    /// Whether [`Group::poll_event`] has anything to do.
+    pub(crate) fn has_work(&self) -> bool {
+        self.raft().is_some_and(Raft::has_work)
+    }
+
     /// Carries out the outputs of Raft, up to the next one that concerns the node.
     pub(crate) fn poll_event(&mut self, cx: &mut Context) -> Option<GroupEvent> {
         let group = self.state.id;
         loop {
-            match self.state.raft.as_mut()?.poll_output()? {
+            let raft = self.state.raft.as_mut()?;
+            match raft.poll_output()? {
                 raft::Output::Send { to, message } => {
-                    cx.links.send(to, lane_of(&message), &PeerMessage::Raft { group, message });
+                    let mut peers = SmallVec::<[NodeId; 4]>::from_slice(&[to]);
+                    while let Some(peer) = raft.poll_copy(&message) {
+                        peers.push(peer);
+                    }
+                    cx.links.send_to_each(&peers, lane_of(&message), &PeerMessage::Raft { group, message });
                 }
                 raft::Output::Write { seq, hard_state, begins_after, runs } => {
                     cx.outbox.write_for_raft(Write { seq, group, identity: None, hard_state, begins_after, runs });
@@ -437,7 +448,7 @@ impl Group {
         while let Some((origin, outcomes)) = self.proposals.poll_answer() {
             self.on_outcomes(cx, origin, outcomes);
         }
-        cx.outbox.extend(self.reads.take_outputs());
+        self.reads.flush(&mut cx.outbox);
         has_commands
     }
 
@@ -461,18 +472,21 @@ impl Group {
         }
     }
 
-    /// Sends everything that waits for the leader, or appends it if this node leads.
-    pub(crate) fn ask_leader(&mut self, cx: &mut Context) {
+    /// Sends everything that waits for the leader, or appends it if this node leads. Returns false if nothing went out.
+    pub(crate) fn ask_leader(&mut self, cx: &mut Context) -> bool {
         self.state.judge_progress(cx.now);
-        let Some(leader) = self.state.reachable_leader(cx) else { return };
+        let Some(leader) = self.state.reachable_leader(cx) else { return false };
+        let mut has_asked = false;
         while let Some((number, kind, payload)) = self.registration.poll_entry(cx, &self.state, &mut self.proposals) {
             let run = Run::single(RunHeader::unplaced(self.state.id, kind, leader.term), payload);
             self.forward(cx, leader.id, number, run);
+            has_asked = true;
         }
         for (number, run) in self.proposals.runs_for(cx.now, leader.term) {
             self.forward(cx, leader.id, number, run);
+            has_asked = true;
         }
-        self.reads.ask_leader(cx, &mut self.state, leader.id);
+        self.reads.ask_leader(cx, &mut self.state, leader.id) || has_asked
     }
 
     fn forward(&mut self, cx: &mut Context, leader: NodeId, number: u64, run: Run) {

@@ -36,6 +36,9 @@ pub(super) fn is_ready(cx: &Context, state: &State, is_announced: bool) -> bool 
 /// rolling update must not stop.
 fn awaits_its_vote(cx: &Context, state: &State) -> bool {
     let Some(configuration) = state.raft.as_ref().map(Raft::configuration) else { return false };
+    if configuration.is_voter(cx.id()) {
+        return false;
+    }
     let voter = configuration.nodes().iter().find(|node| configuration.is_voter(node.id));
     let may_vote = cx.options.consensus.as_ref().is_some_and(|ConsensusOptions { bootstrap, .. }| {
         bootstrap.may_vote && voter.is_some_and(|voter| voter.durability == bootstrap.durability)
@@ -43,7 +46,7 @@ fn awaits_its_vote(cx: &Context, state: &State) -> bool {
     let is_namesake = |id| configuration.get(id).is_some_and(|node| node.name == cx.options.name);
     let is_missing =
         configuration.voters().count() < configuration.voters_wanted() || configuration.voters().any(is_namesake);
-    may_vote && is_missing && configuration.voters_wanted() > 0 && !configuration.is_voter(cx.id())
+    may_vote && is_missing && configuration.voters_wanted() > 0
 }
 
 pub(super) fn stage(cx: &Context, state: &State) -> Stage {

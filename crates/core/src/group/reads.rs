@@ -4,13 +4,14 @@
 //! its earlier processes. So a late or repeated answer only confirms reads that were already waiting when the question
 //! was asked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::context::Context;
 use super::state::State;
 use crate::mutants::mutant;
 use crate::node::io::{Lane, Output, Refused, RequestId};
+use crate::node::outbox::Outbox;
 use crate::node::peers::message::PeerMessage;
 use crate::raft::ReadId;
 use crate::situations::{Situation, sometimes};
@@ -46,7 +47,7 @@ pub(super) struct Reads {
     outstanding: Option<(u64, Instant)>,
     /// As leader: the reads that Raft is confirming, and who asked for them.
     confirming: BTreeMap<u64, Asker>,
-    outputs: Vec<Output>,
+    outputs: VecDeque<Output>,
 }
 
 impl Reads {
@@ -58,17 +59,18 @@ impl Reads {
             waiting: Vec::new(),
             outstanding: None,
             confirming: BTreeMap::new(),
-            outputs: Vec::new(),
+            outputs: VecDeque::new(),
         }
     }
 
-    pub(super) fn take_outputs(&mut self) -> Vec<Output> {
-        std::mem::take(&mut self.outputs)
+    /// Moves the answers to the end of `outbox`.
+    pub(super) fn flush(&mut self, outbox: &mut Outbox) {
+        outbox.append(&mut self.outputs);
     }
 
     pub(super) fn read(&mut self, now: Instant, request: RequestId, by_lease: bool) {
         if self.waiting.len() >= WAITING_MAX {
-            self.outputs.push(Output::ReadReady { request, index: Err(Refused::Overloaded) });
+            self.outputs.push_back(Output::ReadReady { request, index: Err(Refused::Overloaded) });
             return;
         }
         self.waiting.push(Waiting { request, by_lease, leader_deadline: now + self.leader_wait, asked_as: None });
@@ -87,15 +89,16 @@ impl Reads {
         Some(id)
     }
 
-    /// Sends one question for all waiting reads, if one is due.
-    pub(super) fn ask_leader(&mut self, cx: &mut Context, state: &mut State, leader: NodeId) {
-        let Some(id) = self.ask(cx.now) else { return };
+    /// Sends one question for all waiting reads, if one is due. Returns false if none is.
+    pub(super) fn ask_leader(&mut self, cx: &mut Context, state: &mut State, leader: NodeId) -> bool {
+        let Some(id) = self.ask(cx.now) else { return false };
         let by_lease = self.waiting.iter().all(|waiting| waiting.by_lease);
         if leader == cx.id() {
             self.confirm(cx, state, Asker::Own(id), by_lease);
         } else {
             cx.links.send(leader, Lane::Control, &PeerMessage::ReadIndex { group: state.id, id, by_lease });
         }
+        true
     }
 
     /// Handles the answer to a question. The confirmed reads must see everything up to `index`.
@@ -106,7 +109,7 @@ impl Reads {
             self.outstanding = None;
         }
         for waiting in self.waiting.extract_if(.., |waiting| waiting.asked_as.is_some_and(|first| first <= id)) {
-            self.outputs.push(Output::ReadReady { request: waiting.request, index: Ok(index) });
+            self.outputs.push_back(Output::ReadReady { request: waiting.request, index: Ok(index) });
         }
     }
 
@@ -163,7 +166,7 @@ impl Reads {
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
         for waiting in self.waiting.extract_if(.., |waiting| waiting.leader_deadline <= now) {
-            self.outputs.push(Output::ReadReady { request: waiting.request, index: Err(Refused::NoLeader) });
+            self.outputs.push_back(Output::ReadReady { request: waiting.request, index: Err(Refused::NoLeader) });
         }
     }
 
@@ -175,7 +178,7 @@ impl Reads {
 
     pub(super) fn shut_down(&mut self, reason: &Refused) {
         for waiting in std::mem::take(&mut self.waiting) {
-            self.outputs.push(Output::ReadReady { request: waiting.request, index: Err(reason.clone()) });
+            self.outputs.push_back(Output::ReadReady { request: waiting.request, index: Err(reason.clone()) });
         }
         self.confirming.clear();
     }
@@ -195,9 +198,9 @@ mod tests {
         later.read(now, RequestId(1), false);
         let asked_again = later.ask(now).unwrap();
         later.answered(asked, Some(Index(5)));
-        assert_eq!(later.take_outputs().len(), 0);
+        assert_eq!(later.outputs.len(), 0);
         later.answered(asked_again, Some(Index(9)));
-        assert_eq!(later.take_outputs().len(), 1);
+        assert_eq!(later.outputs.len(), 1);
     }
 
     #[test]
@@ -212,7 +215,7 @@ mod tests {
         assert!(second > first);
         // Either answer is enough, because the read was already waiting when the first question was asked.
         reads.answered(first, Some(Index(5)));
-        assert_eq!(reads.take_outputs().len(), 1);
+        assert_eq!(reads.outputs.len(), 1);
         assert!(reads.is_idle());
     }
 }

@@ -71,10 +71,17 @@ impl Belonging {
     }
 }
 
+/// Whether this node has not chosen a cluster yet.
+pub(super) fn is_new(cx: &Context) -> bool {
+    cx.bootstrap.as_ref().is_some_and(|bootstrap| matches!(bootstrap.identity().phase, Phase::Fresh))
+}
+
 /// Tells a new node which clusters its seeds belong to.
 pub(super) fn consult_seeds(cx: &mut Context) {
-    let bootstrap = cx.bootstrap.as_mut().filter(|bootstrap| bootstrap.identity().phase == Phase::Fresh);
-    if let (Some(bootstrap), Some(swim), false) = (bootstrap, cx.members.swim(), mutant!(SeedsIgnored)) {
+    if !is_new(cx) {
+        return;
+    }
+    if let (Some(bootstrap), Some(swim), false) = (&mut cx.bootstrap, cx.members.swim(), mutant!(SeedsIgnored)) {
         let clusters = swim.clusters_of_seeds().or_else(|| (cx.now >= SEEDS_ANSWER_BY).then(Vec::new));
         bootstrap.handle(cx.now, bootstrap::Input::Seeded(clusters));
     }

@@ -49,6 +49,14 @@ pub struct Node {
     repair: Repair,
     stopping: Option<Stopping>,
     has_stopped: bool,
+    /// Every public function that changes the node resets this first.
+    rest: Option<Rest>,
+}
+
+/// No part has anything to do until the next input or deadline, so the node need not ask them again.
+#[derive(Clone, Copy)]
+struct Rest {
+    until: Option<Instant>,
 }
 
 /// The interface for the host.
@@ -74,6 +82,7 @@ impl Node {
             repair: Repair::default(),
             stopping: None,
             has_stopped: false,
+            rest: None,
             cx,
         };
         for KnownPeer { id, name, address, generation, .. } in node.remembered.0.clone() {
@@ -106,6 +115,7 @@ impl Node {
     /// learn this before it gets any message.
     pub fn begin_turn(&mut self, now: Instant, wall: WallTime) {
         let due = self.poll_timeout();
+        self.rest = None;
         let now = self.cx.now.max(now);
         self.cx.now = now;
         self.group.set_wall_time(wall);
@@ -115,6 +125,7 @@ impl Node {
     }
 
     pub fn handle(&mut self, input: Input) {
+        self.rest = None;
         if self.has_stopped {
             return;
         }
@@ -176,6 +187,7 @@ impl Node {
 
     /// Ends the turn. Deadlines are checked only now, because a heartbeat that has arrived must prevent an election.
     pub fn end_turn(&mut self) {
+        self.rest = None;
         if self.poll_timeout().is_some_and(|due| due <= self.cx.now) {
             self.handle_timeout();
         }
@@ -184,7 +196,11 @@ impl Node {
     /// Returns `None` when this turn has no more outputs.
     pub fn poll_output(&mut self) -> Option<Output> {
         if self.cx.outbox.len() == 0 && !self.has_stopped {
-            self.settle();
+            if self.rest.is_none() {
+                self.rest = self.settle().then(|| Rest { until: self.find_deadline() });
+            } else {
+                debug_assert!(self.settle() && self.cx.outbox.len() == 0, "a node at rest had work");
+            }
         }
         self.cx.outbox.pop()
     }
@@ -192,22 +208,9 @@ impl Node {
     /// When the next turn must begin if nothing arrives. This is never before the current turn, because the node
     /// measures from this time how late its host is.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        if self.has_stopped {
-            return None;
-        }
-        let cx = &self.cx;
-        let due = earliest([
-            self.group.poll_timeout(cx),
-            cx.members.poll_timeout(),
-            cx.bootstrap.as_ref().and_then(Bootstrap::poll_timeout),
-            cx.links.poll_timeout(),
-            self.topics.poll_timeout(),
-            self.discovery.poll_timeout(),
-            self.loss.poll_timeout(),
-            self.stopping.as_ref().map(|stopping| stopping.deadline(cx.now)),
-        ]);
-        // Some parts return a time long ago to say "immediately".
-        due.map(|due| due.max(cx.now))
+        let Some(Rest { until }) = self.rest else { return self.find_deadline() };
+        debug_assert_eq!(until, self.find_deadline());
+        until
     }
 
     /// The id changes only if an attempt to form the cluster fails, or if the data directory turns out to be a copy.
@@ -279,6 +282,25 @@ impl Node {
 
 /// The end of a turn.
 impl Node {
+    fn find_deadline(&self) -> Option<Instant> {
+        if self.has_stopped {
+            return None;
+        }
+        let cx = &self.cx;
+        let due = earliest([
+            self.group.poll_timeout(cx),
+            cx.members.poll_timeout(),
+            cx.bootstrap.as_ref().and_then(Bootstrap::poll_timeout),
+            cx.links.poll_timeout(),
+            self.topics.poll_timeout(),
+            self.discovery.poll_timeout(),
+            self.loss.poll_timeout(),
+            self.stopping.as_ref().map(|stopping| stopping.deadline(cx.now)),
+        ]);
+        // Some parts return a time long ago to say "immediately".
+        due.map(|due| due.max(cx.now))
+    }
+
     fn handle_timeout(&mut self) {
         let (now, cx) = (self.cx.now, &mut self.cx);
         self.group.handle_timeout(now);
@@ -298,54 +320,67 @@ impl Node {
         self.cx.outbox.extend(self.discovery.maybe_resolve(now));
     }
 
-    /// Lets each part act on what this turn has brought.
-    fn settle(&mut self) {
+    /// Lets each part act on what this turn has brought. Returns true if another call would do nothing: no step after
+    /// the first exchange has acted, so none has made work for an earlier one.
+    fn settle(&mut self) -> bool {
         belonging::consult_seeds(&mut self.cx);
         self.drain_parts();
-        self.group.ask_leader(&mut self.cx);
-        self.drain_parts();
+        let outputs = self.cx.outbox.len();
+        let mut has_acted = self.group.ask_leader(&mut self.cx);
+        has_acted |= self.drain_parts();
         self.group.keep_snapshot(&mut self.cx);
         self.repair.maybe_give_up(&mut self.cx, self.group.raft());
         self.group.look_after_leadership(&mut self.cx);
+        has_acted |= self.group.is_transferring_leadership();
         self.go_on_transferring_leadership();
         if self.group.update_fitness(&self.cx) {
+            has_acted = true;
             self.drain_parts();
         }
-        self.state_cluster();
+        has_acted |= self.state_cluster();
         if self.group.is_health_due(&self.cx) {
+            has_acted = true;
             self.look_for_removed();
             self.group.judge_health(&mut self.cx);
             self.drain_parts();
         }
         self.go_on_stopping();
+        !has_acted && self.cx.outbox.len() == outputs && self.stopping.is_none() && !belonging::is_new(&self.cx)
     }
 
-    /// Passes outputs on between the parts until no part has more.
-    fn drain_parts(&mut self) {
-        loop {
-            let before = self.cx.outbox.len();
-            let mut is_busy = self.take_link_events();
-            while let Some(output) = self.cx.members.poll_swim_output() {
-                is_busy = true;
-                self.on_swim_output(output);
-            }
-            self.cx.members.take_roster_events().into_iter().for_each(|event| self.on_member_event(event));
-            is_busy |= self.take_bootstrap_outputs();
-            while let Some(event) = self.group.poll_event(&mut self.cx) {
-                is_busy = true;
-                self.on_group_event(event);
-            }
-            while let Some(output) = self.cx.links.poll_output() {
-                self.cx.outbox.push(output);
-            }
-            is_busy |= self.group.give_answers(&mut self.cx);
-            while let Some(output) = self.topics.poll_output() {
-                self.cx.outbox.push(Output::Message(output));
-            }
-            if !is_busy && self.cx.outbox.len() == before {
-                return;
-            }
+    /// Passes outputs on between the parts until no part has more. Returns false if none had any.
+    fn drain_parts(&mut self) -> bool {
+        let mut any = false;
+        while self.pass_outputs_on() {
+            any = true;
         }
+        any
+    }
+
+    /// Takes the outputs of each part once. Returns false if there were none.
+    fn pass_outputs_on(&mut self) -> bool {
+        let before = self.cx.outbox.len();
+        let mut is_busy = self.take_link_events();
+        while let Some(output) = self.cx.members.poll_swim_output() {
+            is_busy = true;
+            self.on_swim_output(output);
+        }
+        if let Some(events) = self.cx.members.take_roster_events() {
+            events.into_iter().for_each(|event| self.on_member_event(event));
+        }
+        is_busy |= self.take_bootstrap_outputs();
+        while self.group.has_work()
+            && let Some(event) = self.group.poll_event(&mut self.cx)
+        {
+            is_busy = true;
+            self.on_group_event(event);
+        }
+        self.cx.links.flush(&mut self.cx.outbox);
+        is_busy |= self.group.give_answers(&mut self.cx);
+        while let Some(output) = self.topics.poll_output() {
+            self.cx.outbox.push(Output::Message(output));
+        }
+        is_busy || self.cx.outbox.len() != before
     }
 
     fn go_on_transferring_leadership(&mut self) {
@@ -354,10 +389,13 @@ impl Node {
         }
     }
 
-    fn state_cluster(&mut self) {
-        if self.belonging.state_cluster(&mut self.cx, &self.group) {
+    /// Returns true if something has changed.
+    fn state_cluster(&mut self) -> bool {
+        let has_changed = self.belonging.state_cluster(&mut self.cx, &self.group);
+        if has_changed {
             self.drain_parts();
         }
+        has_changed
     }
 }
 
@@ -372,8 +410,13 @@ impl Node {
         // A node whose consensus has stopped still knows the generations of its peers.
         let is_member = raft.is_some() || self.group.has_failed();
         let clash = |hello: &Hello| self.generations.clash(hello, uuid, raft).filter(|_| is_member);
-        cx.links.handle_frame(cx.now, link, bytes, own, self.group.format_needed(), clash);
         // Do this now: a heartbeat must reach Raft before `end_turn` checks the election timeout.
+        if let Some((sender, message)) =
+            cx.links.handle_frame(cx.now, link, bytes, own, self.group.format_needed(), clash)
+        {
+            cx.members.on_peer_message(cx.now, sender.id);
+            self.on_peer_message(sender, message);
+        }
         self.take_link_events();
     }
 
@@ -418,10 +461,6 @@ impl Node {
                 cx.members.closed_port(peer).into_iter().for_each(|text| cx.warn_of(Subject::Refused, text));
             }
             LinkEvent::Room(peer) => self.topics.flush(peer, &mut cx.links),
-            LinkEvent::Message(sender, message) => {
-                cx.members.on_peer_message(now, sender.id);
-                self.on_peer_message(sender, *message);
-            }
             LinkEvent::Warning(subject, text) => cx.warn_of(subject, text),
             LinkEvent::TooOld(peer, reason) => cx.older.on_too_old(now, peer, reason, &mut cx.outbox),
             LinkEvent::Outdated(proof) => self.on_outdated(&proof),

@@ -45,6 +45,14 @@ impl Outbox {
         self.outputs.extend(outputs);
     }
 
+    /// Moves all `outputs` here. Their queue keeps its memory.
+    #[inline]
+    pub(crate) fn append(&mut self, outputs: &mut VecDeque<Output>) {
+        if !outputs.is_empty() {
+            self.outputs.append(outputs);
+        }
+    }
+
     pub(super) fn pop(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }

@@ -72,7 +72,10 @@ fn holds(state: &State, message: &AppendEntries) -> Result<bool, Fatal> {
 /// Appends the new part of `run`. Keeps the entries that this log already has, so that a late copy of a message removes
 /// nothing. Only an entry of another term is replaced, together with everything after it.
 fn accept(state: &mut State, run: Run) -> Result<(), Fatal> {
-    let Some(run) = run.slice(state.log.base().index.next(), run.last()) else { return Ok(()) };
+    let floor = state.log.base().index.next();
+    let Some(run) = (if run.first() >= floor { Some(run) } else { run.slice(floor, run.last()) }) else {
+        return Ok(());
+    };
     let same = state.log.last_matching(&run).filter(|_| !mutant!(MatchingEntriesTruncate));
     let Some(same) = same else { return state.splice(run.detached()) };
     if let (Some(own), Some(theirs)) = (state.log.chain_at(same), run.chain_at(same))

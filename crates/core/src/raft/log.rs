@@ -119,8 +119,15 @@ impl Log {
         if index == self.base().index {
             return Some(self.summary.baseline().chain);
         }
-        let at = self.cache.partition_point(|run| run.last() < index);
-        self.cache.get(at).and_then(|run| run.chain_at(index))
+        self.cache.get(self.position(index)).and_then(|run| run.chain_at(index))
+    }
+
+    /// The place of the first cached run that reaches `index`. Usually that is the newest one.
+    fn position(&self, index: Index) -> usize {
+        match self.cache.back() {
+            Some(newest) if newest.first() <= index && index <= newest.last() => self.cache.len() - 1,
+            _ => self.cache.partition_point(|run| run.last() < index),
+        }
     }
 
     /// The latest configuration, committed or not (thesis 4.1).
@@ -145,8 +152,7 @@ impl Log {
         if first < cached_from {
             return Lookup::Stored(last.min(cached_from.prev()));
         }
-        let at = self.cache.partition_point(|run| run.last() < first);
-        let wanted = self.cache.iter().skip(at).map_while(|run| run.slice(first, last));
+        let wanted = self.cache.range(self.position(first)..).map_while(|run| run.slice(first, last));
         Lookup::Cached(within(wanted, bytes_max))
     }
 
@@ -205,14 +211,14 @@ impl Log {
     }
 
     pub(super) fn check(&self) -> Result<(), Fatal> {
-        let newest: Vec<&Run> = self.cache.iter().rev().take(2).collect();
-        let ends_well =
-            newest.first().is_none_or(|run| run.last_id() == self.last() && run.chain_end() == self.chain());
-        let is_contiguous = newest.windows(2).all(|pair| pair[1].last().next() == pair[0].first());
+        let mut runs = self.cache.iter().rev();
+        let (newest, before) = (runs.next(), runs.next());
+        let ends_well = newest.is_none_or(|run| run.last_id() == self.last() && run.chain_end() == self.chain());
+        let is_contiguous = before.zip(newest).is_none_or(|(before, newest)| before.last().next() == newest.first());
         if ends_well && is_contiguous {
             return Ok(());
         }
-        Err(Fatal::new(format!("the cached runs {newest:?} do not end where the log ends, at {}", self.last())))
+        Err(Fatal::new(format!("the cached runs {before:?}, {newest:?} do not end with the log, at {}", self.last())))
     }
 }
 
@@ -221,17 +227,16 @@ pub(super) fn within(wanted: impl IntoIterator<Item = Run>, bytes_max: usize) ->
     let mut runs: Vec<Run> = Vec::new();
     let mut room = bytes_max;
     for run in wanted {
-        let fitting = run.head_within(room);
-        let bytes = fitting.encoded_len();
-        if bytes > room && !runs.is_empty() {
-            break;
+        if let Some(left) = room.checked_sub(run.encoded_len()) {
+            room = left;
+            runs.push(run);
+            continue;
         }
-        let is_cut = fitting.last() < run.last();
-        room = room.saturating_sub(bytes);
-        runs.push(fitting);
-        if is_cut {
-            break;
+        let head = run.head_within(room);
+        if head.encoded_len() <= room || runs.is_empty() {
+            runs.push(head);
         }
+        break;
     }
     runs
 }

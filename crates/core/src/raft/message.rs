@@ -51,6 +51,15 @@ impl Message {
 }
 
 impl AppendEntries {
+    /// Compares two messages of one leader without reading their commands. A log has only one entry for each id.
+    pub(super) fn is_copy_of(&self, other: &AppendEntries) -> bool {
+        let AppendEntries { term, prev, prev_chain, leader_commit, round, ref runs } = *self;
+        let is_same = |(one, other): (&Run, &Run)| one.header() == other.header() && one.last() == other.last();
+        (term, prev, prev_chain, leader_commit, round, runs.len())
+            == (other.term, other.prev, other.prev_chain, other.leader_commit, other.round, other.runs.len())
+            && runs.iter().zip(&other.runs).all(is_same)
+    }
+
     /// Whether the entries are of this group and continue `prev` without a break in index, term or hash.
     fn is_well_formed(&self, group: GroupId) -> bool {
         if self.prev.index.0 > COUNTER_MAX {

@@ -1,6 +1,8 @@
 //! Decides which nodes are a quorum. A joint configuration has an old and a new half, and needs a majority of each
 //! (thesis 4.3). Learners never count.
 
+use smallvec::SmallVec;
+
 use super::configuration::Configuration;
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes_if};
@@ -9,7 +11,8 @@ use crate::{Index, NodeId};
 /// The highest index that a quorum holds. `matched` returns a voter's match index.
 pub fn committed(configuration: &Configuration, matched: impl Fn(NodeId) -> Index) -> Index {
     let new = majority_match(configuration.voters().map(&matched));
-    let old = majority_match(configuration.outgoing_voters().map(&matched));
+    let old =
+        if configuration.is_joint() { majority_match(configuration.outgoing_voters().map(&matched)) } else { None };
     match (new, old) {
         (Some(new), Some(old)) if !mutant!(OldVotersIgnored) => new.min(old),
         (Some(only), _) => only,
@@ -31,7 +34,7 @@ pub fn reached(configuration: &Configuration, agrees: impl Fn(NodeId) -> bool) -
 /// The highest index that a majority has reached. It is at position (n - 1) / 2 of the n sorted values, because n/2 + 1
 /// values are at least as high.
 fn majority_match(matched: impl Iterator<Item = Index>) -> Option<Index> {
-    let mut matched: Vec<Index> = matched.collect();
+    let mut matched: SmallVec<[Index; 8]> = matched.collect();
     matched.sort_unstable();
     let behind = if mutant!(HalfCommits) { 0 } else { 1 };
     matched.get(matched.len().checked_sub(behind)? / 2).copied()

@@ -192,28 +192,41 @@ impl Raft {
     }
 
     /// The next thing to do; `None` until the next input.
+    #[inline]
     pub fn poll_output(&mut self) -> Option<Output> {
-        if let Some(output) = self.state.pop_output() {
-            return Some(output);
-        }
-        if std::mem::take(&mut self.is_dirty) {
-            self.guarded(self.state.now, |raft| {
-                if let Part::Leader(leader) = &mut raft.part {
-                    leader.flush(&mut raft.state)?;
-                    let transition = if leader.is_deposed(&raft.state) {
-                        sometimes(Situation::LeaderRemoved);
-                        leader.resign(&mut raft.state, None)?
-                    } else {
-                        leader.go_on_handing_over(&mut raft.state)?
-                    };
-                    raft.transit(transition)?;
-                }
-                raft.state.flush();
-                Ok(())
-            });
-            self.is_dirty = false;
+        if self.is_dirty && !self.state.has_output() {
+            self.flush();
         }
         self.state.pop_output()
+    }
+
+    /// Computes the outputs of all inputs since the last call.
+    fn flush(&mut self) {
+        self.guarded(self.state.now, |raft| {
+            if let Part::Leader(leader) = &mut raft.part {
+                leader.flush(&mut raft.state)?;
+                let transition = if leader.is_deposed(&raft.state) {
+                    sometimes(Situation::LeaderRemoved);
+                    leader.resign(&mut raft.state, None)?
+                } else {
+                    leader.go_on_handing_over(&mut raft.state)?
+                };
+                raft.transit(transition)?;
+            }
+            raft.state.flush();
+            Ok(())
+        });
+        self.is_dirty = false;
+    }
+
+    /// Whether [`Raft::poll_output`] may have an output.
+    pub(crate) fn has_work(&self) -> bool {
+        self.is_dirty || self.state.has_output()
+    }
+
+    /// Takes the next output if it sends the same `message` to another peer, and returns that peer.
+    pub(crate) fn poll_copy(&mut self, message: &Message) -> Option<NodeId> {
+        self.state.pop_copy(message)
     }
 
     /// When to handle [`Input::Timeout`]; `None` once the group has stopped.

@@ -579,7 +579,7 @@ impl State {
             self.outbox.push_back(Output::ConfigurationChanged);
         }
         self.write();
-        if self.is_hard_state_durable() {
+        if !self.gate.is_empty() && self.is_hard_state_durable() {
             for (to, message) in std::mem::take(&mut self.gate) {
                 self.outbox.push_back(Output::Send { to, message });
             }
@@ -602,6 +602,21 @@ impl State {
             self.hard_state_seq = seq;
         }
         self.outbox.push_back(Output::Write { seq, hard_state, begins_after: self.begins_after.take(), runs });
+    }
+
+    pub(super) fn has_output(&self) -> bool {
+        !self.outbox.is_empty()
+    }
+
+    pub(super) fn pop_copy(&mut self, message: &Message) -> Option<NodeId> {
+        let (Message::AppendEntries(sent), Output::Send { to, message: Message::AppendEntries(next) }) =
+            (message, self.outbox.front()?)
+        else {
+            return None;
+        };
+        let to = sent.is_copy_of(next).then_some(*to)?;
+        self.outbox.pop_front();
+        Some(to)
     }
 
     pub(super) fn pop_output(&mut self) -> Option<Output> {

@@ -167,7 +167,10 @@ pub fn is_usable(address: SocketAddr) -> bool {
 
 /// Whether `text` may be a name or an HTTP address. Characters that a codec escapes or that garble logs are refused.
 pub fn is_plain(text: &str, bytes_max: usize) -> bool {
-    text.len() <= bytes_max && !text.chars().any(|c| c.is_control() || c == '"' || c == '\\')
+    let is_allowed = |c: char| !c.is_control() && c != '"' && c != '\\';
+    // Most texts are ASCII, whose bytes need no decoding.
+    text.len() <= bytes_max
+        && if text.is_ascii() { text.bytes().map(char::from).all(is_allowed) } else { text.chars().all(is_allowed) }
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use super::table::{Allowance, Entry, Table};
 use super::{Body, Incarnation, Key, Member, MemberState, Message, Meta, Options, Record, Seq, Update};
 use crate::mutants::mutant;
 use crate::random::Random;
+use crate::time::earliest;
 use crate::{ClusterUuid, Generation, Instant, NodeId};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -230,8 +231,9 @@ impl Swim {
             Input::Restarting { for_ } => self.on_restarting(for_),
             Input::Leave => self.on_leave(),
         }
-        let events = self.table.take_events(self.now);
-        self.outputs.extend(events.into_iter().map(Output::Event));
+        if self.table.is_touched() {
+            self.outputs.extend(self.table.take_events(self.now).into_iter().map(Output::Event));
+        }
     }
 
     /// The next thing to do. Poll until this is `None`, then sleep.
@@ -246,10 +248,7 @@ impl Swim {
             return goodbye;
         }
         let deadline = self.table.next_deadline().map(|(at, _)| at);
-        [goodbye, deadline, self.probe.deadline(), self.gossip_deadline(), Some(self.sync.deadline())]
-            .into_iter()
-            .flatten()
-            .min()
+        earliest([goodbye, deadline, self.probe.deadline(), self.gossip_deadline(), Some(self.sync.deadline())])
     }
 
     /// This node's generation. It rises after the start if members remember a higher generation.
@@ -440,11 +439,15 @@ impl Swim {
         if is_tombstone && age >= self.options.tombstone_time {
             return false;
         }
-        let is_news = self.table.get(id).is_none();
-        if is_news && ((key.rank == MemberState::Alive && update.record.is_none()) || !self.has_room()) {
+        let entry = self.table.get(id);
+        // Most updates are repetitions.
+        if entry.is_some_and(|entry| entry.known.equals(update)) {
             return false;
         }
-        let was_present = self.is_present(id);
+        let was_present = entry.is_some_and(Entry::is_present);
+        if entry.is_none() && ((key.rank == MemberState::Alive && update.record.is_none()) || !self.has_room()) {
+            return false;
+        }
         let changed = self.table.merge(self.now, update);
         if changed.key || changed.record {
             match self.table.get(id).map(|entry| entry.known.key.rank) {

@@ -157,10 +157,6 @@ impl Table {
             self.settle(update.id, now);
             return Changed { key: true, record: update.record.is_some() };
         }
-        // Most updates are repetitions.
-        if self.entries.get(&update.id).is_some_and(|entry| entry.known.equals(update)) {
-            return Changed::default();
-        }
         self.change(now, update.id, |entry| {
             let changed = entry.known.merge(update.key, update.record.as_ref());
             if changed.key {
@@ -220,6 +216,11 @@ impl Table {
 
     pub(super) fn next_deadline(&self) -> Option<(Instant, NodeId)> {
         self.deadlines.first().copied()
+    }
+
+    /// Whether [`Table::take_events`] has changes to look at.
+    pub(super) fn is_touched(&self) -> bool {
+        !self.touched.is_empty()
     }
 
     /// The events for all changes since the last call. Each member causes only a few, however often it changed.

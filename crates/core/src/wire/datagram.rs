@@ -85,7 +85,7 @@ pub fn encode_datagram(codec: Codec, envelope: &Envelope, message: &Message, byt
 /// Decodes a SWIM message of this cluster, in either encoding.
 pub fn decode_datagram(cluster_tag: [u8; 8], bytes: &Bytes) -> Result<(Envelope, Message), Drop> {
     let (envelope, codec, body) = open(Kind::Swim, cluster_tag, bytes)?;
-    Ok((envelope, swim::decode(codec, body)?))
+    Ok((envelope, swim::decode(codec, bytes.slice_ref(body))?))
 }
 
 /// Encodes an announcement for the multicast group. It is as long as the ping that answers it, so that forged

@@ -87,7 +87,9 @@ fn begin(codec: Codec, part_bytes: usize) -> BytesMut {
 
 fn finish(mut frame: BytesMut, first: bool, last: bool) -> Bytes {
     frame[3] = if first { FIRST } else { 0 } | if last { LAST } else { 0 };
-    let crc = checksum(&frame);
+    // The checksum skips its own place. A copy of the first bytes there lets one pass cover the rest of the frame.
+    frame.copy_within(..4, 4);
+    let crc = crc32c::crc32c(&frame[4..]);
     frame[4..8].copy_from_slice(&crc.to_le_bytes());
     frame.freeze()
 }

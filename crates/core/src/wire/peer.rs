@@ -28,13 +28,15 @@ use crate::{ClusterUuid, Generation, GroupId, Index, LogId, NodeId, Nonce, Run, 
 /// Encodes a message as frames, in the order to send them.
 pub fn encode_peer_message(codec: Codec, message: &PeerMessage) -> Vec<Bytes> {
     let (head, runs) = to_head(message);
-    let body: Vec<Bytes> =
-        if let PeerMessage::SnapshotPiece { bytes, .. } | PeerMessage::Piece(Piece { bytes, .. }) = message {
-            vec![bytes.clone()]
-        } else {
-            runs.iter().flat_map(Run::encoded_parts).collect()
-        };
-    split(codec, &encode_head(codec, &head), &body)
+    let head = encode_head(codec, &head);
+    match (message, runs) {
+        (PeerMessage::SnapshotPiece { bytes, .. } | PeerMessage::Piece(Piece { bytes, .. }), _) => {
+            split(codec, &head, std::slice::from_ref(bytes))
+        }
+        (_, []) => split(codec, &head, &[]),
+        (_, [run]) => split(codec, &head, &run.encoded_parts()),
+        _ => split(codec, &head, &runs.iter().flat_map(Run::encoded_parts).collect::<Vec<_>>()),
+    }
 }
 
 pub fn decode_peer_message(message: Assembled) -> Result<PeerMessage, FrameError> {
@@ -77,17 +79,18 @@ struct Head {
     message: Option<Kind>,
 }
 
+/// The large records are rare. They are boxed, because every message is moved several times.
 #[derive(Clone, PartialEq, prost::Oneof, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Kind {
     #[prost(message, tag = "1")]
-    Hello(HelloRecord),
+    Hello(Box<HelloRecord>),
     #[prost(message, tag = "2")]
-    Welcome(HelloRecord),
+    Welcome(Box<HelloRecord>),
     #[prost(message, tag = "3")]
     Refused(RefusalRecord),
     #[prost(message, tag = "4")]
-    Bootstrap(bootstrap::BootstrapRecord),
+    Bootstrap(Box<bootstrap::BootstrapRecord>),
     #[prost(message, tag = "5")]
     PreVote(VoteRecord),
     #[prost(message, tag = "6")]
@@ -117,9 +120,9 @@ enum Kind {
     #[prost(message, tag = "18")]
     SnapshotPiece(SnapshotPieceRecord),
     #[prost(message, tag = "19")]
-    Change(ChangeRecord),
+    Change(Box<ChangeRecord>),
     #[prost(message, tag = "20")]
-    ChangeRefused(ChangeRecord),
+    ChangeRefused(Box<ChangeRecord>),
     #[prost(message, tag = "21")]
     Piece(PieceRecord),
     #[prost(uint32, tag = "22")]
@@ -411,14 +414,14 @@ fn piece_kinds(number: u64) -> impl Iterator<Item = message::Kind> {
 fn to_head(message: &PeerMessage) -> (Head, &[Run]) {
     let mut runs: &[Run] = &[];
     let kind = match message {
-        PeerMessage::Hello(hello) => Kind::Hello(hello_record(hello)),
-        PeerMessage::Welcome(hello) => Kind::Welcome(hello_record(hello)),
+        PeerMessage::Hello(hello) => Kind::Hello(Box::new(hello_record(hello))),
+        PeerMessage::Welcome(hello) => Kind::Welcome(Box::new(hello_record(hello))),
         PeerMessage::Refused(refusal) => Kind::Refused(RefusalRecord {
             cluster_id: refusal.cluster_id.clone(),
             reason: refusal.reason.clone(),
             outdated: refusal.outdated.map(|nonce| nonce.0),
         }),
-        PeerMessage::Bootstrap(message) => Kind::Bootstrap(message.into()),
+        PeerMessage::Bootstrap(message) => Kind::Bootstrap(Box::new(message.into())),
         PeerMessage::Raft { group, message } => {
             if let raft::Message::AppendEntries(append) = message {
                 runs = &append.runs;
@@ -452,10 +455,10 @@ fn to_head(message: &PeerMessage) -> (Head, &[Run]) {
         PeerMessage::SnapshotPiece { group, index, piece, of, .. } => {
             Kind::SnapshotPiece(SnapshotPieceRecord { group: group.0, index: index.0, piece: *piece, of: *of })
         }
-        PeerMessage::Change { group, change } => Kind::Change(change_record(*group, change)),
+        PeerMessage::Change { group, change } => Kind::Change(Box::new(change_record(*group, change))),
         PeerMessage::ChangeRefused { group, change, reason, may_pass } => {
             let (reason, may_pass) = (reason.clone(), *may_pass);
-            Kind::ChangeRefused(ChangeRecord { reason, may_pass, ..change_record(*group, change) })
+            Kind::ChangeRefused(Box::new(ChangeRecord { reason, may_pass, ..change_record(*group, change) }))
         }
         PeerMessage::Piece(Piece { kind, topic, is_last, .. }) => {
             let number =
@@ -548,14 +551,14 @@ fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
     }
     let raft = |group: u64, message| Some(PeerMessage::Raft { group: GroupId(group), message });
     match head.message? {
-        Kind::Hello(record) => Some(PeerMessage::Hello(Box::new(hello(record)?))),
-        Kind::Welcome(record) => Some(PeerMessage::Welcome(Box::new(hello(record)?))),
+        Kind::Hello(record) => Some(PeerMessage::Hello(Box::new(hello(*record)?))),
+        Kind::Welcome(record) => Some(PeerMessage::Welcome(Box::new(hello(*record)?))),
         Kind::Refused(record) => Some(PeerMessage::Refused(Refusal {
             cluster_id: name(record.cluster_id)?,
             reason: reason(record.reason)?,
             outdated: record.outdated.map(Nonce),
         })),
-        Kind::Bootstrap(record) => Some(PeerMessage::Bootstrap(record.try_into().ok()?)),
+        Kind::Bootstrap(record) => Some(PeerMessage::Bootstrap((*record).try_into().ok()?)),
         Kind::PreVote(m) => {
             raft(m.group, raft::Message::PreVote(raft::PreVote { term: term(m.term)?, last: log_id(m.last)? }))
         }

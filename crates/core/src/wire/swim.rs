@@ -1,12 +1,14 @@
 //! The body of a SWIM datagram: one set of mirror structs for Protobuf and JSON.
 //!
 //! Exactly one of the optional message fields is set. Protobuf encodes that like a `oneof`; in JSON it reads
-//! `{"ping":{..},"updates":[..]}`. Both skip unknown fields.
+//! `{"ping":{..},"updates":[..]}`. Both skip unknown fields. Ids and addresses are `Bytes`, so that Protobuf decodes
+//! them without a copy.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
@@ -46,11 +48,11 @@ pub(super) fn pad(codec: Codec, body: &mut Vec<u8>, bytes_min: usize) {
     }
 }
 
-pub(super) fn decode(codec: Codec, body: &[u8]) -> Result<Message, Drop> {
+pub(super) fn decode(codec: Codec, body: Bytes) -> Result<Message, Drop> {
     let mirror = match codec {
-        Codec::Protobuf if !LISTS.are_plausible(body) => return Err(Drop::Malformed),
+        Codec::Protobuf if !LISTS.are_plausible(&body) => return Err(Drop::Malformed),
         Codec::Protobuf => MessageMirror::decode(body).map_err(|_| Drop::Malformed)?,
-        Codec::Json => serde_json::from_slice(body).map_err(|_| Drop::Malformed)?,
+        Codec::Json => serde_json::from_slice(&body).map_err(|_| Drop::Malformed)?,
     };
     mirror.try_into()
 }
@@ -133,9 +135,9 @@ struct MessageMirror {
 struct PingMirror {
     #[prost(fixed64, tag = "1")]
     seq: u64,
-    #[prost(bytes = "vec", optional, tag = "2")]
+    #[prost(bytes = "bytes", optional, tag = "2")]
     #[serde(skip_serializing_if = "Option::is_none", with = "optional_id")]
-    target: Option<Vec<u8>>,
+    target: Option<Bytes>,
     #[prost(uint64, tag = "3")]
     generation: u64,
 }
@@ -152,9 +154,9 @@ struct SeqMirror {
 struct PingReqMirror {
     #[prost(fixed64, tag = "1")]
     seq: u64,
-    #[prost(bytes = "vec", tag = "2")]
+    #[prost(bytes = "bytes", tag = "2")]
     #[serde(with = "id")]
-    target: Vec<u8>,
+    target: Bytes,
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -162,9 +164,9 @@ struct PingReqMirror {
 struct SyncRequestMirror {
     #[prost(fixed64, tag = "1")]
     seq: u64,
-    #[prost(bytes = "vec", optional, tag = "2")]
+    #[prost(bytes = "bytes", optional, tag = "2")]
     #[serde(skip_serializing_if = "Option::is_none", with = "optional_id")]
-    after: Option<Vec<u8>>,
+    after: Option<Bytes>,
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -172,20 +174,20 @@ struct SyncRequestMirror {
 struct SyncResponseMirror {
     #[prost(fixed64, tag = "1")]
     seq: u64,
-    #[prost(bytes = "vec", optional, tag = "2")]
+    #[prost(bytes = "bytes", optional, tag = "2")]
     #[serde(skip_serializing_if = "Option::is_none", with = "optional_id")]
-    next: Option<Vec<u8>>,
-    #[prost(bytes = "vec", tag = "3")]
+    next: Option<Bytes>,
+    #[prost(bytes = "bytes", tag = "3")]
     #[serde(with = "address")]
-    observed: Vec<u8>,
+    observed: Bytes,
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
 #[serde(default)]
 struct ApartMirror {
-    #[prost(bytes = "vec", tag = "1")]
+    #[prost(bytes = "bytes", tag = "1")]
     #[serde(with = "hex")]
-    cluster: Vec<u8>,
+    cluster: Bytes,
     #[prost(uint64, tag = "2")]
     version: u64,
 }
@@ -193,9 +195,9 @@ struct ApartMirror {
 // Keep this struct small and its id required. Otherwise a short datagram of an unknown sender takes much memory.
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
 struct UpdateMirror {
-    #[prost(bytes = "vec", tag = "1")]
+    #[prost(bytes = "bytes", tag = "1")]
     #[serde(with = "id")]
-    id: Vec<u8>,
+    id: Bytes,
     #[prost(uint64, tag = "2")]
     #[serde(default)]
     generation: u64,
@@ -222,9 +224,9 @@ struct RecordMirror {
     version: u64,
     #[prost(string, tag = "3")]
     name: String,
-    #[prost(bytes = "vec", tag = "4")]
+    #[prost(bytes = "bytes", tag = "4")]
     #[serde(with = "address")]
-    address: Vec<u8>,
+    address: Bytes,
     #[prost(string, optional, tag = "5")]
     #[serde(skip_serializing_if = "Option::is_none")]
     http: Option<String>,
@@ -236,9 +238,9 @@ struct RecordMirror {
     #[prost(string, tag = "8")]
     #[serde(skip_serializing_if = "String::is_empty")]
     tags: String,
-    #[prost(bytes = "vec", tag = "9")]
-    #[serde(with = "hex", skip_serializing_if = "Vec::is_empty")]
-    cluster: Vec<u8>,
+    #[prost(bytes = "bytes", tag = "9")]
+    #[serde(with = "hex", skip_serializing_if = "Bytes::is_empty")]
+    cluster: Bytes,
 }
 
 fn is_zero(value: &u64) -> bool {
@@ -247,7 +249,7 @@ fn is_zero(value: &u64) -> bool {
 
 impl From<&Body> for MessageMirror {
     fn from(body: &Body) -> Self {
-        let id = |node: &NodeId| node.to_bytes().to_vec();
+        let id = |node: &NodeId| Bytes::copy_from_slice(&node.to_bytes());
         let mut mirror = MessageMirror::default();
         match body {
             Body::Ping { seq, target } => {
@@ -261,7 +263,8 @@ impl From<&Body> for MessageMirror {
             Body::PingReq { seq, target } => mirror.ping_req = Some(PingReqMirror { seq: seq.0, target: id(target) }),
             Body::Gone { seq } => mirror.gone = Some(SeqMirror { seq: seq.0 }),
             Body::Apart { cluster, version } => {
-                mirror.apart = Some(ApartMirror { cluster: cluster.to_bytes().to_vec(), version: *version });
+                mirror.apart =
+                    Some(ApartMirror { cluster: Bytes::copy_from_slice(&cluster.to_bytes()), version: *version });
             }
             Body::Gossip => mirror.gossip = true,
             Body::SyncRequest { seq, after } => {
@@ -279,7 +282,7 @@ impl From<&Body> for MessageMirror {
 impl From<&Update> for UpdateMirror {
     fn from(update: &Update) -> Self {
         UpdateMirror {
-            id: update.id.to_bytes().to_vec(),
+            id: Bytes::copy_from_slice(&update.id.to_bytes()),
             generation: update.key.generation.0,
             incarnation: update.key.incarnation.0,
             state: update.key.rank as u32,
@@ -300,7 +303,7 @@ impl From<&Record> for RecordMirror {
             consensus: record.meta.consensus,
             restarting_ms: record.restarting.map(millis),
             tags: record.meta.tags.as_text().to_owned(),
-            cluster: record.cluster.map(|cluster| cluster.to_bytes().to_vec()).unwrap_or_default(),
+            cluster: record.cluster.map(|cluster| Bytes::copy_from_slice(&cluster.to_bytes())).unwrap_or_default(),
         }
     }
 }
@@ -406,13 +409,12 @@ fn millis(duration: Duration) -> u64 {
 }
 
 /// Encodes the 4 or 16 address bytes, then the port, big-endian.
-fn pack(address: SocketAddr) -> Vec<u8> {
-    let mut bytes = match address.ip().to_canonical() {
-        IpAddr::V4(ip) => ip.octets().to_vec(),
-        IpAddr::V6(ip) => ip.octets().to_vec(),
-    };
-    bytes.extend(address.port().to_be_bytes());
-    bytes
+fn pack(address: SocketAddr) -> Bytes {
+    let port = address.port().to_be_bytes();
+    match address.ip().to_canonical() {
+        IpAddr::V4(ip) => [&ip.octets()[..], &port].concat().into(),
+        IpAddr::V6(ip) => [&ip.octets()[..], &port].concat().into(),
+    }
 }
 
 fn unpack(bytes: &[u8]) -> Option<SocketAddr> {
@@ -432,6 +434,7 @@ const AGE_MS_MAX: u64 = 30 * 24 * 3_600 * 1_000;
 
 /// Ids in JSON: 32 hex digits.
 mod id {
+    use bytes::Bytes;
     use serde::{Deserialize as _, Deserializer, Serializer, de};
 
     use crate::NodeId;
@@ -443,25 +446,26 @@ mod id {
         }
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
         let text = String::deserialize(deserializer)?;
         let id: NodeId = text.parse().map_err(|_| de::Error::custom("not an id"))?;
-        Ok(id.to_bytes().to_vec())
+        Ok(Bytes::copy_from_slice(&id.to_bytes()))
     }
 }
 
 /// Like `id`, for a field that may be absent.
 mod optional_id {
+    use bytes::Bytes;
     use serde::{Deserializer, Serializer};
 
-    pub(super) fn serialize<S: Serializer>(bytes: &Option<Vec<u8>>, serializer: S) -> Result<S::Ok, S::Error> {
+    pub(super) fn serialize<S: Serializer>(bytes: &Option<Bytes>, serializer: S) -> Result<S::Ok, S::Error> {
         match bytes {
             Some(bytes) => super::id::serialize(bytes, serializer),
             None => serializer.serialize_none(),
         }
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<u8>>, D::Error> {
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Bytes>, D::Error> {
         super::id::deserialize(deserializer).map(Some)
     }
 }
@@ -470,13 +474,14 @@ mod optional_id {
 mod address {
     use std::net::SocketAddr;
 
+    use bytes::Bytes;
     use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
 
     pub(super) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
         super::unpack(bytes).serialize(serializer)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
         SocketAddr::deserialize(deserializer).map(super::pack)
     }
 }

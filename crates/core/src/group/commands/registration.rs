@@ -90,6 +90,9 @@ impl Registration {
     /// When [`Registration::poll_entry`] has another entry. Both functions must use the same conditions. Otherwise the
     /// node would wake again and again for nothing.
     pub(crate) fn poll_timeout(&self, cx: &Context, state: &State, proposals: &Proposals) -> Option<Instant> {
+        if self.session.is_none() && self.unannounced.is_empty() {
+            return None;
+        }
         let session = self.session.filter(|_| self.wants_session(proposals)).map(Asked::next);
         let due = |(entry, asked): &(MachineEntry, Option<Asked>)| {
             self.announces_from(entry, state).map(|from| asked.map_or(from, Asked::next))

@@ -177,7 +177,9 @@ impl LeadershipTransfers {
                 _ => self.attempt = None,
             }
         }
-        self.answer_drains(cx, state);
+        if !self.drains.is_empty() {
+            self.answer_drains(cx, state);
+        }
         TransferStep::None
     }
 

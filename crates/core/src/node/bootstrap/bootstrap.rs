@@ -13,6 +13,7 @@ use crate::random::Random;
 use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::sorted::{VecMap, VecSet};
 use crate::storage::{Abandoned, Identity, Phase};
+use crate::time::earliest;
 use crate::{ClusterUuid, Durability, Instant, NodeId};
 
 /// The maximum number of given-up ids that a node remembers. All fit into one message. Only a cluster that never forms
@@ -116,7 +117,7 @@ impl Bootstrap {
         let release = self.missing.values().min().filter(|_| idle).map(|since| *since + self.options.release);
         let alone = self.alone_since.filter(|_| !self.is_alone).map(|since| since + self.options.release);
         let resend = (self.is_unsettled() && !self.peers.is_empty()).then_some(self.resend_at);
-        [settle, release, alone, resend].into_iter().flatten().min()
+        earliest([settle, release, alone, resend])
     }
 
     pub fn hello(&self) -> Hello {

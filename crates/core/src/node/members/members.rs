@@ -109,8 +109,9 @@ impl Members {
         }
     }
 
-    pub(crate) fn take_roster_events(&mut self) -> Vec<Event> {
-        self.roster().map(Roster::take_events).unwrap_or_default()
+    /// `None` with gossip.
+    pub(crate) fn take_roster_events(&mut self) -> Option<Vec<Event>> {
+        self.roster().map(Roster::take_events)
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {

@@ -18,6 +18,7 @@ use super::message::{Hello, PeerMessage, Piece, Refusal};
 use super::releases;
 use crate::mutants::mutant;
 use crate::node::io::{Lane, LinkId, Output};
+use crate::node::outbox::Outbox;
 use crate::node::warnings::Subject;
 use crate::random::Random;
 use crate::situations::{Situation, sometimes, sometimes_if};
@@ -64,7 +65,6 @@ pub(crate) enum LinkEvent {
     Room(NodeId),
     /// Many dials in a row have failed.
     Unreachable(NodeId),
-    Message(Sender, Box<PeerMessage>),
     Warning(Subject, String),
     /// A peer has proved that this process runs on an old copy of its data directory.
     Outdated(String),
@@ -186,8 +186,9 @@ impl Links {
         }
     }
 
-    pub(crate) fn poll_output(&mut self) -> Option<Output> {
-        self.outputs.pop_front()
+    /// Moves the outputs to the end of `outbox`.
+    pub(crate) fn flush(&mut self, outbox: &mut Outbox) {
+        outbox.append(&mut self.outputs);
     }
 
     pub(crate) fn poll_event(&mut self) -> Option<LinkEvent> {
@@ -207,6 +208,19 @@ impl Links {
         }
         self.send_on(link, lane, message);
         true
+    }
+
+    /// Encodes a message once, and sends it to each of `peers` that has a link. Every build must know the message.
+    pub(crate) fn send_to_each(&mut self, peers: &[NodeId], lane: Lane, message: &PeerMessage) {
+        debug_assert_eq!(message.since(), 0);
+        let mut links = peers.iter().filter_map(|peer| self.outbound.get(peer).copied());
+        let Some(mut link) = links.next() else { return };
+        let frames = encode_peer_message(self.codec, message);
+        for next in links {
+            frames.iter().for_each(|bytes| self.outputs.push_back(Output::Frame { link, lane, bytes: bytes.clone() }));
+            link = next;
+        }
+        frames.into_iter().for_each(|bytes| self.outputs.push_back(Output::Frame { link, lane, bytes }));
     }
 
     /// Sends pieces while the window of the link has room.
@@ -317,50 +331,58 @@ impl Links {
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let proofs = self.links.values().filter_map(|link| link.deadline);
-        let dials =
-            self.wanted().into_iter().map(|(target, _)| self.attempts.get(&target).map_or(Instant::ZERO, |a| a.next));
-        proofs.chain(dials).min()
-    }
-
-    fn due(&self, now: Instant) -> Vec<(Target, SocketAddr)> {
-        let mut due = self.wanted();
-        due.retain(|(target, _)| self.attempts.get(target).is_none_or(|a| a.next <= now));
+        let mut due = self.links.values().filter_map(|link| link.deadline).min();
+        self.for_each_unlinked(|target, to| {
+            let next = self.next_attempt(target);
+            if due.is_none_or(|due| next < due) && !self.is_under_way(target, to) {
+                due = Some(next);
+            }
+        });
         due
     }
 
-    /// Targets that have no link and are not being dialled.
-    fn wanted(&self) -> Vec<(Target, SocketAddr)> {
-        let nodes = self
-            .targets
-            .iter()
-            .filter(|id| !self.is_up(**id))
-            .filter_map(|id| self.address_of(*id).map(|address| (Target::Node(*id), address)));
-        let owner_of = |address| self.addresses.get(&address).copied().flatten();
-        let unlinked = self.addresses.iter().filter(|(_, owner)| !owner.is_some_and(|owner| self.is_up(owner)));
-        let addresses = unlinked.map(|(address, _)| (Target::Address(*address), *address));
-        let mut wanted: Vec<_> = nodes.chain(addresses).collect();
-        // This function runs at every step, so look at the links only if something is missing.
-        if !wanted.is_empty() {
-            let (mut dialling, mut reached, mut awaited) = (VecSet::new(), VecSet::new(), VecSet::new());
-            for link in self.links.values() {
-                match link.state {
-                    State::Dialling { to, expected, .. } => {
-                        dialling.insert(to);
-                        awaited.extend(expected.or(owner_of(to)));
-                    }
-                    State::Outbound { to, .. } => drop(reached.insert(to)),
-                    _ => {}
-                }
+    fn due(&self, now: Instant) -> Vec<(Target, SocketAddr)> {
+        let mut due = Vec::new();
+        self.for_each_unlinked(|target, to| {
+            if self.next_attempt(target) <= now && !self.is_under_way(target, to) {
+                due.push((target, to));
             }
-            wanted.retain(|(target, to)| {
-                // A peer that gets a second link closes the first one. So only one of its addresses may be dialled.
-                let is_reached = matches!(target, Target::Address(_))
-                    && (reached.contains(to) || owner_of(*to).is_some_and(|owner| awaited.contains(&owner)));
-                !is_reached && !dialling.contains(to)
-            });
+        });
+        due
+    }
+
+    fn next_attempt(&self, target: Target) -> Instant {
+        self.attempts.get(&target).map_or(Instant::ZERO, |attempt| attempt.next)
+    }
+
+    /// Visits the targets that have no link, with their addresses.
+    fn for_each_unlinked(&self, mut visit: impl FnMut(Target, SocketAddr)) {
+        // Both lists are sorted, and usually they are equal.
+        if !self.targets.iter().eq(self.outbound.keys()) {
+            for &id in self.targets.iter().filter(|id| !self.is_up(**id)) {
+                self.address_of(id).into_iter().for_each(|address| visit(Target::Node(id), address));
+            }
         }
-        wanted
+        for (&address, owner) in self.addresses.iter() {
+            if !owner.is_some_and(|owner| self.is_up(owner)) {
+                visit(Target::Address(address), address);
+            }
+        }
+    }
+
+    /// Whether a link to `address` is being dialled, or a listed address needs none for another reason.
+    fn is_under_way(&self, target: Target, address: SocketAddr) -> bool {
+        let owner_of = |address| self.addresses.get(&address).copied().flatten();
+        let is_listed = matches!(target, Target::Address(_));
+        // A peer that gets a second link closes the first one. So only one of its addresses may be dialled.
+        let owner = if is_listed { owner_of(address) } else { None };
+        self.links.values().any(|link| match link.state {
+            State::Dialling { to, expected, .. } => {
+                to == address || owner.is_some() && owner == expected.or_else(|| owner_of(to))
+            }
+            State::Outbound { to, .. } => is_listed && to == address,
+            _ => false,
+        })
     }
 
     /// Where to dial a node next. Every second attempt uses the reported address, because the greeting may have been an
@@ -475,7 +497,7 @@ impl Links {
     }
 
     /// Handles a frame. `own` returns this node's own greeting. A peer must read the version `format`. `clash` returns
-    /// the proof that a peer is outdated.
+    /// the proof that a peer is outdated. Returns the message if it is for other parts of the node.
     pub(crate) fn handle_frame(
         &mut self,
         now: Instant,
@@ -484,25 +506,28 @@ impl Links {
         own: impl Fn() -> Hello,
         format: u32,
         clash: impl FnOnce(&Hello) -> Option<String>,
-    ) {
-        let Some(entry) = self.links.get_mut(&link) else {
-            return; // This node closed the link while the frame was on its way.
-        };
+    ) -> Option<(Sender, PeerMessage)> {
+        // This node may have closed the link while the frame was on its way.
+        let entry = self.links.get_mut(&link)?;
         let message = match entry.assembler.push(bytes).and_then(|done| done.map(decode_peer_message).transpose()) {
             Ok(Some(message)) => message,
-            Ok(None) => return self.limit_unfinished(),
+            Ok(None) => {
+                self.limit_unfinished();
+                return None;
+            }
             Err(error) => {
                 self.count_drop(&error.to_string());
                 self.failed(now, link);
                 self.close(link);
-                return;
+                return None;
             }
         };
         if let (State::Accepted { .. }, PeerMessage::Hello(hello))
         | (State::Dialling { .. }, PeerMessage::Welcome(hello)) = (&entry.state, &message)
             && let Some(proof) = clash(hello)
         {
-            return self.refuse_outdated(now, link, hello, proof);
+            self.refuse_outdated(now, link, hello, proof);
+            return None;
         }
         match (&mut entry.state, message) {
             (state, PeerMessage::Refused(refusal)) if state.believes(&refusal, &own()) => {
@@ -526,7 +551,7 @@ impl Links {
                     let receipt = PeerMessage::Receipt(std::mem::take(unconfirmed) as u32);
                     self.send_on(link, Lane::Control, &receipt);
                 }
-                self.events.push_back(LinkEvent::Message(sender, Box::new(message)));
+                return Some((sender, message));
             }
             _ => {
                 self.count_drop("a message out of place on its link");
@@ -534,6 +559,7 @@ impl Links {
                 self.close(link);
             }
         }
+        None
     }
 
     /// If the unfinished messages of guests take too much memory, the guest with the largest message loses its link.
