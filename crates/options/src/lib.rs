@@ -131,7 +131,9 @@ impl Options {
         }
         let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
         // Colours are for terminals, not for log collectors.
-        tracing_subscriber::fmt().with_env_filter(filter).with_ansi(std::io::stdout().is_terminal()).init();
+        let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(std::io::stdout().is_terminal());
+        // The report of a lost log line would panic if stderr is full or closed, too.
+        log.log_internal_errors(false).init();
         serve(self).map_or_else(failed, |()| ExitCode::SUCCESS)
     }
 
