@@ -13,6 +13,9 @@ use crate::stores::{full_name, split};
 
 /// Zeros are written in pieces of this size: large enough for few system calls, small enough for a static.
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
+/// Large work on a file goes in steps of this size, because every sync on the same disk may wait for a whole step.
+/// A step takes a few milliseconds.
+pub(crate) const STEP_BYTES: u64 = 4 << 20;
 
 /// The files of one store.
 #[derive(Clone)]
@@ -224,6 +227,15 @@ impl StoreFile {
             let count = (end - offset).min(ZEROS.len() as u64);
             self.write_all(ZEROS.get(..count as usize).unwrap_or_default(), offset)?;
             offset += count;
+        }
+        Ok(())
+    }
+
+    /// Writes zeros and syncs them, in steps of [`STEP_BYTES`].
+    pub fn clear(&self, start: u64, end: u64) -> Result<(), WalError> {
+        for offset in (start..end).step_by(STEP_BYTES as usize) {
+            self.write_zeros(offset, end.min(offset + STEP_BYTES))?;
+            self.sync()?;
         }
         Ok(())
     }

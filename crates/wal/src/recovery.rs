@@ -242,8 +242,7 @@ fn keep(
         if end.dirty.contains(&at) && !mutant!(directory.planted, TornTailKept) {
             sometimes_if(end.is_torn && at > end.at, Situation::TornSegmentBoundary);
             sometimes_if(end.is_torn && at <= end.at, Situation::TornTailCut);
-            file.write_zeros(from, segment.length)?;
-            file.sync()?;
+            file.clear(from, segment.length)?;
         }
         let (number, length) = (segment.number, segment.length);
         let after = replay.ends.get(&number).copied().unwrap_or_default();

@@ -2,13 +2,14 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::fs::{AtFlags, Dir, FlockOperation, Mode, OFlags};
 
 use crate::disk::{Disk, DiskFile};
+use crate::removal::{self, Removals};
 
 /// A directory that only its owner can read.
 ///
@@ -18,6 +19,7 @@ pub struct StdDisk {
     directory: File,
     path: PathBuf,
     access: OFlags,
+    removals: Removals,
 }
 
 impl StdDisk {
@@ -39,23 +41,33 @@ impl StdDisk {
         }
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let directory = File::from(rustix::fs::open(path, flags, Mode::empty())?);
-        Ok(StdDisk { directory, path: path.to_path_buf(), access })
+        Ok(StdDisk { directory, path: path.to_path_buf(), access, removals: Removals::default() })
     }
 
     fn refuse_changes(&self) -> io::Result<()> {
         if self.access == OFlags::RDONLY { Err(io::ErrorKind::ReadOnlyFilesystem.into()) } else { Ok(()) }
     }
 
+    fn open_at(&self, name: &str, flags: OFlags) -> rustix::io::Result<File> {
+        let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
+        rustix::fs::openat(&self.directory, name, flags, Mode::RUSR | Mode::WUSR).map(File::from)
+    }
+
     fn open_file(&self, name: &str, more: OFlags) -> io::Result<Arc<dyn DiskFile>> {
-        let flags = self.access | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK | more;
-        let file = match rustix::fs::openat(&self.directory, name, flags, Mode::RUSR | Mode::WUSR) {
+        let file = match self.open_at(name, self.access | more) {
             Err(rustix::io::Errno::LOOP) => {
                 return Err(io::Error::other("it is a symbolic link, which a data directory must not hold"));
             }
-            file => File::from(file?),
+            file => file?,
         };
+        removal::protect(&file);
+        let metadata = file.metadata()?;
+        // The file may have been removed before it was protected. Some file systems count no links, so look again.
+        if metadata.nlink() == 0 {
+            rustix::fs::statat(&self.directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        }
         // A pipe or a device would block, or would not store anything.
-        if !file.metadata()?.is_file() {
+        if !metadata.is_file() {
             return Err(io::Error::other("it is no regular file"));
         }
         Ok(Arc::new(StdFile(file)))
@@ -135,11 +147,11 @@ impl Disk for StdDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.refuse_changes()?;
-        let file = rustix::fs::openat(&self.directory, name, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
+        let file = self.open_at(name, OFlags::RDWR);
         rustix::fs::unlinkat(&self.directory, name, AtFlags::empty())?;
-        // The space is freed when the last descriptor is closed. For a gigabyte this takes half a second, and commands
-        // must not wait for it. If no thread can begin, the descriptor is closed here.
-        let _ = std::thread::Builder::new().spawn(move || drop(file));
+        if let Ok(file) = file {
+            self.removals.free(file, &self.directory);
+        }
         Ok(())
     }
 

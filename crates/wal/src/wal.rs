@@ -555,10 +555,7 @@ impl Wal {
         let parts = &mut self.parts;
         let is_new = parts.next.is_none();
         let Next { number, file, length } = parts.next.take().map_or_else(|| parts.begin_next(), Ok)?;
-        if length < goal {
-            file.write_zeros(length, goal)?;
-            file.sync()?;
-        }
+        file.clear(length, goal)?;
         if is_new {
             if !mutant!(parts.directory.planted, SegmentNameNotSynced) {
                 parts.directory.sync()?;

@@ -7,11 +7,11 @@ use slimcluster_core::random::Random;
 use slimcluster_core::storage::{Baseline, LogSummary, Write};
 use slimcluster_core::types::StoreId;
 use slimcluster_core::{Durability, NodeId};
-use slimcluster_wal::{FreshIds, Wal, WalError};
+use slimcluster_wal::{FreshIds, Options, Wal, WalError};
 
 use crate::support::disk::{Failure, MemoryDisk, Operation};
 use crate::support::power::{PowerLoss, Tears};
-use crate::support::{Author, CLUSTER, FIRST_SEGMENT, create, hard_state, open, options, runs};
+use crate::support::{Author, CLUSTER, FIRST_SEGMENT, FRESH, create, hard_state, open, options, runs};
 
 const SPARE: &str = "spare-segment";
 
@@ -147,6 +147,38 @@ fn a_file_that_is_used_again_is_recovered_after_a_power_loss_at_any_call() {
             assert!(!disk.names().contains(&SPARE.to_owned()));
         }
     }
+}
+
+/// The syncs of other stores on the same disk would wait for one large sync.
+#[test]
+fn an_open_clears_old_bytes_in_steps_and_a_crash_between_them_is_harmless() {
+    const NEXT: &str = "log-0000000000000002";
+    let options = || Options { segment_bytes: 8 << 20, ..options() };
+    let (disk, mut author, mut wal) = create(options());
+    wal.write(&[runs(&[author.append(&[b"an entry"])])]).unwrap();
+    drop(wal);
+    let mut old = vec![0; 5 << 20];
+    old.iter_mut().skip(100).step_by(1 << 20).for_each(|byte| *byte = 7);
+    disk.tamper(NEXT, old);
+    let reopen = |disk: &MemoryDisk| Wal::open(disk.process(), options(), CLUSTER, FRESH);
+    let is_clear = |disk: &MemoryDisk| disk.contents(NEXT) == vec![0; 5 << 20];
+
+    let whole = disk.fork();
+    reopen(&whole).unwrap();
+    let calls = whole.state().calls.clone();
+    let first_sync = calls.iter().position(|call| *call == (Operation::Sync, NEXT.into())).unwrap();
+    assert_eq!(calls[first_sync + 1], (Operation::Write, NEXT.into()));
+    whole.lose_power();
+    assert!(is_clear(&whole));
+
+    let crashed = disk.fork();
+    crashed.fail_at(first_sync + 2, Failure::Death);
+    assert!(reopen(&crashed).is_err());
+    crashed.lose_power();
+    assert!(!is_clear(&crashed));
+    author.check(&reopen(&crashed).unwrap().0).unwrap();
+    crashed.lose_power();
+    assert!(is_clear(&crashed));
 }
 
 #[test]

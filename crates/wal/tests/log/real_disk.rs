@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::support::{Author, CLUSTER, FRESH, options, runs};
 use slimcluster_wal::{Disk, Options, StdDisk, Wal, WalError};
@@ -93,6 +93,41 @@ fn looking_changes_nothing() {
     let file = disk.open("identity").unwrap();
     assert!(file.write_at(b"x", 0).is_err());
     assert!(file.len().unwrap() > 0);
+}
+
+/// More than two steps of a removal.
+const LARGE_BYTES: u64 = 9 << 20;
+
+/// Creates a large file. The returned descriptor sees its length, but does not protect it.
+fn large_file(root: &Path, name: &str) -> fs::File {
+    fs::File::create(root.join(name)).unwrap().set_len(LARGE_BYTES).unwrap();
+    fs::File::open(root.join(name)).unwrap()
+}
+
+fn await_empty(file: &fs::File) {
+    let began = Instant::now();
+    while file.metadata().unwrap().len() > 0 {
+        assert!(began.elapsed() < Duration::from_secs(60), "the file does not shrink");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+#[test]
+fn a_removed_file_shrinks_only_when_no_reader_and_no_link_is_left() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = StdDisk::open(root.path()).unwrap();
+    let names = ["read", "linked", "unused"];
+    let [read, linked, unused] = names.map(|name| large_file(root.path(), name));
+    let reader = StdDisk::open_read_only(root.path()).unwrap().open("read").unwrap();
+    fs::hard_link(root.path().join("linked"), root.path().join("backup")).unwrap();
+    for name in names {
+        disk.remove(name).unwrap();
+    }
+    await_empty(&unused);
+    assert_eq!(reader.len().unwrap(), LARGE_BYTES);
+    drop(reader);
+    await_empty(&read);
+    assert_eq!(linked.metadata().unwrap().len(), LARGE_BYTES);
 }
 
 #[test]
