@@ -355,14 +355,15 @@ impl Run {
             }
             end = entry.offset + entry.payload.len();
             taken += 1;
-            if let Some((position, block)) = entry.block {
+            if let Some(position) = entry.block {
                 if position == block_at {
                     if let Some(current) = blocks.last_mut() {
                         current.count += 1;
                     }
                 } else {
                     block_at = position;
-                    blocks.push(Block { first_number: entry.command.map_or(0, |c| c.number), count: 1, ..block });
+                    let first_number = entry.command.map_or(0, |command| command.number);
+                    blocks.push(Block { first_number, count: 1, ..self.blocks[position] });
                 }
             }
         }
@@ -389,9 +390,8 @@ impl Run {
         }
         let (mut bytes, mut block, mut last) = (HEADER_BYTES, None, self.first());
         for entry in self.entries() {
-            let block_of_entry = entry.block_position();
-            bytes += 4 + entry.payload.len() + if block_of_entry == block { 0 } else { BLOCK_BYTES };
-            block = block_of_entry;
+            bytes += 4 + entry.payload.len() + if entry.block == block { 0 } else { BLOCK_BYTES };
+            block = entry.block;
             if bytes > bytes_max && entry.index > self.first() {
                 break;
             }
@@ -558,16 +558,11 @@ pub struct EntryRef<'a> {
     /// The bytes of the command, or the payload of an entry of another kind.
     pub payload: &'a [u8],
     offset: usize,
-    block: Option<(usize, Block)>,
+    /// The position of the entry's block in the run; `None` for entries that are not commands.
+    pub(crate) block: Option<usize>,
 }
 
 impl EntryRef<'_> {
-    /// The position of the entry's block in the run; `None` for entries that are not commands.
-    #[inline]
-    pub(crate) fn block_position(&self) -> Option<usize> {
-        self.block.map(|(position, _)| position)
-    }
-
     /// Returns the hash of everything up to and including this entry. The hash does not depend on how runs are cut.
     #[inline]
     fn chain(&self, header: &RunHeader, before: u64) -> u64 {
@@ -637,7 +632,7 @@ impl<'a> Iterator for Entries<'a> {
             let number = block.first_number + u64::from(self.at.in_block);
             command = Some(CommandId { session: block.session, number });
             acked_below = block.acked_below;
-            current = Some((self.at.block, *block));
+            current = Some(self.at.block);
             self.at.in_block += 1;
             if self.at.in_block == block.count {
                 self.at.block += 1;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::commands::{Commands, Progress};
 use super::entry::{MachineEntry, SessionEntry};
 use super::outcome::{Applied, CommandStatus, Waiting};
 use super::readable::ReadableCommands;
@@ -16,6 +15,7 @@ use super::replicated::{Named, Replicated};
 use super::slice::{Budget, Slice};
 use super::snapshot::{self, Contents, EncodedState, NewSnapshot, Source, StoredState, Written, unwritable};
 use super::state_machine::ApplyContext;
+use super::to_apply::{Progress, ToApply};
 use super::typed::{Machine, MachineError};
 use crate::format::{self, FORMAT_CONVERTED, LogFormat};
 use crate::mutants::mutant;
@@ -485,7 +485,7 @@ impl Host {
         let registered = self.replicated.machines.get(&id).and_then(|named| self.registered.get(&named.name));
         let (rest, own_version) = (run.entries_from(self.cursor), registered.map(|(_, readable)| readable.version));
         let mut commands =
-            Commands::new(rest, &mut self.replicated, slice, self.own_session, &mut applied.outcomes, own_version);
+            ToApply::new(rest, &mut self.replicated, slice, self.own_session, &mut applied.outcomes, own_version);
         let result = match registered {
             Some((machine, _)) => guarded(|| machine.apply_run(&mut commands)).map_err(Some),
             // Copies and refused commands need no machine.

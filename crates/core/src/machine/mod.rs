@@ -2,7 +2,7 @@
 //!
 //! A user writes a [`StateMachine`]: plain serde types and one method. [`Typed`] puts it behind a lock that apply and
 //! readers share, and hides its types behind the trait [`Machine`]. The [`Host`] of a group gets the committed log
-//! entries and applies them in slices. A machine gets the [`Commands`] of a run in one call, and locks its state once
+//! entries and applies them in slices. A machine gets the commands of a run in one call ([`ToApply`]), and locks once
 //! for them. The effect of an entry depends only on the entry and the replicated state:
 //!
 //! * *Command*: the host looks up the command in its session, which remembers the applied commands of one process. A
@@ -25,7 +25,6 @@
 
 mod admission;
 mod codec;
-mod commands;
 mod encoding;
 mod entry;
 mod host;
@@ -37,6 +36,7 @@ mod skipped;
 mod slice;
 mod snapshot;
 mod state_machine;
+mod to_apply;
 mod typed;
 
 #[cfg(test)]
@@ -46,7 +46,6 @@ pub use codec::{
     CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, CodecError, Json, MessagePack, decode_reply, encode_reply,
 };
 pub(crate) use codec::{encode_message_pack, encode_message_pack_reply, read_plain_message_pack, write_message_pack};
-pub use commands::Commands;
 pub use encoding::Encoding;
 pub(crate) use encoding::open_state;
 pub use entry::{EntryError, MachineEntry, SessionEntry};
@@ -58,4 +57,5 @@ pub use session::{REPLIES_BYTES_MAX, SESSIONS_MAX, WINDOW_NUMBERS};
 pub use slice::Budget;
 pub use snapshot::{EncodedState, NewSnapshot, Written, version_of_snapshot};
 pub use state_machine::{ApplyContext, StateMachine};
+pub use to_apply::ToApply;
 pub use typed::{Command, Machine, MachineError, Typed};

@@ -8,11 +8,11 @@ use std::sync::{Arc, LockResult, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use bytes::Bytes;
 
 use super::codec::{CODEC_USER_MIN, Codec, CodecError};
-use super::commands::Commands;
 use super::encoding::is_of_the_library;
 use super::readable::ReadableCommands;
 use super::snapshot::EncodedState;
 use super::state_machine::{ApplyContext, StateMachine};
+use super::to_apply::ToApply;
 use crate::LogTime;
 use crate::format::{LogFormat, UnknownFormat};
 use crate::storage::Reply;
@@ -78,11 +78,11 @@ pub trait Machine: Send + Sync {
     /// Panics if the user's code does. The host catches the panic, and the state cannot be read any more.
     fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError>;
 
-    /// Applies the commands of a run: it calls [`Commands::apply_each`] once. The host applies commands only this way.
+    /// Applies the commands of a run: it calls [`ToApply::apply_each`] once. The host applies commands only this way.
     /// Errors and panics are treated like those of [`Machine::apply`].
     ///
     /// The default takes the lock for each command. It suits a wrapper that looks at the state between two commands.
-    fn apply_run(&self, commands: &mut Commands<'_>) -> Result<(), MachineError> {
+    fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
         commands.apply_each(|cx, command| Ok((self.apply(cx, command)?, self.deadline(cx)?)))
     }
 
@@ -162,7 +162,7 @@ impl<S: StateMachine> Typed<S> {
     /// Like [`Machine::apply_run`]. `enter` is called before each command, and its result lives until the command ends.
     pub fn apply_run_within<G>(
         &self,
-        commands: &mut Commands<'_>,
+        commands: &mut ToApply<'_>,
         mut enter: impl FnMut(&ApplyContext) -> G,
     ) -> Result<(), MachineError> {
         let (mut locked, mut is_changing) = (self.state.write(), false);
@@ -227,7 +227,7 @@ impl<S: StateMachine> Machine for Typed<S> {
         Self::encode_reply(command.codec, &reply)
     }
 
-    fn apply_run(&self, commands: &mut Commands<'_>) -> Result<(), MachineError> {
+    fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
         self.apply_run_within(commands, |_| ())
     }
 

@@ -155,7 +155,7 @@ impl Machine for Counted {
         unreachable!("the host applies whole runs")
     }
 
-    fn apply_run(&self, commands: &mut Commands<'_>) -> Result<(), MachineError> {
+    fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
         self.1.fetch_add(1, Ordering::Relaxed);
         self.0.apply_run(commands)
     }
@@ -201,11 +201,13 @@ proptest! {
         let replica = |runs: &[Run], budget| {
             let mut host = host(runs, &Typed::new());
             host.register("chores", Box::new(Typed::<Chores>::new())).unwrap();
+            // The step after the one that opens the session repeats its outcomes, because the host was restored.
+            assert_eq!(host.step(Budget { entries_max: 2, ..ALL }).unwrap().through, Index(OWN));
             let outcomes: Vec<_> = std::iter::from_fn(|| host.step(budget)).flat_map(|step| step.outcomes).collect();
             (serialised(&host).unwrap(), outcomes)
         };
-        let alone = |run: &Run| run.entries().filter_map(|entry| run.slice(entry.index, entry.index)).collect::<Vec<_>>();
-        let expected = replica(&log.runs.iter().flat_map(alone).collect::<Vec<_>>(), ALL);
+        let alone = log.runs.iter().flat_map(|run| run.entries().filter_map(|one| run.slice(one.index, one.index)));
+        let expected = replica(&alone.collect::<Vec<_>>(), ALL);
         for entries_max in [2, 5, usize::MAX] {
             prop_assert_eq!(&replica(&log.runs, Budget { entries_max, ..ALL }), &expected);
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use slimcluster_core::LogTime;
 use slimcluster_core::machine::{
-    ApplyContext, Command, Commands, EncodedState, Machine, MachineError, ReadableCommands, Typed,
+    ApplyContext, Command, EncodedState, Machine, MachineError, ReadableCommands, ToApply, Typed,
 };
 use slimcluster_core::storage::Reply;
 
@@ -32,7 +32,7 @@ impl<S: StateMachine> Machine for Traced<S> {
         self.machine.apply(cx, command)
     }
 
-    fn apply_run(&self, commands: &mut Commands<'_>) -> Result<(), MachineError> {
+    fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
         // If the span of the first command is disabled, the other commands of the run do not ask again.
         let mut is_enabled = true;
         self.machine.apply_run_within(commands, |cx| {

@@ -11,13 +11,13 @@ use super::slice::Slice;
 use super::state_machine::ApplyContext;
 use super::typed::Command;
 use crate::mutants::mutant;
-use crate::run::{Cursor, Entries, EntryRef};
+use crate::run::{Cursor, Entries};
 use crate::situations::{Situation, sometimes};
 use crate::storage::Reply;
 use crate::{CommandId, Index, LogTime, SessionId};
 
 /// The rest of a run. It ends early where the slice is full, or where a deadline comes between two commands.
-pub struct Commands<'a> {
+pub struct ToApply<'a> {
     rest: Entries<'a>,
     codec: u8,
     /// The context of the current command.
@@ -44,7 +44,7 @@ pub(super) struct Progress {
     pub(super) asked: Option<(u32, Option<LogTime>)>,
 }
 
-impl<'a> Commands<'a> {
+impl<'a> ToApply<'a> {
     /// The deadlines before the first entry of `rest` must have passed. `own_version` is the version of this build.
     pub(super) fn new(
         rest: Entries<'a>,
@@ -61,7 +61,7 @@ impl<'a> Commands<'a> {
         let named = machines.get(&header.machine);
         let admission = Admission::new(header, named, nodes, *format);
         let version = own_version.filter(|_| mutant!(VersionOfTheBuild)).unwrap_or(admission.version());
-        Commands {
+        ToApply {
             codec: header.codec,
             cx: ApplyContext { format: *format, ..ApplyContext::without_command(header, applied.next(), version) },
             sessions,
@@ -84,10 +84,12 @@ impl<'a> Commands<'a> {
     ) -> Result<(), E> {
         let mut rest = self.rest.clone();
         let (mut block, mut session, mut is_own, mut is_fresh) = (None, None, false, false);
-        while let Some(entry) = rest.next().filter(|entry| self.slice.has_room_for(entry.payload)) {
+        while let Some(entry) = rest.next()
+            && self.slice.has_room_for(entry.payload)
+        {
             let Some(id) = entry.command else { break };
-            if block != entry.block_position() {
-                block = entry.block_position();
+            if block != entry.block {
+                block = entry.block;
                 session = self.sessions.get_mut(id.session);
                 is_own = self.own_session == Some(id.session);
                 // The numbers of a block rise. If the first one is fresh, all are.
@@ -102,8 +104,8 @@ impl<'a> Commands<'a> {
                 }
             };
             if let Some(session) = &mut session {
-                if !is_fresh && let Some((index, outcome)) = settled(session, id, &entry) {
-                    report(index, outcome);
+                if !is_fresh && let Some((index, outcome)) = settled(session, id.number, entry.acked_below) {
+                    report(index.unwrap_or(entry.index), outcome);
                 } else if let Err(unable) = self.admission.admit(entry.payload) {
                     sometimes(Situation::CommandUnreadable);
                     session.refuse(id.number, entry.acked_below);
@@ -135,10 +137,10 @@ impl<'a> Commands<'a> {
     }
 }
 
-/// The outcome of a command that must not be applied again, with its index. `None` if the command is new.
-fn settled(session: &mut Session, id: CommandId, entry: &EntryRef<'_>) -> Option<(Index, CommandOutcome)> {
+/// The outcome of a command that must not be applied again, with its index if that is known. `None` if it is new.
+fn settled(session: &mut Session, number: u64, acked_below: u64) -> Option<(Option<Index>, CommandOutcome)> {
     mutant!(SessionDedupSkipped => return None);
-    let Known::Settled(index, outcome) = session.look_up(id.number, entry.acked_below) else { return None };
-    session.forget_below(entry.acked_below);
-    Some((index.unwrap_or(entry.index), outcome))
+    let Known::Settled(index, outcome) = session.look_up(number, acked_below) else { return None };
+    session.forget_below(acked_below);
+    Some((index, outcome))
 }
