@@ -291,14 +291,13 @@ impl Node {
             self.group.poll_timeout(cx),
             cx.members.poll_timeout(),
             cx.bootstrap.as_ref().and_then(Bootstrap::poll_timeout),
-            cx.links.poll_timeout(),
             self.topics.poll_timeout(),
             self.discovery.poll_timeout(),
             self.loss.poll_timeout(),
             self.stopping.as_ref().map(|stopping| stopping.deadline(cx.now)),
         ]);
         // Some parts return a time long ago to say "immediately".
-        due.map(|due| due.max(cx.now))
+        cx.links.earliest_timeout(due).map(|due| due.max(cx.now))
     }
 
     fn handle_timeout(&mut self) {
@@ -360,7 +359,10 @@ impl Node {
     /// Takes the outputs of each part once. Returns false if there were none.
     fn pass_outputs_on(&mut self) -> bool {
         let before = self.cx.outbox.len();
-        let mut is_busy = self.take_link_events();
+        let mut is_busy = self.cx.links.has_events();
+        if is_busy {
+            self.take_link_events();
+        }
         while let Some(output) = self.cx.members.poll_swim_output() {
             is_busy = true;
             self.on_swim_output(output);
@@ -368,7 +370,10 @@ impl Node {
         if let Some(events) = self.cx.members.take_roster_events() {
             events.into_iter().for_each(|event| self.on_member_event(event));
         }
-        is_busy |= self.take_bootstrap_outputs();
+        if self.cx.bootstrap.as_ref().is_some_and(Bootstrap::has_outputs) {
+            is_busy = true;
+            self.take_bootstrap_outputs();
+        }
         while self.group.has_work()
             && let Some(event) = self.group.poll_event(&mut self.cx)
         {
@@ -420,14 +425,10 @@ impl Node {
         self.take_link_events();
     }
 
-    /// Returns false if there were no events.
-    fn take_link_events(&mut self) -> bool {
-        let mut any = false;
+    fn take_link_events(&mut self) {
         while let Some(event) = self.cx.links.poll_event() {
-            any = true;
             self.on_link_event(event);
         }
-        any
     }
 
     fn on_link_event(&mut self, event: LinkEvent) {
@@ -642,11 +643,8 @@ impl Node {
         bootstrap.handle(self.cx.now, bootstrap::Input::Message { from, message });
     }
 
-    /// Returns false if there were no outputs.
-    fn take_bootstrap_outputs(&mut self) -> bool {
-        let mut any = false;
+    fn take_bootstrap_outputs(&mut self) {
         while let Some(output) = self.cx.bootstrap.as_mut().and_then(Bootstrap::poll_output) {
-            any = true;
             match output {
                 bootstrap::Output::Send { to, message } => {
                     self.cx.links.send(to, Lane::Control, &PeerMessage::Bootstrap(message));
@@ -657,7 +655,6 @@ impl Node {
                 bootstrap::Output::Warning(text) => self.cx.warn_of(Subject::Forming, text),
             }
         }
-        any
     }
 
     fn write_identity(&mut self, identity: Identity) {

@@ -224,7 +224,7 @@ impl Log {
 
 /// The first entries that fit into `bytes_max`; at least one.
 pub(super) fn within(wanted: impl IntoIterator<Item = Run>, bytes_max: usize) -> Vec<Run> {
-    let mut runs: Vec<Run> = Vec::new();
+    let mut runs: Vec<Run> = Vec::with_capacity(1);
     let mut room = bytes_max;
     for run in wanted {
         if let Some(left) = room.checked_sub(run.encoded_len()) {

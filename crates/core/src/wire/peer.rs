@@ -535,7 +535,6 @@ fn raft_record(group: u64, message: &raft::Message) -> Kind {
 }
 
 fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
-    let mut runs = Vec::new();
     if let Some(Kind::SnapshotPiece(SnapshotPieceRecord { group, index, piece, of })) = head.message {
         return Some(PeerMessage::SnapshotPiece { group: GroupId(group), index: Index(index), piece, of, bytes: body });
     }
@@ -544,6 +543,7 @@ fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
         let kind = piece_kinds(number).nth(kind as usize).filter(|_| fits)?;
         return Some(PeerMessage::Piece(Piece { kind, topic, bytes: body, is_last }));
     }
+    let mut runs = Vec::with_capacity(usize::from(!body.is_empty()));
     while !body.is_empty() {
         let run = Run::decode_from(&mut body).ok()?;
         term(run.term().0)?;

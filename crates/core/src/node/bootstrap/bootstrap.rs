@@ -109,8 +109,16 @@ impl Bootstrap {
         self.outputs.pop_front()
     }
 
+    pub(crate) fn has_outputs(&self) -> bool {
+        !self.outputs.is_empty()
+    }
+
     /// When to hand in [`Input::Timeout`]; possibly immediately.
     pub fn poll_timeout(&self) -> Option<Instant> {
+        // This is the usual state: the cluster is formed and has a leader.
+        if !self.is_unsettled() && self.settling.is_none() && self.missing.is_empty() && self.alone_since.is_none() {
+            return None;
+        }
         let idle = self.writing.is_none();
         let settling = self.settling.as_ref().filter(|(set, _)| idle && self.all_see(set));
         let settle = settling.map(|(_, since)| *since + self.options.settle_for());

@@ -23,6 +23,7 @@ use crate::node::warnings::Subject;
 use crate::random::Random;
 use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::sorted::{VecMap, VecSet};
+use crate::time::earliest;
 use crate::wire::{Assembler, Codec, MESSAGE_BYTES_MAX, decode_peer_message, encode_peer_message};
 use crate::{ClusterUuid, Generation, Instant, NodeId, Nonce};
 
@@ -191,6 +192,10 @@ impl Links {
         outbox.append(&mut self.outputs);
     }
 
+    pub(crate) fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
     pub(crate) fn poll_event(&mut self) -> Option<LinkEvent> {
         self.events.pop_front()
     }
@@ -330,11 +335,12 @@ impl Links {
         }
     }
 
-    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let mut due = self.links.values().filter_map(|link| link.deadline).min();
-        self.for_each_unlinked(|target, to| {
+    /// Returns the deadline of the links, or `other` if that is earlier. A later dial then costs no search.
+    pub(crate) fn earliest_timeout(&self, other: Option<Instant>) -> Option<Instant> {
+        let mut due = earliest([other, self.links.values().filter_map(|link| link.deadline).min()]);
+        self.for_each_unlinked(|target| {
             let next = self.next_attempt(target);
-            if due.is_none_or(|due| next < due) && !self.is_under_way(target, to) {
+            if due.is_none_or(|due| next < due) && self.address_to_dial(target).is_some() {
                 due = Some(next);
             }
         });
@@ -343,9 +349,9 @@ impl Links {
 
     fn due(&self, now: Instant) -> Vec<(Target, SocketAddr)> {
         let mut due = Vec::new();
-        self.for_each_unlinked(|target, to| {
-            if self.next_attempt(target) <= now && !self.is_under_way(target, to) {
-                due.push((target, to));
+        self.for_each_unlinked(|target| {
+            if self.next_attempt(target) <= now {
+                due.extend(self.address_to_dial(target).map(|to| (target, to)));
             }
         });
         due
@@ -355,34 +361,35 @@ impl Links {
         self.attempts.get(&target).map_or(Instant::ZERO, |attempt| attempt.next)
     }
 
-    /// Visits the targets that have no link, with their addresses.
-    fn for_each_unlinked(&self, mut visit: impl FnMut(Target, SocketAddr)) {
+    /// Visits the targets that have no link.
+    fn for_each_unlinked(&self, mut visit: impl FnMut(Target)) {
         // Both lists are sorted, and usually they are equal.
         if !self.targets.iter().eq(self.outbound.keys()) {
-            for &id in self.targets.iter().filter(|id| !self.is_up(**id)) {
-                self.address_of(id).into_iter().for_each(|address| visit(Target::Node(id), address));
-            }
+            self.targets.iter().filter(|id| !self.is_up(**id)).for_each(|id| visit(Target::Node(*id)));
         }
         for (&address, owner) in self.addresses.iter() {
             if !owner.is_some_and(|owner| self.is_up(owner)) {
-                visit(Target::Address(address), address);
+                visit(Target::Address(address));
             }
         }
     }
 
-    /// Whether a link to `address` is being dialled, or a listed address needs none for another reason.
-    fn is_under_way(&self, target: Target, address: SocketAddr) -> bool {
+    /// `None` if the address is unknown or is being dialled, or if a listed address is reached in another way.
+    fn address_to_dial(&self, target: Target) -> Option<SocketAddr> {
         let owner_of = |address| self.addresses.get(&address).copied().flatten();
-        let is_listed = matches!(target, Target::Address(_));
-        // A peer that gets a second link closes the first one. So only one of its addresses may be dialled.
-        let owner = if is_listed { owner_of(address) } else { None };
-        self.links.values().any(|link| match link.state {
+        let (address, owner) = match target {
+            Target::Node(id) => (self.address_of(id)?, None),
+            Target::Address(address) => (address, owner_of(address)),
+        };
+        let is_under_way = self.links.values().any(|link| match link.state {
+            // A peer that gets a second link closes the first one. So only one of its addresses may be dialled.
             State::Dialling { to, expected, .. } => {
                 to == address || owner.is_some() && owner == expected.or_else(|| owner_of(to))
             }
-            State::Outbound { to, .. } => is_listed && to == address,
+            State::Outbound { to, .. } => target == Target::Address(to),
             _ => false,
-        })
+        });
+        (!is_under_way).then_some(address)
     }
 
     /// Where to dial a node next. Every second attempt uses the reported address, because the greeting may have been an
