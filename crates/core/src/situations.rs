@@ -91,6 +91,7 @@ situations! {
     BackToTheOldBuild: "a node went back to the old build before the last node was upgraded",
     CommandOfSeveralFrames: "a command that was longer than a frame was applied",
     BatchSplit: "only a part of a batch of commands got its outcomes",
+    CommitNewsWaitedInVain: "a commit index waited for a command that did not come",
     NeverSent: "a command expired and was provably not committed",
 
     // Locks.

@@ -126,6 +126,9 @@ impl Group {
 impl Group {
     pub(crate) fn submit(&mut self, cx: &Context, request: RequestId, commands: Commands) {
         let origin = Origin::Application(request);
+        if let Some(raft) = &mut self.state.raft {
+            raft.on_own_command(cx.now);
+        }
         match readiness::refusal(cx, &self.state) {
             Some(refused) => self.proposals.refuse(origin, &commands, refused),
             None => self.proposals.submit(cx.now, origin, commands),

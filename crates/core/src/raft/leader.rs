@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use super::commit_news::CommitNews;
 use super::io::{DropReason, Fatal, Leadership, ProposeError, ReadError, ReadId};
 use super::leadership_transfer::LeadershipTransfer;
 use super::log::{Lookup, within};
@@ -42,6 +43,7 @@ pub(super) struct Leader {
     pub(super) settled_before: Index,
     /// When this leadership began, and the log's own time at that moment.
     began: (Instant, LogTime),
+    pub(super) news: CommitNews,
     staged: Option<Staged>,
     /// (last index, bytes) of each run that this leader has appended, until the run is both committed and durable here.
     unsettled: VecDeque<(Index, usize)>,
@@ -72,6 +74,7 @@ impl Leader {
                 state.now,
                 if mutant!(LogTimeFromClock) { LogTime(state.now.as_micros()) } else { state.log.log_time() },
             ),
+            news: CommitNews::default(),
             staged: None,
             unsettled: VecDeque::new(),
             unsettled_bytes: 0,
@@ -260,8 +263,11 @@ impl Leader {
             mutant!(ReadJoinsEarlierRound skips self.begin_round(state.now));
             self.reads.begin(self.round, state.commit());
         }
+        let urgent = self.news.look(state.now, state.commit(), state.log.last().index, state.log.configured_at().index);
+        // A successor must know all commits.
+        let urgent = if self.transfer.is_some() { state.commit() } else { urgent };
         for (&to, progress) in self.peers.iter_mut() {
-            replicate(state, to, progress, self.round);
+            replicate(state, to, progress, self.round, urgent);
         }
         let heard = |round: u64| {
             let has_heard =
@@ -282,7 +288,7 @@ impl Leader {
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        self.heartbeat_due
+        self.news.deadline().map_or(self.heartbeat_due, |due| due.min(self.heartbeat_due))
     }
 
     pub(super) fn last(&self, state: &State) -> LogId {
@@ -345,6 +351,7 @@ impl Leader {
             sometimes_if(!is_own_term(state.commit().next()), Situation::OlderEntriesCommitted);
             sometimes_if(index > state.durable(), Situation::CommittedBeforeOwnDisk);
             state.commit_to(index)?;
+            self.news.on_commit(state.now);
         }
         let settled = state.commit().min(state.durable());
         while let Some(&(last, bytes)) = self.unsettled.front()
@@ -363,8 +370,8 @@ pub(super) enum Refusal {
 }
 
 /// Sends the entries or the probe that the peer may get now. Then sends an empty message if the peer lacks the latest
-/// round or commit index.
-fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64) {
+/// round, or the commit index `urgent`.
+fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64, urgent: Index) {
     let last = state.log.last().index;
     progress.raise_floor(state.log.base().index.next());
     loop {
@@ -388,7 +395,7 @@ fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64)
         send(state, to, progress, round, next.prev(), runs);
         progress.pause();
     }
-    if progress.lacks_news(round, state.commit()) {
+    if progress.lacks_news(round, urgent) {
         send(state, to, progress, round, progress.match_index(), Vec::new());
     }
 }

@@ -102,6 +102,13 @@ impl Raft {
         answer
     }
 
+    /// Notes that this node's own application has sent a command, so that another one may follow.
+    pub(crate) fn on_own_command(&mut self, now: Instant) {
+        if let Part::Leader(leader) = &mut self.part {
+            leader.news.on_own_command(now);
+        }
+    }
+
     /// Sets the wall clock of new entries. The protocol never uses it.
     pub fn set_wall_time(&mut self, wall_time: WallTime) {
         self.state.wall_time = wall_time;
