@@ -13,6 +13,26 @@ pub(super) struct Answers {
     pub submits: Submits,
     pub reads: Requests<ReadAnswer>,
     pub changes: Pending<Result<(), Unchanged>>,
+    /// The commands and reads that were answered since [`Answers::take_count`].
+    count: usize,
+}
+
+impl Answers {
+    pub fn on_submitted(&mut self, request: RequestId, outcomes: Vec<Outcome>) {
+        self.count += outcomes.len();
+        self.submits.answer(request, outcomes);
+    }
+
+    pub fn on_read_ready(&mut self, request: RequestId, index: Result<Index, Refused>) {
+        if let Some(answer) = self.reads.take(request) {
+            self.count += answer.readers();
+            answer.send(index);
+        }
+    }
+
+    pub fn take_count(&mut self) -> usize {
+        std::mem::take(&mut self.count)
+    }
 }
 
 /// The pending requests of one kind, each with a value that takes its answer.
@@ -31,7 +51,7 @@ impl<T> Requests<T> {
         RequestId(self.last)
     }
 
-    pub fn take(&mut self, request: RequestId) -> Option<T> {
+    fn take(&mut self, request: RequestId) -> Option<T> {
         self.waiting.remove(&request)
     }
 }
@@ -102,7 +122,7 @@ impl Submits {
         RequestId(first)
     }
 
-    pub fn answer(&mut self, RequestId(request): RequestId, outcomes: Vec<Outcome>) {
+    fn answer(&mut self, RequestId(request): RequestId, outcomes: Vec<Outcome>) {
         let Some((&first, (callers, missing))) = self.batches.range_mut(..=request).next_back() else { return };
         *missing = missing.saturating_sub(outcomes.len());
         callers.answer((request - first) as usize, outcomes, *missing == 0);
@@ -137,7 +157,12 @@ impl ReadIndex {
 pub(super) struct ReadAnswer(pub Arc<ReadIndex>);
 
 impl ReadAnswer {
-    pub fn send(self, index: Result<Index, Refused>) {
+    /// How many reads wait for the index.
+    pub fn readers(&self) -> usize {
+        Arc::strong_count(&self.0) - 1
+    }
+
+    fn send(self, index: Result<Index, Refused>) {
         self.0.index.get_or_init(|| index);
     }
 }

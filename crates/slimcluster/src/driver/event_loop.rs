@@ -12,6 +12,7 @@ use slimcluster_wal::backup::Head;
 use super::answers::{Answers, Callers};
 use super::arrivals::Arrivals;
 use super::clock::{Clock, wall_time};
+use super::gather::Gather;
 use super::group::Workers;
 use super::hooks::{ApplyObserver, LoopHooks};
 use super::inbox::{Request, Work};
@@ -43,7 +44,7 @@ impl<O: ApplyObserver> EventLoop<O> {
         let mut publisher = Publisher::new(Arc::clone(&self.shared));
         let (mut answers, mut work) = (Answers::default(), Work::default());
         let mut stop_by = None;
-        let mut sleeper = Sleeper::new(self.clock);
+        let (mut sleeper, mut gather) = (Sleeper::new(self.clock), Gather::default());
         let end = loop {
             match self.turn(&mut work, &mut publisher, &mut answers, &mut services, &mut stop_by) {
                 Turn::Wait => {}
@@ -61,7 +62,9 @@ impl<O: ApplyObserver> EventLoop<O> {
             if self.shared.pulse.beat(now, deadline) {
                 self.shared.changes.send_modify(|count| *count += 1);
             }
+            gather.on_answered(now, answers.take_count());
             sleeper.wait(&self.shared.inbox, deadline).await;
+            gather.wait(|| self.clock.now(), || self.shared.inbox.count_waiting());
         };
         self.shared.pulse.beat(self.clock.now(), None);
         let held = self.end(end, &mut services).await;
@@ -107,12 +110,8 @@ impl<O: ApplyObserver> EventLoop<O> {
         let mut turn = Turn::Wait;
         while let Some(output) = self.node.poll_output() {
             match output {
-                Output::Submitted { request, outcomes } => answers.submits.answer(request, outcomes),
-                Output::ReadReady { request, index } => {
-                    if let Some(answer) = answers.reads.take(request) {
-                        answer.send(index);
-                    }
-                }
+                Output::Submitted { request, outcomes } => answers.on_submitted(request, outcomes),
+                Output::ReadReady { request, index } => answers.on_read_ready(request, index),
                 Output::Changed { request, result } => answers.changes.answer(request, result),
                 Output::Event(event) => publisher.event(now, &self.node, event),
                 Output::Stopped => turn = Turn::Stopped,

@@ -310,6 +310,12 @@ impl Inbox {
         self.lock().waker = None;
     }
 
+    /// How many commands, reads and other requests wait.
+    pub(super) fn count_waiting(&self) -> usize {
+        let queue = self.lock();
+        queue.load.count + queue.reads.iter().flatten().map(ReadAnswer::readers).sum::<usize>()
+    }
+
     pub(super) fn has_work(&self) -> bool {
         self.lock().has_work()
     }

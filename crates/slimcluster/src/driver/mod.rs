@@ -18,6 +18,7 @@
 //! * `start` creates the thread and the node. If a step fails, nothing is left behind.
 //! * `inbox` is the only queue from other threads into the loop; `shared` is what these threads see of the node.
 //! * `event_loop` runs the turns, by the time of `clock`; `sleeper` waits between them, and `pulse` shows a stall.
+//!   `gather` delays a turn briefly while answered callers come back.
 //! * `hooks` has the traits that the services implement.
 //! * `answers` are the application's pending requests; `refusals` turns the refusals of the core into errors.
 //! * `net` has the sockets. Its tasks reach the loop through `arrivals`.
@@ -29,6 +30,7 @@ mod arrivals;
 mod clock;
 mod disk;
 mod event_loop;
+mod gather;
 mod group;
 mod hooks;
 mod inbox;

@@ -54,7 +54,7 @@ impl Sleeper {
             std::thread::yield_now();
             tokio::task::yield_now().await;
             let offered = std::mem::replace(&mut now, self.clock.now());
-            self.pace.on_core_returned(now, now.since(offered));
+            self.pace.crowding.on_core_returned(now, now.since(offered));
             if inbox.has_work() {
                 return true;
             }
@@ -83,23 +83,34 @@ impl Sleeper {
 struct Pace {
     /// One bit for each of the last 32 waits. It is set if the wait was short.
     short_waits: u32,
-    crowded_until: Instant,
+    crowding: Crowding,
 }
 
 impl Pace {
     fn allows_spinning(&self, now: Instant) -> bool {
-        self.short_waits.count_zeros() <= LONG_WAITS_MAX && now >= self.crowded_until
+        self.short_waits.count_zeros() <= LONG_WAITS_MAX && !self.crowding.lasts_at(now)
     }
 
     fn on_waited(&mut self, time: Duration) {
         self.short_waits = self.short_waits << 1 | u32::from(time < SPIN_MAX);
     }
+}
 
-    /// A busy thread keeps an offered core for milliseconds, but a thread that wakes would get it at once. So the loop
-    /// sleeps on a crowded machine, and loses at most 5 % of its time by trying again.
-    fn on_core_returned(&mut self, now: Instant, away: Duration) {
+/// A busy thread keeps an offered core for milliseconds, but a thread that wakes would get it at once. So the loop
+/// does not offer its core on a crowded machine, and loses at most 5 % of its time by trying again.
+#[derive(Default)]
+pub(super) struct Crowding {
+    until: Instant,
+}
+
+impl Crowding {
+    pub fn lasts_at(&self, now: Instant) -> bool {
+        now < self.until
+    }
+
+    pub fn on_core_returned(&mut self, now: Instant, away: Duration) {
         if away > AWAY_MAX {
-            self.crowded_until = now + (20 * away).min(Duration::from_secs(2));
+            self.until = now + (20 * away).min(Duration::from_secs(2));
         }
     }
 }
@@ -123,7 +134,7 @@ mod tests {
         }
         (0..32).for_each(|_| pace.on_waited(millis(0)));
         assert!(pace.allows_spinning(now));
-        pace.on_core_returned(now, millis(3));
+        pace.crowding.on_core_returned(now, millis(3));
         assert!(!pace.allows_spinning(now + millis(59)) && pace.allows_spinning(now + millis(60)));
     }
 }
