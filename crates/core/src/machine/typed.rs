@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::{Arc, LockResult, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, LockResult, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
 
 use bytes::Bytes;
 
@@ -298,10 +298,15 @@ impl<S> FairLock<S> {
     }
 
     fn read(&self) -> LockResult<RwLockReadGuard<'_, S>> {
-        self.value.try_read().or_else(|_| {
-            let _waiting = self.waiting.read();
-            self.value.read()
-        })
+        match self.value.try_read() {
+            Ok(value) => Ok(value),
+            // This error holds the lock. Asking for it again could wait for a writer that waits for this reader.
+            Err(TryLockError::Poisoned(poisoned)) => Err(poisoned),
+            Err(TryLockError::WouldBlock) => {
+                let _waiting = self.waiting.read();
+                self.value.read()
+            }
+        }
     }
 
     fn write(&self) -> LockResult<RwLockWriteGuard<'_, S>> {
@@ -343,4 +348,31 @@ fn unreadable_command(format: LogFormat, error: &CodecError) -> MachineError {
 
 fn half_changed() -> MachineError {
     MachineError::Panicked("an earlier command left the state half changed".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::thread;
+    use std::time::Duration;
+
+    use super::*;
+
+    /// After a panic in `apply`, the application goes on reading while a snapshot replaces the state.
+    #[test]
+    fn a_reader_of_a_poisoned_state_does_not_block_the_next_write() {
+        let lock = Arc::new(FairLock::new(()));
+        let poisoned = catch_unwind(|| {
+            let _locked = lock.write();
+            panic!("the state is half changed");
+        });
+        assert!(poisoned.is_err());
+        // This stops the reader at the point where it would wait, and leaves the state to the writer.
+        let _gate = lock.waiting.write();
+        let (reader, writer, (done, is_done)) = (Arc::clone(&lock), Arc::clone(&lock), mpsc::channel());
+        thread::spawn(move || reader.read().is_err());
+        thread::sleep(Duration::from_millis(100));
+        thread::spawn(move || done.send(writer.value.write().is_err()));
+        assert_eq!(is_done.recv_timeout(Duration::from_secs(10)), Ok(true));
+    }
 }
