@@ -32,6 +32,11 @@ impl CommitNews {
         self.expects_command = self.committed_at.is_some_and(|at| now.since(at) < PAUSE_MAX);
     }
 
+    /// No further command will come, so the news must not wait for one.
+    pub(super) fn on_resign(&mut self) {
+        self.expects_command = false;
+    }
+
     /// Returns the commit index that the peers must get now. `configured` is the entry of the latest configuration,
     /// whose commit never waits.
     pub(super) fn look(&mut self, now: Instant, commit: Index, last: Index, configured: Index) -> Index {

@@ -3,11 +3,11 @@
 use super::support::{Host, SECOND, hello, turn};
 use crate::samples::command;
 use slimcluster_core::machine::{Applied, BUILT_IN, MachineEntry, ReadableCommands};
-use slimcluster_core::node::io::{Input, Lane, LinkId, Output, Role};
+use slimcluster_core::node::io::{CommandKind, Commands, Input, Lane, LinkId, Output, RequestId, Role};
 use slimcluster_core::node::peers::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage};
-use slimcluster_core::raft::{AppendEntries, Message};
+use slimcluster_core::raft::{AppendEntries, AppendEntriesResponse, Fitness, Message};
 use slimcluster_core::wire::{Assembler, decode_peer_message};
-use slimcluster_core::{GroupId, Index, LogId, NodeId, Run, RunHeader, RunKind, Term};
+use slimcluster_core::{GroupId, Index, LogId, MachineId, NodeId, Run, RunHeader, RunKind, Term};
 
 const GROUP: GroupId = GroupId::DEFAULT;
 
@@ -77,6 +77,35 @@ fn a_resignation_comes_after_the_entries() {
         }
     }
     assert_eq!(lanes, [Lane::Log]);
+}
+
+/// Without a successor, the peers would not learn of the last commit until this node is back.
+#[test]
+fn a_leader_that_stops_without_a_successor_tells_of_its_last_commit() {
+    let (mut host, link) = led();
+    let term = host.node.status().term;
+    let forward =
+        |number| PeerMessage::Forward(Forward { run: command(term, Index(1), 0, number), number, answered_below: 1 });
+    host.say(link, &forward(1));
+    // The leader now expects more commands of its own. This one is too large, so the stop does not wait for it.
+    let commands = Commands::one(CommandKind { machine: MachineId(2), codec: 1, version: 1 }, &vec![0; 2 << 20]);
+    host.turn([Input::Submit { request: RequestId(1), commands }]);
+    host.agrees_on = None;
+    host.say(link, &forward(2));
+    let last = host.node.status().commit.next();
+    let (match_index, received, fitness) = (last, last, Fitness::Unfit);
+    let response = AppendEntriesResponse { term, match_index, received, fitness, ..Default::default() };
+    host.say(link, &PeerMessage::Raft { group: GROUP, message: Message::AppendEntriesResponse(response) });
+    let told = |host: &Host| {
+        host.told.iter().rev().find_map(|(_, message)| match message {
+            PeerMessage::Raft { message: Message::AppendEntries(append), .. } => Some(append.leader_commit),
+            _ => None,
+        })
+    };
+    assert_eq!((host.node.status().commit, told(&host)), (last, Some(last.prev())), "the news waits");
+    host.turn([Input::Shutdown]);
+    assert_ne!(host.node.status().role, Role::Leader);
+    assert_eq!(told(&host), Some(last));
 }
 
 /// The machine entry by which `node` says that it can read these variants.
