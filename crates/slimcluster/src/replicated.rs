@@ -111,12 +111,13 @@ impl<S: StateMachine> Replicated<S> {
     ///   between, and a reader may see only the first ones.
     /// * A long list goes in parts of up to 4,096 commands or 512 KiB, one after the other. If an outcome is unknown,
     ///   the later parts are not sent. They fail with [`Refused::AfterUnknown`], so they cannot overtake that command.
+    /// * A part also ends where [`StateMachine::since`] changes. So a list that often changes between versions is slow.
     ///
     /// A dropped future cancels only the parts that were not sent yet.
     ///
     /// # Errors
     /// Each command has its own [`SubmitError`]. To keep the order, [`resubmit`](Replicated::resubmit) the unknown ones
-    /// one after the other, before you submit the refused ones again.
+    /// one after the other, each until its outcome is known. Only then submit the refused ones again.
     pub async fn submit_all(
         &self,
         commands: impl IntoIterator<Item = S::Command>,
