@@ -214,9 +214,9 @@ pub enum Refused {
     /// The command cannot be encoded, or its encoding cannot be decoded. It will never be accepted.
     #[error("the command cannot be encoded: {0}")]
     Codec(String),
-    /// An earlier command of the same [`submit_all`](crate::Replicated::submit_all) has an unknown outcome.
-    #[error("not sent, because an earlier command of the list has an unknown outcome: resubmit that one first")]
-    AfterUnknown,
+    /// An earlier command of the same [`submit_all`](crate::Replicated::submit_all) has failed, or may have.
+    #[error("not sent, because an earlier command of the list has failed: handle its error first")]
+    AfterFailure,
 }
 
 impl From<Refused> for SubmitError {

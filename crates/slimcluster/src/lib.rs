@@ -60,6 +60,7 @@ mod services;
 mod signals;
 mod spawn;
 mod start;
+mod submit_all;
 
 #[cfg(feature = "contract")]
 pub mod contract;

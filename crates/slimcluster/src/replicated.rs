@@ -1,22 +1,22 @@
 //! The handle of a replicated state machine.
 
 use std::cell::Cell;
+use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
-use std::{fmt, vec};
 
 use slimcluster_core::format::LogFormat;
 use slimcluster_core::machine::{CODEC_JSON, Codec, Typed};
 use slimcluster_core::node::ProposalOptions;
-use slimcluster_core::node::io::{self, CommandBuffer, CommandKind, Outcome};
+use slimcluster_core::node::io::{self, CommandKind, Outcome};
 use slimcluster_core::{CommandId, Index, MachineId};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::StateMachine;
 use crate::cluster::Cluster;
-use crate::driver::{Callers, Request, Shared};
+use crate::driver::{Request, Shared};
 use crate::error::{ReadError, Refused, SubmitError};
 
 /// State that all nodes share. Clones are cheap, and every method works on every node, leader or not.
@@ -46,7 +46,7 @@ use crate::error::{ReadError, Refused, SubmitError};
 /// # }
 /// ```
 pub struct Replicated<S: StateMachine> {
-    cluster: Cluster,
+    pub(crate) cluster: Cluster,
     name: Arc<str>,
     id: Arc<OnceLock<MachineId>>,
     machine: Typed<S>,
@@ -57,14 +57,6 @@ pub struct Replicated<S: StateMachine> {
 pub(crate) enum CommandCodec<S: StateMachine> {
     Library(u8),
     Own(Arc<dyn Codec<S::Command>>),
-}
-
-/// Consecutive commands of one call of [`Replicated::submit_all`].
-struct Part {
-    /// Those that could be encoded.
-    commands: Option<CommandBuffer>,
-    /// One item for each command of the list: why it is not among `commands`, if so.
-    refused: Vec<Option<Box<Refused>>>,
 }
 
 impl<S: StateMachine> Replicated<S> {
@@ -103,87 +95,8 @@ impl<S: StateMachine> Replicated<S> {
         self.reply(outcome)
     }
 
-    /// Submits many commands, and returns the result of each, in the same order. That costs much less than a
-    /// [`submit`](Replicated::submit) for each command.
-    ///
-    /// * Each command is applied at most once. Those that are applied are applied in the order of the list.
-    /// * The list is no transaction. Some commands may fail while others succeed, commands of other callers may come in
-    ///   between, and a reader may see only the first ones.
-    /// * A long list goes in parts of up to 4,096 commands or 512 KiB, one after the other. If an outcome is unknown,
-    ///   the later parts are not sent. They fail with [`Refused::AfterUnknown`], so they cannot overtake that command.
-    /// * A part also ends where [`StateMachine::since`] changes. So a list that often changes between versions is slow.
-    ///
-    /// A dropped future cancels only the parts that were not sent yet.
-    ///
-    /// # Errors
-    /// Each command has its own [`SubmitError`]. To keep the order, [`resubmit`](Replicated::resubmit) the unknown ones
-    /// one after the other, each until its outcome is known. Only then submit the refused ones again.
-    pub async fn submit_all(
-        &self,
-        commands: impl IntoIterator<Item = S::Command>,
-    ) -> Vec<Result<S::Reply, SubmitError>> {
-        let commands: Vec<S::Command> = commands.into_iter().collect();
-        let machine = match self.known_id().await {
-            Ok(machine) => machine,
-            Err(refused) => return commands.iter().map(|_| Err(refused.clone().into())).collect(),
-        };
-        let mut results = Vec::with_capacity(commands.len());
-        let (mut commands, mut next) = (commands.into_iter(), None);
-        let mut is_unknown = false;
-        while next.is_some() || commands.len() > 0 {
-            let part = self.next_part(machine, &mut next, &mut commands);
-            let mut outcomes = match part.commands {
-                Some(_) if is_unknown => Err(Refused::AfterUnknown.into()),
-                Some(commands) => self.submit_part(commands).await,
-                None => Ok(Vec::new().into_iter()),
-            };
-            for refused in part.refused {
-                let result = match (refused, &mut outcomes) {
-                    (Some(refused), _) => Err(SubmitError::from(*refused)),
-                    (None, Ok(outcomes)) => {
-                        outcomes.next().map_or(Err(SubmitError::NodeStopped), |one| self.reply(one))
-                    }
-                    (None, Err(error)) => Err(error.clone()),
-                };
-                is_unknown |= !matches!(result, Ok(_) | Err(SubmitError::NotCommitted(_) | SubmitError::Reply(_)));
-                results.push(result);
-            }
-        }
-        results
-    }
-
-    /// Encodes commands until a batch is full. `next` keeps the command that begins the batch after it.
-    fn next_part(
-        &self,
-        machine: MachineId,
-        next: &mut Option<CommandBuffer>,
-        commands: &mut vec::IntoIter<S::Command>,
-    ) -> Part {
-        let mut part = Part { refused: next.iter().map(|_| None).collect(), commands: next.take() };
-        while next.is_none()
-            && let Some(command) = commands.next()
-        {
-            let added = self.encoded(machine, command, |kind, bytes| {
-                let begin = || CommandBuffer::new(kind, bytes, (commands.len() + 1).saturating_mul(bytes.len() + 4));
-                match &mut part.commands {
-                    Some(batch) => *next = (!batch.push(kind, bytes)).then(begin),
-                    None => part.commands = Some(begin()),
-                }
-            });
-            part.refused.extend(next.is_none().then(|| added.err().map(Box::new)));
-        }
-        part
-    }
-
-    async fn submit_part(&self, commands: CommandBuffer) -> Result<vec::IntoIter<Outcome>, SubmitError> {
-        let (answer, outcomes) = oneshot::channel();
-        let request = Request::Submit { commands, callers: Callers::one(answer) };
-        self.cluster.shared().inbox.push(request).map_err(|refusal| self.refused(refusal.into()))?;
-        outcomes.await.map(Vec::into_iter).or(Err(SubmitError::NodeStopped))
-    }
-
     /// Encodes and checks a command, and lends its bytes to `take`.
-    fn encoded<T>(
+    pub(crate) fn encoded<T>(
         &self,
         machine: MachineId,
         command: S::Command,
@@ -208,7 +121,7 @@ impl<S: StateMachine> Replicated<S> {
         Ok(taken)
     }
 
-    async fn known_id(&self) -> Result<MachineId, Refused> {
+    pub(crate) async fn known_id(&self) -> Result<MachineId, Refused> {
         if let Some(id) = self.id.get() {
             return Ok(*id);
         }
@@ -218,7 +131,7 @@ impl<S: StateMachine> Replicated<S> {
         id.map_err(|refused| self.refused(refused))
     }
 
-    fn refused(&self, refused: io::Refused) -> Refused {
+    pub(crate) fn refused(&self, refused: io::Refused) -> Refused {
         Refused::new(refused, self.cluster.shared())
     }
 
@@ -237,7 +150,7 @@ impl<S: StateMachine> Replicated<S> {
         self.reply(outcome.await.or(Err(SubmitError::NodeStopped))?)
     }
 
-    fn reply(&self, outcome: Outcome) -> Result<S::Reply, SubmitError> {
+    pub(crate) fn reply(&self, outcome: Outcome) -> Result<S::Reply, SubmitError> {
         match outcome {
             Outcome::Committed { reply, .. } => {
                 (S::ENCODING.decode_reply)(&reply).map_err(|error| SubmitError::Reply(error.to_string()))

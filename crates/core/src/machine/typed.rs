@@ -367,12 +367,10 @@ mod tests {
             panic!("the state is half changed");
         });
         assert!(poisoned.is_err());
-        // This stops the reader at the point where it would wait, and leaves the state to the writer.
+        // A reader that waited here would hold the state meanwhile.
         let _gate = lock.waiting.write();
-        let (reader, writer, (done, is_done)) = (Arc::clone(&lock), Arc::clone(&lock), mpsc::channel());
-        thread::spawn(move || reader.read().is_err());
-        thread::sleep(Duration::from_millis(100));
-        thread::spawn(move || done.send(writer.value.write().is_err()));
+        let (reader, (done, is_done)) = (Arc::clone(&lock), mpsc::channel());
+        thread::spawn(move || done.send(reader.read().is_err()));
         assert_eq!(is_done.recv_timeout(Duration::from_secs(10)), Ok(true));
     }
 }

@@ -47,7 +47,7 @@ async fn a_refused_command_leaves_the_rest_of_its_list_alone() {
 }
 
 #[tokio::test]
-async fn no_part_of_a_list_is_sent_after_an_unknown_outcome() {
+async fn no_part_of_a_list_is_sent_after_the_loss_of_the_majority() {
     let mut nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
     let name = leader(&nodes[0].0).await.name;
     let (_leader, counter) = nodes.remove(nodes.iter().position(|(node, _)| node.node_name() == name).unwrap());
@@ -56,16 +56,17 @@ async fn no_part_of_a_list_is_sent_after_an_unknown_outcome() {
         within("the end", follower.abort()).await;
     }
     let results = within("a list", counter.submit_all((0..5_000).map(Command::Add))).await;
-    let (sent, rest) = results.split_at(4_096);
-    // A leader that has already noticed its loss sends nothing at all.
-    if matches!(sent[0], Err(SubmitError::Unknown { .. })) {
-        assert!(sent.iter().all(|result| matches!(result, Err(SubmitError::Unknown { .. }))));
-        assert_eq!(rest, vec![Err(SubmitError::NotCommitted(Refused::AfterUnknown)); 904]);
-    } else {
-        assert!(
-            results.iter().all(|result| matches!(result, Err(SubmitError::NotCommitted(Refused::NoLeader { .. }))))
-        );
-    }
+    let (first, rest) = results.split_at(4_096);
+    assert!(first.iter().all(Result::is_err));
+    assert_eq!(rest, vec![Err(SubmitError::NotCommitted(Refused::AfterFailure)); 904]);
+}
+
+#[tokio::test]
+async fn no_part_of_a_list_is_sent_after_a_refused_part() {
+    let (cluster, counter) = start::<Counter>([alone(&MemoryNetwork::new())]).await.remove(0);
+    within("a shutdown", cluster.shutdown()).await;
+    let results = counter.submit_all((0..4_097).map(Command::Add)).await;
+    assert_eq!(results[4_095..], [Refused::ShuttingDown, Refused::AfterFailure].map(|refused| Err(refused.into())));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
