@@ -360,6 +360,7 @@ mod tests {
 
     /// After a panic in `apply`, the application goes on reading while a snapshot replaces the state.
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "only a second thread can show that a reader does not wait")]
     fn a_reader_of_a_poisoned_state_does_not_block_the_next_write() {
         let lock = Arc::new(FairLock::new(()));
         let poisoned = catch_unwind(|| {

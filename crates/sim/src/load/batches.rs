@@ -18,7 +18,7 @@ impl World {
         }
         let is_free = |other: &usize| !self.clients[*other].busy && self.clients[*other].unknown.is_none();
         for other in (0..self.parameters.clients).filter(is_free).take(COMPANIONS_MAX).collect::<Vec<_>>() {
-            self.submit(other, place, Wanted::Anything);
+            self.clients[other].is_early |= self.submit(other, place, Wanted::Anything);
         }
     }
 

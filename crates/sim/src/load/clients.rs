@@ -18,6 +18,7 @@ const RETRY: u64 = 50 * MILLISECOND;
 
 impl World {
     pub(crate) fn on_client(&mut self, client: usize) {
+        self.clients[client].is_early = false;
         let idle = client < self.parameters.clients && !self.clients[client].busy;
         if !idle || !matches!(self.phase, Phase::Faults | Phase::Majority | Phase::Healed) {
             return;
@@ -219,8 +220,10 @@ impl World {
     fn finish(&mut self, operation: Operation) {
         if let Some(client) = self.clients.get_mut(operation.client) {
             client.busy = false;
-            let pause = client.rng.below(2 * self.parameters.think);
-            self.after(pause, Event::Client(operation.client));
+            if !client.is_early {
+                let pause = client.rng.below(2 * self.parameters.think);
+                self.after(pause, Event::Client(operation.client));
+            }
         }
     }
 

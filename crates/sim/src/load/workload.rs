@@ -30,13 +30,15 @@ pub struct Operation {
 pub struct Client {
     pub rng: Random,
     pub busy: bool,
+    /// The client has acted before its time, and the event for that time is still planned.
+    pub is_early: bool,
     /// A command with an unknown outcome, and the process that it was submitted to.
     pub unknown: Option<(Endpoint, CommandId, Operation)>,
 }
 
 impl Client {
     pub fn new(rng: Random) -> Self {
-        Client { rng, busy: false, unknown: None }
+        Client { rng, busy: false, is_early: false, unknown: None }
     }
 }
 
