@@ -64,6 +64,7 @@ async fn no_part_of_a_list_is_sent_after_the_loss_of_the_majority() {
 #[tokio::test]
 async fn no_part_of_a_list_is_sent_after_a_refused_part() {
     let (cluster, counter) = start::<Counter>([alone(&MemoryNetwork::new())]).await.remove(0);
+    within("a submit", counter.submit(Command::Reset)).await.unwrap();
     within("a shutdown", cluster.shutdown()).await;
     let results = counter.submit_all((0..4_097).map(Command::Add)).await;
     assert_eq!(results[4_095..], [Refused::ShuttingDown, Refused::AfterFailure].map(|refused| Err(refused.into())));
