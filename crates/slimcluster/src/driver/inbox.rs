@@ -199,8 +199,8 @@ pub(crate) struct Inbox {
     queue: Mutex<Queue>,
 }
 
-/// If this much is waiting, the node is stalled, and a refusal is better than a long queue. The core has the same limits
-/// for commands in flight and for uncommitted bytes.
+/// If this much is waiting, the node is stalled, and a refusal is better than a long queue. The core has the same
+/// limits for commands in flight and for uncommitted bytes.
 const QUEUE_MAX: Load = Load { count: 65_536, bytes: 64 << 20 };
 /// A turn takes no further request once it has this much. So the leader sends its heartbeats during a flood, too.
 const TURN_MAX: Load = Load { count: 4_096, bytes: 2 << 20 };
