@@ -1,5 +1,6 @@
 //! Fixed work for `.ci/instructions`, which counts the instructions of [`counted`]. Three nodes run in one thread, with
 //! a disk and a network that take no time. The driver and the log's files are not part of it.
+//! Commands follow each other without a pause, so the commit index travels with the next one.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -162,8 +163,11 @@ impl Cluster {
                     }
                 }
                 Output::Submitted { outcomes, .. } => {
-                    let is_reply = |outcome: &&Outcome| matches!(outcome, Outcome::Committed { reply, .. } if decode_reply::<usize>(reply).is_ok());
-                    self.replies += outcomes.iter().filter(is_reply).count() as u64;
+                    for outcome in &outcomes {
+                        if let Outcome::Committed { reply, .. } = outcome {
+                            self.replies += u64::from(decode_reply::<usize>(reply).is_ok());
+                        }
+                    }
                 }
                 _ => {}
             }

@@ -20,7 +20,7 @@ pub struct Changed {
     pub has_expired: bool,
 }
 
-/// What the watchers get in one step.
+/// The news that the watchers get in one step.
 #[derive(Clone, Debug)]
 pub enum Batch {
     /// The changes of some whole revisions.

@@ -6,7 +6,7 @@ use super::state::Coordination;
 use crate::Index;
 use crate::machine::{BUILT_IN, Host, MachineError, Typed};
 
-/// What the log says about the locks of one process. A copy is cheap.
+/// The locks of one process, as the log has them. A copy is cheap.
 #[derive(Clone, Debug, Default)]
 pub struct OwnLocks {
     pub presence: Option<Presence>,

@@ -26,7 +26,7 @@ pub(super) struct Belonging {
     recovered: Option<NodeId>,
 }
 
-/// What becomes of a node whose cluster is over.
+/// The fate of a node whose cluster is over.
 pub(super) enum Verdict {
     /// The node has no data, so it loses nothing if it begins again and joins this cluster.
     JoinAnew(ClusterUuid),

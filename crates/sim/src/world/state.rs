@@ -95,7 +95,7 @@ pub struct World {
     pub(crate) applied_before: Index,
     /// How often the configuration had changed when the present phase began.
     pub(crate) changes_before: u64,
-    /// What the callers that use coordination have seen.
+    /// The observations of the callers that use coordination.
     pub(crate) records: Records,
     /// Whether the state machines had a deadline then.
     pub(crate) had_deadline: bool,

@@ -23,7 +23,7 @@ const PASSED_ON: [&str; 4] = ["slimcluster-from", "forwarded", "x-forwarded-for"
 const MARKS: [&str; 8] =
     ["x-forwarded-", "x-real-ip", "x-envoy-", "x-original-", "x-client-ip", "true-client-ip", "cf-connecting-", "l5d-"];
 
-/// Who needs the token, if the cluster has a key.
+/// The callers that need the token, if the cluster has a key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
     /// Everybody.

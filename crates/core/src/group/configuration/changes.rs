@@ -31,7 +31,7 @@ pub(crate) struct Changes {
     /// Since when this node waits for another one to take its vote, before it stops.
     gives_vote_since: Option<Instant>,
     next_look: Option<Instant>,
-    /// What this leader does or waits for.
+    /// The change that this leader makes or waits for, in plain words.
     outlook: Option<Arc<str>>,
     departures: VecDeque<Departure>,
 }

@@ -84,7 +84,7 @@ impl Members {
         }
     }
 
-    /// What gossip says about a member. `None` with a static list.
+    /// A member as gossip describes it. `None` with a static list.
     pub(crate) fn gossiped(&self, id: NodeId) -> Option<Member> {
         self.swim()?.member(id)
     }

@@ -37,7 +37,7 @@ pub struct Records {
 /// The name and the permits of each lock. All but the first are shared evenly.
 pub const LOCKS: [(&str, usize); 3] = [("a", 1), ("b", 1), ("semaphore", 2)];
 
-/// What all processes together know about the due times.
+/// The due times, as all processes together know them.
 #[derive(Default)]
 pub struct DueTimes {
     /// Earlier ones do not count.

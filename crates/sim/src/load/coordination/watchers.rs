@@ -39,7 +39,7 @@ pub struct Watch {
     pub(super) revision: Index,
     /// The latest revision in `copy`.
     pub(super) latest: Index,
-    /// What the copy must be, and the revision of that.
+    /// The revision and the values that the copy must have.
     pub(super) right: (Index, Values),
 }
 
