@@ -7,14 +7,15 @@ mod values;
 
 use std::convert::Infallible;
 use std::ffi::OsString;
-use std::io::IsTerminal as _;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::io::{self, IsTerminal as _};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use slimcluster::settings::{self, unless_empty};
 use slimcluster::{ClusterBuilder, StartError};
+use socket2::{Domain, Socket, Type};
 use tracing_subscriber::EnvFilter;
 
 #[doc(hidden)]
@@ -117,7 +118,7 @@ pub struct Options {
 impl Options {
     /// Runs a node with these options, and prints its log. `serve` begins with [`Options::builder`].
     pub fn serve(mut self, serve: impl FnOnce(Options) -> slimcluster::Result<()>) -> ExitCode {
-        if self.http.ip().is_unspecified() && TcpListener::bind((self.http.ip(), 0)).is_err() {
+        if self.http.ip().is_unspecified() && reserve((self.http.ip(), 0).into()).is_err() {
             // The kernel has no IPv6.
             self.http.set_ip(Ipv4Addr::UNSPECIFIED.into());
         }
@@ -125,13 +126,13 @@ impl Options {
             return failed(error.into());
         }
         // Look now, because a node that has joined would have to leave again.
-        if let Err(error) = TcpListener::bind(self.http) {
+        if let Err(error) = reserve(self.http) {
             eprintln!("the HTTP address {} cannot be bound: {error}; give another one with --http", self.http);
             return ExitCode::from(REFUSED);
         }
         let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
         // Colours are for terminals, not for log collectors.
-        let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(std::io::stdout().is_terminal());
+        let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(io::stdout().is_terminal());
         // The report of a lost log line would panic if stderr is full or closed, too.
         log.log_internal_errors(false).init();
         serve(self).map_or_else(failed, |()| ExitCode::SUCCESS)
@@ -169,6 +170,14 @@ impl Options {
             _ => None,
         }
     }
+}
+
+/// Binds `address` as a server would, but does not listen. A listener would accept early clients, and reset them.
+fn reserve(address: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())?;
+    Ok(socket)
 }
 
 /// Runs a node with `serve` if the command line and the environment have its options. Otherwise prints help.
@@ -243,6 +252,15 @@ mod tests {
     use super::*;
 
     const PROGRAM: Program = Program { name: "test", about: "", first_steps: "" };
+
+    #[test]
+    fn the_check_of_an_address_finds_a_server_and_accepts_no_client() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        assert_eq!(reserve(server.local_addr().unwrap()).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        let checked = reserve("127.0.0.1:0".parse().unwrap()).unwrap();
+        let client = std::net::TcpStream::connect(checked.local_addr().unwrap().as_socket().unwrap());
+        assert!(client.is_err());
+    }
 
     #[derive(Debug, PartialEq, Subcommand)]
     enum Command {
