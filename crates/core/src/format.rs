@@ -5,6 +5,7 @@
 //! | 1 | release 82d91938 | Postcard |
 //! | 1 | release 4a616ad0, and later builds in a cluster that 82d91938 did not begin | MessagePack |
 //! | 2 | later builds in a cluster that 82d91938 began | Postcard up to the conversion, then MessagePack |
+//! | 3 | later builds, from the first fenced command on | as in the version before; codec 3 wraps a command |
 //!
 //! No file says which kind of version 1 it holds, but the log does: a machine entry of 82d91938 names no node. The
 //! *conversion* rewrites nothing. It is the first machine entry that asks for version 2. So it is atomic, and it has
@@ -13,14 +14,17 @@
 //! A node writes the lowest version that can hold its data. So an operator can go back to an older build until the
 //! cluster needs a newer format.
 
-use crate::Index;
+use crate::machine::{CODEC_FENCED, MachineEntry};
+use crate::{Index, Run, RunKind};
 
 /// The version that data has unless it needs a later one.
 pub const FORMAT_FIRST: u32 = 1;
 /// The version of a log that continues one of release 82d91938.
 pub const FORMAT_CONVERTED: u32 = 2;
+/// The version of a log with a fenced command. Snapshots hold no commands, so they never need it.
+pub const FORMAT_FENCED: u32 = 3;
 /// This build reads all versions up to this one.
-pub const FORMAT_MAX: u32 = FORMAT_CONVERTED;
+pub const FORMAT_MAX: u32 = FORMAT_FENCED;
 
 /// How the commands at some place of a log are encoded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,4 +60,13 @@ pub struct UnknownFormat {
 /// Checks the version of a file, a snapshot or an entry.
 pub fn check(version: u32) -> Result<(), UnknownFormat> {
     if (FORMAT_FIRST..=FORMAT_MAX).contains(&version) { Ok(()) } else { Err(UnknownFormat { found: version }) }
+}
+
+/// The version that a log needs if it holds `run`. Returns `None` if the run does not raise it.
+pub fn raised_by(run: &Run) -> Option<u32> {
+    match run.kind() {
+        RunKind::Machine => MachineEntry::decode(&run.payload()).ok()?.format,
+        RunKind::Command if run.header().codec == CODEC_FENCED => Some(FORMAT_FENCED),
+        _ => None,
+    }
 }

@@ -261,6 +261,12 @@ mutants! {
     ExpiredWaiterServed = "expired-waiter-served",
     /// Keys: a write counts although its writer has lost the hold that it depends on.
     FenceIgnored = "fence-ignored",
+    /// State machines: a fenced command is applied although its sender has lost the hold.
+    CommandFenceIgnored = "command-fence-ignored",
+    /// Events: a subscriber is not told that a snapshot has covered events.
+    EventGapUntold = "event-gap-untold",
+    /// Shards: a shard counts although a process with another number of shards holds an older one.
+    RivalShardsIgnored = "rival-shards-ignored",
     /// Schedules: a due time counts as done as soon as its run has begun.
     BegunCountsAsDone = "begun-counts-as-done",
     /// Schedules: a changed expression runs the due times that have passed since the last run of the old one.

@@ -151,6 +151,8 @@ pub enum Refused {
     },
     /// These nodes run a build that cannot read the command.
     Unreadable(Vec<NodeId>),
+    /// The command is fenced, and its sender has lost the lock or the leadership.
+    Lost,
     ShuttingDown,
     /// Consensus or apply has stopped on this node, or consensus is not configured.
     Failed,

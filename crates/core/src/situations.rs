@@ -97,6 +97,10 @@ situations! {
     // Locks.
     PresenceExpired: "the presence of a process ended, because it was not renewed",
     WriteAfterTheHold: "a write was refused because its writer had lost the lock or the leadership",
+    CommandAfterTheHold: "a fenced command was refused because its sender had lost the lock or the leadership",
+    EventsMissed: "a subscriber was told that it had missed events",
+    SubscriberMoved: "a subscriber got its next event from another process",
+    ShardsOfTwoNumbers: "processes that disagreed about the number of shards held some at the same time",
     ShareMoved: "a process gave one of its tasks to another one that had fewer",
     LocksGivenUp: "a process gave up its locks, because its last renewal was too old",
 

@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
 
 use bytes::BytesMut;
-use slimcluster_core::format::FORMAT_MAX;
-use slimcluster_core::machine::MachineEntry;
+use slimcluster_core::format::{self, FORMAT_MAX};
 use slimcluster_core::situations::{Situation, sometimes, sometimes_if};
 use slimcluster_core::snapshots::LOG_PER_SNAPSHOT;
 use slimcluster_core::storage::{Baseline, Identity, KnownPeer, LogSummary, Recovered, Stored, StoredLog, Write};
@@ -323,7 +322,7 @@ impl Wal {
     }
 
     fn write_batch(&mut self, batch: &[Write]) -> Result<(), WalError> {
-        self.raise_format(batch.iter().flat_map(|write| &write.runs).filter_map(MachineEntry::format_raised_by).max())?;
+        self.raise_format(batch.iter().flat_map(|write| &write.runs).filter_map(format::raised_by).max())?;
         let mut hard_state = None;
         let mut bodies = Vec::new();
         for write in batch {

@@ -28,15 +28,17 @@
 //! continue on any node.
 //!
 //! Reading order:
-//! * the replicated state: `command`, `state`, `presence`, `locks`, `client_locks`, `keys`, `revisions`, `rates`;
+//! * the replicated state: `command`, `state`, `presence`, `locks`, `client_locks`, `keys`, `revisions`, `rates`,
+//!   `fences`;
 //! * the locks of one process: `observer`, `holder`, `client`;
-//! * its other decisions: `notifier` and `watch`; `limit`, `allowance` and `turns`; `schedule`.
+//! * its other decisions: `notifier` and `watch`; `limit`, `allowance` and `turns`; `schedule`; `shards`.
 
 mod allowance;
 mod client;
 mod client_locks;
 mod command;
 mod encoding;
+mod fences;
 mod holder;
 mod keys;
 mod limit;
@@ -47,6 +49,7 @@ mod presence;
 mod rates;
 mod revisions;
 mod schedule;
+mod shards;
 mod state;
 mod turns;
 mod watch;
@@ -67,5 +70,6 @@ pub use presence::{Owner, Presence};
 pub use rates::{Booking, Permits};
 pub use revisions::{revision_base, time_of_recovery};
 pub use schedule::{DueTimes, Notes, Schedule, Step};
+pub use shards::{Owners, Part, SHARDS_MAX, ShardSet, shard_of};
 pub use state::{Coordination, Held};
 pub use watch::{Seen, Watcher};

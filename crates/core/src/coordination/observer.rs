@@ -1,5 +1,7 @@
 //! Finds out what the applied entries mean for one process.
 
+use std::sync::Arc;
+
 use super::keys::Position;
 use super::presence::{Owner, Presence};
 use super::state::Coordination;
@@ -24,18 +26,22 @@ pub struct Observer {
     last: OwnLocks,
     keys: (Position, Index),
     client_granted: Index,
+    shards_stamp: Arc<()>,
+    shard_changes: u64,
 }
 
 impl Observer {
     /// Registers the state machine, and observes it for the process `owner`.
     pub fn register(host: &mut Host, owner: Owner) -> Result<Self, MachineError> {
         let machine = Typed::new();
+        host.judge_fences_by(Box::new(machine.clone()));
         host.register(BUILT_IN, Box::new(machine.clone()))?;
         Ok(Observer::new(machine, owner))
     }
 
     pub(super) fn new(machine: Typed<Coordination>, owner: Owner) -> Self {
-        Observer { machine, owner, last: OwnLocks::default(), keys: Default::default(), client_granted: Index(0) }
+        let (last, keys, shards_stamp) = Default::default();
+        Observer { machine, owner, last, keys, client_granted: Index(0), shards_stamp, shard_changes: 0 }
     }
 
     pub fn machine(&self) -> Typed<Coordination> {
@@ -60,6 +66,11 @@ impl Observer {
         self.client_granted
     }
 
+    /// How often this observer has seen the locks of shards change.
+    pub fn shard_changes(&self) -> u64 {
+        self.shard_changes
+    }
+
     pub fn has_presence(&self) -> bool {
         self.last.presence.is_some()
     }
@@ -69,6 +80,9 @@ impl Observer {
     pub fn poll_own_locks(&mut self) -> Option<OwnLocks> {
         let read = |state: &Coordination| {
             let own_locks = OwnLocks::of(self.owner, state, &self.last);
+            if !Arc::ptr_eq(&state.shards_stamp, &self.shards_stamp) {
+                (self.shards_stamp, self.shard_changes) = (Arc::clone(&state.shards_stamp), self.shard_changes + 1);
+            }
             let position = state.keys().position();
             (
                 own_locks,

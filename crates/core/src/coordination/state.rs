@@ -1,6 +1,7 @@
 //! The replicated state machine behind all coordination.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rpds::{ListSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
@@ -12,6 +13,7 @@ use super::keys::{Entry, KeyEvent, Keys};
 use super::locks::{Lock, Seat};
 use super::presence::{Owner, Presence, Presences, Waiter};
 use super::rates::Rates;
+use super::shards;
 use crate::machine::{ApplyContext, Encoding, StateMachine};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
@@ -46,6 +48,9 @@ pub struct Coordination {
     /// The last entry that granted a client lock.
     #[serde(default, rename = "leased")]
     pub(super) client_granted: Index,
+    /// Each change of a lock of shards replaces this value, and so does a restore. Only its address matters.
+    #[serde(skip)]
+    pub(super) shards_stamp: Arc<()>,
 }
 
 /// A lock and one of its holders.
@@ -167,7 +172,12 @@ impl Coordination {
 
     /// The holders of all locks, sorted by the name of the lock.
     pub fn all_held(&self) -> impl Iterator<Item = Held> {
-        self.locks.iter().flat_map(|(name, lock)| lock.holders().filter_map(|seat| self.held(name, seat)))
+        self.held_with_prefix("")
+    }
+
+    pub(super) fn held_with_prefix(&self, prefix: &str) -> impl Iterator<Item = Held> {
+        let locks = self.locks.range(prefix.to_owned()..).take_while(move |(name, _)| name.starts_with(prefix));
+        locks.flat_map(|(name, lock)| lock.holders().filter_map(|seat| self.held(name, seat)))
     }
 
     fn held(&self, lock: &str, Seat { owner, opened, waiter, .. }: &Seat) -> Option<Held> {
@@ -289,6 +299,9 @@ impl Coordination {
     /// Gives the free permits of a lock to the first waiters in its queue. A waiter whose presence has ended holds up
     /// the queue until `clean_up` removes it.
     fn grant(&mut self, cx: &ApplyContext, name: &str) {
+        if name.starts_with(shards::PREFIX) {
+            self.shards_stamp = Arc::default();
+        }
         let Coordination { presences, locks, unsettled, .. } = self;
         let Some(lock) = locks.get_mut(name) else { return };
         let is_present = |seat: &Seat| {
@@ -334,18 +347,7 @@ impl Coordination {
 /// The keys.
 impl Coordination {
     fn write(&mut self, cx: &ApplyContext, writes: Vec<KeyWrite>, fence: Option<Fence>) -> Reply {
-        let holds = match &fence {
-            None => true,
-            Some(Fence::Leader(term)) => *term == cx.term(),
-            Some(Fence::Lock { owner, waiter, token }) => {
-                let presence = self.presences.get(owner).filter(|presence| presence.until > cx.log_time());
-                presence.and_then(|presence| presence.waiters.get(waiter)?.token) == Some(*token)
-            }
-            Some(Fence::Named { lock, token }) => {
-                self.holders(lock).iter().any(|held| held.token == *token && held.until > cx.log_time())
-            }
-        };
-        if !holds && !mutant!(FenceIgnored) {
+        if fence.is_some_and(|fence| !self.holds(cx, &fence)) && !mutant!(FenceIgnored) {
             sometimes(Situation::WriteAfterTheHold);
             return Reply::Lost;
         }

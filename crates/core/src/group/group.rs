@@ -16,7 +16,7 @@ use super::snapshots::{KeptSnapshots, SnapshotReceiver, SnapshotSender};
 use super::state::State;
 use crate::coordination::{Client, Holder, LockRequest};
 use crate::format::FORMAT_CONVERTED;
-use crate::machine::{Applied, Waiting};
+use crate::machine::{Applied, CODEC_FENCED, Waiting};
 use crate::mutants::mutant;
 use crate::node::io::{Event, Lane, Output, RequestId, Role, Stage, Status};
 use crate::node::peers::links::Sender;
@@ -28,7 +28,9 @@ use crate::raft::{self, LeaderInfo, Raft, RecoveredLog};
 use crate::snapshots::Received;
 use crate::storage::{Baseline, Fetched, StorageError, Write};
 use crate::time::earliest;
-use crate::{CommandId, GroupId, Index, Instant, LogId, NodeId, Run, RunHeader, RunKind, Term, WallTime, WriteSeq};
+use crate::{
+    CommandId, GroupId, Index, Instant, LogId, LogTime, NodeId, Run, RunHeader, RunKind, Term, WallTime, WriteSeq,
+};
 
 /// One node's part in one Raft log. The group exists before its cluster has formed, so that requests can wait in it.
 pub(crate) struct Group {
@@ -129,7 +131,9 @@ impl Group {
         if let Some(raft) = &mut self.state.raft {
             raft.on_own_command(cx.now);
         }
-        match readiness::refusal(cx, &self.state) {
+        let older = &self.state.without_fences;
+        let is_too_new = commands.kind().codec == CODEC_FENCED && !older.is_empty();
+        match readiness::refusal(cx, &self.state).or_else(|| is_too_new.then(|| Refused::Unreadable(older.clone()))) {
             Some(refused) => self.proposals.refuse(origin, &commands, refused),
             None => self.proposals.submit(cx.now, origin, commands),
         }
@@ -275,6 +279,9 @@ impl Group {
         let state = &mut self.state;
         state.applied = state.applied.max(applied.through);
         (state.deadline, state.format, state.waiting) = (applied.deadline, applied.format, applied.waiting);
+        if let Some(nodes) = applied.without_fences {
+            state.without_fences = nodes;
+        }
         state.feed(now, raft::Input::Applied(applied.through));
         self.tenures.on_applied(applied.opened);
         self.locks.on_machines(&applied.machines);
@@ -339,6 +346,10 @@ impl Group {
 impl Group {
     pub(crate) fn set_wall_time(&mut self, wall: WallTime) {
         self.state.raft.iter_mut().for_each(|raft| raft.set_wall_time(wall));
+    }
+
+    pub(crate) fn skip_to(&mut self, now: Instant, time: LogTime) {
+        self.state.raft.iter_mut().for_each(|raft| raft.skip_to(now, time));
     }
 
     pub(crate) fn poll_timeout(&self, cx: &Context) -> Option<Instant> {

@@ -30,6 +30,8 @@ pub(crate) struct State {
     pub(super) applied: Index,
     /// The format of the log at `applied`.
     pub(super) format: LogFormat,
+    /// The nodes that would halt at a fenced command.
+    pub(super) without_fences: Vec<NodeId>,
     /// The earliest deadline of the state machines.
     pub(super) deadline: Option<LogTime>,
     /// Why the state machines do not apply the next entry.
@@ -47,6 +49,7 @@ impl State {
             full: None,
             applied: Index(0),
             format: LogFormat::default(),
+            without_fences: Vec::new(),
             deadline: None,
             waiting: None,
         }

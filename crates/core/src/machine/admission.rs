@@ -1,9 +1,10 @@
-//! Decides whether all nodes can read a command. Within a run, the answer depends only on the command's variant.
+//! Decides whether all nodes can read a command. Within a run, the answer depends only on its codec and variant.
 
 use smallvec::SmallVec;
 
 use super::readable::{ReadableCommands, variant_bytes_of, variant_of};
 use super::replicated::{Named, REGISTERS_WITHIN};
+use super::typed::Command;
 use crate::format::LogFormat;
 use crate::mutants::mutant;
 use crate::sorted::{VecMap, VecSet};
@@ -11,6 +12,9 @@ use crate::{LogTime, NodeId, RunHeader};
 
 /// The most variants that are remembered for one run. The limit keeps the search short.
 const ADMITTED_MAX: usize = 8;
+
+/// `None` stands for the commands that show no variant.
+type Variant<'a> = Option<&'a [u8]>;
 
 /// Admits the commands of one run.
 pub(super) struct Admission<'a> {
@@ -21,8 +25,8 @@ pub(super) struct Admission<'a> {
     format: LogFormat,
     /// Some build has announced the names of its variants. Otherwise all commands of the run get the same answer.
     has_variants: bool,
-    /// The variants that were admitted in this run. `None` stands for the commands that show no variant.
-    admitted: SmallVec<[Option<&'a [u8]>; ADMITTED_MAX]>,
+    /// The codecs and variants that were admitted in this run.
+    admitted: SmallVec<[(u8, Variant<'a>); ADMITTED_MAX]>,
 }
 
 impl<'a> Admission<'a> {
@@ -47,18 +51,18 @@ impl<'a> Admission<'a> {
 
     /// Fails with the nodes that cannot read `command`.
     #[inline]
-    pub(super) fn admit(&mut self, command: &'a [u8]) -> Result<(), Vec<NodeId>> {
-        let variant = if self.has_variants { variant_bytes_of(self.header.codec, command) } else { None };
-        if !self.admitted.contains(&variant) {
+    pub(super) fn admit(&mut self, command: Command<'a>) -> Result<(), Vec<NodeId>> {
+        let variant = if self.has_variants { variant_bytes_of(command.codec, command.bytes) } else { None };
+        if !self.admitted.contains(&(command.codec, variant)) {
             self.ask_builds(command)?;
             if self.admitted.len() < ADMITTED_MAX {
-                self.admitted.push(variant);
+                self.admitted.push((command.codec, variant));
             }
         }
         Ok(())
     }
 
-    fn ask_builds(&self, command: &[u8]) -> Result<(), Vec<NodeId>> {
+    fn ask_builds(&self, command: Command<'_>) -> Result<(), Vec<NodeId>> {
         let named = self.named.ok_or(Vec::new())?;
         if self.format == LogFormat::Postcard {
             return Ok(());
@@ -71,11 +75,11 @@ impl<'a> Admission<'a> {
         if unable.is_empty() { Ok(()) } else { Err(unable) }
     }
 
-    fn unable(&self, named: &Named, command: &[u8]) -> Vec<NodeId> {
+    fn unable(&self, named: &Named, command: Command<'_>) -> Vec<NodeId> {
         mutant!(UnreadableApplied => return Vec::new());
         let header = self.header;
-        let variant = variant_of(header.codec, command);
-        let reads = |readable: &ReadableCommands| readable.reads(header.codec, header.command_version, variant);
+        let variant = variant_of(command.codec, command.bytes);
+        let reads = |readable: &ReadableCommands| readable.reads(command.codec, header.command_version, variant);
         // This is the usual case, and it needs no allocation.
         if named.is_everywhere && named.readable_by.values().all(reads) {
             return Vec::new();

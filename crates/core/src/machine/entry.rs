@@ -5,7 +5,7 @@ use prost::Message as _;
 
 use super::readable::ReadableCommands;
 use crate::types::COUNTER_MAX;
-use crate::{Generation, NodeId, Run, RunKind, SessionId};
+use crate::{Generation, NodeId, SessionId};
 
 /// The payload of a `RunKind::Session` entry. A session tracks the commands of one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,11 +95,6 @@ impl MachineEntry {
     pub fn name_of_postcard_machine(bytes: &[u8]) -> Option<String> {
         let MachineRecord { name, node, readable, format } = MachineRecord::decode(bytes).ok()?;
         (!name.is_empty() && node.is_empty() && readable.is_none() && format.is_none()).then_some(name)
-    }
-
-    /// The format version that a log needs if it holds `run`. Returns `None` if the run does not raise it.
-    pub fn format_raised_by(run: &Run) -> Option<u32> {
-        (run.kind() == RunKind::Machine).then(|| MachineEntry::decode(&run.payload()).ok()?.format).flatten()
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::entry::{MachineEntry, SessionEntry};
+use super::fenced::{CODEC_FENCED, Fences};
 use super::outcome::{Applied, CommandStatus, Waiting};
 use super::readable::ReadableCommands;
 use super::replicated::{Named, Replicated};
@@ -35,9 +36,13 @@ pub struct Host {
     /// The last session of this process. Kept after the session is closed, so that its late commands get an answer.
     own_session: Option<SessionId>,
     registered: VecMap<String, (Arc<dyn Machine>, ReadableCommands)>,
+    /// Without a judge, no fence holds.
+    fences: Option<Box<dyn Fences>>,
     replicated: Replicated,
     /// The states in the snapshot that belong to machines which are not registered yet.
     unclaimed: VecMap<String, StoredState>,
+    /// The last entry that these states cover.
+    restored_at: Index,
     snapshots: Arc<dyn SnapshotStore>,
     snapshot_after: u64,
     /// The last entry that a snapshot covers. 0 if that snapshot is damaged.
@@ -83,8 +88,10 @@ impl Host {
             generation,
             own_session: None,
             registered: VecMap::new(),
+            fences: None,
             replicated: Replicated::default(),
             unclaimed: VecMap::new(),
+            restored_at: Index(0),
             snapshots,
             snapshot_after,
             snapshot_at: Index(0),
@@ -115,6 +122,11 @@ impl Host {
         self.readable_changed = true;
     }
 
+    /// Lets this host apply fenced commands. The machines that are registered from now on announce that.
+    pub fn judge_fences_by(&mut self, fences: Box<dyn Fences>) {
+        self.fences = Some(fences);
+    }
+
     /// Registers a machine under its name, and restores its state if a snapshot had one.
     ///
     /// After an error the machine is not registered. If its state could not be restored, apply halts too.
@@ -128,16 +140,18 @@ impl Host {
                 self.halted = Some(format!("the state of {name:?} cannot be restored: {error}"));
                 return Err(error);
             }
+            machine.continue_after(self.restored_at);
             self.unclaimed.remove(&name);
         }
         // This asks the user's `Deserialize` for the variants of the command.
-        let readable = match guarded(|| Ok(machine.readable())) {
+        let mut readable = match guarded(|| Ok(machine.readable())) {
             Ok(readable) => readable,
             Err(error) => {
                 self.halted = Some(format!("the commands of {name:?} cannot be described: {error}"));
                 return Err(error);
             }
         };
+        readable.codecs.extend(self.fences.is_some().then_some(CODEC_FENCED));
         self.registered.insert(name, (Arc::from(machine), readable));
         self.readable_changed = true;
         Ok(())
@@ -177,6 +191,7 @@ impl Host {
         if std::mem::take(&mut self.readable_changed) {
             let unannounced = self.compare_announcements(&mut applied.machines);
             applied.unannounced = Some(unannounced);
+            applied.without_fences = Some(self.replicated.nodes_without_fences());
         }
         self.waiting.clone_from(&waiting);
         applied.through = self.replicated.applied;
@@ -369,13 +384,17 @@ impl Host {
         }
         let snapshot = self.snapshots.open(applied).map_err(|error| snapshot::unreadable(io::Error::other(error)))?;
         let Contents { replicated, mut states, bytes } = snapshot::read(PieceReader::new(snapshot), applied)?;
-        (self.replicated, self.snapshot_bytes) = (replicated, bytes);
+        (self.replicated, self.snapshot_bytes, self.restored_at) = (replicated, bytes, applied);
         self.own_session = self.replicated.sessions.of(self.owner, self.generation).or(self.own_session);
         for (id, named) in self.replicated.machines.iter() {
             let state = states.remove(id);
             match (self.registered.get(&named.name), state) {
                 (Some((machine, _)), state) => {
                     guarded(|| machine.restore(state.as_ref().map(|state| state as &dyn EncodedState)))?;
+                    // This comes second: a reader in between must not get the old state with the new journal.
+                    if state.is_some() {
+                        machine.continue_after(applied);
+                    }
                 }
                 (None, Some(state)) => {
                     self.unclaimed.insert(named.name.clone(), state);
@@ -484,8 +503,9 @@ impl Host {
         let id = run.header().machine;
         let registered = self.replicated.machines.get(&id).and_then(|named| self.registered.get(&named.name));
         let (rest, own_version) = (run.entries_from(self.cursor), registered.map(|(_, readable)| readable.version));
+        let (outcomes, fences) = (&mut applied.outcomes, self.fences.as_deref());
         let mut commands =
-            ToApply::new(rest, &mut self.replicated, slice, self.own_session, &mut applied.outcomes, own_version);
+            ToApply::new(rest, &mut self.replicated, slice, self.own_session, outcomes, own_version, fences);
         let result = match registered {
             Some((machine, _)) => guarded(|| machine.apply_run(&mut commands)).map_err(Some),
             // Copies and refused commands need no machine.

@@ -8,7 +8,7 @@
 //! * *Command*: the host looks up the command in its session, which remembers the applied commands of one process. A
 //!   command of an unknown session is never applied. A command is not applied if it was applied before, or if its owner
 //!   no longer waits for it. A copy of an applied command gets the same reply, if the reply is still kept. During a
-//!   deployment, a command that some node cannot read yet is refused.
+//!   deployment, a command that some node cannot read yet is refused. So is a command whose fence no longer holds.
 //! * *Session*: opens a session for one process start of one node, or closes a session.
 //! * *Machine*: says which commands of a state machine a node can read. The first such entry gives the machine its id.
 //!   Such an entry also converts a log of release 82d91938, as [`crate::format`] describes.
@@ -16,6 +16,8 @@
 //!
 //! Apply never skips an entry, because replicas would then differ silently. It waits at a command for a machine that
 //! the application has not registered yet. It halts at a command that it cannot decode or that makes the machine panic.
+//!
+//! A machine may emit events. Its [`Journal`] keeps the latest ones for subscribers.
 //!
 //! The replicated state (sessions, names, machines) can be serialised. The same log gives the same bytes on every
 //! replica, provided that the user's `Serialize` has a fixed order (a `BTreeMap`, not a `HashMap`).
@@ -27,7 +29,9 @@ mod admission;
 mod codec;
 mod encoding;
 mod entry;
+mod fenced;
 mod host;
+mod journal;
 mod outcome;
 mod readable;
 mod replicated;
@@ -49,7 +53,10 @@ pub(crate) use codec::{encode_message_pack, encode_message_pack_reply, read_plai
 pub use encoding::Encoding;
 pub(crate) use encoding::open_state;
 pub use entry::{EntryError, MachineEntry, SessionEntry};
+pub(crate) use fenced::is_refusal;
+pub use fenced::{CODEC_FENCED, Fences, fenced_prefix};
 pub use host::Host;
+pub use journal::{Journal, Missed, Place, StateEvent};
 pub use outcome::{Applied, CommandOutcome, CommandStatus, Waiting};
 pub use readable::ReadableCommands;
 pub use replicated::{BUILT_IN, REGISTERS_WITHIN};

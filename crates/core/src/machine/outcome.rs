@@ -25,6 +25,8 @@ pub struct Applied {
     pub machines: Vec<(String, MachineId)>,
     /// The entries about this build that the log still lacks; `None` if nothing has changed.
     pub unannounced: Option<Vec<MachineEntry>>,
+    /// The nodes whose builds cannot apply fenced commands; `None` if nothing has changed.
+    pub without_fences: Option<Vec<NodeId>>,
     /// The earliest deadline of the machines.
     pub deadline: Option<LogTime>,
     /// The first entry of a leader, and how long a tenure of earlier leaders may last.
@@ -37,7 +39,7 @@ pub struct Applied {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandOutcome {
-    /// The command was applied, now or earlier.
+    /// The command was applied, now or earlier. For a fenced command, the reply may also be a refusal.
     Applied(Reply),
     /// The command was settled earlier, or its owner gave it up. No reply is kept.
     Evicted,

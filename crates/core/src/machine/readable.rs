@@ -20,7 +20,7 @@ pub struct ReadableCommands {
     pub version: u32,
     /// The variants of the command's enum, sorted. Empty if the names are unknown: then only the version counts.
     pub variants: Vec<String>,
-    /// The application's own codecs. Every build can read those of the library.
+    /// The application's own codecs, and that of fenced commands. Every build can read MessagePack and JSON.
     pub codecs: Vec<u8>,
 }
 

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use super::entry::MachineEntry;
+use super::fenced::CODEC_FENCED;
 use super::readable::ReadableCommands;
 use super::session::Sessions;
 use crate::format::{FORMAT_CONVERTED, LogFormat};
-use crate::sorted::VecMap;
+use crate::sorted::{VecMap, VecSet};
 use crate::{Index, LogTime, MachineId, NodeId};
 
 /// An application registers its state machines one by one. A machine that is missing after this time is not part of its
@@ -83,6 +84,15 @@ impl Replicated {
             let has_all = self.nodes.keys().all(|node| named.readable_by.contains_key(node));
             named.is_everywhere = has_all && !named.readable_by.is_empty();
         }
+    }
+
+    /// The nodes that have announced machines, but never that they apply fenced commands.
+    pub(super) fn nodes_without_fences(&self) -> Vec<NodeId> {
+        let builds = || self.machines.values().flat_map(|named| named.readable_by.iter());
+        let able = builds().filter(|(_, readable)| readable.codecs.contains(&CODEC_FENCED));
+        let able: VecSet<NodeId> = able.map(|(node, _)| *node).collect();
+        let unable: VecSet<NodeId> = builds().map(|(node, _)| *node).filter(|node| !able.contains(node)).collect();
+        unable.iter().copied().collect()
     }
 
     /// The machines with a deadline. It does not pass while a node has not announced the machine, because that node

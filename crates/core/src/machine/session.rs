@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::fenced::is_refusal;
 use super::outcome::{CommandOutcome, CommandStatus};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
@@ -135,7 +136,7 @@ impl Sessions {
     /// The fate of a command, as far as this replica has applied the log.
     pub(super) fn command_status(&self, command: CommandId) -> CommandStatus {
         let Some(session) = self.open.get(&command.session) else { return CommandStatus::Forgotten };
-        let applied = session.replies.get(command.number).map(|(index, _)| Some(*index));
+        let applied = session.replies.get(command.number).map(|(index, reply)| applied_at(*index, reply));
         match applied.or_else(|| session.settled.get(&command.number).copied()) {
             Some(Some(index)) => CommandStatus::Applied(index),
             Some(None) => CommandStatus::Refused,
@@ -255,9 +256,14 @@ impl Session {
         while self.reply_bytes > REPLIES_BYTES_MAX {
             let Some((number, (index, reply))) = self.replies.0.pop_front() else { break };
             self.reply_bytes -= reply.len();
-            self.settled.insert(number, Some(index));
+            self.settled.insert(number, applied_at(index, &reply));
         }
     }
+}
+
+/// `None` if the reply says that the command was refused.
+fn applied_at(index: Index, reply: &Reply) -> Option<Index> {
+    (!is_refusal(reply)).then_some(index)
 }
 
 #[cfg(test)]

@@ -1,12 +1,14 @@
 //! The interface for users: a state machine, and the context that `apply` gets.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::panic::AssertUnwindSafe;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::encoding::Encoding;
+use super::journal::{StateEvent, Untyped};
 use crate::format::LogFormat;
 use crate::random::Random;
 use crate::{CommandId, Index, LogTime, MachineId, RunHeader, SessionId, Term, WallTime};
@@ -161,13 +163,15 @@ pub struct ApplyContext {
     pub(super) version: u32,
     pub(super) format: LogFormat,
     pub(super) draws: Cell<u64>,
+    /// The events of the present call. After a panic, nobody reads them.
+    pub(super) emitted: AssertUnwindSafe<RefCell<Vec<Untyped>>>,
 }
 
 impl ApplyContext {
     pub(crate) fn new(header: &RunHeader, index: Index, command: CommandId, version: u32) -> Self {
         let RunHeader { term, log_time, wall_time, machine, .. } = *header;
-        let format = LogFormat::default();
-        ApplyContext { index, term, log_time, wall_time, machine, command, version, format, draws: Cell::new(0) }
+        let (format, draws, emitted) = Default::default();
+        ApplyContext { index, term, log_time, wall_time, machine, command, version, format, draws, emitted }
     }
 
     /// Creates a context with an id that no command has.
@@ -219,10 +223,20 @@ impl ApplyContext {
         self.command
     }
 
+    /// Gives `event` to the subscribers of this state machine, on every node. They get it after this call of `apply` or
+    /// `on_deadline` has returned. An event of `deadline` is ignored.
+    ///
+    /// Events must be as deterministic as the state. A new build must emit the same events as the old one, until its
+    /// [`version`](ApplyContext::version) is in force.
+    pub fn emit<E: StateEvent>(&self, event: E) {
+        let event = Untyped::new(event);
+        self.emitted.borrow_mut().push(event);
+    }
+
     /// Returns the context as another replica gets it for the same command: with no random numbers drawn yet.
     #[must_use]
     pub fn again(&self) -> Self {
-        ApplyContext { draws: Cell::new(0), ..*self }
+        ApplyContext { draws: Cell::new(0), emitted: AssertUnwindSafe::default(), ..*self }
     }
 
     /// Returns a random generator that is seeded from the log: the same on every node, and a new one at each call. Do

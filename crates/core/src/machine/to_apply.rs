@@ -4,6 +4,7 @@
 //! error or a panic, all earlier commands count as applied.
 
 use super::admission::Admission;
+use super::fenced::{self, CODEC_FENCED, Fences};
 use super::outcome::CommandOutcome;
 use super::replicated::Replicated;
 use super::session::{Known, Session, Sessions};
@@ -24,6 +25,7 @@ pub struct ToApply<'a> {
     cx: ApplyContext,
     sessions: &'a mut Sessions,
     admission: Admission<'a>,
+    fences: Option<&'a dyn Fences>,
     slice: &'a mut Slice,
     own_session: Option<SessionId>,
     outcomes: &'a mut Vec<(CommandId, Index, CommandOutcome)>,
@@ -53,6 +55,7 @@ impl<'a> ToApply<'a> {
         own_session: Option<SessionId>,
         outcomes: &'a mut Vec<(CommandId, Index, CommandOutcome)>,
         own_version: Option<u32>,
+        fences: Option<&'a dyn Fences>,
     ) -> Self {
         let header = rest.header();
         // A machine may do only a part of its work and leave its deadline in the past.
@@ -66,6 +69,7 @@ impl<'a> ToApply<'a> {
             cx: ApplyContext { format: *format, ..ApplyContext::without_command(header, applied.next(), version) },
             sessions,
             admission,
+            fences,
             slice,
             own_session,
             outcomes,
@@ -76,8 +80,8 @@ impl<'a> ToApply<'a> {
         }
     }
 
-    /// Calls `apply` for each command that is new and that all nodes can read. `apply` returns the encoded reply, and
-    /// the machine's deadline after the command. The first error ends the commands.
+    /// Calls `apply` for each command that is new, that all nodes can read, and whose fence holds. `apply` returns the
+    /// encoded reply, and the machine's deadline after the command. The first error ends the commands.
     pub fn apply_each<E>(
         &mut self,
         mut apply: impl FnMut(&ApplyContext, Command<'_>) -> Result<(Reply, Option<LogTime>), E>,
@@ -104,21 +108,29 @@ impl<'a> ToApply<'a> {
                 }
             };
             if let Some(session) = &mut session {
+                self.cx.move_to(entry.index, id);
+                let mut command = Some(Command { codec: self.codec, bytes: entry.payload });
+                if self.codec == CODEC_FENCED {
+                    command = within_fence(self.fences, &self.cx, entry.payload);
+                }
                 if !is_fresh && let Some((index, outcome)) = settled(session, id.number, entry.acked_below) {
                     report(index.unwrap_or(entry.index), outcome);
-                } else if let Err(unable) = self.admission.admit(entry.payload) {
+                } else if let Some(Err(unable)) = command.map(|command| self.admission.admit(command)) {
                     sometimes(Situation::CommandUnreadable);
                     session.refuse(id.number, entry.acked_below);
                     report(entry.index, CommandOutcome::Unreadable(unable));
-                } else {
-                    self.cx.move_to(entry.index, id);
-                    let (reply, deadline) = apply(&self.cx, Command { codec: self.codec, bytes: entry.payload })?;
+                } else if let Some(command) = command {
+                    let (reply, deadline) = apply(&self.cx, command)?;
                     if is_own {
                         report(entry.index, CommandOutcome::Applied(Reply::from_slice(&reply)));
                     }
                     session.record(id.number, entry.acked_below, entry.index, reply);
                     self.progress.asked = Some((self.cx.version, deadline));
                     self.is_deadline_due |= self.has_deadlines && deadline.is_some_and(|at| at <= self.cx.log_time);
+                } else {
+                    sometimes(Situation::CommandAfterTheHold);
+                    report(entry.index, CommandOutcome::Applied(fenced::refusal()));
+                    session.record(id.number, entry.acked_below, entry.index, fenced::refusal());
                 }
             } else {
                 report(entry.index, CommandOutcome::UnknownSession);
@@ -135,6 +147,12 @@ impl<'a> ToApply<'a> {
     pub(super) fn progress(self) -> Progress {
         self.progress
     }
+}
+
+/// The command within a fenced command, if its fence holds.
+fn within_fence<'a>(fences: Option<&dyn Fences>, cx: &ApplyContext, payload: &'a [u8]) -> Option<Command<'a>> {
+    let (fence, command) = fenced::unwrap(payload)?;
+    (fences?.holds(cx, fence) || mutant!(CommandFenceIgnored)).then_some(command)
 }
 
 /// The outcome of a command that must not be applied again, with its index if that is known. `None` if it is new.

@@ -3,19 +3,20 @@
 use std::any::Any;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::{Arc, LockResult, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
+use std::sync::{Arc, LockResult, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
 
 use bytes::Bytes;
 
 use super::codec::{CODEC_USER_MIN, Codec, CodecError};
 use super::encoding::is_of_the_library;
+use super::journal::Journal;
 use super::readable::ReadableCommands;
 use super::snapshot::EncodedState;
 use super::state_machine::{ApplyContext, StateMachine};
 use super::to_apply::ToApply;
-use crate::LogTime;
 use crate::format::{LogFormat, UnknownFormat};
 use crate::storage::Reply;
+use crate::{Index, LogTime};
 
 /// A command as it is in the log.
 #[derive(Clone, Copy, Debug)]
@@ -115,17 +116,22 @@ pub trait Machine: Send + Sync {
 
     /// Replaces the state; `None` is the state before the first command. After an error the old state is unchanged.
     fn restore(&self, state: Option<&dyn EncodedState>) -> Result<(), MachineError>;
+
+    /// The host has restored the state after the entry `index`, so the events up to there are lost.
+    fn continue_after(&self, _index: Index) {}
 }
 
 /// The user's state machine behind one lock. Clones share it.
 pub struct Typed<S: StateMachine> {
     state: Arc<FairLock<S>>,
+    /// Events are added under the lock of the state. Subscribers take only this lock, so they never delay a run.
+    journal: Arc<RwLock<Journal>>,
     codecs: Arc<Vec<Box<dyn Codec<S::Command>>>>,
 }
 
 impl<S: StateMachine> Clone for Typed<S> {
     fn clone(&self) -> Self {
-        Typed { state: Arc::clone(&self.state), codecs: Arc::clone(&self.codecs) }
+        Typed { state: Arc::clone(&self.state), journal: Arc::clone(&self.journal), codecs: Arc::clone(&self.codecs) }
     }
 }
 
@@ -143,7 +149,7 @@ impl<S: StateMachine> Typed<S> {
 
     /// Also accepts commands of the user's own codecs.
     pub fn with_codecs(codecs: Vec<Box<dyn Codec<S::Command>>>) -> Self {
-        Typed { state: Arc::new(FairLock::new(S::default())), codecs: Arc::new(codecs) }
+        Typed { state: Arc::new(FairLock::new(S::default())), journal: Arc::default(), codecs: Arc::new(codecs) }
     }
 
     /// Whether `codec` is one of the library's ids or was given to this machine.
@@ -159,6 +165,24 @@ impl<S: StateMachine> Typed<S> {
         }
     }
 
+    /// The latest events. Within [`Typed::read`], the journal ends where the state is.
+    pub fn journal(&self) -> RwLockReadGuard<'_, Journal> {
+        self.journal.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs `apply` or `on_deadline`, and keeps the events that it emits. The caller must hold the lock of the state.
+    #[inline]
+    fn emitting<R>(&self, cx: &ApplyContext, change: impl FnOnce() -> R) -> R {
+        // Replicas ask for the deadline at different times, so its events must not count.
+        cx.emitted.borrow_mut().clear();
+        let result = change();
+        if !cx.emitted.borrow().is_empty() {
+            let mut journal = self.journal.write().unwrap_or_else(PoisonError::into_inner);
+            cx.emitted.borrow_mut().drain(..).for_each(|event| journal.push(cx.index, event));
+        }
+        result
+    }
+
     /// Like [`Machine::apply_run`]. `enter` is called before each command, and its result lives until the command ends.
     pub fn apply_run_within<G>(
         &self,
@@ -171,7 +195,7 @@ impl<S: StateMachine> Typed<S> {
             let decoded = self.decode(cx, command)?;
             let state = locked.as_mut().map_err(|_| half_changed())?;
             is_changing = true;
-            let reply = state.apply(cx, decoded);
+            let reply = self.emitting(cx, || state.apply(cx, decoded));
             is_changing = false;
             Ok((Self::encode_reply(command.codec, &reply)?, state.deadline(cx)))
         };
@@ -223,7 +247,9 @@ impl<S: StateMachine> Machine for Typed<S> {
 
     fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
         let decoded = self.decode(cx, command)?;
-        let reply = self.state.write().map_err(|_| half_changed())?.apply(cx, decoded);
+        let mut state = self.state.write().map_err(|_| half_changed())?;
+        let reply = self.emitting(cx, || state.apply(cx, decoded));
+        drop(state);
         Self::encode_reply(command.codec, &reply)
     }
 
@@ -237,14 +263,15 @@ impl<S: StateMachine> Machine for Typed<S> {
 
     fn on_deadline(&self, cx: &ApplyContext) -> Result<(), MachineError> {
         Self::check_version(cx)?;
-        self.state.write().map_err(|_| half_changed())?.on_deadline(cx);
+        let mut state = self.state.write().map_err(|_| half_changed())?;
+        self.emitting(cx, || state.on_deadline(cx));
         Ok(())
     }
 
     fn frozen(&self) -> Result<Option<Arc<dyn Machine>>, MachineError> {
         let Some(copy) = self.read(S::frozen)? else { return Ok(None) };
         let state = Arc::new(FairLock::new(copy));
-        Ok(Some(Arc::new(Typed { state, codecs: Arc::clone(&self.codecs) })))
+        Ok(Some(Arc::new(Typed { state, journal: Arc::default(), codecs: Arc::clone(&self.codecs) })))
     }
 
     fn write_state(&self, out: &mut dyn io::Write) -> Result<(), MachineError> {
@@ -281,6 +308,10 @@ impl<S: StateMachine> Machine for Typed<S> {
         drop(state);
         self.state.value.clear_poison();
         Ok(())
+    }
+
+    fn continue_after(&self, index: Index) {
+        self.journal.write().unwrap_or_else(PoisonError::into_inner).continue_after(index);
     }
 }
 

@@ -17,7 +17,7 @@ use crate::snapshots::Received;
 use crate::storage::{Baseline, Fetched, KnownPeer, StorageError, Write};
 use crate::swim;
 pub use crate::swim::{Member, MemberState, Meta};
-use crate::{CommandId, Generation, GroupId, Index, Instant, LogId, NodeId, Run, Term, WriteSeq};
+use crate::{CommandId, Generation, GroupId, Index, Instant, LogId, LogTime, NodeId, Run, Term, WriteSeq};
 
 /// A stream connection. Links that the core dials get odd numbers. Accepted links get rising even numbers from the
 /// driver.
@@ -125,6 +125,8 @@ pub enum Input {
     /// The replicated state of the locks has changed for this process. The host passes this in before the
     /// [`Input::Applied`] of the same step.
     OwnLocks(OwnLocks),
+    /// A test lets time pass: a leader continues the log at this time, unless it is there already. Locks can end early.
+    SkipTo(LogTime),
     /// The application has tasks that the leader must run. From now on, a leader has a [`Tenure`].
     LeaderTasks,
     /// All leader tasks have ended, after a [`Tenure`] that is ending.

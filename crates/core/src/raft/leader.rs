@@ -115,6 +115,10 @@ impl Leader {
         began + time.since(log_time)
     }
 
+    pub(super) fn skip_to(&mut self, now: Instant, time: LogTime) {
+        self.began.1 = self.began.1 + self.reaches(time).since(now);
+    }
+
     pub(super) fn propose(&mut self, state: &mut State, run: Run) -> Result<LogId, Refusal> {
         if matches!(run.kind(), RunKind::Noop | RunKind::Configuration) {
             return Err(Refusal::Proposal(ProposeError::Kind(run.kind())));

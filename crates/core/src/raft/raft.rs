@@ -160,6 +160,13 @@ impl Raft {
         }
     }
 
+    /// Gives new entries at least this log time, if this node leads.
+    pub fn skip_to(&mut self, now: Instant, time: LogTime) {
+        if let Part::Leader(leader) = &mut self.part {
+            leader.skip_to(now, time);
+        }
+    }
+
     /// The log time of the last entry.
     pub fn log_time(&self) -> LogTime {
         self.state.log.log_time()

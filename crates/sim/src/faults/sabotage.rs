@@ -110,6 +110,10 @@ impl Machine for Sabotaged {
         self.machine.write_state(out)
     }
 
+    fn continue_after(&self, index: Index) {
+        self.machine.continue_after(index);
+    }
+
     fn restore(&self, state: Option<&dyn EncodedState>) -> Result<(), MachineError> {
         self.machine.restore(state)?;
         // The snapshot of another node covers the command on which this machine has panicked.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize};
-use slimcluster_core::LogTime;
 use slimcluster_core::machine::{
     ApplyContext, Codec as _, Command, EncodedState, Machine, MachineError, MessagePack, ReadableCommands,
     StateMachine, Typed,
@@ -15,6 +14,7 @@ use slimcluster_core::machine::{
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::storage::Reply;
 use slimcluster_core::wire::FRAME_BYTES_MAX;
+use slimcluster_core::{Index, LogTime};
 
 pub const MACHINE: &str = "registers";
 
@@ -160,6 +160,10 @@ impl Machine for OldBuild {
 
     fn write_state(&self, out: &mut dyn io::Write) -> Result<(), MachineError> {
         self.0.write_state(out)
+    }
+
+    fn continue_after(&self, index: Index) {
+        self.0.continue_after(index);
     }
 
     fn restore(&self, state: Option<&dyn EncodedState>) -> Result<(), MachineError> {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::pending::{Batch, Origin, Pending, Sent};
 use super::sent::{Forwarded, SentForwards};
-use crate::machine::CommandOutcome;
+use crate::machine::{CommandOutcome, is_refusal};
 use crate::mutants::mutant;
 use crate::node::options::ProposalOptions;
 use crate::node::peers::message::ForwardOutcome;
@@ -495,6 +495,7 @@ impl Proposals {
 
 fn outcome_of(id: CommandId, index: Index, outcome: CommandOutcome) -> Outcome {
     match outcome {
+        CommandOutcome::Applied(reply) if is_refusal(&reply) => Outcome::NotCommitted(Refused::Lost),
         CommandOutcome::Applied(reply) => Outcome::Committed { id, index, reply },
         CommandOutcome::Unreadable(nodes) => Outcome::NotCommitted(Refused::Unreadable(nodes)),
         CommandOutcome::Evicted | CommandOutcome::UnknownSession => Outcome::Unknown { id },

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use slimcluster_core::coordination::{Allowance, Coordination, Observer, Owner, Position, Schedule};
-use slimcluster_core::machine::Host;
+use slimcluster_core::machine::{Host, Typed};
 use slimcluster_core::node::io::RequestId;
 use slimcluster_core::{Generation, Index, Instant, MachineId, NodeId, WallTime};
 
+use super::ledger::{LEDGER, Ledger};
 use super::watchers::Feed;
 
 /// The requests of these callers have numbers from here on. Those of the load are lower.
@@ -17,6 +18,8 @@ pub(super) const REQUESTS: u64 = 1 << 62;
 pub struct Callers {
     pub(super) observer: Observer,
     pub(super) machine: Option<MachineId>,
+    pub(super) ledger: Typed<Ledger>,
+    pub(super) ledger_id: Option<MachineId>,
     pub(super) asked: BTreeMap<u64, Question>,
     last_request: u64,
     /// The callers that want or have a lock, by the number of their waiter.
@@ -32,6 +35,8 @@ pub(super) enum Question {
     Write,
     /// A write through a hold, with the fence and its token.
     Fenced(String, Index),
+    /// The fenced command with this id.
+    Line(u64),
     /// The note about the progress of a schedule.
     Note(String, Running),
     Permits {
@@ -44,9 +49,13 @@ pub(super) enum Question {
 impl Callers {
     pub fn new(host: &mut Host, node: NodeId, generation: Generation) -> Result<Self, String> {
         let observer = Observer::register(host, Owner { node, generation }).map_err(|error| error.to_string())?;
+        let ledger = Typed::new();
+        host.register(LEDGER, Box::new(ledger.clone())).map_err(|error| error.to_string())?;
         Ok(Callers {
             observer,
             machine: None,
+            ledger,
+            ledger_id: None,
             asked: BTreeMap::new(),
             last_request: 0,
             waiters: BTreeMap::new(),
@@ -79,6 +88,8 @@ pub struct Caller {
     pub(super) has_left: bool,
     /// The fencing token and the end, if the caller holds the lock.
     pub(super) hold: Option<(Index, Instant)>,
+    /// The lock is a shard, and the caller has begun to use it.
+    pub(super) is_owner: bool,
 }
 
 /// The keys as one process sees them.

@@ -105,16 +105,18 @@ impl World {
         self.ask(endpoint, &Command::Write { writes, fence: None }, Question::Write);
     }
 
-    /// Writes through a hold, now and once more when it may be lost.
+    /// Writes and submits through a hold, now and once more when it may be lost.
     pub(super) fn write_fenced(&mut self, endpoint: Endpoint, name: &str, token: Index, fence: Fence) {
         if self.phase != Phase::Faults {
             return;
         }
         let writes = vec![write(format!("of {name}"), Some(Bytes::new()), Lifetime::Unlimited)];
-        let command = Command::Write { writes, fence: Some(fence) };
+        let command = Command::Write { writes, fence: Some(fence.clone()) };
         self.ask(endpoint, &command, Question::Fenced(name.to_owned(), token));
+        self.submit_fenced(endpoint, name, token, &fence);
         let (delay, name) = (self.places[endpoint.place].rng.below(NOTICES_WITHIN), name.to_owned());
         self.later(delay, move |world| {
+            world.submit_fenced(endpoint, &name, token, &fence);
             world.ask(endpoint, &command, Question::Fenced(name, token));
         });
     }

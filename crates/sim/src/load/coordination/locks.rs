@@ -5,6 +5,7 @@ use slimcluster_core::coordination::{Coordination, Fence, LockEvent, LockRequest
 use slimcluster_core::node::io::Input;
 
 use super::callers::Caller;
+use super::owners::SHARDS;
 use super::records::{LOCKS, STEADY_FOR};
 use crate::checkers::{Verdict, Violation};
 use crate::run::parameters::log_uniform;
@@ -21,7 +22,7 @@ const ENDS_WITHIN: u64 = 4 * SECOND;
 
 impl Process {
     /// Whether this process may use its hold of a lock now, as far as it can tell.
-    fn holds(&self, caller: &Caller, clock: &Clock, now: u64) -> bool {
+    pub(super) fn holds(&self, caller: &Caller, clock: &Clock, now: u64) -> bool {
         caller.hold.is_some_and(|(_, until)| self.time(clock, now) < until)
     }
 }
@@ -34,7 +35,9 @@ impl World {
             return None;
         }
         let rng = &mut self.places[endpoint.place].rng;
-        let (lock, waits) = (rng.below(LOCKS.len() as u64) as usize, rng.chance(3, 4));
+        // Most callers want a plain lock, so that they often wait for each other.
+        let choices = if rng.chance(1, 2) { LOCKS.len() } else { LOCKS.len() - SHARDS.len() };
+        let (lock, waits) = (rng.below(choices as u64) as usize, rng.chance(3, 4));
         let (patience, pause) = (log_uniform(rng, 10 * MILLISECOND, 30 * SECOND), rng.below(SECOND));
         if is_wanted && let Some(waiter) = self.acquire(endpoint, lock, waits) {
             // The caller gives up, or it has got the lock in the meantime and gives it back.
@@ -48,9 +51,10 @@ impl World {
         let callers = self.process(endpoint)?.callers.as_mut().filter(|callers| callers.waiters.len() < WAITERS_MAX)?;
         callers.last_waiter += 1;
         let waiter = callers.last_waiter;
-        callers.waiters.insert(waiter, Caller { lock, has_left: false, hold: None });
+        callers.waiters.insert(waiter, Caller { lock, has_left: false, hold: None, is_owner: false });
         let (name, permits) = LOCKS[lock];
-        let request = LockRequest { lock: name.to_owned(), permits: permits as u32, waits, is_share: lock > 0 };
+        let request =
+            LockRequest { lock: name.to_owned(), permits: permits as u32, waits, is_share: matches!(lock, 1 | 2) };
         self.deliver(endpoint, Input::Acquire { waiter, request });
         Some(waiter)
     }
@@ -114,6 +118,7 @@ impl World {
                 caller.hold = Some((token, until));
                 let lock = caller.lock;
                 self.check_holders(lock, token)?;
+                self.use_shards(endpoint)?;
                 self.stats.locks += 1;
                 let (name, permits) = LOCKS[lock];
                 if permits == 1 {

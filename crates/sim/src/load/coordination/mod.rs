@@ -6,16 +6,21 @@
 //! * the state: `callers`, `records`, `watchers` (copies that follow the changes of the keys);
 //! * `requests`: starts the callers, and routes their commands and outcomes;
 //! * `tenures`: the tasks of the leader; `schedules`: tasks with due times;
-//! * `locks`; `rates`: rate limits;
+//! * `locks`; `owners`: shards; `rates`: rate limits;
+//! * `ledger`: a state machine of the application; `fenced`: its commands; `subscribers`: its events;
 //! * `keys`: writes and reads of keys; `watches`: moves the watchers from process to process.
 
 mod callers;
+mod fenced;
 mod keys;
+mod ledger;
 mod locks;
+mod owners;
 mod rates;
 mod records;
 mod requests;
 mod schedules;
+mod subscribers;
 mod tenures;
 mod watchers;
 mod watches;

@@ -6,6 +6,8 @@ use slimcluster_core::coordination::{Limit, Reply};
 use slimcluster_core::node::io::Outcome;
 use slimcluster_core::{Index, WallTime};
 
+use super::fenced::Lines;
+use super::subscribers::Subscribers;
 use super::watchers::{Changes, Watch};
 use crate::checkers::linearizability::{KeyAnswer, KeyCall, Record, check_key};
 use crate::checkers::{Verdict, Violation};
@@ -23,6 +25,8 @@ pub struct Records {
     pub(super) fenced: BTreeMap<String, BTreeMap<Index, Index>>,
     /// The tokens with which each lock was given to somebody.
     pub(super) tokens: [BTreeSet<Index>; LOCKS.len()],
+    pub(super) lines: Lines,
+    pub(super) subscribers: Subscribers,
     pub(super) due_times: DueTimes,
     /// When permits of the rate limit were spent.
     pub(super) spent: Vec<u64>,
@@ -34,8 +38,15 @@ pub struct Records {
     pub searched: Searched,
 }
 
-/// The name and the permits of each lock. All but the first are shared evenly.
-pub const LOCKS: [(&str, usize); 3] = [("a", 1), ("b", 1), ("semaphore", 2)];
+/// The name and the permits of each lock. The second and third are shared evenly, and the rest are shards.
+pub const LOCKS: [(&str, usize); 6] = [
+    ("a", 1),
+    ("b", 1),
+    ("semaphore", 2),
+    ("slimcluster/shards/s/1/0", 1),
+    ("slimcluster/shards/s/2/0", 1),
+    ("slimcluster/shards/s/2/1", 1),
+];
 
 /// The due times, as all processes together know them.
 #[derive(Default)]

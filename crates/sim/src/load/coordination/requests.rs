@@ -5,6 +5,7 @@ use slimcluster_core::machine::{Applied, BUILT_IN, CODEC_MESSAGE_PACK, StateMach
 use slimcluster_core::node::io::{CommandKind, Commands, Input, Outcome, RequestId};
 
 use super::callers::{Callers, Question, REQUESTS};
+use super::ledger::LEDGER;
 use crate::checkers::{Verdict, Violation};
 use crate::world::World;
 use crate::world::clock::MILLISECOND;
@@ -52,11 +53,15 @@ impl World {
     /// Tells the callers of a process what it has applied, before the node gets `applied`.
     pub(crate) fn tell_callers(&mut self, endpoint: Endpoint, applied: &Applied) -> Verdict {
         let Some(callers) = self.callers(endpoint) else { return Ok(()) };
-        let found = applied.machines.iter().find(|(name, _)| name == BUILT_IN);
-        callers.machine = found.map(|(_, id)| *id).or(callers.machine);
+        let id_of = |machine: &str| applied.machines.iter().find(|(name, _)| name == machine).map(|(_, id)| *id);
+        (callers.machine, callers.ledger_id) =
+            (id_of(BUILT_IN).or(callers.machine), id_of(LEDGER).or(callers.ledger_id));
         if let Some(own_locks) = callers.observer.poll_own_locks() {
             self.deliver(endpoint, Input::OwnLocks(own_locks));
         }
+        self.use_shards(endpoint)?;
+        self.check_fences(endpoint)?;
+        self.serve_subscribers(endpoint)?;
         self.follow_keys(endpoint, applied.through)
     }
 
@@ -76,6 +81,7 @@ impl World {
         let number = request.0.checked_sub(REQUESTS)?;
         let question = self.callers(endpoint).and_then(|callers| callers.asked.remove(&number));
         let reply = match outcome {
+            Outcome::Committed { .. } if matches!(question, Some(Question::Line(_))) => None,
             Outcome::Committed { reply, .. } => match (Coordination::ENCODING.decode_reply)(reply) {
                 Ok(reply) => Some(reply),
                 Err(error) => return Some(Err(Violation::of("true replies", error.to_string()))),
@@ -85,6 +91,7 @@ impl World {
         Some(match question {
             None | Some(Question::Write) => Ok(()),
             Some(Question::Fenced(name, token)) => self.on_fenced(name, token, reply.as_ref()),
+            Some(Question::Line(id)) => self.on_line(id, outcome),
             Some(Question::Note(note, running)) => self.on_noted(endpoint, &note, running, reply.as_ref()),
             Some(Question::Permits { asked }) => self.on_permits(endpoint, asked, reply),
             Some(Question::Searched(call)) => {
