@@ -5,7 +5,8 @@ use std::fmt;
 use slimcluster_core::swim::TagError;
 
 use crate::error::{ChangeError, LeaveError, ReadError, ReplicateError, StartError, SubmitError, TransferError};
-use crate::services::{LockError, Lost, MessageError, RateError, TaskError, WriteError};
+use crate::replicated::EventError;
+use crate::services::{LockError, Lost, MessageError, RateError, ShardError, TaskError, WriteError};
 
 /// The result of an operation of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -62,6 +63,12 @@ pub enum Error {
     /// An operation of the operating system failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),
+    /// A subscriber gets no further event.
+    #[error(transparent)]
+    Event(#[from] EventError),
+    /// This node owns no shards of a name.
+    #[error(transparent)]
+    Shard(#[from] ShardError),
 }
 
 impl fmt::Debug for Error {

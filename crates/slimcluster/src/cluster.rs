@@ -1,6 +1,6 @@
 //! The handle of a running node.
 
-use std::any::{Any, TypeId};
+use std::any::TypeId;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, PoisonError};
@@ -10,10 +10,9 @@ use slimcluster_core::machine::{CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, Messa
 use slimcluster_core::node::io::{Change, Meta, Unchanged};
 use slimcluster_core::swim::TagError;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
 
 use crate::StateMachine;
-use crate::driver::{Request, Shared, Traced, View};
+use crate::driver::{Attached, Request, Shared, Traced, View, Wakers};
 use crate::error::{ChangeError, LeaveError, ReplicateError, TransferError};
 use crate::events::Events;
 #[cfg(feature = "http")]
@@ -22,6 +21,7 @@ use crate::replicated::{CommandCodec, Replicated};
 use crate::services::Services;
 use crate::settings::builder::check_http;
 use crate::status::{Leader, Member, MemberState, Status};
+use crate::time::{Time, until};
 
 /// A running node of a cluster. Clones are cheap, and refer to the same node.
 ///
@@ -103,6 +103,10 @@ impl Cluster {
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
         &self.handle.shared
+    }
+
+    pub(crate) fn time(&self) -> &Arc<Time> {
+        &self.shared().settings.time
     }
 
     /// The id that all nodes of the cluster share.
@@ -223,21 +227,23 @@ impl Cluster {
             return Err(ReplicateError::Name { name, bytes_max: MACHINE_NAME_BYTES_MAX });
         }
         let mut attached = shared.attached.lock().unwrap_or_else(PoisonError::into_inner);
-        let machine = match attached.get(&name) {
-            Some(known) => match known.downcast_ref::<Typed<S>>() {
-                Some(known) if known.reads(codec.id()) => known.clone(),
+        let (machine, wakers) = match attached.get(&name) {
+            Some(Attached { machine, wakers }) => match machine.downcast_ref::<Typed<S>>() {
+                Some(known) if known.reads(codec.id()) => (known.clone(), Arc::clone(wakers)),
                 Some(_) => return Err(ReplicateError::OtherCodec { name, id: codec.id() }),
                 None => return Err(ReplicateError::OtherType { name }),
             },
             None => {
-                let request =
-                    Request::Register { name: name.clone(), machine: Box::new(Traced::new(&name, machine.clone())) };
+                let wakers = Arc::<Wakers>::default();
+                let traced = Box::new(Traced::new(&name, machine.clone(), Arc::clone(&wakers)));
+                let request = Request::Register { name: name.clone(), machine: traced };
                 shared.inbox.push(request).map_err(|_| ReplicateError::ShuttingDown)?;
-                attached.insert(name.clone(), Box::new(machine.clone()) as Box<dyn Any + Send + Sync>);
-                machine
+                let kept = Attached { machine: Box::new(machine.clone()), wakers: Arc::clone(&wakers) };
+                attached.insert(name.clone(), kept);
+                (machine, wakers)
             }
         };
-        Ok(Replicated::new(self.clone(), name, machine, codec))
+        Ok(Replicated::new(self.clone(), name, machine, wakers, codec))
     }
 
     /// How many messages this node has refused since its start, for each reason.
@@ -403,9 +409,9 @@ impl Cluster {
         if shared.settings.has_consensus() {
             self.give_up_leadership().await.map_err(ChangeError::new)?;
             let is_led_elsewhere = |status: &Status| status.leader.as_ref().is_some_and(|leader| !leader.is_self);
-            let elected =
-                timeout(shared.settings.request_timeout, self.watch_status().wait_for(is_led_elsewhere)).await;
-            elected.map_err(|_| ChangeError { reason: "no other node has become the leader: try again".to_owned() })?;
+            let elected = until(shared.deadline(), self.watch_status().wait_for(is_led_elsewhere)).await;
+            elected
+                .ok_or_else(|| ChangeError { reason: "no other node has become the leader: try again".to_owned() })?;
         }
         shared.drained.send_replace(true);
         let text = "an operator has taken the work from this node; a restart ends this";

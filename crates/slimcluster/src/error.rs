@@ -217,6 +217,9 @@ pub enum Refused {
     /// An earlier command of the same [`submit_all`](crate::Replicated::submit_all) has failed, or may have.
     #[error("not sent, because an earlier command of the list has failed: handle its error first")]
     AfterFailure,
+    /// The command was submitted through a [`Hold`](crate::Hold), and that hold is lost.
+    #[error("the hold is lost, and another process may continue this work")]
+    Lost,
 }
 
 impl From<Refused> for SubmitError {

@@ -15,6 +15,7 @@
 //! * [`Error`] and [`SubmitError`]: what happened to an operation that failed.
 //! * [`http`]: forwards requests to the leader, and serves health checks.
 //! * [`transport`], [`storage`], [`discovery`]: the parts that you can replace.
+//! * `testing`, with the feature `testing`: a cluster for your tests, with faults and a time that can be advanced.
 //! * `contract`, with the feature `contract`: tests for your own storage, transport or codec.
 
 #![warn(missing_docs)]
@@ -28,7 +29,9 @@ compile_error!("SlimCluster runs on Linux and macOS");
 #[doc = include_str!("../docs/writing-a-state-machine.md")]
 #[doc = include_str!("../docs/changing-your-state-machine.md")]
 #[doc = include_str!("../docs/expiry.md")]
+#[doc = include_str!("../docs/watching-the-state.md")]
 #[doc = include_str!("../docs/leader-tasks.md")]
+#[doc = include_str!("../docs/shards.md")]
 #[doc = include_str!("../docs/shared-tasks.md")]
 #[doc = include_str!("../docs/schedules.md")]
 #[doc = include_str!("../docs/locks.md")]
@@ -38,6 +41,7 @@ compile_error!("SlimCluster runs on Linux and macOS");
 #[doc = include_str!("../docs/membership.md")]
 #[doc = include_str!("../docs/operations.md")]
 #[cfg_attr(feature = "contract", doc = include_str!("../docs/plug-ins.md"))]
+#[cfg_attr(feature = "testing", doc = include_str!("../docs/testing-your-service.md"))]
 mod guides {}
 
 // The layers, from the top: `http`, `services`, `driver`, `settings`. `start` joins them, and `cluster` and
@@ -60,7 +64,7 @@ mod services;
 mod signals;
 mod spawn;
 mod start;
-mod submit_all;
+mod time;
 
 #[cfg(feature = "contract")]
 pub mod contract;
@@ -77,6 +81,8 @@ pub mod settings;
 mod settings;
 pub mod status;
 pub mod storage;
+#[cfg(feature = "testing")]
+pub mod testing;
 pub mod transport;
 
 pub use any_error::{Error, Result};
@@ -86,16 +92,16 @@ pub use error::{
     BoxError, ChangeError, LeaveError, ReadError, Refused, ReplicateError, StartError, SubmitError, TransferError,
 };
 pub use events::{Event, EventKind, Events};
-pub use replicated::Replicated;
+pub use replicated::{Emitted, EventError, EventPosition, Found, Replicated, Subscriber};
 pub use serialization::{Json, Protobuf, Serialization};
 pub use services::{
-    Change, Entry, Guard, Hold, Holder, Kv, Lock, LockError, Lost, Message, MessageError, RateError, RateLimit,
-    Subscription, Task, TaskError, Tick, Watch, Write, WriteError,
+    Change, Entry, Guard, Hold, Holder, Kv, Lock, LockError, Lost, Message, MessageError, RateError, RateLimit, Shard,
+    ShardError, Shards, Subscription, Task, TaskError, Tick, Watch, Write, WriteError,
 };
 pub use settings::builder::ClusterBuilder;
 pub use settings::consensus::Raft;
 pub use settings::membership::{Membership, StaticMembers, Swim};
-pub use slimcluster_core::machine::{ApplyContext, Codec, CodecError, MessagePack, StateMachine};
+pub use slimcluster_core::machine::{ApplyContext, Codec, CodecError, MessagePack, StateEvent, StateMachine};
 pub use slimcluster_core::node::peers::topics::Unanswered;
 pub use slimcluster_core::swim::TagError;
 pub use slimcluster_core::{ClusterUuid, CommandId, Durability, Index, LogTime, NodeId, Term, WallTime};

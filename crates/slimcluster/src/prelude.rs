@@ -4,6 +4,6 @@
 
 pub use crate::{
     ApplyContext, Cluster, ClusterBuilder, CommandId, Event, EventKind, Hold, IpTransport, Leader, LogTime, Member,
-    MemberState, Memory, NodeId, Raft, ReadError, Replicated, Stage, StartError, StateMachine, StaticMembers, Status,
-    SubmitError, Swim, Wal,
+    MemberState, Memory, NodeId, Raft, ReadError, Replicated, Stage, StartError, StateEvent, StateMachine,
+    StaticMembers, Status, SubmitError, Swim, Wal,
 };

@@ -1,9 +1,9 @@
-//! The two times that the core gets in each turn.
+//! The time of the protocols.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
-use slimcluster_core::{Instant, WallTime};
+use slimcluster_core::Instant;
 
 /// The node's clock. It starts with the node and never goes back. Unlike the clock of the standard library, it also
 /// counts the time in which the machine sleeps, because the other nodes go on meanwhile.
@@ -37,10 +37,4 @@ fn uptime() -> Duration {
     let clock = ClockId::Monotonic;
     let time = clock_gettime(clock);
     Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
-}
-
-/// The wall clock. A clock that is set to a time before 1970 counts as 1970.
-pub(crate) fn wall_time() -> WallTime {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    WallTime(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
 }

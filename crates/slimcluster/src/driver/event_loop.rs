@@ -11,7 +11,7 @@ use slimcluster_wal::backup::Head;
 
 use super::answers::{Answers, Callers};
 use super::arrivals::Arrivals;
-use super::clock::{Clock, wall_time};
+use super::clock::Clock;
 use super::gather::Gather;
 use super::group::Workers;
 use super::hooks::{ApplyObserver, LoopHooks};
@@ -82,7 +82,7 @@ impl<O: ApplyObserver> EventLoop<O> {
         // Read the clock after the requests, because a lease must be valid after its read has arrived.
         self.shared.inbox.take(work);
         let now = self.clock.now();
-        self.node.begin_turn(now, wall_time());
+        self.node.begin_turn(now, self.shared.settings.time.wall());
         for arrival in self.arrivals.take() {
             self.network.arrived(arrival, &mut self.node);
         }

@@ -46,11 +46,11 @@ mod threads;
 
 pub(crate) use answers::{Callers, Pending};
 pub(crate) use arrivals::Arrivals;
-pub(crate) use clock::{Clock, wall_time};
-pub(crate) use group::Traced;
+pub(crate) use clock::Clock;
+pub(crate) use group::{Traced, Wakers};
 pub(crate) use hooks::{ApplyObserver, Hooks, LoopHooks};
 pub(crate) use inbox::{Inbox, Refusal, Request, Room, ServiceRequest};
 #[cfg(test)]
 pub(crate) use shared::tests::shared;
-pub(crate) use shared::{Note, Shared, View};
+pub(crate) use shared::{Attached, Note, Shared, View};
 pub(crate) use start::start;

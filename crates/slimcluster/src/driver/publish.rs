@@ -168,6 +168,7 @@ impl Publisher {
             io::Event::Warning(text) => EventKind::Warning(text),
             io::Event::ConsensusStopped(reason) => {
                 self.shared.failed.send_replace(Some(reason.as_str().into()));
+                self.shared.wake_watchers();
                 EventKind::ConsensusStopped(reason)
             }
         }

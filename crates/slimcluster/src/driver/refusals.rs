@@ -12,6 +12,7 @@ impl Refused {
             io::Refused::Unreadable(nodes) => Refused::Unreadable { nodes: shared.names_of(&nodes) },
             io::Refused::Overloaded => Refused::Overloaded,
             io::Refused::TooLarge { bytes, bytes_max } => Refused::TooLarge { bytes, bytes_max },
+            io::Refused::Lost => Refused::Lost,
             io::Refused::ShuttingDown => Refused::ShuttingDown,
             io::Refused::Failed => Refused::Failed { reason: shared.why_failed() },
         }
@@ -24,7 +25,7 @@ impl ReadError {
             io::Refused::NoLeader => ReadError::NoLeader { reason: shared.status().why_no_leader() },
             io::Refused::Overloaded | io::Refused::TooLarge { .. } => ReadError::Overloaded,
             io::Refused::ShuttingDown => ReadError::ShuttingDown,
-            io::Refused::Failed | io::Refused::Unreadable(_) => ReadError::failed(shared),
+            io::Refused::Failed | io::Refused::Unreadable(_) | io::Refused::Lost => ReadError::failed(shared),
         }
     }
 

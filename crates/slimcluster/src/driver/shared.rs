@@ -5,16 +5,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 use arc_swap::ArcSwap;
 use slimcluster_core::machine::{StateMachine, Typed};
 use slimcluster_core::node::io::Meta;
 use slimcluster_core::raft::Configuration;
 use slimcluster_core::storage::Stored;
-use slimcluster_core::{Index, MachineId, NodeId};
+use slimcluster_core::{Index, LogTime, MachineId, NodeId};
 use tokio::sync::{broadcast, watch};
 
+use super::group::Wakers;
 use super::inbox::Inbox;
 use super::pulse::Pulse;
 use crate::events::{EVENTS_KEPT, Event, EventKind, Events};
@@ -34,8 +35,7 @@ pub(crate) struct Shared {
     /// Whether this node has been ready since it started. So it holds everything that it has ever shown.
     pub was_ready: AtomicBool,
     pub machines: watch::Sender<BTreeMap<String, MachineId>>,
-    /// The machines that the application attached, each as its `Typed<S>`.
-    pub attached: Mutex<BTreeMap<String, Box<dyn Any + Send + Sync>>>,
+    pub attached: Mutex<BTreeMap<String, Attached>>,
     /// Every reader of a state machine holds this lock. So the event loop can see whether applying would block.
     pub readers: RwLock<()>,
     /// The latest that the application has asked to advertise.
@@ -64,6 +64,13 @@ pub(crate) struct Shared {
     pub history: Mutex<VecDeque<Note>>,
 }
 
+/// A state machine that the application has attached.
+pub(crate) struct Attached {
+    /// Its `Typed<S>`.
+    pub machine: Box<dyn Any + Send + Sync>,
+    pub wakers: Arc<Wakers>,
+}
+
 /// Something that has happened, in plain words.
 pub(crate) struct Note {
     pub at: SystemTime,
@@ -74,6 +81,9 @@ pub(crate) struct Note {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AppliedState {
     pub index: Index,
+    /// The earliest deadline of the state machines.
+    #[cfg_attr(not(feature = "testing"), expect(dead_code, reason = "a test waits until the deadlines have passed"))]
+    pub deadline: Option<LogTime>,
     /// Why apply has failed permanently, if it has.
     pub halted: Option<Arc<str>>,
 }
@@ -212,7 +222,18 @@ impl Shared {
     /// Keeps a state machine for those who want it under the same name later.
     pub fn attach<S: StateMachine>(&self, name: &str, machine: Typed<S>) {
         let mut attached = self.attached.lock().unwrap_or_else(PoisonError::into_inner);
-        attached.insert(name.to_owned(), Box::new(machine));
+        attached.insert(name.to_owned(), Attached { machine: Box::new(machine), wakers: Arc::default() });
+    }
+
+    /// Wakes the callers that watch a state machine. Call this when no machine will change any more.
+    pub fn wake_watchers(&self) {
+        let attached = self.attached.lock().unwrap_or_else(PoisonError::into_inner);
+        attached.values().for_each(|attached| attached.wakers.wake_all());
+    }
+
+    /// When a call that begins now must have its answer.
+    pub fn deadline(&self) -> Instant {
+        Instant::now() + self.settings.request_timeout
     }
 
     pub async fn wait_stopped(&self) {

@@ -111,6 +111,7 @@ impl<H: Hooks> Drop for Ended<H> {
             self.hooks.close();
             shared.end_events();
             shared.stopped.send_replace(true);
+            shared.wake_watchers();
         }
     }
 }

@@ -5,7 +5,9 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 
 use super::answers;
-use crate::{Error, MessageError, ReadError, Refused, SubmitError, TransferError, Unanswered, WriteError};
+use crate::{
+    Error, EventError, MessageError, ReadError, Refused, ShardError, SubmitError, TransferError, Unanswered, WriteError,
+};
 
 /// 503: not applied, try again. 504: perhaps applied. 413: too large. 500: trying again does not help.
 impl IntoResponse for SubmitError {
@@ -65,6 +67,17 @@ impl IntoResponse for ReadError {
     }
 }
 
+/// 410: the events are gone. 400: the text is no position. 503: ask another node.
+impl IntoResponse for EventError {
+    fn into_response(self) -> Response {
+        match self {
+            EventError::Missed { .. } => answers::text(StatusCode::GONE, self),
+            EventError::Position { .. } => answers::text(StatusCode::BAD_REQUEST, self),
+            EventError::Stopped { .. } => answers::not_applied(self),
+        }
+    }
+}
+
 /// 503: nothing was done, try again. 409: the key has changed. 400: the keys or values are invalid. Errors about the
 /// node itself are a 500.
 impl IntoResponse for Error {
@@ -77,7 +90,12 @@ impl IntoResponse for Error {
             Error::Write(WriteError::Submit(error)) => error.into_response(),
             Error::Write(error @ WriteError::Conflict { .. }) => answers::text(StatusCode::CONFLICT, error),
             Error::Write(error @ WriteError::Invalid { .. }) => answers::text(StatusCode::BAD_REQUEST, error),
-            error @ (Error::Write(_) | Error::Lock(_) | Error::Rate(_) | Error::Lost(_)) => answers::not_applied(error),
+            Error::Event(error) => error.into_response(),
+            error @ (Error::Shard(ShardError::OtherCount { .. } | ShardError::ShuttingDown)
+            | Error::Write(_)
+            | Error::Lock(_)
+            | Error::Rate(_)
+            | Error::Lost(_)) => answers::not_applied(error),
             error => answers::text(StatusCode::INTERNAL_SERVER_ERROR, error),
         }
     }

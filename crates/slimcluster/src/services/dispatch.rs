@@ -62,11 +62,11 @@ pub(crate) struct ServicesOnLoop {
 impl LoopHooks for ServicesOnLoop {
     fn on_request(&mut self, request: Box<dyn Any + Send>) -> Option<Input> {
         // Each service has one type of request.
-        let input = (request.downcast().map(|request| self.messages.on_request(*request)))
+        let input = (request.downcast().map(|request| Some(self.messages.on_request(*request))))
             .or_else(|other| other.downcast().map(|request| self.locks.on_request(*request)))
-            .or_else(|other| other.downcast().map(|request| tasks::on_request(*request)));
+            .or_else(|other| other.downcast().map(|request| Some(tasks::on_request(*request))));
         debug_assert!(input.is_ok(), "no service takes this request");
-        input.ok()
+        input.ok()?
     }
 
     fn on_output(&mut self, output: Output) {
@@ -115,6 +115,7 @@ impl ApplyObserver for ServicesOnApply {
             shared.inbox.report(Input::OwnLocks(own_locks));
         }
         self.services.locks.note_client_grant(self.observer.client_granted());
+        self.services.locks.note_shard_changes(self.observer.shard_changes());
     }
 
     fn after_publish(&mut self, previous: Index) {

@@ -6,8 +6,12 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use slimcluster_core::coordination::Fence;
+
 use super::grant::Grant;
 use crate::cluster::Cluster;
+use crate::error::SubmitError;
+use crate::{Replicated, StateMachine};
 
 /// The right to run a task that only one process may run at a time. Clones are cheap.
 ///
@@ -62,7 +66,7 @@ impl Hold {
     /// # Errors
     /// The hold is lost.
     pub async fn sleep(&self, time: Duration) -> Result<(), Lost> {
-        self.run(tokio::time::sleep(time)).await
+        self.run(self.cluster.time().sleep(time)).await
     }
 
     /// Runs `work` while the hold lasts. If the hold is lost, `work` is dropped where it waits.
@@ -71,6 +75,30 @@ impl Hold {
     /// The hold is lost. A part of the work may be done.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, Lost> {
         self.guard(work, self.lost(), Grant::is_held).await.ok_or(Lost)
+    }
+
+    /// Submits a command that is applied only if no other process has taken over at its place in the log. So no command
+    /// of this hold comes after one of the next holder, even if this process has stood still.
+    ///
+    /// # Errors
+    /// [`Refused::Lost`](crate::Refused::Lost), or like [`Replicated::submit`].
+    pub async fn submit<S: StateMachine>(
+        &self,
+        machine: &Replicated<S>,
+        command: S::Command,
+    ) -> Result<S::Reply, SubmitError> {
+        self.fenced(machine).submit(command).await
+    }
+
+    /// Returns a handle of `machine` whose commands are all fenced like those of [`Hold::submit`], also those of
+    /// `submit_all` and `submit_within`. Reads are not fenced.
+    pub fn fenced<S: StateMachine>(&self, machine: &Replicated<S>) -> Replicated<S> {
+        machine.fenced_by(self.clone())
+    }
+
+    /// The fence for the next command, or `None` if the hold has ended. A task that ends in order may still submit.
+    pub(crate) fn fence(&self) -> Option<&Fence> {
+        self.grant.is_valid().then(|| self.grant.fence())
     }
 
     /// Like [`Hold::run`], but gives a task of a stopping node time to end in order.
@@ -106,7 +134,6 @@ impl fmt::Debug for Hold {
 mod tests {
     use std::sync::Arc;
 
-    use slimcluster_core::coordination::Fence;
     use slimcluster_core::{Index, Term};
     use tokio::time::timeout;
 

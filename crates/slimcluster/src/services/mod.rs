@@ -1,4 +1,4 @@
-//! The services that a node offers beside replicated state: locks, keys, tasks, rate limits and messages.
+//! The services that a node offers beside replicated state: locks, keys, tasks, shards, rate limits and messages.
 //!
 //! ```text
 //!  application ──► handle ──► inbox ──► dispatch ──► on_loop ──► core
@@ -14,7 +14,8 @@
 //!   folder, and a few lines to these two files.
 //! * `coordination` is the built-in state machine, and `owner` is this process in it.
 //! * `grant` is the right to work that the event loop extends; `hold` is its handle for the application.
-//! * `locks`, `keys`, `tasks`, `rates` and `messages` are the services.
+//! * `locks`, `keys`, `tasks`, `shards`, `rates` and `messages` are the services.
+//! * `time_skip` lets a test advance the time of all of them.
 
 mod coordination;
 mod dispatch;
@@ -25,13 +26,17 @@ pub(crate) mod locks;
 mod messages;
 mod owner;
 pub(crate) mod rates;
+mod shards;
 mod state;
 pub(crate) mod tasks;
+#[cfg(feature = "testing")]
+mod time_skip;
 
 pub use hold::{Hold, Lost};
 pub use keys::{Change, Entry, Kv, Watch, Write, WriteError};
 pub use locks::{Guard, Holder, Lock, LockError};
 pub use messages::{Message, MessageError, Subscription};
 pub use rates::{RateError, RateLimit};
+pub use shards::{Shard, ShardError, Shards};
 pub(crate) use state::Services;
 pub use tasks::{Task, TaskError, Tick};

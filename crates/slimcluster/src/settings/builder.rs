@@ -55,6 +55,12 @@ impl ClusterBuilder {
         ClusterBuilder { settings, plug_ins, variable: None, node_name: None, tags: Vec::new(), key: None }
     }
 
+    #[cfg(feature = "testing")]
+    pub(crate) fn time(mut self, time: Arc<crate::time::Time>) -> Self {
+        self.settings.time = time;
+        self
+    }
+
     pub(super) fn of_variables(self, cluster: String) -> Self {
         ClusterBuilder { variable: Some(cluster), ..self }
     }

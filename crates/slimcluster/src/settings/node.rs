@@ -11,6 +11,7 @@ use super::membership::{Membership, Swim};
 use crate::discovery::{Discover, Seeds};
 use crate::serialization::Serialization;
 use crate::storage::Storage;
+use crate::time::Time;
 use crate::transport::{IpTransport, Transport};
 
 /// The builder fills this value, the start reads it, and the running node keeps it.
@@ -33,6 +34,7 @@ pub(crate) struct Settings {
     pub request_timeout: Duration,
     pub handle_signals: bool,
     pub stable_identity: bool,
+    pub time: Arc<Time>,
 }
 
 /// The parts that an application can replace. They may own resources, so a stopped node must not keep them, as it keeps
@@ -61,6 +63,7 @@ impl Settings {
             request_timeout: REQUEST_TIMEOUT_DEFAULT,
             handle_signals: true,
             stable_identity: true,
+            time: Arc::default(),
         }
     }
 

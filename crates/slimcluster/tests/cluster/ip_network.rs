@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::{Command, Counter, alive, free_port, greeting, kill_leader, leader, start, status, within};
+use crate::common::{Command, Counter, alive, free_port, greeting, leader, start, status, within};
 use serde::{Deserialize, Serialize};
 use slimcluster::discovery::BoxFuture;
 use slimcluster::prelude::*;
@@ -25,6 +25,16 @@ pub fn builder(name: &str, data: &Path) -> ClusterBuilder {
 
 fn address(cluster: &Cluster) -> String {
     cluster.self_node().address.to_string()
+}
+
+/// Kills the leader, and returns its name and address.
+async fn kill_leader<S: StateMachine>(nodes: &mut Vec<(Cluster, Replicated<S>)>) -> (String, SocketAddr) {
+    let name = leader(&nodes[0].0).await.name;
+    let at = nodes.iter().position(|(cluster, _)| cluster.node_name() == name).unwrap();
+    let (dead, _) = nodes.remove(at);
+    let address = dead.self_node().address;
+    within("the end", dead.abort()).await;
+    (name, address)
 }
 
 async fn three<S: StateMachine>(data: &Path) -> Vec<(Cluster, Replicated<S>)> {

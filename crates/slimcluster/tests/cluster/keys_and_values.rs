@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use slimcluster::{Change, MemoryNetwork, Wal, Watch, WriteError};
+use slimcluster::{Change, MemoryNetwork, Watch, WriteError};
 
-use crate::common::{Counter, start, within};
-use crate::memory_network::{alone, three};
+use crate::common::{Counter, three, within};
+use crate::memory_network::alone;
 
 async fn next(watch: &mut Watch) -> String {
     match within("a change", watch.next()).await.unwrap() {
@@ -18,8 +18,8 @@ async fn next(watch: &mut Watch) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_is_written_here_and_read_and_watched_there() {
-    let nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
-    let [one, two, three] = [0, 1, 2].map(|node| nodes[node].0.kv());
+    let nodes = three::<Counter>().await;
+    let [one, two, three] = [0, 1, 2].map(|node| nodes.node(node).kv());
     let first = within("a write", one.put("limits/a", "1").put("other", "x").into_future()).await.unwrap();
     assert_eq!(two.get("limits/a").await.unwrap().unwrap().revision, first);
     let keys: Vec<_> = two.list("limits/").await.unwrap().iter().map(|entry| entry.key.to_string()).collect();
@@ -42,21 +42,21 @@ async fn a_key_is_written_here_and_read_and_watched_there() {
     let mut again = two.watch("limits/").from(second);
     assert_eq!(next(&mut again).await, "limits/b=3");
     assert!(watch.revision() > second);
-    within("a stop", nodes[2].0.shutdown()).await;
+    within("a stop", nodes.node(2).shutdown()).await;
     assert_eq!(within("the end", watch.next()).await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_through_a_lost_hold_is_refused() {
-    let nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
-    let guard = within("the lock", nodes[0].0.lock("x").acquire()).await.unwrap();
+    let nodes = three::<Counter>().await;
+    let guard = within("the lock", nodes.node(0).lock("x").acquire()).await.unwrap();
     let kv = guard.kv();
     kv.put("position", "1").await.unwrap();
     guard.release().await.unwrap();
     assert_eq!(kv.put("position", "2").await, Err(WriteError::Lost));
 
     let (sent, mut tenures) = tokio::sync::mpsc::unbounded_channel();
-    for (cluster, _) in &nodes {
+    for cluster in nodes.nodes() {
         let sent = sent.clone();
         let task = cluster.run_on_leader("writer", move |hold| {
             let sent = sent.clone();
@@ -69,8 +69,8 @@ async fn a_write_through_a_lost_hold_is_refused() {
     }
     let (old, written) = within("the first leader", tenures.recv()).await.unwrap();
     assert!(written.is_ok(), "{written:?}");
-    let leader = nodes.iter().find(|(cluster, _)| cluster.is_leader()).unwrap();
-    within("a stop", leader.0.shutdown()).await;
+    let leader = nodes.ready().await.unwrap();
+    within("a stop", nodes.node(leader).shutdown()).await;
     let (_, written) = within("the next leader", tenures.recv()).await.unwrap();
     assert!(written.is_ok(), "{written:?}");
     assert!(old.put("leader", "2").await.is_err());
@@ -78,9 +78,9 @@ async fn a_write_through_a_lost_hold_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_of_a_process_ends_with_it() {
-    let mut nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
-    let (cluster, _) = nodes.pop().unwrap();
-    let kv = nodes[0].0.kv();
+    let nodes = three::<Counter>().await;
+    let cluster = nodes.node(2);
+    let kv = nodes.node(0).kv();
     within("a write", cluster.kv().put("services/n3", "up").while_running().into_future()).await.unwrap();
     let mut watch = kv.watch("services/");
     assert_eq!(next(&mut watch).await, "services/n3=up");
@@ -131,22 +131,20 @@ async fn a_watch_that_is_behind_loses_nothing_if_its_future_is_dropped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_says_that_its_node_has_lost_the_majority() {
-    let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
-    let builders =
-        || three(&network).zip(0..).map(|(node, at)| node.storage(Wal::at(folder.path().join(format!("{at}")))));
-    let mut nodes = start::<Counter>(builders()).await;
-    let kv = nodes[0].0.kv();
+    let mut nodes = three::<Counter>().await;
+    let kv = nodes.node(0).kv();
     within("a write", kv.put("k", "1").into_future()).await.unwrap();
     let mut old = kv.watch("");
     assert_eq!(next(&mut old).await, "k=1");
-    for (cluster, _) in nodes.drain(1..) {
+    for cluster in nodes.nodes().skip(1) {
         within("a stop", cluster.shutdown()).await;
     }
     let mut new = kv.watch("");
     let told = tokio::join!(next(&mut old), next(&mut new));
     assert!(told.0.starts_with("Stale") && told.1.starts_with("Stale"), "{told:?}");
 
-    let _others = start::<Counter>(builders().skip(1)).await;
+    nodes.restart(1).await.unwrap();
+    nodes.restart(2).await.unwrap();
     within("a write", kv.put("k", "2").into_future()).await.unwrap();
     assert_eq!([next(&mut old).await, next(&mut old).await], ["k=2", "Current"]);
     assert_eq!([next(&mut new).await, next(&mut new).await], ["k=2", "Current"]);

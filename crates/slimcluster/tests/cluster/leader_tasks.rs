@@ -8,14 +8,15 @@ use std::time::Duration;
 use slimcluster::prelude::*;
 use slimcluster::{MemoryNetwork, TaskError};
 
-use crate::common::{Command, Counter, leader, start, within};
-use crate::memory_network::{alone, three};
+use crate::common::{Command, Counter, leader, three, within};
+use crate::memory_network::alone;
 
 /// (node, fencing token, whether the task begins or ends)
 type Journal = Arc<Mutex<Vec<(String, u64, bool)>>>;
 
 /// The task needs some time to end in order, and a command.
-fn run_journaled((cluster, counter): &(Cluster, Replicated<Counter>), journal: &Journal) {
+fn run_journaled(counter: &Replicated<Counter>, journal: &Journal) {
+    let cluster = counter.cluster();
     let (name, counter, journal) = (cluster.node_name().to_owned(), counter.clone(), Arc::clone(journal));
     let task = cluster.run_on_leader("journal", move |hold| {
         let (name, counter, journal) = (name.clone(), counter.clone(), Arc::clone(&journal));
@@ -47,13 +48,12 @@ async fn wait_for(journal: &Journal, count: usize) -> Vec<(String, u64, bool)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_leader_begins_after_the_task_has_ended() {
     let journal = Journal::default();
-    let mut nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
+    let nodes = three::<Counter>().await;
     nodes.iter().for_each(|node| run_journaled(node, &journal));
-    let first = leader(&nodes[0].0).await.name;
+    let first = leader(nodes.node(0)).await.name;
     assert_eq!(wait_for(&journal, 1).await[0].0, first);
 
-    let at = nodes.iter().position(|(cluster, _)| cluster.node_name() == first).unwrap();
-    let (stopping, _) = nodes.remove(at);
+    let stopping = nodes.nodes().find(|cluster| cluster.node_name() == first).unwrap();
     within("the end", stopping.shutdown()).await;
     let entries = wait_for(&journal, 3).await;
     assert_eq!((&entries[1].0, entries[1].2), (&first, false), "the task ends in order");
@@ -112,8 +112,8 @@ async fn wait_for_places(places: &Places, is_right: impl Fn(&BTreeMap<&str, Stri
 #[tokio::test(flavor = "multi_thread")]
 async fn the_nodes_share_the_tasks() {
     let places = Places::default();
-    let nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
-    for (cluster, _) in &nodes {
+    let nodes = three::<Counter>().await;
+    for cluster in nodes.nodes() {
         for task in ["north", "south", "west"] {
             let (name, places) = (cluster.node_name().to_owned(), Arc::clone(&places));
             let running = cluster.run_on_one(task, move |hold| {
@@ -131,7 +131,7 @@ async fn the_nodes_share_the_tasks() {
     let nodes_of = |places: &BTreeMap<&str, String>| places.values().cloned().collect::<BTreeSet<_>>();
     wait_for_places(&places, |places| places.len() == 3 && nodes_of(places).len() == 3).await;
 
-    let (drained, stopping) = (&nodes[0].0, &nodes[1].0);
+    let (drained, stopping) = (nodes.node(0), nodes.node(1));
     within("the end of its work", drained.drain()).await.unwrap();
     wait_for_places(&places, |places| places.len() == 3 && nodes_of(places).len() == 2).await;
     within("the end", stopping.shutdown()).await;

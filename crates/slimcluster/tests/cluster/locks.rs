@@ -5,18 +5,18 @@ use std::time::{Duration, Instant};
 use slimcluster::prelude::*;
 use slimcluster::{LockError, MemoryNetwork};
 
-use crate::common::{Counter, start, within};
-use crate::memory_network::{alone, three};
+use crate::common::{Counter, three, within};
+use crate::memory_network::alone;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_goes_from_one_caller_to_the_next_and_never_to_two() {
-    let nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
-    let locks: Vec<_> = nodes.iter().map(|(cluster, _)| cluster.lock("invoices")).collect();
+    let nodes = three::<Counter>().await;
+    let locks: Vec<_> = nodes.nodes().map(|cluster| cluster.lock("invoices")).collect();
     let first = within("the lock", locks[0].acquire()).await.unwrap();
     assert!(first.is_held());
     assert!(locks[1].try_acquire().await.unwrap().is_none(), "it is busy");
     let holders = locks[2].holders().await.unwrap();
-    assert_eq!((holders.len(), &*holders[0].node_name, holders[0].fencing_token), (1, "n1", first.fencing_token()));
+    assert_eq!((holders.len(), &*holders[0].node_name, holders[0].fencing_token), (1, "n0", first.fencing_token()));
 
     let waiting = locks[1].clone();
     let second = tokio::spawn(async move { waiting.acquire().await.unwrap() });
@@ -34,8 +34,8 @@ async fn a_lock_goes_from_one_caller_to_the_next_and_never_to_two() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_node_gives_its_locks_to_the_others_at_once() {
-    let mut nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
-    let (cluster, _) = nodes.remove(0);
+    let nodes = three::<Counter>().await;
+    let cluster = nodes.node(0);
     let guard = within("the lock", cluster.lock("x").acquire()).await.unwrap();
     let (tidied, tidy) = tokio::sync::oneshot::channel();
     tokio::spawn(async move {
@@ -45,7 +45,7 @@ async fn a_stopping_node_gives_its_locks_to_the_others_at_once() {
         tidied.send(()).unwrap();
         drop(guard);
     });
-    let next = nodes[0].0.lock("x");
+    let next = nodes.node(1).lock("x");
     let next = tokio::spawn(async move { next.acquire().await.map(|_| tidy) });
     within("the end", cluster.shutdown()).await;
     let mut tidy = within("the next caller", next).await.unwrap().unwrap();
@@ -88,30 +88,30 @@ async fn time_until_free(cluster: &Cluster, name: &str) -> Duration {
 /// The stop takes the lock away after 3 s. Then it must be free at once.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_that_a_stopping_process_does_not_drop_is_free_after_the_stop() {
-    let mut nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
-    let (cluster, _) = nodes.remove(2);
+    let nodes = three::<Counter>().await;
+    let cluster = nodes.node(2);
     let guard = within("the lock", cluster.lock("x").acquire()).await.unwrap();
     let began = Instant::now();
     within("the end", cluster.shutdown()).await;
     let stopped = began.elapsed();
     assert!(!guard.is_held());
-    let free = time_until_free(&nodes[0].0, "x").await;
+    let free = time_until_free(nodes.node(0), "x").await;
     assert!(free < Duration::from_secs(1), "stopped after {stopped:?}, and free {free:?} later");
 }
 
 /// The caller waits for the answer while the node stops.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_that_was_wanted_during_the_stop_is_free_after_it() {
-    let mut nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
-    let (cluster, _) = nodes.remove(2);
+    let nodes = three::<Counter>().await;
+    let cluster = nodes.node(2);
     drop(within("the lock", cluster.lock("warm").acquire()).await.unwrap());
     tokio::time::sleep(Duration::from_millis(300)).await;
     // Without another holder, the caller could get the lock before the stop begins.
-    let guard = within("the lock", nodes[1].0.lock("x").acquire()).await.unwrap();
+    let guard = within("the lock", nodes.node(1).lock("x").acquire()).await.unwrap();
     let lock = cluster.lock("x");
     let (acquired, ()) = tokio::join!(lock.acquire(), cluster.shutdown());
     assert!(acquired.is_err());
     drop(guard);
-    let free = time_until_free(&nodes[0].0, "x").await;
+    let free = time_until_free(nodes.node(0), "x").await;
     assert!(free < Duration::from_secs(1), "free {free:?} after the stop");
 }

@@ -5,6 +5,8 @@ mod archives;
 mod changing_nodes;
 #[path = "../common/mod.rs"]
 mod common;
+mod events;
+mod fenced;
 #[cfg(feature = "http")]
 mod http_cluster;
 #[cfg(feature = "http")]
@@ -21,7 +23,9 @@ mod messages;
 #[cfg(feature = "http")]
 mod rate_limits;
 mod schedules;
+mod shards;
 mod snapshots;
 mod storage_trouble;
+mod test_cluster;
 mod transports;
 mod upgrades;

@@ -5,8 +5,8 @@ use slimcluster::prelude::*;
 use slimcluster::{MemoryNetwork, Refused};
 use tokio::task::JoinSet;
 
-use crate::common::{Command, Counter, leader, start, within};
-use crate::memory_network::{alone, three};
+use crate::common::{Command, Counter, start, three, within};
+use crate::memory_network::alone;
 
 /// Remembers the length of each text.
 #[derive(Default, Serialize, Deserialize)]
@@ -24,8 +24,8 @@ impl StateMachine for Lengths {
 
 #[tokio::test]
 async fn a_long_list_is_applied_in_its_order_from_every_node() {
-    let nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
-    for (_, counter) in &nodes {
+    let nodes = three::<Counter>().await;
+    for counter in nodes.iter() {
         within("a reset", counter.submit(Command::Reset)).await.unwrap();
         let replies = within("a list", counter.submit_all((1..=10_000).map(Command::Add))).await;
         assert_eq!(replies, (1..=10_000).map(|n| Ok(n * (n + 1) / 2)).collect::<Vec<_>>());
@@ -48,12 +48,12 @@ async fn a_refused_command_leaves_the_rest_of_its_list_alone() {
 
 #[tokio::test]
 async fn no_part_of_a_list_is_sent_after_the_loss_of_the_majority() {
-    let mut nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
-    let name = leader(&nodes[0].0).await.name;
-    let (_leader, counter) = nodes.remove(nodes.iter().position(|(node, _)| node.node_name() == name).unwrap());
+    let mut nodes = three::<Counter>().await;
+    let leader = nodes.ready().await.unwrap();
+    let counter = nodes[leader].clone();
     within("a submit", counter.submit(Command::Add(1))).await.unwrap();
-    for (follower, _) in nodes {
-        within("the end", follower.abort()).await;
+    for follower in (0..3).filter(|node| *node != leader) {
+        nodes.crash(follower).await.unwrap();
     }
     let results = within("a list", counter.submit_all((0..5_000).map(Command::Add))).await;
     let (first, rest) = results.split_at(4_096);
@@ -72,10 +72,10 @@ async fn no_part_of_a_list_is_sent_after_a_refused_part() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_command_of_a_flood_is_applied_once_or_refused() {
-    let nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
-    within("a submit", nodes[0].1.submit(Command::Reset)).await.unwrap();
+    let nodes = three::<Counter>().await;
+    within("a submit", nodes[0].submit(Command::Reset)).await.unwrap();
     let mut callers = JoinSet::new();
-    for (_, counter) in nodes.iter().cycle().take(90_000) {
+    for counter in nodes.iter().cycle().take(90_000) {
         let counter = counter.clone();
         callers.spawn(async move {
             let mut result = counter.submit(Command::Add(1)).await;
@@ -89,6 +89,6 @@ async fn each_command_of_a_flood_is_applied_once_or_refused() {
     let mut replies: Vec<i64> =
         results.filter(|result| !matches!(result, Err(SubmitError::NotCommitted(_)))).map(Result::unwrap).collect();
     replies.sort_unstable();
-    let value = within("a read", nodes[1].1.read(|counter| counter.value)).await.unwrap();
+    let value = within("a read", nodes[1].read(|counter| counter.value)).await.unwrap();
     assert!(value > 0 && replies.into_iter().eq(1..=value));
 }

@@ -8,10 +8,11 @@ use std::sync::{Arc, mpsc};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use crate::common::{Command, Counter, LONG, alive, event, kill_leader, leader, start, status, within};
+use crate::common::{Command, Counter, LONG, alive, event, leader, start, status, three, within};
 use bytes::Bytes;
 use slimcluster::discovery::BoxFuture;
 use slimcluster::prelude::*;
+use slimcluster::testing::TestCluster;
 use slimcluster::transport::{BindOptions, DatagramSocket, Endpoint, MemoryTransport};
 use slimcluster::{
     ClusterBuilder, Codec, CodecError, MemoryNetwork, MessagePack, Refused, Serialization, StartError, Transport,
@@ -24,10 +25,6 @@ fn builder(network: &MemoryNetwork, port: u16) -> ClusterBuilder {
         .seeds(["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"])
         .membership(Swim::local())
         .handle_signals(false)
-}
-
-pub fn three(network: &MemoryNetwork) -> impl Iterator<Item = ClusterBuilder> {
-    (1..=3).map(|port| builder(network, port).consensus(Raft::nodes(3)).storage(Memory))
 }
 
 pub fn alone(network: &MemoryNetwork) -> ClusterBuilder {
@@ -63,17 +60,20 @@ async fn forty_megabytes_on_each_survivor_reach_the_next_leader() {
         }
     }
 
-    let builders = three(&MemoryNetwork::new()).map(|builder| builder.request_timeout(LONG)).collect::<Vec<_>>();
-    let mut nodes = start::<Total>(builders).await;
-    kill_leader(&mut nodes).await;
+    let setup = |cluster: Cluster| async move { Ok(cluster.replicate::<Total>("total").await?) };
+    let settings = |_, builder: ClusterBuilder| builder.request_timeout(LONG).storage(Memory);
+    let mut nodes = TestCluster::start_with(3, settings, setup).await.unwrap();
+    let dead = nodes.ready().await.unwrap();
+    nodes.crash(dead).await.unwrap();
+    let survivors = [&nodes[(dead + 1) % 3], &nodes[(dead + 2) % 3]];
     let mut submits = tokio::task::JoinSet::new();
-    for (_, total) in nodes.iter().cycle().take(80) {
+    for total in survivors.into_iter().cycle().take(80) {
         let total = total.clone();
         submits.spawn(async move { total.submit("x".repeat(1_000_000)).await });
     }
     let outcomes = within("all outcomes", submits.join_all()).await;
     assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
-    assert_eq!(within("a read", nodes[0].1.read(|total| total.0)).await, Ok(80_000_000));
+    assert_eq!(within("a read", survivors[0].read(|total| total.0)).await, Ok(80_000_000));
 }
 
 #[tokio::test]
@@ -157,12 +157,12 @@ impl StateMachine for Quick {
 
 #[tokio::test]
 async fn inline_machines_are_applied_by_the_event_loop() {
-    let nodes = start::<Quick>(three(&MemoryNetwork::new())).await;
+    let nodes = three::<Quick>().await;
     for round in 1..=100 {
-        let (_, quick) = &nodes[round % 3];
+        let quick = &nodes[round % 3];
         assert_eq!(within("a submit", quick.submit(1)).await.unwrap(), round as i64);
     }
-    for (_, quick) in &nodes {
+    for quick in nodes.iter() {
         let (value, threads) =
             within("a read", quick.read(|quick| (quick.value, quick.threads.clone()))).await.unwrap();
         assert_eq!(value, 100);

@@ -6,20 +6,18 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::routing::get;
-use slimcluster::{Cluster, MemoryNetwork, RateError};
+use slimcluster::{Cluster, MemoryNetwork, Raft, RateError};
 use tower::ServiceExt as _;
 
-use crate::common::{Counter, start, within};
-use crate::memory_network::{alone, three};
+use crate::common::{Counter, three, within};
+use crate::memory_network::alone;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_nodes_together_stay_within_the_limit() {
-    let nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
+    let nodes = three::<Counter>().await;
     let (permits, per) = (200, Duration::from_secs(1));
-    // The first request waits until the cluster has formed.
-    within("a permit", nodes[0].0.rate_limit("first", 1, per).acquire()).await.unwrap();
     let (began, mut callers) = (Instant::now(), tokio::task::JoinSet::new());
-    for (cluster, _) in &nodes {
+    for cluster in nodes.nodes() {
         for _ in 0..4 {
             let limit = cluster.rate_limit("calls", permits, per);
             callers.spawn(async move {
@@ -130,27 +128,27 @@ async fn every_permit_of_a_slow_limit_is_spent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_burst_bounds_the_permits_of_all_nodes() {
-    let nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
+    let nodes = three::<Counter>().await;
     let mut passed = 0;
-    for (cluster, _) in nodes.iter().cycle().take(9) {
+    for cluster in nodes.nodes().cycle().take(9) {
         passed += usize::from(cluster.rate_limit("slow", 100, HOUR).burst(4).try_acquire().await.unwrap());
     }
     assert_eq!(passed, 4);
     let (began, mut callers) = (Instant::now(), tokio::task::JoinSet::new());
-    for (cluster, _) in nodes.iter().cycle().take(21) {
+    for cluster in nodes.nodes().cycle().take(21) {
         let limit = cluster.rate_limit("partner", 20, SECOND).burst(1);
         callers.spawn(async move { limit.acquire().await.unwrap() });
     }
     within("21 permits", callers.join_all()).await;
     assert!(began.elapsed() > SECOND, "{:?}", began.elapsed());
-    let none = nodes[0].0.rate_limit("x", 1, SECOND).burst(0).try_acquire().await;
+    let none = nodes.node(0).rate_limit("x", 1, SECOND).burst(0).try_acquire().await;
     assert!(matches!(none, Err(RateError::Invalid { .. })), "{none:?}");
 }
 
 /// One after the other, the callers would take a quarter of an hour.
 #[tokio::test]
 async fn callers_without_a_leader_share_one_failure() {
-    let lonely = three(&MemoryNetwork::new()).next().unwrap().request_timeout(Duration::from_millis(200));
+    let lonely = alone(&MemoryNetwork::new()).consensus(Raft::nodes(3)).request_timeout(Duration::from_millis(200));
     let cluster = lonely.start().await.unwrap();
     let limit = cluster.rate_limit("x", 5, SECOND);
     let callers: tokio::task::JoinSet<_> =

@@ -10,14 +10,14 @@ use serde_json::Value;
 use slimcluster::{MemoryNetwork, TaskError};
 use tower::ServiceExt as _;
 
-use crate::common::{Counter, start, within};
-use crate::memory_network::{alone, three};
+use crate::common::{Counter, three, within};
+use crate::memory_network::alone;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_tick_runs_once_also_when_the_leader_stops() {
-    let mut nodes = start::<Counter>(three(&MemoryNetwork::new())).await;
+    let nodes = three::<Counter>().await;
     let (sent, mut ticks) = tokio::sync::mpsc::unbounded_channel();
-    for (cluster, _) in &nodes {
+    for cluster in nodes.nodes() {
         let sent = sent.clone();
         let task = cluster.schedule("each second", "* * * * * *", move |tick| {
             let sent = sent.clone();
@@ -32,8 +32,8 @@ async fn each_tick_runs_once_also_when_the_leader_stops() {
         assert!(number == 0 || due <= last + Duration::from_secs(2), "{due:?} after {last:?}");
         (last, tokens) = (due, [tokens, vec![token]].concat());
         if number == 2 {
-            let leader = nodes.iter().position(|(cluster, _)| cluster.is_leader()).unwrap();
-            within("a stop", nodes.remove(leader).0.shutdown()).await;
+            let leader = nodes.ready().await.unwrap();
+            within("a stop", nodes.node(leader).shutdown()).await;
         }
     }
     assert!(tokens.is_sorted() && tokens[0] < tokens[5], "{tokens:?}");

@@ -3,13 +3,14 @@
 #![allow(dead_code, reason = "each test file uses its part")]
 
 use std::future::Future;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 use slimcluster::prelude::*;
+use slimcluster::testing::TestCluster;
 use slimcluster::{ClusterBuilder, Events, Leader, StatusWatch};
 use slimcluster_core::node::io::Meta;
 use slimcluster_core::node::peers::message::{Hello, PeerMessage};
@@ -112,14 +113,9 @@ pub async fn start<S: StateMachine>(
     nodes
 }
 
-/// Kills the leader, and returns its name and address.
-pub async fn kill_leader<S: StateMachine>(nodes: &mut Vec<(Cluster, Replicated<S>)>) -> (String, SocketAddr) {
-    let name = leader(&nodes[0].0).await.name;
-    let at = nodes.iter().position(|(cluster, _)| cluster.node_name() == name).unwrap();
-    let (dead, _) = nodes.remove(at);
-    let address = dead.self_node().address;
-    within("the end", dead.abort()).await;
-    (name, address)
+/// Three nodes that replicate one state machine.
+pub async fn three<S: StateMachine>() -> TestCluster<Replicated<S>> {
+    TestCluster::start(3, |cluster| async move { Ok(cluster.replicate("machine").await?) }).await.unwrap()
 }
 
 /// The greeting of a node without a key, as it begins a stream.

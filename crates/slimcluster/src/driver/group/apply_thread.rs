@@ -246,7 +246,11 @@ impl<O: ApplyObserver> Work<O> {
             Some(Waiting::Halted(reason)) => Some(reason.as_str().into()),
             _ => None,
         };
-        self.shared.applied.send_replace(AppliedState { index: applied.through, halted });
+        let has_halted = halted.is_some();
+        self.shared.applied.send_replace(AppliedState { index: applied.through, deadline: applied.deadline, halted });
+        if has_halted {
+            self.shared.wake_watchers();
+        }
         applier.observer.after_publish(published);
         let machines = applied.machines.clone();
         self.shared.inbox.report(Input::Applied(applied));

@@ -1,24 +1,38 @@
-//! Gives each command a span, so that the log lines of `apply` carry its id on every node.
+//! A state machine of the application, as the host gets it. Each change wakes the callers that watch the machine. Each
+//! command gets a span, so that the log lines of `apply` carry its id on every node.
 
 use std::io;
 use std::sync::Arc;
 
-use slimcluster_core::LogTime;
 use slimcluster_core::machine::{
     ApplyContext, Command, EncodedState, Machine, MachineError, ReadableCommands, ToApply, Typed,
 };
 use slimcluster_core::storage::Reply;
+use slimcluster_core::{Index, LogTime};
 
+use super::wakers::Wakers;
 use crate::StateMachine;
 
 pub(crate) struct Traced<S: StateMachine> {
     name: String,
     machine: Typed<S>,
+    wakers: Arc<Wakers>,
 }
 
 impl<S: StateMachine> Traced<S> {
-    pub fn new(name: &str, machine: Typed<S>) -> Self {
-        Traced { name: name.to_owned(), machine }
+    pub fn new(name: &str, machine: Typed<S>, wakers: Arc<Wakers>) -> Self {
+        Traced { name: name.to_owned(), machine, wakers }
+    }
+
+    /// After a panic, the halt of the host wakes the callers.
+    fn waking<R>(&self, change: impl FnOnce() -> R) -> R {
+        let before = self.machine.journal().end();
+        let result = change();
+        self.wakers.state.notify_waiters();
+        if self.machine.journal().end() != before {
+            self.wakers.events.notify_waiters();
+        }
+        result
     }
 
     fn span(&self, cx: &ApplyContext) -> tracing::Span {
@@ -29,17 +43,18 @@ impl<S: StateMachine> Traced<S> {
 impl<S: StateMachine> Machine for Traced<S> {
     fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
         let _span = self.span(cx).entered();
-        self.machine.apply(cx, command)
+        self.waking(|| self.machine.apply(cx, command))
     }
 
     fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
         // If the span of the first command is disabled, the other commands of the run do not ask again.
         let mut is_enabled = true;
-        self.machine.apply_run_within(commands, |cx| {
+        let enter = |cx: &ApplyContext| {
             let span = is_enabled.then(|| self.span(cx))?;
             is_enabled = !span.is_disabled();
             Some(span.entered())
-        })
+        };
+        self.waking(|| self.machine.apply_run_within(commands, enter))
     }
 
     fn inline(&self) -> bool {
@@ -55,7 +70,7 @@ impl<S: StateMachine> Machine for Traced<S> {
     }
 
     fn on_deadline(&self, cx: &ApplyContext) -> Result<(), MachineError> {
-        self.machine.on_deadline(cx)
+        self.waking(|| self.machine.on_deadline(cx))
     }
 
     fn frozen(&self) -> Result<Option<Arc<dyn Machine>>, MachineError> {
@@ -67,6 +82,10 @@ impl<S: StateMachine> Machine for Traced<S> {
     }
 
     fn restore(&self, state: Option<&dyn EncodedState>) -> Result<(), MachineError> {
-        self.machine.restore(state)
+        self.waking(|| self.machine.restore(state))
+    }
+
+    fn continue_after(&self, index: Index) {
+        self.waking(|| self.machine.continue_after(index));
     }
 }

@@ -8,7 +8,6 @@ use slimcluster_core::NodeId;
 use slimcluster_core::coordination::{Held, LockRequest, Owner};
 use slimcluster_core::node::io;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use super::on_loop::{NoLock, Request};
 use crate::cluster::Cluster;
@@ -101,14 +100,13 @@ impl Cluster {
     pub fn semaphore(&self, name: impl Into<String>, permits: u32) -> Lock {
         Lock { cluster: self.clone(), name: name.into().into(), permits, is_share: false }
     }
-
-    /// One of many locks, which all processes that want them hold in equal numbers.
-    pub(in crate::services) fn share(&self, name: String) -> Lock {
-        Lock { is_share: true, ..self.lock(name) }
-    }
 }
 
 impl Lock {
+    pub(super) fn shared_evenly(self) -> Lock {
+        Lock { is_share: true, ..self }
+    }
+
     /// Waits until the lock is free, and takes it. Callers get it in the order in which they came. Dropping the future
     /// leaves the queue.
     ///
@@ -155,7 +153,7 @@ impl Lock {
         }
         let coordination = self.cluster.coordination().map_err(|_| LockError::NoConsensus)?;
         let refused = |refused| LockError::Refused(Refused::new(refused, shared));
-        coordination.machine_id(shared, Instant::now() + shared.settings.request_timeout).await.map_err(refused)?;
+        coordination.machine_id(shared.deadline()).await.map_err(refused)?;
         // Dropping this future drops the waiter, which leaves the queue.
         let number = self.cluster.services().locks.next_waiter();
         let waiter = Waiter { number, shared: Arc::clone(shared) };

@@ -15,13 +15,19 @@ pub(in crate::services) enum Request {
     Acquire { waiter: u64, request: LockRequest, answer: oneshot::Sender<Result<Grant, NoLock>> },
     /// Remove a waiter from its queue, and release its lock if it has one.
     Release { waiter: u64, answer: Option<oneshot::Sender<Result<(), Refused>>> },
+    /// End all grants, because a test is about to advance the time of the log.
+    #[cfg(feature = "testing")]
+    EndAll { answer: oneshot::Sender<()> },
+    /// Advance that time.
+    #[cfg(feature = "testing")]
+    SkipTo(slimcluster_core::LogTime),
 }
 
 impl ServiceRequest for Request {
     fn room(&self) -> Room {
         match self {
             Request::Acquire { .. } => Room::Whole { bytes: 0 },
-            Request::Release { .. } => Room::Always,
+            _ => Room::Always,
         }
     }
 }
@@ -44,18 +50,26 @@ pub(in crate::services) struct LocksOnLoop {
 }
 
 impl LocksOnLoop {
-    pub fn on_request(&mut self, request: Request) -> Input {
+    pub fn on_request(&mut self, request: Request) -> Option<Input> {
         match request {
             Request::Acquire { waiter, request, answer } => {
                 self.waiting.insert(waiter, answer);
-                Input::Acquire { waiter, request }
+                Some(Input::Acquire { waiter, request })
             }
             Request::Release { waiter, answer } => {
                 self.waiting.remove(&waiter);
                 self.end_grant(waiter);
                 self.leaving.extend(answer.map(|answer| (waiter, answer)));
-                Input::Release { waiter }
+                Some(Input::Release { waiter })
             }
+            #[cfg(feature = "testing")]
+            Request::EndAll { answer } => {
+                self.grants.values().for_each(Grant::end);
+                let _ = answer.send(());
+                None
+            }
+            #[cfg(feature = "testing")]
+            Request::SkipTo(time) => Some(Input::SkipTo(time)),
         }
     }
 

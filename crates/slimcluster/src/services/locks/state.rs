@@ -10,6 +10,8 @@ pub(in crate::services) struct LockState {
     last_waiter: AtomicU64,
     /// The last entry that granted a client lock.
     client_granted: watch::Sender<Index>,
+    /// Counts the changes of the locks of shards.
+    shard_changes: watch::Sender<u64>,
 }
 
 impl LockState {
@@ -21,6 +23,14 @@ impl LockState {
     /// Wakes the waiting clients if `entry` is new.
     pub fn note_client_grant(&self, entry: Index) {
         self.client_granted.send_if_modified(|last| std::mem::replace(last, entry) != entry);
+    }
+
+    pub fn note_shard_changes(&self, count: u64) {
+        self.shard_changes.send_if_modified(|last| std::mem::replace(last, count) != count);
+    }
+
+    pub fn shard_changes(&self) -> watch::Receiver<u64> {
+        self.shard_changes.subscribe()
     }
 
     #[cfg(feature = "http")]

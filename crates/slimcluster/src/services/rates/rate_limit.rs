@@ -44,7 +44,7 @@ impl Cluster {
     pub(crate) fn limit(&self, name: String, limit: Limit) -> RateLimit {
         // A stopped node has dropped its budgets, and a long name must not take memory.
         let keeps = !self.is_stopped() && name.len() <= NAME_BYTES_MAX;
-        RateLimit { cluster: self.unowned(), budget: self.services().budgets.of(name, limit, keeps) }
+        RateLimit { cluster: self.unowned(), budget: self.services().budgets.of(name, limit, keeps, self.time()) }
     }
 }
 
@@ -76,7 +76,7 @@ impl RateLimit {
         }
         let _caller = Caller::new(&self.budget.callers);
         while let Err(wait) = self.take_or_ask(true).await? {
-            tokio::time::sleep(wait).await;
+            self.cluster.time().sleep(wait).await;
         }
         Ok(())
     }
@@ -131,12 +131,12 @@ impl RateLimit {
             {
                 return Err(error.clone());
             }
-            let asked = self.budget.clock.now();
+            let asked = self.budget.now();
             let permits = self.ask(waits).await.inspect_err(|error| {
                 *last_failure = Some(error.clone());
                 self.budget.failures.fetch_add(1, Ordering::Relaxed);
             })?;
-            if let Some(known) = self.budget.here().answered(asked, self.budget.clock.now(), permits, waits) {
+            if let Some(known) = self.budget.here().answered(asked, self.budget.now(), permits, waits) {
                 return Ok(known);
             }
         }
@@ -146,7 +146,7 @@ impl RateLimit {
         let state = self.checked().map_err(|problem| RateError::Invalid { problem })?;
         let submit = async |rate| {
             let callers = self.budget.callers.load(Ordering::Relaxed);
-            let question = self.budget.here().question(rate, self.budget.clock.now(), callers, waits);
+            let question = self.budget.here().question(rate, self.budget.now(), callers, waits);
             match state.submit(question).await {
                 Ok(Reply::Permits(permits)) => Ok(permits),
                 Ok(_) => Err(RateError::TooMany),

@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use slimcluster_core::Instant;
 use slimcluster_core::coordination::{Allowance, Limit};
 
 use crate::driver::Clock;
 use crate::error::Refused;
+use crate::time::Time;
 
 /// The budgets by their names and numbers.
 #[derive(Default)]
@@ -20,7 +22,8 @@ pub(super) struct Budget {
     pub name: String,
     pub limit: Limit,
     here: Mutex<Allowance>,
-    pub clock: Clock,
+    clock: Clock,
+    time: Arc<Time>,
     /// Only one caller asks the cluster at a time. This keeps the last failure.
     pub asking: tokio::sync::Mutex<Option<RateError>>,
     pub failures: AtomicU64,
@@ -51,7 +54,7 @@ pub enum RateError {
 
 impl Budgets {
     /// Finds the budget of a limit, or makes one. Later calls find a new one only if `keeps` is set.
-    pub(super) fn of(&self, name: String, limit: Limit, keeps: bool) -> Arc<Budget> {
+    pub(super) fn of(&self, name: String, limit: Limit, keeps: bool, time: &Arc<Time>) -> Arc<Budget> {
         let (key, mut budgets) = ((name, limit), lock(&self.0));
         if let Some(known) = budgets.get(&key) {
             return Arc::clone(known);
@@ -64,8 +67,9 @@ impl Budgets {
         let budget = Arc::new(Budget {
             name: key.0.clone(),
             limit,
-            here: Mutex::new(Allowance::new(limit, clock.now())),
+            here: Mutex::new(Allowance::new(limit, clock.now() + time.skipped())),
             clock,
+            time: Arc::clone(time),
             asking: tokio::sync::Mutex::default(),
             failures: AtomicU64::new(0),
             callers: AtomicU32::new(0),
@@ -88,9 +92,13 @@ impl Budgets {
 }
 
 impl Budget {
+    pub fn now(&self) -> Instant {
+        self.clock.now() + self.time.skipped()
+    }
+
     /// Decides without the cluster if possible.
     pub fn take_here(&self, waits: bool) -> Option<Result<(), Duration>> {
-        self.here().take(self.clock.now(), waits)
+        self.here().take(self.now(), waits)
     }
 
     pub fn here(&self) -> MutexGuard<'_, Allowance> {

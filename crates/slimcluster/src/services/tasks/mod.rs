@@ -1,18 +1,21 @@
 //! Tasks that one node at a time runs.
 //!
-//! * `task` runs a task on the leader, or on the node that holds its lock.
+//! * `task` runs a task on the leader, or on the node that holds its lock. `runner` has its loops.
 //! * `on_loop` tells the leader tasks how long they may run; `state` has that tenure, and the progress of each task.
 //! * `schedule` is a leader task that keeps its due times in keys; `cron` reads its expression.
 
 mod cron;
 mod on_loop;
+mod runner;
 mod schedule;
 mod state;
 mod task;
 
 pub(super) use on_loop::{on_request, on_tenure};
+pub(super) use runner::{Runner, RunsAs};
 pub use schedule::Tick;
 #[cfg(feature = "http")]
 pub(crate) use state::Progress;
+pub(crate) use state::TaskStage;
 pub(super) use state::TaskState;
 pub use task::{Task, TaskError};

@@ -11,7 +11,6 @@ use slimcluster_core::coordination::{Notes, Schedule, Step};
 use super::cron::Times;
 use super::task::{NAME_BYTES_MAX, Task, TaskError};
 use crate::cluster::Cluster;
-use crate::driver::wall_time;
 use crate::error::BoxError;
 use crate::services::hold::Hold;
 use crate::services::keys::{Entry, WriteError};
@@ -53,8 +52,8 @@ impl Cluster {
         F: Fn(Tick) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        let times =
-            Times::read(cron, wall_time()).map_err(|problem| TaskError::Cron { cron: cron.to_owned(), problem })?;
+        let times = Times::read(cron, self.time().wall())
+            .map_err(|problem| TaskError::Cron { cron: cron.to_owned(), problem })?;
         let (name, bytes_max) = (name.into(), NAME_BYTES_MAX - PROGRESS.len());
         if name.len() > bytes_max {
             return Err(TaskError::Name { name, bytes_max });
@@ -74,7 +73,14 @@ impl Cluster {
     pub(crate) fn runs_of(&self, name: &str, times: &Times) -> [Option<WallTime>; 2] {
         let kv = self.kv();
         let schedule = continued([PROGRESS, PLAN].map(|keys| kv.get_local(&format!("{keys}{name}"))));
-        [schedule.last_run(times), schedule.next_run(times, wall_time())]
+        [schedule.last_run(times), schedule.next_run(times, self.time().wall())]
+    }
+
+    /// Whether the schedules of this node have noted their beginning. They run only for the due times after it.
+    #[cfg(feature = "testing")]
+    pub(crate) fn have_schedules_begun(&self) -> bool {
+        let mut schedules = self.tasks().filter(|(_, progress)| progress.times.is_some());
+        schedules.all(|(name, _)| self.kv().get_local(&format!("{PROGRESS}{name}")).is_some())
     }
 
     /// Lets the leader run a schedule as soon as possible.
@@ -124,7 +130,7 @@ impl Runner {
         let mut schedule = continued([kv.get(&progress_key).await?, kv.get(&plan_key).await?]);
         let mut requests = kv.watch(&request_key);
         loop {
-            match schedule.step(&*self.times, wall_time(), kv.get_local(&request_key).is_some()) {
+            match schedule.step(&*self.times, hold.cluster().time().wall(), kv.get_local(&request_key).is_some()) {
                 Step::Note(Notes { progress, plan, ends_request }) => {
                     let progress = || match kv.put(&progress_key, progress.clone()) {
                         write if ends_request => write.delete(&request_key),

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use slimcluster::{Cluster, MemoryNetwork, NodeId, Raft, Replicated, Serialization, WallTime};
-use slimcluster_core::format::FORMAT_MAX;
+use slimcluster_core::format::{FORMAT_FENCED, FORMAT_FIRST, FORMAT_MAX};
 use slimcluster_core::types::StoreId;
 use slimcluster_wal::backup::Backup;
 use slimcluster_wal::{FreshIds, StdDisk, make_only_voter};
@@ -160,7 +160,8 @@ async fn a_converted_node_saves_its_state_at_once() {
 async fn every_backup_is_restored_whole_with_its_locks_and_schedules() {
     let archives = Archive::all().into_iter().filter(|archive| archive.path("backup").exists());
     for_each(archives.collect(), |archive| async move {
-        let version = archive.version("n1");
+        // A backup is a snapshot, so it has no fenced commands.
+        let version = if archive.version("n1") == FORMAT_FENCED { FORMAT_FIRST } else { archive.version("n1") };
         fs::remove_dir_all(archive.path("n1")).unwrap();
         let disk = Arc::new(StdDisk::open(archive.path("n1")).unwrap());
         let fresh = FreshIds { node: NodeId(1), store: StoreId(2) };

@@ -1,6 +1,6 @@
 //! The program that writes the contents of an archive. `compatibility/write-archive` builds it as an example of a
 //! release. It continues the data that it finds, and ends like a process that is killed.
-#![allow(unexpected_cfgs, reason = "the script sets `machines_only` for 82d91938")]
+#![allow(unexpected_cfgs, reason = "the script sets `machines_only` and `unfenced` for earlier releases")]
 
 #[cfg(not(machines_only))]
 mod services;
@@ -30,6 +30,13 @@ async fn main() {
             services::fill(&clusters[0], &clusters[1..], round).await;
         }
         save("services.json", services::state(&clusters[0]).await.to_string().as_bytes());
+    }
+    #[cfg(not(any(machines_only, unfenced)))]
+    {
+        let (cluster, shop) = &nodes[1];
+        let guard = cluster.lock("fence").acquire().await.unwrap();
+        guard.submit(shop, shop::Command::Deliver { item: "fenced".to_owned(), count: 8 }).await.unwrap();
+        guard.release().await.unwrap();
     }
     shop::trade(&nodes).await;
     save("shop.json", shop::state(&nodes[0].1).await.to_string().as_bytes());

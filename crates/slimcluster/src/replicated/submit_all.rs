@@ -80,7 +80,7 @@ impl<S: StateMachine> Replicated<S> {
         while next.is_none()
             && let Some(command) = commands.next()
         {
-            let added = self.encoded(machine, command, |kind, bytes| {
+            let added = self.encoded(machine, &command, |kind, bytes| {
                 let begin = || CommandBuffer::new(kind, bytes, (commands.len() + 1).saturating_mul(bytes.len() + 4));
                 match &mut part.commands {
                     Some(batch) => *next = (!batch.push(kind, bytes)).then(begin),

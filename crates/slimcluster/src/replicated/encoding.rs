@@ -1,0 +1,135 @@
+//! Turns a command into the bytes of the log, and refuses one that a replica could not apply.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use slimcluster_core::MachineId;
+use slimcluster_core::format::LogFormat;
+use slimcluster_core::machine::{CODEC_FENCED, CODEC_JSON, Codec};
+use slimcluster_core::node::ProposalOptions;
+use slimcluster_core::node::io::{self, CommandKind};
+
+use crate::error::Refused;
+use crate::{Replicated, StateMachine};
+
+/// The codec with which a handle submits its commands.
+pub(crate) enum CommandCodec<S: StateMachine> {
+    Library(u8),
+    Own(Arc<dyn Codec<S::Command>>),
+}
+
+impl<S: StateMachine> Replicated<S> {
+    /// Encodes and checks a command, and lends its bytes to `take`.
+    pub(super) fn encoded<T>(
+        &self,
+        machine: MachineId,
+        command: &S::Command,
+        take: impl FnOnce(CommandKind, &mut Vec<u8>) -> T,
+    ) -> Result<T, Refused> {
+        let version = S::since(command);
+        if version > S::VERSION {
+            let reason = format!("`since` returns {version}, and VERSION is only {}: raise VERSION", S::VERSION);
+            return Err(Refused::Codec(reason));
+        }
+        let mut bytes = SCRATCH.take();
+        self.codec.encode(command, &mut bytes)?;
+        let mut codec = self.codec.id();
+        if let Some(hold) = &self.hold {
+            let fence = hold.fence().ok_or(Refused::Lost)?;
+            let prefix = fence.prefix(codec).ok_or_else(|| Refused::Codec("its fence is too long".to_owned()))?;
+            bytes.splice(..0, prefix);
+            codec = CODEC_FENCED;
+        }
+        let bytes_max = ProposalOptions::default().command_bytes_max;
+        if bytes.len() > bytes_max {
+            return Err(self.refused(io::Refused::TooLarge { bytes: bytes.len(), bytes_max }));
+        }
+        let taken = take(CommandKind { machine, codec, version }, &mut bytes);
+        if bytes.capacity() <= SCRATCH_BYTES_MAX {
+            bytes.clear();
+            SCRATCH.set(bytes);
+        }
+        Ok(taken)
+    }
+}
+
+impl<S: StateMachine> CommandCodec<S> {
+    pub(crate) fn id(&self) -> u8 {
+        match self {
+            CommandCodec::Library(id) => *id,
+            CommandCodec::Own(codec) => codec.id(),
+        }
+    }
+
+    /// `bytes` must be empty.
+    fn encode(&self, command: &S::Command, bytes: &mut Vec<u8>) -> Result<(), Refused> {
+        let written = match self {
+            CommandCodec::Library(id) => (S::ENCODING.write_command)(*id, command, bytes),
+            CommandCodec::Own(codec) => codec.encode(command).map(|encoded| *bytes = encoded.into()),
+        };
+        written.map_err(|error| Refused::Codec(error.to_string()))?;
+        // Check this before the commit. A committed command that cannot be decoded would halt every replica
+        // permanently.
+        let (decoded, remedy) = match self {
+            CommandCodec::Library(id) => (
+                (S::ENCODING.decode_command)(LogFormat::MessagePack, *id, bytes),
+                if *id == CODEC_JSON { JSON_REMEDY } else { MESSAGE_PACK_REMEDY },
+            ),
+            CommandCodec::Own(codec) => {
+                (codec.decode(bytes), "decode of the codec must read whatever its encode writes")
+            }
+        };
+        match decoded {
+            Ok(_) => Ok(()),
+            Err(error) => Err(Refused::Codec(format!("it was written and cannot be read back ({error}); {remedy}"))),
+        }
+    }
+}
+
+impl<S: StateMachine> Clone for CommandCodec<S> {
+    fn clone(&self) -> Self {
+        match self {
+            CommandCodec::Library(id) => CommandCodec::Library(*id),
+            CommandCodec::Own(codec) => CommandCodec::Own(Arc::clone(codec)),
+        }
+    }
+}
+
+thread_local! {
+    /// The memory in which this thread encodes commands. It is empty between two uses.
+    static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+const SCRATCH_BYTES_MAX: usize = 64 << 10;
+
+const JSON_REMEDY: &str = "its Deserialize must read whatever its Serialize writes";
+const MESSAGE_PACK_REMEDY: &str = "the usual cause is a Vec<u8> within #[serde(untagged)], tag or flatten: leave them off the \
+                                   command, or choose .serialization(Json) or a codec of your own";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ApplyContext, Serialization};
+
+    /// Apply refuses a field that the type cannot read, so such a command must never reach the log.
+    #[test]
+    fn a_command_with_a_field_that_is_only_written_is_refused() {
+        #[derive(serde::Serialize, serde::Deserialize)]
+        struct OnlyWritten {
+            #[serde(skip_deserializing)]
+            note: u8,
+        }
+        #[derive(Default, serde::Serialize, serde::Deserialize)]
+        struct Notes;
+        impl StateMachine for Notes {
+            type Command = OnlyWritten;
+            type Reply = ();
+            fn apply(&mut self, _: &ApplyContext, _: OnlyWritten) {}
+        }
+        for serialization in [Serialization::Protobuf, Serialization::Json] {
+            let refused = CommandCodec::<Notes>::Library(serialization.command_codec())
+                .encode(&OnlyWritten { note: 1 }, &mut Vec::new());
+            assert!(matches!(refused, Err(Refused::Codec(_))), "{refused:?}");
+        }
+    }
+}

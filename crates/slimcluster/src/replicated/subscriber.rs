@@ -1,0 +1,164 @@
+//! Follows the events of a state machine. A subscriber is only a position in the machine's journal, so all subscribers
+//! share each event, and a slow one delays nobody.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use slimcluster_core::ClusterUuid;
+use slimcluster_core::machine::{Missed, Place, StateEvent};
+
+use super::position::EventPosition;
+use crate::error::ReadError;
+use crate::excerpt::Excerpt;
+use crate::{Replicated, StateMachine};
+
+/// Gets the events of the type `E` that the state machine `S` emits: each one once, and in the order of the log.
+pub struct Subscriber<S: StateMachine, E> {
+    machine: Replicated<S>,
+    position: EventPosition,
+    events: PhantomData<fn() -> E>,
+}
+
+/// An event with its position. It derefs to the event, which all subscribers of a node share.
+#[derive(Debug)]
+pub struct Emitted<E> {
+    event: Arc<E>,
+    position: EventPosition,
+}
+
+/// Why a subscriber gets no further event.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum EventError {
+    /// This node does not have all events after the position any more, or the position is from another cluster.
+    #[error("events after {after} may be missing on this node: read the state and begin anew, with read_and_subscribe")]
+    Missed {
+        /// The position of the subscriber.
+        after: EventPosition,
+    },
+    /// This node or its state machine has stopped. The subscriber can continue on another node.
+    #[error("no more events on this node: {reason}")]
+    Stopped {
+        /// The reason, in plain words.
+        reason: String,
+    },
+    /// A text is not that of an [`EventPosition`].
+    #[error("{} is no position of an event: give the text of an EventPosition", Excerpt(text))]
+    Position {
+        /// The text.
+        text: String,
+    },
+}
+
+impl<S: StateMachine> Replicated<S> {
+    /// Subscribes to the events of the type `E` that `apply` and `on_deadline` [emit](crate::ApplyContext::emit). The
+    /// subscriber gets those of all commands that are submitted after this call has returned, on any node.
+    ///
+    /// # Errors
+    /// Like [`Replicated::read`].
+    pub async fn subscribe<E: StateEvent>(&self) -> Result<Subscriber<S, E>, ReadError> {
+        Ok(self.read_and_subscribe(|_| ()).await?.1)
+    }
+
+    /// Reads the latest state, and subscribes to exactly the events that this state does not include.
+    ///
+    /// # Errors
+    /// Like [`Replicated::read`].
+    pub async fn read_and_subscribe<E: StateEvent, R>(
+        &self,
+        read: impl FnOnce(&S) -> R,
+    ) -> Result<(R, Subscriber<S, E>), ReadError> {
+        let (value, place) = self
+            .read(|state| {
+                // The last event may be long ago. Other nodes can continue from a later position more often.
+                let applied = Place::end_of(self.cluster.shared().applied.borrow().index);
+                let place = self.machine.journal().end().max(applied);
+                (read(state), place)
+            })
+            .await?;
+        let uuid = self.formed().await.ok_or(ReadError::ShuttingDown)?;
+        Ok((value, self.subscribe_after(EventPosition::new(uuid, place))))
+    }
+
+    /// Continues after an event that a subscriber has got, on this node or on another one. If this node is not that far
+    /// yet, the subscriber waits. If it has forgotten the next event, the subscriber gets [`EventError::Missed`].
+    pub fn subscribe_after<E: StateEvent>(&self, position: EventPosition) -> Subscriber<S, E> {
+        Subscriber { machine: self.clone(), position, events: PhantomData }
+    }
+
+    /// Waits until this node knows its cluster. Returns `None` if it stops first.
+    async fn formed(&self) -> Option<ClusterUuid> {
+        let known = self.cluster.shared().view.load().status.uuid;
+        match known {
+            Some(uuid) => Some(uuid),
+            None => Box::pin(self.cluster.watch_status().wait_for(|status| status.uuid.is_some())).await?.uuid,
+        }
+    }
+}
+
+impl<S: StateMachine, E: StateEvent> Subscriber<S, E> {
+    /// Waits for the next event. Dropping the future loses nothing.
+    ///
+    /// A node that is cut off from the cluster gets no events. They come when it is back.
+    ///
+    /// # Errors
+    /// Each error is final for this subscriber.
+    pub async fn next(&mut self) -> Result<Emitted<E>, EventError> {
+        // A subscriber that is far behind must let other tasks run.
+        tokio::task::coop::consume_budget().await;
+        let Subscriber { machine, position, .. } = self;
+        loop {
+            // Each wait begins before its look, so that no event falls between them.
+            let emitted = machine.wakers.events.notified();
+            let uuid = machine.formed().await;
+            // The last events come before the error.
+            let running = machine.check_running();
+            let next = match uuid.map(|uuid| EventPosition::new(uuid, position.place)) {
+                Some(here) if here != *position => Err(Missed),
+                Some(_) => machine.machine.journal().next(&mut position.place),
+                None => Ok(None),
+            };
+            match (next, running) {
+                (Ok(Some(event)), _) => return Ok(Emitted { event, position: *position }),
+                (Err(Missed), _) => return Err(EventError::Missed { after: *position }),
+                (Ok(None), Ok(())) => emitted.await,
+                (Ok(None), Err(ReadError::Failed { reason })) => return Err(EventError::Stopped { reason }),
+                (Ok(None), Err(_)) => return Err(EventError::Stopped { reason: "the node has stopped".to_owned() }),
+            }
+        }
+    }
+
+    /// The position after which the next event comes, for [`Replicated::subscribe_after`].
+    pub fn position(&self) -> EventPosition {
+        self.position
+    }
+}
+
+impl<E> Emitted<E> {
+    /// The position of the event, for [`Replicated::subscribe_after`].
+    pub fn position(&self) -> EventPosition {
+        self.position
+    }
+}
+
+impl<E> Deref for Emitted<E> {
+    type Target = E;
+
+    fn deref(&self) -> &E {
+        &self.event
+    }
+}
+
+impl<E> Clone for Emitted<E> {
+    fn clone(&self) -> Self {
+        Emitted { event: Arc::clone(&self.event), position: self.position }
+    }
+}
+
+impl<S: StateMachine, E> fmt::Debug for Subscriber<S, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Subscriber").field("machine", &self.machine.name()).field("position", &self.position).finish()
+    }
+}

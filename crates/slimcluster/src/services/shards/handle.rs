@@ -1,0 +1,242 @@
+//! The handle of the shards of one name.
+
+use std::fmt;
+use std::sync::Arc;
+
+use slimcluster_core::coordination::{Owners, SHARDS_MAX, shard_of};
+
+use super::keeper::Keeper;
+use super::shard::Shard;
+use super::table::Table;
+use crate::cluster::Cluster;
+use crate::error::BoxError;
+use crate::excerpt::Excerpt;
+use crate::services::locks::Holder;
+use crate::services::tasks::{Runner, RunsAs, Task, TaskError, TaskStage};
+use crate::spawn::boxed;
+
+/// The name is part of the names of locks and tasks.
+const NAME_BYTES_MAX: usize = 128;
+
+/// Gives each key one owner among the copies of a service. Clones are cheap. See [`Cluster::shards`].
+#[derive(Clone)]
+pub struct Shards {
+    cluster: Cluster,
+    table: Arc<Table>,
+}
+
+/// Why this node owns no shards of a name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ShardError {
+    /// The node does not take part in consensus.
+    #[error("this node has no consensus, so it has no shards: call .consensus(..) on the builder")]
+    NoConsensus,
+    /// The name is empty or too long.
+    #[error("the name {} of the shards is refused: give it 1 to {bytes_max} bytes", Excerpt(name))]
+    Name {
+        /// The name.
+        name: String,
+        /// The longest name allowed, in bytes.
+        bytes_max: usize,
+    },
+    /// The number of shards is 0 or too high.
+    #[error("{count} shards are refused: give 1 to {count_max}; 64 suit most services")]
+    Count {
+        /// The number.
+        count: u32,
+        /// The highest number allowed.
+        count_max: u32,
+    },
+    /// This node has shards of this name already.
+    #[error("this node has shards named {name:?} already: clone their handle, or use another name")]
+    InUse {
+        /// The name.
+        name: String,
+    },
+    /// Other copies have another number of shards, and came first. This copy takes over when the last of them is gone.
+    #[error(
+        "this copy has {count} shards named {name:?}, and others have {in_force}: it owns none until they are gone; give \
+         all copies the same number"
+    )]
+    OtherCount {
+        /// The name.
+        name: String,
+        /// The number of this copy.
+        count: u32,
+        /// The number of the copies that own the keys.
+        in_force: u32,
+    },
+    /// The node is stopping or has stopped.
+    #[error("the node is stopping")]
+    ShuttingDown,
+}
+
+impl ShardError {
+    pub(super) fn of_count(table: &Table, owners: &Owners) -> Option<Self> {
+        let (count, in_force) = (table.set.count(), owners.count());
+        (count != in_force).then(|| ShardError::OtherCount { name: table.name.clone(), count, in_force })
+    }
+}
+
+impl Cluster {
+    /// Splits all keys into `count` shards, and spreads the shards evenly over the copies that call this. No shard ever
+    /// has two owners. Call this once on every copy, after [`Cluster::replicate`]. The copy takes part until its node
+    /// stops, even if the handle is dropped.
+    ///
+    /// ```no_run
+    /// # use slimcluster::prelude::*;
+    /// # async fn poll_customers_of(_: &slimcluster::Shard) -> std::io::Result<()> { Ok(()) }
+    /// # fn example(cluster: Cluster) -> slimcluster::Result<()> {
+    /// let customers = cluster.shards("customers", 64)?;
+    /// customers.run(|shard| async move {
+    ///     loop {
+    ///         poll_customers_of(&shard).await?;
+    ///         shard.sleep(std::time::Duration::from_secs(1)).await?;
+    ///     }
+    /// })?;
+    /// println!("{:?}", customers.owner_of("anna"));
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The name or the count is invalid, the name is in use on this node, or the node has no consensus or has stopped.
+    ///
+    /// # Panics
+    /// If it is called outside a tokio runtime.
+    pub fn shards(&self, name: impl Into<String>, count: u32) -> Result<Shards, ShardError> {
+        let name = name.into();
+        if !self.has_consensus() {
+            return Err(ShardError::NoConsensus);
+        }
+        if name.is_empty() || name.len() > NAME_BYTES_MAX {
+            return Err(ShardError::Name { name, bytes_max: NAME_BYTES_MAX });
+        }
+        if !(1..=SHARDS_MAX).contains(&count) {
+            return Err(ShardError::Count { count, count_max: SHARDS_MAX });
+        }
+        if self.is_stopped() {
+            return Err(ShardError::ShuttingDown);
+        }
+        let table = Arc::new(Table::new(name.clone(), count));
+        let loops = |runner| {
+            let keeper = Keeper { runner, table: Arc::clone(&table) };
+            vec![boxed(keeper.clone().take_part()), boxed(keeper.clone().follow_owners()), boxed(keeper.balance())]
+        };
+        self.spawn_task(format!("shards of {name}"), loops).map_err(|_| ShardError::InUse { name })?;
+        Ok(Shards { cluster: self.clone(), table })
+    }
+}
+
+impl Shards {
+    /// The name that was passed to [`Cluster::shards`].
+    pub fn name(&self) -> &str {
+        &self.table.name
+    }
+
+    /// The shard of a key. It depends only on the key and the count, and is the same in every release.
+    pub fn shard_of(&self, key: impl AsRef<[u8]>) -> u32 {
+        shard_of(key.as_ref(), self.table.set.count())
+    }
+
+    /// The copy that owns this key, from memory. `None` while its shard has no owner.
+    ///
+    /// The answer may be outdated: it names a crashed owner until its lock ends. So use it to find the owner, and use
+    /// [`Shards::hold_of`] there before you act as one.
+    pub fn owner_of(&self, key: impl AsRef<[u8]>) -> Option<Arc<Holder>> {
+        self.table.owner_of(key.as_ref())
+    }
+
+    /// The shard of this key, if this copy owns it now.
+    pub fn hold_of(&self, key: impl AsRef<[u8]>) -> Option<Shard> {
+        self.table.own(self.shard_of(key)).borrow().clone().filter(|shard| shard.is_held())
+    }
+
+    /// Waits until each shard has an owner, and each copy that takes part has its equal part, also this one.
+    ///
+    /// # Errors
+    /// Other copies have [another count](ShardError::OtherCount), or the node has stopped.
+    pub async fn ready(&self) -> Result<(), ShardError> {
+        let table = &self.table;
+        let look = |owners: &Owners| {
+            let own = self.cluster.services().owner.current();
+            let is_own = |shard: &u32| owners.of(*shard).is_some_and(|(owner, _)| owner == own);
+            let are_taken = || (0..table.set.count()).filter(is_own).all(|shard| table.own(shard).borrow().is_some());
+            let takes_part = owners.is_candidate(own) || *self.cluster.shared().drained.borrow();
+            match ShardError::of_count(table, owners) {
+                Some(error) => Some(Err(error)),
+                None => (takes_part && owners.is_settled() && are_taken()).then_some(Ok(())),
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.cluster.stopped() => Err(ShardError::ShuttingDown),
+            result = table.wait_for(look) => result,
+        }
+    }
+
+    /// Runs `task` once for each shard that this copy owns. When a shard moves, its task ends here and begins there.
+    /// Everything else is as for [`Cluster::run_on_one`].
+    ///
+    /// # Errors
+    /// This node has a task with the name of the shards already. Nothing runs.
+    ///
+    /// # Panics
+    /// If it is called outside a tokio runtime.
+    pub fn run<F, Fut>(&self, task: F) -> Result<Task, TaskError>
+    where
+        F: Fn(Shard) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
+    {
+        let task = Arc::new(task);
+        self.cluster.spawn_task(self.name().to_owned(), |runner| {
+            let run = |number| boxed(run_for(runner.clone(), Arc::clone(&self.table), number, Arc::clone(&task)));
+            (0..self.table.set.count()).map(run).collect()
+        })
+    }
+}
+
+#[cfg(feature = "http")]
+impl Shards {
+    pub(crate) fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// A handle that does not keep the node running.
+    pub(crate) fn unowned(&self) -> Shards {
+        Shards { cluster: self.cluster.unowned(), table: Arc::clone(&self.table) }
+    }
+
+    /// Returns a receiver whose value changes with the owners, and with the shards of this copy.
+    pub(crate) fn changes(&self) -> tokio::sync::watch::Receiver<u64> {
+        self.table.changes.subscribe()
+    }
+}
+
+/// Runs the task of one shard each time that this copy gets it.
+async fn run_for<F, Fut>(runner: Runner, table: Arc<Table>, number: u32, task: Arc<F>)
+where
+    F: Fn(Shard) -> Fut,
+    Fut: Future<Output = Result<(), BoxError>>,
+{
+    let mut own = table.own(number).subscribe();
+    loop {
+        let is_held = |shard: &Option<Shard>| shard.as_ref().is_some_and(|shard| shard.is_held());
+        // The sender lives in the table.
+        let Ok(Some(shard)) = own.wait_for(is_held).await.map(|shard| shard.clone()) else { return };
+        let work = shard.work();
+        runner.run_until_done(RunsAs::Owner(number), &shard, || task(shard.clone())).await;
+        drop(work);
+        shard.lost().await;
+        if !(0..table.set.count()).any(|other| is_held(&table.own(other).borrow())) {
+            runner.note(|progress| progress.stage = TaskStage::Waits);
+        }
+    }
+}
+
+impl fmt::Debug for Shards {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Shards").field("name", &self.name()).field("count", &self.table.set.count()).finish()
+    }
+}

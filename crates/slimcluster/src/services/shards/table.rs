@@ -1,0 +1,79 @@
+//! The owners of all shards of one name as this node knows them, and the shards that it owns itself.
+
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Guard};
+use slimcluster_core::Index;
+use slimcluster_core::coordination::{Owner, Owners, ShardSet, shard_of};
+use slimcluster_core::raft::Configuration;
+use tokio::sync::watch;
+
+use super::shard::Shard;
+use crate::services::locks::Holder;
+
+pub(super) struct Table {
+    pub name: String,
+    pub set: ShardSet,
+    known: ArcSwap<Known>,
+    own: Box<[watch::Sender<Option<Shard>>]>,
+    /// Counts the changes of `known` and `own`.
+    pub changes: watch::Sender<u64>,
+}
+
+pub(super) struct Known {
+    pub owners: Owners,
+    /// The owner of each shard, as the application gets it.
+    holders: Vec<Option<Arc<Holder>>>,
+}
+
+impl Table {
+    pub fn new(name: String, count: u32) -> Self {
+        Table {
+            set: ShardSet::new(&name, count),
+            name,
+            known: ArcSwap::from_pointee(Known { owners: Owners::none(count), holders: vec![None; count as usize] }),
+            own: (0..count).map(|_| watch::Sender::new(None)).collect(),
+            changes: watch::Sender::new(0),
+        }
+    }
+
+    pub fn known(&self) -> Guard<Arc<Known>> {
+        self.known.load()
+    }
+
+    pub fn owner_of(&self, key: &[u8]) -> Option<Arc<Holder>> {
+        let known = self.known();
+        known.holders[shard_of(key, known.owners.count()) as usize].clone()
+    }
+
+    pub fn own(&self, shard: u32) -> &watch::Sender<Option<Shard>> {
+        &self.own[shard as usize]
+    }
+
+    pub fn set_own(&self, shard: u32, own: Option<Shard>) {
+        self.own(shard).send_replace(own);
+        self.changes.send_modify(|count| *count += 1);
+    }
+
+    pub fn set_owners(&self, owners: Owners, nodes: &Configuration) {
+        let holder = |(Owner { node, .. }, token): (Owner, Index)| {
+            let node_name = nodes.get(node).map_or_else(|| node.to_string(), |known| known.name.clone());
+            Arc::new(Holder { node, node_name, fencing_token: token.0 })
+        };
+        let holders = (0..owners.count()).map(|shard| owners.of(shard).map(holder)).collect();
+        self.known.store(Arc::new(Known { owners, holders }));
+        self.changes.send_modify(|count| *count += 1);
+    }
+
+    /// Waits until `look` finds something in this table.
+    pub async fn wait_for<T>(&self, look: impl Fn(&Owners) -> Option<T>) -> T {
+        let mut changes = self.changes.subscribe();
+        loop {
+            if let Some(found) = look(&self.known().owners) {
+                return found;
+            }
+            // The sender lives in `self`.
+            let _ = changes.changed().await;
+        }
+    }
+}

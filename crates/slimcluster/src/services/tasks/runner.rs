@@ -1,0 +1,196 @@
+//! Runs a task each time that it is this node's turn, and begins it again after a failure.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use slimcluster_core::machine::MachineError;
+
+use super::on_loop::Request;
+use super::state::{Progress, TaskStage};
+use crate::cluster::Cluster;
+use crate::error::BoxError;
+use crate::services::grant::Grant;
+use crate::services::hold::Hold;
+
+#[derive(Clone)]
+pub(in crate::services) struct Runner {
+    pub name: Arc<str>,
+    /// This handle does not keep the node running.
+    pub cluster: Cluster,
+}
+
+/// The reason why this node runs a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::services) enum RunsAs {
+    Leader,
+    /// The node holds the lock of the task.
+    One,
+    /// The node owns the shard of this number.
+    Owner(u32),
+}
+
+impl Runner {
+    pub(super) fn new(cluster: &Cluster, name: Arc<str>) -> Self {
+        Runner { name, cluster: cluster.unowned() }
+    }
+
+    pub(super) async fn run_in_each_tenure<F, Fut>(self, task: F)
+    where
+        F: Fn(Hold) -> Fut,
+        Fut: Future<Output = Result<(), BoxError>>,
+    {
+        let mut tenures = self.cluster.services().tasks.tenure.subscribe();
+        let mut last = None;
+        loop {
+            let is_new = |tenure: &Option<Grant>| tenure.as_ref().is_some_and(|grant| Some(grant.token()) != last);
+            // The sender lives as long as the cluster handle.
+            let Ok(grant) = tenures.wait_for(is_new).await.map(|tenure| tenure.clone()) else { return };
+            let Some(grant) = grant else { continue };
+            last = Some(grant.token());
+            let hold = Hold::new(&self.cluster, grant);
+            self.run_until_done(RunsAs::Leader, &hold, || task(hold.clone())).await;
+            hold.lost().await;
+            self.note(|progress| progress.stage = TaskStage::Waits);
+        }
+    }
+
+    pub(super) async fn run_with_lock<F, Fut>(self, task: F)
+    where
+        F: Fn(Hold) -> Fut,
+        Fut: Future<Output = Result<(), BoxError>>,
+    {
+        let share = self.cluster.share(format!("{LOCKS}{}", self.name));
+        loop {
+            let held = share.take().await;
+            held.keep_during(async {
+                self.run_until_done(RunsAs::One, held.hold(), || task(held.hold().clone())).await;
+                held.hold().lost().await;
+            })
+            .await;
+            self.note(|progress| progress.stage = TaskStage::Waits);
+        }
+    }
+
+    pub fn note(&self, change: impl FnOnce(&mut Progress)) {
+        self.cluster.services().tasks.change(&self.name, change);
+    }
+
+    /// Returns when the task is done or the hold is lost.
+    pub async fn run_until_done<Fut>(&self, runs_as: RunsAs, hold: &Hold, task: impl Fn() -> Fut)
+    where
+        Fut: Future<Output = Result<(), BoxError>>,
+    {
+        let (node, name) = (self.cluster.node_name(), &self.name);
+        let say = |news: &str| match runs_as {
+            // A thousand shards may move at the same time.
+            RunsAs::Owner(shard) => tracing::debug!(node, shard, "task {name:?} {news}"),
+            RunsAs::Leader | RunsAs::One => tracing::info!(node, "task {name:?} {news}"),
+        };
+        let (mut pause, mut changes) = (PAUSE_MIN, self.cluster.shared().changes.subscribe());
+        // Until then, `read_local` would refuse.
+        while !self.cluster.shared().was_ready.load(Ordering::Relaxed) {
+            if hold.run(changes.changed()).await.is_err() {
+                return;
+            }
+        }
+        loop {
+            let running = (runs_as == RunsAs::Leader).then(|| Running::begin(&self.cluster));
+            // A leader that stops counts the running tasks after it has taken the hold.
+            if !hold.is_held() {
+                return;
+            }
+            say("begins");
+            self.note(|progress| progress.stage = TaskStage::Runs);
+            let began = Instant::now();
+            let work = async { Work::begin(&task)?.await };
+            let Some(result) = hold.run_to_the_end(work).await else {
+                return say("ends here, because another node may run it");
+            };
+            drop(running);
+            match result {
+                _ if !hold.is_held() => return say("has ended here"),
+                Ok(()) => {
+                    self.note(|progress| progress.stage = TaskStage::Done);
+                    return say("is done");
+                }
+                Err(error) => {
+                    let part =
+                        if let RunsAs::Owner(shard) = runs_as { format!(" for shard {shard}") } else { String::new() };
+                    let text = format!("task {name:?} failed{part}, and begins again in {pause:?}: {error}");
+                    tracing::error!(node, "{text}");
+                    self.cluster.shared().note(text, None);
+                    let error = Some(error.to_string());
+                    self.note(|Progress { stage, failures, last_error, .. }| {
+                        (*stage, *failures, *last_error) = (TaskStage::Failed, *failures + 1, error);
+                    });
+                }
+            }
+            if began.elapsed() > pause {
+                pause = PAUSE_MIN;
+            }
+            if hold.sleep(pause).await.is_err() {
+                return;
+            }
+            pause = (2 * pause).min(PAUSE_MAX);
+        }
+    }
+}
+
+/// Counts a running task. The last one that ends lets a stopping node go on.
+struct Running<'a>(&'a Cluster);
+
+impl<'a> Running<'a> {
+    fn begin(cluster: &'a Cluster) -> Self {
+        cluster.services().tasks.running.fetch_add(1, Ordering::SeqCst);
+        Running(cluster)
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        let tasks = &self.0.services().tasks;
+        let is_last = tasks.running.fetch_sub(1, Ordering::SeqCst) == 1;
+        if is_last && tasks.tenure.borrow().as_ref().is_some_and(|grant| !grant.is_held()) {
+            // The push fails only if the node has already stopped.
+            let _ = self.0.shared().inbox.push_for_service(Request::TasksEnded);
+        }
+    }
+}
+
+/// The future of a task. Its panics become errors, so that they affect neither other tasks nor the node.
+struct Work<Fut>(Option<Pin<Box<Fut>>>);
+
+impl<Fut: Future<Output = Result<(), BoxError>>> Work<Fut> {
+    fn begin(task: impl FnOnce() -> Fut) -> Result<Self, BoxError> {
+        let work = catch_unwind(AssertUnwindSafe(task)).map_err(MachineError::panicked)?;
+        Ok(Work(Some(Box::pin(work))))
+    }
+}
+
+impl<Fut: Future<Output = Result<(), BoxError>>> Future for Work<Fut> {
+    type Output = Result<(), BoxError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let Some(work) = &mut self.0 else { return Poll::Pending };
+        catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx)))
+            .unwrap_or_else(|panic| Poll::Ready(Err(MachineError::panicked(panic).into())))
+    }
+}
+
+impl<Fut> Drop for Work<Fut> {
+    fn drop(&mut self) {
+        let work = self.0.take();
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(work))) {
+            tracing::error!("a task was dropped, and {}", MachineError::panicked(panic));
+        }
+    }
+}
+
+/// The names of the locks behind [`Cluster::run_on_one`] begin with this.
+pub(super) const LOCKS: &str = "slimcluster/task/";
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(60);

@@ -1,0 +1,81 @@
+//! Lets time pass in a test cluster. The time of the log and the wall clock jump. The timeouts between the nodes stay in
+//! real time, so the jump causes no election.
+
+use std::time::{Duration, Instant};
+
+use super::cluster::{PATIENCE, TestCluster, check_clock, ready, wait_for};
+use super::error::TestError;
+use crate::Cluster;
+use crate::error::BoxError;
+use crate::services::tasks::TaskStage;
+
+/// The dates of schedules and the microseconds of the log have room for much more.
+const SKIPPED_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+/// A task that no connected node may run never begins.
+const TASKS_BEGIN_WITHIN: Duration = Duration::from_secs(10);
+
+impl<T> TestCluster<T> {
+    /// Lets `time` pass in one jump. The call returns when all connected nodes have passed the deadlines of their state
+    /// machines, and their keys have expired. Schedules, [`Hold::sleep`](crate::Hold::sleep), rate limits and the
+    /// pauses of failed tasks wake up then, and run in the background.
+    ///
+    /// Connected nodes keep their locks and their leader. Nodes that are cut off lose their locks. A schedule runs only
+    /// for the last due time within the jump. The timers of tokio and the clock of the system do not move.
+    ///
+    /// # Errors
+    /// The cluster has no leader, or the steps add up to more than 100 years.
+    pub async fn advance(&mut self, time: Duration) -> Result<(), TestError> {
+        check_clock()?;
+        if self.time().skipped().saturating_add(time) > SKIPPED_MAX {
+            return Err(TestError::TooFar { time, time_max: SKIPPED_MAX });
+        }
+        let nodes = self.connected();
+        let leader = ready(nodes.clone()).await?;
+        let (leader, cut) = (self.node(leader).clone(), self.running(true));
+        let nodes: Vec<Cluster> = nodes.into_iter().map(|(_, cluster)| cluster).collect();
+        // A task that began after the jump would not notice it.
+        let _ =
+            wait_for(Instant::now() + TASKS_BEGIN_WITHIN, || have_tasks_begun(&nodes).then_some(()).ok_or(())).await;
+        let cut: Vec<Cluster> = cut.into_iter().map(|(_, cluster)| cluster).collect();
+        let jumped = jump(&leader, &nodes, &cut, time).await;
+        leader.time().wake_sleepers();
+        jumped.map_err(|error| TestError::Unavailable { reason: error.to_string() })
+    }
+}
+
+fn have_tasks_begun(nodes: &[Cluster]) -> bool {
+    let tasks: Vec<_> = nodes.iter().flat_map(Cluster::tasks).collect();
+    let has_begun = |name| tasks.iter().any(|(other, progress)| other == name && progress.stage != TaskStage::Waits);
+    tasks.iter().all(|(name, _)| has_begun(name)) && nodes.iter().all(Cluster::have_schedules_begun)
+}
+
+async fn jump(leader: &Cluster, connected: &[Cluster], cut: &[Cluster], time: Duration) -> Result<(), BoxError> {
+    let mut presences = Vec::new();
+    for cluster in connected {
+        presences.push(cluster.outlast(time).await?);
+    }
+    for cluster in cut {
+        cluster.end_locks().await;
+    }
+    let (goal, began) = (leader.log_time().await? + time, Instant::now());
+    leader.time().skip(time);
+    loop {
+        // The leader may change before an entry has the new time.
+        connected.iter().for_each(|cluster| cluster.skip_to(goal));
+        let has_jumped = leader.log_time().await? >= goal;
+        // A state machine may need several entries for the work that is due.
+        if has_jumped && leader.shared().applied.borrow().deadline.is_none_or(|deadline| deadline > goal) {
+            break;
+        }
+        if began.elapsed() > PATIENCE {
+            return Err(format!("a state machine still has a deadline in the past after {PATIENCE:?}").into());
+        }
+    }
+    for presence in presences {
+        presence.release().await?;
+    }
+    for cluster in connected {
+        cluster.catch_up().await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! The time of the application, which a test can advance, and the time limits of calls, which are always real.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use slimcluster_core::WallTime;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+/// The time by which schedules, rate limits and the pauses of tasks go. The nodes of a test cluster share one.
+#[derive(Debug, Default)]
+pub(crate) struct Time {
+    skipped_micros: AtomicU64,
+    has_skipped: Notify,
+}
+
+impl Time {
+    /// How far a test has advanced this time.
+    pub fn skipped(&self) -> Duration {
+        Duration::from_micros(self.skipped_micros.load(Ordering::SeqCst))
+    }
+
+    /// The wall clock. A clock that is set to a time before 1970 counts as 1970.
+    pub fn wall(&self) -> WallTime {
+        WallTime(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + self.skipped()
+    }
+
+    pub async fn sleep(&self, time: Duration) {
+        let (began, skipped) = (tokio::time::Instant::now(), self.skipped());
+        loop {
+            let has_skipped = self.has_skipped.notified();
+            let left = time.saturating_sub(began.elapsed() + (self.skipped() - skipped));
+            if timeout(left, has_skipped).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Advances the time. Sleepers notice that after [`Time::wake_sleepers`].
+    #[cfg(feature = "testing")]
+    pub fn skip(&self, time: Duration) {
+        self.skipped_micros.fetch_add(time.as_micros() as u64, Ordering::SeqCst);
+    }
+
+    #[cfg(feature = "testing")]
+    pub fn wake_sleepers(&self) {
+        self.has_skipped.notify_waiters();
+    }
+}
+
+/// Waits for `work` until `deadline` in real time. A paused clock of tokio jumps to the next timer at once, although the
+/// node on its own thread is about to answer.
+pub(crate) async fn until<T>(deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
+    let mut work = pin!(work);
+    loop {
+        match timeout(deadline.saturating_duration_since(Instant::now()), &mut work).await {
+            Ok(done) => return Some(done),
+            Err(_) if Instant::now() >= deadline => return None,
+            Err(_) => {}
+        }
+    }
+}
