@@ -224,6 +224,7 @@ pub async fn is_ready(number: u16) -> Option<()> {
 pub struct Status {
     pub leader: Option<String>,
     pub voters: Vec<String>,
+    pub term: u64,
     pub commit: u64,
     pub receiving: Option<Receiving>,
 }

@@ -187,17 +187,21 @@ pub async fn submit_all(plan: Plan) -> Result<()> {
     throughput(&plan, &systems, Layout::Durable, plan.puts(), false).await
 }
 
-/// An entry of the log is useful if a client got its reply.
+/// An entry of the log is useful if a client got its reply. An election ends the run with an error.
 pub async fn overload(plan: &Plan) -> Result<()> {
     let mut table = Table::default();
-    let entries = async |cluster: &Cluster| until(async || Some(status(cluster.leader()).await?.commit)).await;
+    let look = async |cluster: &Cluster| until(async || status(cluster.leader()).await).await;
     for system in plan.turns(&[System::Slimcluster]) {
         let mut cluster = Cluster::start(system).await?;
         for &clients in &plan.clients {
             let measure = async |cluster: &mut Cluster| {
-                let before = entries(cluster).await?;
+                let before = look(cluster).await?;
                 let got = cluster.measure(clients, plan.puts(), plan.seconds, false).await?;
-                let useful = 100.0 * got.answered as f64 / (entries(cluster).await? - before) as f64;
+                let after = look(cluster).await?;
+                if after.term != before.term {
+                    return Err(format!("{clients} clients have caused an election").into());
+                }
+                let useful = 100.0 * got.answered as f64 / (after.commit - before.commit) as f64;
                 Ok(vec![("per_second", got.per_second), ("errors", got.errors as f64), ("useful_percent", useful)])
             };
             table.add(clients, system, with_costs(&mut cluster, measure).await?);

@@ -14,9 +14,11 @@ mod load;
 mod node;
 mod openraft_node;
 mod rolling;
+mod shards;
 mod slim;
 mod swap;
 mod transfer;
+mod watching;
 
 use std::path::PathBuf;
 
@@ -64,6 +66,10 @@ enum Args {
     },
     /// SlimCluster: locks, keys and watchers, beside a write.
     Coordination,
+    /// SlimCluster: `wait_for` and events beside a submit, and the memory of an event with 10,000 subscribers.
+    Watching,
+    /// SlimCluster: `owner_of`, the writes of 1,024 idle shards, and how soon they have owners after a crash.
+    Shards,
     /// SlimCluster: 1,000 broadcasts per second to 19 nodes, with and without a quorum.
     Broadcast,
     /// One process of a cluster. The benchmark starts it.
@@ -115,6 +121,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::Rolling => rolling::run().await,
         Args::Broadcast => broadcast::run().await,
         Args::Coordination => coordination::run().await,
+        Args::Watching => watching::run().await,
+        Args::Shards => shards::run().await,
         Args::Node { system, layout, number, folder } => match system {
             Slimcluster | SubmitAll => slim::run(layout, number, &folder).await,
             Ceiling => ceiling::run(layout, number, &folder, false).await,
