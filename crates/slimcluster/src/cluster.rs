@@ -288,6 +288,17 @@ impl Cluster {
         self.stopped().await;
     }
 
+    /// Waits until an orderly stop begins, or the node has ended. A stop begins with SIGTERM, Ctrl-C or
+    /// [`Cluster::shutdown`], when the node has left the cluster, and when its last handle is dropped.
+    ///
+    /// Use it to end streams and other long answers, which would delay the stop. The future borrows nothing and does
+    /// not keep the node running, so it fits `take_until` of a stream and `with_graceful_shutdown` of a server.
+    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut has_begun = self.shared().stop_begun.subscribe();
+        // The wait fails only if the node and all its handles are gone.
+        async move { drop(has_begun.wait_for(|has_begun| *has_begun).await) }
+    }
+
     /// Waits until the node has stopped, and its addresses and storage are free.
     pub async fn stopped(&self) {
         self.shared().wait_stopped().await;

@@ -801,6 +801,11 @@ impl Node {
         }
     }
 
+    /// Whether an orderly stop has begun.
+    pub fn is_stopping(&self) -> bool {
+        self.stopping.is_some()
+    }
+
     fn stop(&mut self, is_leaving: bool) {
         let cx = &mut self.cx;
         if self.stopping.is_none() {

@@ -107,6 +107,10 @@ impl<O: ApplyObserver> EventLoop<O> {
             }
         }
         self.node.end_turn();
+        // The core also stops by itself, after it has left the cluster.
+        if self.node.is_stopping() {
+            self.shared.begin_stop();
+        }
         let mut turn = Turn::Wait;
         while let Some(output) = self.node.poll_output() {
             match output {
@@ -191,6 +195,7 @@ impl<O: ApplyObserver> EventLoop<O> {
     /// if its disk does not answer.
     async fn end(mut self, end: Turn, services: &mut impl LoopHooks) -> Option<String> {
         self.shared.ending.store(true, Ordering::Relaxed);
+        self.shared.begin_stop();
         // The next process may continue the work of the services as soon as it has the storage.
         services.end();
         if end == Turn::Stopped {

@@ -50,6 +50,8 @@ pub(crate) struct Shared {
     pub stored: Mutex<Stored>,
     /// Whether the HTTP server handles the signals, and stops the node itself.
     pub signals_taken: AtomicBool,
+    /// Whether a stop has begun, or the node has ended. The node may still take requests.
+    pub stop_begun: watch::Sender<bool>,
     /// Whether the node was told to stop.
     pub stopping: AtomicBool,
     /// Whether the node is ending. `/readyz` then reports that it is not ready.
@@ -137,6 +139,7 @@ impl Shared {
             commit_index: AtomicU64::new(0),
             stored: Mutex::default(),
             signals_taken: AtomicBool::new(false),
+            stop_begun: watch::Sender::new(false),
             stopping: AtomicBool::new(false),
             ending: AtomicBool::new(false),
             drained: watch::Sender::new(false),
@@ -234,6 +237,11 @@ impl Shared {
     /// When a call that begins now must have its answer.
     pub fn deadline(&self) -> Instant {
         Instant::now() + self.settings.request_timeout
+    }
+
+    /// Tells the application that a stop has begun. This does not stop the node.
+    pub fn begin_stop(&self) {
+        self.stop_begun.send_if_modified(|has_begun| !std::mem::replace(has_begun, true));
     }
 
     pub async fn wait_stopped(&self) {

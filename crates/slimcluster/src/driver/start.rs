@@ -107,6 +107,7 @@ struct Ended<H: Hooks> {
 impl<H: Hooks> Drop for Ended<H> {
     fn drop(&mut self) {
         if let Some(shared) = self.shared.take() {
+            shared.begin_stop();
             shared.inbox.close();
             self.hooks.close();
             shared.end_events();
