@@ -63,13 +63,18 @@ impl Crates {
         let metadata = crate::cargo_command(&["metadata", "--no-deps", "--format-version=1"]).output()?;
         let metadata: Value = serde_json::from_slice(&metadata.stdout)?;
         let folder = Path::new(text(&metadata["target_directory"])).join("interface");
-        let status =
-            crate::cargo_command(&["doc", "--workspace", "--no-deps", "--features=slimcluster/contract,slimcluster/testing", "-q"])
-                .env("RUSTDOC", std::env::current_exe()?)
-                // These flags differ from those of a plain `cargo doc`, so cargo never confuses the two results.
-                .env("RUSTDOCFLAGS", "--cap-lints=allow")
-                .env(OUTPUT, &folder)
-                .status()?;
+        let status = crate::cargo_command(&[
+            "doc",
+            "--workspace",
+            "--no-deps",
+            "--features=slimcluster/contract,slimcluster/testing",
+            "-q",
+        ])
+        .env("RUSTDOC", std::env::current_exe()?)
+        // These flags differ from those of a plain `cargo doc`, so cargo never confuses the two results.
+        .env("RUSTDOCFLAGS", "--cap-lints=allow")
+        .env(OUTPUT, &folder)
+        .status()?;
         if !status.success() {
             return Err("`cargo doc` has failed".into());
         }

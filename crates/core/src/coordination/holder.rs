@@ -230,8 +230,10 @@ impl Holder {
         let is_present = self.own_locks.presence.as_ref().is_some_and(|presence| presence.opened <= index);
         if renews && is_present && reply == Reply::Done {
             let at = if mutant!(RenewalCountedFromCommit) { now } else { at };
+            // Each event extends all holds, so the commands of one batch must make only one.
+            let is_later = self.confirmed < Some(at);
             self.confirmed = self.confirmed.max(Some(at));
-            let until = self.until().filter(|_| self.holds());
+            let until = self.until().filter(|_| is_later && self.holds());
             self.events.extend(until.map(|until| LockEvent::Held { until }));
         }
         if let Some(waiter) = waiter {

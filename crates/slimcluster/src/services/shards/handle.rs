@@ -172,7 +172,7 @@ impl Shards {
         tokio::select! {
             biased;
             () = self.cluster.stopped() => Err(ShardError::ShuttingDown),
-            result = table.wait_for(look) => result,
+            result = table.wait_for_own(look) => result,
         }
     }
 

@@ -32,8 +32,17 @@ pub(super) struct Keeper {
 }
 
 impl Keeper {
-    /// Keeps this process among the candidates, or among the reserves once its node is drained.
+    /// Keeps this process among the candidates, or among the reserves once its node is drained. It leaves when
+    /// a stop begins, so that its shards move while its server still answers.
     pub async fn take_part(self) {
+        tokio::select! {
+            biased;
+            () = self.runner.cluster.stopping() => {}
+            () = self.hold_a_permit() => {}
+        }
+    }
+
+    async fn hold_a_permit(&self) {
         let mut drained = self.runner.cluster.shared().drained.subscribe();
         loop {
             let part = if *drained.borrow_and_update() { Part::Reserves } else { Part::Candidates };
@@ -88,7 +97,7 @@ impl Keeper {
         if is_first {
             sleep(OTHERS_COME_WITHIN).await;
         }
-        let (mut changes, mut tasks) = (table.changes.subscribe(), JoinSet::new());
+        let (mut changes, mut tasks) = (table.owner_changes.subscribe(), JoinSet::new());
         // A task ends when its sender is dropped. Its shard is not asked for again before that end.
         let mut running: BTreeMap<u32, Option<oneshot::Sender<()>>> = BTreeMap::new();
         loop {

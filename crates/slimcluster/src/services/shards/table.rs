@@ -18,6 +18,8 @@ pub(super) struct Table {
     own: Box<[watch::Sender<Option<Shard>>]>,
     /// Counts the changes of `known` and `own`.
     pub changes: watch::Sender<u64>,
+    /// Changes with `known` alone.
+    pub owner_changes: watch::Sender<()>,
 }
 
 pub(super) struct Known {
@@ -34,6 +36,7 @@ impl Table {
             known: ArcSwap::from_pointee(Known { owners: Owners::none(count), holders: vec![None; count as usize] }),
             own: (0..count).map(|_| watch::Sender::new(None)).collect(),
             changes: watch::Sender::new(0),
+            owner_changes: watch::Sender::new(()),
         }
     }
 
@@ -62,12 +65,21 @@ impl Table {
         };
         let holders = (0..owners.count()).map(|shard| owners.of(shard).map(holder)).collect();
         self.known.store(Arc::new(Known { owners, holders }));
+        self.owner_changes.send_replace(());
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Waits until `look` finds something in this table.
+    /// Waits until `look` finds something among the owners.
     pub async fn wait_for<T>(&self, look: impl Fn(&Owners) -> Option<T>) -> T {
-        let mut changes = self.changes.subscribe();
+        self.look_after(self.owner_changes.subscribe(), look).await
+    }
+
+    /// Like [`Table::wait_for`], for a `look` that also reads the own shards.
+    pub async fn wait_for_own<T>(&self, look: impl Fn(&Owners) -> Option<T>) -> T {
+        self.look_after(self.changes.subscribe(), look).await
+    }
+
+    async fn look_after<T, C>(&self, mut changes: watch::Receiver<C>, look: impl Fn(&Owners) -> Option<T>) -> T {
         loop {
             if let Some(found) = look(&self.known().owners) {
                 return found;
