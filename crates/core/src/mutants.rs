@@ -179,6 +179,8 @@ mutants! {
     ForwardNumberedAnew = "forward-numbered-anew",
     /// Outcomes: each outcome goes to the oldest waiting command, even if it names another command.
     OutcomesInOrder = "outcomes-in-order",
+    /// Proposals: the last command of a batch is answered first.
+    OutcomesReversed = "outcomes-reversed",
 
     /// Bootstrap: a node announces its promise to form a cluster before the promise is durable.
     PromiseSaidEarly = "promise-said-early",

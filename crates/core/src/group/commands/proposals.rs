@@ -343,6 +343,7 @@ impl Proposals {
 
     /// Takes the outcomes of applied commands, in the order of the log. Those of one batch make one answer.
     pub(crate) fn on_outcomes(&mut self, outcomes: Vec<(CommandId, Index, CommandOutcome)>) {
+        let outcomes = if mutant!(OutcomesReversed) { outcomes.into_iter().rev().collect() } else { outcomes };
         let mut outcomes = outcomes.into_iter();
         while let Some((id, index, outcome)) = outcomes.next() {
             if self.session != Some(id.session) {
