@@ -74,7 +74,7 @@ impl Cluster {
                 return Err(error.into());
             }
         };
-        let mut server = Server { app, connections: Connections::default(), stopping: watch::Sender::new(false) };
+        let mut server = Server::new(app);
         tokio::select! {
             () = server.accept(&listener) => {}
             () = signals.stop() => {}
@@ -89,15 +89,7 @@ impl Cluster {
         () = server.accept(&listener) => {}
         _ = timeout(TRANSFER_MAX, self.give_up_leadership()) => {}
         }
-        // This ends the streams first, because the last clients may need their room.
-        server.stopping.send_replace(true);
-        let drained = async {
-            if let Err(error) = server.accept_waiting(listener).await {
-                tracing::debug!("the last connections could not be accepted: {error}");
-            }
-            server.connections.all_ended().await;
-        };
-        let _ = timeout_at((Instant::now() + DRAIN_MAX).min(begin + DRAINED_BY), drained).await;
+        let _ = timeout_at((Instant::now() + DRAIN_MAX).min(begin + DRAINED_BY), server.drain(listener)).await;
         // The stopping node answers the requests that still wait.
         let mut shutdown = pin!(self.shutdown());
         let stopped = timeout_at(deadline, async {
@@ -146,6 +138,16 @@ impl Cluster {
     }
 }
 
+/// Serves `app` until `until` ends, and then finishes the requests under way. Advertises nothing, and takes no signals.
+pub(super) async fn serve_until(listener: TcpListener, app: Router, until: impl Future<Output = ()>) {
+    let mut server = Server::new(app);
+    tokio::select! {
+        () = server.accept(&listener) => {}
+        () = until => {}
+    }
+    let _ = timeout(DRAIN_MAX, server.drain(listener)).await;
+}
+
 /// This value lets `serve` handle SIGTERM and Ctrl-C instead of the node, because requests must end before the node.
 struct TakenSignals {
     shared: Arc<driver::Shared>,
@@ -180,6 +182,20 @@ struct Server {
 }
 
 impl Server {
+    fn new(app: Router) -> Self {
+        Server { app, connections: Connections::default(), stopping: watch::Sender::new(false) }
+    }
+
+    /// Closes the listener, and waits until all connections have ended.
+    async fn drain(&mut self, listener: TcpListener) {
+        // This ends the streams first, because the last clients may need their room.
+        self.stopping.send_replace(true);
+        if let Err(error) = self.accept_waiting(listener).await {
+            tracing::debug!("the last connections could not be accepted: {error}");
+        }
+        self.connections.all_ended().await;
+    }
+
     async fn accept(&mut self, listener: &TcpListener) {
         loop {
             if let Err(error) = self.work(listener).await {
@@ -280,8 +296,7 @@ mod tests {
         // This call blocks, so tokio does not look at the listener meanwhile.
         let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         client.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
-        let stopping = watch::Sender::new(false);
-        let mut server = Server { app: Router::new(), connections: Connections::default(), stopping };
+        let mut server = Server::new(Router::new());
         server.accept_waiting(listener).await.unwrap();
         server.connections.all_ended().await;
         let mut answer = String::new();
