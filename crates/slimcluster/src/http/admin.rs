@@ -119,7 +119,7 @@ async fn pass_on(cluster: Cluster, request: Request, next: Next) -> Response {
             strip_hop_by_hop(&mut head.headers);
             Response::from_parts(head, body.into())
         }
-        Err(SendError::NotSent { reason, .. }) => {
+        Err(SendError::NotSent { reason }) => {
             answers::not_applied(format_args!("nothing was done, because {name} cannot be reached: {reason}"))
         }
         Err(SendError::Unknown { reason }) => {

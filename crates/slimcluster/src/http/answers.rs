@@ -44,22 +44,20 @@ pub(super) fn unknown_command(id: CommandId, reason: impl Display) -> Response {
     response
 }
 
-pub(super) fn not_from_the_leader(authority: &str) -> Response {
+pub(super) fn from_a_stranger(authority: &str, role: &str) -> Response {
     let reason =
-        format_args!("the answer from {authority} is not from the leader that was asked; the outcome is unknown");
+        format_args!("the answer from {authority} is not from the {role} that was asked; the outcome is unknown");
     with_outcome(text(StatusCode::BAD_GATEWAY, reason), "unknown")
 }
 
-/// 421: the request names another cluster, node or term. No handler has seen it.
-pub(super) fn misdirected() -> Response {
-    refused(StatusCode::MISDIRECTED_REQUEST, "not applied: this node is not the leader that was asked, in that term")
+/// 421: the request names another cluster, node or term, or a shard that this node does not hold. No handler has seen it.
+pub(super) fn misdirected(role: &str) -> Response {
+    refused(StatusCode::MISDIRECTED_REQUEST, format_args!("not applied: this node is not the {role} that was asked"))
 }
 
-pub(super) fn not_delegable() -> Response {
-    refused(
-        StatusCode::NOT_IMPLEMENTED,
-        "not applied: tunnels and WebSockets are not delegated; connect to the leader itself",
-    )
+pub(super) fn not_delegable(role: &str) -> Response {
+    let reason = "CONNECT is not forwarded, and a WebSocket only with HTTP/1.1 on a server that allows upgrades";
+    refused(StatusCode::NOT_IMPLEMENTED, format_args!("not applied: {reason}; connect to the {role} itself"))
 }
 
 pub(super) fn broken_request(reason: impl Display) -> Response {

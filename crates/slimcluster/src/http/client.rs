@@ -1,150 +1,182 @@
-//! HTTP/1.1 connections to other nodes. Those to the leader are kept for the next request.
+//! Connections to the HTTP servers of other nodes. A layer keeps them for its next requests.
+//!
+//! A connection carries one request at a time, also with HTTP/2. So a stream that stalls never uses up the window of
+//! another client, and the other server's limit of streams does not matter.
 //!
 //! A request was *not sent* if no connection could be made, or if the connection was closed before the first byte was
 //! written. In the second case, hyper returns the request. After any other failure, the outcome is *unknown*, and this
 //! client does not repeat the request.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Request, Response, Version};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{self, SendRequest};
+use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::body::Patience;
+use super::http2;
 use crate::descriptors;
 use crate::spawn::boxed;
 
-/// Keeps connections to one address only, because there is one leader.
 #[derive(Default)]
 pub(super) struct Client {
-    pool: Arc<Mutex<Pool>>,
+    pool: Arc<Pool>,
 }
 
-/// Idle connections to one authority (`HOST:PORT`), the longest idle first.
-#[derive(Default)]
-struct Pool {
-    authority: Arc<str>,
-    idle: Vec<Idle>,
+/// The idle connections to all addresses, the longest idle first.
+type Pool = Mutex<VecDeque<Connection>>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Http1,
+    Http2,
+    /// HTTP/1.1 serves too, if the other server has nothing else.
+    Http2IfSpoken,
 }
 
-struct Idle {
-    sender: SendRequest<Body>,
-    since: Instant,
-}
-
+/// Dropping this value closes the connection.
 pub(super) struct Connection {
-    sender: SendRequest<Body>,
-    authority: Arc<str>,
-    pool: Arc<Mutex<Pool>>,
+    sender: Sender,
+    /// `HOST:PORT`.
+    authority: Box<str>,
+    /// Whether the server has refused HTTP/2. This holds as long as the connection, because the server is the same.
+    is_fallback: bool,
+    idle_since: Option<Instant>,
+    pool: Weak<Pool>,
+}
+
+enum Sender {
+    Http1(http1::SendRequest<Body>),
+    Http2(http2::Sender),
 }
 
 pub(super) enum SendError {
-    NotSent { request: Box<Request<Body>>, reason: String },
+    NotSent { reason: String },
     Unknown { reason: String },
 }
 
 impl Client {
-    /// Sends `request` and returns the head of the answer. The caller gives the connection back after the body.
-    pub async fn send(
-        &self,
-        authority: &str,
-        mut request: Request<Body>,
-        patience: &Patience,
-    ) -> Result<(Response<Incoming>, Connection), SendError> {
-        // The loop ends, because each attempt uses up an idle connection, and a new connection is the last attempt.
-        loop {
-            let (mut connection, reused) = match self.take_idle(authority) {
-                Some(connection) => (connection, true),
-                None => match self.connect(authority).await {
-                    Ok(connection) => (connection, false),
-                    Err(reason) => return Err(SendError::NotSent { request: Box::new(request), reason }),
-                },
-            };
-            let answer = connection.sender.try_send_request(request);
-            let mut error = tokio::select! {
-                biased;
-                answer = answer => match answer {
-                    Ok(response) => return Ok((response, connection)),
-                    Err(error) => error,
-                },
-                () = patience.ends() => {
-                    let reason = format!("{authority} has not answered in time");
-                    return Err(SendError::Unknown { reason });
-                }
-            };
-            request = match error.take_message() {
-                Some(request) if reused => request,
-                Some(request) => {
-                    let reason = describe(authority, error.into_error());
-                    return Err(SendError::NotSent { request: Box::new(request), reason });
-                }
-                None => return Err(SendError::Unknown { reason: describe(authority, error.into_error()) }),
-            };
+    /// Returns an idle connection or a new one. The error is a sentence with the reason.
+    pub async fn connection(&self, authority: &str, protocol: Protocol) -> Result<Connection, String> {
+        if let Some(idle) = self.take_idle(authority, protocol) {
+            return Ok(idle);
         }
-    }
-
-    fn take_idle(&self, authority: &str) -> Option<Connection> {
-        let mut pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
-        if *pool.authority != *authority {
-            return None;
-        }
-        pool.idle.retain(|idle| !idle.sender.is_closed());
-        // Waiting for a connection that is not ready yet could take longer than opening a new one.
-        let position =
-            pool.idle.iter().rposition(|idle| idle.sender.is_ready() && idle.since.elapsed() < IDLE_TIMEOUT)?;
-        let sender = pool.idle.remove(position).sender;
-        Some(Connection { sender, authority: Arc::clone(&pool.authority), pool: Arc::clone(&self.pool) })
-    }
-
-    async fn connect(&self, authority: &str) -> Result<Connection, String> {
-        let stream = match timeout(CONNECT_TIMEOUT, TcpStream::connect(authority)).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return Err(describe(authority, error)),
-            Err(_) => return Err(format!("{authority} cannot be reached")),
+        let http2 = match protocol {
+            Protocol::Http1 => None,
+            Protocol::Http2 | Protocol::Http2IfSpoken => http2::greet(connect(authority).await?).await,
         };
-        if !descriptors::nodes_may_keep(&stream) {
-            return Err(format!("no file descriptor is left for a connection to {authority}"));
-        }
-        // Without these options, requests are slower and a dead leader is noticed later, but everything works.
-        let _ = stream.set_nodelay(true);
-        let _ = SockRef::from(&stream).set_tcp_keepalive(
-            &TcpKeepalive::new()
-                .with_time(KEEPALIVE_TIME)
-                .with_interval(KEEPALIVE_INTERVAL)
-                .with_retries(KEEPALIVE_RETRIES),
-        );
-        let handshake = http1::handshake(TokioIo::new(stream)).await;
-        let (sender, connection) = handshake.map_err(|error| describe(authority, error))?;
-        tokio::spawn(boxed(async move {
-            // The task that waits for the answer also gets the error.
-            let _ = connection.await;
-        }));
-        Ok(Connection { sender, authority: authority.into(), pool: Arc::clone(&self.pool) })
+        let sender = match (http2, protocol) {
+            (Some(sender), _) => Sender::Http2(sender),
+            (None, Protocol::Http2) => return Err(format!("{authority} does not answer in HTTP/2, which gRPC needs")),
+            (None, _) => {
+                let handshake = http1::handshake(TokioIo::new(connect(authority).await?)).await;
+                let (sender, connection) = handshake.map_err(|error| describe(authority, error))?;
+                // The task that waits for the answer also gets the error.
+                tokio::spawn(boxed(async move { drop(connection.with_upgrades().await) }));
+                Sender::Http1(sender)
+            }
+        };
+        let is_fallback = protocol == Protocol::Http2IfSpoken && matches!(sender, Sender::Http1(_));
+        let pool = Arc::downgrade(&self.pool);
+        Ok(Connection { sender, authority: authority.into(), is_fallback, idle_since: None, pool })
+    }
+
+    fn take_idle(&self, authority: &str, protocol: Protocol) -> Option<Connection> {
+        let mut pool = without_stale(&self.pool);
+        let position = pool.iter().rposition(|idle| *idle.authority == *authority && idle.is_ready_for(protocol))?;
+        pool.remove(position)
     }
 }
 
 impl Connection {
-    /// Keeps the connection for the next request, after the whole answer has arrived.
-    pub fn give_back(self) {
-        let mut pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
-        if pool.authority != self.authority {
-            // The leader has changed. Late answers of the old leader may switch the pool back for a moment.
-            pool.idle.clear();
-            pool.authority = self.authority;
-        }
-        let stale = pool.idle.iter().take_while(|idle| idle.since.elapsed() >= IDLE_TIMEOUT).count();
-        pool.idle.drain(..stale);
-        if pool.idle.len() < IDLE_MAX && !self.sender.is_closed() {
-            pool.idle.push(Idle { sender: self.sender, since: Instant::now() });
+    /// Sends `request` and returns the head of the answer. The caller gives the connection back after the body.
+    pub async fn send(&mut self, request: Request<Body>) -> Result<Response<Incoming>, SendError> {
+        let sent = match &mut self.sender {
+            Sender::Http1(sender) => sender.try_send_request(request).await,
+            Sender::Http2(sender) => sender.requests.try_send_request(request).await,
+        };
+        sent.map_err(|mut error| {
+            let is_returned = error.take_message().is_some();
+            let reason = describe(&self.authority, error.into_error());
+            if is_returned { SendError::NotSent { reason } } else { SendError::Unknown { reason } }
+        })
+    }
+
+    pub fn version(&self) -> Version {
+        match self.sender {
+            Sender::Http1(_) => Version::HTTP_11,
+            Sender::Http2(_) => Version::HTTP_2,
         }
     }
+
+    /// Whether the connection comes from the pool, so that the server may have closed it meanwhile.
+    pub fn was_idle(&self) -> bool {
+        self.idle_since.is_some()
+    }
+
+    /// Keeps the connection for the next request, after the whole answer has arrived.
+    pub fn give_back(mut self) {
+        let Some(pool) = self.pool.upgrade().filter(|_| !self.is_closed()) else { return };
+        let mut pool = without_stale(&pool);
+        if pool.len() >= IDLE_MAX {
+            pool.pop_front();
+        }
+        self.idle_since = Some(Instant::now());
+        pool.push_back(self);
+    }
+
+    /// Waiting for a connection that is not ready yet could take longer than opening a new one.
+    fn is_ready_for(&self, protocol: Protocol) -> bool {
+        match (&self.sender, protocol) {
+            (Sender::Http1(sender), Protocol::Http1) => sender.is_ready(),
+            (Sender::Http1(sender), Protocol::Http2IfSpoken) => sender.is_ready() && self.is_fallback,
+            (Sender::Http2(sender), Protocol::Http2 | Protocol::Http2IfSpoken) => sender.requests.is_ready(),
+            (Sender::Http1(_), Protocol::Http2) | (Sender::Http2(_), Protocol::Http1) => false,
+        }
+    }
+
+    fn is_closed(&self) -> bool {
+        match &self.sender {
+            Sender::Http1(sender) => sender.is_closed(),
+            Sender::Http2(sender) => sender.requests.is_closed(),
+        }
+    }
+}
+
+fn without_stale(pool: &Pool) -> MutexGuard<'_, VecDeque<Connection>> {
+    let mut pool = pool.lock().unwrap_or_else(PoisonError::into_inner);
+    while pool.front().and_then(|idle| idle.idle_since).is_some_and(|since| since.elapsed() >= IDLE_TIMEOUT) {
+        pool.pop_front();
+    }
+    pool
+}
+
+async fn connect(authority: &str) -> Result<TcpStream, String> {
+    let stream = match timeout(CONNECT_TIMEOUT, TcpStream::connect(authority)).await {
+        Ok(Ok(stream)) => stream,
+        Ok(Err(error)) => return Err(describe(authority, error)),
+        Err(_) => return Err(format!("{authority} cannot be reached")),
+    };
+    if !descriptors::nodes_may_keep(&stream) {
+        return Err(format!("no file descriptor is left for a connection to {authority}"));
+    }
+    tune(&stream, KEEPALIVE_TIME);
+    Ok(stream)
+}
+
+/// Sends small writes at once, and asks for the other host after it was silent for `silence`.
+pub(super) fn tune(stream: &TcpStream, silence: Duration) {
+    // Without these options, requests are slower and a dead host is noticed later, but everything works.
+    let _ = stream.set_nodelay(true);
+    let probes = TcpKeepalive::new().with_time(silence).with_interval(KEEPALIVE_INTERVAL);
+    let _ = SockRef::from(stream).set_tcp_keepalive(&probes.with_retries(KEEPALIVE_RETRIES));
 }
 
 /// Sends a request once, on a connection of its own, and reads the whole answer.
@@ -155,18 +187,15 @@ pub(super) async fn ask(
 ) -> Result<Response<Bytes>, SendError> {
     let deadline = Instant::now() + within;
     let late = || format!("{authority} has not answered in time");
-    let connected = timeout_at(deadline, Client::default().connect(authority)).await;
-    let mut connection = match connected.unwrap_or_else(|_| Err(late())) {
-        Ok(connection) => connection,
-        Err(reason) => return Err(SendError::NotSent { request: Box::new(request), reason }),
-    };
+    let connected = timeout_at(deadline, Client::default().connection(authority, Protocol::Http1)).await;
+    let mut connection = connected.unwrap_or_else(|_| Err(late())).map_err(|reason| SendError::NotSent { reason })?;
     let answer = async {
-        let answer = connection.sender.send_request(request).await.map_err(|error| describe(authority, error))?;
-        let (head, body) = answer.into_parts();
+        let (head, body) = connection.send(request).await?.into_parts();
         let body = to_bytes(Body::new(body), ANSWER_BYTES_MAX).await;
-        Ok(Response::from_parts(head, body.map_err(|error| describe(authority, error))?))
+        let body = body.map_err(|error| SendError::Unknown { reason: describe(authority, error) })?;
+        Ok(Response::from_parts(head, body))
     };
-    timeout_at(deadline, answer).await.unwrap_or_else(|_| Err(late())).map_err(|reason| SendError::Unknown { reason })
+    timeout_at(deadline, answer).await.unwrap_or_else(|_| Err(SendError::Unknown { reason: late() }))
 }
 
 fn describe(authority: &str, error: impl std::error::Error) -> String {
@@ -178,13 +207,13 @@ fn describe(authority: &str, error: impl std::error::Error) -> String {
 
 /// A node of a large cluster tells less about itself.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// A live leader accepts within a millisecond. A dead one is about to be replaced.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A busy follower delegates about this many requests at the same time.
+/// A live node accepts within a millisecond. A dead one is about to be replaced.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A busy node delegates about this many requests at the same time.
 const IDLE_MAX: usize = 256;
 /// Shorter than the idle timeout of servers, because a request that meets a closing connection has an unknown outcome.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// If the leader's host disappears during an answer, this node notices it after 10 + 3 * 5 s.
+/// If the other host disappears during an answer, this node notices it after 10 + 3 * 5 s.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_RETRIES: u32 = 3;

@@ -2,29 +2,27 @@
 //!
 //! At the limit, a new client replaces the client for which the server has waited longest. If the server waits for no
 //! client, each connection closes after its current answer, so that clients take turns. If no answer ends either, a
-//! stream of events is closed, because its client can continue.
+//! connection with nothing but streams of events or of gRPC is closed, because its client can continue.
+//!
+//! A WebSocket leaves this count with its upgrade, because its handler owns it then. It still needs a descriptor below
+//! the reserve, and each layer limits those that it forwards.
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use axum::body::Body;
-use axum::response::Response;
-use http::Method;
-use http::header::{self, HeaderValue};
-use http_body::Body as _;
-use hyper::body::Incoming;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinSet};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::body::{Observed, Upload};
-use super::{client, headers, streams};
+use super::client;
+use super::turn::{PATIENCE, Turn};
 use crate::descriptors;
 use crate::spawn::boxed;
 
@@ -35,6 +33,8 @@ pub(super) struct Connections {
     /// Whether there is no room, and every connection is busy.
     crowded: Arc<AtomicBool>,
     warned: Option<Instant>,
+    /// Each socket has a receiver, also after an upgrade.
+    sockets: watch::Sender<()>,
 }
 
 impl Connections {
@@ -50,16 +50,9 @@ impl Connections {
         }
         self.crowded.store(false, Ordering::Relaxed);
         let stream = TcpStream::from_std(stream)?;
-        // Without this option, small answers wait until the client has acknowledged earlier ones.
-        let _ = stream.set_nodelay(true);
-        let wait = Wait { for_client: true, since: Instant::now(), patience: Duration::ZERO, bytes: 0 };
-        let turn = Turn {
-            wait: Mutex::new(wait),
-            crowded: Arc::clone(&self.crowded),
-            is_get: AtomicBool::new(false),
-            has_events: AtomicBool::new(false),
-        };
-        Ok(Socket { stream, turn: Arc::new(turn) })
+        client::tune(&stream, KEEPALIVE_TIME);
+        let turn = Arc::new(Turn::new(Arc::clone(&self.crowded)));
+        Ok(Socket { stream, unread: Vec::new(), turn, _open: self.sockets.subscribe() })
     }
 
     pub fn spawn(&mut self, turn: Arc<Turn>, task: impl Future<Output = ()> + Send + 'static) {
@@ -80,9 +73,9 @@ impl Connections {
         false
     }
 
-    /// Closes a stream of events. Returns `false` if there is none.
+    /// Closes a connection that has only streams. Returns `false` if there is none.
     async fn end_a_stream(&mut self) -> bool {
-        let Some((stream, _)) = self.turns.values().find(|(_, turn)| turn.has_events.load(Ordering::Relaxed)) else {
+        let Some((stream, _)) = self.turns.values().find(|(_, turn)| turn.has_only_streams()) else {
             return false;
         };
         stream.abort();
@@ -121,91 +114,38 @@ impl Connections {
             self.one_ended().await;
         }
     }
-}
 
-/// Whether the server waits for the client, or the client for the server.
-pub(super) struct Turn {
-    wait: Mutex<Wait>,
-    crowded: Arc<AtomicBool>,
-    is_get: AtomicBool,
-    has_events: AtomicBool,
-}
-
-struct Wait {
-    for_client: bool,
-    since: Instant,
-    /// How long the client may take, even if others need the room.
-    patience: Duration,
-    bytes: usize,
-}
-
-impl Turn {
-    pub fn ask(self: &Arc<Self>, request: http::Request<Incoming>) -> http::Request<Body> {
-        self.wait(false, PATIENCE);
-        self.has_events.store(false, Ordering::Relaxed);
-        self.is_get.store(request.method() == Method::GET, Ordering::Relaxed);
-        let turn = Arc::clone(self);
-        // Do not change `since`, because only transferred bytes count as progress.
-        let tell = move |_: &Upload, waits| turn.lock().for_client = waits;
-        let (parts, body) = request.into_parts();
-        let body = Upload::new(body, &parts.headers);
-        http::Request::from_parts(parts, Body::new(Observed { body, tell }))
-    }
-
-    pub fn answer(self: &Arc<Self>, mut response: Response) -> Response {
-        if self.crowded.load(Ordering::Relaxed) {
-            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-        }
-        self.wait(true, PATIENCE);
-        // The answer to another method is no stream that a client could continue.
-        self.has_events.store(self.is_get.load(Ordering::Relaxed) && streams::has_events(&response), Ordering::Relaxed);
-        // Keep a node's connection longer, because a request that meets a closing connection has an unknown outcome.
-        let is_node = response.headers().contains_key(&headers::FROM);
-        let idle_patience = if is_node { client::IDLE_TIMEOUT } else { Duration::ZERO };
-        let turn = Arc::clone(self);
-        let tell = move |body: &Body, waits: bool| {
-            turn.wait(!waits, if body.is_end_stream() { idle_patience } else { PATIENCE });
-        };
-        response.map(|body| Body::new(Observed { body, tell }))
-    }
-
-    fn wait(&self, for_client: bool, patience: Duration) {
-        *self.lock() = Wait { for_client, since: Instant::now(), patience, bytes: 0 };
-    }
-
-    fn moved(&self, bytes: usize) {
-        let mut wait = self.lock();
-        wait.bytes += bytes;
-        if wait.bytes >= PROGRESS_BYTES {
-            (wait.since, wait.bytes) = (Instant::now(), 0);
-        }
-    }
-
-    fn waited_for_since(&self, patience: Duration) -> Option<Instant> {
-        let wait = self.lock();
-        (wait.for_client && wait.since.elapsed() >= patience.max(wait.patience)).then_some(wait.since)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Wait> {
-        self.wait.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Also waits for the WebSockets.
+    pub async fn all_closed(&self) {
+        self.sockets.closed().await;
     }
 }
 
 pub(super) struct Socket {
     stream: TcpStream,
+    /// The first bytes of the client, which were read to tell its protocol.
+    unread: Vec<u8>,
     pub turn: Arc<Turn>,
+    _open: watch::Receiver<()>,
 }
 
 impl Socket {
+    /// Whether the client's bytes begin with `expected`. They can be read again afterwards.
+    pub async fn begins_with(&mut self, expected: &[u8]) -> io::Result<bool> {
+        while self.unread.len() < expected.len() && expected.starts_with(&self.unread) {
+            self.unread.reserve(FIRST_READ_BYTES);
+            if self.stream.read_buf(&mut self.unread).await? == 0 {
+                break;
+            }
+        }
+        Ok(self.unread.starts_with(expected))
+    }
+
     fn wrote(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         match &written {
             Poll::Ready(Ok(bytes)) => self.turn.moved(*bytes),
             Poll::Ready(Err(_)) => {}
-            // The answer may be complete, but the client has not read it yet.
-            Poll::Pending => {
-                let mut wait = self.turn.lock();
-                wait.patience = wait.patience.max(PATIENCE);
-            }
+            Poll::Pending => self.turn.note_blocked(),
         }
         written
     }
@@ -213,6 +153,12 @@ impl Socket {
 
 impl AsyncRead for Socket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if !self.unread.is_empty() {
+            let count = self.unread.len().min(buffer.remaining());
+            buffer.put_slice(&self.unread[..count]);
+            self.unread = self.unread[count..].to_vec();
+            return Poll::Ready(Ok(()));
+        }
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         self.turn.moved(buffer.filled().len() - before);
@@ -250,13 +196,12 @@ impl AsyncWrite for Socket {
 
 /// Each connection needs a file descriptor and up to two buffers of 64 KiB.
 pub(super) const CONNECTIONS_MAX: usize = if cfg!(test) { 8 } else { 16_384 };
-/// During a request or an answer, a client may always keep the server waiting this long. Most network stalls are
-/// shorter, and so are most pauses of active clients between requests.
-const PATIENCE: Duration = Duration::from_secs(1);
 /// If no connection has waited for `PATIENCE`, the server may close those that were idle this long between requests.
 const PATIENCE_MIN: Duration = Duration::from_millis(100);
 /// A busy server finishes some answer within this time.
 const MOMENT: Duration = Duration::from_millis(50);
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
-/// Fewer bytes are no progress, so a client cannot keep its connection by sending a byte now and then.
-const PROGRESS_BYTES: usize = 1024;
+/// A silent stream or WebSocket ends 60 + 3 * 5 s after the host of its client has disappeared.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
+/// Most requests fit, so that telling the protocol costs no further read.
+const FIRST_READ_BYTES: usize = 1024;

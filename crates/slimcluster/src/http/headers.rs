@@ -7,10 +7,12 @@ use http::Version;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::uri::Authority;
 use slimcluster_core::{ClusterUuid, NodeId, Term};
+use xxhash_rust::xxh3::xxh3_64;
 
-/// On a delegated request: the node that must handle it, as `CLUSTER/NODEID/TERM`.
+/// On a delegated request: the node that must handle it, as `CLUSTER/NODEID/TERM` for a leader, and as
+/// `CLUSTER/NODEID/shards/HASH` for an owner.
 pub(super) static TO: HeaderName = HeaderName::from_static("slimcluster-to");
-/// On the answer to a delegated request: the node that gave it, as `NODEID/TERM`.
+/// On the answer to a delegated request: the node that gave it, in the same form without `CLUSTER/`.
 pub(super) const FROM: HeaderName = HeaderName::from_static("slimcluster-from");
 /// On an answer: the id of a command whose outcome is unknown.
 pub(super) static COMMAND: HeaderName = HeaderName::from_static("slimcluster-command");
@@ -27,6 +29,16 @@ pub(super) fn addressee(cluster: ClusterUuid, node: NodeId, term: Term) -> Heade
 
 pub(super) fn echo(node: NodeId, term: Term) -> HeaderValue {
     plain(format!("{node}/{term}"))
+}
+
+/// The addressee and the echo for an owner. The name of the shards is hashed, because a header cannot hold every text.
+pub(super) fn of_owner(cluster: ClusterUuid, node: NodeId, shards: &str) -> (HeaderValue, HeaderValue) {
+    let echo = format!("{node}/shards/{:016x}", xxh3_64(shards.as_bytes()));
+    (plain(format!("{cluster}/{echo}")), plain(echo))
+}
+
+pub(super) fn names_an_owner(addressee: &HeaderValue) -> bool {
+    addressee.as_bytes().split(|byte| *byte == b'/').nth(2) == Some(b"shards")
 }
 
 pub(super) fn is_exactly(headers: &HeaderMap, name: &HeaderName, value: &HeaderValue) -> bool {
@@ -51,14 +63,7 @@ pub(super) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     for name in named {
         headers.remove(name);
     }
-    for name in [
-        header::CONNECTION,
-        KEEP_ALIVE.clone(),
-        header::TE,
-        header::TRAILER,
-        header::TRANSFER_ENCODING,
-        header::UPGRADE,
-    ] {
+    for name in [header::CONNECTION, KEEP_ALIVE.clone(), header::TE, header::TRANSFER_ENCODING, header::UPGRADE] {
         headers.remove(name);
     }
     let proxy: Vec<HeaderName> = headers.keys().filter(|name| name.as_str().starts_with("proxy-")).cloned().collect();
@@ -118,9 +123,33 @@ fn append_to_list(headers: &mut HeaderMap, name: &HeaderName, element: &str) {
     }
 }
 
+/// HTTP/2 may split `Cookie`, but HTTP/1.1 must not (RFC 9113, 8.2.3).
+pub(super) fn join_cookies(headers: &mut HeaderMap) {
+    let cookies: Vec<&[u8]> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
+    if cookies.len() > 1
+        && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
+    {
+        headers.insert(header::COOKIE, joined);
+    }
+}
+
+/// Adds the headers with which a request asks for a WebSocket, and an answer grants it.
+pub(super) fn note_web_socket(headers: &mut HeaderMap) {
+    headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+}
+
 pub(super) fn wants_web_socket(headers: &HeaderMap) -> bool {
-    let mut upgrades = headers.get_all(header::UPGRADE).iter().filter_map(|value| value.to_str().ok());
-    upgrades.any(|value| value.split(',').any(|protocol| protocol.trim().eq_ignore_ascii_case("websocket")))
+    lists(headers, &header::UPGRADE, "websocket")
+}
+
+pub(super) fn takes_trailers(headers: &HeaderMap) -> bool {
+    lists(headers, &header::TE, "trailers")
+}
+
+fn lists(headers: &HeaderMap, name: &HeaderName, word: &str) -> bool {
+    let mut lists = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
+    lists.any(|list| list.split(',').any(|element| element.trim().eq_ignore_ascii_case(word)))
 }
 
 /// Makes a header value of printable ASCII. Other text becomes `-`, which equals no real value.
@@ -147,7 +176,6 @@ mod tests {
             ("proxy-authorization", "p"),
             ("proxy-connection", "keep-alive"),
             ("te", "trailers"),
-            ("trailer", "x-sum"),
             ("transfer-encoding", "chunked"),
             ("upgrade", "h2c"),
             ("slimcluster-to", "forged"),

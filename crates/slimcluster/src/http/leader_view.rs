@@ -1,12 +1,13 @@
-//! The part of the status that delegation needs: this node, and the leader.
+//! The part of the status that delegation to the leader needs, and the conclusions from it.
 
+use futures_util::future::BoxFuture;
 use http::HeaderValue;
 use slimcluster_core::{ClusterUuid, NodeId};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
 
 use super::headers;
-use crate::Leader;
+use super::locator::{Locator, Pass, Place, Target, Verdict};
+use crate::{Cluster, Leader, MemberState, Status};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LeaderView {
@@ -17,42 +18,87 @@ pub(super) struct LeaderView {
     pub waiting: Option<String>,
 }
 
-impl LeaderView {
-    pub fn is_led_here(&self) -> bool {
-        self.leader.as_ref().is_some_and(|leader| leader.is_self)
-    }
-
-    /// Returns the header that names this node, if it leads and `addressee` names its cluster, id and term.
-    pub fn echo_if_addressed(&self, addressee: &HeaderValue) -> Option<HeaderValue> {
-        let cluster = self.cluster?;
-        let leader = self.leader.as_ref().filter(|leader| leader.is_self && leader.id == self.own)?;
-        let is_me = *addressee == headers::addressee(cluster, self.own, leader.term);
-        is_me.then(|| headers::echo(self.own, leader.term))
-    }
-}
-
 pub(super) trait LeaderSource: Send + Sync + 'static {
     fn leader_view(&self) -> LeaderView;
+    /// Whether the node is a member that is neither declared dead nor has left.
+    fn is_present(&self, node: NodeId) -> bool;
     /// Returns a receiver whose value changes after every change of the view.
     fn changes(&self) -> watch::Receiver<u64>;
+    fn stopping(&self) -> BoxFuture<'static, ()>;
 }
 
-/// Waits until there is a leader that can be asked, or until `deadline`.
-pub(super) async fn wait_for_leader(source: &dyn LeaderSource, deadline: Instant) -> LeaderView {
-    let mut changes = source.changes();
-    loop {
-        changes.mark_unchanged();
-        let view = source.leader_view();
-        // A leader without an HTTP address cannot be asked. Gossip needs a moment to spread the address.
-        let found = view.cluster.is_some()
-            && view.leader.as_ref().is_some_and(|leader| leader.is_self || leader.http.is_some());
-        if found {
-            return view;
+/// Finds the leader for every key.
+pub(super) struct Leaders<S>(pub S);
+
+impl<S: LeaderSource> Locator for Leaders<S> {
+    fn role(&self) -> &'static str {
+        "leader"
+    }
+
+    fn locate(&self, _: &str) -> Place {
+        let LeaderView { cluster, leader, waiting, .. } = self.0.leader_view();
+        match (cluster, leader, waiting) {
+            (_, Some(Leader { is_self: true, .. }), _) => Place::Here(Pass::default()),
+            (Some(cluster), Some(Leader { id, term, http: Some(authority), .. }), _) => {
+                let (addressee, echo) = (headers::addressee(cluster, id, term), headers::echo(id, term));
+                Place::There(Target { node: id, authority, addressee, echo })
+            }
+            // Gossip needs a moment to spread the address.
+            (Some(_), Some(Leader { id, .. }), _) => {
+                Place::NotYet(format!("the leader, node {id}, advertises no HTTP address"))
+            }
+            (_, _, Some(waiting)) => Place::NotYet(format!("no leader is known: {waiting}")),
+            (_, _, None) => Place::NotYet("no leader is known".to_owned()),
         }
-        match timeout_at(deadline, changes.changed()).await {
-            Ok(Ok(())) => {}
-            // The deadline has passed, or the node has stopped and nothing will change any more.
-            Ok(Err(_)) | Err(_) => return source.leader_view(),
+    }
+
+    fn judge(&self, addressee: &HeaderValue, key: Option<&str>) -> Verdict {
+        if key.is_none() && headers::names_an_owner(addressee) {
+            return Verdict::Foreign;
         }
+        let LeaderView { cluster, own, leader, .. } = self.0.leader_view();
+        match (cluster, leader.filter(|leader| leader.is_self && leader.id == own)) {
+            (Some(cluster), Some(Leader { term, .. })) if *addressee == headers::addressee(cluster, own, term) => {
+                Verdict::Accepted { pass: Pass::default(), echo: headers::echo(own, term) }
+            }
+            _ => Verdict::Refused,
+        }
+    }
+
+    /// A former leader may finish its streams, as it does for its own clients.
+    fn is_outdated(&self, _: &str, target: &Target) -> bool {
+        !self.0.is_present(target.node) && self.0.leader_view().leader.is_some_and(|now| now.id != target.node)
+    }
+
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.0.changes()
+    }
+
+    fn stopping(&self) -> BoxFuture<'static, ()> {
+        self.0.stopping()
+    }
+}
+
+impl LeaderSource for Cluster {
+    fn leader_view(&self) -> LeaderView {
+        let view = self.shared().view.load();
+        let Status { uuid, leader, .. } = &view.status;
+        let waiting = view.status.waiting().map(str::to_owned);
+        LeaderView { cluster: *uuid, own: view.own, leader: leader.clone(), waiting }
+    }
+
+    fn is_present(&self, node: NodeId) -> bool {
+        let view = self.shared().view.load();
+        let member = view.members.iter().find(|member| member.id == node);
+        member.is_some_and(|member| matches!(member.state, MemberState::Alive | MemberState::Suspect))
+    }
+
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.shared().changes.subscribe()
+    }
+
+    fn stopping(&self) -> BoxFuture<'static, ()> {
+        let cluster = self.clone();
+        Box::pin(async move { Cluster::stopped(&cluster).await })
     }
 }

@@ -9,31 +9,26 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::ConnectInfo;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::{TcpListener, TcpStream, ToSocketAddrs, lookup_host};
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tower::ServiceExt as _;
+use tokio::net::{TcpListener, ToSocketAddrs, lookup_host};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::connections::{Connections, Socket};
-use super::streams::Closing;
+use super::server::Server;
 use crate::signals::Signals;
 use crate::transport::bindable;
-use crate::{Cluster, Error, Result, descriptors, driver, settings};
+use crate::{Cluster, Error, Result, driver, settings};
 
 impl Cluster {
-    /// Serves `app` over HTTP/1.1 at `address` until SIGTERM, Ctrl-C, or the end of the node. Then hands the
-    /// leadership over, finishes the requests under way, stops the node, and returns, all within ten seconds.
+    /// Serves `app` at `address` until SIGTERM, Ctrl-C, or the end of the node. Then hands the leadership over,
+    /// finishes the requests under way, stops the node, and returns, all within ten seconds.
+    ///
+    /// The port accepts HTTP/1.1, and HTTP/2 with prior knowledge, as gRPC clients speak it without TLS.
     ///
     /// Advertises the bound address unless `advertise_http` was used. Ignores signals if the builder has
     /// `handle_signals(false)`. Handlers may extract `ConnectInfo<SocketAddr>`.
     ///
     /// Each connection needs a file descriptor (`ulimit -n`). A quarter of the descriptors, at most 256, is reserved
     /// for the log and other nodes. When the rest is in use, new clients replace idle and slow ones, and
-    /// then streams of server-sent events.
+    /// then streams of server-sent events and of gRPC.
     ///
     /// # Errors
     /// [`Error::Io`] if the address cannot be bound. [`Error::Failed`] if the storage or consensus has failed: a
@@ -101,7 +96,7 @@ impl Cluster {
         if stopped.await.is_err() {
             tracing::warn!(node = self.node_name(), "the node has not stopped in time");
         }
-        let _ = timeout(LAST_ANSWERS, server.connections.all_ended()).await;
+        let _ = timeout(LAST_ANSWERS, server.connections.all_closed()).await;
         // Dropping the server closes the remaining connections.
         match &*self.shared().failed.borrow() {
             Some(reason) => Err(Error::Failed(reason.to_string())),
@@ -175,98 +170,6 @@ impl Drop for TakenSignals {
     }
 }
 
-struct Server {
-    app: Router,
-    connections: Connections,
-    stopping: watch::Sender<bool>,
-}
-
-impl Server {
-    fn new(app: Router) -> Self {
-        Server { app, connections: Connections::default(), stopping: watch::Sender::new(false) }
-    }
-
-    /// Closes the listener, and waits until all connections have ended.
-    async fn drain(&mut self, listener: TcpListener) {
-        // This ends the streams first, because the last clients may need their room.
-        self.stopping.send_replace(true);
-        if let Err(error) = self.accept_waiting(listener).await {
-            tracing::debug!("the last connections could not be accepted: {error}");
-        }
-        self.connections.all_ended().await;
-    }
-
-    async fn accept(&mut self, listener: &TcpListener) {
-        loop {
-            if let Err(error) = self.work(listener).await {
-                // The application has probably used up the file descriptors.
-                tracing::debug!("a connection could not be accepted: {error}");
-                self.connections.make_room().await;
-            }
-        }
-    }
-
-    async fn work(&mut self, listener: &TcpListener) -> io::Result<()> {
-        tokio::select! {
-            () = self.connections.one_ended() => {}
-            () = descriptors::wanted() => {
-                self.connections.make_room().await;
-            }
-            accepted = listener.accept() => {
-                let (stream, peer) = accepted?;
-                self.admit(stream, peer).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn admit(&mut self, stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
-        let socket = self.connections.admit(stream).await?;
-        let turn = Arc::clone(&socket.turn);
-        let task = connection(socket, peer, self.app.clone(), self.stopping.subscribe());
-        self.connections.spawn(turn, task);
-        Ok(())
-    }
-
-    /// Takes the last clients. The system has connected them already, and closing the listener would drop them.
-    async fn accept_waiting(&mut self, listener: TcpListener) -> io::Result<()> {
-        // Ask the system itself, because tokio learns of new clients only from time to time.
-        let listener = listener.into_std()?;
-        while let Ok((stream, peer)) = listener.accept() {
-            stream.set_nonblocking(true)?;
-            self.admit(TcpStream::from_std(stream)?, peer).await?;
-        }
-        Ok(())
-    }
-}
-
-async fn connection(socket: Socket, peer: SocketAddr, app: Router, mut stopping: watch::Receiver<bool>) {
-    let turn = Arc::clone(&socket.turn);
-    let closing = Closing(Some(stopping.clone()));
-    let service = service_fn(move |request| {
-        let mut request = turn.ask(request);
-        request.extensions_mut().insert(ConnectInfo(peer));
-        request.extensions_mut().insert(closing.clone());
-        let (answer, turn) = (app.clone().oneshot(request), Arc::clone(&turn));
-        async move { answer.await.map(|answer| turn.answer(answer)) }
-    });
-    let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(HEADER_READ_MAX).max_buf_size(BUFFER_BYTES_MAX);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service).with_upgrades());
-    let stop = async {
-        // The server lives longer than its connections.
-        let _ = stopping.wait_for(|stopping| *stopping).await;
-        sleep(LAST_REQUESTS).await;
-    };
-    tokio::select! {
-        // First read what has arrived. Otherwise, a connection without any request yet would be closed.
-        biased;
-        _ = connection.as_mut() => return,
-        () = stop => connection.as_mut().graceful_shutdown(),
-    }
-    let _ = connection.await;
-}
-
 /// Supervisors often kill a process ten seconds after SIGTERM.
 const STOP_MAX: Duration = Duration::from_millis(9_000);
 /// Leader tasks get 3 s to end, and the next leader an election timeout to catch up.
@@ -275,32 +178,5 @@ const TRANSFER_MAX: Duration = Duration::from_secs(4);
 const DRAINED_BY: Duration = Duration::from_secs(5);
 /// Requests may take this long before the node begins to stop. The stopping node answers those that wait for a quorum.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
-/// Requests that are on their way when the server stops get this time to arrive.
-const LAST_REQUESTS: Duration = Duration::from_millis(20);
-/// The last answers may take this long after the node has stopped.
+/// The last answers, and the last frames of WebSockets, may take this long after the node has stopped.
 const LAST_ANSWERS: Duration = Duration::from_millis(500);
-/// The buffer for each direction of a connection. It also limits the head of a request.
-const BUFFER_BYTES_MAX: usize = 64 * 1024;
-/// A client may be silent this long. Load balancers must close idle connections first, and usually do so after 60 s.
-const HEADER_READ_MAX: Duration = Duration::from_secs(75);
-
-#[cfg(test)]
-mod tests {
-    use std::io::{Read as _, Write as _};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_client_that_connects_just_before_the_stop_gets_its_answer() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        // This call blocks, so tokio does not look at the listener meanwhile.
-        let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        client.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
-        let mut server = Server::new(Router::new());
-        server.accept_waiting(listener).await.unwrap();
-        server.connections.all_ended().await;
-        let mut answer = String::new();
-        client.read_to_string(&mut answer).unwrap();
-        assert!(answer.starts_with("HTTP/1.0 404"), "{answer}");
-    }
-}

@@ -36,7 +36,7 @@ pub(super) struct Slot(());
 impl Slot {
     /// The error is a sentence that names the limit.
     pub fn take() -> Result<Slot, String> {
-        let connections = descriptors::clients_max().min(CONNECTIONS_MAX);
+        let connections = connections_max();
         let most = connections - (connections / 4).min(KEPT_FREE_MAX);
         let (slot, taken) = (Slot(()), SLOTS_TAKEN.fetch_add(1, Ordering::Relaxed));
         let remedy = if connections < CONNECTIONS_MAX { ", or raise its `ulimit -n`" } else { "" };
@@ -50,6 +50,16 @@ impl Drop for Slot {
     fn drop(&mut self) {
         SLOTS_TAKEN.fetch_sub(1, Ordering::Relaxed);
     }
+}
+
+/// The WebSockets and requests of HTTP/2 that one layer forwards at a time. Each needs up to two descriptors, so a
+/// quarter of the connections stays free.
+pub(super) fn forwarded_max() -> usize {
+    connections_max() * 3 / 8
+}
+
+fn connections_max() -> usize {
+    descriptors::clients_max().min(CONNECTIONS_MAX)
 }
 
 /// An answer of server-sent events. The header tells nginx to pass each one on at once.
@@ -77,8 +87,8 @@ pub(super) fn refused(request: &HeaderMap, reason: impl Display) -> Response {
 }
 
 /// Whether the client of this answer continues by itself after the end of its connection.
-pub(super) fn has_events(response: &Response) -> bool {
-    response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(EVENTS.as_bytes()))
+pub(super) fn has_events(answer: &HeaderMap) -> bool {
+    answer.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(EVENTS.as_bytes()))
 }
 
 /// Ends when the server no longer waits for long answers. It is part of each request that `Cluster::serve` handles.

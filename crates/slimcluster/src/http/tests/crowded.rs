@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::super::connections::CONNECTIONS_MAX;
 use super::super::streams;
-use super::world::stream;
+use super::world::{connect_http2, get as get_request, soon, stream, text};
 use crate::{Cluster, MemoryNetwork};
 
 /// For each request, `/slow` adds a permit to `asked`, and waits for a permit from `go_on` before it answers.
@@ -147,4 +147,50 @@ async fn streams_of_the_application_leave_room_for_health_checks() {
         watchers.push(watcher);
     }
     assert!(served.quick().await.ends_with("quick"));
+}
+
+#[tokio::test]
+async fn a_connection_of_http2_makes_room_only_if_none_of_its_requests_is_busy() {
+    let served = served().await;
+    let (mut busy, _) = connect_http2(&served.address.to_string()).await;
+    let slow = tokio::spawn(busy.send_request(get_request("http://x/slow")));
+    served.asked.acquire().await.unwrap().forget();
+    // The latest event on this connection is a finished answer, and no other connection is older.
+    let quick = busy.send_request(get_request("http://x/quick")).await.unwrap();
+    assert_eq!(text(quick.map(Body::new)).await, "quick");
+    let mut idle = Vec::new();
+    for _ in 0..2 * CONNECTIONS_MAX {
+        let (mut client, _) = connect_http2(&served.address.to_string()).await;
+        assert_eq!(soon(client.send_request(get_request("http://x/quick"))).await.unwrap().status(), 200);
+        idle.push(client);
+    }
+    served.go_on.add_permits(1);
+    assert_eq!(text(slow.await.unwrap().unwrap().map(Body::new)).await, "slow");
+}
+
+#[tokio::test]
+async fn busy_clients_of_http2_take_turns() {
+    let served = served().await;
+    let mut busy = Vec::new();
+    for _ in 0..CONNECTIONS_MAX {
+        let (mut client, _) = connect_http2(&served.address.to_string()).await;
+        // Each client has a request under way at all times.
+        for _ in 0..2 {
+            let mut client = client.clone();
+            tokio::spawn(async move { while client.send_request(get_request("http://x/slow")).await.is_ok() {} });
+        }
+        served.asked.acquire_many(2).await.unwrap().forget();
+        client.ready().await.unwrap();
+        busy.push(client);
+    }
+    let answers = async {
+        loop {
+            served.go_on.add_permits(1);
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        answer = served.quick() => assert!(answer.ends_with("quick")),
+        () = answers => {}
+    }
 }

@@ -65,7 +65,7 @@ async fn there_is_never_a_second_hop() {
 #[tokio::test]
 async fn a_delegated_request_that_is_not_selected_here_is_judged_all_the_same() {
     let node = TestNode::leader(2);
-    let layer = super::super::DelegateToLeader::new(std::sync::Arc::new(node), |_| false);
+    let layer = super::super::DelegateToLeader::new(node, |_| false);
     let app = Router::new().fallback(|| async { "done" }).layer(layer);
     assert_eq!(
         ask(&app, addressed(CLUSTER, 2, TERM)).await.headers()["slimcluster-from"],
@@ -115,7 +115,7 @@ async fn who_keeps_refusing_is_asked_until_the_bound_only() {
     let node = TestNode::follower_of(2, &serve(old.unreached()).await);
     let response = ask(&node.unreached(), post("x")).await;
     assert_eq!(verdict(&response), NOT_APPLIED);
-    assert!(text(response).await.contains("does not lead"));
+    assert!(text(response).await.contains("is not the leader"));
     assert_eq!(old.handled(), 0);
 }
 

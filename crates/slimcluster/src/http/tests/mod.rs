@@ -2,7 +2,10 @@
 
 mod broken;
 mod crowded;
+mod grpc;
+mod http2;
 mod judged;
 mod passed;
 mod streamed;
+mod web_sockets;
 mod world;

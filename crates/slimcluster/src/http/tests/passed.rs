@@ -29,7 +29,7 @@ async fn the_leader_handles_its_own_requests() {
 async fn what_is_not_selected_stays_on_this_node() {
     let leader = TestNode::leader(2);
     let node = TestNode::follower_of(2, &serve(leader.unreached()).await);
-    let layer = super::super::DelegateToLeader::new(std::sync::Arc::new(node), |request| request.uri().path() == "/a");
+    let layer = super::super::DelegateToLeader::new(node, |request| request.uri().path() == "/a");
     let app = Router::new().fallback(|| async { "here" }).layer(layer);
     assert_eq!(text(ask(&app, get("/b")).await).await, "here");
     assert_eq!(leader.handled(), 0);
@@ -88,8 +88,9 @@ async fn the_request_crosses_whole_except_for_what_concerns_one_connection() {
     assert_eq!(response.headers().get_all("set-cookie").iter().collect::<Vec<_>>(), ["a=1", "b=2"]);
     assert_eq!(
         text(response).await,
-        "PUT /a%20b/c?x=1&y=%2F\nauthorization: Bearer t\ncontent-length: 3\nhost: shop.example\nvia: 1.1 slimcluster\n\
-         x-forwarded-for: 192.0.2.9\nx-forwarded-host: shop.example\nx-list: 1\nx-list: 2\n"
+        "PUT /a%20b/c?x=1&y=%2F\nauthorization: Bearer t\nconnection: te\ncontent-length: 3\nhost: shop.example\n\
+         te: trailers\nvia: 1.1 slimcluster\nx-forwarded-for: 192.0.2.9\nx-forwarded-host: shop.example\n\
+         x-list: 1\nx-list: 2\n"
     );
 }
 
@@ -143,7 +144,7 @@ async fn a_nested_router_delegates_the_whole_path() {
 }
 
 #[tokio::test]
-async fn what_is_no_exchange_of_request_and_answer_is_refused() {
+async fn connect_and_a_web_socket_without_a_connection_are_refused() {
     let leader = TestNode::leader(2);
     let app = TestNode::follower_of(2, &serve(leader.unreached()).await).unreached();
     let web_socket = Request::get("/").header("connection", "upgrade").header("upgrade", "websocket");

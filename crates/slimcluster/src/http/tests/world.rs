@@ -11,15 +11,19 @@ use axum::Router;
 use axum::body::Body;
 use axum::response::Response;
 use futures_core::Stream;
+use futures_util::future::BoxFuture;
 use http::Request;
 use http_body_util::BodyExt as _;
+use hyper::client::conn::http2::SendRequest;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use slimcluster_core::{ClusterUuid, NodeId, Term};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::Sleep;
 use tower::ServiceExt as _;
 
-use super::super::delegate::DelegateToLeader;
+use super::super::DelegateToLeader;
 use super::super::leader_view::{LeaderSource, LeaderView};
 use crate::Leader;
 
@@ -31,6 +35,9 @@ pub struct TestNode {
     view: Arc<Mutex<LeaderView>>,
     changes: Arc<watch::Sender<u64>>,
     pub handled: Arc<AtomicUsize>,
+    pub stopping: watch::Sender<bool>,
+    /// The node that is declared dead.
+    pub dead: Arc<Mutex<Option<NodeId>>>,
 }
 
 impl LeaderSource for TestNode {
@@ -41,12 +48,27 @@ impl LeaderSource for TestNode {
     fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
+
+    fn is_present(&self, node: NodeId) -> bool {
+        *self.dead.lock().unwrap() != Some(node)
+    }
+
+    fn stopping(&self) -> BoxFuture<'static, ()> {
+        let stopping = self.stopping.clone();
+        Box::pin(async move { drop(stopping.subscribe().wait_for(|stopping| *stopping).await) })
+    }
 }
 
 impl TestNode {
     pub fn new(id: u128) -> Self {
         let view = LeaderView { cluster: Some(CLUSTER), own: NodeId(id), leader: None, waiting: None };
-        TestNode { view: Arc::new(Mutex::new(view)), changes: Arc::new(watch::Sender::new(0)), handled: Arc::default() }
+        TestNode {
+            view: Arc::new(Mutex::new(view)),
+            changes: Arc::new(watch::Sender::new(0)),
+            handled: Arc::default(),
+            stopping: watch::Sender::new(false),
+            dead: Arc::default(),
+        }
     }
 
     pub fn leader(id: u128) -> Self {
@@ -72,7 +94,7 @@ impl TestNode {
     }
 
     pub fn layer(&self) -> DelegateToLeader {
-        DelegateToLeader::new(Arc::new(self.clone()), |_| true).leader_wait(Duration::from_millis(300))
+        DelegateToLeader::new(self.clone(), |_| true).leader_wait(Duration::from_millis(300))
     }
 
     pub fn app(&self, handler: impl Fn(Request<Body>) -> Response + Clone + Send + Sync + 'static) -> Router {
@@ -99,6 +121,41 @@ pub async fn serve(app: Router) -> String {
     let authority = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move { axum::serve(listener, app).await });
     authority
+}
+
+/// Like [`serve`], with the server of this crate, which also speaks HTTP/2.
+pub async fn serve_both(app: Router) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let authority = listener.local_addr().unwrap().to_string();
+    tokio::spawn(super::super::serve::serve_until(listener, app, std::future::pending()));
+    authority
+}
+
+/// Like [`serve`], with a server that speaks only HTTP/1.1, as the nodes of earlier releases do.
+pub async fn serve_http1(app: Router) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let authority = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let app = app.clone();
+            let service = hyper::service::service_fn(move |request| app.clone().oneshot(request));
+            let builder = hyper::server::conn::http1::Builder::new();
+            tokio::spawn(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
+        }
+    });
+    authority
+}
+
+/// Opens a connection of HTTP/2. The task ends with the connection.
+pub async fn connect_http2(authority: &str) -> (SendRequest<Body>, JoinHandle<hyper::Result<()>>) {
+    let stream = TokioIo::new(TcpStream::connect(authority).await.unwrap());
+    let (sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+    (sender, tokio::spawn(connection))
+}
+
+/// The limit is generous: only a hang exceeds it.
+pub async fn soon<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(Duration::from_secs(30), work).await.expect("an end in time")
 }
 
 pub async fn nowhere() -> String {

@@ -1,0 +1,59 @@
+//! Recognises gRPC, and gives its clients errors in their own form. They ignore the body of an HTTP error, and take 502
+//! and 504 for `UNAVAILABLE`, which invites them to repeat a call that may have been applied.
+
+use std::fmt::Write as _;
+
+use axum::body::{Body, to_bytes};
+use axum::response::Response;
+use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use http::{StatusCode, Version};
+
+use super::headers::OUTCOME;
+
+pub(super) fn is_call(version: Version, headers: &HeaderMap) -> bool {
+    version == Version::HTTP_2 && has_messages(headers)
+}
+
+/// Whether the body consists of gRPC messages. `application/grpc-web` is ordinary HTTP.
+pub(super) fn has_messages(headers: &HeaderMap) -> bool {
+    let rest = headers.get(CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(GRPC.as_bytes()));
+    matches!(rest, Some([] | [b'+' | b';', ..]))
+}
+
+/// Turns a response of `answers` into a gRPC status without messages.
+pub(super) async fn instead_of(response: Response) -> Response {
+    let (head, body) = response.into_parts();
+    let sentence = to_bytes(body, usize::MAX).await.unwrap_or_default();
+    let code = if head.status == StatusCode::SERVICE_UNAVAILABLE { UNAVAILABLE } else { UNKNOWN };
+    let mut response = Response::new(Body::empty());
+    *response.headers_mut() = status(code, sentence.trim_ascii_end(), head.headers.get(&OUTCOME).cloned());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
+    response
+}
+
+/// The trailers of an answer that has begun. A client gets the same code if its own connection breaks.
+pub(super) fn broken_off(reason: &str) -> HeaderMap {
+    let sentence = format!("the answer has broken off: {reason}");
+    status(UNAVAILABLE, sentence.as_bytes(), Some(HeaderValue::from_static("unknown")))
+}
+
+fn status(code: u16, sentence: &[u8], outcome: Option<HeaderValue>) -> HeaderMap {
+    let mut message = String::new();
+    for &byte in sentence {
+        match byte {
+            b' '..=b'~' if byte != b'%' => message.push(char::from(byte)),
+            _ => drop(write!(message, "%{byte:02X}")),
+        }
+    }
+    let mut headers = HeaderMap::new();
+    headers.insert("grpc-status", HeaderValue::from(code));
+    if let Ok(message) = HeaderValue::try_from(message) {
+        headers.insert("grpc-message", message);
+    }
+    headers.extend(outcome.map(|outcome| (OUTCOME.clone(), outcome)));
+    headers
+}
+
+const GRPC: &str = "application/grpc";
+const UNKNOWN: u16 = 2;
+const UNAVAILABLE: u16 = 14;
