@@ -13,7 +13,7 @@
 //! * [`Replicated`]: submits commands and reads the state, on any node.
 //! * [`Cluster`]: the running node, with its members, leader, [`status`] and [`events`].
 //! * [`Error`] and [`SubmitError`]: what happened to an operation that failed.
-//! * [`http`]: forwards requests to the leader, and serves health checks.
+//! * [`http`]: forwards requests to the leader or to the owner of a key, and serves health checks.
 //! * [`transport`], [`storage`], [`discovery`]: the parts that you can replace.
 //! * `testing`, with the feature `testing`: a cluster for your tests, with faults and a time that can be advanced.
 //! * `contract`, with the feature `contract`: tests for your own storage, transport or codec.
@@ -38,6 +38,7 @@ compile_error!("SlimCluster runs on Linux and macOS");
 #[doc = include_str!("../docs/keys.md")]
 #[doc = include_str!("../docs/rate-limits.md")]
 #[doc = include_str!("../docs/messages.md")]
+#[cfg_attr(feature = "http", doc = include_str!("../docs/forwarding.md"))]
 #[doc = include_str!("../docs/membership.md")]
 #[doc = include_str!("../docs/operations.md")]
 #[cfg_attr(feature = "contract", doc = include_str!("../docs/plug-ins.md"))]
