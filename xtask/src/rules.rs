@@ -79,6 +79,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("examples/cache", &["slimcluster", "slimcluster-options"]),
     ("examples/jobs", &["slimcluster", "slimcluster-options"]),
     ("examples/kv", &["slimcluster", "slimcluster-options"]),
+    ("examples/rooms", &["slimcluster", "slimcluster-options"]),
     ("bench", &["slimcluster"]),
 ];
 /// Only `slimcluster` and the packages above it may use these crates, even in tests.

@@ -11,7 +11,7 @@ use super::rustdoc::text;
 
 pub const TOOL: &str = "slimcluster";
 pub const SIMULATOR: &str = "slimcluster-sim";
-pub const EXAMPLES: [&str; 4] = ["cache", "counter", "jobs", "kv"];
+pub const EXAMPLES: [&str; 5] = ["cache", "counter", "jobs", "kv", "rooms"];
 
 /// The executables, by their names.
 pub struct Programs(BTreeMap<String, PathBuf>);

@@ -157,6 +157,7 @@ fn examples(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {
         let requests: &[&str] = match program {
             "cache" => &["PUT /prices/tea/3", "GET /prices/tea"],
             "counter" => &["POST /counter/increment", "POST /counter/decrement", "POST /counter/reset", "GET /counter"],
+            "rooms" => &["POST /rooms/lobby/say"],
             "jobs" => &["POST /mails/ada", "POST /invoices"],
             _ => &[
                 "PUT /kv/a",

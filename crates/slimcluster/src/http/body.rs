@@ -66,6 +66,7 @@ impl Patience {
         limit.saturating_sub(wait.since.elapsed())
     }
 
+    /// Notes progress, or that the request now waits for its client.
     pub fn note(&self, for_client: bool) {
         let mut wait = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if for_client && wait.for_client {

@@ -1,5 +1,5 @@
-//! Recognises gRPC, and gives its clients errors in their own form. They ignore the body of an HTTP error, and take 502
-//! and 504 for `UNAVAILABLE`, which invites them to repeat a call that may have been applied.
+//! Recognises gRPC, and gives its clients errors in their own form. They ignore the body of an HTTP error, and turn 502
+//! and 504 into `UNAVAILABLE`, which invites them to repeat a call that may have been applied.
 
 use std::fmt::Write as _;
 

@@ -98,7 +98,6 @@ impl LeaderSource for Cluster {
     }
 
     fn stopping(&self) -> BoxFuture<'static, ()> {
-        let cluster = self.clone();
-        Box::pin(async move { Cluster::stopped(&cluster).await })
+        Box::pin(Cluster::stopping(self))
     }
 }

@@ -76,10 +76,12 @@ mod streams;
 #[cfg(test)]
 mod tests;
 mod to_leader;
+mod to_owner;
 mod tokens;
 mod tunnel;
 mod turn;
 
 pub use limit::{LimitRequests, LimitRequestsService};
 pub use to_leader::{DelegateToLeader, DelegateToLeaderService};
+pub use to_owner::{DelegateToOwner, DelegateToOwnerService, path_param};
 pub(crate) use tokens::Tokens;

@@ -11,7 +11,7 @@ use http::Version;
 use http_body::{Body as _, Frame, SizeHint};
 use tokio::time::timeout;
 
-use super::body::{CLIENT_TIMEOUT, Observed, Patience};
+use super::body::{CLIENT_TIMEOUT, Patience};
 
 pub(super) enum Payload {
     Whole(Bytes),
@@ -44,17 +44,13 @@ impl Payload {
 
     /// The body for the next attempt. [`Payload::rewind`] must succeed between two attempts.
     pub fn next(&self, patience: &Arc<Patience>) -> Body {
-        if self.is_whole() {
-            return self.reader();
-        }
-        let patience = Arc::clone(patience);
-        Body::new(Observed { body: self.reader(), tell: move |_: &Body, waits| patience.note(waits) })
+        self.reader(Some(Arc::clone(patience)))
     }
 
     /// The body for a handler on this node.
     pub fn last(self) -> Body {
         self.forget();
-        self.reader()
+        self.reader(None)
     }
 
     /// Takes the body away from the last attempt. Returns `false` if too much of it is gone for another one.
@@ -79,10 +75,12 @@ impl Payload {
         matches!(self, Payload::Whole(_))
     }
 
-    fn reader(&self) -> Body {
+    fn reader(&self, patience: Option<Arc<Patience>>) -> Body {
         match self {
             Payload::Whole(bytes) => Body::from(bytes.clone()),
-            Payload::Stream(tape) => Body::new(Reader { attempt: lock(tape).attempt, tape: Arc::clone(tape) }),
+            Payload::Stream(tape) => {
+                Body::new(Reader { attempt: lock(tape).attempt, tape: Arc::clone(tape), patience })
+            }
         }
     }
 }
@@ -131,6 +129,7 @@ impl Tape {
 struct Reader {
     tape: Arc<Mutex<Tape>>,
     attempt: u64,
+    patience: Option<Arc<Patience>>,
 }
 
 impl http_body::Body for Reader {
@@ -142,7 +141,11 @@ impl http_body::Body for Reader {
         if tape.attempt != self.attempt {
             return Poll::Ready(Some(Err(axum::Error::new("the request has gone to another node"))));
         }
-        tape.poll_next(cx)
+        let polled = tape.poll_next(cx);
+        if let Some(patience) = &self.patience {
+            patience.note(polled.is_pending());
+        }
+        polled
     }
 
     fn is_end_stream(&self) -> bool {

@@ -77,6 +77,7 @@ impl Cluster {
             reason = self.failed() => tracing::error!(node = self.node_name(), "stopping: {reason}"),
         }
 
+        self.shared().begin_stop();
         let begin = Instant::now();
         let deadline = begin + STOP_MAX;
         // The other nodes delegate requests to a leader. So it must serve until it has transferred its leadership.

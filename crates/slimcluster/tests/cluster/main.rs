@@ -12,6 +12,8 @@ mod http_cluster;
 #[cfg(feature = "http")]
 #[path = "../http_common/mod.rs"]
 mod http_common;
+#[cfg(feature = "http")]
+mod http_owners;
 mod ip_network;
 mod keys;
 mod keys_and_values;
