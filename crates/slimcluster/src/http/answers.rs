@@ -50,7 +50,7 @@ pub(super) fn from_a_stranger(authority: &str, role: &str) -> Response {
     with_outcome(text(StatusCode::BAD_GATEWAY, reason), "unknown")
 }
 
-/// 421: the request names another cluster, node or term, or a shard that this node does not hold. No handler has seen it.
+/// 421: the request names another cluster, node or term, or a shard that is not held here. No handler has seen it.
 pub(super) fn misdirected(role: &str) -> Response {
     refused(StatusCode::MISDIRECTED_REQUEST, format_args!("not applied: this node is not the {role} that was asked"))
 }

@@ -1,4 +1,4 @@
-//! The mechanism of the layers that delegate. It decides whether this node handles a request, sends it on or refuses it.
+//! The mechanism of the layers that delegate. It decides whether a request is handled here, sent on or refused.
 //!
 //! A router may have several layers. The outermost layer that selects a request decides where it is handled.
 

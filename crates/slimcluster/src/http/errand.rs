@@ -23,7 +23,6 @@ use super::locator::{Pass, Place, Target, end_of_stream, next_change};
 use super::payload::{Payload, PayloadError};
 use super::{answers, grpc, headers, outgoing, streams, tunnel};
 
-#[expect(clippy::large_enum_variant, reason = "the value is only returned")]
 pub(super) enum Routed {
     /// This node has become the right one meanwhile.
     Here(Request, Pass),
