@@ -283,8 +283,10 @@ impl Cluster {
     /// Stops the node and waits for its end, at most ten seconds. A leader gives up its leadership first. The other
     /// nodes expect this one to return, unless its storage is [`Memory`](crate::Memory). If the disk does not answer in
     /// time, [`Cluster::status`] says that this process still holds the storage.
+    ///
+    /// A server in [`Cluster::serve_with`] finishes its requests first, which may take five seconds more.
     pub async fn shutdown(&self) {
-        let _ = self.shared().inbox.push(Request::Shutdown);
+        self.shared().request_stop();
         self.stopped().await;
     }
 
@@ -293,6 +295,8 @@ impl Cluster {
     ///
     /// Use it to end streams and other long answers, which would delay the stop. The future borrows nothing and does
     /// not keep the node running, so it fits `take_until` of a stream and `with_graceful_shutdown` of a server.
+    ///
+    /// The node does not wait for such a server unless it runs in [`Cluster::serve_with`].
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut has_begun = self.shared().stop_begun.subscribe();
         // The wait fails only if the node and all its handles are gone.

@@ -36,7 +36,7 @@ pub enum EventKind {
     StatusChanged(Member),
     /// A member has a new address.
     AddressChanged(Member),
-    /// A member advertises a new HTTP address, or other tags.
+    /// A member advertises a new HTTP address, another build, or other tags.
     MetaChanged(Member),
     /// A member is suspected again and again. From the third time in a minute, this event comes once a minute instead
     /// of each suspicion and its end. A death is still reported immediately.
@@ -86,6 +86,8 @@ impl fmt::Display for EventKind {
                     Some(address) => write!(f, "{} serves HTTP at {address}", who.name)?,
                     None => write!(f, "{} serves no HTTP", who.name)?,
                 }
+                who.ops.iter().try_for_each(|address| write!(f, ", operators at {address}"))?;
+                who.build.iter().try_for_each(|build| write!(f, ", build {build}"))?;
                 who.tags.iter().try_for_each(|(name, value)| write!(f, ", {name}={value}"))
             }
             EventKind::Flapping { member, count } => {

@@ -14,6 +14,7 @@
 //! * [`Cluster`]: the running node, with its members, leader, [`status`] and [`events`].
 //! * [`Error`] and [`SubmitError`]: what happened to an operation that failed.
 //! * [`http`]: forwards requests to the leader or to the owner of a key, and serves health checks.
+//! * [`metrics`]: the numbers of a node, as data and for Prometheus.
 //! * [`transport`], [`storage`], [`discovery`]: the parts that you can replace.
 //! * `testing`, with the feature `testing`: a cluster for your tests, with faults and a time that can be advanced.
 //! * `contract`, with the feature `contract`: tests for your own storage, transport or codec.
@@ -41,6 +42,7 @@ compile_error!("SlimCluster runs on Linux and macOS");
 #[cfg_attr(feature = "http", doc = include_str!("../docs/forwarding.md"))]
 #[doc = include_str!("../docs/membership.md")]
 #[doc = include_str!("../docs/operations.md")]
+#[doc = include_str!("../docs/your-own-server.md")]
 #[cfg_attr(feature = "contract", doc = include_str!("../docs/plug-ins.md"))]
 #[cfg_attr(feature = "testing", doc = include_str!("../docs/testing-your-service.md"))]
 mod guides {}
@@ -59,6 +61,8 @@ mod error;
 mod excerpt;
 #[cfg(feature = "http")]
 mod operations;
+mod own_server;
+mod readiness;
 mod replicated;
 mod serialization;
 mod services;
@@ -66,6 +70,7 @@ mod signals;
 mod spawn;
 mod start;
 mod time;
+mod versions;
 
 #[cfg(feature = "contract")]
 pub mod contract;
@@ -73,6 +78,7 @@ pub mod discovery;
 pub mod events;
 #[cfg(feature = "http")]
 pub mod http;
+pub mod metrics;
 pub mod prelude;
 #[cfg(not(doc))]
 #[doc(hidden)]
@@ -111,3 +117,4 @@ pub use status::{
 };
 pub use storage::{Memory, Storage, Wal};
 pub use transport::{IpTransport, MemoryNetwork, Transport};
+pub use versions::{MachineVersions, NodeVersion};

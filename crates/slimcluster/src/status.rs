@@ -7,6 +7,8 @@ use std::time::{Duration, SystemTime};
 use slimcluster_core::node::io;
 use slimcluster_core::{ClusterUuid, Index, NodeId, Term};
 
+use crate::versions::MachineVersions;
+
 pub use slimcluster_core::node::io::{MemberState, Problem, ProblemKind, Receiving, Role, Stage};
 pub use slimcluster_core::storage::{StoredLog, StoredSnapshot};
 
@@ -22,6 +24,10 @@ pub struct Member {
     pub address: SocketAddr,
     /// Host and port of the member's HTTP server, if it has one.
     pub http: Option<String>,
+    /// Host and port of the member's routes for operators, if they have a port of their own.
+    pub ops: Option<String>,
+    /// The [name of the member's build](crate::ClusterBuilder::build_name), if it has one.
+    pub build: Option<String>,
     /// The names and values with which the member describes itself; see [`tag`](crate::ClusterBuilder::tag).
     pub tags: BTreeMap<String, String>,
     /// Whether the member is alive.
@@ -43,6 +49,8 @@ impl Member {
             is_self: member.id == own,
             joined_at: at(member.joined_at),
             last_seen: at(member.last_seen),
+            ops: tag_of(&member.meta, OPS_TAG),
+            build: build_of(&member.meta),
             tags: tags_of(&member.meta),
             id: member.id,
             name: member.name,
@@ -65,8 +73,31 @@ impl From<&Member> for NodeId {
     }
 }
 
+// These two fields of a member travel as tags, because nodes of earlier releases pass tags on.
+pub(crate) const BUILD_TAG: &str = "slimcluster.build";
+pub(crate) const OPS_TAG: &str = "slimcluster.ops";
+
+/// The tags of the application.
 pub(crate) fn tags_of(meta: &io::Meta) -> BTreeMap<String, String> {
-    meta.tags.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    let tags = meta.tags.iter().filter(|(name, _)| ![BUILD_TAG, OPS_TAG].contains(name));
+    tags.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+pub(crate) fn build_of(meta: &io::Meta) -> Option<String> {
+    tag_of(meta, BUILD_TAG)
+}
+
+fn tag_of(meta: &io::Meta, wanted: &str) -> Option<String> {
+    meta.tags.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value.to_owned())
+}
+
+pub(crate) fn state_name(state: MemberState) -> &'static str {
+    match state {
+        MemberState::Alive => "alive",
+        MemberState::Suspect => "suspect",
+        MemberState::Dead => "dead",
+        MemberState::Left => "left",
+    }
 }
 
 /// The leader, as far as this node knows. The other nodes may already have elected another one. So use
@@ -139,6 +170,10 @@ pub struct Status {
     /// The names of the keys that other nodes have used in the last minute, and `none` if they have sent plaintext.
     /// During a change of the key, the old one can go when no node hears it any more.
     pub keys_heard: Vec<String>,
+    /// The [name of this node's build](crate::ClusterBuilder::build_name). [`Member::build`] has those of the others.
+    pub build: Option<String>,
+    /// The versions of each state machine of the application, sorted by name, as far as this node has applied the log.
+    pub machines: Vec<MachineVersions>,
 }
 
 impl Status {
@@ -166,6 +201,8 @@ impl Status {
             key: None,
             keys_accepted: Vec::new(),
             keys_heard: Vec::new(),
+            build: None,
+            machines: Vec::new(),
         }
     }
 

@@ -192,6 +192,7 @@ impl Host {
             let unannounced = self.compare_announcements(&mut applied.machines);
             applied.unannounced = Some(unannounced);
             applied.without_fences = Some(self.replicated.nodes_without_fences());
+            applied.versions = Some(self.replicated.versions());
         }
         self.waiting.clone_from(&waiting);
         applied.through = self.replicated.applied;

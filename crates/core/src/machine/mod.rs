@@ -42,6 +42,7 @@ mod snapshot;
 mod state_machine;
 mod to_apply;
 mod typed;
+mod versions;
 
 #[cfg(test)]
 mod tests;
@@ -66,3 +67,4 @@ pub use snapshot::{EncodedState, NewSnapshot, Written, version_of_snapshot};
 pub use state_machine::{ApplyContext, StateMachine};
 pub use to_apply::ToApply;
 pub use typed::{Command, Machine, MachineError, Typed};
+pub use versions::Versions;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::entry::MachineEntry;
+use super::versions::Versions;
 use crate::format::LogFormat;
 use crate::storage::Reply;
 use crate::{CommandId, Index, LogTime, MachineId, NodeId, SessionId};
@@ -27,6 +28,8 @@ pub struct Applied {
     pub unannounced: Option<Vec<MachineEntry>>,
     /// The nodes whose builds cannot apply fenced commands; `None` if nothing has changed.
     pub without_fences: Option<Vec<NodeId>>,
+    /// The versions of all machines; `None` if nothing has changed.
+    pub versions: Option<Vec<Versions>>,
     /// The earliest deadline of the machines.
     pub deadline: Option<LogTime>,
     /// The first entry of a leader, and how long a tenure of earlier leaders may last.

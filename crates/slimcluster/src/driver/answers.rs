@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use slimcluster_core::Index;
 use slimcluster_core::node::io::{Outcome, Refused, RequestId, Unchanged};
 use tokio::sync::{Notify, oneshot};
+
+use super::timings::Timings;
 
 /// These maps need no limit, because the core answers every request, and refuses new ones when too many are pending.
 #[derive(Default)]
@@ -18,9 +21,9 @@ pub(super) struct Answers {
 }
 
 impl Answers {
-    pub fn on_submitted(&mut self, request: RequestId, outcomes: Vec<Outcome>) {
+    pub fn on_submitted(&mut self, request: RequestId, outcomes: Vec<Outcome>, commits: &Timings) {
         self.count += outcomes.len();
-        self.submits.answer(request, outcomes);
+        self.submits.answer(request, outcomes, commits);
     }
 
     pub fn on_read_ready(&mut self, request: RequestId, index: Result<Index, Refused>) {
@@ -110,20 +113,23 @@ impl Callers {
 #[derive(Default)]
 pub(super) struct Submits {
     last: u64,
-    /// The callers, and how many outcomes they still need.
-    batches: BTreeMap<u64, (Callers, usize)>,
+    /// The callers, how many outcomes they still need, and when the first one has arrived.
+    batches: BTreeMap<u64, (Callers, usize, Instant)>,
 }
 
 impl Submits {
-    pub fn add(&mut self, callers: Callers, count: usize) -> RequestId {
+    pub fn add(&mut self, callers: Callers, count: usize, arrived: Instant) -> RequestId {
         let first = self.last + 1;
         self.last += count as u64;
-        self.batches.insert(first, (callers, count));
+        self.batches.insert(first, (callers, count, arrived));
         RequestId(first)
     }
 
-    fn answer(&mut self, RequestId(request): RequestId, outcomes: Vec<Outcome>) {
-        let Some((&first, (callers, missing))) = self.batches.range_mut(..=request).next_back() else { return };
+    fn answer(&mut self, RequestId(request): RequestId, outcomes: Vec<Outcome>, commits: &Timings) {
+        let Some((&first, (callers, missing, arrived))) = self.batches.range_mut(..=request).next_back() else {
+            return;
+        };
+        commits.add(arrived.elapsed(), outcomes.len() as u64);
         *missing = missing.saturating_sub(outcomes.len());
         callers.answer((request - first) as usize, outcomes, *missing == 0);
         if *missing == 0 {
@@ -186,15 +192,15 @@ mod tests {
 
     #[test]
     fn outcomes_that_come_in_parts_reach_their_callers_in_order() {
-        let mut submits = Submits::default();
+        let (mut submits, commits, now) = (Submits::default(), Timings::default(), Instant::now());
         let ((all, mut of_all), (second, mut of_second)) = (oneshot::channel(), oneshot::channel());
-        assert_eq!(submits.add(Callers::one(all), 3), RequestId(1));
-        assert_eq!(submits.add(Callers::Each(vec![Some(oneshot::channel().0), Some(second)]), 2), RequestId(4));
-        submits.answer(RequestId(3), unknown(3..4));
-        submits.answer(RequestId(5), unknown(5..6));
+        assert_eq!(submits.add(Callers::one(all), 3, now), RequestId(1));
+        assert_eq!(submits.add(Callers::Each(vec![Some(oneshot::channel().0), Some(second)]), 2, now), RequestId(4));
+        submits.answer(RequestId(3), unknown(3..4), &commits);
+        submits.answer(RequestId(5), unknown(5..6), &commits);
         assert!(of_all.try_recv().is_err() && of_second.try_recv().ok() == unknown(5..6).pop());
-        submits.answer(RequestId(1), unknown(1..3));
-        submits.answer(RequestId(4), unknown(4..5));
+        submits.answer(RequestId(1), unknown(1..3), &commits);
+        submits.answer(RequestId(4), unknown(4..5), &commits);
         assert_eq!(of_all.try_recv(), Ok(unknown(1..4)));
         assert!(submits.batches.is_empty());
     }

@@ -95,7 +95,7 @@ impl<O: ApplyObserver> EventLoop<O> {
                 self.node.handle(Input::Read { request: answers.reads.add(answer), by_lease });
             }
         }
-        for request in work.requests.drain(..) {
+        for (request, arrived) in work.requests.drain(..) {
             match request {
                 Request::Abort => return Turn::Aborted,
                 Request::Shutdown => {
@@ -103,7 +103,7 @@ impl<O: ApplyObserver> EventLoop<O> {
                     self.shared.stopping.store(true, Ordering::Relaxed);
                     self.node.handle(Input::Shutdown);
                 }
-                request => self.requested(request, answers, services),
+                request => self.requested(request, arrived, answers, services),
             }
         }
         self.node.end_turn();
@@ -114,7 +114,9 @@ impl<O: ApplyObserver> EventLoop<O> {
         let mut turn = Turn::Wait;
         while let Some(output) = self.node.poll_output() {
             match output {
-                Output::Submitted { request, outcomes } => answers.on_submitted(request, outcomes),
+                Output::Submitted { request, outcomes } => {
+                    answers.on_submitted(request, outcomes, &self.shared.commits)
+                }
                 Output::ReadReady { request, index } => answers.on_read_ready(request, index),
                 Output::Changed { request, result } => answers.changes.answer(request, result),
                 Output::Event(event) => publisher.event(now, &self.node, event),
@@ -127,14 +129,20 @@ impl<O: ApplyObserver> EventLoop<O> {
         turn
     }
 
-    fn requested(&mut self, request: Request, answers: &mut Answers, services: &mut impl LoopHooks) {
+    fn requested(
+        &mut self,
+        request: Request,
+        arrived: std::time::Instant,
+        answers: &mut Answers,
+        services: &mut impl LoopHooks,
+    ) {
         match request {
             Request::Submit { commands, callers } => {
-                let request = answers.submits.add(callers, commands.count());
+                let request = answers.submits.add(callers, commands.count(), arrived);
                 self.node.handle(Input::Submit { request, commands: commands.freeze() });
             }
             Request::Resubmit { id, answer } => {
-                let request = answers.submits.add(Callers::Each(vec![Some(answer)]), 1);
+                let request = answers.submits.add(Callers::Each(vec![Some(answer)]), 1, arrived);
                 self.node.handle(Input::Resubmit { request, id });
             }
             Request::Change { change, answer } => {
@@ -194,7 +202,6 @@ impl<O: ApplyObserver> EventLoop<O> {
     /// Ends the threads. After an orderly stop, first sends the queued frames. Returns the description of the storage
     /// if its disk does not answer.
     async fn end(mut self, end: Turn, services: &mut impl LoopHooks) -> Option<String> {
-        self.shared.ending.store(true, Ordering::Relaxed);
         self.shared.begin_stop();
         // The next process may continue the work of the services as soon as it has the storage.
         services.end();

@@ -7,6 +7,7 @@ use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use slimcluster_core::CommandId;
 use slimcluster_core::machine::{CommandStatus, Machine};
@@ -143,7 +144,8 @@ pub(super) struct Work {
     pub reports: Vec<Input>,
     /// The reads that need a quorum, and those that a lease may answer.
     pub reads: [Option<ReadAnswer>; 2],
-    pub requests: Vec<Request>,
+    /// Each request has the time of its arrival. A batch has that of its first command.
+    pub requests: Vec<(Request, Instant)>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -156,7 +158,7 @@ struct Load {
 struct Queue {
     reports: Vec<Input>,
     reads: [Option<ReadAnswer>; 2],
-    requests: VecDeque<Request>,
+    requests: VecDeque<(Request, Instant)>,
     load: Load,
     /// The last batch of single commands. The next one is probably as large.
     last_batch: Load,
@@ -211,7 +213,7 @@ impl Inbox {
     pub(crate) fn push(&self, request: Request) -> Result<(), Refusal> {
         let mut queue = self.lock();
         queue.admit(request.load(), if matches!(request.room(), Room::Half { .. }) { 2 } else { 1 })?;
-        queue.requests.push_back(request);
+        queue.requests.push_back((request, Instant::now()));
         wake(queue);
         Ok(())
     }
@@ -234,7 +236,7 @@ impl Inbox {
         let mut queue = self.lock();
         queue.admit(Load { count: 1, bytes: command.len() }, 1)?;
         let Queue { requests, last_batch, .. } = &mut *queue;
-        if let Some(Request::Submit { commands, callers: Callers::Each(callers) }) = requests.back_mut()
+        if let Some((Request::Submit { commands, callers: Callers::Each(callers) }, _)) = requests.back_mut()
             && commands.push(kind, command)
         {
             callers.push(Some(answer));
@@ -246,7 +248,7 @@ impl Inbox {
         let mut callers = Vec::with_capacity(count.max(1));
         callers.push(Some(answer));
         let commands = CommandBuffer::new(kind, command, bytes + 4 * count);
-        requests.push_back(Request::Submit { commands, callers: Callers::Each(callers) });
+        requests.push_back((Request::Submit { commands, callers: Callers::Each(callers) }, Instant::now()));
         wake(queue);
         Ok(())
     }
@@ -280,12 +282,12 @@ impl Inbox {
         let mut taken = Load::default();
         while taken.count < TURN_MAX.count
             && taken.bytes < TURN_MAX.bytes
-            && let Some(request) = queue.requests.pop_front()
+            && let Some((request, arrived)) = queue.requests.pop_front()
         {
             let Load { count, bytes } = request.load();
             queue.load = Load { count: queue.load.count - count, bytes: queue.load.bytes - bytes };
             taken = Load { count: taken.count + count.max(1), bytes: taken.bytes + bytes };
-            work.requests.push(request);
+            work.requests.push((request, arrived));
         }
     }
 
@@ -325,7 +327,7 @@ impl Inbox {
         let mut queue = self.lock();
         let waiting = std::mem::replace(&mut *queue, Queue { closed: true, ..Queue::default() });
         drop(queue);
-        waiting.requests.into_iter().for_each(Request::refuse);
+        waiting.requests.into_iter().for_each(|(request, _)| request.refuse());
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {

@@ -16,6 +16,7 @@
 //! The driver names no service. It passes their requests on unread, and gives them the outputs that it does not know.
 //!
 //! * `start` creates the thread and the node. If a step fails, nothing is left behind.
+//!   `stop` lets the servers of the application end before the node.
 //! * `inbox` is the only queue from other threads into the loop; `shared` is what these threads see of the node.
 //! * `event_loop` runs the turns, by the time of `clock`; `sleeper` waits between them, and `pulse` shows a stall.
 //!   `gather` delays a turn briefly while answered callers come back.
@@ -24,6 +25,7 @@
 //! * `net` has the sockets. Its tasks reach the loop through `arrivals`.
 //! * `group` applies the log, and `disk` writes and reads it. `threads` starts and ends their threads.
 //! * `publish` turns events and status into snapshots and log lines; `problem_log` warns of problems that last.
+//!   `timings` counts the durations of commits and syncs.
 
 mod answers;
 mod arrivals;
@@ -42,7 +44,9 @@ mod refusals;
 mod shared;
 mod sleeper;
 mod start;
+mod stop;
 mod threads;
+mod timings;
 
 pub(crate) use answers::{Callers, Pending};
 pub(crate) use arrivals::Arrivals;
@@ -54,3 +58,5 @@ pub(crate) use inbox::{Inbox, Refusal, Request, Room, ServiceRequest};
 pub(crate) use shared::tests::shared;
 pub(crate) use shared::{Attached, Note, Shared, View};
 pub(crate) use start::start;
+pub(crate) use stop::OwnServer;
+pub(crate) use timings::Timings;

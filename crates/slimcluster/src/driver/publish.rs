@@ -13,7 +13,7 @@ use super::net::{Gate, key_name};
 use super::problem_log::ProblemLog;
 use super::shared::{Shared, View};
 use crate::events::{Event, EventKind};
-use crate::status::{Leader, Member, MemberState, Problem, Receiving, Stage, Status, StoredLog};
+use crate::status::{Leader, Member, MemberState, Problem, Receiving, Stage, Status, StoredLog, build_of};
 
 pub(super) struct Publisher {
     shared: Arc<Shared>,
@@ -256,11 +256,13 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
             // `Shared::status` knows these.
             log: StoredLog::default(),
             snapshot: None,
+            machines: Vec::new(),
             receiving: status.receiving,
             damage: status.damage.as_deref().map(str::to_owned),
             key: shared.settings.key_name(),
             keys_accepted: shared.settings.ring.accepted().map(key_name).collect(),
             keys_heard: Vec::new(),
+            build: build_of(&shared.settings.meta),
         },
         self_node: self_node.unwrap_or_else(|| shared.view.load().self_node.clone()),
         members: members.into(),

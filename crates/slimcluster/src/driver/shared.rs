@@ -18,9 +18,11 @@ use tokio::sync::{broadcast, watch};
 use super::group::Wakers;
 use super::inbox::Inbox;
 use super::pulse::Pulse;
+use super::timings::Timings;
 use crate::events::{EVENTS_KEPT, Event, EventKind, Events};
 use crate::settings::Settings;
-use crate::status::{Member, MemberState, Problem, ProblemKind, Stage, Status, tags_of};
+use crate::status::{Member, MemberState, Problem, ProblemKind, Stage, Status, build_of, tags_of};
+use crate::versions::KnownVersions;
 
 pub(crate) struct Shared {
     pub settings: Settings,
@@ -36,6 +38,7 @@ pub(crate) struct Shared {
     pub was_ready: AtomicBool,
     pub machines: watch::Sender<BTreeMap<String, MachineId>>,
     pub attached: Mutex<BTreeMap<String, Attached>>,
+    pub versions: Mutex<KnownVersions>,
     /// Every reader of a state machine holds this lock. So the event loop can see whether applying would block.
     pub readers: RwLock<()>,
     /// The latest that the application has asked to advertise.
@@ -50,16 +53,20 @@ pub(crate) struct Shared {
     pub stored: Mutex<Stored>,
     /// Whether the HTTP server handles the signals, and stops the node itself.
     pub signals_taken: AtomicBool,
+    /// How many servers of the application must end before the node.
+    pub own_servers: watch::Sender<usize>,
+    /// Whether the node must stop after these servers.
+    pub stop_wanted: watch::Sender<bool>,
     /// Whether a stop has begun, or the node has ended. The node may still take requests.
     pub stop_begun: watch::Sender<bool>,
     /// Whether the node was told to stop.
     pub stopping: AtomicBool,
-    /// Whether the node is ending. `/readyz` then reports that it is not ready.
-    pub ending: AtomicBool,
     /// Whether the operator wants no more work for this node.
     pub drained: watch::Sender<bool>,
-    /// How many times the log was written and synced, and the microseconds that this has taken.
-    pub log_writes: (AtomicU64, AtomicU64),
+    /// The time from each submit to its outcome.
+    pub commits: Timings,
+    /// The time of each write of the log, with its sync.
+    pub syncs: Timings,
     events: Mutex<Option<broadcast::Sender<Event>>>,
     /// The last events, the oldest first.
     #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "the page about the cluster shows them"))]
@@ -110,6 +117,8 @@ impl Shared {
             name: settings.node_name.clone(),
             address,
             http: settings.meta.http.clone(),
+            ops: None,
+            build: build_of(&settings.meta),
             tags: tags_of(&settings.meta),
             state: MemberState::Alive,
             restarting: false,
@@ -118,7 +127,7 @@ impl Shared {
             last_seen: started,
         };
         let stage = Stage::Forming { waiting: "starting".to_owned() };
-        let status = Status { key: settings.key_name(), ..Status::in_stage(stage) };
+        let status = Status { key: settings.key_name(), build: self_node.build.clone(), ..Status::in_stage(stage) };
         let (members, (dropped, configuration)) = (Arc::new([self_node.clone()]), Default::default());
         let view = View { own, status, members, self_node, dropped, configuration };
         Shared {
@@ -132,6 +141,7 @@ impl Shared {
             applied: watch::Sender::default(),
             was_ready: AtomicBool::new(false),
             machines: watch::Sender::default(),
+            versions: Mutex::default(),
             attached: Mutex::default(),
             readers: RwLock::default(),
             failed: watch::Sender::default(),
@@ -139,18 +149,22 @@ impl Shared {
             commit_index: AtomicU64::new(0),
             stored: Mutex::default(),
             signals_taken: AtomicBool::new(false),
+            own_servers: watch::Sender::new(0),
+            stop_wanted: watch::Sender::new(false),
             stop_begun: watch::Sender::new(false),
             stopping: AtomicBool::new(false),
-            ending: AtomicBool::new(false),
             drained: watch::Sender::new(false),
-            log_writes: (AtomicU64::new(0), AtomicU64::new(0)),
+            commits: Timings::default(),
+            syncs: Timings::default(),
             events: Mutex::new(Some(broadcast::Sender::new(EVENTS_KEPT))),
             history: Mutex::default(),
         }
     }
 
     pub fn status(&self) -> Status {
-        let mut status = self.view.load().status.clone();
+        let view = self.view.load();
+        let mut status = view.status.clone();
+        status.machines = self.versions.lock().unwrap_or_else(PoisonError::into_inner).show(&view.configuration);
         let applied = self.applied.borrow().index;
         // The apply thread is ahead of the snapshot, but never reports entry 1, which forms the cluster. So take the
         // larger index. Applied entries are always committed.
@@ -164,6 +178,14 @@ impl Shared {
             status.tolerates = None;
         }
         status
+    }
+
+    /// Tells the watchers of the status if `change` returns true.
+    pub fn change_versions(&self, change: impl FnOnce(&mut KnownVersions) -> bool) {
+        let has_changed = change(&mut self.versions.lock().unwrap_or_else(PoisonError::into_inner));
+        if has_changed {
+            self.changes.send_modify(|count| *count += 1);
+        }
     }
 
     /// Whether this node has a reason to think that it misses commands.

@@ -22,10 +22,10 @@ use super::arrivals::Arrivals;
 use super::event_loop::EventLoop;
 use super::group::{Store, Workers};
 use super::hooks::Hooks;
-use super::inbox::Request;
 use super::net::{Gate, Network, advertised};
 use super::publish::Publisher;
 use super::shared::Shared;
+use super::stop::stop_after_servers;
 use crate::descriptors;
 use crate::discovery::{Discover, Seeds};
 use crate::error::StartError;
@@ -170,6 +170,7 @@ async fn open<H: Hooks>(
     if settings.handle_signals {
         stop_on_signals(&shared)?;
     }
+    spawn_local(stop_after_servers(Arc::clone(&shared)));
     let gate = Gate::new(settings.ring.clone()).map_err(StartError::Thread)?;
     let arrivals = Arrivals::new(Arc::clone(&shared));
     let network = Network::start(endpoint, gate, sources, &arrivals);
@@ -325,8 +326,7 @@ fn stop_on_signals(shared: &Arc<Shared>) -> Result<(), StartError> {
             let signal = signals.next().await;
             if !shared.signals_taken.load(Ordering::SeqCst) {
                 tracing::info!(node = shared.settings.node_name, "{signal}: stopping");
-                // The push fails only if the node has already stopped.
-                let _ = shared.inbox.push(Request::Shutdown);
+                shared.request_stop();
             }
         }
     });

@@ -19,6 +19,7 @@ use super::answers;
 use super::backup::backup;
 use super::client::{SendError, ask};
 use super::headers::strip_hop_by_hop;
+use super::ops_port::OnOpsPort;
 use crate::excerpt::Excerpt;
 use crate::{ChangeError, Cluster, Error, ProblemKind};
 
@@ -104,7 +105,10 @@ async fn pass_on(cluster: Cluster, request: Request, next: Next) -> Response {
     if !member.is_present() {
         return refuse(format!("{name:?} is dead or has left: start it again first"));
     }
-    let Some(address) = &member.http else { return refuse(format!("{name:?} has no HTTP server")) };
+    // The other node probably has these routes on the same kind of port as this one.
+    let (http, ops) = (member.http.as_ref(), member.ops.as_ref());
+    let address = if request.extensions().get::<OnOpsPort>().is_some() { ops.or(http) } else { http.or(ops) };
+    let Some(address) = address else { return refuse(format!("{name:?} has no HTTP server")) };
     // `Router::nest` removes its prefix from the URI of the request.
     let uri = request.extensions().get::<OriginalUri>().map_or(request.uri(), |original| &original.0);
     let target = format!("{}?id={}", uri.path(), member.id);

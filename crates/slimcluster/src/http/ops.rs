@@ -1,40 +1,68 @@
 //! Health checks and metrics: `/cluster`, `/livez`, `/readyz`, `/metrics`.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use http::StatusCode;
+use http::header::CONTENT_TYPE;
 use serde::Serialize;
 use slimcluster_core::machine::CommandStatus;
 
-use super::{answers, metrics, page};
+use super::{answers, page};
+use crate::metrics::Metrics;
 use crate::services::tasks::Progress;
-use crate::{Cluster, Member, MemberState, Problem, ProblemKind, Role, Stage, Status};
+use crate::status::state_name;
+use crate::{Cluster, MachineVersions, Member, NodeVersion, Problem, Role};
 
 impl Cluster {
-    /// Routes for health checks, to merge into the application's router:
+    /// All routes that show the state of this node, to merge into the application's router: those of
+    /// [`Cluster::health_router`], [`Cluster::metrics_router`] and [`Cluster::page_router`], and this one:
     ///
-    /// * `GET /cluster`: what this node knows about its cluster, as JSON. Always 200.
-    /// * `GET /livez`: 200 while the process answers.
-    /// * `GET /readyz`: 200 if this node can take requests, otherwise 503 with the reason.
     /// * `GET /commands/{id}`: what became of a command whose request got a 504. The id is in the header
     ///   `slimcluster-command` of that answer. 200 with `applied`, `refused` (certainly not applied), `open` (may still
     ///   be applied) or `forgotten`, as far as this node knows.
-    /// * `GET /metrics`: the state of this node for Prometheus. `docs/operations.md` explains each metric.
+    ///
+    /// [`Cluster::serve_ops`] serves them on a port of their own.
+    pub fn ops_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        let cluster = self.clone();
+        Router::new()
+            .route("/commands/{id}", get(move |Path(id): Path<String>| async move { command(&cluster, &id).await }))
+            .merge(self.health_router())
+            .merge(self.metrics_router())
+            .merge(self.page_router())
+    }
+
+    /// The health checks:
+    ///
+    /// * `GET /livez`: 200 while the process answers.
+    /// * `GET /readyz`: 200 if this node can take requests, otherwise 503 with [the reason](Cluster::why_not_ready).
+    pub fn health_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        let cluster = self.clone();
+        Router::new()
+            .route("/livez", get(|| async { "ok\n" }))
+            .route("/readyz", get(move || async move { readyz(&cluster) }))
+    }
+
+    /// `GET /metrics`: the [metrics](Cluster::metrics) of this node, for Prometheus.
+    pub fn metrics_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        let cluster = self.clone();
+        let text = move || async move { ([(CONTENT_TYPE, Metrics::CONTENT_TYPE)], cluster.metrics().to_string()) };
+        Router::new().route("/metrics", get(text))
+    }
+
+    /// The routes for the page, and for `slimcluster status`, `members` and `top`:
+    ///
+    /// * `GET /cluster`: what this node knows about its cluster, as JSON. Always 200. The pages of the other nodes ask
+    ///   for it.
     /// * `GET /cluster/ui`: a page about the whole cluster, for people. `GET /cluster/live` feeds it with server-sent
     ///   events, for up to 32 operators and 32 other viewers. Further viewers are refused.
-    pub fn ops_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
-        let [cluster, readiness, commands, metrics] = [(); 4].map(|()| self.clone());
+    pub fn page_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        let cluster = self.clone();
         Router::new()
             .route("/cluster", get(move || async move { Json(ClusterView::of(&cluster)) }))
-            .route("/commands/{id}", get(move |Path(id): Path<String>| async move { command(&commands, &id).await }))
-            .route("/livez", get(|| async { "ok\n" }))
-            .route("/metrics", get(|| async move { metrics::response(&metrics) }))
-            .route("/readyz", get(move || async move { readyz(&readiness) }))
             .merge(page::router(self))
     }
 }
@@ -54,41 +82,10 @@ async fn command(cluster: &Cluster, id: &str) -> Response {
 }
 
 fn readyz(cluster: &Cluster) -> Response {
-    match why_not_ready(cluster) {
+    match cluster.why_not_ready() {
         None => "ok\n".into_response(),
         Some(reason) => answers::text(StatusCode::SERVICE_UNAVAILABLE, reason),
     }
-}
-
-pub(super) fn why_not_ready(cluster: &Cluster) -> Option<String> {
-    let shared = cluster.shared();
-    let (stopping, drained) = (shared.ending.load(Ordering::Relaxed), *shared.drained.borrow());
-    judge(&cluster.status(), cluster.has_consensus(), stopping, drained)
-}
-
-fn judge(status: &Status, has_consensus: bool, stopping: bool, drained: bool) -> Option<String> {
-    if let Stage::Stopped { reason } = &status.stage {
-        return Some(format!("stopped: {reason}"));
-    }
-    if stopping {
-        return Some("stopping".to_owned());
-    }
-    if let Some(waiting) = status.waiting() {
-        return Some(waiting.to_owned());
-    }
-    // A drained leader has just transferred its leadership, and catches up with the new leader in a moment.
-    if drained {
-        return Some("drained: restart it to use it again".to_owned());
-    }
-    if has_consensus && status.leader.is_none() {
-        return Some("no leader is known".to_owned());
-    }
-    if has_consensus && !status.ready {
-        let has_all = status.role == Role::Learner && status.applied_index == status.commit_index;
-        return Some(if has_all { "waiting for its vote" } else { "not caught up with the leader yet" }.to_owned());
-    }
-    let serves_old_data = |problem: &&Problem| matches!(problem.kind, ProblemKind::Behind | ProblemKind::Stalled);
-    status.problems.iter().find(serves_old_data).map(Problem::to_string)
 }
 
 /// The JSON of `GET /cluster`. Tools read it, so the names must not change.
@@ -97,6 +94,9 @@ pub(super) struct ClusterView {
     cluster_id: String,
     /// The version of this crate.
     version: &'static str,
+    /// The name of the application's build.
+    build: Option<String>,
+    machines: Vec<MachineView>,
     node: NodeView,
     role: &'static str,
     term: u64,
@@ -135,6 +135,24 @@ struct ProblemView {
     text: String,
     remedy: &'static str,
     stops_writes: bool,
+}
+
+#[derive(Serialize)]
+struct MachineView {
+    name: String,
+    in_force: u32,
+    lowest_usable: u32,
+    can_go_back: bool,
+    /// The same in one sentence.
+    text: String,
+    nodes: Vec<NodeVersionView>,
+}
+
+#[derive(Serialize)]
+struct NodeVersionView {
+    id: String,
+    name: String,
+    version: Option<u32>,
 }
 
 #[derive(Serialize)]
@@ -198,6 +216,10 @@ pub(super) struct MemberView {
     name: String,
     address: String,
     http: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ops: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    build: Option<String>,
     state: &'static str,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     tags: BTreeMap<String, String>,
@@ -209,6 +231,8 @@ impl ClusterView {
         ClusterView {
             cluster_id: cluster.cluster_id().to_owned(),
             version: env!("CARGO_PKG_VERSION"),
+            build: status.build.clone(),
+            machines: status.machines.iter().map(MachineView::of).collect(),
             node: NodeView { id: cluster.node_id().to_string(), name: cluster.node_name().to_owned() },
             role: match status.role {
                 Role::Leader => "leader",
@@ -260,6 +284,19 @@ impl ProblemView {
     }
 }
 
+impl MachineView {
+    fn of(machine: &MachineVersions) -> Self {
+        let MachineVersions { in_force, lowest_usable, can_go_back, .. } = *machine;
+        let node = |NodeVersion { id, name, version }: &NodeVersion| NodeVersionView {
+            id: id.to_string(),
+            name: name.clone(),
+            version: *version,
+        };
+        let (name, nodes) = (machine.name.clone(), machine.nodes.iter().map(node).collect());
+        MachineView { name, in_force, lowest_usable, can_go_back, text: machine.to_string(), nodes }
+    }
+}
+
 impl TaskView {
     fn of(cluster: &Cluster, name: &str, Progress { stage, failures, last_error, times, set_back }: Progress) -> Self {
         let schedule = times.map(|times| {
@@ -278,30 +315,19 @@ impl MemberView {
             name: member.name.clone(),
             address: member.address.to_string(),
             http: member.http.clone(),
+            ops: member.ops.clone(),
+            build: member.build.clone(),
             state: state_name(member.state),
             tags: member.tags.clone(),
         }
     }
 }
 
-pub(super) fn state_name(state: MemberState) -> &'static str {
-    match state {
-        MemberState::Alive => "alive",
-        MemberState::Suspect => "suspect",
-        MemberState::Dead => "dead",
-        MemberState::Left => "left",
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::time::UNIX_EPOCH;
-
-    use slimcluster_core::{NodeId, Term};
 
     use super::*;
-    use crate::Leader;
 
     /// `cargo xtask interface` guards the other fields. Its nodes are healthy, so they never show these.
     #[test]
@@ -311,36 +337,12 @@ mod tests {
         view.receiving = Some(ReceivingView { index: 1, bytes: 2, of: 3 });
         let tags = BTreeMap::from([("zone".to_owned(), "a".to_owned())]);
         let [id, name, address] = [const { String::new() }; 3];
-        view.members = vec![MemberView { id, name, address, http: None, state: "alive", tags }];
+        let [ops, build] = ["n1:9090", "1.2"].map(|text| Some(text.to_owned()));
+        view.members = vec![MemberView { id, name, address, http: None, ops, build, state: "alive", tags }];
         let json = serde_json::json!(view);
         assert_eq!(json["damage"], "a snapshot");
         assert_eq!(["index", "bytes", "of"].map(|field| &json["receiving"][field]), [1, 2, 3]);
         assert_eq!(json["members"][0]["tags"]["zone"], "a");
-    }
-
-    #[test]
-    fn a_node_is_ready_once_caught_up_with_a_leader() {
-        let leader =
-            Leader { id: NodeId(1), name: "n1".into(), term: Term(3), http: None, is_self: false, since: UNIX_EPOCH };
-        let working =
-            Status { role: Role::Follower, leader: Some(leader), ready: true, ..Status::in_stage(Stage::Working) };
-        let why = |status: &Status| judge(status, true, false, false);
-        assert_eq!(why(&working), None);
-        assert_eq!(judge(&working, true, true, true).as_deref(), Some("stopping"));
-        let drained = judge(&Status { ready: false, ..working.clone() }, true, false, true);
-        assert!(drained.unwrap().starts_with("drained"));
-        assert!(why(&Status { ready: false, ..working.clone() }).is_some());
-        let problems = vec![Problem::new(ProblemKind::Behind, "it lags")];
-        assert!(why(&Status { problems, ..working.clone() }).is_some_and(|why| why.starts_with("it lags. ")));
-        let learner = Status { ready: false, role: Role::Learner, ..working.clone() };
-        assert_eq!(why(&learner).as_deref(), Some("waiting for its vote"));
-        assert!(why(&Status { leader: None, ..working.clone() }).is_some());
-        let waiting = "waiting for 1 of 3: n2".to_owned();
-        let forming = Status { stage: Stage::Forming { waiting: waiting.clone() }, ..working.clone() };
-        assert_eq!(why(&forming), Some(waiting.clone()));
-        assert!(why(&Status { stage: Stage::WaitingForMachine { waiting }, ..working.clone() }).is_some());
-        let stopped = Status { stage: Stage::Stopped { reason: "disk".into() }, ..working.clone() };
-        assert_eq!(why(&stopped).as_deref(), Some("stopped: disk"));
-        assert_eq!(judge(&Status { leader: None, ready: false, ..working }, false, false, false), None);
+        assert_eq!(["ops", "build"].map(|field| &json["members"][0][field]), ["n1:9090", "1.2"]);
     }
 }

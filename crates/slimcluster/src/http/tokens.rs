@@ -1,7 +1,7 @@
 //! The tokens that open the routes under `/admin` and `/v1`. All routers of a node share this value.
 
 use std::sync::Once;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use slimcluster_seal::{Key, Keyring};
 
@@ -17,5 +17,9 @@ impl Tokens {
     pub fn new(ring: &Keyring) -> Self {
         let accepted = ring.keys().map(Key::admin_token).collect();
         Tokens { accepted, refusals: AtomicU64::new(0), warning_about_proxies: Once::new() }
+    }
+
+    pub fn refused(&self) -> u64 {
+        self.refusals.load(Ordering::Relaxed)
     }
 }

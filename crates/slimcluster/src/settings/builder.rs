@@ -5,17 +5,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use slimcluster_core::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, is_plain};
+use slimcluster_core::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, TAGS_BYTES_MAX, Tags, is_plain};
 use slimcluster_seal::Keyring;
 
 use super::consensus::Raft;
-use super::environment::{self, REQUIRE_TOKEN};
+use super::environment::{self, BUILD, REQUIRE_TOKEN};
 use super::membership::Membership;
 use super::node::{PlugIns, Settings};
 use super::values;
 use crate::discovery::{Discover, Seeds, check_address_text};
 use crate::error::StartError;
 use crate::serialization::Serialization;
+use crate::status::BUILD_TAG;
 use crate::storage::Storage;
 use crate::transport::Transport;
 
@@ -43,8 +44,10 @@ pub struct ClusterBuilder {
     plug_ins: PlugIns,
     /// `SLIMCLUSTER_CLUSTER` without spaces and quotes, if the options come from variables.
     variable: Option<String>,
-    // These three enter `settings` at the start, because reading or checking them can fail.
+    // These four enter `settings` at the start, because reading or checking them can fail.
     node_name: Option<String>,
+    /// The method or variable that has named the build, and the name.
+    build: Option<(&'static str, String)>,
     tags: Vec<(String, String)>,
     key: Option<KeySource>,
 }
@@ -52,7 +55,7 @@ pub struct ClusterBuilder {
 impl ClusterBuilder {
     pub(crate) fn new(cluster_id: String) -> Self {
         let (settings, plug_ins) = (Settings::new(cluster_id), PlugIns::default());
-        ClusterBuilder { settings, plug_ins, variable: None, node_name: None, tags: Vec::new(), key: None }
+        ClusterBuilder { settings, plug_ins, variable: None, node_name: None, build: None, tags: Vec::new(), key: None }
     }
 
     #[cfg(feature = "testing")]
@@ -69,6 +72,19 @@ impl ClusterBuilder {
     pub fn node_name(mut self, name: impl Into<String>) -> Self {
         self.node_name = Some(name.into());
         self
+    }
+
+    /// The name of this program's build, such as `env!("CARGO_PKG_VERSION")` or a commit. The other members see it as
+    /// [`Member::build`](crate::Member::build), and so do `slimcluster status` and the page.
+    ///
+    /// The name has at most 64 bytes, and contains no commas or quotes. It takes its length and 19 bytes of the
+    /// [tags](ClusterBuilder::tag). Default: the environment variable `SLIMCLUSTER_BUILD`, or none.
+    pub fn build_name(self, name: impl Into<String>) -> Self {
+        self.build_from("build_name", name.into())
+    }
+
+    pub(super) fn build_from(self, origin: &'static str, name: String) -> Self {
+        ClusterBuilder { build: Some((origin, name)), ..self }
     }
 
     /// The transport carries the messages between nodes. Default: `IpTransport::port(60001)`, on loopback only.
@@ -250,6 +266,9 @@ impl ClusterBuilder {
             ));
         }
         self.tags.iter().try_for_each(|(name, value)| settings.meta.tags.set(name, value))?;
+        if let Some((origin, name)) = self.build.or_else(|| Some((BUILD, environment::build()?))) {
+            add_build(&mut settings.meta.tags, &name).map_err(|problem| StartError::option(origin, name, problem))?;
+        }
         let key = self.key.map_or_else(KeySource::from_environment, |key| Ok(Some(key)))?;
         settings.ring = key.map_or_else(|| Ok(Keyring::plaintext()), KeySource::read)?;
         settings.requires_token =
@@ -329,6 +348,16 @@ fn check_text(option: &'static str, text: &str, remedy: &str) -> Result<(), Star
     Err(StartError::option(option, text, format!("{problem}; {remedy}")))
 }
 
+fn add_build(tags: &mut Tags, name: &str) -> Result<(), String> {
+    if name.contains(',') || !is_plain(name, BUILD_BYTES_MAX) {
+        return Err(format!(
+            "give at most {BUILD_BYTES_MAX} bytes, without commas, quotes, backslashes or control characters"
+        ));
+    }
+    let no_room = format!("the build and the tags share {TAGS_BYTES_MAX} bytes; use a shorter name, or fewer tags");
+    tags.set(BUILD_TAG, name).map_err(|_| no_room)
+}
+
 pub(crate) fn check_http(address: &str) -> Result<(), StartError> {
     check_address_text("advertise_http", address)?;
     if is_plain(address, HTTP_BYTES_MAX) {
@@ -367,6 +396,8 @@ fn host_name() -> Option<String> {
 
 const KEY: &str = "SLIMCLUSTER_KEY";
 const KEY_FILE: &str = "SLIMCLUSTER_KEY_FILE";
+/// Enough for a version and the hash of a commit.
+const BUILD_BYTES_MAX: usize = 64;
 const DISCOVERY_MAX: usize = 16;
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_millis(10);
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
@@ -399,6 +430,9 @@ mod tests {
         assert!(problem(builder().advertise("host:0")).contains("advertise \"host:0\""));
         assert!(builder().advertise("[::1]").validated().is_ok());
         assert!(problem(builder().advertise_http("8080")).contains("HOST:PORT"));
+        assert!(problem(builder().build_name("1,2")).contains("build_name \"1,2\" is refused: give at most 64 bytes"));
+        assert!(problem(builder().build_name("x".repeat(65))).contains("at most 64 bytes"));
+        assert!(problem(builder().build_name("1.2").tag("a", "x".repeat(240))).contains("share 256 bytes"));
         assert!(problem(builder().request_timeout(Duration::ZERO)).contains("request_timeout"));
         assert!(problem(builder().transport(IpTransport::port(1).bind(""))).contains("bind"));
         assert!(problem(builder().transport(IpTransport::port(1).multicast([10, 0, 0, 1]))).contains("multicast"));

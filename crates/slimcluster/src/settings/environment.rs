@@ -59,6 +59,9 @@ pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) ->
     if let Some(name) = variables.get("SLIMCLUSTER_NAME") {
         builder = builder.node_name(name);
     }
+    if let Some(name) = variables.get(BUILD) {
+        builder = builder.build_from(BUILD, name);
+    }
     if let Some(required) = variables.read(REQUIRE_TOKEN, values::flag)? {
         builder = builder.require_token(required);
     }
@@ -108,6 +111,11 @@ pub(super) fn warn_of_slips(cluster_id: &str, node_name: &str) {
 /// Reads `SLIMCLUSTER_REQUIRE_TOKEN`. Like the key, it counts for every node of the process.
 pub(super) fn requires_token() -> Result<Option<bool>, StartError> {
     Variables(values::variable).read(REQUIRE_TOKEN, values::flag)
+}
+
+/// Reads `SLIMCLUSTER_BUILD`, which also counts for every node of the process.
+pub(super) fn build() -> Option<String> {
+    Variables(values::variable).get(BUILD)
 }
 
 impl IpTransport {
@@ -185,10 +193,11 @@ fn multicast(text: &str) -> Result<SocketAddr, StartError> {
     address.filter(|group: &SocketAddr| group.ip().is_multicast()).ok_or_else(wrong)
 }
 
+pub(super) const BUILD: &str = "SLIMCLUSTER_BUILD";
 pub(super) const REQUIRE_TOKEN: &str = "SLIMCLUSTER_REQUIRE_TOKEN";
 /// The variables of nodes and of the command `slimcluster`, without their prefix.
-const KNOWN: &str = "ADVERTISE BIND CLUSTER DATA EPHEMERAL HTTP JOIN KEY KEY_FILE LEASES MULTICAST NAME NODES NO_VOTE PORT \
-                     REPLACE_AFTER REQUIRE_TOKEN SEEDS SERIALIZATION SNAPSHOT_BYTES TOKEN TRANSPORT URL";
+const KNOWN: &str = "ADVERTISE BIND BUILD CLUSTER DATA EPHEMERAL HTTP JOIN KEY KEY_FILE LEASES MULTICAST NAME NODES \
+                     NO_VOTE PORT REPLACE_AFTER REQUIRE_TOKEN SEEDS SERIALIZATION SNAPSHOT_BYTES TOKEN TRANSPORT URL";
 const BIND: &str = "127.0.0.1";
 /// The default port of multicast announcements, shared by all nodes of a host.
 const MULTICAST_PORT: u16 = 60_000;

@@ -63,7 +63,7 @@ async fn any_node_answers_for_the_cluster_before_it_exists_and_after_its_leader_
         .await;
     let seen = view(&first).await;
     let keys: Vec<&String> = seen.as_object().unwrap().keys().collect();
-    let expected = "applied autopilot cluster_id commit drained key keys_accepted keys_heard leader leader_seconds learners log members node \
+    let expected = "applied autopilot build cluster_id commit drained key keys_accepted keys_heard leader leader_seconds learners log machines members node \
                     problems receiving role snapshot tasks term tolerates version voter_ids voters waiting";
     assert_eq!(keys, expected.split(' ').collect::<Vec<_>>());
     assert_eq!(seen["log"], json!({ "first": 1, "last": 0, "bytes": 0 }));

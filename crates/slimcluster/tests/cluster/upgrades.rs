@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::{leader, within};
+use crate::common::{leader, status, within};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use slimcluster::discovery::BoxFuture;
@@ -324,6 +324,37 @@ async fn a_new_variant_may_come_with_a_higher_version() {
 async fn a_new_field_and_a_new_effect_wait_for_the_last_node() {
     let (old, new): (Build, Build) = (build::<Old>, build::<NewField>);
     deploy(old, Duration::ZERO, &with_a_rollback(old, new), new).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_says_whether_one_can_go_back() {
+    let (network, data) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let mut nodes = BTreeMap::new();
+    for port in 1..=3 {
+        nodes.insert(port, start(&network, data.path(), port, build::<Old>).await);
+    }
+    for (upgraded, versions, text) in [
+        (None, [1, 1, 1], "version 1 is in force on all nodes"),
+        (Some(1), [2, 1, 1], "version 1 is in force: you can still go back, until version 2 also runs on n2, n3"),
+        (Some(2), [2, 2, 1], "version 1 is in force: you can still go back, until version 2 also runs on n3"),
+        (Some(3), [2, 2, 2], "version 2 is in force on all nodes: you cannot go back to a lower version"),
+    ] {
+        if let Some(port) = upgraded {
+            stop(nodes.remove(&port).unwrap()).await;
+            nodes.insert(port, start(&network, data.path(), port, build::<NewField>).await);
+        }
+        for node in nodes.values() {
+            let is_announced = |status: &Status| {
+                let known = status.machines.iter().flat_map(|machine| &machine.nodes);
+                status.ready && known.map(|node| node.version).eq(versions.map(Some))
+            };
+            let machine = status(&node.cluster, text, is_announced).await.machines.remove(0);
+            assert_eq!((&*machine.name, &*machine.to_string()), ("counts", text));
+        }
+    }
+    for node in nodes.values() {
+        node.is_over.store(true, Ordering::Relaxed);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

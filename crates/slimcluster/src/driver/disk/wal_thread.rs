@@ -104,9 +104,7 @@ impl Work {
         let began = self.clock.now();
         let input = queue.step(began);
         if matches!(input, Some(Input::Written(_))) {
-            let (count, micros) = &self.shared.log_writes;
-            count.fetch_add(1, Ordering::Relaxed);
-            micros.fetch_add(self.clock.now().since(began).as_micros() as u64, Ordering::Relaxed);
+            self.shared.syncs.add(self.clock.now().since(began), 1);
         }
         self.publish(queue);
         input.into_iter().for_each(|input| self.report(input));

@@ -148,7 +148,11 @@ impl<O: ApplyObserver> Work<O> {
 
     fn take_snapshot(&self, frozen: &Sender<NewSnapshot>) {
         let mut applier = self.applier();
-        match applier.host.begin_snapshot() {
+        let snapshot = applier.host.begin_snapshot();
+        if snapshot.is_some() {
+            self.shared.change_versions(|known| known.note_snapshot(self.shared.view.load().own));
+        }
+        match snapshot {
             // The send cannot fail, because the other thread runs until `frozen` is dropped.
             Some(snapshot) if snapshot.is_frozen() => drop(frozen.send(snapshot)),
             // The lock keeps the event loop from applying commands meanwhile.
@@ -232,7 +236,10 @@ impl<O: ApplyObserver> Work<O> {
         self.applier.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn publish(&self, applier: &mut Applier<O>, applied: Applied) {
+    fn publish(&self, applier: &mut Applier<O>, mut applied: Applied) {
+        if let Some(versions) = applied.versions.take() {
+            self.shared.change_versions(|known| known.update(versions));
+        }
         let published = self.shared.applied.borrow().index;
         // At the first slice, the state comes from a snapshot, so the conversion is old.
         if let LogFormat::Converted { at } = applied.format

@@ -79,10 +79,14 @@ async fn acquire(cluster: Cluster, name: String, body: &Content, mut closing: Cl
     };
     let (lasts, wait) =
         (Duration::from_millis(ttl_ms), Duration::from_millis(if slot.is_some() { wait_ms } else { 0 }));
+    let stopping = cluster.stopping();
     let closing = async move {
         // The slot stays taken as long as the service waits for the client.
         let _slot = slot;
-        closing.wait().await;
+        tokio::select! {
+            () = closing.wait() => {}
+            () = stopping => {}
+        }
     };
     Ok(match (locks.acquire((name, owner), lasts, wait, closing).await?, no_slot) {
         (ClientAnswer::Busy { .. }, Some(reason)) => answers::not_applied(format_args!("not acquired: {reason}")),

@@ -95,6 +95,7 @@ impl Watcher {
         let change = tokio::select! {
             change = timeout(TELL_EVERY, self.changes.next()) => change,
             () = self.closing.wait() => return None,
+            () = self.cluster.stopping() => return None,
         };
         let Ok(change) = change else {
             let is_confirmed = self.changes.is_confirmed();

@@ -23,7 +23,7 @@ use super::client::ask;
 use super::ops::ClusterView;
 use super::streams::{self, Closing};
 use crate::services::locks::HeldLock;
-use crate::{Cluster, EventKind};
+use crate::{Cluster, EventKind, NodeId};
 
 const PAGE: &str = concat!(
     include_str!("page.html"),
@@ -79,6 +79,7 @@ fn live(picture: Arc<Picture>, closing: Closing, request: &Request) -> Response 
         tokio::select! {
             _ = ticks.tick() => {}
             () = closing.wait() => return None,
+            () = picture.cluster.stopping() => return None,
         }
         let data = picture.look(sees_locks).await;
         Some((Event::default().data(data.to_string()), (picture, closing, ticks, slot)))
@@ -108,8 +109,9 @@ impl Picture {
         let own = json!(ClusterView::of(&self.cluster));
         let mut asked = JoinSet::new();
         let others = self.cluster.other_members().into_iter().filter(|member| member.is_present());
-        for address in others.filter_map(|member| member.http).take(ASKED_MAX) {
-            asked.spawn(view_of(address, own["cluster_id"].clone()));
+        for (id, address) in others.filter_map(|member| Some((member.id, member.ops.or(member.http)?))).take(ASKED_MAX)
+        {
+            asked.spawn(view_of(id, address));
         }
         let mut nodes: Vec<Value> = asked.join_all().await.into_iter().flatten().collect();
         nodes.sort_by(|a, b| a["node"]["name"].as_str().cmp(&b["node"]["name"].as_str()));
@@ -118,12 +120,13 @@ impl Picture {
 }
 
 /// What another node says about itself, and how long its answer has taken.
-async fn view_of(address: String, cluster_id: Value) -> Option<Value> {
+async fn view_of(id: NodeId, address: String) -> Option<Value> {
     let request = Request::get("/cluster").header(HOST, &address).body(Body::empty()).ok()?;
     let began = Instant::now();
     let answer = ask(&address, request, ANSWERS_WITHIN).await.ok()?;
+    // Another node may have the address by now.
     let mut view: Value =
-        serde_json::from_slice(answer.body()).ok().filter(|view: &Value| view["cluster_id"] == cluster_id)?;
+        serde_json::from_slice(answer.body()).ok().filter(|view: &Value| view["node"]["id"] == id.to_string())?;
     // The page shows the members as this node sees them.
     view.as_object_mut()?.remove("members");
     view["round_trip_us"] = (began.elapsed().as_micros() as u64).into();

@@ -5,12 +5,18 @@ const SAMPLES_MAX = 300;
 /** By then, the node has stopped or stands still. */
 const SILENT_MS = 5_000;
 const COLOURS = 6;
+/** The node sends no more. */
+const LOCKS_MAX = 100;
+const NO_MATCH = 'Nothing matches the filter.';
+const BY_NAME = new Intl.Collator('en', { numeric: true }).compare;
 
 const samples = [];
 /** The changes of the leader by their time. They outlive a restart of the node that serves this page. */
 const leaders = new Map();
 const colours = new Map();
 let heard = 0;
+/** The tasks and locks of the last picture, for the filter. */
+let work;
 
 const number = value => value.toLocaleString('en');
 const colour = name => {
@@ -105,9 +111,9 @@ function render({ now, nodes, events, locks }) {
 
   const next = nodes.map(node => node.autopilot.next).find(Boolean);
   show($('next'), next ? `Next: ${next}` : own.autopilot.target ? `The leader keeps ${own.autopilot.target} voters.` : '');
-  showTasks(nodes);
-  const hidden = locks === null ? 'The locks need the operator token.' : 'Nobody holds a lock.';
-  rows('locks', locks ?? [], lock => lock.token + lock.name, lock => [lock.name, lock.owner, String(lock.token)], hidden);
+  showMachines(own, nodes);
+  work = { nodes, locks };
+  showWork(work);
 
   const ids = new Map();
   const recent = events.map(event => {
@@ -139,7 +145,7 @@ function showProblems(nodes) {
 }
 
 function showNodes(own, nodes, commit) {
-  const names = ['', '', '', 'round trip', 'lag', '', 'version', ''];
+  const names = ['', '', '', 'round trip', 'lag', '', 'build', 'library', ''];
   const create = member => {
     const row = element('tr');
     names.forEach(name => {
@@ -149,7 +155,7 @@ function showNodes(own, nodes, commit) {
     });
     row.setAttribute('role', 'row');
     const [name, state] = row.cells;
-    name.append(element(member.http ? 'a' : 'span', '', 'badge'));
+    name.append(element('a', '', 'badge'));
     state.append(element('span'), element('small'));
     row.cells[5].append(element('span'), element('small'));
     for (const [text, path, why] of ACTIONS) {
@@ -157,15 +163,16 @@ function showNodes(own, nodes, commit) {
       button.type = 'button';
       button.setAttribute('aria-label', `${text} ${member.name}`);
       button.onclick = () => act(text, member, path, why);
-      row.cells[7].append(button);
+      row.cells[8].append(button);
     }
     return row;
   };
   list($('nodes').tBodies[0], own.members, member => member.id, create, (row, member) => {
     const view = nodes.find(node => node.node.id === member.id);
-    const [name, state, role, trip, lag, address, version, actions] = row.cells;
+    const [name, state, role, trip, lag, address, build, version, actions] = row.cells;
     show(name.firstChild, member.name);
-    if (member.http) name.firstChild.href = `http://${member.http}/cluster/ui`;
+    const page = member.ops ?? member.http;
+    if (page) name.firstChild.href = `http://${page}/cluster/ui`;
     const isThere = member.state === 'alive';
     const kinds = { alive: 'good', suspect: 'warn', dead: 'bad', left: 'none' };
     show(state.firstChild, view?.drained ? 'drained' : member.state, view?.drained ? 'warn' : kinds[member.state]);
@@ -175,25 +182,70 @@ function showNodes(own, nodes, commit) {
     show(trip, view?.round_trip_us ? `${(view.round_trip_us / 1000).toFixed(1)} ms` : '-');
     show(lag, view ? number(commit - view.applied) : '-');
     show(address.firstChild, member.address);
-    show(address.lastChild, member.http ? `HTTP ${member.http}` : '');
+    show(address.lastChild, [member.http && `HTTP ${member.http}`, member.ops && `operators ${member.ops}`].filter(Boolean).join(', '));
+    show(build, member.build ?? '-');
     show(version, view?.version ?? '-');
     [...actions.children].forEach((button, at) => { button.hidden = !isThere && !ACTIONS[at][3]; });
   });
 }
 
+function showMachines(own, nodes) {
+  const all = nodes.flatMap(node => node.machines ?? []);
+  // Only a node itself knows that it has saved a state of the new version.
+  const stricter = (known, other) => (other.name === known.name && other.lowest_usable > known.lowest_usable ? other : known);
+  const machines = own.machines.map(machine => all.reduce(stricter, machine));
+  $('machines').closest('section').hidden = !machines.length;
+  const cells = ({ name, nodes, text, can_go_back }) => {
+    const builds = new Map();
+    for (const { name, version } of nodes) builds.set(version, [...(builds.get(version) ?? []), name]);
+    const versions = [...builds].map(([version, names]) => `${version ?? 'missing'} on ${names.join(', ')}`);
+    return [name, versions.join(' · '), [text, builds.size === 1 ? '' : can_go_back ? 'warn' : 'bad']];
+  };
+  rows('machines', machines, machine => machine.name, cells, '');
+}
+
+/** The items whose texts have all words of the filter. The heading of `table` gets their number, and `more`. */
+function filtered(table, items, texts, more = '') {
+  const words = $('filter').value.toLowerCase().split(/\s+/).filter(Boolean);
+  const found = items.filter(item => {
+    const text = texts(item).join(' ').toLowerCase();
+    return words.every(word => text.includes(word));
+  });
+  const count = words.length ? `${number(found.length)} of ${number(items.length)}` : number(items.length);
+  show($(`${table}-count`), items.length ? count + more : '');
+  return found;
+}
+
+function showWork({ nodes, locks }) {
+  showTasks(nodes);
+  const cells = lock => [lock.name, lock.owner, String(lock.token)];
+  const found = filtered('locks', locks ?? [], cells, locks?.length === LOCKS_MAX ? ', and perhaps more' : '');
+  const nothing = locks === null ? 'The locks need the operator token.' : locks.length ? NO_MATCH : 'Nobody holds a lock.';
+  rows('locks', found, lock => lock.token + lock.name, cells, nothing);
+}
+
 function showTasks(nodes) {
-  const all = nodes.flatMap(({ node, tasks }) => tasks.map(task => ({ ...task, node: node.name })));
+  const all = nodes.flatMap(({ node, tasks }) => tasks.map(task => ({ ...task, node: task.state === 'waits' ? 'none' : node.name })));
   // A node that waits for its turn is of interest only if no other node runs the task.
-  const seen = all.filter(task => task.state !== 'waits' || !all.some(other => other.name === task.name && other.state !== 'waits'));
-  const tasks = seen.filter((task, at) => task.state !== 'waits' || seen.findIndex(other => other.name === task.name) === at);
-  const kinds = { runs: 'good', failed: 'bad', done: 'none', waits: 'warn' };
-  const state = task => [task.failures ? `${task.state}, ${task.failures} failures, last: ${task.last_error}` : task.state, kinds[task.state]];
-  rows('tasks', tasks, task => `${task.name} ${task.node}`, task => [task.name, task.state === 'waits' ? 'none' : task.node, state(task)], 'This service has no tasks.');
-  showSchedules(tasks.filter(task => task.schedule));
+  const shown = new Set(all.filter(task => task.state !== 'waits').map(task => task.name));
+  const tasks = all.filter(task => task.state !== 'waits' || (!shown.has(task.name) && shown.add(task.name)));
+  // Trouble comes first, because only the first rows are in sight.
+  const kinds = { failed: 'bad', waits: 'warn', runs: 'good', done: 'none' };
+  const rank = task => Object.keys(kinds).indexOf(task.state);
+  tasks.sort((a, b) => rank(a) - rank(b) || BY_NAME(a.name, b.name));
+  const trouble = [['failed', 'failed'], ['waits', 'waiting']].map(([state, word]) => {
+    const count = tasks.filter(task => task.state === state).length;
+    return count ? ` · ${number(count)} ${word}` : '';
+  });
+  const state = task => (task.failures ? `${task.state}, ${task.failures} failures, last: ${task.last_error}` : task.state);
+  const found = filtered('tasks', tasks, task => [task.name, task.node, state(task)], trouble.join(''));
+  const cells = task => [task.name, task.node, [state(task), kinds[task.state]]];
+  rows('tasks', found, task => `${task.name} ${task.node}`, cells, tasks.length ? NO_MATCH : 'This service has no tasks.');
+  showSchedules(filtered('schedules', tasks.filter(task => task.schedule), task => [task.name, task.node, state(task)]));
 }
 
 function showSchedules(tasks) {
-  $('schedules').parentElement.hidden = !tasks.length;
+  $('schedules').closest('section').hidden = !tasks.length;
   const create = ({ name }) => {
     const [row, button] = [element('tr'), element('button', 'Run now')];
     button.type = 'button';
@@ -367,6 +419,7 @@ async function watch() {
 let watching;
 // Cancel is no submit button, because Enter in the field presses the first one.
 $('ask-no').onclick = () => $('ask').close();
+$('filter').oninput = () => work && showWork(work);
 $('token').onclick = async () => {
   if (await askToken()) watching?.abort();
 };

@@ -1,0 +1,31 @@
+//! The versions of the application's state machines, for operators who watch a deployment.
+
+use super::replicated::{BUILT_IN, Named, Replicated};
+use crate::NodeId;
+use crate::sorted::VecSet;
+
+/// The versions of one state machine, as the applied log states them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Versions {
+    pub name: String,
+    /// The lowest version of all nodes.
+    pub in_force: u32,
+    /// Whether a command was applied to the machine.
+    pub is_used: bool,
+    /// The version of each node with an application. `None` if its build lacks the machine.
+    pub nodes: Vec<(NodeId, Option<u32>)>,
+}
+
+impl Replicated {
+    /// Leaves out the built-in machine, and those that no node has any more.
+    pub(super) fn versions(&self) -> Vec<Versions> {
+        let versions = |named: &Named| {
+            let nodes: VecSet<NodeId> = self.nodes.keys().chain(named.readable_by.keys()).copied().collect();
+            let version = |node: &NodeId| (*node, named.readable_by.get(node).map(|readable| readable.version));
+            let nodes = nodes.iter().map(version).collect();
+            Versions { name: named.name.clone(), in_force: named.version, is_used: named.touched, nodes }
+        };
+        let is_shown = |named: &&Named| named.name != BUILT_IN && !named.readable_by.is_empty();
+        self.machines.values().filter(is_shown).map(versions).collect()
+    }
+}

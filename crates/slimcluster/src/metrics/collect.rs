@@ -1,0 +1,165 @@
+//! Reads the metrics from a node when they are asked for.
+
+use std::collections::BTreeMap;
+
+use super::data::{Histogram, Metric, Metrics, Sample, Value};
+use crate::driver::Timings;
+use crate::status::state_name;
+use crate::{Cluster, MemberState, ProblemKind, Role, Status};
+
+impl Cluster {
+    /// The metrics of this node, as data. `docs/operations.md` explains each of them.
+    ///
+    /// ```
+    /// # fn example(cluster: slimcluster::Cluster) {
+    /// use slimcluster::metrics::Value;
+    ///
+    /// let metrics = cluster.metrics();
+    /// if let Some(Value::Histogram(commits)) = metrics.value("slimcluster_commit_seconds") {
+    ///     println!("{} commands have taken {} s", commits.count, commits.sum);
+    /// }
+    /// let for_prometheus = metrics.to_string();
+    /// # }
+    /// ```
+    pub fn metrics(&self) -> Metrics {
+        let (status, mut all) = (self.status(), Metrics(Vec::new()));
+        health(&mut all, self, &status);
+        nodes(&mut all, self, &status);
+        log(&mut all, self, &status);
+        #[cfg(feature = "http")]
+        services(&mut all, self);
+        refusals(&mut all, self);
+        all
+    }
+}
+
+fn health(all: &mut Metrics, cluster: &Cluster, status: &Status) {
+    all.flag("ready", "Whether this node can take requests.", cluster.why_not_ready().is_none());
+    all.flag("leads", "Whether this node leads.", status.role == Role::Leader);
+    all.flag("has_leader", "Whether this node knows a leader.", status.leader.is_some());
+    all.gauge("term", "The number of elections in the life of the cluster.", status.term.0);
+    let kinds: Vec<ProblemKind> = status.problems.iter().map(|problem| problem.kind).collect();
+    let problems = ProblemKind::ALL.iter().map(|kind| (kind.name(), u64::from(kinds.contains(kind))));
+    all.family("problem", GAUGE, "Whether this node reports a problem of this kind.", "kind", problems);
+    let can_write = !kinds.iter().any(|kind| kind.stops_writes());
+    all.flag("can_write", "Whether no problem stops writes on this node.", can_write);
+    let tolerates = status.tolerates.map(|count| Value::Gauge(count as f64));
+    all.add("failures_tolerated", GAUGE.name, "How many more voters may fail, if a leader has said it.", tolerates);
+}
+
+fn nodes(all: &mut Metrics, cluster: &Cluster, status: &Status) {
+    let mut members =
+        BTreeMap::from([MemberState::Alive, MemberState::Suspect, MemberState::Dead].map(|state| (state, 0)));
+    cluster.members().iter().for_each(|member| *members.entry(member.state).or_default() += 1);
+    let members = members.into_iter().map(|(state, count)| (state_name(state), count));
+    all.family("members", GAUGE, "The members that this node knows.", "state", members);
+    all.gauge("voters", "The nodes whose votes count.", status.voters.len() as u64);
+    all.gauge("voters_wanted", "The number of voters that the leader keeps.", status.voters_wanted as u64);
+    all.gauge("learners", "The nodes that have all data but no vote.", status.learners.len() as u64);
+}
+
+fn log(all: &mut Metrics, cluster: &Cluster, status: &Status) {
+    all.gauge("commit_index", "The log entries that a majority has stored.", status.commit_index.0);
+    all.gauge("applied_index", "The log entries that this node has applied.", status.applied_index.0);
+    all.gauge("log_bytes", "The size of the log on this node.", status.log.bytes);
+    all.gauge("snapshot_bytes", "The size of the last saved state.", status.snapshot.map_or(0, |saved| saved.bytes));
+    let [commits, syncs] = [&cluster.shared().commits, &cluster.shared().syncs].map(histogram);
+    all.counter("log_writes_total", "The times that the log was written and synced.", syncs.count as f64);
+    all.counter("log_write_seconds_total", "The time that these writes have taken.", syncs.sum);
+    all.histogram("commit_seconds", "The time from a submit on this node to its outcome.", commits);
+    all.histogram("sync_seconds", "The time to write and sync one batch of the log.", syncs);
+}
+
+#[cfg(feature = "http")]
+fn services(all: &mut Metrics, cluster: &Cluster) {
+    all.gauge("keys_bytes", "The size of all keys and values, of at most 268435456.", cluster.kv().bytes() as u64);
+    let tasks: Vec<_> = cluster.tasks().collect();
+    let running = tasks.iter().map(|(name, progress)| (&**name, u64::from(progress.stage.is_running())));
+    all.family("task_runs", GAUGE, "Whether the task runs on this node.", "task", running);
+    let failures = tasks.iter().map(|(name, progress)| (&**name, progress.failures));
+    all.family("task_failures_total", COUNTER, "How often the task has failed on this node.", "task", failures);
+}
+
+fn refusals(all: &mut Metrics, cluster: &Cluster) {
+    let dropped = cluster.dropped();
+    let dropped = dropped.iter().map(|(reason, count)| (reason.as_str(), *count));
+    all.family("refused_messages_total", COUNTER, "The messages that this node has refused.", "reason", dropped);
+    #[cfg(feature = "http")]
+    all.counter(
+        "refused_admin_requests_total",
+        "The requests that lacked the token of an operator.",
+        cluster.tokens().refused() as f64,
+    );
+}
+
+fn histogram(timings: &Timings) -> Histogram {
+    let buckets = timings.buckets();
+    Histogram { count: buckets.last().map_or(0, |(_, count)| *count), sum: timings.sum_seconds(), buckets }
+}
+
+struct Kind {
+    name: &'static str,
+    value: fn(f64) -> Value,
+}
+
+const GAUGE: Kind = Kind { name: "gauge", value: Value::Gauge };
+const COUNTER: Kind = Kind { name: "counter", value: Value::Counter };
+
+impl Metrics {
+    fn flag(&mut self, name: &str, help: &'static str, value: bool) {
+        self.gauge(name, help, value.into());
+    }
+
+    fn gauge(&mut self, name: &str, help: &'static str, value: u64) {
+        self.add(name, GAUGE.name, help, Some(Value::Gauge(value as f64)));
+    }
+
+    fn counter(&mut self, name: &str, help: &'static str, value: f64) {
+        self.add(name, COUNTER.name, help, Some(Value::Counter(value)));
+    }
+
+    fn histogram(&mut self, name: &str, help: &'static str, value: Histogram) {
+        self.add(name, "histogram", help, Some(Value::Histogram(value)));
+    }
+
+    fn add(&mut self, name: &str, kind: &'static str, help: &'static str, value: Option<Value>) {
+        let samples = value.into_iter().map(|value| Sample { labels: Vec::new(), value }).collect();
+        self.0.push(Metric { name: format!("{PREFIX}{name}"), help, samples, kind });
+    }
+
+    /// Adds a metric with a value for each text of the label.
+    fn family<'a>(
+        &mut self,
+        name: &str,
+        kind: Kind,
+        help: &'static str,
+        label: &'static str,
+        values: impl Iterator<Item = (&'a str, u64)>,
+    ) {
+        let sample = |(text, value): (&str, u64)| Sample {
+            labels: vec![(label, text.to_owned())],
+            value: (kind.value)(value as f64),
+        };
+        let samples = values.map(sample).collect();
+        self.0.push(Metric { name: format!("{PREFIX}{name}"), help, samples, kind: kind.name });
+    }
+}
+
+const PREFIX: &str = "slimcluster_";
+
+#[cfg(test)]
+mod tests {
+    /// Every metric is explained in the guide, and the guide explains no other.
+    #[test]
+    #[cfg(feature = "http")]
+    fn the_guide_explains_each_metric() {
+        let metrics = crate::Cluster::new(crate::driver::shared().into(), Default::default()).metrics();
+        let mut names: Vec<&str> = metrics.iter().map(|metric| metric.name.as_str()).collect();
+        let guide = include_str!("../../docs/operations.md");
+        let rows = guide.lines().filter_map(|line| line.strip_prefix("| `")?.split(['`', '{']).next());
+        let mut explained: Vec<&str> = rows.filter(|name| name.starts_with("slimcluster_")).collect();
+        names.sort_unstable();
+        explained.sort_unstable();
+        assert_eq!(names, explained);
+    }
+}

@@ -1,0 +1,91 @@
+//! Runs a server of the application beside the node. `driver/stop.rs` has the order of their stop.
+
+use std::future::pending;
+use std::io;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::driver::OwnServer;
+use crate::{BoxError, Cluster, Error, Result};
+
+impl Cluster {
+    /// Runs a server of your own, and stops the node after it. Let the server end with [`Cluster::stopping`].
+    ///
+    /// After SIGTERM, Ctrl-C or [`Cluster::shutdown`], a leader first hands its leadership over. Then `stopping()`
+    /// resolves, and the server gets 3 s to finish its requests while the node still works. Then the node stops, and
+    /// this function returns, all within ten seconds. The node also stops if the server ends by itself.
+    ///
+    /// This function advertises no address. Call [`Cluster::advertise_http`] if other nodes forward requests to the
+    /// server.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: slimcluster::Cluster, app: axum::Router) -> slimcluster::Result<()> {
+    /// let listener = tokio::net::TcpListener::bind("127.0.0.1:8081").await?;
+    /// cluster.serve_with(axum::serve(listener, app).with_graceful_shutdown(cluster.stopping())).await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Io`] with the error of the server. [`Error::Failed`] if the storage or consensus has failed: a
+    /// supervisor should start the process again. The node is stopped, too.
+    pub async fn serve_with<E: Into<BoxError>>(&self, server: impl IntoFuture<Output = Result<(), E>>) -> Result<()> {
+        let (shared, mut result) = (self.shared(), Ok(()));
+        let running = OwnServer::new(shared);
+        let served = async {
+            result = server.await.map_err(|error| server_error(&*error.into()));
+            drop(running);
+            // A stop that has begun may still wait for another server.
+            if !*shared.stop_begun.borrow() {
+                shared.request_stop();
+            }
+            self.stopped().await;
+        };
+        let cut = async {
+            self.stopped().await;
+            sleep(LAST_ANSWERS).await;
+        };
+        tokio::select! {
+            () = served => {}
+            () = cut => {}
+            () = self.stop_after_failure() => {}
+            () = self.stop_is_late() => {
+                tracing::warn!(node = self.node_name(), "the node has not stopped in time");
+                shared.request_stop();
+            }
+        }
+        match &*shared.failed.borrow() {
+            Some(reason) => Err(Error::Failed(reason.to_string())),
+            None => Ok(result?),
+        }
+    }
+
+    /// Requests a stop once the storage or consensus has failed. Never returns.
+    async fn stop_after_failure(&self) {
+        let _ = self.shared().failed.subscribe().wait_for(Option::is_some).await;
+        self.shared().request_stop();
+        pending().await
+    }
+
+    async fn stop_is_late(&self) {
+        let mut wanted = self.shared().stop_wanted.subscribe();
+        tokio::select! {
+            _ = wanted.wait_for(|is_wanted| *is_wanted) => {}
+            () = self.stopping() => {}
+        }
+        sleep(STOP_MAX).await;
+    }
+}
+
+/// Some servers name the reason only in the source of their error.
+fn server_error(error: &(dyn std::error::Error + 'static)) -> io::Error {
+    let chain = || std::iter::successors(Some(error), |error| error.source());
+    let kind = chain().find_map(|error| error.downcast_ref().map(io::Error::kind)).unwrap_or(io::ErrorKind::Other);
+    let reasons: Vec<String> = chain().map(ToString::to_string).collect();
+    io::Error::new(kind, format!("the server has failed: {}", reasons.join(": ")))
+}
+
+/// Supervisors often kill a process ten seconds after SIGTERM.
+const STOP_MAX: Duration = Duration::from_millis(9_500);
+/// The last answers may take this long after the node has stopped.
+const LAST_ANSWERS: Duration = Duration::from_millis(500);

@@ -1,0 +1,73 @@
+//! Decides whether a node can take requests.
+
+use crate::{Cluster, Problem, ProblemKind, Role, Stage, Status};
+
+impl Cluster {
+    /// The reason why this node should get no requests now, or `None` if it is ready. `GET /readyz` answers with this,
+    /// and so can the health check of any other server.
+    pub fn why_not_ready(&self) -> Option<String> {
+        let (stopping, drained) = (*self.shared().stop_begun.borrow(), *self.shared().drained.borrow());
+        judge(&self.status(), self.has_consensus(), stopping, drained)
+    }
+}
+
+fn judge(status: &Status, has_consensus: bool, stopping: bool, drained: bool) -> Option<String> {
+    if let Stage::Stopped { reason } = &status.stage {
+        return Some(format!("stopped: {reason}"));
+    }
+    if stopping {
+        return Some("stopping".to_owned());
+    }
+    if let Some(waiting) = status.waiting() {
+        return Some(waiting.to_owned());
+    }
+    // A drained leader has just transferred its leadership, and catches up with the new leader in a moment.
+    if drained {
+        return Some("drained: restart it to use it again".to_owned());
+    }
+    if has_consensus && status.leader.is_none() {
+        return Some("no leader is known".to_owned());
+    }
+    if has_consensus && !status.ready {
+        let has_all = status.role == Role::Learner && status.applied_index == status.commit_index;
+        return Some(if has_all { "waiting for its vote" } else { "not caught up with the leader yet" }.to_owned());
+    }
+    let serves_old_data = |problem: &&Problem| matches!(problem.kind, ProblemKind::Behind | ProblemKind::Stalled);
+    status.problems.iter().find(serves_old_data).map(Problem::to_string)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::UNIX_EPOCH;
+
+    use slimcluster_core::{NodeId, Term};
+
+    use super::*;
+    use crate::Leader;
+
+    #[test]
+    fn a_node_is_ready_once_caught_up_with_a_leader() {
+        let leader =
+            Leader { id: NodeId(1), name: "n1".into(), term: Term(3), http: None, is_self: false, since: UNIX_EPOCH };
+        let working =
+            Status { role: Role::Follower, leader: Some(leader), ready: true, ..Status::in_stage(Stage::Working) };
+        let why = |status: &Status| judge(status, true, false, false);
+        assert_eq!(why(&working), None);
+        assert_eq!(judge(&working, true, true, true).as_deref(), Some("stopping"));
+        let drained = judge(&Status { ready: false, ..working.clone() }, true, false, true);
+        assert!(drained.unwrap().starts_with("drained"));
+        assert!(why(&Status { ready: false, ..working.clone() }).is_some());
+        let problems = vec![Problem::new(ProblemKind::Behind, "it lags")];
+        assert!(why(&Status { problems, ..working.clone() }).is_some_and(|why| why.starts_with("it lags. ")));
+        let learner = Status { ready: false, role: Role::Learner, ..working.clone() };
+        assert_eq!(why(&learner).as_deref(), Some("waiting for its vote"));
+        assert!(why(&Status { leader: None, ..working.clone() }).is_some());
+        let waiting = "waiting for 1 of 3: n2".to_owned();
+        let forming = Status { stage: Stage::Forming { waiting: waiting.clone() }, ..working.clone() };
+        assert_eq!(why(&forming), Some(waiting.clone()));
+        assert!(why(&Status { stage: Stage::WaitingForMachine { waiting }, ..working.clone() }).is_some());
+        let stopped = Status { stage: Stage::Stopped { reason: "disk".into() }, ..working.clone() };
+        assert_eq!(why(&stopped).as_deref(), Some("stopped: disk"));
+        assert_eq!(judge(&Status { leader: None, ready: false, ..working }, false, false, false), None);
+    }
+}

@@ -1,0 +1,172 @@
+//! The versions of the state machines during a deployment, and whether one can still go back.
+
+use std::fmt;
+
+use slimcluster_core::NodeId;
+use slimcluster_core::machine::Versions;
+use slimcluster_core::raft::Configuration;
+
+/// The [versions](crate::StateMachine::VERSION) of one state machine on all nodes. `Display` says in one sentence
+/// whether you can go back to the old build.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MachineVersions {
+    /// The name of the state machine.
+    pub name: String,
+    /// The version under which commands are applied: the lowest one of all nodes.
+    pub in_force: u32,
+    /// A build with a lower version cannot run the machine. This is above `in_force` if a node went back too late, or
+    /// if this node had to save its state during the deployment. A node knows both only until it restarts.
+    pub lowest_usable: u32,
+    /// Whether the nodes differ, and all of them may still return to the version in force, or to a build without this
+    /// machine.
+    pub can_go_back: bool,
+    /// The nodes that have attached any state machine, sorted by name. A stopped node counts until it is removed.
+    pub nodes: Vec<NodeVersion>,
+}
+
+/// The version of a state machine in the build of one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeVersion {
+    /// The id of the node.
+    pub id: NodeId,
+    /// The name of the node.
+    pub name: String,
+    /// The version. `None` if the node has not attached this machine.
+    pub version: Option<u32>,
+}
+
+impl fmt::Display for MachineVersions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let MachineVersions { in_force, lowest_usable, .. } = *self;
+        let newest = self.nodes.iter().filter_map(|node| node.version).max().unwrap_or(in_force);
+        let below = |version: u32| {
+            let nodes = self.nodes.iter().filter(|node| node.version.is_none_or(|own| own < version));
+            nodes.map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ")
+        };
+        let lacking = below(0);
+        write!(f, "version {in_force} is in force")?;
+        if lowest_usable > in_force {
+            let old = below(lowest_usable);
+            write!(f, ", but version {lowest_usable} has written data: you cannot go back, so upgrade {old}")
+        } else if !lacking.is_empty() && self.can_go_back {
+            write!(f, ", and the machine is missing on {lacking}: you can still go back, until it is used")
+        } else if !lacking.is_empty() {
+            write!(f, ", and the machine is in use: you cannot go back, so upgrade {lacking}")
+        } else if self.can_go_back {
+            write!(
+                f,
+                ": you can still go back, until version {newest} also runs on {}",
+                below(in_force.saturating_add(1))
+            )
+        } else if in_force > 1 {
+            write!(f, " on all nodes: you cannot go back to a lower version")
+        } else {
+            write!(f, " on all nodes")
+        }
+    }
+}
+
+/// The versions in the log, each with the highest version that this node has seen write data.
+#[derive(Default)]
+pub(crate) struct KnownVersions(Vec<(Versions, u32)>);
+
+impl KnownVersions {
+    /// Returns whether anything has changed.
+    pub fn update(&mut self, machines: Vec<Versions>) -> bool {
+        let with_written = |now: Versions| {
+            // The version in force falls if a node goes back too late. The data of the higher version stays.
+            let before = self.0.iter().find(|(before, _)| before.name == now.name && now.is_used);
+            let written = before.map_or(0, |(before, written)| before.in_force.max(*written));
+            (now, written)
+        };
+        let known: Vec<_> = machines.into_iter().map(with_written).collect();
+        std::mem::replace(&mut self.0, known) != self.0
+    }
+
+    /// Notes that the build of the node `own` saves its state. Returns whether anything has changed.
+    pub fn note_snapshot(&mut self, own: NodeId) -> bool {
+        let mut has_changed = false;
+        for (versions, written) in self.0.iter_mut().filter(|(versions, _)| versions.is_used) {
+            let version = versions.nodes.iter().find(|(node, _)| *node == own).and_then(|(_, version)| *version);
+            if let Some(version) = version.filter(|version| *version > versions.in_force.max(*written)) {
+                (*written, has_changed) = (version, true);
+            }
+        }
+        has_changed
+    }
+
+    /// The machines, sorted by name.
+    pub fn show(&self, configuration: &Configuration) -> Vec<MachineVersions> {
+        let node = |&(id, version): &(NodeId, Option<u32>)| {
+            let name = configuration.get(id).map_or_else(|| id.to_string(), |node| node.name.clone());
+            NodeVersion { id, name, version }
+        };
+        let machine = |(Versions { name, in_force, is_used, nodes }, written): &(Versions, u32)| {
+            let mut nodes: Vec<NodeVersion> = nodes.iter().map(node).collect();
+            nodes.sort_by(|a, b| a.name.cmp(&b.name));
+            let can_go_back = match nodes.iter().any(|node| node.version.is_none()) {
+                true => !is_used,
+                false => written <= in_force && nodes.iter().any(|node| node.version > Some(*in_force)),
+            };
+            let lowest_usable = *in_force.max(written);
+            MachineVersions { name: name.clone(), in_force: *in_force, lowest_usable, can_go_back, nodes }
+        };
+        let mut machines: Vec<MachineVersions> = self.0.iter().map(machine).collect();
+        machines.sort_by(|a, b| a.name.cmp(&b.name));
+        machines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The log states these versions of the nodes 1 and 2. A 0 stands for a build without the machine.
+    fn update(known: &mut KnownVersions, is_used: bool, versions: [u32; 2]) {
+        let nodes: Vec<_> = (1..).map(NodeId).zip(versions.map(|version| (version > 0).then_some(version))).collect();
+        let in_force = nodes.iter().filter_map(|(_, version)| *version).min().unwrap();
+        known.update(vec![Versions { name: "m".to_owned(), in_force, is_used, nodes }]);
+    }
+
+    fn verdict(known: &KnownVersions) -> (bool, String) {
+        let machine = known.show(&Configuration::default()).remove(0);
+        (machine.can_go_back, machine.to_string().replace(&NodeId(2).to_string(), "n2"))
+    }
+
+    #[test]
+    fn one_can_go_back_until_the_last_node_has_the_new_version() {
+        let mut known = KnownVersions::default();
+        for (versions, can_go_back, text) in [
+            ([1, 1], false, "version 1 is in force on all nodes"),
+            ([2, 1], true, "version 1 is in force: you can still go back, until version 2 also runs on n2"),
+            ([2, 2], false, "version 2 is in force on all nodes: you cannot go back to a lower version"),
+            ([2, 1], false, "version 1 is in force, but version 2 has written data: you cannot go back, so upgrade n2"),
+        ] {
+            update(&mut known, true, versions);
+            assert_eq!(verdict(&known), (can_go_back, text.to_owned()));
+        }
+    }
+
+    #[test]
+    fn a_state_that_the_new_build_has_saved_ends_the_way_back() {
+        let mut known = KnownVersions::default();
+        update(&mut known, true, [2, 1]);
+        assert!(!known.note_snapshot(NodeId(2)) && verdict(&known).0);
+        assert!(known.note_snapshot(NodeId(1)));
+        update(&mut known, true, [2, 1]);
+        assert!(!verdict(&known).0);
+    }
+
+    #[test]
+    fn a_new_machine_may_go_until_it_is_used() {
+        let mut known = KnownVersions::default();
+        update(&mut known, false, [1, 0]);
+        let text = "version 1 is in force, and the machine is missing on n2: you can still go back, until it is used";
+        assert_eq!(verdict(&known), (true, text.to_owned()));
+        update(&mut known, true, [1, 0]);
+        let text = "version 1 is in force, and the machine is in use: you cannot go back, so upgrade n2";
+        assert_eq!(verdict(&known), (false, text.to_owned()));
+    }
+}
