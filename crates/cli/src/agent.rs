@@ -2,11 +2,12 @@
 
 use axum::Router;
 use axum::http::StatusCode;
+use slimcluster::ClusterBuilder;
 use slimcluster_options::Options;
 
 #[tokio::main]
-pub async fn serve(options: Options, requires_token: bool) -> slimcluster::Result<()> {
-    let builder = options.builder()?;
+pub async fn serve(options: Options, requires_token: bool, build: Option<String>) -> slimcluster::Result<()> {
+    let builder = build.into_iter().fold(options.builder()?, ClusterBuilder::build_name);
     // Without the flag, the variable may still say no explicitly.
     let cluster = if requires_token { builder.require_token(true) } else { builder }.start().await?;
     let unknown =

@@ -7,6 +7,7 @@
 //! machine), [`recover`] (a lost quorum, and backups), [`values`] (parsers of options).
 
 mod agent;
+mod deployment;
 mod dev;
 mod doctor;
 mod key;
@@ -54,6 +55,9 @@ enum Command {
         /// Clients on this host need the token, too. Set it if a proxy or a side-car runs on this host.
         #[arg(long, env = unless_empty("SLIMCLUSTER_REQUIRE_TOKEN"), value_parser = settings::flag)]
         require_token: bool,
+        /// The name of this node's build, such as 1.4.2, for `slimcluster status` and the page.
+        #[arg(long, value_name = "NAME", env = unless_empty("SLIMCLUSTER_BUILD"), value_parser = settings::text)]
+        build: Option<String>,
     },
     /// Starts several copies of your program on this machine, and lets you kill, pause and cut them off.
     Dev(dev::Options),
@@ -222,8 +226,8 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
     let text = match command {
         Command::Ask(question) => return ask(question),
         Command::Dev(options) => return Ok(dev::run(options)?),
-        Command::Agent { options, require_token } => {
-            return Ok(options.serve(|options| agent::serve(options, require_token)));
+        Command::Agent { options, require_token, build } => {
+            return Ok(options.serve(|options| agent::serve(options, require_token, build)));
         }
         Command::Doctor(patient) => return Ok(doctor::examine(&patient)),
         Command::Backup { file, node } => recover::backup(&node, &file)?.into_bytes(),

@@ -1,8 +1,11 @@
 //! Turns the nodes' answers to `GET /cluster` into text.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::deployment::{self, MachineView};
 use crate::node::{Failure, Node, ask_all};
 use crate::text::{age, mebibytes, number, printable, table};
 
@@ -28,6 +31,8 @@ pub struct ClusterView {
     drained: bool,
     #[serde(default)]
     tasks: Vec<TaskView>,
+    #[serde(default)]
+    machines: Vec<MachineView>,
     #[serde(default)]
     voters: Vec<String>,
     /// Older builds name their voters only.
@@ -113,7 +118,16 @@ struct MemberView {
     name: String,
     address: String,
     http: Option<String>,
+    ops: Option<String>,
+    build: Option<String>,
     state: String,
+}
+
+impl MemberView {
+    /// The address at which the member answers `GET /cluster`.
+    fn asked_at(&self) -> Option<&str> {
+        self.ops.as_deref().or(self.http.as_deref())
+    }
 }
 
 impl ClusterView {
@@ -129,7 +143,7 @@ impl ClusterView {
     /// The views of all members with an HTTP server that answer. The first one is this view.
     pub fn and_others(self) -> Vec<ClusterView> {
         // Another program may have the address of a member by now. It gets no token, and its answer is ignored.
-        let others: Vec<Node> = self.others().filter_map(|member| member.http.as_deref().map(Node::new)).collect();
+        let others: Vec<Node> = self.others().filter_map(|member| member.asked_at().map(Node::new)).collect();
         let views = ask_all(&others, ClusterView::fetch).into_iter().zip(self.others());
         let views: Vec<_> =
             views.filter_map(|(view, member)| view.ok().filter(|view| view.node.id == member.id)).collect();
@@ -142,7 +156,7 @@ impl ClusterView {
 
     /// The other members that should answer over HTTP.
     fn others(&self) -> impl Iterator<Item = &MemberView> {
-        let serving = self.members.iter().filter(|member| member.id != self.node.id && member.http.is_some());
+        let serving = self.members.iter().filter(|member| member.id != self.node.id && member.asked_at().is_some());
         serving.filter(|member| matches!(&*member.state, "alive" | "suspect"))
     }
 
@@ -192,8 +206,13 @@ impl ClusterView {
         problems.chain(self.waiting.clone().filter(|_| self.problems.is_empty())).collect()
     }
 
-    /// Returns one line about the cluster, one about this node, and another one for each problem. `all` has the views
-    /// of all nodes that answer.
+    /// Each state machine as the node sees it that knows the most about its data.
+    fn machines<'a>(&'a self, all: &'a [ClusterView]) -> Vec<&'a MachineView> {
+        self.machines.iter().map(|own| own.or_stricter(all.iter().flat_map(|view| &view.machines))).collect()
+    }
+
+    /// Returns one line about the cluster, one about this node, a few about builds and tasks, and another one for each
+    /// problem. `all` has the views of all nodes that answer.
     pub fn status(&self, all: &[ClusterView]) -> String {
         let expected = self.members.iter().filter(|member| member.state != "left").count();
         let alive = self.members.iter().filter(|member| member.state == "alive").count();
@@ -226,6 +245,10 @@ impl ClusterView {
             mebibytes(self.log.bytes),
             self.snapshot.as_ref().map_or_else(|| "none".to_owned(), |snapshot| mebibytes(snapshot.bytes)),
         );
+        let expected = self.members.iter().filter(|member| member.state != "left");
+        text += &deployment::builds(expected.map(|member| (&*member.name, member.build.as_deref())));
+        text += &deployment::verdicts(&self.machines(all));
+        text += &task_counts(all);
         let own = self.complaints();
         text.extend(own.iter().map(|complaint| printable(complaint) + "\n"));
         if self.health(all) == Health::AtRisk && all.iter().all(|view| view.complaints().is_empty()) && own.is_empty() {
@@ -276,12 +299,14 @@ impl ClusterView {
                 name if self.learners.contains(name) => "no",
                 _ => "-",
             };
-            let http = member.http.clone().unwrap_or_else(|| "-".to_owned());
+            let http = member.asked_at().unwrap_or("-").to_owned();
             let is_drained = all.iter().any(|view| view.drained && view.node.name == member.name);
             let state = member.state.clone() + if is_drained { ", drained" } else { "" };
-            [name, state, vote.to_owned(), member.address.clone(), http, member.id.clone()]
+            let build = member.build.clone().unwrap_or_else(|| "-".to_owned());
+            let versions = deployment::versions_of(&member.id, &self.machines);
+            [name, state, vote.to_owned(), member.address.clone(), http, member.id.clone(), build, versions]
         };
-        table(["NAME", "STATE", "VOTES", "ADDRESS", "HTTP", "ID"], self.members.iter().map(row))
+        table(["NAME", "STATE", "VOTES", "ADDRESS", "HTTP", "ID", "BUILD", "VERSIONS"], self.members.iter().map(row))
     }
 
     /// The voters, and what the leader will do next.
@@ -295,6 +320,22 @@ impl ClusterView {
         let next = next.map_or_else(String::new, |next| format!("next: {}\n", printable(next)));
         format!("voters: {} ({target})\nlearners: {}\n{next}", list(&self.voters), list(&self.learners))
     }
+}
+
+/// One line, however many tasks there are. A task counts by its state on the node that has it now.
+fn task_counts(all: &[ClusterView]) -> String {
+    let mut states: BTreeMap<&str, &str> = BTreeMap::new();
+    for task in all.iter().flat_map(|view| &view.tasks) {
+        let state = states.entry(&task.name).or_insert(&task.state);
+        if *state == "waits" || task.state == "runs" {
+            *state = &task.state;
+        }
+    }
+    let kinds = [("runs", "running"), ("failed", "failed"), ("waits", "waiting"), ("done", "done")];
+    let counts = kinds.map(|(kind, word)| (states.values().filter(|state| **state == kind).count(), word));
+    let counts = counts.iter().filter(|(count, _)| *count > 0);
+    let counts: Vec<String> = counts.map(|(count, word)| format!("{} {word}", number(*count as u64))).collect();
+    if counts.is_empty() { String::new() } else { format!("tasks: {}\n", counts.join(", ")) }
 }
 
 /// The tasks of all these nodes, and where they run.
@@ -364,6 +405,7 @@ mod tests {
         let view: ClusterView = serde_json::from_str(ANSWER).expect("an answer");
         let expected = "counter · 1/2 alive · leader n2 (term 7, 12m) · no quorum · commit 12 · max lag 1\n\
             seen by n1, follower, applied 11, log 4.5 MiB, snapshot none\n\
+            tasks: 1 running\n\
             a voter is missing: `slimcluster members` shows which one. Start it, and stop no other\n";
         assert_eq!(view.status(std::slice::from_ref(&view)), expected);
         let healed = view.members.into_iter().map(|member| MemberView { state: "alive".to_owned(), ..member });
@@ -440,13 +482,36 @@ mod tests {
     fn members_in_columns() {
         let view: ClusterView = serde_json::from_str(ANSWER).expect("an answer");
         let table = "\
-NAME         STATE    VOTES  ADDRESS          HTTP            ID
-n1           alive    yes    127.0.0.1:60001  127.0.0.1:8081  0a
-n2 (leader)  suspect  yes    127.0.0.1:60002  -               0b
+NAME         STATE    VOTES  ADDRESS          HTTP            ID  BUILD  VERSIONS
+n1           alive    yes    127.0.0.1:60001  127.0.0.1:8081  0a  -      -
+n2 (leader)  suspect  yes    127.0.0.1:60002  -               0b  -      -
 ";
         assert_eq!(view.members(&[]), table);
         let drained = ClusterView { drained: true, ..serde_json::from_str(ANSWER).expect("an answer") };
         assert!(view.members(&[drained]).contains("\nn1           alive, drained  yes "));
+    }
+
+    #[test]
+    fn a_deployment_shows_builds_and_versions() {
+        let view = |lowest_usable: u32, text: &str| -> ClusterView {
+            let machines = format!(
+                r#""machines": [{{"name": "flags", "in_force": 1, "lowest_usable": {lowest_usable}, "text": "{text}",
+                "nodes": [{{"id": "0a", "version": 2}}, {{"id": "0b", "version": 1}}]}}]"#
+            );
+            let answer = ANSWER.replace(r#""feature": 1"#, &machines);
+            let answer = answer.replace(r#""state": "alive""#, r#""state": "alive", "build": "1.5\u001b""#);
+            serde_json::from_str(&answer.replace(r#""http": null"#, r#""ops": "127.0.0.1:9092""#)).expect("an answer")
+        };
+        let own = view(1, "you can go back");
+        let status = own.status(&[]);
+        assert!(
+            status.contains("\nbuilds: 1.5\u{fffd} on n1 · unnamed on n2\nmachine flags: you can go back\n"),
+            "{status}"
+        );
+        assert!(own.status(&[view(2, "you cannot")]).contains("\nmachine flags: you cannot\n"));
+        let members = own.members(&[]);
+        assert!(members.contains("0a  1.5\u{fffd}   flags 2 (1 in force)\n"), "{members}");
+        assert!(members.ends_with("127.0.0.1:9092  0b  -      flags 1\n"), "{members}");
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use clap::error::ErrorKind;
 use clap::{ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -24,6 +25,9 @@ use values::{Words, data, seconds};
 
 /// The exit code for wrong options and for a node that does not start.
 const REFUSED: u8 = 2;
+
+/// The value of `--build`. It is no field of [`Options`], because programs may list all fields of that type.
+static BUILD: OnceLock<String> = OnceLock::new();
 
 /// The texts of a program in its help.
 #[derive(Clone, Copy)]
@@ -46,6 +50,9 @@ struct CommandLine<C: Subcommand> {
     command: Option<C>,
     #[command(flatten)]
     options: Option<Options>,
+    /// The name of this program's build, such as 1.4.2, for `slimcluster status` and the page.
+    #[arg(long, value_name = "NAME", env = unless_empty("SLIMCLUSTER_BUILD"), value_parser = settings::text)]
+    build: Option<String>,
 }
 
 /// The options of one node.
@@ -151,6 +158,7 @@ impl Options {
         match name {
             "SLIMCLUSTER_NAME" => Some(self.name.clone()),
             "SLIMCLUSTER_CLUSTER" => Some(self.cluster.clone()),
+            "SLIMCLUSTER_BUILD" => BUILD.get().cloned(),
             "SLIMCLUSTER_NODES" => Some(self.nodes.to_string()),
             "SLIMCLUSTER_DATA" => self.data.clone(),
             "SLIMCLUSTER_BIND" => Some(self.bind.clone()),
@@ -231,7 +239,10 @@ fn task<C: Subcommand>(program: Program, arguments: Vec<OsString>) -> Result<Tas
     let refused = |kind, reason| clap_command::<C>(program).error(kind, reason);
     match CommandLine::from_arg_matches(&matches)? {
         CommandLine { command: Some(command), .. } => Ok(Task::Command(command)),
-        CommandLine { options: Some(options), .. } => {
+        CommandLine { options: Some(options), build, .. } => {
+            if let Some(build) = build {
+                BUILD.get_or_init(|| build);
+            }
             // `--seeds` may be repeated, and the field has one list.
             let seeds = matches.get_many::<String>("seeds").map(|all| all.cloned().collect::<Vec<_>>().join(","));
             Ok(Task::Serve(Box::new(Options { seeds, ..options })))
@@ -296,6 +307,12 @@ mod tests {
     fn seeds_may_be_repeated() {
         let options = options(&format!("{NODE} --seeds a:1,b:2 --seeds c:3")).unwrap();
         assert_eq!(options.seeds.as_deref(), Some("a:1,b:2,c:3"));
+    }
+
+    #[test]
+    fn the_build_reaches_the_builder() {
+        let options = options(&format!("{NODE} --seeds a:1 --build 1.4.2")).unwrap();
+        assert_eq!(options.variable("SLIMCLUSTER_BUILD").as_deref(), Some("1.4.2"));
     }
 
     #[test]

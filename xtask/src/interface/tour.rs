@@ -170,6 +170,10 @@ fn examples(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {
             ],
         };
         requests.iter().try_for_each(|request| session.request(&node, request, "").map(drop))?;
+        // The other programs have no state machine of their own.
+        if program == "counter" {
+            session.request(&node, "GET /cluster", "")?;
+        }
         if program == "jobs" {
             tasks(session, node)?;
         }

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
+import { createServer } from 'node:http';
 import { fileURLToPath } from 'node:url';
 import test from 'node:test';
 import { chromium } from 'playwright-core';
@@ -17,7 +18,7 @@ const PATIENCE = 40_000;
 const QUIET = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync'];
 
 test('an operator sees and changes the cluster', { timeout: 180_000 }, async t => {
-  const dev = spawn(built('slimcluster'), ['dev', '--http-port', String(FIRST_PORT), '--', built('jobs')], { stdio: ['pipe', 'ignore', 'inherit'] });
+  const dev = spawn(built('slimcluster'), ['dev', '--http-port', String(FIRST_PORT), '--', built('jobs')], { stdio: ['pipe', 'ignore', 'inherit'], env: { ...process.env, SLIMCLUSTER_BUILD: '1.4.2' } });
   const ended = new Promise(done => dev.on('exit', done));
   t.after(async () => { dev.stdin.write('q'); await ended; });
   const browser = await chromium.launch({ executablePath, args: QUIET });
@@ -49,6 +50,7 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
   await t.test('it shows nodes, tasks and locks', async () => {
     await sees(state, 'works, tolerates 1 failure');
     await sees(row('nodes', `n${leader}`), 'leader');
+    await sees(row('nodes', `n${leader}`), '1.4.2');
     await sees(row('tasks', 'mails'), `n${leader}`);
     await sees(row('locks', 'import'), 'worker-7');
   });
@@ -69,13 +71,37 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
     for (const [width, colorScheme] of [[360, 'light'], [768, 'dark'], [1920, 'light']]) {
       await page.setViewportSize({ width, height: 900 });
       await page.emulateMedia({ colorScheme });
-      assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${width} pixels are too few`);
-      await page.evaluate(readFileSync(new URL('node_modules/axe-core/axe.min.js', import.meta.url), 'utf8'));
-      const found = await page.evaluate(() => axe.run());
-      assert.deepEqual(found.violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`), [], `${width} pixels, ${colorScheme}`);
+      await assertUsable(page, `${width} pixels, ${colorScheme}`);
       if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/dashboard-${width}.png`, fullPage: true });
     }
     await page.setViewportSize({ width: 1280, height: 900 });
+  });
+
+  await t.test('with 600 tasks in a deployment, it has a filter and stays within two screens', async t => {
+    const large = await context.newPage();
+    t.after(() => large.close());
+    large.setDefaultTimeout(PATIENCE);
+    large.on('pageerror', error => errors.push(error.message));
+    await large.goto(`${await serveEnlarged(t, address(own))}/cluster/ui`);
+    const tasks = large.locator('#tasks tbody tr');
+    await sees(large.locator('#tasks-count'), /^600 · 1 failed$/);
+    assert.match(await tasks.first().textContent(), /^customer-417.*last: <b>no<\/b>$/);
+    await sees(large.locator('#machines tbody tr'), /^<i>flags<\/i>2 on n1, n2 · 1 on n3.*you can still go back/);
+    assert.equal(await large.locator('td b, td i').count(), 0, 'the texts of users stay text');
+    const height = await large.evaluate(() => document.documentElement.scrollHeight);
+    if (process.env.SCREENSHOTS) await large.screenshot({ path: `${process.env.SCREENSHOTS}/dashboard-600-tasks.png`, fullPage: true });
+    assert(height <= 2 * 900, `the page has ${height} pixels`);
+    await assertUsable(large, '600 tasks');
+
+    const filter = large.getByRole('searchbox', { name: 'Filter' });
+    await filter.fill('CUSTOMER-59 n3');
+    await sees(large.locator('#tasks-count'), /^5 of 600/);
+    assert.deepEqual(await tasks.locator('td:first-child').allTextContents(), [59, 590, 593, 596, 599].map(at => `customer-${at}`));
+    await filter.fill('(');
+    await sees(tasks, 'Nothing matches');
+    await filter.fill('');
+    await large.setViewportSize({ width: 360, height: 900 });
+    await assertUsable(large, '600 tasks on a phone');
   });
 
   await t.test('the keyboard alone drains another node', async () => {
@@ -95,7 +121,7 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
 
   await t.test('it shows a schedule, and runs it now', async () => {
     await sees(row('schedules', 'report'), /(\d{4}-\d\d-\d\d [\d:]+ \+00:00){2}/);
-    await page.getByRole('button', { name: 'Run report now' }).click();
+    await page.getByRole('button', { name: 'Run now: report' }).click();
     const answered = page.waitForResponse(/admin\/run\?name=report/);
     await page.getByRole('dialog').getByRole('button', { name: 'Run' }).click();
     assert.equal((await answered).status(), 200);
@@ -124,6 +150,50 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
     await sees(state, 'works, tolerates');
   });
 });
+
+async function assertUsable(page, what) {
+  assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${what}: the page is too wide`);
+  await page.evaluate(readFileSync(new URL('node_modules/axe-core/axe.min.js', import.meta.url), 'utf8'));
+  const found = await page.evaluate(() => axe.run());
+  assert.deepEqual(found.violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`), [], what);
+}
+
+/** Serves the page and the pictures of a node, with 600 tasks, 100 locks and a state machine added. Returns its URL. */
+async function serveEnlarged(t, node) {
+  const enlarge = picture => {
+    const task = at => ({
+      name: `customer-${at}`,
+      ...(at === 417 ? { state: 'failed', failures: 3, last_error: '<b>no</b>' } : { state: 'runs', failures: 0 }),
+      schedule: at % 10 ? undefined : { cron: '0 3 * * *', last_run: null, next_run: '2030-01-01T03:00:00+00:00' },
+    });
+    const text = 'version 1 is in force: you can still go back, until version 2 also runs on n3';
+    const nodes = [2, 2, 1].map((version, at) => ({ name: `n${at + 1}`, version }));
+    for (const view of picture.nodes) {
+      view.tasks = Array.from({ length: 600 }, (_, at) => (view.node.name === `n${(at % 3) + 1}` ? task(at) : { ...task(at), state: 'waits', failures: 0 }));
+      view.machines = [{ name: '<i>flags</i>', in_force: 1, lowest_usable: 1, can_go_back: true, text, nodes }];
+    }
+    return { ...picture, locks: Array.from({ length: 100 }, (_, at) => ({ name: `import-${at}`, owner: 'worker-7', token: at })) };
+  };
+  const ended = new AbortController();
+  const server = createServer(async (request, response) => {
+    try {
+      const answer = await fetch(node + request.url, { signal: ended.signal });
+      response.setHeader('content-type', answer.headers.get('content-type') ?? 'text/plain');
+      if (request.url !== '/cluster/live') return response.end(await answer.text());
+      let text = '';
+      for await (const part of answer.body.pipeThrough(new TextDecoderStream())) {
+        const messages = (text + part).split('\n\n');
+        text = messages.pop();
+        for (const message of messages) response.write(`data: ${JSON.stringify(enlarge(JSON.parse(message.slice('data:'.length))))}\n\n`);
+      }
+    } catch {
+      response.destroy();
+    }
+  });
+  await new Promise(done => server.listen(0, '127.0.0.1', done));
+  t.after(() => { ended.abort(); server.close(); server.closeAllConnections(); });
+  return `http://127.0.0.1:${server.address().port}`;
+}
 
 async function until(what, look) {
   for (const began = Date.now(); Date.now() - began < PATIENCE; await new Promise(done => setTimeout(done, 100))) {

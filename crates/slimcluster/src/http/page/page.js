@@ -249,7 +249,7 @@ function showSchedules(tasks) {
   const create = ({ name }) => {
     const [row, button] = [element('tr'), element('button', 'Run now')];
     button.type = 'button';
-    button.setAttribute('aria-label', `Run ${name} now`);
+    button.setAttribute('aria-label', `Run now: ${name}`);
     button.onclick = () => act('Run', { name }, 'run', 'runs once on the leader, beside its due times.');
     [0, 1, 2, 3].forEach(() => row.insertCell());
     row.insertCell().append(button);

@@ -1,0 +1,78 @@
+//! The builds of the members and the versions of their state machines, as text.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use crate::text::printable;
+
+/// The names of more nodes with one build make a line hard to read.
+const NAMED_MAX: usize = 5;
+
+#[derive(Debug, Deserialize)]
+pub struct MachineView {
+    name: String,
+    in_force: u32,
+    lowest_usable: u32,
+    /// Says whether one can go back.
+    text: String,
+    nodes: Vec<NodeVersion>,
+}
+
+#[derive(Debug, Deserialize)]
+struct NodeVersion {
+    id: String,
+    version: Option<u32>,
+}
+
+impl MachineView {
+    /// Only a node itself knows that it has saved a state of the new version.
+    pub fn or_stricter<'a>(&'a self, others: impl Iterator<Item = &'a MachineView>) -> &'a MachineView {
+        let same = others.filter(|other| other.name == self.name);
+        same.fold(self, |known, other| if other.lowest_usable > known.lowest_usable { other } else { known })
+    }
+}
+
+/// One line with the members of each build. It is empty if no member names its build.
+pub fn builds<'a>(members: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
+    let mut builds: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    members.for_each(|(name, build)| builds.entry((build.is_none(), build)).or_default().push(name));
+    if builds.keys().all(|(is_unnamed, _)| *is_unnamed) {
+        return String::new();
+    }
+    let parts = builds.iter().map(|((_, build), names)| {
+        let names = if names.len() > NAMED_MAX { format!("{} nodes", names.len()) } else { names.join(", ") };
+        format!("{} on {names}", build.unwrap_or("unnamed"))
+    });
+    printable(&format!("builds: {}", parts.collect::<Vec<_>>().join(" · "))) + "\n"
+}
+
+/// One line for each machine.
+pub fn verdicts(machines: &[&MachineView]) -> String {
+    machines.iter().map(|MachineView { name, text, .. }| printable(&format!("machine {name}: {text}")) + "\n").collect()
+}
+
+/// The version of each machine in the build of the node `id`.
+pub fn versions_of(id: &str, machines: &[MachineView]) -> String {
+    let version = |MachineView { name, in_force, nodes, .. }: &MachineView| {
+        Some(match nodes.iter().find(|node| node.id == id)?.version {
+            Some(version) if version == *in_force => format!("{name} {version}"),
+            Some(version) => format!("{name} {version} ({in_force} in force)"),
+            None => format!("{name} missing"),
+        })
+    };
+    let versions: Vec<String> = machines.iter().filter_map(version).collect();
+    if versions.is_empty() { "-".to_owned() } else { versions.join(", ") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_members_with_one_build_are_counted() {
+        let members = [("n1", Some("1.5"))].into_iter().chain([("n", Some("1.4")); 6]);
+        assert_eq!(builds(members), "builds: 1.4 on 6 nodes · 1.5 on n1\n");
+        assert_eq!(builds([("n1", None)].into_iter()), "");
+    }
+}
