@@ -80,6 +80,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("examples/jobs", &["slimcluster", "slimcluster-options"]),
     ("examples/kv", &["slimcluster", "slimcluster-options"]),
     ("examples/rooms", &["slimcluster", "slimcluster-options"]),
+    ("examples/servers", &["slimcluster"]),
     ("bench", &["slimcluster"]),
 ];
 /// Only `slimcluster` and the packages above it may use these crates, even in tests.

@@ -49,8 +49,8 @@ impl Time {
     }
 }
 
-/// Waits for `work` until `deadline` in real time. A paused clock of tokio jumps to the next timer at once, although the
-/// node on its own thread is about to answer.
+/// Waits for `work` until `deadline` in real time. A paused clock of tokio jumps to the next timer at once, although
+/// the node on its own thread is about to answer.
 pub(crate) async fn until<T>(deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     loop {

@@ -42,7 +42,7 @@
 // * `answers` and `errors` create responses, and `grpc` translates them.
 // * `serve` has the order of a stop, and `server` speaks to the clients, with the limits of `http2`. `connections`
 //   decides by their `turn` which clients lose their connection; `streams` limits long answers.
-// * `ops` has the health checks, `metrics` the numbers for Prometheus, and `page` the page for people.
+// * `ops` has the health checks and metrics, and `page` the page for people. `ops_port` gives them a port of their own.
 // * `admin` and `backup` have the routes for operators, and `api` those for services in other languages. `access`
 //   decides who may use them, by the `tokens` of the node.
 // * `limit` is the tower layer with a rate limit.
@@ -65,8 +65,8 @@ mod http2;
 mod leader_view;
 mod limit;
 mod locator;
-mod metrics;
 mod ops;
+mod ops_port;
 mod outgoing;
 mod page;
 mod payload;

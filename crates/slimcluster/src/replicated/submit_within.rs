@@ -16,8 +16,8 @@ impl<S: StateMachine> Replicated<S> {
     /// while there is no leader or no room, and [resubmits](Replicated::resubmit) it while its outcome is unknown. The
     /// command is still applied at most once.
     ///
-    /// The last attempt begins within `time`, and may take the [`request_timeout`](crate::ClusterBuilder::request_timeout)
-    /// more. It is not cut short, because the caller would then lose the id of the command.
+    /// The last attempt begins within `time`, and may take the `request_timeout` more. It is not cut short, because the
+    /// caller would then lose the id of the command.
     ///
     /// # Errors
     /// The error of the last attempt. All errors that waiting cannot cure end the call at once.

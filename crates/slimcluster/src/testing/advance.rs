@@ -1,5 +1,5 @@
-//! Lets time pass in a test cluster. The time of the log and the wall clock jump. The timeouts between the nodes stay in
-//! real time, so the jump causes no election.
+//! Lets time pass in a test cluster. The time of the log and the wall clock jump. The timeouts between the nodes stay
+//! in real time, so the jump causes no election.
 
 use std::time::{Duration, Instant};
 

@@ -1,0 +1,171 @@
+//! Each recipe runs as a process, and gets SIGTERM while a request is under way.
+
+use std::io::{self, BufRead as _, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::process::{Child, Command};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+use tonic::transport::Endpoint;
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+/// Generous: only a hang exceeds it.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+#[test]
+fn the_book_shows_each_recipe_verbatim() {
+    let page = include_str!("../../../docs/your-own-server.md");
+    for (name, program) in [
+        ("actix.rs", include_str!("../src/bin/actix.rs")),
+        ("grpc.rs", include_str!("../src/bin/grpc.rs")),
+        ("tls.rs", include_str!("../src/bin/tls.rs")),
+    ] {
+        assert!(page.contains(&format!("```rust,ignore\n{program}```")), "copy {name} into docs/your-own-server.md");
+    }
+}
+
+#[test]
+fn actix_finishes_a_request_before_the_node_stops() {
+    let recipe = Recipe::start(env!("CARGO_BIN_EXE_actix"), TempDir::new().unwrap());
+    assert!(get(recipe.address, "/readyz").unwrap().ends_with("ok"));
+    assert!(get(recipe.address, "/metrics").unwrap().contains("\nslimcluster_leads 1\n"));
+    let client = connect(recipe.address).unwrap();
+    recipe.stop_during_a_write(client);
+}
+
+#[test]
+fn the_tls_server_finishes_a_request_before_the_node_stops() {
+    let (folder, made) = (TempDir::new().unwrap(), rcgen::generate_simple_self_signed(["localhost".into()]).unwrap());
+    std::fs::write(folder.path().join("cert.pem"), made.cert.pem()).unwrap();
+    std::fs::write(folder.path().join("key.pem"), made.signing_key.serialize_pem()).unwrap();
+    let recipe = Recipe::start(env!("CARGO_BIN_EXE_tls"), folder);
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(made.cert.der().clone()).unwrap();
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange, and this client needs none")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider);
+    let config =
+        config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots).with_no_client_auth();
+    let tls = rustls::ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
+    let client = rustls::StreamOwned::new(tls, connect(recipe.address).unwrap());
+    recipe.stop_during_a_write(client);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn tonic_ends_its_streams_before_the_node_stops() {
+    let recipe = Recipe::start(env!("CARGO_BIN_EXE_grpc"), TempDir::new().unwrap());
+    let channel = Endpoint::from_shared(format!("http://{}", recipe.address)).unwrap().connect().await.unwrap();
+    let mut client = HealthClient::new(channel);
+    assert_eq!(client.check(HealthCheckRequest::default()).await.unwrap().get_ref().status(), ServingStatus::Serving);
+    let mut answers = client.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
+    assert_eq!(answers.message().await.unwrap().unwrap().status(), ServingStatus::Serving);
+    recipe.terminate();
+    // A stream that was cut ends with an error.
+    let ended = async { while answers.message().await.unwrap().is_some() {} };
+    tokio::time::timeout(PATIENCE, ended).await.unwrap();
+    recipe.await_success();
+}
+
+/// A recipe as a cluster of one node.
+struct Recipe {
+    process: Child,
+    address: SocketAddr,
+    ops: SocketAddr,
+    _folder: TempDir,
+}
+
+impl Recipe {
+    fn start(program: &str, folder: TempDir) -> Recipe {
+        let [address, ops, node] = [(); 3].map(|()| free_address());
+        let process = Command::new(program)
+            .current_dir(&folder)
+            .env_clear()
+            .envs([("SLIMCLUSTER_CLUSTER", "recipes"), ("SLIMCLUSTER_NODES", "1"), ("SLIMCLUSTER_DATA", "data")])
+            .env("SLIMCLUSTER_PORT", node.port().to_string())
+            .envs([("ADDRESS", address.to_string()), ("OPS_ADDRESS", ops.to_string())])
+            .spawn()
+            .unwrap();
+        let recipe = Recipe { process, address, ops, _folder: folder };
+        recipe.await_readiness("ok\n");
+        until("the server listens", || connect(address).ok());
+        recipe
+    }
+
+    /// The server has the head of the request before the signal, and gets its body after the stop has begun.
+    fn stop_during_a_write(self, client: impl Read + Write) {
+        let mut client = BufReader::new(client);
+        let head = "PUT /note HTTP/1.1\r\nhost: localhost\r\ncontent-length: 5\r\nexpect: 100-continue\r\n\r\n";
+        assert_eq!(status_after(&mut client, head), "HTTP/1.1 100 Continue");
+        self.terminate();
+        self.await_readiness("stopping\n");
+        assert_eq!(status_after(&mut client, "hello"), "HTTP/1.1 200 OK");
+        drop(client);
+        self.await_success();
+    }
+
+    fn terminate(&self) {
+        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
+    }
+
+    fn await_readiness(&self, text: &str) {
+        until(text, || get(self.ops, "/readyz").ok().filter(|answer| answer.ends_with(&format!("\r\n{text}"))));
+    }
+
+    fn await_success(mut self) {
+        assert!(until("the process ends", || self.process.try_wait().unwrap()).success());
+    }
+}
+
+impl Drop for Recipe {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// Sends `text`, reads the head of an answer, and returns its first line.
+fn status_after(client: &mut BufReader<impl Read + Write>, text: &str) -> String {
+    client.get_mut().write_all(text.as_bytes()).and_then(|()| client.get_mut().flush()).unwrap();
+    let head: Vec<String> = client.lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+    head.into_iter().next().unwrap_or_default()
+}
+
+fn get(address: SocketAddr, path: &str) -> io::Result<String> {
+    let mut stream = connect(address)?;
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").as_bytes())?;
+    io::read_to_string(stream)
+}
+
+fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    Ok(stream)
+}
+
+fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let begin = Instant::now();
+    loop {
+        if let Some(seen) = look() {
+            return seen;
+        }
+        assert!(begin.elapsed() < PATIENCE, "nothing within {PATIENCE:?}: {what}");
+        std::thread::sleep(LOOK_INTERVAL);
+    }
+}
+
+/// The port is below the range from which the system selects ports, so it stays free.
+fn free_address() -> SocketAddr {
+    static GIVEN: AtomicU32 = AtomicU32::new(0);
+    loop {
+        let at = std::process::id() * 20 + GIVEN.fetch_add(1, Ordering::Relaxed);
+        let address = SocketAddr::from(([127, 0, 0, 1], 20_000 + (at % 12_000) as u16));
+        if TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
+            return address;
+        }
+    }
+}
