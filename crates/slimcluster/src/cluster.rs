@@ -399,7 +399,7 @@ impl Cluster {
     }
 
     /// Transfers the leadership to any other node, if this one leads.
-    pub(crate) async fn give_up_leadership(&self) -> Result<(), Unchanged> {
+    async fn give_up_leadership(&self) -> Result<(), Unchanged> {
         self.ask(|answer| Request::TransferLeadership { answer }).await
     }
 

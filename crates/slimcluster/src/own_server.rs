@@ -62,7 +62,10 @@ impl Cluster {
 
     /// Requests a stop once the storage or consensus has failed. Never returns.
     async fn stop_after_failure(&self) {
-        let _ = self.shared().failed.subscribe().wait_for(Option::is_some).await;
+        let failed = self.shared().failed.subscribe().wait_for(Option::is_some).await.map(|reason| reason.clone());
+        if let Ok(Some(reason)) = failed {
+            tracing::error!(node = self.node_name(), "stopping: {reason}");
+        }
         self.shared().request_stop();
         pending().await
     }

@@ -51,8 +51,6 @@ pub(crate) struct Shared {
     pub commit_index: AtomicU64,
     /// What the storage holds. It changes with every write, so it is not part of `view`.
     pub stored: Mutex<Stored>,
-    /// Whether the HTTP server handles the signals, and stops the node itself.
-    pub signals_taken: AtomicBool,
     /// How many servers of the application must end before the node.
     pub own_servers: watch::Sender<usize>,
     /// Whether the node must stop after these servers.
@@ -148,7 +146,6 @@ impl Shared {
             stopped: watch::Sender::new(false),
             commit_index: AtomicU64::new(0),
             stored: Mutex::default(),
-            signals_taken: AtomicBool::new(false),
             own_servers: watch::Sender::new(0),
             stop_wanted: watch::Sender::new(false),
             stop_begun: watch::Sender::new(false),

@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rand::TryRng;
@@ -324,10 +323,8 @@ fn stop_on_signals(shared: &Arc<Shared>) -> Result<(), StartError> {
     spawn_local(async move {
         loop {
             let signal = signals.next().await;
-            if !shared.signals_taken.load(Ordering::SeqCst) {
-                tracing::info!(node = shared.settings.node_name, "{signal}: stopping");
-                shared.request_stop();
-            }
+            tracing::info!(node = shared.settings.node_name, "{signal}: stopping");
+            shared.request_stop();
         }
     });
     Ok(())

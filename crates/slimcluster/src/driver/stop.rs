@@ -1,4 +1,5 @@
-//! The order of a stop while the application runs a server of its own, whose requests need a living node.
+//! The order of a stop while a server runs beside the node: ours or one of the application. Its requests need
+//! a living node.
 
 use std::sync::Arc;
 use std::time::Duration;

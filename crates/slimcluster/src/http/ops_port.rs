@@ -6,13 +6,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::{Extension, Router};
-use tokio::net::{TcpListener, ToSocketAddrs, lookup_host};
+use tokio::net::ToSocketAddrs;
 
-use super::serve::serve_until;
+use super::serve::{bind, serve_until};
 use crate::spawn::boxed;
 use crate::status::OPS_TAG;
-use crate::transport::bindable;
-use crate::{Cluster, Result, settings};
+use crate::{Cluster, Result};
 
 /// Marks a request that has arrived on this port.
 #[derive(Clone, Copy)]
@@ -65,13 +64,6 @@ impl Cluster {
         tokio::spawn(boxed(serve_until(listener, app, async move { shared.wait_stopped().await })));
         Ok(bound)
     }
-}
-
-async fn bind(address: &(impl ToSocketAddrs + Display)) -> io::Result<TcpListener> {
-    // The address often comes straight from a variable.
-    let text = address.to_string();
-    let found: Vec<SocketAddr> = lookup_host(settings::clean(&text)).await?.map(bindable).collect();
-    TcpListener::bind(&*found).await
 }
 
 /// The address at which the peers of a node at `own` reach a listener at `bound`, if they can.

@@ -1,25 +1,21 @@
-//! Serves an application over HTTP, and stops server and node in the right order.
+//! Serves an application over HTTP. The server stops like one of the application's own.
 
 use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::Router;
 use tokio::net::{TcpListener, ToSocketAddrs, lookup_host};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
 use super::server::Server;
-use crate::signals::Signals;
 use crate::transport::bindable;
-use crate::{Cluster, Error, Result, driver, settings};
+use crate::{Cluster, Result, settings};
 
 impl Cluster {
-    /// Serves `app` at `address` until SIGTERM, Ctrl-C, or the end of the node. Then hands the leadership over,
-    /// finishes the requests under way, stops the node, and returns, all within ten seconds.
+    /// Serves `app` at `address` until SIGTERM, Ctrl-C, [`Cluster::shutdown`] or the end of the node. Then hands the
+    /// leadership over, finishes the requests under way, stops the node, and returns, all within ten seconds.
     ///
     /// The port accepts HTTP/1.1, and HTTP/2 with prior knowledge, as gRPC clients speak it without TLS.
     ///
@@ -31,19 +27,10 @@ impl Cluster {
     /// then streams of server-sent events and of gRPC.
     ///
     /// # Errors
-    /// [`Error::Io`] if the address cannot be bound. [`Error::Failed`] if the storage or consensus has failed: a
-    /// supervisor should start the process again. The node is stopped, too.
+    /// [`Error::Io`](crate::Error::Io) if the address cannot be bound. [`Error::Failed`](crate::Error::Failed) if the
+    /// storage or consensus has failed: a supervisor should start the process again. The node is stopped, too.
     pub async fn serve(&self, address: impl ToSocketAddrs + Display, app: Router) -> Result<()> {
-        let bind = async {
-            // The address often comes straight from a variable.
-            let text = address.to_string();
-            let found: Vec<SocketAddr> = match settings::clean(&text) {
-                cleaned if cleaned != text => lookup_host(cleaned).await?.map(bindable).collect(),
-                _ => lookup_host(&address).await?.map(bindable).collect(),
-            };
-            TcpListener::bind(&*found).await
-        };
-        match bind.await {
+        match bind(&address).await {
             Ok(listener) => self.serve_on(listener, app).await,
             Err(error) => {
                 self.shutdown().await;
@@ -58,63 +45,26 @@ impl Cluster {
     /// Like [`Cluster::serve`], on a listener that is already bound.
     ///
     /// # Errors
-    /// [`Error::Io`] if the listener has no address or signals cannot be received, and as [`Cluster::serve`]. The node
-    /// is stopped, too.
+    /// [`Error::Io`](crate::Error::Io) if the listener has no address, and as [`Cluster::serve`]. The node is
+    /// stopped, too.
     pub async fn serve_on(&self, listener: TcpListener, app: Router) -> Result<()> {
-        let prepared = self.prepare(&listener);
-        let mut signals = match prepared {
-            Ok(signals) => signals,
-            Err(error) => {
-                self.shutdown().await;
-                return Err(error.into());
-            }
-        };
+        if let Err(error) = self.advertise_listener(&listener) {
+            self.shutdown().await;
+            return Err(error.into());
+        }
         let mut server = Server::new(app);
-        tokio::select! {
-            () = server.accept(&listener) => {}
-            () = signals.stop() => {}
-            () = self.stopped() => {}
-            reason = self.failed() => tracing::error!(node = self.node_name(), "stopping: {reason}"),
-        }
-
-        self.shared().begin_stop();
-        let begin = Instant::now();
-        let deadline = begin + STOP_MAX;
-        // The other nodes delegate requests to a leader. So it must serve until it has transferred its leadership.
-        tokio::select! {
-        () = server.accept(&listener) => {}
-        _ = timeout(TRANSFER_MAX, self.give_up_leadership()) => {}
-        }
-        let _ = timeout_at((Instant::now() + DRAIN_MAX).min(begin + DRAINED_BY), server.drain(listener)).await;
-        // The stopping node answers the requests that still wait.
-        let mut shutdown = pin!(self.shutdown());
-        let stopped = timeout_at(deadline, async {
-            tokio::select! {
-                () = &mut shutdown => {}
-                () = server.connections.all_ended() => shutdown.await,
-            }
+        let served = self.serve_with(async {
+            accept(&mut server, &listener, self.stopping()).await;
+            server.drain(listener).await;
+            io::Result::Ok(())
         });
-        if stopped.await.is_err() {
-            tracing::warn!(node = self.node_name(), "the node has not stopped in time");
-        }
-        let _ = timeout(LAST_ANSWERS, server.connections.all_closed()).await;
+        let served = served.await;
         // Dropping the server closes the remaining connections.
-        match &*self.shared().failed.borrow() {
-            Some(reason) => Err(Error::Failed(reason.to_string())),
-            None => Ok(()),
-        }
+        let _ = timeout(LAST_FRAMES, server.connections.all_closed()).await;
+        served
     }
 
-    /// Waits until the storage or consensus has failed. A supervisor may repair that by a restart.
-    async fn failed(&self) -> Arc<str> {
-        let mut failed = self.shared().failed.subscribe();
-        match failed.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()) {
-            Some(reason) => reason,
-            None => std::future::pending().await,
-        }
-    }
-
-    fn prepare(&self, listener: &TcpListener) -> io::Result<TakenSignals> {
+    fn advertise_listener(&self, listener: &TcpListener) -> io::Result<()> {
         let bound = listener.local_addr()?;
         let own = self.self_node();
         self.warn_of_proxies(bound.ip());
@@ -130,54 +80,34 @@ impl Cluster {
         });
         let node = self.node_name();
         tracing::info!(node, "serving HTTP on {bound}, advertised as {advertised}");
-        TakenSignals::new(self.shared())
+        Ok(())
     }
 }
 
-/// Serves `app` until `until` ends, and then finishes the requests under way. Advertises nothing, and takes no signals.
+pub(super) async fn bind(address: &(impl ToSocketAddrs + Display)) -> io::Result<TcpListener> {
+    // The address often comes straight from a variable.
+    let text = address.to_string();
+    let found: Vec<SocketAddr> = match settings::clean(&text) {
+        cleaned if cleaned != text => lookup_host(cleaned).await?.map(bindable).collect(),
+        _ => lookup_host(address).await?.map(bindable).collect(),
+    };
+    TcpListener::bind(&*found).await
+}
+
+/// Serves `app` until `until` ends, and then finishes the requests under way. Advertises nothing, and stops no node.
 pub(super) async fn serve_until(listener: TcpListener, app: Router, until: impl Future<Output = ()>) {
     let mut server = Server::new(app);
-    tokio::select! {
-        () = server.accept(&listener) => {}
-        () = until => {}
-    }
+    accept(&mut server, &listener, until).await;
     let _ = timeout(DRAIN_MAX, server.drain(listener)).await;
 }
 
-/// This value lets `serve` handle SIGTERM and Ctrl-C instead of the node, because requests must end before the node.
-struct TakenSignals {
-    shared: Arc<driver::Shared>,
-    /// `None` if the application handles the signals.
-    signals: Option<Signals>,
-}
-
-impl TakenSignals {
-    fn new(shared: &Arc<driver::Shared>) -> io::Result<Self> {
-        let signals = shared.settings.handle_signals.then(Signals::listen).transpose()?;
-        shared.signals_taken.store(true, Ordering::SeqCst);
-        Ok(TakenSignals { shared: Arc::clone(shared), signals })
-    }
-
-    async fn stop(&mut self) {
-        let Some(signals) = &mut self.signals else { return std::future::pending().await };
-        let name = signals.next().await;
-        tracing::info!(node = self.shared.settings.node_name, "{name}: stopping");
+async fn accept(server: &mut Server, listener: &TcpListener, until: impl Future<Output = ()>) {
+    tokio::select! {
+        () = server.accept(listener) => {}
+        () = until => {}
     }
 }
 
-impl Drop for TakenSignals {
-    fn drop(&mut self) {
-        self.shared.signals_taken.store(false, Ordering::SeqCst);
-    }
-}
-
-/// Supervisors often kill a process ten seconds after SIGTERM.
-const STOP_MAX: Duration = Duration::from_millis(9_000);
-/// Leader tasks get 3 s to end, and the next leader an election timeout to catch up.
-const TRANSFER_MAX: Duration = Duration::from_secs(4);
-/// The rest of the stop is for the node, whose holders of locks get 3 s.
-const DRAINED_BY: Duration = Duration::from_secs(5);
-/// Requests may take this long before the node begins to stop. The stopping node answers those that wait for a quorum.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
-/// The last answers, and the last frames of WebSockets, may take this long after the node has stopped.
-const LAST_ANSWERS: Duration = Duration::from_millis(500);
+/// The last frames of WebSockets may take this long after the node has stopped.
+const LAST_FRAMES: Duration = Duration::from_millis(250);
