@@ -65,8 +65,12 @@ async fn tonic_ends_its_streams_before_the_node_stops() {
     let mut answers = client.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
     assert_eq!(answers.message().await.unwrap().unwrap().status(), ServingStatus::Serving);
     recipe.terminate();
-    // A stream that was cut ends with an error.
-    let ended = async { while answers.message().await.unwrap().is_some() {} };
+    // A stream that is cut ends with an error. A stream that outlasts the node reports its end.
+    let ended = async {
+        while let Some(answer) = answers.message().await.unwrap() {
+            assert_eq!(answer.status(), ServingStatus::Serving);
+        }
+    };
     tokio::time::timeout(PATIENCE, ended).await.unwrap();
     recipe.await_success();
 }

@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use axum::Router;
+use futures_util::FutureExt as _;
 use serde_json::Value;
 use slimcluster::metrics::Value::{Counter as Count, Histogram};
 use slimcluster::prelude::*;
@@ -69,7 +70,7 @@ async fn stopping_resolves_for_each_kind_of_stop_and_keeps_no_node_running() {
     for (port, kind) in (1..).zip(["shutdown", "abort", "drop"]) {
         let cluster = builder(&network, port, 3).start().await.unwrap();
         let mut stopping = Box::pin(cluster.stopping());
-        assert!(futures_util::FutureExt::now_or_never(&mut stopping).is_none());
+        assert!((&mut stopping).now_or_never().is_none());
         match kind {
             "shutdown" => cluster.shutdown().await,
             "abort" => cluster.abort().await,
@@ -112,10 +113,12 @@ async fn the_leadership_moves_first_then_the_server_ends_and_then_the_node() {
 }
 
 #[tokio::test]
-async fn a_server_that_never_ends_does_not_keep_the_node() {
+async fn a_server_that_is_no_longer_polled_does_not_keep_the_node() {
     let (cluster, _) = working(1).await.remove(0);
-    let served = cluster.serve_with(pending::<io::Result<()>>());
-    within("the end", async { tokio::join!(biased; served, cluster.shutdown()) }).await.0.unwrap();
+    let mut served = Box::pin(cluster.serve_with(pending::<io::Result<()>>()));
+    assert!((&mut served).now_or_never().is_none());
+    within("the end of the node", cluster.shutdown()).await;
+    within("the end of the server", served).await.unwrap();
 }
 
 #[tokio::test]
