@@ -26,7 +26,6 @@ impl Cluster {
         health(&mut all, self, &status);
         nodes(&mut all, self, &status);
         log(&mut all, self, &status);
-        #[cfg(feature = "http")]
         services(&mut all, self);
         refusals(&mut all, self);
         all
@@ -70,7 +69,6 @@ fn log(all: &mut Metrics, cluster: &Cluster, status: &Status) {
     all.histogram("sync_seconds", "The time to write and sync one batch of the log.", syncs);
 }
 
-#[cfg(feature = "http")]
 fn services(all: &mut Metrics, cluster: &Cluster) {
     all.gauge("keys_bytes", "The size of all keys and values, of at most 268435456.", cluster.kv().bytes() as u64);
     let tasks: Vec<_> = cluster.tasks().collect();

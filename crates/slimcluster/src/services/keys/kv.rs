@@ -175,7 +175,6 @@ impl Kv {
     }
 
     /// The size of all keys and values, as this node knows it.
-    #[cfg(feature = "http")]
     pub(crate) fn bytes(&self) -> usize {
         self.state.as_ref().and_then(|state| state.read_local(|state| state.keys().bytes()).ok()).unwrap_or_default()
     }

@@ -71,12 +71,12 @@ pub(crate) enum TaskStage {
     Done,
 }
 
-#[cfg(feature = "http")]
 impl TaskStage {
     pub fn is_running(self) -> bool {
         self == TaskStage::Runs
     }
 
+    #[cfg(feature = "http")]
     pub fn name(self) -> &'static str {
         match self {
             TaskStage::Waits => "waits",

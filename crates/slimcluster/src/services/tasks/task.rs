@@ -10,6 +10,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::on_loop::Request;
 use super::runner::Runner;
+use super::state::Progress;
 use crate::cluster::Cluster;
 use crate::error::BoxError;
 use crate::excerpt::Excerpt;
@@ -132,8 +133,7 @@ impl Cluster {
     }
 
     /// The tasks of this node, sorted by name.
-    #[cfg(any(feature = "http", feature = "testing"))]
-    pub(crate) fn tasks(&self) -> impl Iterator<Item = (Arc<str>, super::state::Progress)> {
+    pub(crate) fn tasks(&self) -> impl Iterator<Item = (Arc<str>, Progress)> {
         self.services().tasks.by_name().clone().into_iter()
     }
 
