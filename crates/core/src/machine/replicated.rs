@@ -7,7 +7,7 @@ use super::fenced::CODEC_FENCED;
 use super::readable::ReadableCommands;
 use super::session::Sessions;
 use crate::format::{FORMAT_CONVERTED, LogFormat};
-use crate::sorted::{VecMap, VecSet};
+use crate::sorted::VecMap;
 use crate::{Index, LogTime, MachineId, NodeId};
 
 /// An application registers its state machines one by one. A machine that is missing after this time is not part of its
@@ -86,13 +86,16 @@ impl Replicated {
         }
     }
 
-    /// The nodes that have announced machines, but never that they apply fenced commands.
+    /// The nodes whose builds do not apply fenced commands. A node renews the announcement of the built-in machine at
+    /// each start, so that one decides. The others may be left over from a later build.
     pub(super) fn nodes_without_fences(&self) -> Vec<NodeId> {
-        let builds = || self.machines.values().flat_map(|named| named.readable_by.iter());
-        let able = builds().filter(|(_, readable)| readable.codecs.contains(&CODEC_FENCED));
-        let able: VecSet<NodeId> = able.map(|(node, _)| *node).collect();
-        let unable: VecSet<NodeId> = builds().map(|(node, _)| *node).filter(|node| !able.contains(node)).collect();
-        unable.iter().copied().collect()
+        let (built_in, others): (Vec<_>, Vec<_>) = self.machines.values().partition(|named| named.name == BUILT_IN);
+        let builds = others.into_iter().chain(built_in).flat_map(|named| named.readable_by.iter());
+        let mut is_able = VecMap::new();
+        for (node, readable) in builds {
+            is_able.insert(*node, readable.codecs.contains(&CODEC_FENCED));
+        }
+        is_able.iter().filter(|(_, is_able)| !**is_able).map(|(node, _)| *node).collect()
     }
 
     /// The machines with a deadline. It does not pass while a node has not announced the machine, because that node
@@ -134,5 +137,25 @@ impl Named {
     /// Another version may have another deadline, so the machine must be asked again immediately.
     fn deadline(&self) -> Option<LogTime> {
         if self.touched && self.asked_by != self.version { Some(LogTime(0)) } else { self.deadline }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_built_in_machine_tells_which_nodes_cannot_apply_fenced_commands() {
+        let mut replicated = Replicated::default();
+        let mut announce = |index, node, name: &str, codecs: &[u8]| {
+            let readable = Some(ReadableCommands { codecs: codecs.to_vec(), ..ReadableCommands::default() });
+            let entry = MachineEntry { name: name.to_owned(), node: NodeId(node), readable, format: None };
+            replicated.announce(entry, Index(index), LogTime(0));
+            replicated.nodes_without_fences()
+        };
+        assert_eq!(announce(2, 1, BUILT_IN, &[]), [NodeId(1)]);
+        assert_eq!(announce(3, 2, "orders", &[CODEC_FENCED]), [NodeId(1)]);
+        assert_eq!(announce(4, 1, BUILT_IN, &[CODEC_FENCED]), []);
+        assert_eq!(announce(5, 2, BUILT_IN, &[]), [NodeId(2)], "it has gone back to an old build");
     }
 }

@@ -55,6 +55,11 @@ impl Patience {
         self.left().is_zero()
     }
 
+    /// Lets the request count towards another limit from now on.
+    pub fn replace_slot(&self, slot: OwnedSemaphorePermit) {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).slot = Some(slot);
+    }
+
     /// Gives an attempt the whole time, however long the request has waited for a node.
     pub fn restart(&self) {
         self.note(false);

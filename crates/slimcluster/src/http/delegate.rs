@@ -29,8 +29,10 @@ pub(super) struct Shared {
     pub locator: Box<dyn Locator>,
     key_of: Box<KeyOf>,
     pub client: Client,
-    /// One permit for each request that waits for a node or for the begin of its answer.
+    /// One permit for each request in its first attempt, until its answer begins.
     pub slots: Arc<Semaphore>,
+    /// The same for requests in later attempts. So those for a crashed owner leave room for the other owners.
+    pub retries: Arc<Semaphore>,
     /// One permit for each WebSocket and each request of HTTP/2, because the server's connections do not limit those.
     pub streams: Arc<Semaphore>,
 }
@@ -52,9 +54,9 @@ enum Step {
 
 impl Delegate {
     pub fn new(locator: Box<dyn Locator>, key_of: Box<KeyOf>, wait: Duration) -> Self {
-        let slots = Arc::new(Semaphore::new(DELEGATED_MAX));
+        let [slots, retries] = [(); 2].map(|()| Arc::new(Semaphore::new(DELEGATED_MAX)));
         let streams = Arc::new(Semaphore::new(streams::forwarded_max()));
-        let shared = Shared { locator, key_of, client: Client::default(), slots, streams };
+        let shared = Shared { locator, key_of, client: Client::default(), slots, retries, streams };
         Delegate { shared: Arc::new(shared), wait, answer_timeout: ANSWER_TIMEOUT }
     }
 
@@ -126,7 +128,7 @@ impl Delegate {
     }
 }
 
-/// As long as a command may take by default.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than a command may take by default, so that the handler's own 504 with the id of its command comes first.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
 /// The limit of one layer. Further requests are refused, not queued. Requests that wait for their clients do not count.
 pub(super) const DELEGATED_MAX: usize = if cfg!(test) { 8 } else { 1024 };

@@ -21,6 +21,7 @@ use super::delegate::Delegate;
 use super::download::{Download, Endless};
 use super::locator::{Pass, Place, Target, end_of_stream, next_change};
 use super::payload::{Payload, PayloadError};
+use super::streams::SocketSlot;
 use super::{answers, grpc, headers, outgoing, streams, tunnel};
 
 pub(super) enum Routed {
@@ -49,13 +50,16 @@ struct Errand<'a> {
     protocol: Protocol,
     /// The connection of the client, if it asks for a WebSocket.
     upgrade: Option<OnUpgrade>,
-    /// The permit of a WebSocket or a request of HTTP/2. It lasts until the answer has ended.
-    stream: Option<OwnedSemaphorePermit>,
 }
+
+/// The room for the connection of a WebSocket or a request of HTTP/2. It lasts until the answer has ended.
+type Room = (Option<OwnedSemaphorePermit>, Option<SocketSlot>);
 
 enum Failure {
     /// Certainly not handled.
     NotAccepted(String),
+    /// Not sent, because this node is at a limit.
+    NoRoom(String),
     /// Perhaps handled.
     Unknown(String),
     /// Another node or server answered.
@@ -83,22 +87,18 @@ impl<'a> Errand<'a> {
             PayloadError::Broken(reason) => answers::broken_request(reason),
             PayloadError::TimedOut => answers::slow_request(),
         })?;
-        let too_many = |things| {
-            answers::not_applied(format_args!("not applied: too many {things} are on their way to the {role}"))
-        };
-        let slot = Arc::clone(&shared.slots).try_acquire_owned().map_err(|_| too_many("requests"))?;
-        let is_stream = wants_web_socket || protocol != Protocol::Http1;
-        let stream = is_stream.then(|| Arc::clone(&shared.streams).try_acquire_owned()).transpose();
-        let stream = stream.map_err(|_| too_many("WebSockets and requests of HTTP/2"))?;
+        let slot = Arc::clone(&shared.slots).try_acquire_owned();
+        let slot =
+            slot.map_err(|_| answers::not_applied(format_args!("not applied: {}", too_many("requests", role))))?;
         // The client of a gRPC stream may have nothing to say for hours.
         let patience = Arc::new(Patience::new(layer.answer_timeout, protocol == Protocol::Http2, slot));
-        Ok(Errand { layer, key, parts, payload, patience, protocol, upgrade, stream })
+        Ok(Errand { layer, key, parts, payload, patience, protocol, upgrade })
     }
 
     async fn run(self) -> Routed {
         let locator = &*self.layer.shared.locator;
         let begin = Instant::now();
-        let mut unknown: Option<String> = None;
+        let (mut unknown, mut is_first) = (None::<String>, true);
         let refusal = loop {
             // Subscribe first, because the place may change while the request is on its way.
             let mut changes = locator.changes();
@@ -107,7 +107,8 @@ impl<'a> Errand<'a> {
                 Place::Never => break "this node has stopped".to_owned(),
                 Place::NotYet(reason) => reason,
                 Place::There(target) => match self.ask(&target).await {
-                    Ok((response, connection)) => return Routed::Answered(self.answer(response, connection, target)),
+                    Ok(answer) => return Routed::Answered(self.answer(answer, target)),
+                    Err(Failure::NoRoom(reason)) => break reason,
                     Err(Failure::Stranger) => {
                         return Routed::Failed(answers::from_a_stranger(&target.authority, locator.role()));
                     }
@@ -124,6 +125,12 @@ impl<'a> Errand<'a> {
             if !self.payload.rewind() || begin.elapsed() >= self.layer.wait {
                 break refusal;
             }
+            if std::mem::take(&mut is_first) {
+                match Arc::clone(&self.layer.shared.retries).try_acquire_owned() {
+                    Ok(slot) => self.patience.replace_slot(slot),
+                    Err(_) => break format!("{}: {refusal}", too_many("requests", locator.role())),
+                }
+            }
             // Soon this node may learn of another target, or the asked node may learn that it is the right one.
             let _ = timeout(RETRY_PAUSE, next_change(&mut changes)).await;
         };
@@ -134,17 +141,26 @@ impl<'a> Errand<'a> {
     }
 
     /// Returns the head of the answer, if it comes from the handler on `target`.
-    async fn ask(&self, target: &Target) -> Result<(Response<Incoming>, Connection), Failure> {
+    async fn ask(&self, target: &Target) -> Result<(Response<Incoming>, Connection, Room), Failure> {
+        let room = self.room().map_err(Failure::NoRoom)?;
         let (response, connection) = self.send(target).await?;
         let (authority, role) = (&target.authority, self.layer.shared.locator.role());
         let is_echoed = headers::is_exactly(response.headers(), &headers::FROM, &target.echo);
         match response.status() {
             StatusCode::SWITCHING_PROTOCOLS if self.upgrade.is_none() => Err(Failure::Stranger),
-            _ if is_echoed => Ok((response, connection)),
+            _ if is_echoed => Ok((response, connection, room)),
             // A 421 without the expected header means that no handler saw the request (RFC 9110, 15.5.20).
             StatusCode::MISDIRECTED_REQUEST => Err(Failure::NotAccepted(format!("{authority} is not the {role}"))),
             _ => Err(Failure::Stranger),
         }
+    }
+
+    fn room(&self) -> Result<Room, String> {
+        let (shared, is_web_socket) = (&self.layer.shared, self.upgrade.is_some());
+        let is_stream = is_web_socket || self.protocol != Protocol::Http1;
+        let permit = is_stream.then(|| Arc::clone(&shared.streams).try_acquire_owned()).transpose();
+        let permit = permit.map_err(|_| too_many("WebSockets and requests of HTTP/2", shared.locator.role()))?;
+        Ok((permit, is_web_socket.then(SocketSlot::take).transpose()?))
     }
 
     async fn send(&self, target: &Target) -> Result<(Response<Incoming>, Connection), Failure> {
@@ -174,7 +190,8 @@ impl<'a> Errand<'a> {
     }
 
     /// Makes the answer for the client, and connects it to the rest of the target's answer.
-    fn answer(self, mut response: Response<Incoming>, connection: Connection, target: Target) -> Response {
+    fn answer(self, answer: (Response<Incoming>, Connection, Room), target: Target) -> Response {
+        let (mut response, connection, room) = answer;
         self.payload.forget();
         let (shared, key) = (Arc::clone(&self.layer.shared), self.key);
         let end = move |at_stop| -> BoxFuture<'static, String> {
@@ -185,7 +202,7 @@ impl<'a> Errand<'a> {
         if let Some(client) = client {
             headers::note_web_socket(response.headers_mut());
             let server = hyper::upgrade::on(&mut response);
-            tunnel::open(client, server, end(Duration::ZERO), (connection, self.stream));
+            tunnel::open(client, server, end(Duration::ZERO), (connection, room));
             return with_head(response, |_| Body::empty());
         }
         let endless = if self.protocol == Protocol::Http2 && grpc::has_messages(response.headers()) {
@@ -195,8 +212,12 @@ impl<'a> Errand<'a> {
         } else {
             None
         };
-        with_head(response, |incoming| Body::new(Download::new(incoming, connection, self.stream, endless)))
+        with_head(response, |incoming| Body::new(Download::new(incoming, connection, room.0, endless)))
     }
+}
+
+fn too_many(things: &str, role: &str) -> String {
+    format!("too many {things} are on their way to the {role}")
 }
 
 /// Keeps only status and headers. The version and the extensions belong to the connection to the target.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::ConnectInfo;
 use axum::response::Response;
+use http::StatusCode;
 use http::header::{HOST, HeaderValue};
 use http::{Request, Version};
 use hyper::body::Incoming;
@@ -23,8 +24,9 @@ use tower::ServiceExt as _;
 
 use super::connections::{Connections, Socket};
 use super::http2;
-use super::streams::Closing;
+use super::streams::{Closing, SocketSlot};
 use super::turn::Turn;
+use super::{answers, headers};
 use crate::descriptors;
 
 /// Dropping the server closes its connections.
@@ -160,8 +162,21 @@ impl Client {
         }
         request.extensions_mut().insert(ConnectInfo(self.peer));
         request.extensions_mut().insert(Closing(Some(self.stopping.clone())));
-        let answer = self.app.clone().oneshot(request);
-        async move { answer.await.map(|answer| exchange.answer(answer)) }
+        let slot = headers::wants_web_socket(request.headers()).then(SocketSlot::take).transpose();
+        let (app, turn) = (self.app.clone(), Arc::clone(&self.turn));
+        async move {
+            let answer = match slot {
+                Ok(slot) => {
+                    let answer = app.oneshot(request).await?;
+                    if let Some(slot) = slot.filter(|_| answer.status() == StatusCode::SWITCHING_PROTOCOLS) {
+                        turn.upgraded.get_or_init(|| slot);
+                    }
+                    answer
+                }
+                Err(reason) => answers::not_applied(format_args!("not applied: {reason}")),
+            };
+            Ok(exchange.answer(answer))
+        }
     }
 
     async fn stop(&self) {

@@ -1,4 +1,4 @@
-//! Answers that take long: streams of server-sent events, and waits for a lock.
+//! Answers that take long: streams of server-sent events, WebSockets, and waits for a lock.
 //!
 //! Each one keeps a connection. So they get only a part of all connections, and short requests always find one.
 
@@ -29,6 +29,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The descriptors belong to the process, so all its nodes count together.
 static SLOTS_TAKEN: AtomicUsize = AtomicUsize::new(0);
+static SOCKETS_TAKEN: AtomicUsize = AtomicUsize::new(0);
 
 /// The right to keep a connection for long.
 pub(super) struct Slot(());
@@ -37,7 +38,8 @@ impl Slot {
     /// The error is a sentence that names the limit.
     pub fn take() -> Result<Slot, String> {
         let connections = connections_max();
-        let most = connections - (connections / 4).min(KEPT_FREE_MAX);
+        let sockets = SOCKETS_TAKEN.load(Ordering::Relaxed);
+        let most = long_ones_of(connections).min(long_ones_of(descriptors::clients_max()).saturating_sub(sockets));
         let (slot, taken) = (Slot(()), SLOTS_TAKEN.fetch_add(1, Ordering::Relaxed));
         let remedy = if connections < CONNECTIONS_MAX { ", or raise its `ulimit -n`" } else { "" };
         let full =
@@ -50,6 +52,30 @@ impl Drop for Slot {
     fn drop(&mut self) {
         SLOTS_TAKEN.fetch_sub(1, Ordering::Relaxed);
     }
+}
+
+/// The right to keep a descriptor for a WebSocket. The server cannot take it back, because a handler has the socket.
+pub(super) struct SocketSlot(());
+
+impl SocketSlot {
+    /// The error is a sentence that names the limit.
+    pub fn take() -> Result<SocketSlot, String> {
+        let most = long_ones_of(descriptors::clients_max()).saturating_sub(SLOTS_TAKEN.load(Ordering::Relaxed));
+        let (slot, taken) = (SocketSlot(()), SOCKETS_TAKEN.fetch_add(1, Ordering::Relaxed));
+        let full =
+            || format!("this node has room for only {most} WebSockets: ask another one, or raise its `ulimit -n`");
+        if taken < most { Ok(slot) } else { Err(full()) }
+    }
+}
+
+impl Drop for SocketSlot {
+    fn drop(&mut self) {
+        SOCKETS_TAKEN.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+fn long_ones_of(connections: usize) -> usize {
+    connections - (connections / 4).min(KEPT_FREE_MAX)
 }
 
 /// The WebSockets and requests of HTTP/2 that one layer forwards at a time. Each needs up to two descriptors, so a

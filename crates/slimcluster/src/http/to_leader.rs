@@ -73,7 +73,7 @@ impl DelegateToLeader {
         self
     }
 
-    /// How long the answer may take to begin. Each piece of a streamed body restarts this time. Default: 5 s.
+    /// How long the answer may take to begin. Each piece of a streamed body restarts this time. Default: 6 s.
     #[must_use]
     pub fn answer_timeout(mut self, timeout: Duration) -> Self {
         self.0.answer_timeout = timeout;

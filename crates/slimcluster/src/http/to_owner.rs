@@ -100,7 +100,7 @@ impl DelegateToOwner {
         self
     }
 
-    /// How long the answer may take to begin. Each piece of a streamed body restarts this time. Default: 5 s.
+    /// How long the answer may take to begin. Each piece of a streamed body restarts this time. Default: 6 s.
     #[must_use]
     pub fn answer_timeout(mut self, timeout: Duration) -> Self {
         self.0.answer_timeout = timeout;
@@ -160,8 +160,10 @@ impl Owners {
     fn pass(&self, key: &str) -> Option<Pass> {
         let shard = self.0.hold_of(key)?;
         let (guard, mut extensions) = (Box::new(shard.work()), Extensions::new());
+        // A move that has begun meanwhile does not wait for this guard.
+        let is_held = shard.is_held();
         extensions.insert(shard);
-        Some(Pass { extensions, guard: Some(guard) })
+        is_held.then(|| Pass { extensions, guard: Some(guard) })
     }
 }
 

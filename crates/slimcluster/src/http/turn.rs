@@ -3,7 +3,7 @@
 //! A connection of HTTP/2 has many exchanges at a time. It waits for its client only if all of them do.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -24,6 +24,8 @@ pub(super) struct Turn {
     crowded: Arc<AtomicBool>,
     /// Asks a connection of HTTP/2 to take no further requests.
     pub retire: Notify,
+    /// The connection has become a WebSocket. Its socket keeps this value alive.
+    pub upgraded: OnceLock<streams::SocketSlot>,
 }
 
 struct Wait {
@@ -54,7 +56,7 @@ pub(super) struct Exchange {
 impl Turn {
     pub fn new(crowded: Arc<AtomicBool>) -> Self {
         let wait = Wait { open: 0, busy: 0, streams: 0, since: Instant::now(), patience: Duration::ZERO, bytes: 0 };
-        Turn { wait: Mutex::new(wait), crowded, retire: Notify::new() }
+        Turn { wait: Mutex::new(wait), crowded, retire: Notify::new(), upgraded: OnceLock::new() }
     }
 
     pub fn ask(self: &Arc<Self>, request: http::Request<Incoming>) -> (http::Request<Body>, Arc<Exchange>) {

@@ -72,10 +72,13 @@ fn log(all: &mut Metrics, cluster: &Cluster, status: &Status) {
 fn services(all: &mut Metrics, cluster: &Cluster) {
     all.gauge("keys_bytes", "The size of all keys and values, of at most 268435456.", cluster.kv().bytes() as u64);
     let tasks: Vec<_> = cluster.tasks().collect();
-    let running = tasks.iter().map(|(name, progress)| (&**name, u64::from(progress.stage.is_running())));
+    let running = tasks.iter().map(|(name, progress)| (&**name, u64::from(progress.is_running())));
     all.family("task_runs", GAUGE, "Whether the task runs on this node.", "task", running);
     let failures = tasks.iter().map(|(name, progress)| (&**name, progress.failures));
     all.family("task_failures_total", COUNTER, "How often the task has failed on this node.", "task", failures);
+    let shards = cluster.shards_owned();
+    let owned = shards.iter().map(|(name, count)| (name.as_str(), *count as u64));
+    all.family("shards_owned", GAUGE, "The shards of this name that this node owns.", "shards", owned);
 }
 
 fn refusals(all: &mut Metrics, cluster: &Cluster) {

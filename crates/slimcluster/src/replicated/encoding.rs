@@ -35,7 +35,7 @@ impl<S: StateMachine> Replicated<S> {
         self.codec.encode(command, &mut bytes)?;
         let mut codec = self.codec.id();
         if let Some(hold) = &self.hold {
-            let fence = hold.fence().ok_or(Refused::Lost)?;
+            let fence = hold.fence_in(&self.cluster).ok_or(Refused::Lost)?;
             let prefix = fence.prefix(codec).ok_or_else(|| Refused::Codec("its fence is too long".to_owned()))?;
             bytes.splice(..0, prefix);
             codec = CODEC_FENCED;

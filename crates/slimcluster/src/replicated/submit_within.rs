@@ -10,6 +10,8 @@ use crate::{Replicated, StateMachine};
 
 /// The pause between two attempts. It matters only if an attempt fails at once, as under overload.
 const PAUSE: Duration = Duration::from_millis(50);
+/// A node that cannot read the command may be replaced at any moment. Each attempt until then is an entry of the log.
+const PAUSE_OF_A_DEPLOYMENT: Duration = Duration::from_secs(1);
 
 impl<S: StateMachine> Replicated<S> {
     /// Like [`submit`](Replicated::submit), but does not give up before `time` has passed. It submits the command again
@@ -23,10 +25,10 @@ impl<S: StateMachine> Replicated<S> {
     /// The error of the last attempt. All errors that waiting cannot cure end the call at once.
     pub async fn submit_within(&self, time: Duration, command: S::Command) -> Result<S::Reply, SubmitError> {
         let began = Instant::now();
-        let has_time = || pause_within(time.saturating_sub(began.elapsed()));
+        let has_time = |pause| pause_within(time.saturating_sub(began.elapsed()), pause);
         let machine = loop {
             match self.known_id().await {
-                Err(refused) if may_pass(&refused) && has_time().await => {}
+                Err(refused) if has_time(pause_after(&refused)).await => {}
                 machine => break machine?,
             }
         };
@@ -35,8 +37,10 @@ impl<S: StateMachine> Replicated<S> {
         let mut result = self.attempt(kind, &bytes).await;
         loop {
             result = match result {
-                Err(SubmitError::Unknown { id }) if has_time().await => self.resubmit(id).await,
-                Err(SubmitError::NotCommitted(refused)) if may_pass(&refused) && has_time().await => {
+                Err(SubmitError::Unknown { id }) if !self.cluster.is_stopped() && has_time(Some(PAUSE)).await => {
+                    self.resubmit(id).await
+                }
+                Err(SubmitError::NotCommitted(refused)) if has_time(pause_after(&refused)).await => {
                     self.attempt(kind, &bytes).await
                 }
                 result => return result,
@@ -50,15 +54,18 @@ impl<S: StateMachine> Replicated<S> {
     }
 }
 
-/// Returns false if no time is left.
-async fn pause_within(left: Duration) -> bool {
-    if !left.is_zero() {
-        sleep(left.min(PAUSE)).await;
-    }
-    !left.is_zero()
+/// Returns false at once if there is no `pause`, or no time is left.
+async fn pause_within(left: Duration, pause: Option<Duration>) -> bool {
+    let Some(pause) = pause.filter(|_| !left.is_zero()) else { return false };
+    sleep(left.min(pause)).await;
+    true
 }
 
-/// A node that cannot read the command may be replaced at any moment of a deployment.
-fn may_pass(refused: &Refused) -> bool {
-    matches!(refused, Refused::NoLeader { .. } | Refused::Overloaded | Refused::Unreadable { .. })
+/// `None` if waiting does not help.
+fn pause_after(refused: &Refused) -> Option<Duration> {
+    match refused {
+        Refused::NoLeader { .. } | Refused::Overloaded => Some(PAUSE),
+        Refused::Unreadable { .. } => Some(PAUSE_OF_A_DEPLOYMENT),
+        _ => None,
+    }
 }

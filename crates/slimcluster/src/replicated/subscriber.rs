@@ -33,7 +33,10 @@ pub struct Emitted<E> {
 #[non_exhaustive]
 pub enum EventError {
     /// This node does not have all events after the position any more, or the position is from another cluster.
-    #[error("events after {after} may be missing on this node: read the state and begin anew, with read_and_subscribe")]
+    #[error(
+        "this node lacks events after {after}, because that position is too old or from another cluster: begin anew \
+         with read_and_subscribe"
+    )]
     Missed {
         /// The position of the subscriber.
         after: EventPosition,

@@ -15,7 +15,6 @@ impl Cluster {
     }
 
     /// Waits until this node has applied every command that was acknowledged before the call.
-    #[cfg(any(feature = "http", feature = "testing"))]
     pub(crate) async fn catch_up(&self) -> Result<(), crate::error::ReadError> {
         // A node without consensus has no commands.
         let Ok(state) = self.coordination() else { return Ok(()) };

@@ -97,8 +97,10 @@ impl Hold {
     }
 
     /// The fence for the next command, or `None` if the hold has ended. A task that ends in order may still submit.
-    pub(crate) fn fence(&self) -> Option<&Fence> {
-        self.grant.is_valid().then(|| self.grant.fence())
+    pub(crate) fn fence_in(&self, cluster: &Cluster) -> Option<&Fence> {
+        // The term of a leader could be that of another cluster.
+        let [own, other] = [&self.cluster, cluster].map(|cluster| cluster.shared().view.load().status.uuid);
+        (own == other && self.grant.is_valid()).then(|| self.grant.fence())
     }
 
     /// Like [`Hold::run`], but gives a task of a stopping node time to end in order.

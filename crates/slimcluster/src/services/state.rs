@@ -5,6 +5,7 @@ use super::locks::LockState;
 use super::messages::Topics;
 use super::owner::ProcessOwner;
 use super::rates::Budgets;
+use super::shards::Tables;
 use super::tasks::TaskState;
 
 /// No part refers to a [`Cluster`](crate::Cluster), so a node that has stopped does not keep itself in memory. The
@@ -15,6 +16,7 @@ pub(crate) struct Services {
     pub(super) locks: LockState,
     pub(super) keys: KeyState,
     pub(super) tasks: TaskState,
+    pub(super) shards: Tables,
     pub(super) budgets: Budgets,
     pub(super) topics: Topics,
 }

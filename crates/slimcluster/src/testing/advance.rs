@@ -46,7 +46,8 @@ impl<T> TestCluster<T> {
 fn have_tasks_begun(nodes: &[Cluster]) -> bool {
     let tasks: Vec<_> = nodes.iter().flat_map(Cluster::tasks).collect();
     let has_begun = |name| tasks.iter().any(|(other, progress)| other == name && progress.stage != TaskStage::Waits);
-    tasks.iter().all(|(name, _)| has_begun(name)) && nodes.iter().all(Cluster::have_schedules_begun)
+    tasks.iter().all(|(name, _)| has_begun(name))
+        && nodes.iter().all(|node| node.have_schedules_begun() && node.have_shards_settled())
 }
 
 async fn jump(leader: &Cluster, connected: &[Cluster], cut: &[Cluster], time: Duration) -> Result<(), BoxError> {

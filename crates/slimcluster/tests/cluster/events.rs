@@ -1,5 +1,6 @@
 //! Waiting for a state, and the events of a state machine.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -157,4 +158,29 @@ async fn a_panic_ends_all_waits_and_its_events_are_dropped() {
     assert_eq!(next(&mut subscriber).await, Ok(1));
     let ended = next(&mut subscriber).await.unwrap_err().to_string();
     assert!(ended.contains("as ordered"), "{ended}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscriber_is_woken_within_a_long_run() {
+    static HAS_HEARD: AtomicBool = AtomicBool::new(false);
+    #[derive(Default, Serialize, Deserialize)]
+    struct Gate;
+    impl StateMachine for Gate {
+        /// Whether to emit an event, and whether to wait for the subscriber.
+        type Command = (bool, bool);
+        type Reply = ();
+        fn apply(&mut self, cx: &ApplyContext, (emits, waits): (bool, bool)) {
+            emits.then(|| cx.emit(Counted(1)));
+            while waits && !HAS_HEARD.load(Ordering::SeqCst) {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        }
+    }
+    let nodes = TestCluster::start(1, |node| async move { Ok(node.replicate::<Gate>("gate").await?) }).await.unwrap();
+    let mut subscriber = nodes[0].subscribe::<Counted>().await.unwrap();
+    tokio::spawn(async move { HAS_HEARD.store(subscriber.next().await.is_ok(), Ordering::SeqCst) });
+    // Cheap commands make the slices long.
+    nodes[0].submit_all(vec![(false, false); 20_000]).await;
+    let results = nodes[0].submit_all((0..140).map(|number| (true, number == 139))).await;
+    assert!(results.iter().all(Result::is_ok), "{:?}", results.last());
 }

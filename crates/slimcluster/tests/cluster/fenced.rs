@@ -70,9 +70,24 @@ async fn a_leader_task_submits_through_its_hold() {
 
 #[tokio::test]
 async fn a_hold_of_another_cluster_fences_nothing() {
-    let (nodes, others) = tokio::join!(three::<Counter>(), three::<Counter>());
-    let guard = others.node(0).lock("x").acquire().await.unwrap();
-    assert_eq!(guard.submit(&nodes[0], Command::Add(1)).await, LOST);
+    // Both clusters have the same term.
+    let setup = |cluster: Cluster| async move { Ok(cluster.replicate::<Counter>("counter").await?) };
+    let (own, other) = (TestCluster::start(1, setup).await.unwrap(), TestCluster::start(1, setup).await.unwrap());
+    let (sent, mut holds) = tokio::sync::mpsc::unbounded_channel();
+    other.node(0).run_on_leader("task", move |hold| std::future::ready(sent.send(hold).map_err(Into::into))).unwrap();
+    let hold = within("the hold", holds.recv()).await.unwrap();
+    assert_eq!(hold.submit(&own[0], Command::Add(1)).await, LOST);
+}
+
+#[tokio::test]
+async fn submit_within_ends_when_its_node_has_stopped() {
+    let mut nodes = three::<Counter>().await;
+    let leader = nodes.ready().await.unwrap();
+    nodes[leader].submit(Command::Add(1)).await.unwrap();
+    nodes.cut(leader).unwrap();
+    let (patient, stop) = (nodes[leader].submit_within(Duration::MAX, Command::Add(1)), nodes.node(leader).shutdown());
+    let (result, ()) = within("the end", async { tokio::join!(biased; patient, stop) }).await;
+    assert!(result.is_err());
 }
 
 #[tokio::test]

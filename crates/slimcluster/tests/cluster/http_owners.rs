@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use axum::body::{Body, to_bytes};
 use axum::extract::{Path, Request, State};
 use axum::response::sse::{Event, Sse};
 use axum::{Router, routing::get};
@@ -13,6 +14,8 @@ use slimcluster::{MemoryNetwork, Shard, Shards};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tower::ServiceExt as _;
 
 use crate::common::within;
 use crate::http_common::call;
@@ -172,4 +175,29 @@ async fn a_request_without_an_owner_is_not_applied() {
         (answer.status().as_u16(), answer.headers()["slimcluster-outcome"].as_bytes()),
         (503, &b"not-applied"[..])
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_for_a_crashed_owner_leave_room_for_the_other_owners() {
+    let copies = copies().await;
+    let cart_of = |copy: &Copy| (0..).map(|cart: u32| cart.to_string()).find(|cart| copy.carts.hold_of(cart).is_some());
+    let [good, bad] = [1, 2].map(|owner| format!("/carts/{}", cart_of(&copies[owner]).unwrap()));
+    let layer = copies[0].carts.delegate_to_owner(|request| path_param(request, "cart"));
+    let app: Router = Router::new().route("/carts/{cart}", get(async || "here")).layer(layer);
+    let ask = |path: &String| app.clone().oneshot(Request::get(path).body(Body::empty()).unwrap());
+    copies[2].cluster.abort().await;
+    let mut waiting: JoinSet<_> = (0..1_024).map(|_| ask(&bad)).collect();
+    // Further requests are refused once all earlier ones wait for another attempt.
+    within("a refusal that names the dead owner", async {
+        loop {
+            waiting.spawn(ask(&bad));
+            let answer = waiting.join_next().await.unwrap().unwrap().unwrap();
+            let text = to_bytes(answer.into_body(), 1 << 10).await.unwrap();
+            if !text.ends_with(b"to the owner\n") {
+                return;
+            }
+        }
+    })
+    .await;
+    assert_eq!(ask(&good).await.unwrap().status(), 200);
 }

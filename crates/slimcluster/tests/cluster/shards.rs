@@ -9,7 +9,7 @@ use slimcluster::testing::TestCluster;
 use slimcluster::{MemoryNetwork, ShardError, Shards};
 use tokio::sync::watch;
 
-use crate::common::within;
+use crate::common::{Command, Counter, within};
 use crate::memory_network::alone;
 
 /// The tasks that run now, by shard, and how many have begun in all.
@@ -110,12 +110,7 @@ async fn a_drained_node_owns_shards_only_if_no_other_one_does() {
     drop(other);
     nodes[1].shutdown().await;
     nodes.ready().await.unwrap();
-    within("the return", async {
-        while (0..=255u8).any(|key| drained.hold_of([key]).is_none()) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    until_all_are_held([&drained].into_iter()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -137,12 +132,7 @@ async fn a_rolling_restart_changes_the_count_and_tells_those_that_wait() {
         assert!((0..=255u8).all(|key| nodes[node].hold_of([key]).is_none()));
     }
     nodes.restart(2).await.unwrap();
-    within("the new count", async {
-        while (0..=255u8).any(|key| nodes.iter().filter(|shards| shards.hold_of([key]).is_some()).count() != 1) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    until_all_are_held(nodes.iter()).await;
     assert_eq!(within("all owners", nodes[0].ready()).await, Ok(()));
 }
 
@@ -161,4 +151,97 @@ async fn shards_that_cannot_exist_are_refused_with_a_sentence() {
     assert!(matches!(cluster.shards(most.name(), 8), Err(ShardError::InUse { .. })));
     cluster.shutdown().await;
     assert_eq!((most.ready().await, most.hold_of("").is_none()), (Err(ShardError::ShuttingDown), true));
+}
+
+/// How many of 256 keys none of these copies holds.
+fn orphans<'a>(copies: impl Iterator<Item = &'a Shards> + Clone) -> usize {
+    (0..=255u8).filter(|key| copies.clone().all(|shards| shards.hold_of([*key]).is_none())).count()
+}
+
+async fn until_all_are_held<'a>(copies: impl Iterator<Item = &'a Shards> + Clone) {
+    within("owners for all keys", async {
+        while orphans(copies.clone()) > 0 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_waits_for_its_vote_is_no_candidate() {
+    let settings = |_, builder: ClusterBuilder| builder.consensus(Raft::nodes(3));
+    let setup = |cluster: Cluster| async move { Ok(cluster.shards("rooms", 30)?) };
+    let mut nodes = TestCluster::start_with(3, settings, setup).await.unwrap();
+    nodes.wipe(0).await.unwrap();
+    nodes.restart(0).await.unwrap();
+    // A lock needs no vote, so the permit of a candidate would be in the log by now.
+    for _ in 0..2 {
+        drop(within("a lock", nodes.node(0).lock("x").acquire()).await.unwrap());
+    }
+    let candidates = nodes.node(1).lock("slimcluster/shards/rooms/30/candidates").holders().await.unwrap();
+    let is_candidate = candidates.iter().any(|holder| holder.node == nodes.node(0).node_id());
+    assert!(!is_candidate || nodes.node(0).status().ready);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_shards_of_a_node_that_applies_nothing_go_to_the_others() {
+    let setup = |cluster: Cluster| async move {
+        Ok((cluster.replicate::<Counter>("counter").await?, cluster.shards("rooms", 30)?))
+    };
+    let nodes = TestCluster::start(3, setup).await.unwrap();
+    let leader = nodes.ready().await.unwrap();
+    let (counter, shards) = nodes[(leader + 1) % 3].clone();
+    within("all owners", shards.ready()).await.unwrap();
+    counter.read(|_| ()).await.unwrap();
+
+    // A reader that does not return stops apply, as a command that takes very long would.
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let (entered, has_entered) = tokio::sync::oneshot::channel();
+    let reader = std::thread::spawn(move || counter.read_local(|_| (entered.send(()), released.recv())).is_ok());
+    has_entered.await.unwrap();
+    nodes[leader].0.submit(Command::Add(1)).await.unwrap();
+    until_all_are_held([&nodes[leader].1, &nodes[(leader + 2) % 3].1].into_iter()).await;
+    drop(release);
+    assert!(reader.join().unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn advance_wakes_the_tasks_of_shards_that_have_just_moved() {
+    let woken = watch::Sender::new(0);
+    let shared = woken.clone();
+    let setup = move |cluster: Cluster| {
+        let woken = shared.clone();
+        async move {
+            let task = move |shard: slimcluster::Shard| {
+                let woken = woken.clone();
+                async move {
+                    shard.sleep(Duration::from_secs(3_600)).await?;
+                    woken.send_modify(|count| *count += 1);
+                    Ok(())
+                }
+            };
+            Ok(cluster.shards("rooms", 64)?.run(task)?)
+        }
+    };
+    let mut nodes = TestCluster::start(3, setup).await.unwrap();
+    nodes.restart(0).await.unwrap();
+    nodes.advance(Duration::from_secs(3_600)).await.unwrap();
+    within("all tasks", woken.subscribe().wait_for(|count| *count == 64)).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_task_of_shards_counts_as_running_while_one_shard_runs() {
+    let mut nodes = TestCluster::start(1, |cluster| async move { Ok(cluster.shards("rooms", 30)?) }).await.unwrap();
+    let task = |shard: slimcluster::Shard| async move {
+        let time = if shard.number() == 0 { Duration::MAX } else { Duration::from_secs(60) };
+        Ok(shard.sleep(time).await?)
+    };
+    nodes[0].run(task).unwrap();
+    // The second call begins after the other tasks have ended.
+    for _ in 0..2 {
+        nodes.advance(Duration::from_secs(60)).await.unwrap();
+    }
+    let metrics = nodes.node(0).metrics().to_string();
+    assert!(metrics.contains("slimcluster_task_runs{task=\"rooms\"} 1\n"), "{metrics}");
+    assert!(metrics.contains("slimcluster_shards_owned{shards=\"rooms\"} 30\n"), "{metrics}");
 }

@@ -13,6 +13,9 @@ use slimcluster_core::{Index, LogTime};
 use super::wakers::Wakers;
 use crate::StateMachine;
 
+/// The events of a long run may exceed the journal. So subscribers are also woken after this many commands.
+const WAKE_EVERY: u64 = 64;
+
 pub(crate) struct Traced<S: StateMachine> {
     name: String,
     machine: Typed<S>,
@@ -48,8 +51,14 @@ impl<S: StateMachine> Machine for Traced<S> {
 
     fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
         // If the span of the first command is disabled, the other commands of the run do not ask again.
-        let mut is_enabled = true;
+        let (mut is_enabled, mut told) = (true, None);
         let enter = |cx: &ApplyContext| {
+            if cx.index().0.is_multiple_of(WAKE_EVERY) {
+                let end = self.machine.journal().end();
+                if told.replace(end).is_some_and(|told| told != end) {
+                    self.wakers.events.notify_waiters();
+                }
+            }
             let span = is_enabled.then(|| self.span(cx))?;
             is_enabled = !span.is_disabled();
             Some(span.entered())

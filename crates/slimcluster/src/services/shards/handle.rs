@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::error::BoxError;
 use crate::excerpt::Excerpt;
 use crate::services::locks::Holder;
-use crate::services::tasks::{Runner, RunsAs, Task, TaskError, TaskStage};
+use crate::services::tasks::{Runner, RunsAs, Task, TaskError};
 use crate::spawn::boxed;
 
 /// The name is part of the names of locks and tasks.
@@ -125,7 +125,24 @@ impl Cluster {
             vec![boxed(keeper.clone().take_part()), boxed(keeper.clone().follow_owners()), boxed(keeper.balance())]
         };
         self.spawn_task(format!("shards of {name}"), loops).map_err(|_| ShardError::InUse { name })?;
+        self.services().shards.add(&table);
         Ok(Shards { cluster: self.clone(), table })
+    }
+
+    /// How many shards of each name this node owns.
+    pub(crate) fn shards_owned(&self) -> Vec<(String, usize)> {
+        self.services().shards.all().iter().map(|table| (table.name.clone(), table.count_own())).collect()
+    }
+
+    /// Whether no shard moves, and the task of each shard of this node has begun.
+    #[cfg(feature = "testing")]
+    pub(crate) fn have_shards_settled(&self) -> bool {
+        self.services().shards.all().into_iter().all(|table| {
+            let own = table.count_own();
+            let have_begun = self.tasks().all(|(name, progress)| *name != table.name || progress.runs_begun() == own);
+            let shards = Shards { cluster: self.clone(), table };
+            have_begun && shards.readiness(&shards.table.known().owners).is_some()
+        })
     }
 }
 
@@ -158,26 +175,28 @@ impl Shards {
     /// # Errors
     /// Other copies have [another count](ShardError::OtherCount), or the node has stopped.
     pub async fn ready(&self) -> Result<(), ShardError> {
-        let table = &self.table;
-        let look = |owners: &Owners| {
-            let own = self.cluster.services().owner.current();
-            let is_own = |shard: &u32| owners.of(*shard).is_some_and(|(owner, _)| owner == own);
-            let are_taken = || (0..table.set.count()).filter(is_own).all(|shard| table.own(shard).borrow().is_some());
-            let takes_part = owners.is_candidate(own) || *self.cluster.shared().drained.borrow();
-            match ShardError::of_count(table, owners) {
-                Some(error) => Some(Err(error)),
-                None => (takes_part && owners.is_settled() && are_taken()).then_some(Ok(())),
-            }
-        };
         tokio::select! {
             biased;
             () = self.cluster.stopped() => Err(ShardError::ShuttingDown),
-            result = table.wait_for_own(look) => result,
+            result = self.table.wait_for_own(|owners| self.readiness(owners)) => result,
+        }
+    }
+
+    /// `None` while shards move.
+    fn readiness(&self, owners: &Owners) -> Option<Result<(), ShardError>> {
+        let (table, own) = (&self.table, self.cluster.services().owner.current());
+        let is_own = |shard: &u32| owners.of(*shard).is_some_and(|(owner, _)| owner == own);
+        let are_taken = || (0..table.set.count()).filter(is_own).all(|shard| table.own(shard).borrow().is_some());
+        let takes_part = owners.is_candidate(own) || *self.cluster.shared().drained.borrow();
+        match ShardError::of_count(table, owners) {
+            Some(error) => Some(Err(error)),
+            None => (takes_part && owners.is_settled() && are_taken()).then_some(Ok(())),
         }
     }
 
     /// Runs `task` once for each shard that this copy owns. When a shard moves, its task ends here and begins there.
-    /// Everything else is as for [`Cluster::run_on_one`].
+    /// Errors, panics and `Ok(())` work as for [`Cluster::run_on_one`]. After [`Task::stop`], this copy keeps its shards
+    /// without a task. [`Cluster::drain`] gives them away.
     ///
     /// # Errors
     /// This node has a task with the name of the shards already. Nothing runs.
@@ -225,13 +244,8 @@ where
         let is_held = |shard: &Option<Shard>| shard.as_ref().is_some_and(|shard| shard.is_held());
         // The sender lives in the table.
         let Ok(Some(shard)) = own.wait_for(is_held).await.map(|shard| shard.clone()) else { return };
-        let work = shard.work();
-        runner.run_until_done(RunsAs::Owner(number), &shard, || task(shard.clone())).await;
-        drop(work);
-        shard.lost().await;
-        if !(0..table.set.count()).any(|other| is_held(&table.own(other).borrow())) {
-            runner.note(|progress| progress.stage = TaskStage::Waits);
-        }
+        let _work = shard.work();
+        runner.run_during(RunsAs::Owner(number), &shard, || task(shard.clone())).await;
     }
 }
 

@@ -15,6 +15,7 @@ use super::handle::ShardError;
 use super::shard::Shard;
 use super::table::Table;
 use crate::services::locks::{Guard, LockError};
+use crate::services::owner::presence_lasts;
 use crate::services::tasks::{Runner, TaskStage};
 use crate::spawn::boxed;
 
@@ -43,10 +44,19 @@ impl Keeper {
     }
 
     async fn hold_a_permit(&self) {
-        let mut drained = self.runner.cluster.shared().drained.subscribe();
+        let cluster = &self.runner.cluster;
+        let mut drained = cluster.shared().drained.subscribe();
+        // The others leave a candidate its part. So a node that cannot use shards must not be one: it may wait for its
+        // vote, or apply nothing.
+        cluster.watch_status().wait_for(|status| status.ready).await;
         loop {
+            if cluster.catch_up().await.is_err() {
+                sleep(PAUSE).await;
+                continue;
+            }
             let part = if *drained.borrow_and_update() { Part::Reserves } else { Part::Candidates };
-            let guard = self.acquire(part, u32::MAX).await;
+            let granted = timeout(presence_lasts(&cluster.shared().settings), self.acquire(part, u32::MAX)).await;
+            let Ok(guard) = granted else { continue };
             tokio::select! {
                 () = guard.lost() => {}
                 _ = drained.changed() => {}

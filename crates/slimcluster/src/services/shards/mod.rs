@@ -11,3 +11,4 @@ mod table;
 
 pub use handle::{ShardError, Shards};
 pub use shard::Shard;
+pub(super) use table::Tables;

@@ -1,6 +1,6 @@
 //! The owners of all shards of one name as this node knows them, and the shards that it owns itself.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use arc_swap::{ArcSwap, Guard};
 use slimcluster_core::Index;
@@ -53,6 +53,10 @@ impl Table {
         &self.own[shard as usize]
     }
 
+    pub fn count_own(&self) -> usize {
+        self.own.iter().filter(|own| own.borrow().is_some()).count()
+    }
+
     pub fn set_own(&self, shard: u32, own: Option<Shard>) {
         self.own(shard).send_replace(own);
         self.changes.send_modify(|count| *count += 1);
@@ -87,5 +91,19 @@ impl Table {
             // The sender lives in `self`.
             let _ = changes.changed().await;
         }
+    }
+}
+
+/// The tables of one node. A table holds its node, so the references are weak.
+#[derive(Default)]
+pub(in crate::services) struct Tables(Mutex<Vec<Weak<Table>>>);
+
+impl Tables {
+    pub(super) fn add(&self, table: &Arc<Table>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(table));
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Table>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).collect()
     }
 }

@@ -52,9 +52,7 @@ impl Runner {
             let Some(grant) = grant else { continue };
             last = Some(grant.token());
             let hold = Hold::new(&self.cluster, grant);
-            self.run_until_done(RunsAs::Leader, &hold, || task(hold.clone())).await;
-            hold.lost().await;
-            self.note(|progress| progress.stage = TaskStage::Waits);
+            self.run_during(RunsAs::Leader, &hold, || task(hold.clone())).await;
         }
     }
 
@@ -66,12 +64,7 @@ impl Runner {
         let share = self.cluster.share(format!("{LOCKS}{}", self.name));
         loop {
             let held = share.take().await;
-            held.keep_during(async {
-                self.run_until_done(RunsAs::One, held.hold(), || task(held.hold().clone())).await;
-                held.hold().lost().await;
-            })
-            .await;
-            self.note(|progress| progress.stage = TaskStage::Waits);
+            held.keep_during(self.run_during(RunsAs::One, held.hold(), || task(held.hold().clone()))).await;
         }
     }
 
@@ -79,9 +72,23 @@ impl Runner {
         self.cluster.services().tasks.change(&self.name, change);
     }
 
-    /// Returns when the task is done or the hold is lost.
-    pub async fn run_until_done<Fut>(&self, runs_as: RunsAs, hold: &Hold, task: impl Fn() -> Fut)
+    /// Returns when the hold is lost and the task has ended.
+    pub async fn run_during<Fut>(&self, runs_as: RunsAs, hold: &Hold, task: impl Fn() -> Fut)
     where
+        Fut: Future<Output = Result<(), BoxError>>,
+    {
+        let mut shown = ShownStage { runner: self, stage: TaskStage::Waits };
+        self.run_until_done(runs_as, hold, task, &mut shown).await;
+        hold.lost().await;
+    }
+
+    async fn run_until_done<Fut>(
+        &self,
+        runs_as: RunsAs,
+        hold: &Hold,
+        task: impl Fn() -> Fut,
+        shown: &mut ShownStage<'_>,
+    ) where
         Fut: Future<Output = Result<(), BoxError>>,
     {
         let (node, name) = (self.cluster.node_name(), &self.name);
@@ -104,7 +111,7 @@ impl Runner {
                 return;
             }
             say("begins");
-            self.note(|progress| progress.stage = TaskStage::Runs);
+            shown.enter(TaskStage::Runs);
             let began = Instant::now();
             let work = async { Work::begin(&task)?.await };
             let Some(result) = hold.run_to_the_end(work).await else {
@@ -114,19 +121,21 @@ impl Runner {
             match result {
                 _ if !hold.is_held() => return say("has ended here"),
                 Ok(()) => {
-                    self.note(|progress| progress.stage = TaskStage::Done);
+                    shown.enter(TaskStage::Done);
                     return say("is done");
                 }
                 Err(error) => {
-                    let part =
-                        if let RunsAs::Owner(shard) = runs_as { format!(" for shard {shard}") } else { String::new() };
-                    let text = format!("task {name:?} failed{part}, and begins again in {pause:?}: {error}");
+                    let error = match runs_as {
+                        RunsAs::Owner(shard) => format!("shard {shard}: {error}"),
+                        RunsAs::Leader | RunsAs::One => error.to_string(),
+                    };
+                    let text = format!("task {name:?} failed, and begins again in {pause:?}: {error}");
                     tracing::error!(node, "{text}");
                     self.cluster.shared().note(text, None);
-                    let error = Some(error.to_string());
-                    self.note(|Progress { stage, failures, last_error, .. }| {
-                        (*stage, *failures, *last_error) = (TaskStage::Failed, *failures + 1, error);
+                    self.note(|progress| {
+                        (progress.failures, progress.last_error) = (progress.failures + 1, Some(error))
                     });
+                    shown.enter(TaskStage::Failed);
                 }
             }
             if began.elapsed() > pause {
@@ -137,6 +146,25 @@ impl Runner {
             }
             pause = (2 * pause).min(PAUSE_MAX);
         }
+    }
+}
+
+/// The stage of one run, as the progress of its task counts it.
+struct ShownStage<'a> {
+    runner: &'a Runner,
+    stage: TaskStage,
+}
+
+impl ShownStage<'_> {
+    fn enter(&mut self, stage: TaskStage) {
+        let before = std::mem::replace(&mut self.stage, stage);
+        self.runner.note(|progress| progress.move_run(before, stage));
+    }
+}
+
+impl Drop for ShownStage<'_> {
+    fn drop(&mut self) {
+        self.enter(TaskStage::Waits);
     }
 }
 

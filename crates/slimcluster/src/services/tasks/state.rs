@@ -51,12 +51,34 @@ impl TaskState {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     pub stage: TaskStage,
+    /// How many runs are in each stage. A task has one run at a time, or one for each shard.
+    runs: [usize; 4],
     pub failures: u64,
     pub last_error: Option<String>,
     /// The due times, if the task is a schedule.
     pub times: Option<Arc<Times>>,
     /// How far the date went back since the last run of a schedule.
     pub set_back: Option<Duration>,
+}
+
+impl Progress {
+    /// One run has changed its stage. The task shows the most urgent one.
+    pub(super) fn move_run(&mut self, from: TaskStage, to: TaskStage) {
+        self.runs[from as usize] = self.runs[from as usize].saturating_sub(1);
+        self.runs[to as usize] += 1;
+        let stages = [TaskStage::Failed, TaskStage::Runs, TaskStage::Done];
+        self.stage = stages.into_iter().find(|stage| self.runs[*stage as usize] > 0).unwrap_or_default();
+    }
+
+    /// Whether some run is at work now.
+    pub fn is_running(&self) -> bool {
+        self.stage == TaskStage::Runs || self.runs[TaskStage::Runs as usize] > 0
+    }
+
+    #[cfg(feature = "testing")]
+    pub fn runs_begun(&self) -> usize {
+        self.runs.iter().sum::<usize>() - self.runs[TaskStage::Waits as usize]
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,12 +93,8 @@ pub(crate) enum TaskStage {
     Done,
 }
 
+#[cfg(feature = "http")]
 impl TaskStage {
-    pub fn is_running(self) -> bool {
-        self == TaskStage::Runs
-    }
-
-    #[cfg(feature = "http")]
     pub fn name(self) -> &'static str {
         match self {
             TaskStage::Waits => "waits",
