@@ -279,8 +279,8 @@ impl Group {
         let state = &mut self.state;
         state.applied = state.applied.max(applied.through);
         (state.deadline, state.format, state.waiting) = (applied.deadline, applied.format, applied.waiting);
-        if let Some(nodes) = applied.without_fences {
-            state.without_fences = nodes;
+        if let Some(builds) = applied.builds {
+            state.without_fences = builds.without_fences;
         }
         state.feed(now, raft::Input::Applied(applied.through));
         self.tenures.on_applied(applied.opened);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::entry::{MachineEntry, SessionEntry};
 use super::fenced::{CODEC_FENCED, Fences};
-use super::outcome::{Applied, CommandStatus, Waiting};
+use super::outcome::{Applied, Builds, CommandStatus, Waiting};
 use super::readable::ReadableCommands;
 use super::replicated::{Named, Replicated};
 use super::slice::{Budget, Slice};
@@ -191,8 +191,8 @@ impl Host {
         if std::mem::take(&mut self.readable_changed) {
             let unannounced = self.compare_announcements(&mut applied.machines);
             applied.unannounced = Some(unannounced);
-            applied.without_fences = Some(self.replicated.nodes_without_fences());
-            applied.versions = Some(self.replicated.versions());
+            let (versions, without_fences) = (self.replicated.versions(), self.replicated.nodes_without_fences());
+            applied.builds = Some(Box::new(Builds { versions, without_fences }));
         }
         self.waiting.clone_from(&waiting);
         applied.through = self.replicated.applied;

@@ -26,10 +26,8 @@ pub struct Applied {
     pub machines: Vec<(String, MachineId)>,
     /// The entries about this build that the log still lacks; `None` if nothing has changed.
     pub unannounced: Option<Vec<MachineEntry>>,
-    /// The nodes whose builds cannot apply fenced commands; `None` if nothing has changed.
-    pub without_fences: Option<Vec<NodeId>>,
-    /// The versions of all machines; `None` if nothing has changed.
-    pub versions: Option<Vec<Versions>>,
+    /// `None` if nothing has changed.
+    pub builds: Option<Box<Builds>>,
     /// The earliest deadline of the machines.
     pub deadline: Option<LogTime>,
     /// The first entry of a leader, and how long a tenure of earlier leaders may last.
@@ -38,6 +36,14 @@ pub struct Applied {
     pub format: LogFormat,
     /// Why apply has stopped before the next entry, if it has.
     pub waiting: Option<Waiting>,
+}
+
+/// The builds of all nodes, as the applied log states them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Builds {
+    pub versions: Vec<Versions>,
+    /// The nodes that cannot apply fenced commands.
+    pub without_fences: Vec<NodeId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -298,7 +298,11 @@ impl MachineView {
 }
 
 impl TaskView {
-    fn of(cluster: &Cluster, name: &str, Progress { stage, failures, last_error, times, set_back }: Progress) -> Self {
+    fn of(
+        cluster: &Cluster,
+        name: &str,
+        Progress { stage, failures, last_error, times, set_back, .. }: Progress,
+    ) -> Self {
         let schedule = times.map(|times| {
             let [last_run, next_run] = cluster.runs_of(name, &times).map(|run| times.show(run?));
             let set_back_seconds = set_back.map(|time| time.as_secs());

@@ -170,7 +170,7 @@ async fn a_request_without_an_owner_is_not_applied() {
     let alone = copy(&MemoryNetwork::new(), 1).await;
     let layer = alone.carts.delegate_to_owner(|_| Some("a".to_owned())).owner_wait(Duration::from_millis(50));
     let app = Router::new().fallback(async || "handled").layer(layer);
-    let answer = tower::ServiceExt::oneshot(app, Request::new(axum::body::Body::empty())).await.unwrap();
+    let answer = app.oneshot(Request::new(Body::empty())).await.unwrap();
     assert_eq!(
         (answer.status().as_u16(), answer.headers()["slimcluster-outcome"].as_bytes()),
         (503, &b"not-applied"[..])

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slimcluster_core::format::LogFormat;
-use slimcluster_core::machine::Applied;
-use slimcluster_core::node::io::{Event, Input, LinkId, Output, Stage};
+use slimcluster_core::machine::{Applied, Builds, CODEC_FENCED, CODEC_MESSAGE_PACK};
+use slimcluster_core::node::io::{
+    CommandKind, Commands, Event, Input, LinkId, Outcome, Output, Refused, RequestId, Stage,
+};
 use slimcluster_core::node::peers::message::{Hello, PeerMessage};
 use slimcluster_core::storage::{Baseline, Phase};
-use slimcluster_core::{GroupId, HardState, Index, Run, RunHeader, RunKind, Term};
+use slimcluster_core::{GroupId, HardState, Index, MachineId, NodeId, Run, RunHeader, RunKind, Term};
 
 use super::support::{Host, SECOND, hello, turn};
 use crate::samples::formed_by;
@@ -128,4 +130,23 @@ fn the_snapshot_after_the_conversion_is_demanded_again_if_it_fails() {
         let disk_has_room = vec![failed(), Input::StorageFull(None)];
         assert_eq!(demands_after(&mut host, SECOND, disk_has_room), demands);
     }
+}
+
+/// An earlier release would halt at such a command.
+#[test]
+fn no_fenced_command_is_sent_while_a_node_cannot_apply_it() {
+    let mut host = Host::formed();
+    let mut outcomes = |without_fences: &[NodeId], codec| {
+        let builds = Box::new(Builds { versions: Vec::new(), without_fences: without_fences.to_vec() });
+        let applied = Input::Applied(Applied { builds: Some(builds), ..Applied::default() });
+        let commands = Commands::one(CommandKind { machine: MachineId(2), codec, version: 1 }, b"");
+        turn(&mut host.node, host.now, [applied, Input::Submit { request: RequestId(1), commands }]);
+        std::iter::from_fn(|| host.node.poll_output()).fold(Vec::new(), |found, output| match output {
+            Output::Submitted { outcomes, .. } => outcomes,
+            _ => found,
+        })
+    };
+    assert_eq!(outcomes(&[NodeId(2)], CODEC_FENCED), [Outcome::NotCommitted(Refused::Unreadable(vec![NodeId(2)]))]);
+    assert_eq!(outcomes(&[NodeId(2)], CODEC_MESSAGE_PACK), [], "it waits for a leader");
+    assert_eq!(outcomes(&[], CODEC_FENCED), []);
 }

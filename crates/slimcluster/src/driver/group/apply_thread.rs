@@ -237,7 +237,7 @@ impl<O: ApplyObserver> Work<O> {
     }
 
     fn publish(&self, applier: &mut Applier<O>, mut applied: Applied) {
-        if let Some(versions) = applied.versions.take() {
+        if let Some(versions) = applied.builds.as_mut().map(|builds| std::mem::take(&mut builds.versions)) {
             self.shared.change_versions(|known| known.update(versions));
         }
         let published = self.shared.applied.borrow().index;

@@ -195,8 +195,8 @@ impl Shards {
     }
 
     /// Runs `task` once for each shard that this copy owns. When a shard moves, its task ends here and begins there.
-    /// Errors, panics and `Ok(())` work as for [`Cluster::run_on_one`]. After [`Task::stop`], this copy keeps its shards
-    /// without a task. [`Cluster::drain`] gives them away.
+    /// Errors, panics and `Ok(())` work as for [`Cluster::run_on_one`]. After [`Task::stop`], this copy keeps its
+    /// shards without a task. [`Cluster::drain`] gives them away.
     ///
     /// # Errors
     /// This node has a task with the name of the shards already. Nothing runs.
