@@ -66,6 +66,8 @@ impl Crates {
         let status = crate::cargo_command(&[
             "doc",
             "--workspace",
+            // actix-web gives tokio other locks, with which its types are not `UnwindSafe`.
+            "--exclude=servers",
             "--no-deps",
             "--features=slimcluster/contract,slimcluster/testing",
             "-q",
