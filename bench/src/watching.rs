@@ -47,6 +47,8 @@ pub async fn run() -> Result<(), Box<dyn Error>> {
     let (mut submits, mut waits, mut events) = (Vec::new(), Vec::new(), Vec::new());
     // The three cases take turns, so that the disk treats them alike. Each watcher is a task of its own.
     for _ in 0..REPEATS {
+        // The other two cases begin with a read, too.
+        notes.read(|_| ()).await?;
         let began = Instant::now();
         let count = notes.submit(text()).await?;
         submits.push(began.elapsed().as_secs_f64() * 1e6);

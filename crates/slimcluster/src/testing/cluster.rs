@@ -197,11 +197,12 @@ impl<T> TestCluster<T> {
 impl<T> Plan<T> {
     fn start(&self, node: usize) -> impl Future<Output = Result<(usize, (Cluster, T)), TestError>> + use<T> {
         let builder = Cluster::builder("test")
-            .node_name(format!("n{node}"))
+            .node_name(name_of(node))
             .transport(self.network.port(port_of(node)))
             .seeds((0..self.count).map(|node| format!("127.0.0.1:{}", port_of(node))))
             .membership(Swim::local())
-            .consensus(Raft::nodes(self.count).replace_after(REPLACE_AFTER))
+            // With a mere number, the nodes would wait a second for further ones.
+            .consensus(Raft::initial_names((0..self.count).map(name_of)).replace_after(REPLACE_AFTER))
             .storage(Wal::at(self.directory(node)))
             .handle_signals(false);
         let (builder, setup) = ((self.settings)(node, builder).time(Arc::clone(&self.time)), Arc::clone(&self.setup));
@@ -218,8 +219,12 @@ impl<T> Plan<T> {
     }
 
     fn directory(&self, node: usize) -> PathBuf {
-        self.data.path().join(format!("n{node}"))
+        self.data.path().join(name_of(node))
     }
+}
+
+fn name_of(node: usize) -> String {
+    format!("n{node}")
 }
 
 fn port_of(node: usize) -> u16 {
