@@ -1,5 +1,5 @@
 //! More WebSockets than a server has descriptors for. The test lowers that limit, so it is a program of its own.
-#![cfg(feature = "http")]
+#![cfg(all(feature = "http", feature = "testing"))]
 
 mod common;
 mod http_common;

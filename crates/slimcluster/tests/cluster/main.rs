@@ -1,4 +1,5 @@
 //! Tests of running nodes through the public API. They are one program, because linking each program takes time.
+#![cfg(feature = "testing")]
 
 #[cfg(feature = "http")]
 mod archives;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 use slimcluster::prelude::*;
+#[cfg(feature = "testing")]
 use slimcluster::testing::TestCluster;
 use slimcluster::{ClusterBuilder, Events, Leader, StatusWatch};
 use slimcluster_core::node::io::Meta;
@@ -114,6 +115,7 @@ pub async fn start<S: StateMachine>(
 }
 
 /// Three nodes that replicate one state machine.
+#[cfg(feature = "testing")]
 pub async fn three<S: StateMachine>() -> TestCluster<Replicated<S>> {
     TestCluster::start(3, |cluster| async move { Ok(cluster.replicate("machine").await?) }).await.unwrap()
 }
