@@ -88,8 +88,9 @@ async fn a_subscriber_continues_on_another_node_after_a_crash() {
     let mut nodes = three::<Tally>().await;
     nodes[0].submit(Command::Count(5)).await.unwrap();
     let (count, mut first) = nodes[1].read_and_subscribe(|tally| tally.count).await.unwrap();
-    nodes[2].submit(Command::Count(3)).await.unwrap();
+    assert_eq!(nodes[2].submit_all([Command::Count(1), Command::Count(2)]).await, [Ok(()), Ok(())]);
     assert_eq!((count, next(&mut first).await), (5, Ok(6)));
+    nodes[1].read(|_| ()).await.unwrap();
     let position = first.position().to_string();
     nodes.crash(1).await.unwrap();
     assert_eq!([next(&mut first).await, next(&mut first).await], [Ok(7), Ok(8)]);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
+use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::response::sse::{Event, Sse};
 use axum::{Router, routing::get};
@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tower::ServiceExt as _;
 
-use crate::common::within;
+use crate::common::{LONG, status, within};
 use crate::http_common::call;
 
 struct Copy {
@@ -178,26 +178,21 @@ async fn a_request_without_an_owner_is_not_applied() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_for_a_crashed_owner_leave_room_for_the_other_owners() {
+async fn requests_that_wait_for_one_owner_leave_room_for_the_others() {
     let copies = copies().await;
     let cart_of = |copy: &Copy| (0..).map(|cart: u32| cart.to_string()).find(|cart| copy.carts.hold_of(cart).is_some());
     let [good, bad] = [1, 2].map(|owner| format!("/carts/{}", cart_of(&copies[owner]).unwrap()));
-    let layer = copies[0].carts.delegate_to_owner(|request| path_param(request, "cart"));
+    let layer = copies[0].carts.delegate_to_owner(|request| path_param(request, "cart")).owner_wait(2 * LONG);
     let app: Router = Router::new().route("/carts/{cart}", get(async || "here")).layer(layer);
     let ask = |path: &String| app.clone().oneshot(Request::get(path).body(Body::empty()).unwrap());
-    copies[2].cluster.abort().await;
-    let mut waiting: JoinSet<_> = (0..1_024).map(|_| ask(&bad)).collect();
-    // Further requests are refused once all earlier ones wait for another attempt.
-    within("a refusal that names the dead owner", async {
-        loop {
-            waiting.spawn(ask(&bad));
-            let answer = waiting.join_next().await.unwrap().unwrap().unwrap();
-            let text = to_bytes(answer.into_body(), 1 << 10).await.unwrap();
-            if !text.ends_with(b"to the owner\n") {
-                return;
-            }
-        }
-    })
-    .await;
+    // Unlike a crashed owner, this one stays out of reach for the whole test.
+    assert_eq!([ask(&good).await.unwrap().status(), ask(&bad).await.unwrap().status()], [200, 200]);
+    copies[2].cluster.advertise_http(None);
+    let is_hidden = |_: &Status| copies[0].cluster.members().iter().any(|member| member.http.is_none());
+    status(&copies[0].cluster, "an owner without an address", is_hidden).await;
+
+    let mut waiting: JoinSet<_> = (0..1_025).map(|_| ask(&bad)).collect();
+    let refused = within("the refusal", waiting.join_next()).await.unwrap().unwrap().unwrap();
+    assert_eq!((refused.status().as_u16(), waiting.len()), (503, 1_024));
     assert_eq!(ask(&good).await.unwrap().status(), 200);
 }
