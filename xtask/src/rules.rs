@@ -74,14 +74,15 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("crates/sim", &["slimcluster-core", "slimcluster-seal", "slimcluster-wal"]),
     ("crates/slimcluster", &["slimcluster-core", "slimcluster-seal", "slimcluster-wal", "slimcluster"]),
     ("crates/quic", &["slimcluster"]),
+    ("crates/queue", &["slimcluster", "slimcluster-sim"]),
     ("crates/options", &["slimcluster", "slimcluster-quic"]),
     ("examples/counter", &["slimcluster", "slimcluster-options"]),
     ("examples/cache", &["slimcluster", "slimcluster-options"]),
-    ("examples/jobs", &["slimcluster", "slimcluster-options"]),
+    ("examples/jobs", &["slimcluster", "slimcluster-options", "slimcluster-queue"]),
     ("examples/kv", &["slimcluster", "slimcluster-options"]),
     ("examples/rooms", &["slimcluster", "slimcluster-options"]),
     ("examples/servers", &["slimcluster"]),
-    ("bench", &["slimcluster"]),
+    ("bench", &["slimcluster", "slimcluster-queue"]),
 ];
 /// Only `slimcluster` and the packages above it may use these crates, even in tests.
 const RUNTIMES: &[&str] = &["tokio", "async-std", "smol", "futures", "hyper", "axum", "tower", "mio", "socket2"];

@@ -4,14 +4,17 @@ use axum::Router;
 use axum::http::StatusCode;
 use slimcluster::ClusterBuilder;
 use slimcluster_options::Options;
+use slimcluster_queue::Queues;
 
 #[tokio::main]
 pub async fn serve(options: Options, requires_token: bool, build: Option<String>) -> slimcluster::Result<()> {
     let builder = build.into_iter().fold(options.builder()?, ClusterBuilder::build_name);
     // Without the flag, the variable may still say no explicitly.
     let cluster = if requires_token { builder.require_token(true) } else { builder }.start().await?;
+    // An agent without consensus has no queues.
+    let api = if cluster.has_consensus() { Queues::attach(&cluster).await?.api_router() } else { cluster.api_router() };
     let unknown =
         || async { (StatusCode::NOT_FOUND, "this path does not exist: GET /v1/openapi.json lists the routes\n") };
-    let app = Router::new().merge(cluster.api_router()).merge(cluster.ops_router()).merge(cluster.admin_router());
+    let app = Router::new().merge(api).merge(cluster.ops_router()).merge(cluster.admin_router());
     cluster.serve(options.http, app.fallback(unknown)).await
 }

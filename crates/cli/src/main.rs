@@ -2,9 +2,9 @@
 //! running. It can also be a node itself, for services in other languages.
 //!
 //! Reading order: [`node`] (requests to a node), [`view`] (what the nodes know about their cluster), [`top`] (the same,
-//! live), [`keys`] (keys and locks), [`log`] (a data directory), [`key`] (the cluster's key and tokens), [`agent`] (a
-//! node with the HTTP API), [`dev`] (several copies of a program), [`kubernetes`] (manifests), [`doctor`] (checks of a
-//! machine), [`recover`] (a lost quorum, and backups), [`values`] (parsers of options).
+//! live), [`keys`] (keys and locks), [`queues`], [`log`] (a data directory), [`key`] (the cluster's key and tokens),
+//! [`agent`] (a node with the HTTP API), [`dev`] (several copies of a program), [`kubernetes`] (manifests), [`doctor`]
+//! (checks of a machine), [`recover`] (a lost quorum, and backups), [`values`] (parsers of options).
 
 mod agent;
 mod deployment;
@@ -15,6 +15,7 @@ mod keys;
 mod kubernetes;
 mod log;
 mod node;
+mod queues;
 mod recover;
 mod text;
 mod top;
@@ -31,6 +32,7 @@ use slimcluster_options::{Options, explained};
 
 use keys::KeyCommand;
 use node::{Failure, Node, encode};
+use queues::QueueCommand;
 use view::{ClusterView, Health};
 
 /// Shows and changes a running cluster, and reads the data of a node that is not running.
@@ -48,7 +50,7 @@ const AT_RISK: u8 = 4;
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs a node with keys, locks and a watch over HTTP, for services in other languages.
+    /// Runs a node with keys, locks, queues and a watch over HTTP, for services in other languages.
     Agent {
         #[command(flatten)]
         options: Box<Options>,
@@ -145,6 +147,13 @@ enum Question {
     Kv {
         #[command(subcommand)]
         command: KeyCommand,
+        #[command(flatten)]
+        asked: Asked,
+    },
+    /// Lists the queues, pauses them, and retries or deletes dead jobs.
+    Queues {
+        #[command(subcommand)]
+        command: Option<QueueCommand>,
         #[command(flatten)]
         asked: Asked,
     },
@@ -298,6 +307,7 @@ fn ask(question: Question) -> Result<ExitCode, Failure> {
         }
         Question::Voters { target: None, asked, .. } => view(&asked, &|all| all[0].voters(all)),
         Question::Locks(asked) => keys::locks(&asked.node, asked.json),
+        Question::Queues { command, asked } => queues::run(&asked.node, command, asked.json),
         Question::Kv { command, asked } => keys::run(&asked.node, command, asked.json),
         Question::Voters { target: Some(target), asked, .. } => change(
             &asked,

@@ -115,6 +115,9 @@ impl Node {
             401 => format!("{url} refuses the request: give the token with --token or SLIMCLUSTER_TOKEN ({text})"),
             400 if text.contains("unknown field") => format!("{url} runs an older release: upgrade it first ({text})"),
             404 if path == "/cluster" => format!("{url}{path} answers 404; is this a SlimCluster node?"),
+            404 if path.starts_with("/v1/queues") => {
+                format!("{url} does not serve queues: upgrade the agent, or merge queues.api_router() into the router")
+            }
             404 if text.is_empty() => {
                 let router = if path.starts_with("/v1") { "api_router" } else { "admin_router" };
                 format!("{url} does not serve this: its program must merge cluster.{router}() into its router")
@@ -248,7 +251,7 @@ impl Node {
 }
 
 /// Asks all nodes at the same time.
-pub fn ask_all<T: Send>(nodes: &[Node], ask: impl Fn(&Node) -> T + Sync) -> Vec<T> {
+pub fn ask_all<N: Sync, T: Send>(nodes: &[N], ask: impl Fn(&N) -> T + Sync) -> Vec<T> {
     scope(|scope| {
         let ask = &ask;
         let asked: Vec<_> = nodes.iter().map(|node| scope.spawn(move || ask(node))).collect();

@@ -435,6 +435,17 @@ impl Cluster {
         Ok(())
     }
 
+    /// Waits until this node is [drained](Cluster::drain). Use it to stop taking work of your own. The future borrows
+    /// nothing, and never ends on a node that stops without being drained.
+    pub fn drained(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut drained = self.shared().drained.subscribe();
+        async move {
+            if drained.wait_for(|is_drained| *is_drained).await.is_err() {
+                std::future::pending().await
+            }
+        }
+    }
+
     /// Leaves the cluster permanently, then stops the node. Another node takes its vote, if there is one.
     ///
     /// # Errors

@@ -102,8 +102,8 @@ pub use events::{Event, EventKind, Events};
 pub use replicated::{Emitted, EventError, EventPosition, Found, Replicated, Subscriber};
 pub use serialization::{Json, Protobuf, Serialization};
 pub use services::{
-    Change, Entry, Guard, Hold, Holder, Kv, Lock, LockError, Lost, Message, MessageError, RateError, RateLimit, Shard,
-    ShardError, Shards, Subscription, Task, TaskError, Tick, Watch, Write, WriteError,
+    Change, Entry, Guard, Hold, HoldPart, Holder, Kv, Lock, LockError, Lost, Message, MessageError, RateError,
+    RateLimit, Shard, ShardError, Shards, Subscription, Task, TaskError, Tick, Watch, Write, WriteError,
 };
 pub use settings::builder::ClusterBuilder;
 pub use settings::consensus::Raft;

@@ -6,33 +6,63 @@ use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::{Json, Router, routing::post};
+use serde::{Deserialize, Serialize};
 use slimcluster::prelude::*;
-use slimcluster::{BoxError, Change, Hold, Tick, WriteError};
+use slimcluster::{BoxError, Change, Hold, Refused, Tick, WriteError};
 use slimcluster_options::{Options, Program};
+use slimcluster_queue::{Job, JobError, NewJob, Queue, QueueError, Queues};
 
-/// A mail waits under `mails/` until it is sent.
-async fn order_mail(State(cluster): State<Cluster>, Path(to): Path<String>) -> slimcluster::Result<Json<u64>> {
-    Ok(Json(cluster.kv().put(&format!("mails/{to}"), "your order has arrived").await?))
+#[derive(Serialize, Deserialize)]
+struct Mail {
+    to: String,
+    text: String,
 }
 
-/// The leader sends the mails: first those that wait already, then each new one. If it crashes after the sending, the
-/// next leader sends that mail again.
-async fn send_mails(cluster: Cluster, hold: Hold) -> Result<(), BoxError> {
+/// The mails of each customer arrive in order, and at most ten in a second.
+fn mail(to: &str, text: &str) -> NewJob<Mail> {
+    NewJob::new(Mail { to: to.to_owned(), text: text.to_owned() }).key(to).ordered().rate(10, Duration::from_secs(1))
+}
+
+async fn order_mail(State(mails): State<Queue<Mail>>, Path(to): Path<String>) -> axum::response::Result<Json<u64>> {
+    let text = "your order has arrived";
+    match mails.push(mail(&to, text)).await {
+        // During a deployment, some copies may have no queue yet.
+        Err(QueueError::Submit(SubmitError::NotCommitted(Refused::Unreadable { .. }))) => {
+            Ok(Json(mails.cluster().kv().put(&format!("mails/{to}"), text).await.map_err(slimcluster::Error::from)?))
+        }
+        pushed => Ok(Json(pushed?.id().into())),
+    }
+}
+
+/// Every copy sends mails. If one crashes after the sending, another one sends that mail again.
+async fn send_mail(cluster: Cluster, job: Job<Mail>) -> Result<(), JobError> {
+    let Mail { to, text } = job.payload;
+    // This setting can change at any time: PUT /v1/kv/settings/sender
+    let sender = cluster.kv().get_local("settings/sender");
+    let sender = sender.as_ref().map_or(Ok("shop"), |sender| sender.text())?;
+    tracing::info!("mail from {sender} to {to}: {text}");
+    job.hold.kv().put(&format!("sent/{to}"), cluster.node_name().to_owned()).await?;
+    Ok(())
+}
+
+/// Keys under `mails/` are an outbox: a program can write one together with other keys. The leader moves each to the
+/// queue. If it crashes in between, the idempotency key keeps the next leader from adding the mail again.
+async fn empty_outbox(mails: Queue<Mail>, hold: Hold) -> Result<(), BoxError> {
     let kv = hold.kv();
-    let provider = cluster.rate_limit("mail provider", 100, Duration::from_secs(1));
-    let mut mails = kv.watch("mails/");
-    while let Some(change) = hold.run(mails.next()).await? {
-        let Change::Put(mail) = change else { continue };
-        provider.acquire().await?;
-        // This setting can change at any time: PUT /v1/kv/settings/sender
-        let sender = cluster.kv().get_local("settings/sender");
-        let sender = sender.as_ref().map_or(Ok("shop"), |sender| sender.text())?;
-        let to = mail.key.trim_start_matches("mails/");
-        tracing::info!("mail from {sender} to {to}: {}", mail.text()?);
-        // Refused if this copy no longer leads. The next leader then sends the mail.
-        let sent = kv.put(&format!("sent/{to}"), cluster.node_name().to_owned());
-        match sent.delete(&mail.key).if_revision(mail.revision).await {
-            // Another mail to the same customer was ordered meanwhile. It comes next.
+    let mut outbox = kv.watch("mails/");
+    while let Some(change) = hold.run(outbox.next()).await? {
+        let Change::Put(entry) = change else { continue };
+        let (to, text) = (entry.key.trim_start_matches("mails/"), String::from_utf8_lossy(&entry.value));
+        let once = format!("{}/{to}", entry.revision);
+        match mails.push(mail(to, &text).idempotency_key(once, Duration::from_secs(3_600))).await {
+            Err(error @ (QueueError::Option { .. } | QueueError::TooLarge { .. })) => {
+                tracing::error!("the mail to {to:?} stays in the outbox: {error}");
+                continue;
+            }
+            pushed => pushed?,
+        };
+        match kv.delete(&entry.key).if_revision(entry.revision).await {
+            // Another mail to the same customer was written meanwhile. It comes next.
             Ok(_) | Err(WriteError::Conflict { .. }) => {}
             Err(error) => return Err(error.into()),
         }
@@ -59,13 +89,16 @@ async fn write_invoice(State(cluster): State<Cluster>) -> Result<Json<u64>, slim
 #[tokio::main]
 async fn serve(options: Options) -> slimcluster::Result<()> {
     let cluster = options.builder()?.start().await?;
-    let [mailing, reporting] = [(); 2].map(|()| cluster.clone());
-    cluster.run_on_leader("mails", move |hold| send_mails(mailing.clone(), hold))?;
+    let queues = Queues::attach(&cluster).await?;
+    let mails = queues.queue::<Mail>("mails")?;
+    let ([mailing, reporting], outbox) = ([(); 2].map(|()| cluster.clone()), mails.clone());
+    mails.work(8, move |job| send_mail(mailing.clone(), job))?;
+    cluster.run_on_leader("mails", move |hold| empty_outbox(outbox.clone(), hold))?;
     cluster.schedule("report", "*/5 * * * * *", move |tick| report(reporting.clone(), tick))?;
     let app = Router::new()
-        .route("/mails/{to}", post(order_mail))
+        .route("/mails/{to}", post(order_mail).with_state(mails))
         .route("/invoices", post(write_invoice))
-        .merge(cluster.api_router())
+        .merge(queues.api_router())
         .merge(cluster.ops_router())
         .merge(cluster.admin_router())
         .with_state(cluster.clone());

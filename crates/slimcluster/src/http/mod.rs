@@ -44,7 +44,7 @@
 //   decides by their `turn` which clients lose their connection; `streams` limits long answers.
 // * `ops` has the health checks and metrics, and `page` the page for people. `ops_port` gives them a port of their own.
 // * `admin` and `backup` have the routes for operators, and `api` those for services in other languages. `access`
-//   decides who may use them, by the `tokens` of the node.
+//   decides who may use them, by the `tokens` of the node. `input` reads their requests.
 // * `limit` is the tower layer with a rate limit.
 
 mod access;
@@ -62,6 +62,7 @@ mod errors;
 mod grpc;
 mod headers;
 mod http2;
+pub mod input;
 mod leader_view;
 mod limit;
 mod locator;

@@ -12,7 +12,7 @@ use serde::Serialize;
 use slimcluster_core::machine::CommandStatus;
 
 use super::{answers, page};
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Table};
 use crate::services::tasks::Progress;
 use crate::status::state_name;
 use crate::{Cluster, MachineVersions, Member, NodeVersion, Problem, Role};
@@ -127,6 +127,22 @@ pub(super) struct ClusterView {
     keys_accepted: Vec<String>,
     keys_heard: Vec<String>,
     members: Vec<MemberView>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tables: Vec<TableView>,
+}
+
+#[derive(Serialize)]
+struct TableView {
+    name: &'static str,
+    title: &'static str,
+    columns: Vec<&'static str>,
+    rows: Vec<RowView>,
+}
+
+#[derive(Serialize)]
+struct RowView {
+    name: String,
+    values: Vec<u64>,
 }
 
 #[derive(Serialize)]
@@ -263,6 +279,7 @@ impl ClusterView {
             keys_accepted: status.keys_accepted,
             keys_heard: status.keys_heard,
             members: members(cluster),
+            tables: cluster.tables().map(|(table, rows)| TableView::of(&table, rows)).collect(),
         }
     }
 }
@@ -276,6 +293,14 @@ fn members(cluster: &Cluster) -> Vec<MemberView> {
             && view.members.iter().any(|other| other.id != member.id && other.name == member.name && other.is_present())
     };
     view.members.iter().filter(|member| !is_replaced(member)).map(MemberView::of).collect()
+}
+
+impl TableView {
+    fn of(table: &Table, rows: BTreeMap<String, Vec<u64>>) -> Self {
+        let columns = table.columns.iter().map(|column| column.name).collect();
+        let rows = rows.into_iter().map(|(name, values)| RowView { name, values }).collect();
+        TableView { name: table.name, title: table.title, columns, rows }
+    }
 }
 
 impl ProblemView {

@@ -28,6 +28,7 @@ impl Cluster {
         log(&mut all, self, &status);
         services(&mut all, self);
         refusals(&mut all, self);
+        tables(&mut all, self);
         all
     }
 }
@@ -91,6 +92,16 @@ fn refusals(all: &mut Metrics, cluster: &Cluster) {
         "The requests that lacked the token of an operator.",
         cluster.tokens().refused() as f64,
     );
+}
+
+fn tables(all: &mut Metrics, cluster: &Cluster) {
+    for (table, rows) in cluster.tables() {
+        for (at, column) in table.columns.iter().enumerate() {
+            let (kind, suffix) = if column.is_counter { (COUNTER, "_total") } else { (GAUGE, "") };
+            let values = rows.iter().map(|(name, values)| (name.as_str(), values[at]));
+            all.family(&format!("{}_{}{suffix}", table.name, column.name), kind, column.help, table.name, values);
+        }
+    }
 }
 
 fn histogram(timings: &Timings) -> Histogram {

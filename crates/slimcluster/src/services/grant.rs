@@ -1,12 +1,14 @@
 //! The time for which this process may do something alone. The event loop extends it, and any thread can see its end.
 
+use std::future::pending;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use slimcluster_core::coordination::Fence;
 use slimcluster_core::{Index, Instant};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use crate::driver::Clock;
@@ -15,6 +17,38 @@ use crate::driver::Clock;
 #[derive(Clone)]
 pub(super) struct Grant {
     shared: Arc<SharedGrant>,
+    part: Option<Arc<Part>>,
+}
+
+/// A part of a grant has its own token, and may end earlier.
+struct Part {
+    token: Index,
+    has_ended: AtomicBool,
+    ended: Notify,
+    /// A part of a part also ends with that one.
+    outer: Option<Arc<Part>>,
+}
+
+impl Part {
+    fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::SeqCst) || self.outer.as_deref().is_some_and(Part::has_ended)
+    }
+
+    async fn ended(&self) {
+        let ended = self.ended.notified();
+        match &self.outer {
+            _ if self.has_ended() => {}
+            None => ended.await,
+            Some(outer) => tokio::select! {
+                () = ended => {}
+                () = boxed_wait(outer) => {}
+            },
+        }
+    }
+}
+
+fn boxed_wait(part: &Part) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+    Box::pin(part.ended())
 }
 
 struct SharedGrant {
@@ -38,7 +72,12 @@ enum Stage {
 impl Grant {
     pub fn new(token: Index, fence: Fence, clock: Clock, until: Instant) -> Self {
         let (until, stage) = (AtomicU64::new(until.as_micros()), watch::Sender::new(Stage::Held));
-        Grant { shared: Arc::new(SharedGrant { token, fence, clock, until, stage }) }
+        Grant { shared: Arc::new(SharedGrant { token, fence, clock, until, stage }), part: None }
+    }
+
+    pub fn part(&self, token: Index) -> Self {
+        let part = Part { token, has_ended: AtomicBool::new(false), ended: Notify::new(), outer: self.part.clone() };
+        Grant { shared: Arc::clone(&self.shared), part: Some(Arc::new(part)) }
     }
 
     pub fn fence(&self) -> &Fence {
@@ -46,7 +85,7 @@ impl Grant {
     }
 
     pub fn token(&self) -> Index {
-        self.shared.token
+        self.part.as_ref().map_or(self.shared.token, |part| part.token)
     }
 
     /// Returns false if the hold has ended. That is final.
@@ -63,6 +102,10 @@ impl Grant {
     }
 
     pub fn end(&self) {
+        if let Some(part) = &self.part {
+            part.has_ended.store(true, Ordering::SeqCst);
+            return part.ended.notify_waiters();
+        }
         self.shared.until.store(0, Ordering::SeqCst);
         self.enter(Stage::Ended);
     }
@@ -77,7 +120,11 @@ impl Grant {
 
     /// Whether work may go on. After [`Grant::lost`], a task of a stopping node still has some seconds to end in order.
     pub fn is_valid(&self) -> bool {
-        self.left().is_some()
+        self.left().is_some() && !self.has_part_ended()
+    }
+
+    pub fn has_part_ended(&self) -> bool {
+        self.part.as_deref().is_some_and(Part::has_ended)
     }
 
     /// The time until the end. The first one who sees the end makes it final, so that nobody sees the hold come back.
@@ -106,6 +153,19 @@ impl Grant {
 
     /// Waits until no work may go on.
     pub async fn invalid(&self) {
+        let part_ended = async {
+            match &self.part {
+                Some(part) => part.ended().await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            () = part_ended => {}
+            () = self.time_is_over() => {}
+        }
+    }
+
+    async fn time_is_over(&self) {
         let mut stage = self.shared.stage.subscribe();
         while let Some(left) = self.left() {
             // The end may come earlier than planned.

@@ -2,10 +2,12 @@
 
 use std::fmt;
 use std::future::poll_fn;
+use std::ops::Deref;
 use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use slimcluster_core::Index;
 use slimcluster_core::coordination::Fence;
 
 use super::grant::Grant;
@@ -26,6 +28,11 @@ pub struct Hold {
     cluster: Cluster,
     grant: Grant,
 }
+
+/// The owner of a [part](Hold::part) of a hold. It derefs to that part, and dropping it ends the part.
+#[derive(Debug)]
+#[must_use = "the part ends when this value is dropped"]
+pub struct HoldPart(Hold);
 
 /// The hold was lost before the work was done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -103,9 +110,21 @@ impl Hold {
         (own == other && self.grant.is_valid()).then(|| self.grant.fence())
     }
 
-    /// Like [`Hold::run`], but gives a task of a stopping node time to end in order.
-    pub(super) async fn run_to_the_end<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        self.guard(work, self.grant.invalid(), Grant::is_valid).await
+    /// Like [`Hold::run`], but lets `work` end in order: if the node stops, `work` may go on for 3 s after
+    /// [`Hold::lost`] has returned. No other process takes over meanwhile. Tasks run in this way.
+    ///
+    /// # Errors
+    /// Like [`Hold::run`].
+    pub async fn run_to_the_end<T>(&self, work: impl Future<Output = T>) -> Result<T, Lost> {
+        self.guard(work, self.grant.invalid(), Grant::is_valid).await.ok_or(Lost)
+    }
+
+    /// Returns a hold for one of many pieces of work that this hold covers, such as one job of a worker. It has its own
+    /// fencing token, and is lost when this hold is lost or the returned value is dropped.
+    ///
+    /// The log knows only the whole hold. So a write that was sent before the end of the part may still be applied.
+    pub fn part(&self, fencing_token: u64) -> HoldPart {
+        HoldPart(Hold { cluster: self.cluster.clone(), grant: self.grant.part(Index(fencing_token)) })
     }
 
     /// Checks `may_go_on` before each step, because the process may have stood still since the last one.
@@ -123,6 +142,20 @@ impl Hold {
             work.as_mut().poll(cx).map(Some)
         })
         .await
+    }
+}
+
+impl Deref for HoldPart {
+    type Target = Hold;
+
+    fn deref(&self) -> &Hold {
+        &self.0
+    }
+}
+
+impl Drop for HoldPart {
+    fn drop(&mut self) {
+        self.0.grant.end();
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) mod tasks;
 #[cfg(feature = "testing")]
 mod time_skip;
 
-pub use hold::{Hold, Lost};
+pub use hold::{Hold, HoldPart, Lost};
 pub use keys::{Change, Entry, Kv, Watch, Write, WriteError};
 pub use locks::{Guard, Holder, Lock, LockError};
 pub use messages::{Message, MessageError, Subscription};

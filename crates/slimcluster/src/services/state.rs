@@ -7,9 +7,11 @@ use super::owner::ProcessOwner;
 use super::rates::Budgets;
 use super::shards::Tables;
 use super::tasks::TaskState;
+use crate::metrics::Sources;
 
 /// No part refers to a [`Cluster`](crate::Cluster), so a node that has stopped does not keep itself in memory. The
-/// handlers of the application in `topics` are the exception, and the end of the node drops them.
+/// handlers of the application in `topics` are an exception, and the end of the node drops them. So are `tables`, which
+/// their handles remove.
 #[derive(Default)]
 pub(crate) struct Services {
     pub(super) owner: ProcessOwner,
@@ -19,4 +21,5 @@ pub(crate) struct Services {
     pub(super) shards: Tables,
     pub(super) budgets: Budgets,
     pub(super) topics: Topics,
+    pub(crate) tables: Sources,
 }

@@ -16,8 +16,8 @@ use http::{HeaderName, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::input::{Content, Invalid, NoParameters, Parameters, check_name};
 use crate::excerpt::Excerpt;
+use crate::http::input::{Content, Invalid, NoParameters, Parameters, check_name};
 use crate::services::keys::{KEY_BYTES_MAX, Page};
 use crate::{Cluster, Entry, Error, WriteError};
 

@@ -9,10 +9,9 @@ use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::input::{Content, Invalid, NoParameters, check_name, whole_number};
 use crate::excerpt::Excerpt;
 use crate::http::answers;
-use crate::http::streams::{Closing, Slot};
+use crate::http::input::{Content, Invalid, LongWait, NoParameters, check_name, whole_number};
 use crate::services::locks::{ClientAnswer, HeldLock, NAME_BYTES_MAX};
 use crate::{Cluster, Error, LockError};
 
@@ -42,11 +41,11 @@ pub(super) async fn change(
     State(cluster): State<Cluster>,
     Path(path): Path<String>,
     _: NoParameters,
-    closing: Closing,
+    long_wait: LongWait,
     body: Content,
 ) -> Result<Response> {
     match path.rsplit_once('/').map(|(name, verb)| (name.to_owned(), verb)) {
-        Some((name, "acquire")) => acquire(cluster, name, &body, closing).await,
+        Some((name, "acquire")) => acquire(cluster, name, &body, long_wait).await,
         Some((name, "renew")) => {
             let (owner, token) = holder(&name, &body)?;
             Ok(response(cluster.client_locks().map_err(Error::from)?.renew(&name, owner, token).await?))
@@ -62,7 +61,7 @@ pub(super) async fn change(
     }
 }
 
-async fn acquire(cluster: Cluster, name: String, body: &Content, mut closing: Closing) -> Result<Response> {
+async fn acquire(cluster: Cluster, name: String, body: &Content, long_wait: LongWait) -> Result<Response> {
     let AcquireBody { owner, ttl_ms, wait_ms } = body.parse(r#"{"owner":"worker-1","ttl_ms":10000}"#)?;
     check_names(&name, &owner)?;
     if !TTL_MS.contains(&ttl_ms) {
@@ -72,20 +71,18 @@ async fn acquire(cluster: Cluster, name: String, body: &Content, mut closing: Cl
         return Err(Invalid(format!("wait_ms {wait_ms} is refused: give up to {WAIT_MS_MAX}, and ask again")).into());
     }
     let locks = cluster.client_locks().map_err(Error::from)?;
-    // Without a slot, the client can still get a lock that is free.
-    let (slot, no_slot) = match (wait_ms > 0).then(Slot::take).transpose() {
-        Ok(slot) => (slot, None),
+    // A client that may not wait can still get a lock that is free.
+    let (waiting, no_slot) = match (wait_ms > 0).then(|| long_wait.begin(&cluster)).transpose() {
+        Ok(waiting) => (waiting, None),
         Err(reason) => (None, Some(reason)),
     };
     let (lasts, wait) =
-        (Duration::from_millis(ttl_ms), Duration::from_millis(if slot.is_some() { wait_ms } else { 0 }));
+        (Duration::from_millis(ttl_ms), Duration::from_millis(if waiting.is_some() { wait_ms } else { 0 }));
     let stopping = cluster.stopping();
     let closing = async move {
-        // The slot stays taken as long as the service waits for the client.
-        let _slot = slot;
-        tokio::select! {
-            () = closing.wait() => {}
-            () = stopping => {}
+        match waiting {
+            Some(waiting) => waiting.await,
+            None => stopping.await,
         }
     };
     Ok(match (locks.acquire((name, owner), lasts, wait, closing).await?, no_slot) {

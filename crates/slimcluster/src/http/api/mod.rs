@@ -2,7 +2,6 @@
 //!
 //! `openapi.json` describes it. Handlers only translate: limits and guarantees are those of the Rust API.
 
-mod input;
 mod keys;
 mod locks;
 mod watch;
@@ -10,13 +9,14 @@ mod watch;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Json, Router};
+use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{Method, StatusCode};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use self::input::{Invalid, NoParameters};
 use super::access::Access;
 use super::answers;
+use super::input::{Invalid, NoParameters};
 use super::ops::MemberView;
 use crate::Cluster;
 
@@ -28,6 +28,24 @@ impl Cluster {
     /// [`require_token`](crate::ClusterBuilder::require_token). Others need the one for [`Cluster::admin_router`], and
     /// get a 403 if the cluster has no key.
     pub fn api_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        self.api_routes(Router::new(), Bytes::from_static(OPENAPI.as_bytes()))
+    }
+
+    /// Like [`Cluster::api_router`], with the further routes in `more`. They get the same access rules.
+    ///
+    /// `openapi` is a JSON object that describes them. Its `paths` and `components` are added to those of
+    /// `/v1/openapi.json`. The extractors in [`input`](super::input) make the routes refuse requests like the others.
+    ///
+    /// # Panics
+    /// If `more` has a route of [`Cluster::api_router`], or `openapi` is no JSON.
+    pub fn api_router_with<S: Clone + Send + Sync + 'static>(&self, more: Router, openapi: &str) -> Router<S> {
+        let [mut all, added]: [Value; 2] = [OPENAPI, openapi]
+            .map(|text| serde_json::from_str(text).unwrap_or_else(|error| panic!("`openapi` is no JSON: {error}")));
+        add_missing(&mut all, added);
+        self.api_routes(more, format!("{all:#}\n").into())
+    }
+
+    fn api_routes<S: Clone + Send + Sync + 'static>(&self, more: Router, openapi: Bytes) -> Router<S> {
         self.warn_of_proxies(self.self_node().address.ip());
         let [members, leader] = [(); 2].map(|()| self.clone());
         let list =
@@ -41,12 +59,23 @@ impl Cluster {
             .route("/v1/locks/{*name_and_verb}", post(locks::change))
             .route("/v1/members", get(list))
             .route("/v1/leader", get(|_: NoParameters| async move { leading(&leader) }))
-            .route("/v1/openapi.json", get(|_: NoParameters| async { ([(CONTENT_TYPE, "application/json")], OPENAPI) }))
+            .route("/v1/openapi.json", get(|_: NoParameters| async { ([(CONTENT_TYPE, "application/json")], openapi) }))
+            .merge(more.with_state(()))
             .method_not_allowed_fallback(|method: Method| async move {
                 let text = format_args!("{method} is refused here: the header `Allow` has the methods of this path");
                 answers::text(StatusCode::METHOD_NOT_ALLOWED, text)
             });
         self.guard(routes, Access::Clients).with_state(self.clone())
+    }
+}
+
+fn add_missing(all: &mut Value, added: Value) {
+    match (all, added) {
+        (Value::Object(all), Value::Object(added)) => {
+            added.into_iter().for_each(|(name, value)| add_missing(all.entry(name).or_insert(Value::Null), value));
+        }
+        (all @ Value::Null, added) => *all = added,
+        _ => {}
     }
 }
 

@@ -14,9 +14,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::input::{Invalid, Parameters};
 use super::keys::json_of;
 use crate::excerpt::Excerpt;
+use crate::http::input::{Invalid, Parameters};
 use crate::http::streams::{self, Closing, Slot, notice};
 use crate::{Change, Cluster, Entry, Watch};
 

@@ -127,8 +127,8 @@ async fn view_of(id: NodeId, address: String) -> Option<Value> {
     // Another node may have the address by now.
     let mut view: Value =
         serde_json::from_slice(answer.body()).ok().filter(|view: &Value| view["node"]["id"] == id.to_string())?;
-    // The page shows the members as this node sees them.
-    view.as_object_mut()?.remove("members");
+    // The page shows the members and the tables as this node sees them.
+    view.as_object_mut()?.retain(|name, _| name != "members" && name != "tables");
     view["round_trip_us"] = (began.elapsed().as_micros() as u64).into();
     Some(view)
 }

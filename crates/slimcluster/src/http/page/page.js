@@ -222,6 +222,30 @@ function showWork({ nodes, locks }) {
   const found = filtered('locks', locks ?? [], cells, locks?.length === LOCKS_MAX ? ', and perhaps more' : '');
   const nothing = locks === null ? 'The locks need the operator token.' : locks.length ? NO_MATCH : 'Nobody holds a lock.';
   rows('locks', found, lock => lock.token + lock.name, cells, nothing);
+  showTables(nodes[0].tables ?? []);
+}
+
+/** The tables that the application or another crate adds, such as the queues. */
+function showTables(tables) {
+  const shown = tables.filter(table => table.rows.length);
+  const create = ({ name, title, columns }) => {
+    const [section, heading, count] = [element('section'), element('h2', `${title} `), element('span')];
+    const [box, table] = [element('div'), element('table')];
+    [count.id, table.id, box.className, box.tabIndex] = [`table-${name}-count`, `table-${name}`, 'long', 0];
+    const words = column => column[0].toUpperCase() + column.slice(1).replaceAll('_', ' ');
+    table.createTHead().insertRow().append(...['name', ...columns].map(column => element('th', words(column))));
+    table.createTBody();
+    section.setAttribute('aria-label', title);
+    heading.append(count);
+    box.append(table);
+    section.append(heading, box);
+    return section;
+  };
+  list($('tables'), shown, table => table.name, create, () => {});
+  for (const table of shown) {
+    const found = filtered(`table-${table.name}`, table.rows, row => [row.name]);
+    rows(`table-${table.name}`, found, row => row.name, row => [row.name, ...row.values.map(value => number(value))], NO_MATCH);
+  }
 }
 
 function showTasks(nodes) {

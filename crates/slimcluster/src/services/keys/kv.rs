@@ -17,6 +17,7 @@ use crate::cluster::Cluster;
 use crate::error::{ReadError, Refused, SubmitError};
 use crate::excerpt::Excerpt;
 use crate::replicated::Replicated;
+use crate::services::grant::Grant;
 use crate::services::hold::Hold;
 use crate::services::owner::presence_lasts;
 
@@ -38,6 +39,8 @@ pub struct Kv {
     /// `None` on a node without consensus.
     state: Option<Replicated<Coordination>>,
     fence: Option<Fence>,
+    /// The log does not know when a part of a hold ends, so each write asks here.
+    grant: Option<Grant>,
 }
 
 /// A key with its value.
@@ -114,7 +117,7 @@ impl Entry {
 impl Cluster {
     /// The keys and values that all nodes share.
     pub fn kv(&self) -> Kv {
-        Kv { state: self.coordination().ok(), fence: None }
+        Kv { state: self.coordination().ok(), fence: None, grant: None }
     }
 }
 
@@ -122,7 +125,8 @@ impl Hold {
     /// The keys and values of the cluster. What is written through this handle counts only if the hold is not lost at
     /// that moment of the log, even if this process stood still in between.
     pub fn kv(&self) -> Kv {
-        Kv { state: self.cluster().coordination().ok(), fence: Some(self.grant().fence().clone()) }
+        let (state, grant) = (self.cluster().coordination().ok(), self.grant());
+        Kv { state, fence: Some(grant.fence().clone()), grant: Some(grant.clone()) }
     }
 }
 
@@ -324,6 +328,9 @@ impl IntoFuture for Write {
     fn into_future(mut self) -> Self::IntoFuture {
         Box::pin(async move {
             self.check()?;
+            if self.kv.grant.as_ref().is_some_and(Grant::has_part_ended) {
+                return Err(WriteError::Lost);
+            }
             let state = self.kv.state.as_ref().ok_or_else(no_consensus)?;
             let (shared, services) = (state.cluster().shared(), state.cluster().services());
             state.rebase().await.map_err(|refused| SubmitError::from(Refused::new(refused, shared)))?;

@@ -114,7 +114,7 @@ impl Runner {
             shown.enter(TaskStage::Runs);
             let began = Instant::now();
             let work = async { Work::begin(&task)?.await };
-            let Some(result) = hold.run_to_the_end(work).await else {
+            let Ok(result) = hold.run_to_the_end(work).await else {
                 return say("ends here, because another node may run it");
             };
             drop(running);

@@ -1,4 +1,7 @@
-//! Reads the parts of a request. A wrong one gets one sentence that names the value and the remedy.
+//! Extractors for the routes of [`Cluster::api_router_with`]. With them, a wrong request gets one sentence that names
+//! the value and the remedy, as on all routes under `/v1`.
+
+use std::convert::Infallible;
 
 use axum::extract::{FromRequest, FromRequestParts, Query, Request};
 use axum::response::{IntoResponse, Response};
@@ -9,12 +12,15 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize as _, Deserializer};
 use serde_json::Number;
 
+use super::answers;
+use super::streams::{Closing, Slot};
+use crate::Cluster;
 use crate::excerpt::Excerpt;
-use crate::http::answers;
 use crate::services::keys::VALUES_BYTES_MAX;
 
-/// A sentence for the client of a wrong request.
-pub(super) struct Invalid(pub String);
+/// A sentence for the client of a wrong request. It becomes a 400.
+#[derive(Debug)]
+pub struct Invalid(pub String);
 
 impl IntoResponse for Invalid {
     fn into_response(self) -> Response {
@@ -23,7 +29,8 @@ impl IntoResponse for Invalid {
 }
 
 /// The parameters in the query.
-pub(super) struct Parameters<T>(pub T);
+#[derive(Debug)]
+pub struct Parameters<T>(pub T);
 
 impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Parameters<T> {
     type Rejection = Invalid;
@@ -38,7 +45,8 @@ impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Parameters<T> {
 }
 
 /// For routes without parameters, so that a misspelled one is not ignored.
-pub(super) struct NoParameters;
+#[derive(Debug)]
+pub struct NoParameters;
 
 impl<S: Sync> FromRequestParts<S> for NoParameters {
     type Rejection = Invalid;
@@ -54,7 +62,8 @@ impl<S: Sync> FromRequestParts<S> for NoParameters {
 }
 
 /// The body of a request.
-pub(super) struct Content(pub Bytes);
+#[derive(Debug)]
+pub struct Content(pub Bytes);
 
 impl<S: Send + Sync> FromRequest<S> for Content {
     type Rejection = Response;
@@ -71,6 +80,9 @@ impl<S: Send + Sync> FromRequest<S> for Content {
 
 impl Content {
     /// Reads a JSON object, whatever the content type says. `curl -d` says that it is a form.
+    ///
+    /// # Errors
+    /// The body is no such object. The sentence shows `example`.
     pub fn parse<T: DeserializeOwned>(&self, example: &str) -> Result<T, Invalid> {
         let body = self.0.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.0);
         let refused = |error| Invalid(format!("the JSON body is refused: {error}; give an object such as {example}"));
@@ -78,8 +90,46 @@ impl Content {
     }
 }
 
-/// JSON has one kind of number, so `5000.0` is as whole as `5000`.
-pub(super) fn whole_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+/// Lets a handler wait for long, within the limits of the server.
+pub struct LongWait(Closing);
+
+impl LongWait {
+    /// Takes one of the connections that may wait. The future keeps it, and ends when the handler must answer, because
+    /// the server or the node stops.
+    ///
+    /// # Errors
+    /// Too many requests wait already. The sentence names the limit.
+    pub fn begin(self, cluster: &Cluster) -> Result<impl Future<Output = ()> + Send + use<>, String> {
+        let (LongWait(mut closing), slot, stopping) = (self, Slot::take()?, cluster.stopping());
+        Ok(async move {
+            let _slot = slot;
+            tokio::select! {
+                () = closing.wait() => {}
+                () = stopping => {}
+            }
+        })
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for LongWait {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Infallible> {
+        Closing::from_request_parts(parts, state).await.map(LongWait)
+    }
+}
+
+impl std::fmt::Debug for LongWait {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LongWait").finish_non_exhaustive()
+    }
+}
+
+/// For `#[serde(deserialize_with = "whole_number")]`. JSON has one kind of number, so `5000.0` is as whole as `5000`.
+///
+/// # Errors
+/// The value is no whole number that fits into a `u64`.
+pub fn whole_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     let number = Number::deserialize(deserializer)?;
     let is_whole = |float: &f64| float.fract() == 0.0 && (0.0..u64::MAX as f64).contains(float);
     let whole = number.as_u64().or_else(|| number.as_f64().filter(is_whole).map(|float| float as u64));

@@ -1,0 +1,96 @@
+//! The error of all operations on queues.
+
+use std::fmt::Debug;
+use std::ops::RangeInclusive;
+
+use slimcluster::{ReadError, ReplicateError, SubmitError};
+
+use crate::limits::{ALL_BYTES_MAX, QUEUES_MAX};
+
+/// Why an operation on a queue has failed. Nothing has changed, unless the error is [`QueueError::Submit`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum QueueError {
+    /// A name or an option is beyond its limits. It will never be accepted.
+    #[error("{option} {value} is refused: {remedy}")]
+    Option {
+        /// The name of the option.
+        option: &'static str,
+        /// The value, or its length.
+        value: String,
+        /// The values that are allowed.
+        remedy: String,
+    },
+    /// The payload is too large. It will never be accepted.
+    #[error("a payload of {bytes} bytes is larger than the limit of {bytes_max}: store the data elsewhere")]
+    TooLarge {
+        /// The size of the encoded payload, in bytes.
+        bytes: usize,
+        /// The largest size allowed, in bytes.
+        bytes_max: usize,
+    },
+    /// The payload cannot be written as JSON, or cannot be read from it.
+    #[error("the payload does not fit its type: {0}")]
+    Payload(String),
+    /// The queue has no room. Running jobs can still end.
+    #[error("the queue has reached its limit of {bytes_max} bytes: let jobs finish, or delete dead ones")]
+    Full {
+        /// The limit of this queue, in bytes.
+        bytes_max: u64,
+    },
+    /// All queues together have no room.
+    #[error("all queues have reached their limit of {ALL_BYTES_MAX} bytes: let jobs finish, or delete dead ones")]
+    AllFull,
+    /// The queue does not exist, and cannot be created.
+    #[error("there are {QUEUES_MAX} queues, which is the limit: remove one, or use keys instead of many queues")]
+    TooManyQueues,
+    /// The state machine of the user has not returned the reply of its queue. The command may have been applied.
+    #[error("the state machine has not returned the reply of its queue: correct the closures of Queue::within")]
+    NoReply,
+    /// The queues were not attached.
+    #[error(transparent)]
+    Replicate(#[from] ReplicateError),
+    /// A command has no reply. The inner error says whether it was applied.
+    #[error(transparent)]
+    Submit(#[from] SubmitError),
+    /// Nothing was read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+}
+
+impl QueueError {
+    pub(crate) fn option(option: &'static str, value: impl Debug, remedy: impl Into<String>) -> Self {
+        QueueError::Option { option, value: format!("{value:?}"), remedy: remedy.into() }
+    }
+}
+
+/// The errors that only queues have become [`slimcluster::Error::Io`].
+impl From<QueueError> for slimcluster::Error {
+    fn from(error: QueueError) -> Self {
+        match error {
+            QueueError::Replicate(error) => error.into(),
+            QueueError::Submit(error) => error.into(),
+            QueueError::Read(error) => error.into(),
+            error => std::io::Error::other(error).into(),
+        }
+    }
+}
+
+pub(crate) fn check_range<T: PartialOrd + Debug>(
+    option: &'static str,
+    value: T,
+    range: &RangeInclusive<T>,
+) -> Result<T, QueueError> {
+    match range.contains(&value) {
+        true => Ok(value),
+        false => Err(QueueError::option(option, value, format!("give {:?} to {:?}", range.start(), range.end()))),
+    }
+}
+
+pub(crate) fn check_name(option: &'static str, name: &str, bytes_max: usize) -> Result<(), QueueError> {
+    if name.is_empty() || name.len() > bytes_max {
+        let remedy = format!("give it 1 to {bytes_max} bytes");
+        return Err(QueueError::option(option, format_args!("of {} bytes", name.len()), remedy));
+    }
+    Ok(())
+}

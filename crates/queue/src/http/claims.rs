@@ -1,0 +1,204 @@
+//! The routes of workers over HTTP: they claim jobs for a time, extend it, and say how each job has ended.
+
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response, Result};
+use serde::{Deserialize, Serialize};
+use slimcluster::SubmitError;
+use slimcluster::http::input::{Content, LongWait, NoParameters, whole_number};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until};
+
+use super::{Api, Named, Payload, done_or_conflict, refused};
+use crate::error::{QueueError, check_name, check_range};
+use crate::limits::{DELAY_MAX, KEY_BYTES_MAX, LISTED_MAX};
+use crate::state::{Backlog, Backlogs, Claimed, Command, Ended, Ending, Reply};
+use crate::{JobId, Queue};
+
+const TTL_MS: RangeInclusive<u64> = 1_000..=30 * 86_400_000;
+const WAIT_MS: RangeInclusive<u64> = 0..=60_000;
+const PAUSE_MS: RangeInclusive<u64> = 0..=DELAY_MAX.as_millis() as u64;
+const NOT_CLAIMED: &str = "has no claim with this token: it has ended, was cancelled, or the claim has expired";
+
+#[derive(Deserialize)]
+struct Whole(#[serde(deserialize_with = "whole_number")] u64);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ClaimBody {
+    owner: String,
+    ttl_ms: Whole,
+    wait_ms: Option<Whole>,
+    max: Option<Whole>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FinishBody {
+    token: Whole,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ExtendBody {
+    token: Whole,
+    ttl_ms: Option<Whole>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FailBody {
+    token: Whole,
+    error: Option<String>,
+    retry_after_ms: Option<Whole>,
+    #[serde(default)]
+    give_up: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SnoozeBody {
+    token: Whole,
+    delay_ms: Option<Whole>,
+}
+
+#[derive(Serialize)]
+struct ClaimedView<'a> {
+    id: JobId,
+    key: Option<String>,
+    attempt: u32,
+    token: u64,
+    payload: Payload<'a>,
+}
+
+/// The clients that wait for a job of one queue stand in a row. So a new job causes one claim on each node, however
+/// many clients wait.
+#[derive(Clone, Default)]
+pub(super) struct Waiters(Arc<Mutex<HashMap<Arc<str>, Weak<Row>>>>);
+
+type Row = tokio::sync::Mutex<()>;
+
+impl Waiters {
+    fn row(&self, queue: &Arc<str>) -> Arc<Row> {
+        let mut rows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        rows.get(queue).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let row = Arc::default();
+            rows.retain(|_, row| row.strong_count() > 0);
+            rows.insert(Arc::clone(queue), Arc::downgrade(&row));
+            row
+        })
+    }
+}
+
+pub(super) async fn claim(
+    State(api): State<Api>,
+    Named { queue, .. }: Named,
+    _: NoParameters,
+    long_wait: LongWait,
+    body: Content,
+) -> Result<Response> {
+    let ClaimBody { owner, ttl_ms, wait_ms, max } = body.parse(r#"{"owner":"worker-1","ttl_ms":30000}"#)?;
+    check_name("the owner", &owner, KEY_BYTES_MAX)?;
+    let ttl = millis("ttl_ms", ttl_ms, &TTL_MS)?;
+    let wait = millis("wait_ms", wait_ms.unwrap_or(Whole(0)), &WAIT_MS)?;
+    let max = check_range("max", max.map_or(1, |max| max.0), &(1..=LISTED_MAX as u64))? as usize;
+    let (command, until) = (Command::Claim { owner, ttl, max }, Instant::now() + wait);
+
+    // A claim is a write, so a client asks for one only if a job is there.
+    let mut can_start = |queues: &dyn Backlogs| queues.get(&queue.name).is_some_and(Backlog::can_start);
+    let has_job = queue.site.home.read_local(&mut can_start) == Ok(true) || queue.read(Backlog::can_start).await?;
+    let mut jobs = if has_job { take(&queue, command.clone()).await? } else { Vec::new() };
+    if jobs.is_empty() && !wait.is_zero() {
+        let not_waiting = |reason| refused(StatusCode::SERVICE_UNAVAILABLE, format_args!("no job is ready: {reason}"));
+        let mut closing = Box::pin(long_wait.begin(queue.cluster()).map_err(not_waiting)?);
+        let row = api.waiters.row(&queue.name);
+        let mut first = None;
+        while jobs.is_empty() {
+            let turn = async {
+                if first.is_none() {
+                    first = Some(row.lock().await);
+                }
+                queue.site.home.wait_for(&mut can_start).await
+            };
+            tokio::select! {
+                biased;
+                () = sleep_until(until) => break,
+                () = &mut closing => break,
+                found = turn => found?,
+            }
+            jobs = take(&queue, command.clone()).await?;
+        }
+    }
+    let views = jobs.iter().map(|Claimed { id, token, attempt, content, .. }| {
+        let payload = Payload::of(content.payload());
+        ClaimedView { id: *id, key: content.key(), attempt: *attempt, token: *token, payload }
+    });
+    Ok(Json(views.collect::<Vec<_>>()).into_response())
+}
+
+/// Claims jobs. If the client goes away meanwhile, they are returned, and lose neither time nor an attempt.
+async fn take(queue: &Queue<()>, command: Command) -> Result<Vec<Claimed>, QueueError> {
+    let (queue, (answer, answered)) = (queue.clone(), oneshot::channel());
+    tokio::spawn(async move {
+        if let Err(Ok(jobs)) = answer.send(claimed(&queue, command).await) {
+            let returned = jobs.into_iter().map(|job| Command::End(Ended(job.id, job.token, Ending::Returned)));
+            queue.site.home.submit_all(&queue.name, returned.collect()).await;
+        }
+    });
+    answered.await.map_err(|_| SubmitError::NodeStopped)?
+}
+
+/// The reply has no payloads, because every node keeps each reply for a while.
+async fn claimed(queue: &Queue<()>, command: Command) -> Result<Vec<Claimed>, QueueError> {
+    let Reply::Claimed(claims) = queue.submit(command).await? else { return Err(QueueError::NoReply) };
+    let mut jobs = Vec::new();
+    let read = queue.site.home.read_local(&mut |queues: &dyn Backlogs| {
+        jobs.extend(claims.iter().filter_map(|(id, token)| queues.get(&queue.name)?.claimed(*id, *token)));
+        true
+    });
+    match read {
+        Ok(_) => Ok(jobs),
+        // This node has just started. The claim is applied, so a failure here must not say otherwise.
+        Err(_) => {
+            let read = |queue: &Backlog| claims.iter().filter_map(|(id, token)| queue.claimed(*id, *token)).collect();
+            queue.read(read).await.map_err(|_| SubmitError::NodeStopped.into())
+        }
+    }
+}
+
+pub(super) async fn finish(named: Named, _: NoParameters, body: Content) -> Result<Response> {
+    let FinishBody { token } = body.parse(r#"{"token":7}"#)?;
+    end(named, token, Ending::Finished).await
+}
+
+pub(super) async fn extend(Named { queue, id }: Named, _: NoParameters, body: Content) -> Result<Response> {
+    let ExtendBody { token: Whole(token), ttl_ms } = body.parse(r#"{"token":7}"#)?;
+    let ttl = ttl_ms.map(|ttl| millis("ttl_ms", ttl, &TTL_MS)).transpose()?;
+    Ok(done_or_conflict(queue.change(Command::Extend { id, token, ttl }).await?, id, NOT_CLAIMED))
+}
+
+pub(super) async fn fail(named: Named, _: NoParameters, body: Content) -> Result<Response> {
+    let FailBody { token, error, retry_after_ms, give_up } = body.parse(r#"{"token":7,"error":"no answer"}"#)?;
+    let pause = retry_after_ms.map(|pause| millis("retry_after_ms", pause, &PAUSE_MS)).transpose()?;
+    let error = error.unwrap_or_else(|| "the client has named no error".to_owned());
+    end(named, token, if give_up { Ending::GaveUp(error) } else { Ending::Failed(error, pause) }).await
+}
+
+pub(super) async fn snooze(named: Named, _: NoParameters, body: Content) -> Result<Response> {
+    let SnoozeBody { token, delay_ms } = body.parse(r#"{"token":7,"delay_ms":60000}"#)?;
+    end(named, token, Ending::Snoozed(millis("delay_ms", delay_ms.unwrap_or(Whole(0)), &PAUSE_MS)?)).await
+}
+
+async fn end(Named { queue, id }: Named, Whole(token): Whole, ending: Ending) -> Result<Response> {
+    Ok(done_or_conflict(queue.change(Command::End(Ended(id, token, ending.shortened()))).await?, id, NOT_CLAIMED))
+}
+
+fn millis(option: &'static str, Whole(millis): Whole, range: &RangeInclusive<u64>) -> Result<Duration, QueueError> {
+    check_range(option, millis, range).map(Duration::from_millis)
+}

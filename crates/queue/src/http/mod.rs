@@ -1,0 +1,121 @@
+//! The routes under `/v1/queues`, for services in other languages. `openapi.json` describes them.
+//!
+//! Handlers only translate: limits and guarantees are those of the Rust API. `push` adds jobs, `claims` has the routes
+//! of workers, and `operations` those of operators.
+
+mod claims;
+mod operations;
+mod push;
+
+use axum::Router;
+use axum::extract::{FromRequestParts, Path};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+use slimcluster::http::input::Invalid;
+
+use crate::{JobId, Queue, QueueError, Queues};
+
+impl Queues {
+    /// The routes of [`Cluster::api_router`](slimcluster::Cluster::api_router), and those under `/v1/queues`. Use it
+    /// instead of that router. `slimcluster agent` serves it.
+    pub fn api_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        let routes = Router::new()
+            .route("/v1/queues", get(operations::list))
+            .route("/v1/queues/{queue}", get(operations::counts).delete(operations::remove))
+            .route("/v1/queues/{queue}/pause", post(operations::pause))
+            .route("/v1/queues/{queue}/resume", post(operations::resume))
+            .route("/v1/queues/{queue}/dead", get(operations::dead))
+            .route("/v1/queues/{queue}/claim", post(claims::claim))
+            .route("/v1/queues/{queue}/jobs", post(push::push))
+            .route("/v1/queues/{queue}/jobs/{id}", get(operations::job).delete(operations::delete))
+            .route("/v1/queues/{queue}/jobs/{id}/finish", post(claims::finish))
+            .route("/v1/queues/{queue}/jobs/{id}/extend", post(claims::extend))
+            .route("/v1/queues/{queue}/jobs/{id}/fail", post(claims::fail))
+            .route("/v1/queues/{queue}/jobs/{id}/snooze", post(claims::snooze))
+            .route("/v1/queues/{queue}/jobs/{id}/cancel", post(operations::cancel))
+            .route("/v1/queues/{queue}/jobs/{id}/retry", post(operations::retry))
+            .with_state(Api { queues: self.clone(), waiters: claims::Waiters::default() });
+        self.site.home.cluster().api_router_with(routes, include_str!("openapi.json"))
+    }
+}
+
+#[derive(Clone)]
+struct Api {
+    queues: Queues,
+    waiters: claims::Waiters,
+}
+
+/// The queue and the job in the path. The id is 0 on the routes without one.
+struct Named {
+    queue: Queue<()>,
+    id: JobId,
+}
+
+impl FromRequestParts<Api> for Named {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Response> {
+        #[derive(Deserialize)]
+        struct Names {
+            queue: String,
+            id: Option<String>,
+        }
+        let Path(Names { queue, id }) =
+            Path::from_request_parts(parts, api).await.map_err(IntoResponse::into_response)?;
+        let id = id.map_or(Ok(0), |id| id.parse::<u64>().map_err(|_| id)).map_err(|id| {
+            Invalid(format!("{id:?} is no id of a job: give the number that the push has returned")).into_response()
+        })?;
+        Ok(Named { queue: api.queues.queue(&queue).map_err(IntoResponse::into_response)?, id: id.into() })
+    }
+}
+
+/// 400: an option or the payload is invalid. 413: too large. 429: full, so try again later. The others are those of the
+/// inner errors.
+impl IntoResponse for QueueError {
+    fn into_response(self) -> Response {
+        match self {
+            QueueError::Option { .. } | QueueError::Payload(_) => refused(StatusCode::BAD_REQUEST, self),
+            QueueError::TooLarge { .. } => refused(StatusCode::PAYLOAD_TOO_LARGE, self),
+            QueueError::Full { .. } | QueueError::AllFull | QueueError::TooManyQueues => {
+                refused(StatusCode::TOO_MANY_REQUESTS, self)
+            }
+            QueueError::NoReply | QueueError::Replicate(_) | QueueError::Submit(_) | QueueError::Read(_) => {
+                slimcluster::Error::from(self).into_response()
+            }
+        }
+    }
+}
+
+/// The request was certainly not applied.
+fn refused(status: StatusCode, sentence: impl std::fmt::Display) -> Response {
+    let is_passing = matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
+    let retry_after = is_passing.then_some([(header::RETRY_AFTER, "1")]);
+    (status, [("slimcluster-outcome", "not-applied")], retry_after, format!("{sentence}\n")).into_response()
+}
+
+/// 200 with the id, or 409 with the sentence.
+fn done_or_conflict(is_done: bool, id: JobId, conflict: &str) -> Response {
+    match is_done {
+        true => axum::Json(serde_json::json!({ "id": id })).into_response(),
+        false => refused(StatusCode::CONFLICT, format_args!("job {id} {conflict}")),
+    }
+}
+
+/// A payload is text, or base64 if it is not UTF-8, like the value of a key.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Payload<'a> {
+    Text(&'a str),
+    Bytes { base64: String },
+}
+
+impl<'a> Payload<'a> {
+    fn of(bytes: &'a [u8]) -> Self {
+        std::str::from_utf8(bytes).map_or_else(|_| Payload::Bytes { base64: STANDARD.encode(bytes) }, Payload::Text)
+    }
+}

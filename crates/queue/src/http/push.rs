@@ -1,0 +1,80 @@
+//! Pushes a job over HTTP. The body is its payload.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::response::{IntoResponse, Response, Result};
+use serde::{Deserialize, Serialize};
+use slimcluster::WallTime;
+use slimcluster::http::input::{Content, Invalid, Parameters};
+
+use super::Named;
+use crate::new_job::Options;
+use crate::state::{Command, Due};
+use crate::{JobId, Priority, Pushed};
+
+const RATE_PER_MS_DEFAULT: u64 = 1_000;
+const IDEMPOTENCY_MS_DEFAULT: u64 = 86_400_000;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PushQuery {
+    key: Option<String>,
+    #[serde(default)]
+    ordered: bool,
+    concurrency: Option<u32>,
+    rate: Option<u32>,
+    rate_per_ms: Option<u64>,
+    delay_ms: Option<u64>,
+    at_ms: Option<u64>,
+    #[serde(default)]
+    priority: Priority,
+    attempts: Option<u32>,
+    unique: Option<String>,
+    idempotency_key: Option<String>,
+    idempotency_ms: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct PushedView {
+    id: JobId,
+    added: bool,
+}
+
+pub(super) async fn push(
+    Named { queue, .. }: Named,
+    Parameters(query): Parameters<PushQuery>,
+    Content(payload): Content,
+) -> Result<Response> {
+    let push = query.options()?.checked(&payload, None)?;
+    let pushed = Pushed::from_reply(queue.submit(Command::Push(push)).await?)?;
+    Ok(Json(PushedView { id: pushed.id(), added: pushed.is_added() }).into_response())
+}
+
+impl PushQuery {
+    fn options(self) -> Result<Options, Invalid> {
+        let PushQuery { key, ordered, concurrency, priority, attempts, unique, .. } = self;
+        let due = match (self.delay_ms, self.at_ms) {
+            (None, None) => Due::Now,
+            (Some(delay), None) => Due::After(Duration::from_millis(delay)),
+            (None, Some(date)) => Due::At(WallTime(0) + Duration::from_millis(date)),
+            (Some(_), Some(_)) => return Err(Invalid("delay_ms and at_ms exclude each other: give one".to_owned())),
+        };
+        let rate = with_time(["rate", "rate_per_ms"], self.rate, self.rate_per_ms, RATE_PER_MS_DEFAULT)?;
+        let names = ["idempotency_key", "idempotency_ms"];
+        let idempotency = with_time(names, self.idempotency_key, self.idempotency_ms, IDEMPOTENCY_MS_DEFAULT)?;
+        Ok(Options { key, ordered, concurrency, rate, due, priority, attempts, unique, idempotency })
+    }
+}
+
+fn with_time<T>(
+    [name, time_name]: [&str; 2],
+    value: Option<T>,
+    millis: Option<u64>,
+    default: u64,
+) -> Result<Option<(T, Duration)>, Invalid> {
+    if value.is_none() && millis.is_some() {
+        return Err(Invalid(format!("{time_name} has no effect alone: give {name}, too")));
+    }
+    Ok(value.map(|value| (value, Duration::from_millis(millis.unwrap_or(default)))))
+}

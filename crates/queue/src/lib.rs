@@ -1,0 +1,51 @@
+//! A work queue for [SlimCluster](slimcluster): durable jobs, with order, fairness and a rate for each key.
+//!
+//! ```no_run
+//! use slimcluster_queue::{Job, NewJob, Queues};
+//!
+//! # async fn send(_: &str) -> std::io::Result<()> { Ok(()) }
+//! # async fn example(cluster: slimcluster::Cluster) -> slimcluster::Result<()> {
+//! let mails = Queues::attach(&cluster).await?.queue::<String>("mails")?;
+//! mails.work(8, |job: Job<String>| async move { Ok(send(&job.payload).await?) })?;
+//! mails.push(NewJob::new("welcome".to_owned()).key("anna").ordered()).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Where to read on:
+//! * [`Queues`]: attaches the queues to a node, and serves them over HTTP.
+//! * [`Queue`]: pushes jobs, starts workers, and lets operators pause, cancel and retry.
+//! * [`NewJob`]: the options of a job and of its key.
+//! * [`Job`] and [`JobError`]: what a handler gets, and what it can answer.
+//! * [`Jobs`]: a queue inside your own state machine.
+
+#![warn(missing_docs)]
+
+/// Compiles the examples of the book.
+#[cfg(doctest)]
+#[doc = include_str!("../guide.md")]
+mod guide {}
+
+// From the top: `http`; the handles `queues`, `queue` and `jobs`; `worker` and `keeper`, which run in the background;
+// `site` and `home`, through which all of them reach the log; `state`, which makes all decisions.
+mod error;
+mod home;
+#[cfg(feature = "http")]
+mod http;
+mod jobs;
+mod keeper;
+mod limits;
+mod new_job;
+mod queue;
+mod queues;
+mod site;
+mod state;
+mod worker;
+
+pub use error::QueueError;
+pub use jobs::{Jobs, QueueCommand, QueueReply};
+pub use new_job::{NewJob, Pushed};
+pub use queue::Queue;
+pub use queues::Queues;
+pub use state::{Counts, JobId, JobState, Priority, StoredJob};
+pub use worker::{Job, JobError, Work, Worker};

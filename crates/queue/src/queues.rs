@@ -1,0 +1,55 @@
+//! The handle of all queues that live in the state machine of this crate.
+
+use std::fmt;
+use std::sync::Arc;
+
+use slimcluster::{Cluster, MessagePack};
+
+use crate::home::{InMachine, Look};
+use crate::site::Site;
+use crate::state::{Command, Machine};
+use crate::{Queue, QueueError};
+
+/// The queues of a cluster. Clones are cheap.
+///
+/// The node shows its queues in the metrics and on the page as long as this handle or one of its queues exists.
+#[derive(Clone)]
+pub struct Queues {
+    pub(crate) site: Arc<Site>,
+}
+
+impl Queues {
+    /// Attaches the queues to this node. Call it on every node, soon after the start, as [`Cluster::replicate`].
+    ///
+    /// The first push is refused until all nodes have attached the queues. Until that push, you can go back to a build
+    /// without them.
+    ///
+    /// # Errors
+    /// [`QueueError::Replicate`] if the node has no consensus or is stopping.
+    pub async fn attach(cluster: &Cluster) -> Result<Queues, QueueError> {
+        // JSON would write each byte of a payload as a number.
+        let machine = cluster.replicate_with::<Machine, _>(Machine::NAME, MessagePack).await?;
+        let home = InMachine {
+            machine: machine.clone(),
+            find: |state: &Machine, look: Look<'_>| look(state),
+            command: |queue: &str, command: Command| (queue.to_owned(), command),
+            reply: Some,
+        };
+        Ok(Queues { site: Site::new(Arc::new(home), "queues", Some(machine)) })
+    }
+
+    /// Returns the queue of this name, with payloads of the type `J`. It needs no registration, and begins to exist
+    /// with its first job.
+    ///
+    /// # Errors
+    /// [`QueueError::Option`] unless the name has 1 to 128 bytes.
+    pub fn queue<J>(&self, name: &str) -> Result<Queue<J>, QueueError> {
+        Queue::new(name, || Arc::clone(&self.site))
+    }
+}
+
+impl fmt::Debug for Queues {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Queues").field(self.site.home.cluster()).finish()
+    }
+}

@@ -1,0 +1,200 @@
+//! Running jobs: who gets them, and what follows the end of an attempt.
+//!
+//! An attempt counts at the claim, so a job that kills its process ends as dead. But a process takes other jobs down
+//! with it, and a dead worker is given jobs until its lock ends. So a job dies of a lost claim only if it was *alone*.
+//! The last attempt of a job that was lost before is a *trial*, in which it runs alone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use slimcluster::{ApplyContext, LogTime};
+
+use super::backlog::Backlog;
+use super::command::{BackOff, Ended, Ending};
+use super::record::{JobId, Stage};
+use super::workers::{Gone, WorkerId};
+use crate::limits::{ANSWER_BYTES_MAX, AT_ONCE};
+
+/// The pauses for a payload that a worker cannot read. After `u8::MAX` of them, more than a day has passed, and no
+/// deployment explains it any more.
+const UNREADABLE: BackOff = BackOff { first: Duration::from_secs(1), longest: Duration::from_secs(600) };
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Claim {
+    pub token: u64,
+    pub holder: Holder,
+    is_alone: bool,
+    /// The job is deleted when this claim ends. Until then, it may still run.
+    is_cancelled: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Holder {
+    Worker(WorkerId),
+    Client { owner: Arc<str>, ttl: Duration, until: LogTime },
+}
+
+impl Backlog {
+    /// Fills free slots of the workers.
+    pub(super) fn hand_out(&mut self) {
+        for _ in 0..AT_ONCE {
+            let Some(worker) = self.can_start().then(|| self.workers.next_free()).flatten() else { return };
+            let Some(id) = self.lines.next() else { return };
+            let token = self.start(id, Holder::Worker(worker));
+            self.workers.give(worker, token, id);
+        }
+    }
+
+    /// Gives jobs to an HTTP client. A job on trial is the only one of its answer.
+    pub(super) fn claim(&mut self, owner: &str, ttl: Duration, max: usize) -> Vec<(JobId, u64)> {
+        let (owner, until) = (Arc::<str>::from(owner), self.now + ttl);
+        let (mut claimed, mut bytes, mut has_trial) = (Vec::new(), 0, false);
+        while claimed.len() < max.min(AT_ONCE) && bytes < ANSWER_BYTES_MAX && !has_trial && !self.is_paused {
+            let Some((id, job)) = self.lines.next().and_then(|id| Some((id, self.jobs.get(&id)?))) else { break };
+            has_trial = job.is_on_trial(job.attempt.saturating_add(1));
+            bytes += job.content.payload().len();
+            if !has_trial || claimed.is_empty() {
+                claimed.push((id, self.start(id, Holder::Client { owner: Arc::clone(&owner), ttl, until })));
+                self.expiries.insert((until, id), ());
+            }
+        }
+        if let [(id, token)] = claimed[..] {
+            self.begin_alone(id, token);
+        }
+        claimed
+    }
+
+    fn start(&mut self, id: JobId, holder: Holder) -> u64 {
+        self.move_to(id, Stage::Running);
+        self.count_attempt(id, 1);
+        self.duplicates.free_name(id);
+        self.last_token += 1;
+        self.claims.insert(id, Claim { token: self.last_token, holder, is_alone: false, is_cancelled: false });
+        self.last_token
+    }
+
+    pub(super) fn begin_alone(&mut self, id: JobId, token: u64) -> Option<()> {
+        self.claims.get_mut(&id).filter(|claim| claim.token == token)?.is_alone = true;
+        Some(())
+    }
+
+    pub(super) fn extend(&mut self, id: JobId, token: u64, longer: Option<Duration>) -> Option<()> {
+        let claim = self.claims.get_mut(&id).filter(|claim| claim.token == token && !claim.is_cancelled)?;
+        let Holder::Client { ttl, until, .. } = &mut claim.holder else { return None };
+        self.expiries.remove(&(*until, id));
+        *ttl = longer.unwrap_or(*ttl);
+        *until = self.now + *ttl;
+        self.expiries.insert((*until, id), ());
+        Some(())
+    }
+
+    pub(super) fn cancel_claim(&mut self, id: JobId) -> Option<()> {
+        let claim = self.claims.get_mut(&id)?;
+        claim.is_cancelled = true;
+        if let Holder::Worker(worker) = claim.holder {
+            self.workers.cancel(worker, claim.token);
+        }
+        Some(())
+    }
+
+    pub(super) fn end_of_worker(&mut self, cx: &ApplyContext, Ended(id, token, ending): Ended) {
+        if matches!(self.holder(id, token), Some(Holder::Worker(_))) {
+            self.end(cx, id, ending);
+        }
+    }
+
+    pub(super) fn end_of_client(&mut self, cx: &ApplyContext, Ended(id, token, ending): Ended) -> Option<()> {
+        matches!(self.holder(id, token)?, Holder::Client { .. }).then(|| self.end(cx, id, ending))?
+    }
+
+    /// Takes some jobs from the workers that are gone.
+    pub(super) fn free_orphans(&mut self, cx: &ApplyContext) {
+        for _ in 0..AT_ONCE {
+            match self.workers.next_orphan() {
+                Some((id, Gone::Left)) => self.end(cx, id, Ending::Returned),
+                Some((id, Gone::Died)) => self.lose(cx, id),
+                None => return,
+            };
+        }
+    }
+
+    /// The holder of a job has died, or its claim has expired.
+    pub(super) fn lose(&mut self, cx: &ApplyContext, id: JobId) -> Option<()> {
+        let (claim, job) = (self.claims.get(&id)?, self.jobs.get(&id)?);
+        let cause = if let Holder::Worker(_) = claim.holder { "has died or was cut off" } else { "did not extend it" };
+        let error = format!("the claim has ended, because {} {cause}", self.name_of(&claim.holder));
+        // The first loss is seldom the fault of the job, so no pause follows it.
+        let pause = (!job.was_lost).then_some(Duration::ZERO);
+        let ending = if claim.is_alone || job.attempt < job.attempts {
+            Ending::Failed(error, pause)
+        } else {
+            self.set_error(id, Some(&error));
+            Ending::Returned
+        };
+        self.jobs.get_mut(&id)?.was_lost = true;
+        self.end(cx, id, ending)
+    }
+
+    fn end(&mut self, cx: &ApplyContext, id: JobId, ending: Ending) -> Option<()> {
+        let Claim { token, holder, is_cancelled, .. } = self.claims.remove(&id)?;
+        let mut back_off = BackOff::DEFAULT;
+        match holder {
+            Holder::Worker(worker) => {
+                back_off = self.workers.get(worker).map_or(back_off, |worker| worker.offer.back_off);
+                self.workers.take_back(worker, token);
+            }
+            Holder::Client { until, .. } => drop(self.expiries.remove(&(until, id))),
+        }
+        if is_cancelled || ending == Ending::Finished {
+            self.finished += u64::from(ending == Ending::Finished);
+            return self.delete(id);
+        }
+        let job = self.jobs.get_mut(&id)?;
+        // No pause means that the job is dead.
+        let (pause, error) = match &ending {
+            Ending::Failed(error, pause) => {
+                let pause = || pause.unwrap_or_else(|| back_off.after(cx, job.attempt.into()));
+                ((job.attempt < job.attempts).then(pause), Some(error))
+            }
+            Ending::GaveUp(error) => (None, Some(error)),
+            Ending::Unreadable(error) => {
+                job.refusals = job.refusals.saturating_add(1);
+                ((job.refusals < u8::MAX).then(|| UNREADABLE.after(cx, job.refusals.into())), Some(error))
+            }
+            Ending::Snoozed(pause) => (Some(*pause), None),
+            Ending::Returned | Ending::Finished => (Some(Duration::ZERO), None),
+        };
+        match ending {
+            Ending::Failed(..) | Ending::GaveUp(_) => self.failed += 1,
+            _ => self.count_attempt(id, -1),
+        }
+        if let Some(error) = error {
+            self.set_error(id, Some(error));
+        }
+        let stage = match pause {
+            Some(Duration::ZERO) => Stage::Ready(self.wall),
+            Some(pause) => Stage::Delayed(self.now + pause),
+            None => Stage::Dead,
+        };
+        self.move_to(id, stage)
+    }
+
+    fn count_attempt(&mut self, id: JobId, change: i16) {
+        if let Some(job) = self.jobs.get_mut(&id) {
+            job.attempt = job.attempt.saturating_add_signed(change);
+        }
+    }
+
+    fn holder(&self, id: JobId, token: u64) -> Option<&Holder> {
+        self.claims.get(&id).filter(|claim| claim.token == token).map(|claim| &claim.holder)
+    }
+
+    pub(super) fn name_of<'a>(&'a self, holder: &'a Holder) -> &'a str {
+        match holder {
+            Holder::Worker(id) => self.workers.get(*id).map_or("", |worker| &worker.offer.node),
+            Holder::Client { owner, .. } => owner,
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! The commands of one queue, and their replies. Their names are part of the stored format.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use slimcluster::{ApplyContext, WallTime};
+
+use super::record::{Content, JobId, Priority};
+use super::workers::WorkerId;
+use crate::limits::ERROR_BYTES_MAX;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Command {
+    Push(Push),
+
+    // A worker repeats these commands until it has their outcome, so a second copy must change nothing.
+    /// Adds a worker, or changes its slots.
+    Offer(WorkerId, Offer),
+    /// The job of this token is on trial, and now runs alone.
+    Begin(JobId, u64),
+    Report(Vec<Ended>),
+    /// The worker runs no job any more. Those that it has not reported have not begun.
+    Leave(WorkerId),
+    /// The lock of the worker was free, so it runs no job any more. Its jobs may have begun.
+    Retire(WorkerId),
+
+    // These are the commands of HTTP clients.
+    Claim {
+        owner: String,
+        ttl: Duration,
+        max: usize,
+    },
+    Extend {
+        id: JobId,
+        token: u64,
+        ttl: Option<Duration>,
+    },
+    End(Ended),
+
+    Pause,
+    Resume,
+    Cancel(JobId),
+    Retry(JobId),
+    Delete(JobId),
+    /// Forgets a queue that has neither jobs nor workers.
+    Remove,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Reply {
+    Done,
+    /// The job, the claim or the queue is not in the state that the command needs. Nothing has changed.
+    Conflict,
+    Added(JobId),
+    Duplicate(JobId),
+    /// The queue has reached this limit of bytes.
+    Full(u64),
+    AllFull,
+    TooManyQueues,
+    /// The date of a job is too far ahead.
+    TooLate,
+    /// The ids and the tokens.
+    Claimed(Vec<(JobId, u64)>),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Push {
+    pub content: Content,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub due: Due,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub priority: Priority,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub attempts: Option<u16>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ordered: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub concurrency: Option<u16>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rate: Option<(u32, Duration)>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unique: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub idempotency: Option<(String, Duration)>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub bytes_max: Option<u64>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Due {
+    #[default]
+    Now,
+    After(Duration),
+    At(WallTime),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Offer {
+    /// The name of the worker's node, for people.
+    pub node: String,
+    pub slots: u32,
+    /// The node is drained, so the worker gets jobs only if all other workers are such reserves, too.
+    pub is_reserve: bool,
+    pub back_off: BackOff,
+}
+
+/// The end of one attempt: the job, the token of its claim, and how it has ended.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Ended(pub JobId, pub u64, pub Ending);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Ending {
+    Finished,
+    /// With the error, and a pause that replaces the back-off.
+    Failed(String, Option<Duration>),
+    GaveUp(String),
+
+    // These cost no attempt.
+    Snoozed(Duration),
+    Unreadable(String),
+    Returned,
+}
+
+impl Ending {
+    /// Cuts a long error, so that a report of many jobs fits into one command.
+    pub fn shortened(mut self) -> Self {
+        if let Ending::Failed(error, _) | Ending::GaveUp(error) | Ending::Unreadable(error) = &mut self {
+            let end = (0..=ERROR_BYTES_MAX).rfind(|end| error.is_char_boundary(*end));
+            error.truncate(end.unwrap_or(0));
+        }
+        self
+    }
+}
+
+/// The pause after a failure. It doubles with each one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct BackOff {
+    pub first: Duration,
+    pub longest: Duration,
+}
+
+impl BackOff {
+    pub const DEFAULT: BackOff = BackOff { first: Duration::from_secs(1), longest: Duration::from_secs(3_600) };
+
+    /// Up to a quarter is left out at random, so that jobs that have failed together do not return together.
+    pub(super) fn after(self, cx: &ApplyContext, failures: u32) -> Duration {
+        let whole = self.first.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(self.longest);
+        cx.rng().duration(whole - whole / 4, whole)
+    }
+}

@@ -1,0 +1,85 @@
+//! The two checks for duplicates: a name that is unique while its job waits, and an idempotency key for a time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use slimcluster::LogTime;
+
+use super::command::Push;
+use super::record::JobId;
+use super::sorted::Sorted;
+use crate::limits::ITEM_BYTES;
+
+/// The end of a key needs an entry of the log. Keys end at whole seconds, so that many share that entry.
+const SECOND_MICROS: u64 = 1_000_000;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Duplicates {
+    waiting: Sorted<Arc<str>, JobId>,
+    name_of: Sorted<JobId, Arc<str>>,
+    seen: Sorted<Arc<str>, JobId>,
+    seen_until: Sorted<(LogTime, Arc<str>)>,
+    bytes: u64,
+}
+
+impl Duplicates {
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The job that has the idempotency key of this push.
+    pub fn seen(&self, push: &Push) -> Option<JobId> {
+        self.seen.get(push.idempotency.as_ref()?.0.as_str()).copied()
+    }
+
+    /// The waiting job that has the name of this push.
+    pub fn waiting(&self, push: &Push) -> Option<JobId> {
+        self.waiting.get(push.unique.as_deref()?).copied()
+    }
+
+    pub fn add_name(&mut self, name: &str, id: JobId) {
+        let name = self.counted(name);
+        self.waiting.insert(Arc::clone(&name), id);
+        self.name_of.insert(id, name);
+    }
+
+    /// The job no longer waits, so a later push with its name is a new job.
+    pub fn free_name(&mut self, id: JobId) {
+        if let Some(name) = self.name_of.remove(&id) {
+            self.waiting.remove(&name);
+            self.bytes -= bytes_of(&name);
+        }
+    }
+
+    pub fn add_key(&mut self, now: LogTime, key: &str, time: Duration, id: JobId) {
+        let (key, until) = (self.counted(key), (now + time).0.div_ceil(SECOND_MICROS).saturating_mul(SECOND_MICROS));
+        self.seen.insert(Arc::clone(&key), id);
+        self.seen_until.insert((LogTime(until), key), ());
+    }
+
+    pub fn deadline(&self) -> Option<LogTime> {
+        self.seen_until.first().map(|((until, _), ())| *until)
+    }
+
+    /// Forgets the first idempotency key. Returns false if its time is not over yet.
+    pub fn forget_one(&mut self, now: LogTime) -> bool {
+        let Some((end, ())) = self.seen_until.first().filter(|((until, _), ())| *until <= now).cloned() else {
+            return false;
+        };
+        self.seen_until.remove(&end);
+        self.seen.remove(&end.1);
+        self.bytes -= bytes_of(&end.1);
+        true
+    }
+
+    fn counted(&mut self, name: &str) -> Arc<str> {
+        self.bytes += bytes_of(name);
+        name.into()
+    }
+}
+
+pub(super) fn bytes_of(name: &str) -> u64 {
+    name.len() as u64 + ITEM_BYTES
+}

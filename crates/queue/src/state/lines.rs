@@ -1,0 +1,240 @@
+//! Decides which job starts next. One structure gives order, a limit of running jobs, a rate and fairness.
+//!
+//! Each key has a line, and so do all jobs without a key. A line has a lane for each priority, and one for ordered jobs
+//! that wait behind another. A line is *open* while its limit and its rate allow a start. The lanes of open lines take
+//! turns. Every operation takes O(log n).
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use slimcluster::LogTime;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::rate::Rate;
+use super::record::{JobId, Order, Priority};
+use super::sorted::Sorted;
+
+const PRIORITIES: [Priority; 3] = [Priority::High, Priority::Normal, Priority::Low];
+/// A priority gets the next start when it was passed over this often.
+const PASSED_MAX: [u8; 3] = [u8::MAX, 4, 16];
+/// The number of the lane after those of the priorities.
+const BEHIND: usize = 3;
+/// The highest two bits of a seat are its lane.
+const ID_BITS: u32 = 62;
+
+/// A digest of the key. It is smaller than the key, and two keys with the same digest only share their limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct LineId(u64);
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Lines {
+    /// It is random, so that nobody outside can choose a key with the digest of another.
+    seed: u64,
+    lines: Sorted<LineId, Line>,
+    seats: Sorted<Seat>,
+    /// For each priority, the open lines that have a job in its lane.
+    turns: [Sorted<u64, LineId>; 3],
+    last_turn: u64,
+    passed: [u8; 3],
+    /// When the rate of a line allows the next start, or no longer matters.
+    wakes: Sorted<(LogTime, LineId)>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Line {
+    /// The jobs in all states. Dead ones count, so that the limits still hold when they are retried.
+    jobs: u32,
+    running: u32,
+    /// 0 stands for no limit.
+    running_max: u16,
+    rate: Option<Box<Rate>>,
+    /// The turn of each priority's lane, or 0 if it is empty. A line keeps its turns while it is closed.
+    turns: [u64; 3],
+    is_open: bool,
+    /// Some job has [`Order::First`].
+    has_first: bool,
+}
+
+/// A job in a lane of a line. Each lane is sorted by the ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Seat(LineId, u64);
+
+impl Seat {
+    fn new(line: LineId, lane: usize, id: JobId) -> Self {
+        Seat(line, (lane as u64) << ID_BITS | id.0)
+    }
+}
+
+impl Lines {
+    pub fn len(&self) -> usize {
+        self.lines.len()
+    }
+
+    /// Takes effect only while there is no line.
+    pub fn seed(&mut self, seed: impl FnOnce() -> u64) {
+        if self.seed == 0 && self.lines.is_empty() {
+            self.seed = seed();
+        }
+    }
+
+    pub fn of(&self, key: &[u8]) -> LineId {
+        LineId(xxh3_64_with_seed(key, self.seed))
+    }
+
+    /// Counts a new job. Limits that it names replace those of the line.
+    pub fn join(&mut self, now: LogTime, id: LineId, running_max: Option<u16>, rate: Option<(u32, Duration)>) {
+        if self.lines.get(&id).is_none() {
+            self.lines.insert(id, Line::default());
+        }
+        self.change(now, id, |line| {
+            line.jobs += 1;
+            line.running_max = running_max.unwrap_or(line.running_max);
+            if let Some((starts, per)) = rate {
+                line.rate.get_or_insert_default().set(starts, per);
+            }
+        });
+    }
+
+    /// A job is deleted.
+    pub fn leave(&mut self, now: LogTime, id: LineId) {
+        self.change(now, id, |line| line.jobs -= 1);
+    }
+
+    /// Gives an ordered job its place.
+    pub fn enter_order(&mut self, id: LineId, job: JobId) -> Order {
+        let Some(line) = self.lines.get_mut(&id) else { return Order::Any };
+        if !std::mem::replace(&mut line.has_first, true) {
+            return Order::First;
+        }
+        self.seats.insert(Seat::new(id, BEHIND, job), ());
+        Order::Behind
+    }
+
+    /// A job has ended for good. Returns the job that is the first one now, if that has changed.
+    pub fn leave_order(&mut self, id: LineId, job: JobId, order: Order) -> Option<JobId> {
+        let leaving = match order {
+            Order::Any => return None,
+            Order::Behind => Some(job),
+            Order::First => self.head(id, BEHIND),
+        };
+        match leaving {
+            Some(leaving) => drop(self.seats.remove(&Seat::new(id, BEHIND, leaving))),
+            None => self.lines.get_mut(&id)?.has_first = false,
+        }
+        leaving.filter(|_| order == Order::First)
+    }
+
+    /// Adds a job that may start when its line has the turn.
+    pub fn seat(&mut self, id: LineId, priority: Priority, job: JobId) {
+        let lane = priority as usize;
+        self.seats.insert(Seat::new(id, lane, job), ());
+        if self.lines.get(&id).is_some_and(|line| line.turns[lane] == 0) {
+            self.renew_turn(id, lane);
+        }
+    }
+
+    pub fn unseat(&mut self, id: LineId, priority: Priority, job: JobId) {
+        let lane = priority as usize;
+        self.seats.remove(&Seat::new(id, lane, job));
+        if self.head(id, lane).is_none() {
+            self.set_turn(id, lane, 0);
+        }
+    }
+
+    pub fn has_next(&self) -> bool {
+        self.turns.iter().any(|turns| !turns.is_empty())
+    }
+
+    /// The job that starts next.
+    pub fn next(&self) -> Option<JobId> {
+        let waiting = || (0..PRIORITIES.len()).filter(|lane| !self.turns[*lane].is_empty());
+        let lane = waiting().rfind(|lane| self.passed[*lane] >= PASSED_MAX[*lane]).or_else(|| waiting().next())?;
+        self.head(self.turns[lane].first()?.1, lane)
+    }
+
+    /// The job of [`Lines::next`] starts, and has left its seat. Its lane goes to the end of the turns.
+    pub fn start(&mut self, now: LogTime, id: LineId, priority: Priority) {
+        let lane = priority as usize;
+        if self.lines.get(&id).is_some_and(|line| line.turns[lane] != 0) {
+            self.renew_turn(id, lane);
+        }
+        self.passed[lane] = 0;
+        for lower in (lane + 1..PRIORITIES.len()).filter(|lower| !self.turns[*lower].is_empty()) {
+            self.passed[lower] = self.passed[lower].saturating_add(1);
+        }
+        self.change(now, id, |line| {
+            line.running += 1;
+            line.rate.iter_mut().for_each(|rate| rate.start(now));
+        });
+    }
+
+    /// A job no longer runs.
+    pub fn stop(&mut self, now: LogTime, id: LineId) {
+        self.change(now, id, |line| line.running -= 1);
+    }
+
+    pub fn deadline(&self) -> Option<LogTime> {
+        self.wakes.first().map(|((at, _), ())| *at)
+    }
+
+    /// Passes the first deadline. Returns false if it has not come yet.
+    pub fn wake_one(&mut self, now: LogTime) -> bool {
+        let Some(&((_, id), ())) = self.wakes.first().filter(|((at, _), ())| *at <= now) else { return false };
+        self.change(now, id, |_| ());
+        true
+    }
+
+    fn head(&self, id: LineId, lane: usize) -> Option<JobId> {
+        let (Seat(line, seat), ()) = self.seats.iter_from(&Seat::new(id, lane, JobId(0))).next()?;
+        (*line == id && seat >> ID_BITS == lane as u64).then_some(JobId(seat & ((1 << ID_BITS) - 1)))
+    }
+
+    fn renew_turn(&mut self, id: LineId, lane: usize) {
+        self.last_turn += 1;
+        self.set_turn(id, lane, self.last_turn);
+    }
+
+    fn set_turn(&mut self, id: LineId, lane: usize, turn: u64) {
+        let Some(line) = self.lines.get_mut(&id) else { return };
+        let before = std::mem::replace(&mut line.turns[lane], turn);
+        if line.is_open && turn != 0 {
+            self.turns[lane].insert(turn, id);
+        }
+        if line.is_open && before != 0 {
+            self.turns[lane].remove(&before);
+        }
+    }
+
+    /// Changes a line. Then opens or closes it, sets its timer, and deletes it if it is no longer needed.
+    fn change(&mut self, now: LogTime, id: LineId, change: impl FnOnce(&mut Line)) {
+        let Some(line) = self.lines.get_mut(&id) else { return };
+        change(line);
+        let mut is_open = line.running_max == 0 || line.running < line.running_max.into();
+        let mut is_needed = line.jobs > 0;
+        if let Some(rate) = &mut line.rate {
+            let wake = Some(if is_needed { rate.next_start() } else { rate.rested_at() }).filter(|at| *at > now);
+            if wake != rate.wake {
+                rate.wake.and_then(|before| self.wakes.remove(&(before, id)));
+                wake.into_iter().for_each(|wake| self.wakes.insert((wake, id), ()));
+                rate.wake = wake;
+            }
+            is_open &= wake.is_none();
+            is_needed |= wake.is_some();
+        }
+        if is_open != std::mem::replace(&mut line.is_open, is_open) {
+            for (turns, turn) in self.turns.iter_mut().zip(line.turns).filter(|(_, turn)| *turn != 0) {
+                if is_open {
+                    turns.insert(turn, id);
+                } else {
+                    turns.remove(&turn);
+                }
+            }
+        }
+        if !is_needed {
+            self.lines.remove(&id);
+        }
+    }
+}

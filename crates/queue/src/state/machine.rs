@@ -1,0 +1,118 @@
+//! The state machine that has queues by name. A queue begins to exist with the first push, or when it is paused.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use slimcluster::{ApplyContext, LogTime, StateMachine};
+
+use super::backlog::Backlog;
+use super::command::{Command, Reply};
+use crate::limits::{ALL_BYTES_MAX, QUEUES_MAX};
+
+/// Some queues by name: those of [`Machine`], or one in the user's own state.
+pub(crate) trait Backlogs {
+    fn get(&self, name: &str) -> Option<&Backlog>;
+    fn all(&self) -> Vec<(&str, &Backlog)>;
+}
+
+impl Backlogs for (&str, &Backlog) {
+    fn get(&self, _: &str) -> Option<&Backlog> {
+        Some(self.1)
+    }
+
+    fn all(&self) -> Vec<(&str, &Backlog)> {
+        vec![*self]
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Machine {
+    queues: BTreeMap<String, Backlog>,
+    deadlines: BTreeSet<(LogTime, String)>,
+    bytes: u64,
+    /// The highest id or token of all removed queues. A new queue of the same name must not repeat them.
+    last_number: u64,
+}
+
+impl Backlogs for Machine {
+    fn get(&self, name: &str) -> Option<&Backlog> {
+        self.queues.get(name)
+    }
+
+    fn all(&self) -> Vec<(&str, &Backlog)> {
+        self.queues.iter().map(|(name, queue)| (name.as_str(), queue)).collect()
+    }
+}
+
+impl StateMachine for Machine {
+    type Command = (String, Command);
+    type Reply = Reply;
+    const INLINE: bool = true;
+
+    fn frozen(&self) -> Option<Self> {
+        Some(self.clone())
+    }
+
+    fn apply(&mut self, cx: &ApplyContext, (name, command): (String, Command)) -> Reply {
+        let is_new = !self.queues.contains_key(&name);
+        if is_new {
+            match command {
+                Command::Push(_) | Command::Pause if self.queues.len() >= QUEUES_MAX => return Reply::TooManyQueues,
+                Command::Push(_) | Command::Pause => self.queues.insert(name.clone(), Backlog::after(self.last_number)),
+                Command::Offer(..) => return Reply::Conflict,
+                _ => return Backlog::default().apply(cx, command, 0),
+            };
+        }
+        let (is_removal, room) = (matches!(command, Command::Remove), ALL_BYTES_MAX.saturating_sub(self.bytes));
+        let reply = self.change(&name, |queue| queue.apply(cx, command, room)).unwrap_or(Reply::Conflict);
+        if is_removal && reply == Reply::Done || is_new && !matches!(reply, Reply::Added(_) | Reply::Done) {
+            self.remove(name);
+        }
+        reply
+    }
+
+    fn deadline(&self, _: &ApplyContext) -> Option<LogTime> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    fn on_deadline(&mut self, cx: &ApplyContext) {
+        if let Some((_, name)) = self.deadlines.first().cloned() {
+            self.change(&name, |queue| queue.on_deadline(cx));
+        }
+    }
+}
+
+impl Machine {
+    pub const NAME: &str = "slimcluster/queues";
+
+    /// Whether all nodes must have this machine, because it has a queue or had a job.
+    pub fn is_used(&self) -> bool {
+        !self.queues.is_empty() || self.last_number > 0
+    }
+
+    fn change<R>(&mut self, name: &str, change: impl FnOnce(&mut Backlog) -> R) -> Option<R> {
+        let queue = self.queues.get_mut(name)?;
+        let (deadline, bytes) = (due(queue), queue.bytes());
+        let result = change(queue);
+        self.bytes = self.bytes - bytes + queue.bytes();
+        let next = due(queue);
+        if next != deadline {
+            deadline.map(|deadline| self.deadlines.remove(&(deadline, name.to_owned())));
+            self.deadlines.extend(next.map(|next| (next, name.to_owned())));
+        }
+        Some(result)
+    }
+
+    fn remove(&mut self, name: String) {
+        let Some(queue) = self.queues.remove(&name) else { return };
+        self.bytes -= queue.bytes();
+        self.last_number = self.last_number.max(queue.last_id).max(queue.last_token);
+        due(&queue).map(|deadline| self.deadlines.remove(&(deadline, name)));
+    }
+}
+
+/// A queue with work left over goes behind those that are due already, so a busy one does not delay the others.
+fn due(queue: &Backlog) -> Option<LogTime> {
+    queue.deadline().map(|deadline| deadline.max(queue.now))
+}

@@ -1,0 +1,61 @@
+//! Adds a job to a queue, unless it is a duplicate or the queue is full.
+
+use slimcluster::ApplyContext;
+
+use super::backlog::Backlog;
+use super::command::{Due, Push, Reply};
+use super::duplicates::bytes_of;
+use super::record::{JobId, Order, Record, Stage};
+use crate::limits::{ATTEMPTS_DEFAULT, DELAY_MAX, QUEUE_BYTES_DEFAULT};
+
+impl Backlog {
+    pub(super) fn push(&mut self, cx: &ApplyContext, mut push: Push, room: u64) -> Reply {
+        // This comes before the limits: a full queue must still tell a caller that its job is there.
+        if let Some(id) = self.duplicates.seen(&push) {
+            return Reply::Duplicate(id);
+        }
+        if matches!(push.due, Due::At(date) if date.since(self.wall) > DELAY_MAX) {
+            return Reply::TooLate;
+        }
+        let waiting = self.duplicates.waiting(&push);
+        let idempotency = push.idempotency.take();
+        let job_bytes = push.content.bytes() + push.unique.as_deref().map_or(0, bytes_of);
+        let bytes = waiting.map_or(job_bytes, |_| 0) + idempotency.as_ref().map_or(0, |(key, _)| bytes_of(key));
+        let bytes_max = push.bytes_max.unwrap_or(QUEUE_BYTES_DEFAULT);
+        if bytes > bytes_max.saturating_sub(self.bytes()) {
+            return Reply::Full(bytes_max);
+        }
+        if bytes > room {
+            return Reply::AllFull;
+        }
+        let id = waiting.unwrap_or_else(|| self.add(cx, push));
+        if let Some((key, time)) = idempotency {
+            self.duplicates.add_key(self.now, &key, time, id);
+        }
+        waiting.map_or(Reply::Added(id), Reply::Duplicate)
+    }
+
+    fn add(&mut self, cx: &ApplyContext, push: Push) -> JobId {
+        let Push { content, due, priority, attempts, ordered, concurrency, rate, unique, .. } = push;
+        self.last_id += 1;
+        let id = JobId(self.last_id);
+        self.lines.seed(|| cx.rng().next());
+        let line = self.lines.of(content.key_bytes());
+        self.lines.join(self.now, line, concurrency, rate);
+        let order = if ordered { self.lines.enter_order(line, id) } else { Order::Any };
+        let stage = match due {
+            Due::After(delay) if !delay.is_zero() => Stage::Delayed(self.now + delay),
+            Due::At(date) if date > self.wall => Stage::Dated(date),
+            _ => Stage::Ready(self.wall),
+        };
+        if let Some(name) = unique {
+            self.duplicates.add_name(&name, id);
+        }
+        self.bytes += content.bytes();
+        let attempts = attempts.unwrap_or(ATTEMPTS_DEFAULT);
+        let job = Record { content, stage, order, priority, attempt: 0, attempts, refusals: 0, was_lost: false };
+        self.enter_stage(id, &job);
+        self.jobs.insert(id, job);
+        id
+    }
+}

@@ -1,0 +1,192 @@
+//! What workers, callers and operators read from a queue.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use slimcluster::WallTime;
+
+use super::backlog::Backlog;
+use super::record::{Content, JobId, Stage};
+use super::workers::WorkerId;
+use crate::QueueError;
+use crate::limits::{ANSWER_BYTES_MAX, LISTED_MAX};
+
+/// The numbers of one queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Counts {
+    /// The jobs that wait for their time or for a retry.
+    pub delayed: u64,
+    /// The jobs that wait for a slot or for their key.
+    pub ready: u64,
+    /// The jobs that a worker has.
+    pub running: u64,
+    /// The jobs that have no attempt left.
+    pub dead: u64,
+    /// The jobs that have ever finished.
+    pub finished: u64,
+    /// The attempts that have ever failed.
+    pub failed: u64,
+    /// How long the oldest ready job has been ready, up to a second too low.
+    pub oldest: Duration,
+    /// The size with which the queue counts towards its limit.
+    pub bytes: u64,
+    /// The slots of all workers. Clients over HTTP have none.
+    pub slots: u64,
+    /// Whether the queue is paused.
+    pub is_paused: bool,
+}
+
+/// The state of a job. A finished job is deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobState {
+    /// The job waits for its time or for a retry.
+    Delayed,
+    /// The job waits for a slot or for its key.
+    Ready,
+    /// A worker has the job.
+    Running,
+    /// The job has no attempt left. It stays until it is retried or deleted.
+    Dead,
+}
+
+/// A job as it is in the queue.
+#[non_exhaustive]
+pub struct StoredJob<J> {
+    /// The number of the job.
+    pub id: JobId,
+    /// The key, if the job has one.
+    pub key: Option<String>,
+    /// The state.
+    pub state: JobState,
+    /// The attempts that have counted so far.
+    pub attempt: u32,
+    /// The first 1,024 bytes of the last error.
+    pub error: Option<String>,
+    /// The node or the client that runs the job.
+    pub owner: Option<String>,
+    content: Content,
+    payloads: PhantomData<fn() -> J>,
+}
+
+impl<J> StoredJob<J> {
+    /// Decodes the payload.
+    ///
+    /// # Errors
+    /// [`QueueError::Payload`] if this build cannot read it.
+    pub fn payload(&self) -> Result<J, QueueError>
+    where
+        J: DeserializeOwned,
+    {
+        serde_json::from_slice(self.bytes()).map_err(|error| QueueError::Payload(error.to_string()))
+    }
+
+    /// The payload as it is stored: JSON, or the body of a push over HTTP.
+    pub fn bytes(&self) -> &[u8] {
+        self.content.payload()
+    }
+}
+
+impl<J> fmt::Debug for StoredJob<J> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let StoredJob { id, key, state, attempt, error, owner, .. } = self;
+        let mut fields = f.debug_struct("StoredJob");
+        fields.field("id", id).field("key", key).field("state", state).field("attempt", attempt);
+        fields.field("error", error).field("owner", owner).finish_non_exhaustive()
+    }
+}
+
+/// A running job, for its holder.
+#[derive(Clone, Debug)]
+pub(crate) struct Claimed {
+    pub id: JobId,
+    pub token: u64,
+    pub attempt: u32,
+    pub attempts: u32,
+    pub content: Content,
+    pub was_lost: bool,
+    pub is_on_trial: bool,
+}
+
+impl Backlog {
+    /// The queue knows only the time of its last change. `now` may be later.
+    pub fn counts(&self, now: WallTime) -> Counts {
+        Counts {
+            delayed: (self.delayed.len() + self.dated.len()) as u64,
+            ready: self.ready.count(),
+            running: self.claims.len() as u64,
+            dead: self.dead.len() as u64,
+            finished: self.finished,
+            failed: self.failed,
+            oldest: self.ready.oldest().map_or(Duration::ZERO, |since| now.max(self.wall).since(since)),
+            bytes: self.bytes(),
+            slots: self.workers.present().map(|(_, worker)| u64::from(worker.offer.slots)).sum(),
+            is_paused: self.is_paused,
+        }
+    }
+
+    pub fn job<J>(&self, id: JobId) -> Option<StoredJob<J>> {
+        let job = self.jobs.get(&id)?;
+        Some(StoredJob {
+            id,
+            key: job.content.key(),
+            state: match job.stage {
+                Stage::Delayed(_) | Stage::Dated(_) => JobState::Delayed,
+                Stage::Ready(_) => JobState::Ready,
+                Stage::Running => JobState::Running,
+                Stage::Dead => JobState::Dead,
+            },
+            attempt: job.attempt.into(),
+            error: self.errors.get(&id).map(ToString::to_string),
+            owner: self.claims.get(&id).map(|claim| self.name_of(&claim.holder).to_owned()),
+            content: job.content.clone(),
+            payloads: PhantomData,
+        })
+    }
+
+    /// A page of the dead jobs, and whether more follow.
+    pub fn dead<J>(&self, after: Option<JobId>, limit: usize) -> (Vec<StoredJob<J>>, bool) {
+        let first = JobId(after.map_or(0, |after| after.0.saturating_add(1)));
+        let mut ids = self.dead.iter_from(&first).map(|(id, ())| *id);
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        while page.len() < limit.min(LISTED_MAX)
+            && bytes < ANSWER_BYTES_MAX
+            && let Some(job) = ids.next().and_then(|id| self.job(id))
+        {
+            bytes += job.bytes().len();
+            page.push(job);
+        }
+        (page, ids.next().is_some())
+    }
+
+    pub fn claimed(&self, id: JobId, token: u64) -> Option<Claimed> {
+        let job = self.jobs.get(&id).filter(|_| self.claims.get(&id).is_some_and(|claim| claim.token == token))?;
+        Some(Claimed {
+            id,
+            token,
+            attempt: job.attempt.into(),
+            attempts: job.attempts.into(),
+            content: job.content.clone(),
+            was_lost: job.was_lost,
+            is_on_trial: job.is_on_trial(job.attempt),
+        })
+    }
+
+    /// The jobs of a worker whose tokens are above `seen`.
+    pub fn given_to(&self, worker: WorkerId, seen: u64) -> impl Iterator<Item = Claimed> {
+        let holds = self.workers.get(worker).into_iter().flat_map(move |worker| worker.holds.iter_from(&(seen + 1)));
+        holds.filter_map(|(token, id)| self.claimed(*id, *token))
+    }
+
+    /// The tokens of the jobs that a worker must end.
+    pub fn cancelled_at(&self, worker: WorkerId) -> impl Iterator<Item = u64> {
+        self.workers.get(worker).into_iter().flat_map(|worker| worker.cancelled.iter().map(|(token, ())| *token))
+    }
+
+    pub fn workers(&self) -> impl Iterator<Item = WorkerId> {
+        self.workers.present().map(|(id, _)| id)
+    }
+}

@@ -1,0 +1,135 @@
+//! The settings of a worker, its start and its stop.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use slimcluster::Hold;
+use tokio::sync::{RwLock, watch};
+use tokio::task::JoinHandle;
+
+use super::job::{Job, JobError};
+use super::shift;
+use crate::Queue;
+use crate::error::{QueueError, check_range};
+use crate::home::Boxed;
+use crate::limits::{DELAY_MAX, SLOTS};
+use crate::site::Site;
+use crate::state::{BackOff, Claimed, Ending};
+
+/// The settings of a worker. A number of slots converts into them.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct Work {
+    pub(super) slots: u32,
+    pub(super) time_limit: Option<Duration>,
+    pub(super) back_off: BackOff,
+}
+
+/// A running worker. It continues if this handle is dropped, and keeps the node running.
+pub struct Worker {
+    queue: Arc<str>,
+    /// The time that the running jobs get after a stop.
+    stop: watch::Sender<Option<Duration>>,
+    task: JoinHandle<()>,
+}
+
+/// All that the shifts and attempts of one worker share.
+pub(super) struct Setup {
+    pub site: Arc<Site>,
+    pub queue: Arc<str>,
+    pub work: Work,
+    pub handler: Box<dyn Fn(Claimed, Hold) -> Boxed<'static, Ending> + Send + Sync>,
+    pub stop: watch::Receiver<Option<Duration>>,
+    /// A job on trial writes, and other jobs that were lost before read. So a crash has only one suspect.
+    pub trials: Arc<RwLock<()>>,
+}
+
+impl Work {
+    /// The worker runs up to this many jobs at a time: 1 to 65,536.
+    pub fn slots(slots: u32) -> Self {
+        Work { slots, time_limit: None, back_off: BackOff::DEFAULT }
+    }
+
+    /// A handler that takes longer is dropped where it waits, and its attempt has failed. By default, a handler may run
+    /// as long as its process lives.
+    pub fn time_limit(self, time: Duration) -> Self {
+        Work { time_limit: Some(time), ..self }
+    }
+
+    /// The pause after the first failure of a job, and the longest one. The pause doubles with each failure, less up to
+    /// a quarter at random. The default is 1 s to 1 h.
+    pub fn back_off(self, first: Duration, longest: Duration) -> Self {
+        Work { back_off: BackOff { first, longest }, ..self }
+    }
+
+    fn checked(self) -> Result<Self, QueueError> {
+        let times = Duration::from_millis(1)..=DELAY_MAX;
+        check_range("the number of slots", self.slots, &SLOTS)?;
+        self.time_limit.map(|time| check_range("the time limit", time, &times)).transpose()?;
+        check_range("the first back-off", self.back_off.first, &times)?;
+        check_range("the longest back-off", self.back_off.longest, &(self.back_off.first..=DELAY_MAX))?;
+        Ok(self)
+    }
+}
+
+impl From<u32> for Work {
+    fn from(slots: u32) -> Self {
+        Work::slots(slots)
+    }
+}
+
+impl<J: DeserializeOwned + 'static> Queue<J> {
+    /// Runs jobs on this node, each in a task of its own. Call this on every copy that should work. `work` is the
+    /// number of slots, or a [`Work`].
+    ///
+    /// `Ok(())` finishes the job. An error or a panic is a failed attempt, and [`JobError`] has further answers. A job
+    /// may run again after a crash, so the handler must be safe to repeat. It must not block its thread, because it is
+    /// cancelled only where it waits.
+    ///
+    /// When the node stops in order, the worker takes no more jobs. Its handlers get 2 s after [`Hold::lost`] has
+    /// returned. A job that has not finished by then goes to another copy, and loses no attempt.
+    ///
+    /// # Errors
+    /// [`QueueError::Option`] for a setting beyond its limits. Nothing runs.
+    ///
+    /// # Panics
+    /// If it is called outside a tokio runtime.
+    pub fn work<F, Fut>(&self, work: impl Into<Work>, handler: F) -> Result<Worker, QueueError>
+    where
+        F: Fn(Job<J>) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        let handler = move |Claimed { id, attempt, attempts, content, .. }, hold| -> Boxed<'static, Ending> {
+            let handling = serde_json::from_slice(content.payload())
+                .map(|payload| handler(Job { payload, id, key: content.key(), attempt, attempts, hold }));
+            Box::pin(async move {
+                match handling {
+                    Ok(handling) => handling.await.map_or_else(|error| error.0, |()| Ending::Finished),
+                    Err(error) => Ending::Unreadable(format!("a worker cannot read the payload: {error}")),
+                }
+            })
+        };
+        let (work, (stop, is_stopped)) = (work.into().checked()?, watch::channel(None));
+        let (site, queue) = (Arc::clone(&self.site), Arc::clone(&self.name));
+        let setup = Setup { site, queue, work, handler: Box::new(handler), stop: is_stopped, trials: Arc::default() };
+        Ok(Worker { queue: Arc::clone(&self.name), stop, task: tokio::spawn(shift::run_all(Arc::new(setup))) })
+    }
+}
+
+impl Worker {
+    /// Takes no more jobs, and waits until the running ones have ended. After `time`, the remaining handlers are
+    /// dropped, and their jobs go to other workers without losing an attempt.
+    pub async fn stop(self, time: Duration) {
+        self.stop.send_replace(Some(time));
+        // The task never panics.
+        let _ = self.task.await;
+    }
+}
+
+impl fmt::Debug for Worker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Worker").field(&self.queue).finish()
+    }
+}

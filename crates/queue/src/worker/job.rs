@@ -1,0 +1,74 @@
+//! What a handler gets, and what it can answer.
+
+use std::fmt;
+use std::time::Duration;
+
+use slimcluster::{BoxError, Hold};
+
+use crate::JobId;
+use crate::limits::DELAY_MAX;
+use crate::state::Ending;
+
+/// One attempt of a job.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Job<J> {
+    /// The payload.
+    pub payload: J,
+    /// The number of the job. It is the same in all attempts.
+    pub id: JobId,
+    /// The key, if the job has one.
+    pub key: Option<String>,
+    /// The number of this attempt, from 1.
+    pub attempt: u32,
+    /// The job is dead if the attempt of this number fails.
+    pub attempts: u32,
+    /// The right to run the job. Its fencing token is higher than those of all earlier attempts in this queue. It is
+    /// lost when the handler ends, the job is cancelled, the node stops, or the node is cut off.
+    pub hold: Hold,
+}
+
+/// Why a handler has not finished its job. `?` converts any error into a failed attempt, which the back-off follows.
+///
+/// A pause of more than 366 days counts as 366 days.
+pub struct JobError(pub(super) Ending);
+
+impl JobError {
+    /// The attempt has failed, and the next one comes after `pause` instead of the back-off.
+    pub fn retry_after(pause: Duration, error: impl Into<BoxError>) -> Self {
+        JobError(Ending::Failed(text(&*error.into()), Some(pause.min(DELAY_MAX))))
+    }
+
+    /// The job cannot be done yet, and comes again after `pause`. This costs no attempt.
+    pub fn snooze(pause: Duration) -> Self {
+        JobError(Ending::Snoozed(pause.min(DELAY_MAX)))
+    }
+
+    /// Another attempt would not help, so the job is dead at once.
+    pub fn give_up(error: impl Into<BoxError>) -> Self {
+        JobError(Ending::GaveUp(text(&*error.into())))
+    }
+}
+
+impl<E: Into<BoxError>> From<E> for JobError {
+    fn from(error: E) -> Self {
+        JobError(Ending::Failed(text(&*error.into()), None))
+    }
+}
+
+impl fmt::Debug for JobError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Many errors name their reason only in their source.
+fn text(error: &(dyn std::error::Error + 'static)) -> String {
+    let sources = std::iter::successors(error.source(), |error| error.source()).take(SOURCES_MAX);
+    sources.map(ToString::to_string).fold(error.to_string(), |text, source| match text.contains(&source) {
+        true => text,
+        false => format!("{text}: {source}"),
+    })
+}
+
+const SOURCES_MAX: usize = 8;

@@ -1,0 +1,46 @@
+//! The commands of a worker. Each one is repeated until the log has it.
+
+use std::time::Duration;
+
+use slimcluster::{Hold, Refused, SubmitError};
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::sleep;
+
+use super::attempt::Trial;
+use super::handle::Setup;
+use crate::QueueError;
+use crate::limits::AT_ONCE;
+use crate::state::{Command, Ended, Reply};
+
+const PAUSE: Duration = Duration::from_millis(50);
+/// After errors that an operator must cure.
+const LONG_PAUSE: Duration = Duration::from_secs(5);
+
+/// Sends the ends of jobs until the channel is closed. Those that come during one command go together in the next.
+pub(super) async fn send_all(setup: &Setup, mut ended: UnboundedReceiver<(Ended, Trial)>) {
+    let mut batch = Vec::new();
+    while ended.recv_many(&mut batch, AT_ONCE).await > 0 {
+        let (report, _trials): (Vec<Ended>, Vec<Trial>) = batch.drain(..).unzip();
+        insist(setup, Command::Report(report), None).await;
+    }
+}
+
+/// Returns `None` if the node stops, or the fence is lost.
+pub(super) async fn insist(setup: &Setup, command: Command, fence: Option<&Hold>) -> Option<Reply> {
+    let (home, queue) = (&setup.site.home, &*setup.queue);
+    loop {
+        match home.submit(queue, command.clone(), fence).await {
+            Ok(reply) => return Some(reply),
+            Err(QueueError::Submit(
+                SubmitError::NodeStopped | SubmitError::NotCommitted(Refused::ShuttingDown | Refused::Lost),
+            )) => return None,
+            Err(QueueError::Submit(
+                SubmitError::Unknown { .. } | SubmitError::NotCommitted(Refused::NoLeader { .. } | Refused::Overloaded),
+            )) => sleep(PAUSE).await,
+            Err(error) => {
+                tracing::warn!(node = home.cluster().node_name(), queue, "a worker waits: {error}");
+                sleep(LONG_PAUSE).await;
+            }
+        }
+    }
+}

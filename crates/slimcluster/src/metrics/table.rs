@@ -1,0 +1,120 @@
+//! Tables of numbers that an application or another crate adds to the metrics and to the page.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::Cluster;
+
+/// The name and the columns of a table for [`Cluster::show_table`]. Prometheus needs names of ASCII letters, digits and
+/// `_`, and help texts of one line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Table {
+    pub(crate) name: &'static str,
+    pub(crate) title: &'static str,
+    pub(crate) columns: Vec<Column>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Column {
+    pub name: &'static str,
+    pub help: &'static str,
+    pub is_counter: bool,
+}
+
+/// A table that a node shows. Dropping this value removes it.
+#[must_use = "the table is removed when this value is dropped"]
+pub struct ShownTable {
+    cluster: Cluster,
+    source: Arc<Source>,
+}
+
+/// The name of a row, and one value for each column.
+type Row = (String, Vec<u64>);
+
+struct Source {
+    table: Table,
+    rows: Box<dyn Fn() -> Vec<Row> + Send + Sync>,
+}
+
+#[derive(Default)]
+pub(crate) struct Sources(Mutex<Vec<Arc<Source>>>);
+
+impl Table {
+    /// `name` says what a row is, such as `cache`. `title` is the heading on the page.
+    pub fn new(name: &'static str, title: &'static str) -> Self {
+        Table { name, title, columns: Vec::new() }
+    }
+
+    /// Adds a column whose numbers go up and down. Its metric is `slimcluster_TABLE_NAME`.
+    #[must_use]
+    pub fn gauge(mut self, name: &'static str, help: &'static str) -> Self {
+        self.columns.push(Column { name, help, is_counter: false });
+        self
+    }
+
+    /// Adds a column whose numbers only grow. Its metric is `slimcluster_TABLE_NAME_total`.
+    #[must_use]
+    pub fn counter(mut self, name: &'static str, help: &'static str) -> Self {
+        self.columns.push(Column { name, help, is_counter: true });
+        self
+    }
+}
+
+impl Cluster {
+    /// Shows a table in the [metrics](Cluster::metrics), in `GET /cluster` and on the page. `rows` returns the name of
+    /// each row with a value for each column. It is called for every look, so it must be quick.
+    ///
+    /// Tables of the same name are shown as one, with the columns of the first. Everybody who may read the metrics sees
+    /// the names of the rows.
+    ///
+    /// ```
+    /// # fn example(cluster: slimcluster::Cluster) {
+    /// use slimcluster::metrics::Table;
+    ///
+    /// let table = Table::new("cache", "Caches").gauge("entries", "The entries in the cache.");
+    /// // slimcluster_cache_entries{cache="prices"} 17
+    /// let shown = cluster.show_table(table, || vec![("prices".to_owned(), vec![17])]);
+    /// # }
+    /// ```
+    pub fn show_table(
+        &self,
+        table: Table,
+        rows: impl Fn() -> Vec<(String, Vec<u64>)> + Send + Sync + 'static,
+    ) -> ShownTable {
+        let source = Arc::new(Source { table, rows: Box::new(rows) });
+        self.sources().push(Arc::clone(&source));
+        ShownTable { cluster: self.unowned(), source }
+    }
+
+    /// The tables with their rows, both sorted by name.
+    pub(crate) fn tables(&self) -> impl Iterator<Item = (Table, BTreeMap<String, Vec<u64>>)> {
+        // The code of the application must not run under the lock.
+        let sources = self.sources().clone();
+        let mut tables = BTreeMap::new();
+        for source in sources {
+            let (table, rows) = tables.entry(source.table.name).or_insert((source.table.clone(), BTreeMap::new()));
+            for (name, mut values) in (source.rows)() {
+                values.resize(table.columns.len(), 0);
+                rows.entry(name).or_insert(values);
+            }
+        }
+        tables.into_values()
+    }
+
+    fn sources(&self) -> MutexGuard<'_, Vec<Arc<Source>>> {
+        self.services().tables.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for ShownTable {
+    fn drop(&mut self) {
+        self.cluster.sources().retain(|source| !Arc::ptr_eq(source, &self.source));
+    }
+}
+
+impl fmt::Debug for ShownTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ShownTable").field(&self.source.table.name).finish()
+    }
+}
