@@ -30,11 +30,13 @@ tests:
       - { series: 'slimcluster_log_writes_total{instance="n1"}', values: 0+100x20 }
       - { series: 'slimcluster_keys_bytes{instance="n1"}', values: 250000000x20 }
       - { series: 'slimcluster_task_failures_total{instance="n1", task="report"}', values: 0+1x20 }
+      - { series: 'slimcluster_queue_dead{instance="n1", queue="mails"}', values: 1x20 }
+      - { series: 'slimcluster_queue_oldest_seconds{instance="n1", queue="mails"}', values: 0+60x20 }
     promql_expr_test:
       - expr: count(count by (alertname) (ALERTS{alertstate="firing"}))
         eval_time: 20m
         exp_samples:
-          - value: 8
+          - value: 10
     alert_rule_test:
       - alertname: SlimClusterProblem
         eval_time: 20m

@@ -65,3 +65,17 @@ groups:
         annotations:
           summary: The task {{ $labels.task }} keeps failing on {{ $labels.instance }}
           description: "`slimcluster tasks` shows its last error."
+      - alert: SlimClusterJobsAreDead
+        expr: max without (instance, pod) (slimcluster_queue_dead) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: The queue {{ $labels.queue }} has dead jobs
+          description: "`slimcluster queues dead` shows their errors. Retry or delete them."
+      - alert: SlimClusterJobsWait
+        expr: max without (instance, pod) (slimcluster_queue_oldest_seconds) > 900
+        labels:
+          severity: warning
+        annotations:
+          summary: A job of the queue {{ $labels.queue }} has been ready for 15 minutes
+          description: Check with `slimcluster queues` that it is not paused, and has enough slots.

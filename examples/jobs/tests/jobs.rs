@@ -1,4 +1,4 @@
-//! Three copies do each job once, although their leader is killed.
+//! Three copies do each job, whatever happens to one of them.
 
 #[path = "../../counter/src/demo/http.rs"]
 #[expect(dead_code, reason = "the demo of the counter needs more of it")]
@@ -7,14 +7,18 @@ mod http;
 #[expect(dead_code, reason = "the demo of the counter needs more of it")]
 mod nodes;
 
-use std::net::SocketAddr;
+use std::collections::BTreeMap;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::thread::{sleep, spawn};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{scope, sleep, spawn};
 use std::time::{Duration, Instant};
 
 use http::Client;
 use nodes::{Node, Nodes};
-use serde_json::Value;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// Generous: only a hang exceeds it.
@@ -52,6 +56,7 @@ fn each_job_is_done_once() {
             })
         })
         .collect();
+    call(living[0], "PUT", "/v1/kv/mails/from-the-outbox");
     sleep(Duration::from_millis(100));
     nodes.named(&leader).unwrap().kill().unwrap();
     let mut invoices: Vec<u64> = customers.drain(..).flat_map(|customer| customer.join().unwrap()).collect();
@@ -63,10 +68,115 @@ fn each_job_is_done_once() {
     let begin = Instant::now();
     let is_done = || {
         let keys = |prefix| call(living[0], "GET", &format!("/v1/kv?prefix={prefix}")).as_array().unwrap().len();
-        keys("mails/") == 0 && keys("sent/") == 60 && keys("reports/") == 1
+        keys("mails/") == 0 && keys("sent/") == 61 && keys("reports/") == 1
     };
     while !is_done() {
         assert!(begin.elapsed() < PATIENCE, "some jobs are not done\n{}", nodes.last_words());
         sleep(LOOK_INTERVAL);
     }
+}
+
+/// Returns whether the node has acknowledged the mail. It is safe to repeat.
+fn push(node: SocketAddr, customer: usize, number: usize) -> std::io::Result<bool> {
+    let to = format!("{customer}-{number:05}");
+    let body = json!({ "to": to, "text": "hello" }).to_string();
+    let mut stream = TcpStream::connect(node)?;
+    stream.set_read_timeout(Some(Duration::from_secs(1)))?;
+    let path = format!("/v1/queues/mails/jobs?key={customer}&ordered=true&idempotency_key={to}");
+    let head =
+        format!("POST {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {}", body.len());
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    Ok(answer.starts_with("HTTP/1.1 200"))
+}
+
+fn wait_for(nodes: &Nodes, what: &str, holds: impl Fn() -> bool) {
+    let begin = Instant::now();
+    while !holds() {
+        assert!(begin.elapsed() < 2 * PATIENCE, "not true: {what}\n{}", nodes.last_words());
+        sleep(LOOK_INTERVAL);
+    }
+}
+
+fn wait_until_healthy(nodes: &Nodes) {
+    let is_healthy = |node: &Node| {
+        let has_vote = |view: &Value| view["voter_ids"].as_array().unwrap().contains(&view["node"]["id"]);
+        node.view().is_some_and(|view| view["tolerates"] == 1 && has_vote(&view))
+    };
+    wait_for(nodes, "all nodes vote", || nodes.iter().all(is_healthy));
+}
+
+fn have_mishaps(nodes: &mut Nodes) {
+    let signal = |node: &Node, signal| kill_process(Pid::from_raw(node.pid() as i32).unwrap(), signal).unwrap();
+    let first = nodes.iter().next().unwrap().http();
+    let slots = || call(first, "GET", "/v1/queues/mails")["slots"].clone();
+    wait_for(nodes, "all copies work", || slots() == 24);
+    let leader = call(first, "GET", "/v1/leader")["name"].as_str().unwrap().to_owned();
+    let leader = nodes.named(&leader).unwrap();
+    leader.kill().and_then(|()| leader.start()).unwrap();
+    wait_until_healthy(nodes);
+
+    wait_for(nodes, "all copies work again", || slots() == 24);
+    signal(nodes.named("n2").unwrap(), Signal::STOP);
+    wait_for(nodes, "the paused copy has lost its jobs", || slots() == 16);
+    signal(nodes.named("n2").unwrap(), Signal::CONT);
+    wait_until_healthy(nodes);
+
+    nodes.named("n3").unwrap().kill().unwrap();
+    std::fs::remove_dir_all(nodes.dir().join("n3")).unwrap();
+    nodes.named("n3").unwrap().start().unwrap();
+    wait_until_healthy(nodes);
+
+    for name in ["n1", "n2", "n3"] {
+        let node = nodes.named(name).unwrap();
+        node.terminate().and_then(|()| node.ended_well(PATIENCE)).and_then(|()| node.start()).unwrap();
+        wait_until_healthy(nodes);
+    }
+}
+
+#[test]
+fn no_mail_is_lost_or_out_of_order_through_a_kill_a_pause_a_wiped_disk_and_a_deployment() {
+    let mut nodes = Nodes::new(Path::new(env!("CARGO_BIN_EXE_jobs")), None).unwrap();
+    nodes.iter_mut().try_for_each(Node::start).unwrap();
+    wait_until_healthy(&nodes);
+    let (all, is_over) = (nodes.iter().map(Node::http).collect::<Vec<_>>(), AtomicBool::new(false));
+    let order_mails = |customer| {
+        let (mut pushed, mut is_open, mut nodes) = (0, false, all.iter().cycle());
+        let mut since = Instant::now();
+        while (is_open || !is_over.load(Ordering::Relaxed)) && since.elapsed() < PATIENCE {
+            is_open = !push(*nodes.next().unwrap(), customer, pushed).unwrap_or(false);
+            if !is_open {
+                (pushed, since) = (pushed + 1, Instant::now());
+            }
+            sleep(2 * LOOK_INTERVAL);
+        }
+        assert!(!is_open, "no node takes the mail");
+        pushed
+    };
+    let pushed = scope(|scope| {
+        let customers = [0, 1, 2, 3].map(|customer| scope.spawn(move || order_mails(customer)));
+        let mishaps = scope.spawn(|| have_mishaps(&mut nodes)).join();
+        is_over.store(true, Ordering::Relaxed);
+        mishaps.unwrap();
+        customers.map(|customer| customer.join().unwrap())
+    });
+
+    let counts = || call(all[0], "GET", "/v1/queues/mails");
+    wait_for(&nodes, "all mails are sent", || counts()["finished"] == pushed.iter().sum::<usize>());
+    assert_eq!(["delayed", "ready", "running", "dead"].map(|state| counts()[state].clone()), [0; 4]);
+    for (customer, pushed) in pushed.into_iter().enumerate() {
+        let mut sent: BTreeMap<String, u64> = BTreeMap::new();
+        while sent.len() < pushed {
+            let after = sent.keys().next_back().cloned().unwrap_or_default();
+            let page = call(all[0], "GET", &format!("/v1/kv?prefix=sent/{customer}-&after={after}"));
+            let page = page.as_array().filter(|page| !page.is_empty()).expect("no lost mail");
+            sent.extend(
+                page.iter().map(|key| (key["key"].as_str().unwrap().into(), key["revision"].as_u64().unwrap())),
+            );
+        }
+        assert!(pushed > 10 && sent.values().is_sorted(), "{pushed} mails: {sent:?}");
+    }
+    nodes.kill_all();
+    nodes.remove_data();
 }

@@ -75,6 +75,7 @@ fn agent(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {
     ] {
         session.request(&node, request, body)?;
     }
+    queues(session, &node)?;
     node.wait("GET /cluster", |answer| answer.json()["snapshot"].is_object())?;
     for path in ["/v1/kv/a", "/v1/kv/b", "/v1/kv", "/v1/watch", "/v1/locks", "/v1/members", "/v1/leader"] {
         session.request(&node, &format!("GET {path}"), "")?;
@@ -104,6 +105,37 @@ fn agent(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {
     session.request(&node, "POST /v1/locks/a/release", &lease)?;
     session.request(&node, "POST /admin/drain?name=n1", "")?;
     session.command("the only voter", "slimcluster drain", &url)
+}
+
+/// Ids and tokens begin at 1.
+fn queues(session: &mut Session<'_>, node: &Node) -> Result<()> {
+    let (claim, url) = (r#"{"owner":"first","ttl_ms":300000,"max":5}"#, [(URL, &*node.http)]);
+    (0..5).try_for_each(|_| session.request(node, "POST /v1/queues/tour/jobs?key=a&attempts=1", "text").map(drop))?;
+    for (request, body) in [
+        ("POST /v1/queues/tour/claim", claim),
+        ("GET /v1/queues/tour/jobs/1", ""),
+        ("POST /v1/queues/tour/jobs/1/extend", r#"{"token":1}"#),
+        ("POST /v1/queues/tour/jobs/1/finish", r#"{"token":1}"#),
+        ("POST /v1/queues/tour/jobs/2/snooze", r#"{"token":2}"#),
+        ("POST /v1/queues/tour/jobs/3/fail", r#"{"token":3}"#),
+        ("POST /v1/queues/tour/jobs/4/fail", r#"{"token":4}"#),
+        ("POST /v1/queues/tour/jobs/5/fail", r#"{"token":5}"#),
+        ("GET /v1/queues/tour/dead", ""),
+        ("POST /v1/queues/tour/jobs/2/cancel", ""),
+        ("POST /v1/queues/tour/jobs/3/retry", ""),
+        ("DELETE /v1/queues/tour/jobs/4", ""),
+        ("POST /v1/queues/tour/pause", ""),
+        ("POST /v1/queues/tour/resume", ""),
+        ("DELETE /v1/queues/none", ""),
+        ("GET /v1/queues/tour", ""),
+        ("GET /v1/queues", ""),
+    ] {
+        session.request(node, request, body)?;
+    }
+    for words in ["dead tour", "pause tour", "resume tour", "cancel tour 3", "retry tour 5", "delete tour --all"] {
+        session.command("a node with a queue", &format!("{TOOL} queues {words} --json"), &url)?;
+    }
+    session.command("a node with a queue", "slimcluster queues --json", &url)
 }
 
 /// Uses the directory and the backup that `agent` has left.

@@ -11,17 +11,18 @@ use serde_json::{Value, json};
 use ureq::http::Request;
 use ureq::{Agent, Body};
 
+use super::queues::{self, QUEUE};
 use super::{AGENT, LOOK_INTERVAL, Node, Nodes, PATIENCE, Path, signal, start};
 
 /// Calls the API, and notes which parts of its description were used.
-struct Caller {
+pub struct Caller {
     agent: Agent,
     node: SocketAddr,
     used: BTreeSet<String>,
 }
 
-struct Answer {
-    status: u16,
+pub struct Answer {
+    pub status: u16,
     revision: Option<u64>,
     body: Vec<u8>,
 }
@@ -33,13 +34,13 @@ impl Answer {
         self
     }
 
-    fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| String::from_utf8_lossy(&self.body).into())
     }
 }
 
 impl Caller {
-    fn new(node: SocketAddr) -> Self {
+    pub fn new(node: SocketAddr) -> Self {
         let config = Agent::config_builder().http_status_as_error(false).timeout_global(Some(PATIENCE)).build();
         Caller { agent: config.new_agent(), node, used: BTreeSet::new() }
     }
@@ -70,7 +71,7 @@ impl Caller {
         answer
     }
 
-    fn call(&mut self, request: &str, parameters: &[(&str, &str)], body: impl AsRef<[u8]>) -> Answer {
+    pub fn call(&mut self, request: &str, parameters: &[(&str, &str)], body: impl AsRef<[u8]>) -> Answer {
         let mut answer = self.open(request, parameters, body.as_ref());
         let revision = answer.headers().get("x-revision").map(|revision| revision.to_str().unwrap().parse().unwrap());
         let body = answer.body_mut().with_config().limit(64 << 20).read_to_vec().unwrap();
@@ -85,6 +86,8 @@ fn described(api: &Value) -> BTreeSet<String> {
         for (method, operation) in methods.as_object().unwrap() {
             let request = format!("{} {path}", method.to_uppercase());
             let parameters = operation["parameters"].as_array().into_iter().flatten();
+            let resolved = |parameter| api.pointer(Value::as_str(parameter)?.strip_prefix('#')?);
+            let parameters = parameters.map(|parameter| resolved(&parameter["$ref"]).unwrap_or(parameter));
             all.extend(parameters.map(|parameter| format!("{request} {}", parameter["name"].as_str().unwrap())));
             all.extend(operation["responses"].as_object().unwrap().keys().map(|status| format!("{request} {status}")));
         }
@@ -104,6 +107,7 @@ fn the_description_is_true() {
     keys(&mut caller, all[1]);
     watches(&mut caller);
     locks(&mut caller, all[1]);
+    queues::routes(&mut caller, all[1]);
     assert_eq!(caller.call("GET /v1/members", &[], "").json().as_array().unwrap().len(), 3);
     let leader = caller.call("GET /v1/leader", &[], "").json();
     let leader: SocketAddr = leader["http"].as_str().unwrap().parse().unwrap();
@@ -113,8 +117,8 @@ fn the_description_is_true() {
         described(&api).iter().map(|part| part[..part.rfind(' ').unwrap()].into()).collect();
     let from_elsewhere = |caller: &mut Caller, status| {
         for request in &requests {
-            let in_path =
-                [("key", "k"), ("name", "l")].into_iter().filter(|(name, _)| request.contains(&format!("{{{name}}}")));
+            let names = [("key", "k"), ("name", "l"), ("queue", "q"), ("id", "1")];
+            let in_path = names.into_iter().filter(|(name, _)| request.contains(&format!("{{{name}}}")));
             let parameters: Vec<_> = in_path.chain([("x-forwarded-for", "1.2.3.4")]).collect();
             assert_eq!(caller.call(request, &parameters, "").status, status, "{request}");
         }
@@ -298,7 +302,7 @@ fn locks(caller: &mut Caller, other: SocketAddr) {
     for request in [&acquire, &renew, &release] {
         assert_eq!(caller.call(request, &name, vec![b' '; (2 << 20) + 1]).status, 413);
     }
-    for request in ["GET /v1/locks", "GET /v1/members", "GET /v1/leader", "GET /v1/openapi.json"] {
+    for request in ["GET /v1/locks", "GET /v1/members", "GET /v1/leader", "GET /v1/openapi.json", "GET /v1/queues"] {
         assert_eq!(caller.call(request, &[("unknown", "1")], "").status, 400);
         caller.used.remove(&format!("{request} unknown"));
     }
@@ -309,7 +313,22 @@ fn locks(caller: &mut Caller, other: SocketAddr) {
 fn without_a_majority(caller: &mut Caller, nodes: &Nodes) {
     let lock = |verb: &str| format!("POST /v1/locks/{{name}}/{verb}");
     let lease = r#"{"owner":"z","token":1}"#;
+    let of_job = |request: &str, body| (request.replace("Q", QUEUE), vec![("queue", "z"), ("id", "0")], body);
+    let of_queue = |request: &str, name, body| (request.replace("Q", QUEUE), vec![("queue", name)], body);
+    let (push, token) = (of_queue("POST Q/jobs", "z", ""), r#"{"token":0}"#);
     let requests = [
+        push.clone(),
+        of_queue("POST Q/claim", "z", r#"{"owner":"z","ttl_ms":600000}"#),
+        of_queue("POST Q/pause", "1", ""),
+        of_queue("POST Q/resume", "1", ""),
+        of_queue("DELETE Q", "1", ""),
+        of_job("POST Q/jobs/{id}/finish", token),
+        of_job("POST Q/jobs/{id}/extend", token),
+        of_job("POST Q/jobs/{id}/fail", token),
+        of_job("POST Q/jobs/{id}/snooze", token),
+        of_job("POST Q/jobs/{id}/cancel", ""),
+        of_job("POST Q/jobs/{id}/retry", ""),
+        of_job("DELETE Q/jobs/{id}", ""),
         (format!("PUT {KEY}"), vec![("key", "z")], "z"),
         (format!("DELETE {KEY}"), vec![("key", "z")], ""),
         ("GET /v1/locks".to_owned(), vec![], ""),
@@ -327,6 +346,8 @@ fn without_a_majority(caller: &mut Caller, nodes: &Nodes) {
         let leader = caller.call("GET /v1/leader", &[], "");
         let Some(leader) = leader.json()["http"].as_str().and_then(|leader| leader.parse().ok()) else { continue };
         caller.node = leader;
+        // A claim writes only if a job is ready.
+        (0..200).for_each(|_| drop(caller.call(&push.0, &push.1, "")));
         let callers: Vec<_> =
             left.iter().cloned().map(|request| std::thread::spawn(move || until_refused(leader, request))).collect();
         std::thread::sleep(Duration::from_millis(100));
@@ -340,10 +361,19 @@ fn without_a_majority(caller: &mut Caller, nodes: &Nodes) {
         (format!("GET {KEY}"), vec![("key", "z")], ""),
         ("GET /v1/kv".to_owned(), vec![], ""),
         ("GET /v1/leader".to_owned(), vec![], ""),
+        ("GET /v1/queues".to_owned(), vec![], ""),
+        of_queue("GET Q", "z", ""),
+        of_queue("GET Q/dead", "z", ""),
+        of_job("GET Q/jobs/{id}", ""),
     ];
-    for (request, parameters, body) in requests.into_iter().chain(reads) {
+    let (node, refused) = (caller.node, requests.into_iter().chain(reads));
+    let refuse = move |(request, parameters, body): (String, Vec<_>, _)| {
+        let mut caller = Caller::new(node);
         assert_eq!(caller.call(&request, &parameters, body).status, 503, "{request}");
-    }
+        caller.used
+    };
+    let callers: Vec<_> = refused.map(|request| std::thread::spawn(move || refuse(request))).collect();
+    caller.used.extend(callers.into_iter().flat_map(|thread| thread.join().unwrap()));
     let mut watch = super::single::ask(caller.node, "GET /v1/watch?from=1", &[], "");
     assert_eq!((watch.status, &*watch.event().0), (200, "stale"));
     stopped.into_iter().for_each(|node| signal(node, Signal::CONT));

@@ -12,6 +12,7 @@ mod http;
 #[expect(dead_code, reason = "the demo of the counter needs more of it")]
 mod nodes;
 mod porcupine;
+mod queues;
 mod settings;
 mod single;
 

@@ -47,12 +47,14 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
   const sees = (where, text) => where.filter({ hasText: text }).first().waitFor();
   const state = page.getByRole('status');
 
-  await t.test('it shows nodes, tasks and locks', async () => {
+  await t.test('it shows nodes, tasks, locks and queues', async () => {
     await sees(state, 'works, tolerates 1 failure');
     await sees(row('nodes', `n${leader}`), 'leader');
     await sees(row('nodes', `n${leader}`), '1.4.2');
     await sees(row('tasks', 'mails'), `n${leader}`);
     await sees(row('locks', 'import'), 'worker-7');
+    await sees(page.locator('#table-queue thead'), 'Oldest seconds');
+    await sees(row('table-queue', 'mails').locator('td').nth(5), /^24$/);
   });
 
   await t.test('it shows the death of the leader and the next one', async () => {

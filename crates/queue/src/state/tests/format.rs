@@ -1,0 +1,75 @@
+//! Logs and snapshots of users have these bytes, so every later build must read them. Never change the files.
+
+use std::time::Duration;
+
+use slimcluster::WallTime;
+
+use super::simulated::offer;
+use crate::Priority;
+use crate::state::{Backlogs, Command, Content, Due, Ended, Ending, JobId, Machine, Push, Reply, WorkerId};
+
+/// A state of the simulated shop that has jobs in all stages, both kinds of claims, a rate and an idempotency key.
+const STATE: &[u8] = include_bytes!("state-1.msgpack");
+const COMMANDS: &[u8] = include_bytes!("commands-1.msgpack");
+
+#[test]
+fn the_stored_state_opens_whole() {
+    let machine: Machine = rmp_serde::from_slice(STATE).unwrap();
+    assert_eq!(rmp_serde::to_vec_named(&machine).unwrap(), STATE);
+    let counts = machine.get("mails").unwrap().counts(WallTime(0));
+    assert!([counts.delayed, counts.ready, counts.running, counts.dead].iter().all(|count| *count > 0), "{counts:?}");
+    // A key must find the line that was stored for it.
+    let queue = machine.get("mails").unwrap();
+    let stored = format!("{:?}", queue.lines);
+    assert!(queue.jobs.iter().all(|(_, job)| stored.contains(&format!("{:?}", queue.line_of(job)))));
+}
+
+#[test]
+fn commands_and_replies_keep_their_bytes() {
+    let (id, worker, time, text) = (JobId(1), WorkerId(2), Duration::from_millis(3), || "text".to_owned());
+    let push = |due| Push {
+        content: Content::new("key", b"payload"),
+        due,
+        priority: Priority::Low,
+        attempts: Some(4),
+        ordered: true,
+        concurrency: Some(5),
+        rate: Some((6, time)),
+        unique: Some(text()),
+        idempotency: Some((text(), time)),
+        bytes_max: Some(7),
+    };
+    let endings = [
+        Ending::Finished,
+        Ending::Failed(text(), Some(time)),
+        Ending::GaveUp(text()),
+        Ending::Snoozed(time),
+        Ending::Unreadable(text()),
+        Ending::Returned,
+    ];
+    let commands = vec![
+        Command::Push(push(Due::Now)),
+        Command::Push(push(Due::After(time))),
+        Command::Push(push(Due::At(WallTime(8)))),
+        offer(worker, 9, true),
+        Command::Begin(id, 10),
+        Command::Report(endings.map(|ending| Ended(id, 11, ending)).into()),
+        Command::Leave(worker),
+        Command::Retire(worker),
+        Command::Claim { owner: text(), ttl: time, max: 12 },
+        Command::Extend { id, token: 13, ttl: Some(time) },
+        Command::End(Ended(id, 14, Ending::Finished)),
+        Command::Pause,
+        Command::Resume,
+        Command::Cancel(id),
+        Command::Retry(id),
+        Command::Delete(id),
+        Command::Remove,
+    ];
+    let replies = [Reply::Done, Reply::Conflict, Reply::Added(id), Reply::Duplicate(id), Reply::Full(15)];
+    let more = [Reply::AllFull, Reply::TooManyQueues, Reply::TooLate, Reply::Claimed(vec![(id, 16)])];
+    let all = (commands, [&replies[..], &more].concat());
+    assert_eq!(rmp_serde::to_vec_named(&all).unwrap(), COMMANDS);
+    let read: (Vec<Command>, Vec<Reply>) = rmp_serde::from_slice(COMMANDS).unwrap();
+    assert_eq!(format!("{read:?}"), format!("{all:?}"));
+}
