@@ -51,9 +51,20 @@ impl Http {
 
     /// Returns the body of the answer. Any status except 200 is an error.
     pub async fn call(&mut self, method: Method, path: &str, body: Bytes) -> Result<Bytes, Error> {
+        self.send(http::Request::builder().method(method).uri(path), body).await
+    }
+
+    pub async fn post_json(&mut self, path: &str, body: Bytes) -> Result<Bytes, Error> {
+        self.send(http::Request::post(path).header("content-type", "application/json"), body).await
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.0.is_closed()
+    }
+
+    async fn send(&mut self, request: http::request::Builder, body: Bytes) -> Result<Bytes, Error> {
         self.0.ready().await?;
-        let request = http::Request::builder().method(method).uri(path).header("host", "bench");
-        let response = self.0.send_request(request.body(Full::new(body))?).await?;
+        let response = self.0.send_request(request.header("host", "localhost").body(Full::new(body))?).await?;
         let status = response.status();
         let answer = response.into_body().collect().await?.to_bytes();
         if status.is_success() {

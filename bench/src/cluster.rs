@@ -42,11 +42,7 @@ impl Cluster {
     }
 
     pub async fn start_as(system: System, layout: Layout) -> Result<Cluster> {
-        // Keep the data beside the program, because temporary folders are often in memory.
-        let folder = std::env::current_exe()?.with_file_name("bench-data");
-        drop(fs::remove_dir_all(&folder));
-        fs::create_dir_all(&folder)?;
-        let mut cluster = Cluster { system, layout, folder, nodes: Vec::new(), leader: 0 };
+        let mut cluster = Cluster { system, layout, folder: empty_folder()?, nodes: Vec::new(), leader: 0 };
         let processes = if layout == Layout::OneProcess || system == System::Axum { 1 } else { 3 };
         for _ in 0..processes {
             cluster.add()?;
@@ -198,6 +194,14 @@ impl Cluster {
         }
         Ok(serde_json::from_str(&answer)?)
     }
+}
+
+/// The folder for the data of one round. It is beside the program, because temporary folders are often in memory.
+pub fn empty_folder() -> Result<PathBuf> {
+    let folder = std::env::current_exe()?.with_file_name("bench-data");
+    drop(fs::remove_dir_all(&folder));
+    fs::create_dir_all(&folder)?;
+    Ok(folder)
 }
 
 /// Connections for as many clients.

@@ -1,6 +1,7 @@
 //! The cases that compare systems. Each round starts every system anew, so that a slow minute hits all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -68,27 +69,37 @@ impl Plan {
 }
 
 /// The figures of one measurement, by column.
-type Row = Vec<(&'static str, f64)>;
+pub type Row = Vec<(&'static str, f64)>;
 
-/// The measurements of all rounds, by number of clients and system.
-#[derive(Default)]
-struct Table(BTreeMap<(usize, System), Vec<Row>>);
+/// The measurements of all rounds, by a number and a name. These are usually the clients and the system.
+pub struct Table<S> {
+    headings: [&'static str; 2],
+    rounds: BTreeMap<(usize, S), Vec<Row>>,
+}
 
-impl Table {
+impl<S> Default for Table<S> {
+    fn default() -> Table<S> {
+        Table { headings: ["clients", "system"], rounds: BTreeMap::new() }
+    }
+}
+
+impl<S: Copy + Display + Ord> Table<S> {
     /// Also prints the measurement as a line of JSON.
-    fn add(&mut self, clients: usize, system: System, row: Row) {
-        let mut line = serde_json::json!({ "system": system.to_string(), "clients": clients });
+    pub fn add(&mut self, clients: usize, system: S, row: Row) {
+        let [number, name] = self.headings;
+        let mut line = serde_json::json!({ name: system.to_string(), number: clients });
         row.iter().for_each(|(name, value)| line[name] = (*value).into());
         println!("{line}");
-        self.0.entry((clients, system)).or_default().push(row);
+        self.rounds.entry((clients, system)).or_default().push(row);
     }
 
     /// Errors are added up, because a median would hide them.
-    fn print_medians(&self) {
-        let Some(widest) = self.0.values().flatten().max_by_key(|row| row.len()) else { return };
+    pub fn print_medians(&self) {
+        let Some(widest) = self.rounds.values().flatten().max_by_key(|row| row.len()) else { return };
         let names: String = widest.iter().map(|(name, _)| format!(" {} |", name.replace('_', " "))).collect();
-        println!("\n| clients | system |{names}\n| --: | --- |{}", " --: |".repeat(widest.len()));
-        for ((clients, system), rounds) in &self.0 {
+        let headings = self.headings.join(" | ").replace('_', " ");
+        println!("\n| {headings} |{names}\n| --: | --- |{}", " --: |".repeat(widest.len()));
+        for ((clients, system), rounds) in &self.rounds {
             let cell = |column: usize| {
                 let values = rounds.iter().map(|row| row[column].1);
                 let value = if widest[column].0 == "errors" { values.sum() } else { median(values.collect()) };
@@ -100,17 +111,18 @@ impl Table {
     }
 
     /// Divides the median rate of `subject` by that of each other system. The rate is the first column.
-    fn print_ratios(&self, subject: System) {
-        let rate = |clients, system| Some(median(self.0.get(&(clients, system))?.iter().map(|row| row[0].1).collect()));
-        let others: BTreeSet<System> = self.0.keys().map(|key| key.1).filter(|system| *system != subject).collect();
-        let own: Vec<_> = self.0.keys().filter(|key| key.1 == subject).map(|key| key.0).collect();
+    pub fn print_ratios(&self, subject: S) {
+        let rate =
+            |clients, system| Some(median(self.rounds.get(&(clients, system))?.iter().map(|row| row[0].1).collect()));
+        let others: BTreeSet<S> = self.rounds.keys().map(|key| key.1).filter(|system| *system != subject).collect();
+        let own: Vec<_> = self.rounds.keys().filter(|key| key.1 == subject).map(|key| key.0).collect();
         if others.is_empty() || own.is_empty() {
             return;
         }
         let names: String = others.iter().map(|other| format!(" {subject} / {other} |")).collect();
         println!("\n| clients |{names}\n| --: |{}", " --: |".repeat(others.len()));
         for clients in own {
-            let cell = |other: &System| match rate(clients, subject).zip(rate(clients, *other)) {
+            let cell = |other: &S| match rate(clients, subject).zip(rate(clients, *other)) {
                 Some((own, other)) => format!(" {:.2} |", own / other),
                 None => " |".to_owned(),
             };
@@ -123,7 +135,7 @@ pub fn median(values: Vec<f64>) -> f64 {
     percentile(values, 50)
 }
 
-fn percentile(mut values: Vec<f64>, percent: usize) -> f64 {
+pub fn percentile(mut values: Vec<f64>, percent: usize) -> f64 {
     values.sort_by(f64::total_cmp);
     values[(values.len() * percent).div_ceil(100) - 1]
 }

@@ -13,6 +13,7 @@ mod journal;
 mod load;
 mod node;
 mod openraft_node;
+mod queue;
 mod rolling;
 mod shards;
 mod slim;
@@ -72,6 +73,8 @@ enum Args {
     Shards,
     /// SlimCluster: 1,000 broadcasts per second to 19 nodes, with and without a quorum.
     Broadcast,
+    /// The work queue: beside commands, RabbitMQ and PostgreSQL, at rest, and with a million waiting jobs.
+    Queue(queue::Plan),
     /// One process of a cluster. The benchmark starts it.
     #[command(hide = true)]
     Node { system: System, layout: Layout, number: u16, folder: PathBuf },
@@ -123,6 +126,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::Coordination => coordination::run().await,
         Args::Watching => watching::run().await,
         Args::Shards => shards::run().await,
+        Args::Queue(plan) => queue::run(&plan).await,
         Args::Node { system, layout, number, folder } => match system {
             Slimcluster | SubmitAll => slim::run(layout, number, &folder).await,
             Ceiling => ceiling::run(layout, number, &folder, false).await,
