@@ -108,10 +108,14 @@ impl Cluster {
 
     /// A figure that the system has for the process of a node: `VmRSS`, or `VmHWM` for the most so far.
     pub fn memory_mib(&self, number: u16, figure: &str) -> Result<u64> {
+        Ok(self.memory_kib(number, figure)? >> 10)
+    }
+
+    pub fn memory_kib(&self, number: u16, figure: &str) -> Result<u64> {
         let process = self.nodes[usize::from(number) - 1].child.id();
         let status = fs::read_to_string(format!("/proc/{process}/status"))?;
         let kib = status.lines().find_map(|line| line.strip_prefix(figure)?.split_whitespace().nth(1));
-        Ok(kib.ok_or("the system does not say how much memory a process has")?.parse::<u64>()? >> 10)
+        Ok(kib.ok_or("the system does not say how much memory a process has")?.parse()?)
     }
 
     /// From now on, `VmHWM` counts anew.
@@ -185,7 +189,7 @@ impl Cluster {
         }
     }
 
-    fn order<A: DeserializeOwned>(&mut self, number: u16, order: Order) -> Result<A> {
+    pub fn order<A: DeserializeOwned>(&mut self, number: u16, order: Order) -> Result<A> {
         let Process { orders, answers, .. } = &mut self.nodes[usize::from(number) - 1];
         writeln!(orders, "{}", serde_json::to_string(&order)?)?;
         let mut answer = String::new();

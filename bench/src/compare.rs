@@ -77,13 +77,17 @@ pub struct Table<S> {
     rounds: BTreeMap<(usize, S), Vec<Row>>,
 }
 
-impl<S> Default for Table<S> {
+impl<S: Copy + Display + Ord> Default for Table<S> {
     fn default() -> Table<S> {
-        Table { headings: ["clients", "system"], rounds: BTreeMap::new() }
+        Table::new(["clients", "system"])
     }
 }
 
 impl<S: Copy + Display + Ord> Table<S> {
+    pub fn new(headings: [&'static str; 2]) -> Table<S> {
+        Table { headings, rounds: BTreeMap::new() }
+    }
+
     /// Also prints the measurement as a line of JSON.
     pub fn add(&mut self, clients: usize, system: S, row: Row) {
         let [number, name] = self.headings;

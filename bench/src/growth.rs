@@ -79,7 +79,7 @@ pub async fn write(cluster: &Cluster, commands: u32, keys: u32) -> Result<u32> {
 }
 
 /// Files may vanish while this function looks at them.
-fn bytes_in(folder: &Path) -> u64 {
+pub fn bytes_in(folder: &Path) -> u64 {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
     files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }

@@ -85,6 +85,8 @@ enum System {
     Slimcluster,
     /// SlimCluster, with many commands per call.
     SubmitAll,
+    /// SlimCluster, with queues.
+    Queue,
     Ceiling,
     /// The ceiling that applies each command to a state.
     Applying,
@@ -96,7 +98,7 @@ enum System {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    use System::{Applying, Axum, Ceiling, Etcd, Openraft, Openraft09, Slimcluster, SubmitAll};
+    use System::{Applying, Axum, Ceiling, Etcd, Openraft, Openraft09, Queue, Slimcluster, SubmitAll};
     match Args::parse() {
         Args::Durable(plan) => {
             let systems = [Slimcluster, Ceiling, Applying, Openraft, Etcd];
@@ -128,7 +130,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::Shards => shards::run().await,
         Args::Queue(plan) => queue::run(&plan).await,
         Args::Node { system, layout, number, folder } => match system {
-            Slimcluster | SubmitAll => slim::run(layout, number, &folder).await,
+            Slimcluster | SubmitAll => slim::run(layout, number, &folder, false).await,
+            Queue => slim::run(layout, number, &folder, true).await,
             Ceiling => ceiling::run(layout, number, &folder, false).await,
             Applying => ceiling::run(layout, number, &folder, true).await,
             Axum => node::obey(number, ceiling::Plain::default()).await,

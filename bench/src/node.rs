@@ -12,13 +12,21 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use crate::load::{self, Client, Put, Work};
+use crate::queue;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Order {
     /// The answer is `true` or `false`.
     AreYouLeader,
     /// The answer is the [`load::Figures`].
-    Load { clients: usize, work: Work, seconds: u64 },
+    Load {
+        clients: usize,
+        work: Work,
+        seconds: u64,
+    },
+    /// The node holds or awaits the same lock as the others, until it ends.
+    WantLock,
+    Queue(queue::inside::Order),
 }
 
 /// Where the three nodes run, and where they keep their logs.
@@ -32,6 +40,11 @@ pub enum Layout {
 
 pub trait Node: Client + Clone + Sync {
     fn is_leader(&self) -> bool;
+
+    /// Carries out an order that only SlimCluster knows.
+    async fn obey(&self, order: Order) -> Result<serde_json::Value, Box<dyn std::error::Error>> {
+        Err(format!("this system does not know {order:?}").into())
+    }
 
     fn serve(self, address: SocketAddr, app: Router) -> impl Future<Output = Result<(), String>> + Send {
         async move {
@@ -70,6 +83,7 @@ pub async fn obey<N: Node>(number: u16, node: N) -> Result<(), Box<dyn std::erro
             Order::Load { clients, work, seconds } => {
                 serde_json::to_string(&load::run(vec![node.clone(); clients], work, seconds).await)?
             }
+            order => node.obey(order).await?.to_string(),
         };
         writeln!(std::io::stdout(), "{answer}")?;
     }

@@ -1,16 +1,20 @@
 //! SlimCluster, as its README uses it.
 
+use std::error::Error;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::routing::get;
+use serde_json::Value;
 use slimcluster::MemoryNetwork;
 use slimcluster::prelude::*;
 
 use crate::cluster::until;
 use crate::load::{Client, Put, Store};
-use crate::node::{self, Layout, Node};
+use crate::node::{self, Layout, Node, Order};
+use crate::queue::inside::Jobs;
 
 impl StateMachine for Store {
     type Command = Put;
@@ -32,9 +36,10 @@ impl StateMachine for Store {
 struct Slim {
     cluster: Cluster,
     store: Replicated<Store>,
+    jobs: Option<Arc<Jobs>>,
 }
 
-pub async fn run(layout: Layout, number: u16, folder: &Path) -> Result<(), Box<dyn std::error::Error>> {
+pub async fn run(layout: Layout, number: u16, folder: &Path, has_queues: bool) -> Result<(), Box<dyn Error>> {
     let network = MemoryNetwork::new();
     let start = async |number: u16| {
         let builder = Cluster::builder("bench")
@@ -48,7 +53,8 @@ pub async fn run(layout: Layout, number: u16, folder: &Path) -> Result<(), Box<d
             Layout::OneProcess => builder.transport(network.port(port)).storage(Memory),
         };
         let cluster = builder.start().await?;
-        slimcluster::Result::<Slim>::Ok(Slim { store: cluster.replicate("store").await?, cluster })
+        let jobs = if has_queues { Some(Arc::new(Jobs::attach(&cluster).await?)) } else { None };
+        Ok::<_, Box<dyn Error>>(Slim { store: cluster.replicate("store").await?, cluster, jobs })
     };
     if layout != Layout::OneProcess {
         return node::obey(number, start(number).await?).await;
@@ -78,10 +84,23 @@ impl Node for Slim {
         self.cluster.is_leader()
     }
 
+    async fn obey(&self, order: Order) -> Result<Value, Box<dyn Error>> {
+        match (order, &self.jobs) {
+            (Order::Queue(order), Some(jobs)) => jobs.obey(order, &self.store).await,
+            (Order::WantLock, _) => {
+                let lock = self.cluster.lock("one");
+                tokio::spawn(async move { lock.acquire().await.map(std::mem::forget) });
+                Ok(Value::Null)
+            }
+            _ => Err(format!("this node cannot carry out {order:?}").into()),
+        }
+    }
+
     async fn serve(self, address: SocketAddr, app: axum::Router) -> Result<(), String> {
         let keys =
             || async move { self.store.read(|store| store.0.keys().copied().collect::<Vec<_>>()).await.map(Json) };
         let app = app.route("/keys", get(keys)).merge(self.cluster.ops_router()).merge(self.cluster.admin_router());
+        let app = app.merge(self.jobs.map(|jobs| jobs.queues.api_router()).unwrap_or_default());
         self.cluster.serve(address.to_string(), app).await.map_err(|error| error.to_string())
     }
 }

@@ -22,13 +22,12 @@ pub struct Flow {
 #[derive(Serialize, Deserialize)]
 pub struct Rate {
     pub per_second: f64,
-    pub push_p50_ms: f64,
-    pub push_p99_ms: f64,
+    /// The latencies are those of the pushes.
+    pub p50_ms: f64,
+    pub p99_ms: f64,
     pub errors: u64,
     /// The unfinished jobs at the end of the measured time.
     pub backlog: u64,
-    /// All jobs, also those before and after the measured time.
-    pub jobs: u64,
 }
 
 impl Flow {
@@ -61,8 +60,8 @@ impl Flow {
             while self.finished.load(Relaxed) < self.pushed.load(Relaxed) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
-            let load::Figures { p50_ms: push_p50_ms, p99_ms: push_p99_ms, errors, answered: jobs, .. } = pushes;
-            Rate { per_second, push_p50_ms, push_p99_ms, errors, backlog, jobs }
+            let load::Figures { p50_ms, p99_ms, errors, .. } = pushes;
+            Rate { per_second, p50_ms, p99_ms, errors, backlog }
         };
         let rate = tokio::time::timeout(Duration::from_secs(seconds + 60), run).await;
         rate.map_err(|_| "the workers have not finished all jobs 60 s after the measurement".to_owned())

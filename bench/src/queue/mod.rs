@@ -2,20 +2,26 @@
 
 mod agent;
 mod flow;
+pub mod inside;
 mod outside;
 mod postgresql;
 mod rabbitmq;
+mod waiting;
 
 use std::time::Duration;
 
 use clap::ValueEnum;
+use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
 use crate::System;
 use crate::cluster::{Cluster, Result};
 use crate::compare::{Row, Table};
 use crate::growth::{self, COMMANDS_PER_GIB};
+use crate::load::Work;
+use crate::node;
 use flow::{Flow, Rate};
+use inside::Order;
 use outside::{Broker, WORKERS};
 use postgresql::Postgresql;
 use rabbitmq::Rabbitmq;
@@ -39,8 +45,18 @@ pub struct Plan {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Case {
-    /// Jobs per second over HTTP, beside RabbitMQ and PostgreSQL.
+    /// Jobs per second from push to finish, beside durable commands.
+    Inside,
+    /// The same over HTTP, beside RabbitMQ and PostgreSQL.
     Outside,
+    /// The time from a push to the start of the handler at rest, beside a `submit`.
+    Latency,
+    /// The time from a push to the start of the handler, while another key has a million jobs waiting.
+    Fairness,
+    /// Time and memory per job, with 100,000 and 1,000,000 waiting jobs.
+    Backlog,
+    /// The log entries of idle workers, beside those of one lock.
+    Idle,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -55,7 +71,12 @@ pub async fn run(plan: &Plan) -> Result<()> {
     for case in cases {
         println!("\n## {}\n", format!("{case:?}").to_lowercase());
         match case {
+            Case::Inside => inside(plan).await?,
             Case::Outside => outside(plan).await?,
+            Case::Latency => waiting::latency(plan).await?,
+            Case::Fairness => waiting::fairness(plan).await?,
+            Case::Backlog => waiting::backlog(plan).await?,
+            Case::Idle => waiting::idle().await?,
         }
     }
     Ok(())
@@ -63,19 +84,50 @@ pub async fn run(plan: &Plan) -> Result<()> {
 
 /// A log that has run for a while uses its files again.
 async fn warm_cluster() -> Result<Cluster> {
-    let cluster = Cluster::start(System::Slimcluster).await?;
+    let cluster = Cluster::start(System::Queue).await?;
     growth::write(&cluster, COMMANDS_PER_GIB / 4, 1).await?;
     Ok(cluster)
+}
+
+/// Each node has a worker.
+async fn working_cluster() -> Result<Cluster> {
+    let mut cluster = warm_cluster().await?;
+    for number in 1..=3 {
+        cluster.order::<()>(number, node::Order::Queue(Order::Work))?;
+    }
+    order::<()>(&mut cluster, Order::Open)?;
+    Ok(cluster)
+}
+
+/// Gives an order to the leader.
+fn order<A: DeserializeOwned>(cluster: &mut Cluster, order: Order) -> Result<A> {
+    cluster.order(cluster.leader(), node::Order::Queue(order))
 }
 
 fn row(rate: &Rate) -> Row {
     vec![
         ("per_second", rate.per_second),
-        ("p50_ms", rate.push_p50_ms),
-        ("p99_ms", rate.push_p99_ms),
+        ("p50_ms", rate.p50_ms),
+        ("p99_ms", rate.p99_ms),
         ("errors", rate.errors as f64),
         ("backlog", rate.backlog as f64),
     ]
+}
+
+async fn inside(plan: &Plan) -> Result<()> {
+    let mut table = Table::default();
+    for _ in 0..plan.rounds {
+        let mut cluster = working_cluster().await?;
+        for &clients in &plan.clients {
+            let got = cluster.measure(clients, Work::USUAL, plan.seconds, false).await?;
+            let (per_second, p50_ms, p99_ms, errors) = (got.per_second, got.p50_ms, got.p99_ms, got.errors);
+            table.add(clients, "commands", row(&Rate { per_second, p50_ms, p99_ms, errors, backlog: 0 }));
+            table.add(clients, "jobs", row(&order(&mut cluster, Order::Flow { clients, seconds: plan.seconds })?));
+        }
+    }
+    table.print_medians();
+    table.print_ratios("jobs");
+    Ok(())
 }
 
 async fn outside(plan: &Plan) -> Result<()> {
