@@ -113,7 +113,7 @@ impl Lines {
         Order::Behind
     }
 
-    /// A job has ended for good. Returns the job that is the first one now, if that has changed.
+    /// A job is dead or deleted. Returns the job that is the first one now, if that has changed.
     pub fn leave_order(&mut self, id: LineId, job: JobId, order: Order) -> Option<JobId> {
         let leaving = match order {
             Order::Any => return None,

@@ -185,6 +185,6 @@ mod tests {
         let work = tokio::spawn(async move { held.run_to_the_end(std::future::pending::<()>()).await });
         tokio::task::yield_now().await;
         grant.end();
-        assert_eq!(timeout(Duration::from_secs(10), work).await.unwrap().unwrap(), None);
+        assert_eq!(timeout(Duration::from_secs(10), work).await.unwrap().unwrap(), Err(Lost));
     }
 }
