@@ -58,10 +58,6 @@ impl Http {
         self.send(http::Request::post(path).header("content-type", "application/json"), body).await
     }
 
-    pub fn is_closed(&self) -> bool {
-        self.0.is_closed()
-    }
-
     async fn send(&mut self, request: http::request::Builder, body: Bytes) -> Result<Bytes, Error> {
         self.0.ready().await?;
         let response = self.0.send_request(request.header("host", "localhost").body(Full::new(body))?).await?;

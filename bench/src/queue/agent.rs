@@ -1,13 +1,11 @@
 //! SlimCluster over HTTP. The nodes serve the same router as `slimcluster agent`.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::try_join_all;
 use http::Method;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::flow::Flow;
@@ -25,9 +23,9 @@ impl Broker for Cluster {
     }
 
     async fn worker(&self, number: usize, flow: Arc<Flow>) -> Result<impl Future<Output = Failure> + Send + 'static> {
-        let (address, connections) = (client_address(self.leader()), connect(self.leader(), BATCH).await?);
+        let connection = Http::connect(client_address(self.leader())).await?;
         Ok(async move {
-            let Err(failure) = work(number, address, connections, &flow).await;
+            let Err(failure) = work(number, connection, &flow).await;
             failure
         })
     }
@@ -48,32 +46,24 @@ impl Client for Pusher {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Claimed {
     id: u64,
     token: u64,
 }
 
-/// Each finish is a request of its own. A worker has a connection for each job, so that these requests share a sync.
-async fn work(
-    number: usize,
-    address: SocketAddr,
-    mut connections: Vec<Http>,
-    flow: &Flow,
-) -> std::result::Result<Infallible, Failure> {
+async fn work(number: usize, mut connection: Http, flow: &Flow) -> std::result::Result<Infallible, Failure> {
     let claim = json!({ "owner": format!("worker-{number}"), "ttl_ms": 30_000, "wait_ms": 1_000, "max": BATCH });
-    let (path, claim) = (format!("{QUEUE}/claim"), Bytes::from(claim.to_string()));
+    let ([claims, finishes], claim) =
+        (["claim", "finish"].map(|verb| format!("{QUEUE}/{verb}")), Bytes::from(claim.to_string()));
     loop {
-        let jobs: Vec<Claimed> = serde_json::from_slice(&connections[0].post_json(&path, claim.clone()).await?)?;
-        let finish = async |(job, connection): (&Claimed, &mut Http)| {
-            // The server closes a connection that rests for long.
-            if connection.is_closed() {
-                *connection = Http::connect(address).await.map_err(|error| error.to_string())?;
+        let jobs: Vec<Claimed> = serde_json::from_slice(&connection.post_json(&claims, claim.clone()).await?)?;
+        if !jobs.is_empty() {
+            let answer = connection.post_json(&finishes, json!({ "jobs": jobs }).to_string().into()).await?;
+            if answer != r#"{"conflicts":[]}"# {
+                return Err("a claim has ended too early".into());
             }
-            let (path, body) = (format!("{QUEUE}/jobs/{}/finish", job.id), format!(r#"{{"token":{}}}"#, job.token));
-            connection.post_json(&path, body.into()).await
-        };
-        let finishes: Vec<_> = jobs.iter().zip(&mut connections).map(finish).collect();
-        flow.note_finished(try_join_all(finishes).await?.len());
+            flow.note_finished(jobs.len());
+        }
     }
 }

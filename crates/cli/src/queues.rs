@@ -15,6 +15,10 @@ pub enum QueueCommand {
     Resume { queue: String },
     /// Deletes a job that waits or runs.
     Cancel { queue: String, id: u64 },
+    /// Forgets a queue that has neither jobs nor workers.
+    Remove { queue: String },
+    /// Lists the oldest 100 jobs of a queue, in all states.
+    Jobs { queue: String },
     /// Lists the dead jobs of a queue, with their last errors.
     Dead { queue: String },
     /// Gives dead jobs all their attempts again.
@@ -24,13 +28,13 @@ pub enum QueueCommand {
 }
 
 #[derive(clap::Args)]
+#[command(group = clap::ArgGroup::new("jobs").required(true).args(["id", "all"]))]
 pub struct DeadJobs {
     queue: String,
     /// The id of the job.
-    #[arg(required_unless_present = "all")]
     id: Option<u64>,
     /// All dead jobs of the queue.
-    #[arg(long, conflicts_with = "id")]
+    #[arg(long)]
     all: bool,
 }
 
@@ -60,25 +64,51 @@ struct RowView {
 const CHANGES_AT_ONCE: usize = 32;
 
 pub fn run(node: &Node, command: Option<QueueCommand>, as_json: bool) -> Result<Vec<u8>, Failure> {
-    let change = |path: String, field: &str, done: &str| {
-        let body = node.confirmed(&node.send("POST", &path, b"")?, &path, field)?;
+    use QueueCommand::{Cancel, Dead, Delete, Jobs, Pause, Remove, Resume, Retry};
+    let Some(command) = command else { return list(node, as_json) };
+    let (Pause { queue }
+    | Resume { queue }
+    | Cancel { queue, .. }
+    | Remove { queue }
+    | Jobs { queue }
+    | Dead { queue }
+    | Retry(DeadJobs { queue, .. })
+    | Delete(DeadJobs { queue, .. })) = &command;
+    check_exists(node, queue)?;
+    let change = |method: &str, rest: &str, field: &str, done: &str| {
+        let body = node.confirmed(&node.send(method, &path(queue, rest), b"")?, &path(queue, rest), field)?;
         Ok(if as_json { line(&body) } else { format!("{done}\n").into_bytes() })
     };
-    match command {
-        None => list(node, as_json),
-        Some(QueueCommand::Pause { queue }) => change(path(&queue, "pause"), "paused", "the queue is paused"),
-        Some(QueueCommand::Resume { queue }) => change(path(&queue, "resume"), "paused", "the queue runs"),
-        Some(QueueCommand::Cancel { queue, id }) => {
-            change(path(&queue, &format!("jobs/{id}/cancel")), "id", "the job is cancelled")
+    match &command {
+        Pause { .. } => change("POST", "/pause", "paused", "the queue is paused"),
+        Resume { .. } => change("POST", "/resume", "paused", "the queue runs"),
+        Cancel { id, .. } => change("POST", &format!("/jobs/{id}/cancel"), "id", "the job is cancelled"),
+        Remove { .. } => change("DELETE", "", "removed", "the queue is removed"),
+        Jobs { .. } => Ok(show(node.get(&path(queue, "/jobs?limit=100"))?, as_json)),
+        Dead { .. } => {
+            let mut jobs = Vec::new();
+            for_each_page(node, queue, |page| {
+                jobs.extend(page);
+                Ok(())
+            })?;
+            Ok(show(jobs, as_json))
         }
-        Some(QueueCommand::Dead { queue }) => dead(node, &queue, as_json),
-        Some(QueueCommand::Retry(jobs)) => jobs.change(node, ["POST", "/retry", "retried"], as_json),
-        Some(QueueCommand::Delete(jobs)) => jobs.change(node, ["DELETE", "", "deleted"], as_json),
+        Retry(jobs) => jobs.change(node, ["POST", "/retry", "retried"], as_json),
+        Delete(jobs) => jobs.change(node, ["DELETE", "", "deleted"], as_json),
     }
 }
 
 fn path(queue: &str, rest: &str) -> String {
-    format!("/v1/queues/{}/{rest}", encode(queue))
+    format!("/v1/queues/{}{rest}", encode(queue))
+}
+
+/// The routes treat an unknown queue like an empty one. A person has more likely mistyped its name.
+fn check_exists(node: &Node, queue: &str) -> Result<(), Failure> {
+    if node.get::<Vec<Value>>("/v1/queues")?.iter().any(|known| known["name"] == queue) {
+        return Ok(());
+    }
+    let remedy = "`slimcluster queues` lists them, but only the service can change those in its own state machines";
+    Err(format!("there is no queue {queue:?}: {remedy}").into())
 }
 
 fn list(node: &Node, as_json: bool) -> Result<Vec<u8>, Failure> {
@@ -107,17 +137,12 @@ fn list(node: &Node, as_json: bool) -> Result<Vec<u8>, Failure> {
     Ok(table(head, rows).into_bytes())
 }
 
-fn dead(node: &Node, queue: &str, as_json: bool) -> Result<Vec<u8>, Failure> {
-    let mut jobs = Vec::new();
-    for_each_page(node, queue, |page| {
-        jobs.extend(page);
-        Ok(())
-    })?;
+fn show(jobs: Vec<Value>, as_json: bool) -> Vec<u8> {
     if as_json {
-        return Ok(line(&jobs.into()));
+        return line(&jobs.into());
     }
-    let rows = jobs.iter().map(|job| ["id", "key", "attempt", "error"].map(|field| text(&job[field])));
-    Ok(table(["ID", "KEY", "ATTEMPTS", "ERROR"], rows).into_bytes())
+    let rows = jobs.iter().map(|job| ["id", "key", "state", "attempt", "error"].map(|field| text(&job[field])));
+    table(["ID", "KEY", "STATE", "ATTEMPTS", "ERROR"], rows).into_bytes()
 }
 
 fn for_each_page(
@@ -127,7 +152,7 @@ fn for_each_page(
 ) -> Result<(), Failure> {
     let mut after = 0;
     loop {
-        let page: Vec<Value> = node.get(&path(queue, &format!("dead?after={after}")))?;
+        let page: Vec<Value> = node.get(&path(queue, &format!("/dead?after={after}")))?;
         let Some(last) = page.last().and_then(|job| job["id"].as_u64()) else { return Ok(()) };
         after = last;
         take(page)?;
@@ -138,7 +163,7 @@ impl DeadJobs {
     fn change(&self, node: &Node, [method, verb, done]: [&str; 3], as_json: bool) -> Result<Vec<u8>, Failure> {
         // Returns whether the job was changed. With --all, another operator may have come first.
         let change = |id: u64| {
-            let path = path(&self.queue, &format!("jobs/{id}{verb}"));
+            let path = path(&self.queue, &format!("/jobs/{id}{verb}"));
             match node.send(method, &path, b"")? {
                 answer if self.all && answer.status == 409 => Ok(false),
                 answer => node.confirmed(&answer, &path, "id").map(|_| true),
@@ -162,7 +187,8 @@ impl DeadJobs {
 
 fn text(value: &Value) -> String {
     match value {
-        Value::String(text) => text.clone(),
+        // Errors often have several lines.
+        Value::String(text) => text.replace(['\n', '\r', '\t'], " "),
         Value::Null => "-".to_owned(),
         other => other.to_string(),
     }

@@ -7,6 +7,8 @@ use slimcluster::{ReadError, ReplicateError, SubmitError};
 
 use crate::limits::{ALL_BYTES_MAX, QUEUES_MAX};
 
+const MAKE_ROOM: &str = "let jobs finish, delete dead ones, or keep idempotency keys for a shorter time";
+
 /// Why an operation on a queue has failed. Nothing has changed, unless the error is [`QueueError::Submit`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -33,13 +35,13 @@ pub enum QueueError {
     #[error("the payload does not fit its type: {0}")]
     Payload(String),
     /// The queue has no room. Running jobs can still end.
-    #[error("the queue has reached its limit of {bytes_max} bytes: let jobs finish, or delete dead ones")]
+    #[error("the queue has reached its limit of {bytes_max} bytes: {MAKE_ROOM}")]
     Full {
         /// The limit of this queue, in bytes.
         bytes_max: u64,
     },
     /// All queues together have no room.
-    #[error("all queues have reached their limit of {ALL_BYTES_MAX} bytes: let jobs finish, or delete dead ones")]
+    #[error("all queues have reached their limit of {ALL_BYTES_MAX} bytes: {MAKE_ROOM}")]
     AllFull,
     /// The queue does not exist, and cannot be created.
     #[error("there are {QUEUES_MAX} queues, which is the limit: remove one, or use keys instead of many queues")]

@@ -26,7 +26,8 @@ pub struct Jobs<J> {
     payloads: PhantomData<fn(J) -> J>,
 }
 
-/// A command of a [`Queue`] or its workers. Your command needs a variant that carries it to [`Jobs::apply`].
+/// A command of a [`Queue`] or its workers. Your command needs a variant that carries it to [`Jobs::apply`]. A codec of
+/// your own must write the names of fields, as MessagePack and JSON do.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct QueueCommand(Command);
@@ -87,8 +88,8 @@ impl<J> Jobs<J> {
 impl<J: 'static> Queue<J> {
     /// Returns the handle of a queue in your own state machine. Call it once on every node.
     ///
-    /// `jobs` finds the queue in the state. `command` wraps a command for it, and `reply` unwraps the reply. `name` is
-    /// for the metrics, and must differ from those of all other queues.
+    /// `jobs` finds the queue in the state. `command` wraps a command for it, and `reply` unwraps the reply. Metrics
+    /// and page call the queue `MACHINE/NAME`.
     ///
     /// # Errors
     /// [`QueueError::Option`] unless the name has 1 to 128 bytes.
@@ -102,14 +103,15 @@ impl<J: 'static> Queue<J> {
         command: impl Fn(QueueCommand) -> S::Command + Send + Sync + 'static,
         reply: impl Fn(S::Reply) -> Option<QueueReply> + Send + Sync + 'static,
     ) -> Result<Self, QueueError> {
-        let own_name = name.to_owned();
+        let full_name = format!("{}/{name}", machine.name());
+        let own_name = full_name.clone();
         let home = InMachine {
             machine: machine.clone(),
             find: move |state: &S, look: Look<'_>| look(&(own_name.as_str(), &jobs(state).backlog)),
             command: move |_: &str, wrapped| command(QueueCommand(wrapped)),
             reply: move |wrapped| reply(wrapped).map(|reply| reply.0),
         };
-        Queue::new(name, || Site::new(Arc::new(home), &format!("{}/{name}", machine.name()), None))
+        Queue::new(name, || Site::new(Arc::new(home), &full_name, None))
     }
 }
 

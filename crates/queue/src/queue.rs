@@ -52,10 +52,7 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
         let mut commands = Vec::new();
         let encode = |job: NewJob<J>| job.encoded(self.bytes_max).map(|push| commands.push(Command::Push(push)));
         let checked: Vec<Result<(), QueueError>> = jobs.into_iter().map(Into::into).map(encode).collect();
-        let mut replies = match self.site.check_all_nodes().await {
-            Ok(()) => self.site.home.submit_all(&self.name, commands).await.into_iter(),
-            Err(error) => vec![Err(error); commands.len()].into_iter(),
-        };
+        let mut replies = self.site.push_all(&self.name, commands).await.into_iter();
         let mut next = || Pushed::from_reply(replies.next().unwrap_or(Err(QueueError::NoReply))?);
         checked.into_iter().map(|checked| checked.and_then(|()| next())).collect()
     }
@@ -129,13 +126,21 @@ impl<J> Queue<J> {
         self.read(|queue| queue.job(id)).await
     }
 
-    /// Lists the dead jobs after this id, sorted by their ids. A page has at most `limit` jobs, at most 1,000, and
+    /// Lists the jobs after this id in all states, the oldest first. A page has at most `limit` jobs, at most 1,000, and
     /// about 4 MiB. Continue with its last id until a page is empty.
     ///
     /// # Errors
     /// Like [`Queue::counts`].
+    pub async fn jobs(&self, after: Option<JobId>, limit: usize) -> Result<Vec<StoredJob<J>>, QueueError> {
+        self.read(|queue| queue.list(after, limit).0).await
+    }
+
+    /// Like [`Queue::jobs`], for the dead jobs.
+    ///
+    /// # Errors
+    /// Like [`Queue::counts`].
     pub async fn dead(&self, after: Option<JobId>, limit: usize) -> Result<Vec<StoredJob<J>>, QueueError> {
-        self.read(|queue| queue.dead(after, limit).0).await
+        self.read(|queue| queue.list_dead(after, limit).0).await
     }
 
     /// Gives a dead job all its attempts again. Returns false if no dead job has this id. An ordered job comes next
@@ -180,8 +185,8 @@ impl<J> Queue<J> {
         self.change(Command::Resume).await.map(drop)
     }
 
-    /// Forgets the queue with its counters and idempotency keys. Returns false, and changes nothing, if it has a job or
-    /// a worker. A queue in your own state machine always stays.
+    /// Forgets the queue with its counters and idempotency keys. Returns false, and changes nothing, if it has a job, a
+    /// worker, or more than 1 MiB of idempotency keys. A queue in your own state machine always stays.
     ///
     /// # Errors
     /// Like [`Queue::retry`].

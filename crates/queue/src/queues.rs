@@ -21,8 +21,8 @@ pub struct Queues {
 impl Queues {
     /// Attaches the queues to this node. Call it on every node, soon after the start, as [`Cluster::replicate`].
     ///
-    /// The first push is refused until all nodes have attached the queues. Until that push, you can go back to a build
-    /// without them.
+    /// The first push is refused until all nodes have attached the queues. Until that push or a pause, you can go back
+    /// to a build without them.
     ///
     /// # Errors
     /// [`QueueError::Replicate`] if the node has no consensus or is stopping.

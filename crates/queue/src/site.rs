@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use slimcluster::metrics::{ShownTable, Table};
-use slimcluster::{Refused, Replicated, Status, SubmitError};
+use slimcluster::{ReadError, Refused, Replicated, Status, SubmitError};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
@@ -19,8 +19,8 @@ const OTHERS_ATTACH_WITHIN: Duration = Duration::from_secs(2);
 
 pub(crate) struct Site {
     pub home: Arc<dyn Home>,
-    /// Our own state machine, and whether a command may go to it.
-    first_use: Option<(Replicated<Machine>, AtomicBool)>,
+    /// Our own state machine, and whether it is known to be in use.
+    own_machine: Option<(Replicated<Machine>, AtomicBool)>,
     keeper: AbortHandle,
     _table: ShownTable,
 }
@@ -31,33 +31,52 @@ impl Site {
         let keeper = tokio::spawn(keeper::keep(Arc::clone(&home), format!("slimcluster/keeper/{name}"))).abort_handle();
         let shown = Arc::clone(&home);
         let table = home.cluster().show_table(table(), move || rows(&*shown));
-        let first_use = own_machine.map(|machine| (machine, AtomicBool::new(false)));
-        Arc::new(Site { home, first_use, keeper, _table: table })
+        let own_machine = own_machine.map(|machine| (machine, AtomicBool::new(false)));
+        Arc::new(Site { home, own_machine, keeper, _table: table })
     }
 
+    /// A command that would change nothing stays out of the log, so that it does not close the way back.
     pub async fn submit(&self, queue: &str, command: Command) -> Result<Reply, QueueError> {
-        self.check_all_nodes().await?;
+        if self.is_unused().await? {
+            match command.without_queue() {
+                Some(reply) => return Ok(reply),
+                None => self.check_all_nodes().await?,
+            }
+        }
         self.home.submit(queue, command, None).await
+    }
+
+    pub async fn push_all(&self, queue: &str, pushes: Vec<Command>) -> Vec<Result<Reply, QueueError>> {
+        let checked = async { if self.is_unused().await? { self.check_all_nodes().await } else { Ok(()) } };
+        match checked.await {
+            Ok(()) => self.home.submit_all(queue, pushes).await,
+            Err(error) => vec![Err(error); pushes.len()],
+        }
+    }
+
+    /// Whether the queues are in our own state machine, and nodes may still lack it.
+    async fn is_unused(&self) -> Result<bool, QueueError> {
+        let Some((machine, was_used)) = &self.own_machine else { return Ok(false) };
+        let is_used = was_used.load(Ordering::Relaxed)
+            || machine.read_local(Machine::is_used) == Ok(true)
+            || machine.read(Machine::is_used).await.map_err(not_committed)?;
+        if is_used && !was_used.load(Ordering::Relaxed) {
+            was_used.store(true, Ordering::Relaxed);
+        }
+        Ok(!is_used)
     }
 
     /// The log refuses a command that some node cannot read. But it does not ask a node without any state machine, such
     /// as an agent of an earlier release. That node would stop applying at the first command.
-    pub async fn check_all_nodes(&self) -> Result<(), QueueError> {
-        let Some((machine, is_checked)) = self.first_use.as_ref().filter(|(_, done)| !done.load(Ordering::Relaxed))
-        else {
-            return Ok(());
+    async fn check_all_nodes(&self) -> Result<(), QueueError> {
+        let mut status = self.home.cluster().watch_status();
+        let is_everywhere = |status: &Status| nodes_without_queues(status).is_some_and(|nodes| nodes.is_empty());
+        let nodes = match timeout(OTHERS_ATTACH_WITHIN, status.wait_for(is_everywhere)).await {
+            Ok(Some(_)) => return Ok(()),
+            Ok(None) => return Err(SubmitError::from(Refused::ShuttingDown).into()),
+            Err(_) => nodes_without_queues(&status.current()).ok_or_else(|| not_committed(ReadError::Behind))?,
         };
-        if !machine.read(Machine::is_used).await? {
-            let mut status = machine.cluster().watch_status();
-            let is_everywhere = |status: &Status| !status.voters.is_empty() && nodes_without_queues(status).is_empty();
-            if !matches!(timeout(OTHERS_ATTACH_WITHIN, status.wait_for(is_everywhere)).await, Ok(Some(_))) {
-                let nodes = nodes_without_queues(&status.current());
-                let refused = if nodes.is_empty() { Refused::ShuttingDown } else { Refused::Unreadable { nodes } };
-                return Err(SubmitError::from(refused).into());
-            }
-        }
-        is_checked.store(true, Ordering::Relaxed);
-        Ok(())
+        if nodes.is_empty() { Ok(()) } else { Err(SubmitError::from(Refused::Unreadable { nodes }).into()) }
     }
 }
 
@@ -67,14 +86,22 @@ impl Drop for Site {
     }
 }
 
-fn nodes_without_queues(status: &Status) -> Vec<String> {
-    let mut names = [&status.voters[..], &status.learners].concat();
-    let nodes = status.machines.iter().filter(|machine| machine.name == Machine::NAME).flat_map(|it| &it.nodes);
-    for node in nodes.filter(|node| node.version.is_some()) {
-        // Two nodes may have the same name.
-        names.iter().position(|name| *name == node.name).map(|at| names.remove(at));
-    }
-    names
+/// The caller has asked for a change, and knows nothing of the read before it.
+fn not_committed(error: ReadError) -> SubmitError {
+    SubmitError::NotCommitted(match error {
+        ReadError::NoLeader { reason } => Refused::NoLeader { reason },
+        ReadError::Overloaded => Refused::Overloaded,
+        ReadError::ShuttingDown => Refused::ShuttingDown,
+        ReadError::Failed { reason } => Refused::Failed { reason },
+        _ => Refused::NoLeader { reason: "this node has not caught up".to_owned() },
+    })
+}
+
+/// Returns `None` if the status does not know the queues yet.
+fn nodes_without_queues(status: &Status) -> Option<Vec<String>> {
+    let machine = status.machines.iter().find(|machine| machine.name == Machine::NAME)?;
+    let lacking = machine.nodes.iter().filter(|node| node.version.is_none());
+    (!status.voters.is_empty()).then(|| lacking.map(|node| node.name.clone()).collect())
 }
 
 fn table() -> Table {

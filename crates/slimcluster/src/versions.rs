@@ -21,7 +21,7 @@ pub struct MachineVersions {
     /// Whether the nodes differ, and all of them may still return to the version in force, or to a build without this
     /// machine.
     pub can_go_back: bool,
-    /// The nodes that have attached any state machine, sorted by name. A stopped node counts until it is removed.
+    /// The voters and learners, sorted by name. A stopped node counts until it is removed.
     pub nodes: Vec<NodeVersion>,
 }
 
@@ -99,12 +99,15 @@ impl KnownVersions {
 
     /// The machines, sorted by name.
     pub fn show(&self, configuration: &Configuration) -> Vec<MachineVersions> {
-        let node = |&(id, version): &(NodeId, Option<u32>)| {
+        let node = |(id, version): (NodeId, Option<u32>)| {
             let name = configuration.get(id).map_or_else(|| id.to_string(), |node| node.name.clone());
             NodeVersion { id, name, version }
         };
         let machine = |(Versions { name, in_force, is_used, nodes }, written): &(Versions, u32)| {
-            let mut nodes: Vec<NodeVersion> = nodes.iter().map(node).collect();
+            // The log lists only the nodes that have attached some machine.
+            let is_listed = |id: NodeId| nodes.iter().any(|(listed, _)| *listed == id);
+            let others = configuration.nodes().iter().filter(|node| !is_listed(node.id)).map(|node| (node.id, None));
+            let mut nodes: Vec<NodeVersion> = nodes.iter().copied().chain(others).map(node).collect();
             nodes.sort_by(|a, b| a.name.cmp(&b.name));
             let can_go_back = match nodes.iter().any(|node| node.version.is_none()) {
                 true => !is_used,

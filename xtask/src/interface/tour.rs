@@ -116,11 +116,14 @@ fn queues(session: &mut Session<'_>, node: &Node) -> Result<()> {
         ("GET /v1/queues/tour/jobs/1", ""),
         ("POST /v1/queues/tour/jobs/1/extend", r#"{"token":1}"#),
         ("POST /v1/queues/tour/jobs/1/finish", r#"{"token":1}"#),
+        ("POST /v1/queues/tour/finish", r#"{"jobs":[{"id":1,"token":1}]}"#),
         ("POST /v1/queues/tour/jobs/2/snooze", r#"{"token":2}"#),
         ("POST /v1/queues/tour/jobs/3/fail", r#"{"token":3}"#),
         ("POST /v1/queues/tour/jobs/4/fail", r#"{"token":4}"#),
         ("POST /v1/queues/tour/jobs/5/fail", r#"{"token":5}"#),
         ("GET /v1/queues/tour/dead", ""),
+        ("GET /v1/queues/tour/jobs", ""),
+        ("POST /v1/queues/empty/pause", ""),
         ("POST /v1/queues/tour/jobs/2/cancel", ""),
         ("POST /v1/queues/tour/jobs/3/retry", ""),
         ("DELETE /v1/queues/tour/jobs/4", ""),
@@ -135,7 +138,10 @@ fn queues(session: &mut Session<'_>, node: &Node) -> Result<()> {
     for words in ["dead tour", "pause tour", "resume tour", "cancel tour 3", "retry tour 5", "delete tour --all"] {
         session.command("a node with a queue", &format!("{TOOL} queues {words} --json"), &url)?;
     }
-    session.command("a node with a queue", "slimcluster queues --json", &url)
+    for words in ["queues jobs tour", "queues remove empty", "queues"] {
+        session.command("a node with a queue", &format!("{TOOL} {words} --json"), &url)?;
+    }
+    Ok(())
 }
 
 /// Uses the directory and the backup that `agent` has left.

@@ -319,6 +319,7 @@ fn without_a_majority(caller: &mut Caller, nodes: &Nodes) {
     let requests = [
         push.clone(),
         of_queue("POST Q/claim", "z", r#"{"owner":"z","ttl_ms":600000}"#),
+        of_queue("POST Q/finish", "z", r#"{"jobs":[]}"#),
         of_queue("POST Q/pause", "1", ""),
         of_queue("POST Q/resume", "1", ""),
         of_queue("DELETE Q", "1", ""),
@@ -363,6 +364,7 @@ fn without_a_majority(caller: &mut Caller, nodes: &Nodes) {
         ("GET /v1/leader".to_owned(), vec![], ""),
         ("GET /v1/queues".to_owned(), vec![], ""),
         of_queue("GET Q", "z", ""),
+        of_queue("GET Q/jobs", "z", ""),
         of_queue("GET Q/dead", "z", ""),
         of_job("GET Q/jobs/{id}", ""),
     ];

@@ -59,14 +59,15 @@ pub fn routes(caller: &mut Caller, other: SocketAddr) {
     assert_eq!(first, json!({ "id": 1, "key": "anna", "attempt": 1, "token": 1, "payload": "héllo" }));
 
     mails.push(&[&options[..2], &[("attempts", "2"), ("priority", "high")]].concat(), [0xff, 0]);
-    mails.push(&[("delay_ms", "600000"), ("concurrency", "1"), ("unique", "u")], "");
-    mails.push(&[("at_ms", "1"), ("key", "bob"), ("rate", "1"), ("rate_per_ms", "600000")], "");
-    assert_eq!(mails.push(&[("unique", "u")], ""), json!({ "id": 3, "added": false }));
+    mails.push(&[("delay_ms", "600000"), ("concurrency", "1"), ("unique_name", "u")], "");
+    mails.push(&[("at_ms", "1700000000000"), ("key", "bob"), ("rate", "1"), ("rate_per_ms", "600000")], "");
+    assert_eq!(mails.push(&[("unique_name", "u")], ""), json!({ "id": 3, "added": false }));
     assert_eq!(mails.counts(), [1, 2, 1, 0, 0]);
     let cancelled = mails.claim(60_000, 0, 9).remove(0);
     for (id, status) in [("4", 200), ("3", 200), ("3", 409)] {
         assert_eq!(mails.call("POST /jobs/{id}/cancel", &[("id", id)], "").status, status);
     }
+    assert_eq!(mails.call("GET /jobs", &[("after", "2"), ("limit", "1")], "").json()[0]["cancelled"], true);
     assert_eq!(["extend", "fail"].map(|verb| mails.end(verb, &cancelled, json!({}))), [409, 200]);
     assert_eq!(mails.end("extend", &first, json!({ "ttl_ms": 90_000.0 })), 200);
     assert_eq!(mails.call("GET /jobs/{id}", &[("id", "1")], "").json()["owner"], "w1");
@@ -97,6 +98,14 @@ pub fn routes(caller: &mut Caller, other: SocketAddr) {
     assert_eq!([(); 2].map(|()| mails.call("DELETE /jobs/{id}", &[("id", "2")], "").status), [200, 409]);
     assert_eq!(mails.caller.call("GET /v1/queues", &[], "").json()[0]["name"], "mails/out");
     assert_eq!(mails.call("DELETE", &[], "").status, 200);
+
+    let pushed = [(); 3].map(|()| mails.push(&[], "")["id"].take());
+    let claims = mails.claim(60_000, 0, 2).into_iter().map(|job| json!({ "id": job["id"], "token": job["token"] }));
+    let jobs: Value = claims.chain([json!({ "id": pushed[2], "token": 1 })]).collect();
+    let answer = mails.call("POST /finish", &[], json!({ "jobs": jobs }).to_string()).json();
+    assert_eq!((answer, mails.counts()), (json!({ "conflicts": [pushed[2]] }), [0, 1, 0, 0, 2]));
+    mails.call("POST /jobs/{id}/cancel", &[("id", &pushed[2].to_string())], "");
+    mails.call("DELETE", &[], "");
     refusals(mails);
 }
 
@@ -107,6 +116,7 @@ fn refusals(mut mails: Client<'_>) {
         (("attempts", "0"), "the number of attempts 0 is refused: give 1 to 10000"),
         (("delay_ms", "18446744073709551615"), "give at most 366 days"),
         (("at_ms", "18446744073709551615"), "give one within 366 days"),
+        (("at_ms", "1800000000"), "give milliseconds since 1970, not seconds"),
         (("rate_per_ms", "5"), "rate_per_ms has no effect alone: give rate, too"),
     ] {
         let answer = mails.call("POST /jobs", &[parameter], "");
@@ -115,7 +125,7 @@ fn refusals(mut mails: Client<'_>) {
     assert_eq!(mails.call("POST /jobs", &[], vec![0; (1 << 20) + 1]).status, 413);
     assert_eq!(mails.caller.call("GET /v1/queues", &[], "").json(), json!([]));
 
-    let with_body = ["claim", "jobs/{id}/finish", "jobs/{id}/extend", "jobs/{id}/fail", "jobs/{id}/snooze"];
+    let with_body = ["claim", "finish", "jobs/{id}/finish", "jobs/{id}/extend", "jobs/{id}/fail", "jobs/{id}/snooze"];
     for request in with_body.map(|path| format!("POST /{path}")) {
         let id = &[("id", "1")][..usize::from(request.contains("{id}"))];
         assert_eq!(mails.call(&request, id, r#"{"owner":"w1","ttl_ms":1}"#).status, 400, "{request}");
@@ -125,7 +135,7 @@ fn refusals(mut mails: Client<'_>) {
         assert_eq!(mails.call(request, &[("id", "-1")], "").status, 400, "{request}");
     }
     let (caller, long) = (mails.caller, "q".repeat(129));
-    for request in ["GET", "DELETE", "POST /pause", "POST /resume", "GET /dead"] {
+    for request in ["GET", "DELETE", "POST /pause", "POST /resume", "GET /dead", "GET /jobs"] {
         assert_eq!(Client { caller, queue: &long }.call(request, &[], "").status, 400, "{request}");
     }
 
@@ -162,8 +172,10 @@ fn an_expired_claim_goes_to_the_next_client_and_a_poisonous_job_dies_alone() {
     let user = User::new(&nodes);
     let words = |line: &str| user.prints(0, line).split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(words("queues").ends_with("FINISHED SIZE mails runs 0 0 - 0 0 1 1 0.0 MiB"), "{}", words("queues"));
-    let dead = "ID KEY ATTEMPTS ERROR 1 - 1 the claim has ended, because w1 did not extend it";
+    let dead = "ID KEY STATE ATTEMPTS ERROR 1 - dead 1 the claim has ended, because w1 did not extend it";
     assert_eq!(words("queues dead mails"), dead);
+    assert_eq!(words("queues jobs mails"), dead);
+    assert!(user.fails(2, "queues pause mail").starts_with("there is no queue \"mail\""));
     assert_eq!(words("queues pause mails"), "the queue is paused");
     assert_eq!(words("queues retry mails --all"), "retried 1 job");
     assert!(user.fails(1, "queues delete mails 1").contains("job 1 is not among the dead jobs"));
@@ -171,4 +183,5 @@ fn an_expired_claim_goes_to_the_next_client_and_a_poisonous_job_dies_alone() {
     assert_eq!((&listed[0]["paused"], &listed[0]["ready"]), (&json!(true), &json!(1)));
     assert_eq!(words("queues cancel mails 1"), "the job is cancelled");
     assert_eq!((words("queues resume mails"), mails.counts()), ("the queue runs".to_owned(), [0, 0, 0, 0, 1]));
+    assert_eq!((words("queues remove mails"), words("queues --json")), ("the queue is removed".into(), "[]".into()));
 }

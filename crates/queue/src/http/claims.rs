@@ -17,14 +17,15 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{Api, Named, Payload, done_or_conflict, refused};
 use crate::error::{QueueError, check_name, check_range};
-use crate::limits::{DELAY_MAX, KEY_BYTES_MAX, LISTED_MAX};
+use crate::limits::{AT_ONCE, DELAY_MAX, KEY_BYTES_MAX, LISTED_MAX};
 use crate::state::{Backlog, Backlogs, Claimed, Command, Ended, Ending, Reply};
 use crate::{JobId, Queue};
 
 const TTL_MS: RangeInclusive<u64> = 1_000..=30 * 86_400_000;
 const WAIT_MS: RangeInclusive<u64> = 0..=60_000;
 const PAUSE_MS: RangeInclusive<u64> = 0..=DELAY_MAX.as_millis() as u64;
-const NOT_CLAIMED: &str = "has no claim with this token: it has ended, was cancelled, or the claim has expired";
+const NOT_CLAIMED: &str = "has no claim with this token: it has ended, or the claim has expired";
+const NOT_EXTENDED: &str = "was cancelled, has ended, or its claim has expired: stop the work, and then call /fail";
 
 #[derive(Deserialize)]
 struct Whole(#[serde(deserialize_with = "whole_number")] u64);
@@ -41,6 +42,19 @@ struct ClaimBody {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FinishBody {
+    token: Whole,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FinishAllBody {
+    jobs: Vec<JobClaim>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct JobClaim {
+    id: Whole,
     token: Whole,
 }
 
@@ -177,10 +191,20 @@ pub(super) async fn finish(named: Named, _: NoParameters, body: Content) -> Resu
     end(named, token, Ending::Finished).await
 }
 
+pub(super) async fn finish_all(Named { queue, .. }: Named, _: NoParameters, body: Content) -> Result<Response> {
+    let FinishAllBody { jobs } = body.parse(r#"{"jobs":[{"id":1,"token":7}]}"#)?;
+    check_range("the number of jobs", jobs.len(), &(0..=AT_ONCE))?;
+    let claims = jobs.into_iter().map(|JobClaim { id, token }| (id.0.into(), token.0)).collect();
+    match queue.submit(Command::Finish(claims)).await? {
+        Reply::NotClaimed(conflicts) => Ok(Json(serde_json::json!({ "conflicts": conflicts })).into_response()),
+        _ => Err(QueueError::NoReply.into()),
+    }
+}
+
 pub(super) async fn extend(Named { queue, id }: Named, _: NoParameters, body: Content) -> Result<Response> {
     let ExtendBody { token: Whole(token), ttl_ms } = body.parse(r#"{"token":7}"#)?;
     let ttl = ttl_ms.map(|ttl| millis("ttl_ms", ttl, &TTL_MS)).transpose()?;
-    Ok(done_or_conflict(queue.change(Command::Extend { id, token, ttl }).await?, id, NOT_CLAIMED))
+    Ok(done_or_conflict(queue.change(Command::Extend { id, token, ttl }).await?, id, NOT_EXTENDED))
 }
 
 pub(super) async fn fail(named: Named, _: NoParameters, body: Content) -> Result<Response> {

@@ -14,7 +14,7 @@ use super::{Api, Named, Payload, done_or_conflict, refused};
 use crate::error::check_range;
 use crate::limits::LISTED_MAX;
 use crate::new_job::wall_time;
-use crate::state::Backlogs;
+use crate::state::{Backlog, Backlogs};
 use crate::{Counts, JobId, JobState, StoredJob};
 
 #[derive(Deserialize)]
@@ -50,28 +50,37 @@ pub(super) async fn resume(Named { queue, .. }: Named, _: NoParameters) -> Resul
 pub(super) async fn remove(Named { queue, .. }: Named, _: NoParameters) -> Result<Response> {
     Ok(match queue.remove().await? {
         true => Json(json!({ "removed": true })).into_response(),
-        false => refused(StatusCode::CONFLICT, "the queue has jobs or workers: let them end, and delete the dead jobs"),
+        false => refused(StatusCode::CONFLICT, "the queue has jobs, workers or many idempotency keys: let them end"),
     })
 }
 
-pub(super) async fn dead(
-    Named { queue, .. }: Named,
-    Parameters(PageQuery { after, limit }): Parameters<PageQuery>,
-) -> Result<Response> {
+pub(super) async fn jobs(named: Named, Parameters(query): Parameters<PageQuery>) -> Result<Response> {
+    page(named, query, Backlog::list).await
+}
+
+pub(super) async fn dead(named: Named, Parameters(query): Parameters<PageQuery>) -> Result<Response> {
+    page(named, query, Backlog::list_dead).await
+}
+
+type List = fn(&Backlog, Option<JobId>, usize) -> (Vec<StoredJob<()>>, bool);
+
+async fn page(Named { queue, .. }: Named, PageQuery { after, limit }: PageQuery, list: List) -> Result<Response> {
     let limit = check_range("limit", limit.unwrap_or(LISTED_MAX), &(1..=LISTED_MAX))?;
-    let (jobs, has_more) = queue.read(|queue| queue.dead(after, limit)).await?;
+    let (jobs, has_more) = queue.read(|queue| list(queue, after, limit)).await?;
     Ok(([("x-more", has_more.to_string())], Json(jobs.iter().map(job_view).collect::<Value>())).into_response())
 }
 
 pub(super) async fn job(Named { queue, id }: Named, _: NoParameters) -> Result<Response> {
     Ok(match queue.job(id).await? {
         Some(job) => Json(job_view(&job)).into_response(),
-        None => (StatusCode::NOT_FOUND, format!("there is no job {id}: a finished job is deleted\n")).into_response(),
+        None => {
+            (StatusCode::NOT_FOUND, format!("there is no job {id}: it has ended, or never existed\n")).into_response()
+        }
     })
 }
 
 pub(super) async fn cancel(Named { queue, id }: Named, _: NoParameters) -> Result<Response> {
-    Ok(done_or_conflict(queue.cancel(id).await?, id, "neither waits nor runs"))
+    Ok(done_or_conflict(queue.cancel(id).await?, id, "neither waits nor runs: delete a job that is dead"))
 }
 
 pub(super) async fn retry(Named { queue, id }: Named, _: NoParameters) -> Result<Response> {
@@ -99,6 +108,6 @@ fn job_view(job: &StoredJob<()>) -> Value {
     };
     json!({
         "id": job.id, "key": job.key, "state": state, "attempt": job.attempt, "error": job.error, "owner": job.owner,
-        "payload": Payload::of(job.bytes()),
+        "cancelled": job.is_cancelled, "payload": Payload::of(job.bytes()),
     })
 }

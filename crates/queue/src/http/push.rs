@@ -13,8 +13,10 @@ use crate::new_job::Options;
 use crate::state::{Command, Due};
 use crate::{JobId, Priority, Pushed};
 
+/// A lower number is a date before 1974.
+const AT_MS_MIN: u64 = 100_000_000_000;
 const RATE_PER_MS_DEFAULT: u64 = 1_000;
-const IDEMPOTENCY_MS_DEFAULT: u64 = 86_400_000;
+const IDEMPOTENCY_MS_DEFAULT: u64 = 3_600_000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -30,7 +32,7 @@ pub(super) struct PushQuery {
     #[serde(default)]
     priority: Priority,
     attempts: Option<u32>,
-    unique: Option<String>,
+    unique_name: Option<String>,
     idempotency_key: Option<String>,
     idempotency_ms: Option<u64>,
 }
@@ -53,10 +55,13 @@ pub(super) async fn push(
 
 impl PushQuery {
     fn options(self) -> Result<Options, Invalid> {
-        let PushQuery { key, ordered, concurrency, priority, attempts, unique, .. } = self;
+        let PushQuery { key, ordered, concurrency, priority, attempts, unique_name: unique, .. } = self;
         let due = match (self.delay_ms, self.at_ms) {
             (None, None) => Due::Now,
             (Some(delay), None) => Due::After(Duration::from_millis(delay)),
+            (None, Some(date @ ..AT_MS_MIN)) => {
+                return Err(Invalid(format!("at_ms {date} is refused: give milliseconds since 1970, not seconds")));
+            }
             (None, Some(date)) => Due::At(WallTime(0) + Duration::from_millis(date)),
             (Some(_), Some(_)) => return Err(Invalid("delay_ms and at_ms exclude each other: give one".to_owned())),
         };

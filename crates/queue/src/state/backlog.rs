@@ -8,7 +8,7 @@ use slimcluster::{ApplyContext, LogTime, WallTime};
 
 use super::census::Census;
 use super::claims::Claim;
-use super::command::{Command, Reply};
+use super::command::{Command, Ended, Ending, Reply, beginning};
 use super::duplicates::Duplicates;
 use super::lines::{LineId, Lines};
 use super::record::{JobId, Order, Record, Stage};
@@ -19,6 +19,10 @@ use crate::limits::{AT_ONCE, ITEM_BYTES};
 /// The log's time stands still without a leader, and the wall clock may be set. So the queue looks at the clock this
 /// often while a job waits for a date.
 const DATES_CHECKED_EVERY: Duration = Duration::from_secs(10);
+const ERRORS_ALWAYS_FIT: u64 = 16 << 10;
+const SHORT_ERROR_BYTES: usize = 100;
+/// A removal frees all idempotency keys in one step. This many bytes of them take less than 1 ms.
+const REMOVED_BYTES_MAX: u64 = 1 << 20;
 
 // Invariant: each job is in the index of its stage, and in no other: `delayed`, `dated`, `ready` with a seat in
 // `lines`, `claims`, or `dead`. A ready job that is behind another one has no seat.
@@ -44,8 +48,9 @@ pub(crate) struct Backlog {
     pub(super) last_token: u64,
     pub(super) finished: u64,
     pub(super) failed: u64,
-    /// The size of `jobs` and `errors`.
+    /// The sizes of `jobs` and of `errors`.
     pub(super) bytes: u64,
+    error_bytes: u64,
     pub(super) is_paused: bool,
     /// The times of the last change.
     pub(super) now: LogTime,
@@ -86,6 +91,11 @@ impl Backlog {
             Command::Claim { owner, ttl, max } => return Some(Reply::Claimed(self.claim(&owner, ttl, max))),
             Command::Extend { id, token, ttl } => self.extend(id, token, ttl)?,
             Command::End(ended) => self.end_of_client(cx, ended)?,
+            Command::Finish(claims) => {
+                let mut finish = |(id, token)| self.end_of_client(cx, Ended(id, token, Ending::Finished));
+                let failed = claims.into_iter().filter(|claim| finish(*claim).is_none());
+                return Some(Reply::NotClaimed(failed.map(|(id, _)| id).collect()));
+            }
             Command::Pause => self.is_paused = true,
             Command::Resume => self.is_paused = false,
             Command::Cancel(id) => match self.jobs.get(&id)?.stage {
@@ -95,13 +105,15 @@ impl Backlog {
             },
             Command::Retry(id) => self.revive(id)?,
             Command::Delete(id) => self.dead.get(&id).copied().and_then(|()| self.delete(id))?,
-            Command::Remove => (self.jobs.is_empty() && self.workers.is_empty()).then_some(())?,
+            Command::Remove => {
+                (self.jobs.is_empty() && self.workers.is_empty() && self.bytes() <= REMOVED_BYTES_MAX).then_some(())?;
+            }
         }
         Some(Reply::Done)
     }
 
     pub fn deadline(&self) -> Option<LogTime> {
-        if self.workers.has_gone() || self.can_start() && self.workers.next_free().is_some() {
+        if self.workers.has_gone() || self.can_start() && self.workers.has_free_slot() {
             return Some(LogTime(0));
         }
         let first = |timers: &Sorted<(LogTime, JobId)>| timers.first().map(|((at, _), ())| *at);
@@ -141,7 +153,7 @@ impl Backlog {
     /// The size with which this queue counts. A line without a job waits for the end of its rate's period.
     pub(super) fn bytes(&self) -> u64 {
         let resting = self.lines.len().saturating_sub(self.jobs.len()) as u64;
-        self.bytes + self.duplicates.bytes() + resting * ITEM_BYTES
+        self.bytes + self.error_bytes + self.duplicates.bytes() + resting * ITEM_BYTES
     }
 
     pub(super) fn line_of(&self, job: &Record) -> LineId {
@@ -227,10 +239,13 @@ impl Backlog {
         self.move_to(id, Stage::Ready(self.wall))
     }
 
+    /// A full queue cannot refuse an error. So errors are cut when they take much room beside the jobs.
     pub(super) fn set_error(&mut self, id: JobId, error: Option<&str>) {
-        self.bytes -= self.errors.remove(&id).map_or(0, |before| before.len() as u64);
+        self.error_bytes -= self.errors.remove(&id).map_or(0, |before| before.len() as u64);
         if let Some(error) = error {
-            self.bytes += error.len() as u64;
+            let has_room = self.error_bytes < ERRORS_ALWAYS_FIT + self.bytes / 4;
+            let error = if has_room { error } else { beginning(error, SHORT_ERROR_BYTES) };
+            self.error_bytes += error.len() as u64;
             self.errors.insert(id, error.into());
         }
     }

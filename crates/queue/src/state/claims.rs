@@ -27,7 +27,7 @@ pub(super) struct Claim {
     pub holder: Holder,
     is_alone: bool,
     /// The job is deleted when this claim ends. Until then, it may still run.
-    is_cancelled: bool,
+    pub is_cancelled: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -40,8 +40,12 @@ impl Backlog {
     /// Fills free slots of the workers.
     pub(super) fn hand_out(&mut self) {
         for _ in 0..AT_ONCE {
-            let Some(worker) = self.can_start().then(|| self.workers.next_free()).flatten() else { return };
+            if !self.can_start() || !self.workers.has_free_slot() {
+                return;
+            }
             let Some(id) = self.lines.next() else { return };
+            let comes_again = self.jobs.get(&id).is_some_and(|job| job.attempt > 0 || job.refusals > 0 || job.was_lost);
+            let Some(worker) = self.workers.next_free(comes_again) else { return };
             let token = self.start(id, Holder::Worker(worker));
             self.workers.give(worker, token, id);
         }

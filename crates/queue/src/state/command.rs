@@ -1,4 +1,6 @@
 //! The commands of one queue, and their replies. Their names are part of the stored format.
+//!
+//! Nodes do not announce these variants, because they are nested. So a new one needs a new `VERSION`, and `since`.
 
 use std::time::Duration;
 
@@ -36,6 +38,8 @@ pub(crate) enum Command {
         ttl: Option<Duration>,
     },
     End(Ended),
+    /// The ids and the tokens.
+    Finish(Vec<(JobId, u64)>),
 
     Pause,
     Resume,
@@ -44,6 +48,19 @@ pub(crate) enum Command {
     Delete(JobId),
     /// Forgets a queue that has neither jobs nor workers.
     Remove,
+}
+
+impl Command {
+    /// The reply if the queue does not exist. `None` if the command creates it.
+    pub fn without_queue(&self) -> Option<Reply> {
+        match self {
+            Command::Push(_) | Command::Pause => None,
+            Command::Claim { .. } => Some(Reply::Claimed(Vec::new())),
+            Command::Finish(claims) => Some(Reply::NotClaimed(claims.iter().map(|(id, _)| *id).collect())),
+            Command::Resume | Command::Remove => Some(Reply::Done),
+            _ => Some(Reply::Conflict),
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +78,8 @@ pub(crate) enum Reply {
     TooLate,
     /// The ids and the tokens.
     Claimed(Vec<(JobId, u64)>),
+    /// All other jobs have finished.
+    NotClaimed(Vec<JobId>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -130,11 +149,14 @@ impl Ending {
     /// Cuts a long error, so that a report of many jobs fits into one command.
     pub fn shortened(mut self) -> Self {
         if let Ending::Failed(error, _) | Ending::GaveUp(error) | Ending::Unreadable(error) = &mut self {
-            let end = (0..=ERROR_BYTES_MAX).rfind(|end| error.is_char_boundary(*end));
-            error.truncate(end.unwrap_or(0));
+            error.truncate(beginning(error, ERROR_BYTES_MAX).len());
         }
         self
     }
+}
+
+pub(super) fn beginning(text: &str, bytes_max: usize) -> &str {
+    (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
 /// The pause after a failure. It doubles with each one.

@@ -14,7 +14,6 @@ use super::rate::Rate;
 use super::record::{JobId, Order, Priority};
 use super::sorted::Sorted;
 
-const PRIORITIES: [Priority; 3] = [Priority::High, Priority::Normal, Priority::Low];
 /// A priority gets the next start when it was passed over this often.
 const PASSED_MAX: [u8; 3] = [u8::MAX, 4, 16];
 /// The number of the lane after those of the priorities.
@@ -37,7 +36,7 @@ pub(super) struct Lines {
     /// For each priority, the open lines that have a job in its lane.
     turns: [Sorted<u64, LineId>; 3],
     last_turn: u64,
-    passed: [u8; 3],
+    passed: Passed,
     /// When the rate of a line allows the next start, or no longer matters.
     wakes: Sorted<(LogTime, LineId)>,
 }
@@ -53,9 +52,30 @@ struct Line {
     rate: Option<Box<Rate>>,
     /// The turn of each priority's lane, or 0 if it is empty. A line keeps its turns while it is closed.
     turns: [u64; 3],
+    /// The count of all lines is not enough: other lines reset it while this one is closed.
+    passed: Passed,
     is_open: bool,
     /// Some job has [`Order::First`].
     has_first: bool,
+}
+
+/// How often each priority was passed over while it had a job.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+struct Passed([u8; 3]);
+
+impl Passed {
+    /// The lowest lane with a job that has waited long enough.
+    fn overdue(self, has_job: impl Fn(usize) -> bool) -> Option<usize> {
+        (0..BEHIND).rfind(|lane| has_job(*lane) && self.0[*lane] >= PASSED_MAX[*lane])
+    }
+
+    fn note_start(&mut self, lane: usize, has_job: impl Fn(usize) -> bool) {
+        self.0[lane] = 0;
+        (lane + 1..BEHIND)
+            .filter(|lower| has_job(*lower))
+            .for_each(|lower| self.0[lower] = self.0[lower].saturating_add(1));
+    }
 }
 
 /// A job in a lane of a line. Each lane is sorted by the ids.
@@ -150,9 +170,11 @@ impl Lines {
 
     /// The job that starts next.
     pub fn next(&self) -> Option<JobId> {
-        let waiting = || (0..PRIORITIES.len()).filter(|lane| !self.turns[*lane].is_empty());
-        let lane = waiting().rfind(|lane| self.passed[*lane] >= PASSED_MAX[*lane]).or_else(|| waiting().next())?;
-        self.head(self.turns[lane].first()?.1, lane)
+        let has_job = |lane: usize| !self.turns[lane].is_empty();
+        let lane = self.passed.overdue(has_job).or_else(|| (0..BEHIND).find(|lane| has_job(*lane)))?;
+        let id = self.turns[lane].first()?.1;
+        let line = self.lines.get(&id)?;
+        self.head(id, line.passed.overdue(|lower| lower > lane && line.turns[lower] != 0).unwrap_or(lane))
     }
 
     /// The job of [`Lines::next`] starts, and has left its seat. Its lane goes to the end of the turns.
@@ -161,11 +183,9 @@ impl Lines {
         if self.lines.get(&id).is_some_and(|line| line.turns[lane] != 0) {
             self.renew_turn(id, lane);
         }
-        self.passed[lane] = 0;
-        for lower in (lane + 1..PRIORITIES.len()).filter(|lower| !self.turns[*lower].is_empty()) {
-            self.passed[lower] = self.passed[lower].saturating_add(1);
-        }
+        self.passed.note_start(lane, |lane| !self.turns[lane].is_empty());
         self.change(now, id, |line| {
+            line.passed.note_start(lane, |lane| line.turns[lane] != 0);
             line.running += 1;
             line.rate.iter_mut().for_each(|rate| rate.start(now));
         });

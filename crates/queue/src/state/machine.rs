@@ -57,12 +57,13 @@ impl StateMachine for Machine {
     fn apply(&mut self, cx: &ApplyContext, (name, command): (String, Command)) -> Reply {
         let is_new = !self.queues.contains_key(&name);
         if is_new {
-            match command {
-                Command::Push(_) | Command::Pause if self.queues.len() >= QUEUES_MAX => return Reply::TooManyQueues,
-                Command::Push(_) | Command::Pause => self.queues.insert(name.clone(), Backlog::after(self.last_number)),
-                Command::Offer(..) => return Reply::Conflict,
-                _ => return Backlog::default().apply(cx, command, 0),
-            };
+            if let Some(reply) = command.without_queue() {
+                return reply;
+            }
+            if self.queues.len() >= QUEUES_MAX {
+                return Reply::TooManyQueues;
+            }
+            self.queues.insert(name.clone(), Backlog::after(self.last_number));
         }
         let (is_removal, room) = (matches!(command, Command::Remove), ALL_BYTES_MAX.saturating_sub(self.bytes));
         let reply = self.change(&name, |queue| queue.apply(cx, command, room)).unwrap_or(Reply::Conflict);

@@ -8,8 +8,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use slimcluster::LogTime;
 
-/// A start may be early by this part of the period. A key reaches 98 % of its rate.
+/// A start may be early by this part of the period, so a key reaches 98 % of its rate.
 const TOLERANCE: u64 = 50;
+/// A deadline is seldom later than this. More tolerance would only allow bursts.
+const TOLERANCE_MICROS_MAX: u64 = 20_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -26,7 +28,7 @@ impl Rate {
     pub fn set(&mut self, starts: u32, per: Duration) {
         let per = (LogTime(0) + per).0;
         let last = self.planned.0.checked_sub(self.spacing_micros).filter(|_| self.planned > LogTime(0));
-        self.tolerance_micros = per / TOLERANCE;
+        self.tolerance_micros = (per / TOLERANCE).min(TOLERANCE_MICROS_MAX);
         self.spacing_micros = per.saturating_add(self.tolerance_micros).div_ceil(starts.max(1).into());
         // Otherwise a key that had one start in a month would feel a higher rate only next month.
         self.planned = LogTime(last.map_or(0, |last| last.saturating_add(self.spacing_micros)));
@@ -69,6 +71,14 @@ mod tests {
             assert!(times.windows(starts + 1).all(|times| times[starts] - times[0] >= 1_000_000), "{starts}");
             assert!(times.len() * 100 >= starts * 20 * 95, "{} of {starts} in 20 s", times.len());
         }
+    }
+
+    #[test]
+    fn a_long_period_has_no_burst() {
+        let mut rate = Rate::default();
+        rate.set(10_000, Duration::from_secs(86_400));
+        rate.start(LogTime(0));
+        assert!(rate.next_start() > LogTime(8_600_000));
     }
 
     #[test]

@@ -14,6 +14,12 @@ use crate::limits::ITEM_BYTES;
 #[serde(transparent)]
 pub struct JobId(pub(super) u64);
 
+impl JobId {
+    pub(super) fn after(last: Option<JobId>) -> JobId {
+        JobId(last.map_or(0, |last| last.0.saturating_add(1)))
+    }
+}
+
 impl From<u64> for JobId {
     fn from(number: u64) -> Self {
         JobId(number)

@@ -72,6 +72,13 @@ impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
     }
 
     pub fn insert(&mut self, key: K, value: V) {
+        // Ids and turns only grow. Their pages are filled completely, and allocated once.
+        if let Some((_, last)) = self.pages.last_key_value()
+            && last.len() == PAGE_MAX
+            && last[PAGE_MAX - 1].0 < key
+        {
+            self.pages.insert(key.clone(), Arc::new(Vec::with_capacity(PAGE_MAX)));
+        }
         if self.pages.first_key_value().is_none_or(|(first, _)| key < *first) {
             let page = self.pages.pop_first().map(|(_, page)| page).unwrap_or_default();
             self.pages.insert(key.clone(), page);
@@ -88,7 +95,7 @@ impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
                 self.len += 1;
             }
         }
-        if page.len() >= PAGE_MAX {
+        if page.len() > PAGE_MAX {
             let upper = page.split_off(PAGE_MAX / 2);
             page.shrink_to_fit();
             self.pages.insert(upper[0].0.clone(), Arc::new(upper));
@@ -176,7 +183,11 @@ mod tests {
                 copies.push((sorted.clone(), model.clone()));
             }
         }
-        for (sorted, model) in copies {
+        for key in 2_000..2_500 {
+            sorted.insert(key, 0);
+            model.insert(key, 0);
+        }
+        for (sorted, model) in copies.into_iter().chain([(sorted, model)]) {
             let read: Sorted<u64, u64> = rmp_serde::from_slice(&rmp_serde::to_vec(&sorted).unwrap()).unwrap();
             assert!(read.iter().copied().eq(model));
         }

@@ -64,10 +64,12 @@ pub struct StoredJob<J> {
     pub state: JobState,
     /// The attempts that have counted so far.
     pub attempt: u32,
-    /// The first 1,024 bytes of the last error.
+    /// The beginning of the last error: 1,024 bytes, or 100 if very many jobs have failed.
     pub error: Option<String>,
     /// The node or the client that runs the job.
     pub owner: Option<String>,
+    /// The job was cancelled while it ran. It is deleted when its holder has ended it.
+    pub is_cancelled: bool,
     content: Content,
     payloads: PhantomData<fn() -> J>,
 }
@@ -142,15 +144,22 @@ impl Backlog {
             attempt: job.attempt.into(),
             error: self.errors.get(&id).map(ToString::to_string),
             owner: self.claims.get(&id).map(|claim| self.name_of(&claim.holder).to_owned()),
+            is_cancelled: self.claims.get(&id).is_some_and(|claim| claim.is_cancelled),
             content: job.content.clone(),
             payloads: PhantomData,
         })
     }
 
-    /// A page of the dead jobs, and whether more follow.
-    pub fn dead<J>(&self, after: Option<JobId>, limit: usize) -> (Vec<StoredJob<J>>, bool) {
-        let first = JobId(after.map_or(0, |after| after.0.saturating_add(1)));
-        let mut ids = self.dead.iter_from(&first).map(|(id, ())| *id);
+    /// A page of all jobs, and whether more follow.
+    pub fn list<J>(&self, after: Option<JobId>, limit: usize) -> (Vec<StoredJob<J>>, bool) {
+        self.page(self.jobs.iter_from(&JobId::after(after)).map(|(id, _)| *id), limit)
+    }
+
+    pub fn list_dead<J>(&self, after: Option<JobId>, limit: usize) -> (Vec<StoredJob<J>>, bool) {
+        self.page(self.dead.iter_from(&JobId::after(after)).map(|(id, ())| *id), limit)
+    }
+
+    fn page<J>(&self, mut ids: impl Iterator<Item = JobId>, limit: usize) -> (Vec<StoredJob<J>>, bool) {
         let (mut page, mut bytes) = (Vec::new(), 0);
         while page.len() < limit.min(LISTED_MAX)
             && bytes < ANSWER_BYTES_MAX

@@ -94,15 +94,22 @@ impl Workers {
         self.0.values().find_map(|worker| worker.holds.first().map(|(_, job)| *job).zip(worker.gone))
     }
 
+    pub fn has_free_slot(&self) -> bool {
+        self.next_free(false).is_some()
+    }
+
     /// The worker for the next job: one with a free slot and the fewest jobs. Equal ones take turns.
-    pub fn next_free(&self) -> Option<WorkerId> {
+    ///
+    /// A worker that fails at once always has the fewest jobs. So for a job that comes again, all workers are equal.
+    pub fn next_free(&self, comes_again: bool) -> Option<WorkerId> {
         let wants_jobs = |worker: &Worker| worker.offer.slots > 0 && !worker.offer.is_reserve;
         let needs_reserves = !self.present().any(|(_, worker)| wants_jobs(worker));
         let is_free = |worker: &Worker| {
             worker.holds.len() < worker.offer.slots as usize && (needs_reserves || !worker.offer.is_reserve)
         };
         let free = self.present().filter(|(_, worker)| is_free(worker));
-        free.min_by_key(|(_, worker)| (worker.holds.len(), worker.last_token)).map(|(id, _)| id)
+        free.min_by_key(|(_, worker)| (if comes_again { 0 } else { worker.holds.len() }, worker.last_token))
+            .map(|(id, _)| id)
     }
 
     pub fn give(&mut self, id: WorkerId, token: u64, job: JobId) {

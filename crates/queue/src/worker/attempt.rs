@@ -4,24 +4,21 @@ use std::future::pending;
 use std::sync::Arc;
 
 use slimcluster::Hold;
-use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::task::JoinError;
 
 use super::handle::Setup;
 use super::reports::insist;
+use super::trials::{self, Permit};
 use crate::state::{Claimed, Command, Ending, Reply};
 
-/// A trial lasts until the log knows its end. Otherwise another job could kill the process before that.
-pub(super) type Trial = Option<OwnedRwLockWriteGuard<()>>;
-
-pub(super) async fn run(setup: Arc<Setup>, job: Claimed, hold: Hold) -> (Ending, Trial) {
-    let mut trial = None;
+/// Keep the permit until the log knows the end. Otherwise another job could kill the process before that.
+pub(super) async fn run(setup: Arc<Setup>, job: Claimed, hold: Hold) -> (Ending, Option<Permit>) {
+    let mut permit = None;
     let attempt = async {
-        let _beside_others = if job.was_lost && !job.is_on_trial { Some(setup.trials.read().await) } else { None };
-        if job.is_on_trial {
-            trial = Some(Arc::clone(&setup.trials).write_owned().await);
+        if job.was_lost {
             // The box keeps this rare wait out of the task of every job.
-            if Box::pin(insist(&setup, Command::Begin(job.id, job.token), None)).await != Some(Reply::Done) {
+            permit = Box::pin(admit(&setup, &job)).await;
+            if permit.is_none() {
                 return Ending::Returned;
             }
         }
@@ -37,7 +34,14 @@ pub(super) async fn run(setup: Arc<Setup>, job: Claimed, hold: Hold) -> (Ending,
         Ok(ending) => ending,
         Err(_) => Ending::Returned,
     };
-    (ending, trial)
+    (ending, permit)
+}
+
+/// Lets a job begin that was lost before. The log must know of a trial before the job can kill the process.
+async fn admit(setup: &Setup, job: &Claimed) -> Option<Permit> {
+    let permit = trials::permit(setup.site.home.cluster().node_id(), job.is_on_trial).await?;
+    let may_begin = !job.is_on_trial || insist(setup, Command::Begin(job.id, job.token), None).await? == Reply::Done;
+    may_begin.then_some(permit)
 }
 
 async fn time_is_up(setup: &Setup, hold: &Hold) -> Ending {

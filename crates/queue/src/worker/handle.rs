@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use slimcluster::Hold;
-use tokio::sync::{RwLock, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::job::{Job, JobError};
@@ -42,8 +42,6 @@ pub(super) struct Setup {
     pub work: Work,
     pub handler: Box<dyn Fn(Claimed, Hold) -> Boxed<'static, Ending> + Send + Sync>,
     pub stop: watch::Receiver<Option<Duration>>,
-    /// A job on trial writes, and other jobs that were lost before read. So a crash has only one suspect.
-    pub trials: Arc<RwLock<()>>,
 }
 
 impl Work {
@@ -113,7 +111,7 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
         };
         let (work, (stop, is_stopped)) = (work.into().checked()?, watch::channel(None));
         let (site, queue) = (Arc::clone(&self.site), Arc::clone(&self.name));
-        let setup = Setup { site, queue, work, handler: Box::new(handler), stop: is_stopped, trials: Arc::default() };
+        let setup = Setup { site, queue, work, handler: Box::new(handler), stop: is_stopped };
         Ok(Worker { queue: Arc::clone(&self.name), stop, task: tokio::spawn(shift::run_all(Arc::new(setup))) })
     }
 }

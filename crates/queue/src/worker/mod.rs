@@ -4,13 +4,14 @@
 //! renewal of the process covers that lock, and so all its jobs.
 //!
 //! Reading order: `job` is what a handler sees, `handle` starts and stops a worker, `shift` runs it, `attempt` runs one
-//! job, and `reports` talks to the log.
+//! job, `trials` keeps suspects apart, and `reports` talks to the log.
 
 mod attempt;
 mod handle;
 mod job;
 mod reports;
 mod shift;
+mod trials;
 
 pub use handle::{Work, Worker};
 pub use job::{Job, JobError};

@@ -6,8 +6,8 @@ use slimcluster::{Hold, Refused, SubmitError};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
 
-use super::attempt::Trial;
 use super::handle::Setup;
+use super::trials::Permit;
 use crate::QueueError;
 use crate::limits::AT_ONCE;
 use crate::state::{Command, Ended, Reply};
@@ -17,10 +17,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 const LONG_PAUSE: Duration = Duration::from_secs(5);
 
 /// Sends the ends of jobs until the channel is closed. Those that come during one command go together in the next.
-pub(super) async fn send_all(setup: &Setup, mut ended: UnboundedReceiver<(Ended, Trial)>) {
+pub(super) async fn send_all(setup: &Setup, mut ended: UnboundedReceiver<(Ended, Option<Permit>)>) {
     let mut batch = Vec::new();
     while ended.recv_many(&mut batch, AT_ONCE).await > 0 {
-        let (report, _trials): (Vec<Ended>, Vec<Trial>) = batch.drain(..).unzip();
+        let (report, _permits): (Vec<Ended>, Vec<Option<Permit>>) = batch.drain(..).unzip();
         insist(setup, Command::Report(report), None).await;
     }
 }

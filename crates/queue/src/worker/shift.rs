@@ -12,9 +12,10 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::{self, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use super::attempt::{self, Trial};
+use super::attempt;
 use super::handle::Setup;
 use super::reports::{self, insist};
+use super::trials::Permit;
 use crate::JobId;
 use crate::limits::WORKERS_MAX;
 use crate::state::{Backlogs, Claimed, Command, Ended, Ending, Offer, Reply, WorkerId};
@@ -89,7 +90,7 @@ enum News {
 /// The attempts that run. The slots bound them, and so all channels of a shift.
 #[derive(Default)]
 struct Running {
-    tasks: JoinSet<(Ending, Trial)>,
+    tasks: JoinSet<(Ending, Option<Permit>)>,
     jobs: HashMap<task::Id, (JobId, u64)>,
     /// The holds by their tokens. Dropping one ends its handler.
     holds: HashMap<u64, HoldPart>,
@@ -111,7 +112,7 @@ impl Shift<'_> {
         }
     }
 
-    async fn run_jobs(&self, report: UnboundedSender<(Ended, Trial)>) {
+    async fn run_jobs(&self, report: UnboundedSender<(Ended, Option<Permit>)>) {
         let (tell, mut news) = unbounded_channel();
         let (mut running, mut watching) = (Running::default(), pin!(self.watch(tell)));
         let mut taking = pin!(async {
@@ -128,12 +129,12 @@ impl Shift<'_> {
             tokio::select! {
                 biased;
                 Some(ended) = running.tasks.join_next_with_id() => {
-                    let (task, (ending, trial)) = ended.unwrap_or_else(|error| (error.id(), (attempt::broken(error), None)));
+                    let (task, (ending, permit)) = ended.unwrap_or_else(|error| (error.id(), (attempt::broken(error), None)));
                     if let Some((id, token)) = running.jobs.remove(&task) {
                         running.holds.remove(&token);
                         self.log(id, &ending);
                         // The receiver lives as long as this function runs.
-                        let _ = report.send((Ended(id, token, ending.shortened()), trial));
+                        let _ = report.send((Ended(id, token, ending.shortened()), permit));
                     }
                 }
                 Some(news) = news.recv() => match news {

@@ -69,3 +69,23 @@ async fn high_jobs_come_first_and_low_ones_do_not_starve() {
         assert_eq!((&order[..5], [1, 2, 3].map(count)), (&[1, 1, 1, 1, 2][..], [77, 19, 6]));
     }
 }
+
+#[tokio::test]
+async fn a_normal_job_of_a_limited_key_does_not_starve_while_other_keys_work() {
+    let (test, mut desk) = (start(1).await, Desk::new());
+    let (normal, high, other) = (1, 2, 3);
+    let limited = |job| NewJob::new(job).key("anna").concurrency(1);
+    test[0].push(limited(normal)).await.unwrap();
+    test[0].push_all((0..100).map(|_| limited(high).priority(Priority::High))).await;
+    desk.work(&test[0], 2);
+    for _ in 0..100 {
+        let running = desk.next().await;
+        if running.job.payload == normal {
+            return;
+        }
+        test[0].push(NewJob::new(other).key("bob")).await.unwrap();
+        assert_eq!(desk.finish(1).await, [other]);
+        running.end(Ok(()));
+    }
+    panic!("100 high jobs of the key have started, and its normal job has not");
+}

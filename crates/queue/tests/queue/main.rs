@@ -1,5 +1,7 @@
 //! Queues on running nodes.
 
+mod crashes;
+mod deployments;
 mod keys;
 mod operations;
 mod own_state;
@@ -22,6 +24,10 @@ const HOUR: Duration = Duration::from_secs(3_600);
 async fn start(count: usize) -> TestCluster<Queue<u32>> {
     let setup = |cluster| async move { Ok(Queues::attach(&cluster).await?.queue("jobs")?) };
     TestCluster::start(count, setup).await.unwrap()
+}
+
+async fn start_queues(count: usize) -> TestCluster<Queues> {
+    TestCluster::start(count, |cluster| async move { Ok(Queues::attach(&cluster).await?) }).await.unwrap()
 }
 
 async fn soon<T>(work: impl Future<Output = T>) -> T {

@@ -1,6 +1,6 @@
 //! What operators see and do.
 
-use slimcluster_queue::{JobError, NewJob};
+use slimcluster_queue::{JobError, JobState, NewJob};
 
 use super::{Desk, HOUR, soon, start, until};
 
@@ -27,6 +27,8 @@ async fn a_cancelled_job_is_gone_and_the_next_ordered_one_follows_its_handler() 
     let pushed = test[0].push_all([ordered(1), ordered(2).delay(HOUR), ordered(3), ordered(4)]).await;
     let ids: Vec<_> = pushed.into_iter().map(|pushed| pushed.unwrap().id()).collect();
     let running = desk.next().await;
+    let listed = test[2].jobs(Some(ids[0]), 2).await.unwrap().into_iter().map(|job| (job.id, job.state));
+    assert_eq!(listed.collect::<Vec<_>>(), [(ids[1], JobState::Delayed), (ids[2], JobState::Ready)]);
     for id in [ids[2], ids[1], ids[0]] {
         assert!(test[1].cancel(id).await.unwrap());
     }

@@ -67,7 +67,7 @@ async fn one_command_changes_the_state_and_pushes_a_job_for_the_same_workers() {
     assert_eq!((again.is(), again.end(Ok(())), desk.finish(1).await), ((1, 3), 1, vec![2]));
     test[2].0.push(7).await.unwrap();
     assert_eq!(desk.finish(1).await, [7]);
-    assert!(test.node(2).metrics().to_string().contains("slimcluster_queue_dead{queue=\"mails\"} 0\n"));
+    assert!(test.node(2).metrics().to_string().contains("slimcluster_queue_dead{queue=\"shop/mails\"} 0\n"));
 
     let deaf = Queue::within(&test[2].1, "deaf", |shop| &shop.mails, Command::Mails, |_| None).unwrap();
     assert_eq!(deaf.pause().await, Err(QueueError::NoReply));

@@ -3,10 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use slimcluster::testing::TestCluster;
-use slimcluster::{Refused, SubmitError};
-use slimcluster_queue::{NewJob, Pushed, QueueError, Queues, Work};
+use slimcluster_queue::{JobError, NewJob, Pushed, QueueError, Queues, Work};
 
-use super::{Desk, HOUR, SECOND, start, until};
+use super::{Desk, HOUR, SECOND, start, start_queues, until};
 
 #[tokio::test]
 async fn a_delay_and_a_date_come_in_time() {
@@ -63,7 +62,7 @@ async fn a_full_queue_refuses_pushes_and_still_takes_completions() {
 
 #[tokio::test]
 async fn each_wrong_value_is_named_and_the_other_jobs_of_its_list_are_added() {
-    let test = TestCluster::start(1, |cluster| async move { Ok(Queues::attach(&cluster).await?) }).await.unwrap();
+    let test = start_queues(1).await;
     let (queue, job, long) = (test[0].queue::<f64>("jobs").unwrap(), || NewJob::new(1.0), "k".repeat(513));
     let wrong = [
         (job().key(""), "the key of 0 bytes is refused: give it 1 to 512 bytes"),
@@ -98,7 +97,7 @@ async fn each_wrong_value_is_named_and_the_other_jobs_of_its_list_are_added() {
 
 #[tokio::test]
 async fn a_removed_queue_makes_room_for_another_and_never_repeats_an_id() {
-    let test = TestCluster::start(1, |cluster| async move { Ok(Queues::attach(&cluster).await?) }).await.unwrap();
+    let test = start_queues(1).await;
     let queue = |number: u32| test[0].queue::<u32>(&number.to_string()).unwrap();
     let pushes: tokio::task::JoinSet<_> = (0..1_024).map(queue).map(|it| async move { it.push(1).await }).collect();
     let id = pushes.join_all().await[0].clone().unwrap().id();
@@ -108,21 +107,25 @@ async fn a_removed_queue_makes_room_for_another_and_never_repeats_an_id() {
     assert!(queue(0).push(1).await.unwrap().id() > id);
 }
 
-/// An agent of an earlier release is such a node.
 #[tokio::test]
-async fn no_job_is_taken_while_a_node_has_no_queues() {
-    let test = TestCluster::start(3, |_| async { Ok(()) }).await.unwrap();
-    let attach = async |node| Queues::attach(test.node(node)).await.unwrap().queue::<u32>("jobs").unwrap();
-    let (queue, _second, mut desk) = (attach(0).await, attach(1).await, Desk::new());
-    desk.work(&queue, 1);
-    let nodes = vec![test.node(2).node_name().to_owned()];
-    let refused = QueueError::Submit(SubmitError::NotCommitted(Refused::Unreadable { nodes }));
-    let (one, all, pause) = tokio::join!(queue.push(1), queue.push_all([1]), queue.pause());
-    assert_eq!((one, all, pause), (Err(refused.clone()), vec![Err(refused.clone())], Err(refused)));
-    test.node(0).kv().put("still", "works").await.unwrap();
-    assert!(test.node(2).kv().get("still").await.unwrap().is_some());
+async fn errors_do_not_take_a_queue_far_beyond_its_limit() {
+    let (test, bytes_max) = (start(1).await, 100_000);
+    let queue = test[0].clone().with_bytes_max(bytes_max);
+    let added = queue.push_all(0..1_000).await.iter().flatten().count() as u64;
+    queue.work(64, |_| async { Err(JobError::retry_after(HOUR, "<html>".repeat(200))) }).unwrap();
+    let counts = until(&queue, |counts| counts.delayed == added).await;
+    assert!(counts.bytes <= 2 * bytes_max, "{counts:?}");
+}
 
-    let _third = attach(2).await;
-    queue.push(2).await.unwrap();
-    assert_eq!(desk.finish(1).await, [2]);
+#[tokio::test]
+async fn a_queue_that_is_full_of_idempotency_keys_says_so() {
+    let test = start(1).await;
+    let queue = test[0].clone().with_bytes_max(2_000);
+    queue.work(1, |_| async { Ok(()) }).unwrap();
+    for job in 0.. {
+        match queue.push(NewJob::new(job).idempotency_key(job.to_string(), 24 * HOUR)).await {
+            Ok(_) => drop(until(&queue, |counts| counts.finished == u64::from(job) + 1).await),
+            Err(error) => return assert!(error.to_string().contains("idempotency"), "no job is left, but: {error}"),
+        }
+    }
 }

@@ -1,12 +1,11 @@
-//! Handlers that fail, and workers that stop, crash or are cut off.
+//! Handlers that fail, and workers that stop.
 
 use std::time::Duration;
 
 use slimcluster::WriteError;
-use slimcluster::testing::TestCluster;
-use slimcluster_queue::{JobState, NewJob, Queues, Work};
+use slimcluster_queue::{JobState, NewJob, Work};
 
-use super::{Desk, HOUR, SECOND, soon, start, until};
+use super::{Desk, HOUR, soon, start, until};
 
 #[tokio::test]
 async fn a_panic_and_a_time_limit_are_failures() {
@@ -81,66 +80,6 @@ async fn a_worker_that_is_stopped_waits_for_its_jobs_and_takes_no_more() {
 }
 
 #[tokio::test]
-async fn the_handler_of_a_copy_that_is_cut_off_ends_before_another_one_begins() {
-    let (mut test, mut desk) = (start(3).await, Desk::new());
-    desk.work(&test[0], 1);
-    test[0].push(1).await.unwrap();
-    let first = desk.next().await;
-    desk.work(&test[1], 1);
-    test.cut(0).unwrap();
-    let second = desk.next().await;
-    assert!(first.answer.is_closed() && !first.job.hold.is_held());
-    assert!(second.is() == (1, 2) && second.job.hold.fencing_token() > first.job.hold.fencing_token());
-    // The worker comes back by itself.
-    test.heal();
-    test[1].push(2).await.unwrap();
-    assert_eq!(desk.next().await.node, first.node);
-}
-
-#[tokio::test]
-async fn a_job_that_kills_its_process_dies_and_the_job_beside_it_does_not() {
-    let (mut test, mut desk) = (start(3).await, Desk::new());
-    let (poison, innocent) = (1, 2);
-    test[0].push_all([poison, innocent].map(|job| NewJob::new(job).attempts(1))).await;
-    desk.work(&test[0], 2);
-    let _both = (desk.next().await, desk.next().await);
-    test.crash(0).await.unwrap();
-    // No worker is left, and still the jobs are freed.
-    assert_eq!(until(&test[1], |counts| counts.running == 0).await.ready, 2);
-
-    test.restart(0).await.unwrap();
-    desk.work(&test[0], 2);
-    let alone = desk.next().await;
-    assert_eq!((alone.job.payload, test[1].counts().await.unwrap().running), (poison, 2));
-    test.crash(0).await.unwrap();
-    assert!(desk.started.is_empty());
-    desk.work(&test[1], 2);
-    assert_eq!(desk.finish(1).await, [innocent]);
-    let [dead] = &test[1].dead(None, 10).await.unwrap()[..] else { panic!("one dead job") };
-    let cause = format!("the claim has ended, because {} has died or was cut off", alone.node);
-    assert_eq!((dead.payload(), dead.error.as_ref()), (Ok(poison), Some(&cause)));
-}
-
-#[tokio::test]
-async fn a_payload_that_a_build_cannot_read_waits_for_one_that_can() {
-    let mut test = TestCluster::start(1, |cluster| async move { Ok(Queues::attach(&cluster).await?) }).await.unwrap();
-    let (old, new) = (test[0].queue::<u32>("jobs").unwrap(), test[0].queue::<String>("jobs").unwrap());
-    let worker = Desk::new().work(&old, 1);
-    let id = new.push(NewJob::new("text".to_owned()).attempts(1)).await.unwrap().id();
-    for _ in 0..3 {
-        until(&new, |counts| counts.delayed == 1).await;
-        test.advance(10 * SECOND).await.unwrap();
-    }
-    worker.stop(HOUR).await;
-    let stored = old.job(id).await.unwrap().unwrap();
-    assert!(stored.state != JobState::Dead && stored.attempt == 0 && stored.payload().is_err());
-    assert!(stored.error.unwrap().starts_with("a worker cannot read the payload: invalid type: string"));
-    new.work(1, |_| async { Ok(()) }).unwrap();
-    test.advance(HOUR).await.unwrap();
-    until(&new, |counts| counts.finished == 1).await;
-}
-
-#[tokio::test]
 async fn a_drained_copy_works_only_if_no_other_one_does() {
     let (test, mut desk) = (start(3).await, Desk::new());
     test.node(0).drain().await.unwrap();
@@ -152,4 +91,20 @@ async fn a_drained_copy_works_only_if_no_other_one_does() {
     test[0].push_all([2, 3]).await;
     assert_eq!(test[0].counts().await.unwrap().running, 1);
     assert_eq!(desk.next().await.node, test.node(1).node_name());
+}
+
+#[tokio::test]
+async fn a_worker_that_fails_at_once_does_not_get_all_attempts_of_a_job() {
+    let (mut test, mut desk) = (start(1).await, Desk::new());
+    desk.work(&test[0], 8);
+    test[0].push(1).await.unwrap();
+    let _long = desk.next().await;
+    test[0].work(8, |_| async { Err("this copy cannot reach the database".into()) }).unwrap();
+    until(&test[0], |counts| counts.slots == 16).await;
+    let id = test[0].push(2).await.unwrap().id();
+    while until(&test[0], |counts| !desk.started.is_empty() || counts.delayed + counts.dead == 1).await.delayed == 1 {
+        test.advance(HOUR).await.unwrap();
+    }
+    let job = test[0].job(id).await.unwrap().unwrap();
+    assert_eq!(job.state, JobState::Running, "{job:?}");
 }

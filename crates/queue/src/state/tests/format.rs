@@ -59,6 +59,7 @@ fn commands_and_replies_keep_their_bytes() {
         Command::Claim { owner: text(), ttl: time, max: 12 },
         Command::Extend { id, token: 13, ttl: Some(time) },
         Command::End(Ended(id, 14, Ending::Finished)),
+        Command::Finish(vec![(id, 14)]),
         Command::Pause,
         Command::Resume,
         Command::Cancel(id),
@@ -68,7 +69,7 @@ fn commands_and_replies_keep_their_bytes() {
     ];
     let replies = [Reply::Done, Reply::Conflict, Reply::Added(id), Reply::Duplicate(id), Reply::Full(15)];
     let more = [Reply::AllFull, Reply::TooManyQueues, Reply::TooLate, Reply::Claimed(vec![(id, 16)])];
-    let all = (commands, [&replies[..], &more].concat());
+    let all = (commands, [&replies[..], &more, &[Reply::NotClaimed(vec![id])]].concat());
     assert_eq!(rmp_serde::to_vec_named(&all).unwrap(), COMMANDS);
     let read: (Vec<Command>, Vec<Reply>) = rmp_serde::from_slice(COMMANDS).unwrap();
     assert_eq!(format!("{read:?}"), format!("{all:?}"));

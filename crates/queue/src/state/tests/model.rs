@@ -60,6 +60,9 @@ impl Model {
             (Command::Push(push), Reply::Added(id)) => self.add(now, *id, push),
             (Command::Report(all), _) => all.iter().for_each(|ended| self.end(now, ended, true)),
             (Command::End(ended), _) => self.end(now, ended, false),
+            (Command::Finish(claims), _) => {
+                claims.iter().for_each(|(id, token)| self.end(now, &Ended(*id, *token, Ending::Finished), false));
+            }
             (Command::Leave(worker) | Command::Retire(worker), _) => {
                 let claims = self.jobs.values_mut().filter_map(|job| job.claim.as_mut());
                 claims.filter(|claim| claim.worker == Some(*worker)).for_each(|claim| claim.until = now);

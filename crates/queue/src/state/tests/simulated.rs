@@ -96,7 +96,8 @@ fn wild(cx: &ApplyContext, rng: &mut Random, queue: &Backlog, new_worker: Worker
     match rng.below(40) {
         0..14 => Command::Push(push(cx, rng)),
         14..26 if is_worker != rng.chance(1, 12) => Command::Report(vec![Ended(id, token, ending(rng))]),
-        14..26 => Command::End(Ended(id, token, ending(rng))),
+        14 | 15 => Command::Finish(vec![(id, token), (any_job, token)]),
+        16..26 => Command::End(Ended(id, token, ending(rng))),
         26..28 if workers.len() < 3 => offer(new_worker, 1 + rng.below(3) as u32, rng.chance(1, 5)),
         28 => Command::Leave(worker),
         29 => Command::Retire(worker),
