@@ -16,8 +16,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A change moves up to this many entries.
 const PAGE_MAX: usize = 96;
-/// A page grows by this many entries, because doubling would waste a quarter of the memory.
-const GROWTH: usize = 4;
+/// A page grows by this many entries. Doubling would waste a quarter of the memory, and small steps leave many holes.
+const GROWTH: usize = 16;
 
 // Invariant: no page is empty. The key of a page is at most its first entry, and above all entries of earlier pages.
 #[derive(Clone, Debug)]
@@ -111,7 +111,7 @@ impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
         if page.is_empty() {
             let first = first.clone();
             self.pages.remove(&first);
-        } else if page.len() + GROWTH < page.capacity() / 4 {
+        } else if page.capacity() > GROWTH && page.len() < page.capacity() / 4 {
             page.shrink_to_fit();
         }
         Some(value)
