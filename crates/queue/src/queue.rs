@@ -126,8 +126,8 @@ impl<J> Queue<J> {
         self.read(|queue| queue.job(id)).await
     }
 
-    /// Lists the jobs after this id in all states, the oldest first. A page has at most `limit` jobs, at most 1,000, and
-    /// about 4 MiB. Continue with its last id until a page is empty.
+    /// Lists the jobs after this id in all states, the oldest first. A page has at most `limit` jobs, at most 1,000,
+    /// and about 4 MiB. Continue with its last id until a page is empty.
     ///
     /// # Errors
     /// Like [`Queue::counts`].

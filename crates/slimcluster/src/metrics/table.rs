@@ -118,3 +118,24 @@ impl fmt::Debug for ShownTable {
         f.debug_tuple("ShownTable").field(&self.source.table.name).finish()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::driver::shared;
+
+    #[test]
+    fn tables_of_one_name_are_one_metric_until_their_handles_are_dropped() {
+        let cluster = Cluster::new(Arc::new(shared()), Arc::default());
+        let table = || Table::new("cache", "Caches").counter("hits", "The hits.");
+        let first = cluster.show_table(table(), || vec![("a\"\n".to_owned(), vec![1, 2])]);
+        let second = cluster.show_table(table(), || vec![("b".to_owned(), Vec::new())]);
+        let head = "# HELP slimcluster_cache_hits_total The hits.\n# TYPE slimcluster_cache_hits_total counter\n";
+        let rows =
+            [r#"{cache="a\"\n"} 1"#, r#"{cache="b"} 0"#].map(|row| format!("slimcluster_cache_hits_total{row}\n"));
+        let text = cluster.metrics().to_string();
+        assert!(text.ends_with(&format!("{head}{}", rows.concat())), "{text}");
+        drop((first, second));
+        assert_eq!(cluster.tables().count(), 0);
+    }
+}

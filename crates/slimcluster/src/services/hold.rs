@@ -169,19 +169,36 @@ impl fmt::Debug for Hold {
 mod tests {
     use std::sync::Arc;
 
-    use slimcluster_core::{Index, Term};
+    use slimcluster_core::Term;
     use tokio::time::timeout;
 
     use super::*;
     use crate::driver::{Clock, shared};
 
-    /// Another process may begin at once, so nothing of the work may live on.
-    #[tokio::test]
-    async fn work_is_dropped_as_soon_as_its_hold_ends() {
+    fn held() -> (Hold, Grant) {
         let clock = Clock::start();
         let until = clock.now() + Duration::from_secs(60);
         let grant = Grant::new(Index(7), Fence::Leader(Term(1)), clock, until);
-        let held = Hold::new(&Cluster::new(Arc::new(shared()), Arc::default()), grant.clone());
+        (Hold::new(&Cluster::new(Arc::new(shared()), Arc::default()), grant.clone()), grant)
+    }
+
+    #[tokio::test]
+    async fn a_part_ends_with_every_hold_around_it_and_ends_no_other() {
+        let (whole, grant) = held();
+        let (outer, other) = (whole.part(8), whole.part(9));
+        let inner = outer.part(10);
+        assert_eq!([&whole, &outer, &inner].map(Hold::fencing_token), [7, 8, 10]);
+        let lost = async { tokio::join!(inner.lost(), async { drop(outer) }) };
+        timeout(Duration::from_secs(10), lost).await.unwrap();
+        assert_eq!([&whole, &other, &inner].map(Hold::is_held), [true, true, false]);
+        grant.end();
+        assert!(!other.is_held());
+    }
+
+    /// Another process may begin at once, so nothing of the work may live on.
+    #[tokio::test]
+    async fn work_is_dropped_as_soon_as_its_hold_ends() {
+        let (held, grant) = held();
         let work = tokio::spawn(async move { held.run_to_the_end(std::future::pending::<()>()).await });
         tokio::task::yield_now().await;
         grant.end();
