@@ -16,7 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A change moves up to this many entries.
 const PAGE_MAX: usize = 96;
-/// A page grows by this many entries. Doubling would waste a quarter of the memory, and small steps leave many holes.
+/// A page grows by this many entries, because doubling would waste a quarter of the memory.
 const GROWTH: usize = 16;
 
 // Invariant: no page is empty. The key of a page is at most its first entry, and above all entries of earlier pages.
