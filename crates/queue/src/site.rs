@@ -1,4 +1,4 @@
-//! What all handles of the queues in one state machine share: the way to the log, the keeper and the metrics.
+//! A site has the parts that all queues of one state machine share: the way to the log, the keeper and the metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

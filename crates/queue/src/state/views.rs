@@ -1,4 +1,4 @@
-//! What workers, callers and operators read from a queue.
+//! The views of a queue for workers, callers and operators.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -35,7 +35,7 @@ pub struct Worker {
     task: JoinHandle<()>,
 }
 
-/// All that the shifts and attempts of one worker share.
+/// The shifts and attempts of one worker share these values.
 pub(super) struct Setup {
     pub site: Arc<Site>,
     pub queue: Arc<str>,

@@ -1,4 +1,4 @@
-//! What a handler gets, and what it can answer.
+//! The argument and the error of a handler.
 
 use std::fmt;
 use std::time::Duration;

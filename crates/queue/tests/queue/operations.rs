@@ -1,4 +1,4 @@
-//! What operators see and do.
+//! Pauses, cancellations, dead jobs and metrics.
 
 use slimcluster_queue::{JobError, JobState, NewJob};
 

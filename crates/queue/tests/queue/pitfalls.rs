@@ -1,4 +1,4 @@
-//! What goes wrong in other queues. Each test is about one public report.
+//! Each test recreates a public bug report about another queue.
 
 use slimcluster_queue::{JobError, JobState, NewJob, Pushed, Work};
 
