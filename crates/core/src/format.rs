@@ -6,6 +6,7 @@
 //! | 1 | release 4a616ad0, and later builds in a cluster that 82d91938 did not begin | MessagePack |
 //! | 2 | later builds in a cluster that 82d91938 began | Postcard up to the conversion, then MessagePack |
 //! | 3 | later builds, from the first fenced command on | as in the version before; codec 3 wraps a command |
+//! | 4 | later builds, from the first command for a machine on disk on | as before; codec 4 is for such a machine |
 //!
 //! No file says which kind of version 1 it holds, but the log does: a machine entry of 82d91938 names no node. The
 //! *conversion* rewrites nothing. It is the first machine entry that asks for version 2. So it is atomic, and it has
@@ -14,6 +15,7 @@
 //! A node writes the lowest version that can hold its data. So an operator can go back to an older build until the
 //! cluster needs a newer format.
 
+use crate::machine::disk::CODEC_DISK;
 use crate::machine::{CODEC_FENCED, MachineEntry};
 use crate::{Index, Run, RunKind};
 
@@ -23,8 +25,10 @@ pub const FORMAT_FIRST: u32 = 1;
 pub const FORMAT_CONVERTED: u32 = 2;
 /// The version of a log with a fenced command. Snapshots hold no commands, so they never need it.
 pub const FORMAT_FENCED: u32 = 3;
+/// The version of a log with a command for a machine on disk, and of a snapshot after such a command.
+pub const FORMAT_DISK: u32 = 4;
 /// This build reads all versions up to this one.
-pub const FORMAT_MAX: u32 = FORMAT_FENCED;
+pub const FORMAT_MAX: u32 = FORMAT_DISK;
 
 /// How the commands at some place of a log are encoded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,6 +71,7 @@ pub fn raised_by(run: &Run) -> Option<u32> {
     match run.kind() {
         RunKind::Machine => MachineEntry::decode(&run.payload()).ok()?.format,
         RunKind::Command if run.header().codec == CODEC_FENCED => Some(FORMAT_FENCED),
+        RunKind::Command if run.header().codec == CODEC_DISK => Some(FORMAT_DISK),
         _ => None,
     }
 }

@@ -267,6 +267,18 @@ mutants! {
     CommandFenceIgnored = "command-fence-ignored",
     /// Events: a subscriber is not told that a snapshot has covered events.
     EventGapUntold = "event-gap-untold",
+    /// State on disk: after a start, a machine applies the commands again that its bookmark includes.
+    BookmarkIgnored = "bookmark-ignored",
+    /// State on disk: a snapshot counts, and frees the log, before the machine has synced its commands.
+    LogFreedBeforeStateSynced = "log-freed-before-state-synced",
+    /// State on disk: a node keeps a snapshot of the leader before it has an image with its commands.
+    SnapshotKeptWithoutImage = "snapshot-kept-without-image",
+    /// State on disk: a machine continues although it lacks commands that the snapshot covers.
+    MissingStateUsed = "missing-state-used",
+    /// State on disk: a machine applies entries that the log of its node does not hold durably.
+    StateAheadOfLog = "state-ahead-of-log",
+    /// State on disk: a transfer continues in the middle of another image.
+    ImagesMixed = "images-mixed",
     /// Shards: a shard counts although a process with another number of shards holds an older one.
     RivalShardsIgnored = "rival-shards-ignored",
     /// Schedules: a due time counts as done as soon as its run has begun.

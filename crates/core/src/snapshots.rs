@@ -2,6 +2,7 @@
 //! whole snapshot in memory.
 
 use std::io::{self, Read, Write};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -41,6 +42,12 @@ pub trait SnapshotStore: Send + Sync {
     /// # Errors
     /// There is no such snapshot, or it cannot be read.
     fn open_unfinished(&self, index: Index) -> Result<Arc<dyn Snapshot>, StorageError>;
+
+    /// The folder in which the state machines on disk keep their files. It need not exist yet. A storage with another
+    /// identity must name another folder. The default is that a durable storage supports no such machines.
+    fn folder(&self) -> Option<PathBuf> {
+        None
+    }
 }
 
 /// An open snapshot. It stays readable when the storage deletes the snapshot.
@@ -63,6 +70,8 @@ pub trait Snapshot: Send + Sync {
 pub struct Received {
     pub pieces: u64,
     pub is_complete: bool,
+    /// The snapshot is complete, but a machine on disk still fetches its state.
+    pub awaits_disk: bool,
     /// The hash of the last piece.
     link: u64,
 }
@@ -92,7 +101,7 @@ impl Received {
     }
 
     pub fn add(&mut self, piece: &[u8]) {
-        *self = Received { pieces: self.pieces + 1, is_complete: piece.len() < PIECE_BYTES, link: xxh3_64(piece) };
+        (self.pieces, self.is_complete, self.link) = (self.pieces + 1, piece.len() < PIECE_BYTES, xxh3_64(piece));
     }
 }
 

@@ -1,6 +1,7 @@
 //! A layer over [`Disk`] that completes short reads and writes. Its errors name the file and the operation.
 
 use std::io::{self, ErrorKind};
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use rustix::io::Errno;
@@ -67,6 +68,11 @@ impl Directory {
 
     pub fn path(&self) -> String {
         self.path.to_string()
+    }
+
+    /// The path of a file or folder in the directory, if that is in the file system.
+    pub fn path_of(&self, name: &str) -> Option<PathBuf> {
+        Some(self.disk.path()?.join(name))
     }
 
     /// False only if the disk certainly lacks this many free bytes.

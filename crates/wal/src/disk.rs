@@ -3,6 +3,7 @@
 //! The log uses files only through these traits, so that the simulator can put a faulty disk below the log.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 /// One directory. The log never reads from a folder in it.
@@ -34,6 +35,11 @@ pub trait Disk: Send + Sync + 'static {
 
     /// An upper bound of the free space, if the system tells one.
     fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// The path of the directory, if it is in the file system.
+    fn path(&self) -> Option<&Path> {
         None
     }
 

@@ -3,6 +3,7 @@
 //! A file gets its final name only when it is complete. The newest two files are kept, in case one is damaged.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -19,7 +20,7 @@ use crate::error::WalError;
 use crate::frame;
 use crate::mutants::mutant;
 use crate::record::Fields;
-use crate::spare;
+use crate::{spare, stores};
 
 const PREFIX: &str = "snapshot-";
 /// The file with the baseline of a log whose oldest segments were deleted.
@@ -285,6 +286,11 @@ impl SnapshotStore for Snapshots {
         let directory = self.directory.upgrade()?;
         let file = self.newest.get(index).map_or_else(|| directory.open(&name(index)).map_err(or_full), Ok)?;
         Ok(Arc::new(StoredSnapshot { file, store: self.store, index }))
+    }
+
+    fn folder(&self) -> Option<PathBuf> {
+        let directory = self.directory.upgrade().ok()?;
+        directory.path_of(&stores::folder_of_machines(directory.store, self.store))
     }
 
     fn open_unfinished(&self, index: Index) -> Result<Arc<dyn Snapshot>, StorageError> {

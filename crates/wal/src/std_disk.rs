@@ -166,6 +166,10 @@ impl Disk for StdDisk {
         Some(counts.f_bfree.saturating_mul(counts.f_frsize))
     }
 
+    fn path(&self) -> Option<&Path> {
+        Some(&self.path)
+    }
+
     fn describe(&self) -> String {
         self.path.display().to_string()
     }

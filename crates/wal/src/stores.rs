@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use slimcluster_core::storage::{Damaged, Phase};
+use slimcluster_core::types::StoreId;
 
 use crate::device::Directory;
 use crate::error::{Damage, WalError};
@@ -16,6 +17,8 @@ use crate::mutants::Planted;
 use crate::{Disk, hard_state, peers, segment, snapshots, spare};
 
 const GIVEN_UP: &str = "given-up-";
+/// The folder of the state machines on disk. The log never reads it, but gives it up with the store.
+const MACHINES: &str = "machines";
 /// If one new store after the other is damaged, the disk or the build is faulty.
 pub(crate) const DAMAGED_MAX: usize = 3;
 
@@ -28,8 +31,15 @@ pub(crate) fn split(full: &str) -> Option<(u32, &str)> {
     let numbered = full.split_once('.').and_then(|(store, name)| Some((number(store)?, name)));
     let (store, name) = numbered.filter(|(store, name)| full_name(*store, name) == full).unwrap_or((1, full));
     let stem = name.strip_suffix(".new").unwrap_or(name);
-    let is_named = [identity::NAME, hard_state::NAME, peers::NAME, snapshots::BEGINNING, spare::NAME].contains(&stem);
-    (is_named || segment::number(stem).is_some() || snapshots::index(stem).is_some()).then_some((store, name))
+    let names = [identity::NAME, hard_state::NAME, peers::NAME, snapshots::BEGINNING, spare::NAME, MACHINES];
+    (names.contains(&stem) || segment::number(stem).is_some() || snapshots::index(stem).is_some())
+        .then_some((store, name))
+}
+
+/// The folder for the state machines on disk, within the directory. It names the store, so that a new store never
+/// continues with a state that an operator has left behind.
+pub(crate) fn folder_of_machines(store: u32, id: StoreId) -> String {
+    format!("{}/{:032x}", full_name(store, MACHINES), id.0)
 }
 
 fn number(text: &str) -> Option<u32> {
@@ -54,8 +64,9 @@ impl Stores {
 
     pub fn of(directory: &Directory) -> Result<Stores, WalError> {
         let names = directory.list_all()?;
-        // An older build leaves the spare behind when it gives a store up.
-        let files = names.iter().filter_map(|name| split(name)).filter(|(_, name)| *name != spare::NAME);
+        // An older build leaves these behind when it gives a store up.
+        let files =
+            names.iter().filter_map(|name| split(name)).filter(|(_, name)| ![spare::NAME, MACHINES].contains(name));
         let present: BTreeSet<u32> = files.map(|(store, _)| store).collect();
         let folder = |name: &String| number(name.strip_prefix(GIVEN_UP)?.split('/').next()?);
         let given_up: BTreeSet<u32> = names.iter().filter_map(folder).collect();

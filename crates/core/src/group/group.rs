@@ -280,7 +280,8 @@ impl Group {
         state.applied = state.applied.max(applied.through);
         (state.deadline, state.format, state.waiting) = (applied.deadline, applied.format, applied.waiting);
         if let Some(builds) = applied.builds {
-            state.without_fences = builds.without_fences;
+            // A machine that has just been registered knows nothing yet.
+            (state.without_fences, state.told_durable) = (builds.without_fences, builds.has_disks.then_some(Index(0)));
         }
         state.feed(now, raft::Input::Applied(applied.through));
         self.tenures.on_applied(applied.opened);
@@ -515,6 +516,15 @@ impl Group {
         self.snapshots.maybe_keep(cx, &self.state, |index| self.sender.is_sending(index, now));
         if let Some(freed) = self.snapshots.maybe_free_log(cx, &mut self.state) {
             self.sender.forget_before(freed);
+        }
+    }
+
+    /// Entries after the commit index may still be replaced, so they do not count.
+    pub(crate) fn tell_durable(&mut self, cx: &mut Context) {
+        let (Some(told), Some(raft)) = (&mut self.state.told_durable, &self.state.raft) else { return };
+        let durable = raft.durable_index().min(raft.commit_index());
+        if std::mem::replace(told, durable) < durable {
+            cx.outbox.push(Output::Durable(durable));
         }
     }
 

@@ -32,6 +32,8 @@ pub(crate) struct State {
     pub(super) format: LogFormat,
     /// The nodes that would halt at a fenced command.
     pub(super) without_fences: Vec<NodeId>,
+    /// The last [`Output::Durable`](crate::node::io::Output::Durable). `None` without a machine on disk.
+    pub(super) told_durable: Option<Index>,
     /// The earliest deadline of the state machines.
     pub(super) deadline: Option<LogTime>,
     /// Why the state machines do not apply the next entry.
@@ -50,6 +52,7 @@ impl State {
             applied: Index(0),
             format: LogFormat::default(),
             without_fences: Vec::new(),
+            told_durable: None,
             deadline: None,
             waiting: None,
         }

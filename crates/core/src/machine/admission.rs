@@ -79,7 +79,11 @@ impl<'a> Admission<'a> {
         mutant!(UnreadableApplied => return Vec::new());
         let header = self.header;
         let variant = variant_of(command.codec, command.bytes);
-        let reads = |readable: &ReadableCommands| readable.reads(command.codec, header.command_version, variant);
+        // Two engines could decide differently. The nodes with the older one are named as unable.
+        let engine = named.readable_by.values().map(ReadableCommands::engine).max().flatten();
+        let reads = |readable: &ReadableCommands| {
+            readable.reads(command.codec, header.command_version, variant) && readable.engine() == engine
+        };
         // This is the usual case, and it needs no allocation.
         if named.is_everywhere && named.readable_by.values().all(reads) {
             return Vec::new();

@@ -1,34 +1,31 @@
 //! The host runs the state machines of one Raft group. It applies committed runs in slices, each command at most once.
 
+mod snapshots;
+
 use std::collections::VecDeque;
-use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
+use super::disk::{Disks, Needs};
 use super::entry::{MachineEntry, SessionEntry};
 use super::fenced::{CODEC_FENCED, Fences};
 use super::outcome::{Applied, Builds, CommandStatus, Waiting};
 use super::readable::ReadableCommands;
-use super::replicated::{Named, Replicated};
+use super::replicated::Replicated;
 use super::slice::{Budget, Slice};
-use super::snapshot::{self, Contents, EncodedState, NewSnapshot, Source, StoredState, Written, unwritable};
+use super::snapshot::{EncodedState, StoredState, Written};
 use super::state_machine::ApplyContext;
 use super::to_apply::{Progress, ToApply};
 use super::typed::{Machine, MachineError};
 use crate::format::{self, FORMAT_CONVERTED, LogFormat};
 use crate::mutants::mutant;
 use crate::run::{Cursor, EntryRef};
-use crate::situations::{Situation, sometimes};
-use crate::snapshots::{PieceReader, Received, SnapshotStore};
+use crate::situations::{Situation, sometimes, sometimes_if};
+use crate::snapshots::{Received, SnapshotStore};
 use crate::sorted::VecMap;
 use crate::storage::Baseline;
 use crate::{CommandId, Generation, Index, LogTime, MachineId, NodeId, Opening, Run, RunHeader, RunKind, SessionId};
-
-/// The entry with the first configuration of the cluster.
-const FOUNDING: Index = Index(1);
 
 pub struct Host {
     owner: NodeId,
@@ -36,6 +33,7 @@ pub struct Host {
     /// The last session of this process. Kept after the session is closed, so that its late commands get an answer.
     own_session: Option<SessionId>,
     registered: VecMap<String, (Arc<dyn Machine>, ReadableCommands)>,
+    disks: Disks,
     /// Without a judge, no fence holds.
     fences: Option<Box<dyn Fences>>,
     replicated: Replicated,
@@ -51,6 +49,10 @@ pub struct Host {
     snapshot_bytes: u64,
     /// A snapshot has begun and not ended yet.
     is_writing: bool,
+    /// That snapshot is written, but a machine on disk has not synced its commands yet.
+    unsynced: Option<Written>,
+    /// The commands that the machines on disk need for a complete snapshot from another node.
+    unfetched: Needs,
     /// A snapshot from another node: its index, and the pieces that have arrived.
     receiving: Option<(Index, Received)>,
     /// The bytes of log since the last snapshot began.
@@ -88,6 +90,7 @@ impl Host {
             generation,
             own_session: None,
             registered: VecMap::new(),
+            disks: Disks::default(),
             fences: None,
             replicated: Replicated::default(),
             unclaimed: VecMap::new(),
@@ -97,6 +100,8 @@ impl Host {
             snapshot_at: Index(0),
             snapshot_bytes: 0,
             is_writing: false,
+            unsynced: None,
+            unfetched: Needs::new(),
             receiving: None,
             grown: 0,
             is_demanded: false,
@@ -142,6 +147,13 @@ impl Host {
             }
             machine.continue_after(self.restored_at);
             self.unclaimed.remove(&name);
+        }
+        self.disks.add(&name, machine.backlog());
+        let last_on_disk =
+            self.replicated.machines.values().find(|named| named.name == name).and_then(|it| it.last_on_disk);
+        if let Some(Err(error)) = last_on_disk.map(|last| self.disks.continue_after(&name, last)) {
+            self.halted = Some(format!("the state of {name:?} cannot be restored: {error}"));
+            return Err(error);
         }
         // This asks the user's `Deserialize` for the variants of the command.
         let mut readable = match guarded(|| Ok(machine.readable())) {
@@ -192,7 +204,7 @@ impl Host {
             let unannounced = self.compare_announcements(&mut applied.machines);
             applied.unannounced = Some(unannounced);
             let (versions, without_fences) = (self.replicated.versions(), self.replicated.nodes_without_fences());
-            applied.builds = Some(Box::new(Builds { versions, without_fences }));
+            applied.builds = Some(Box::new(Builds { versions, without_fences, has_disks: !self.disks.is_empty() }));
         }
         self.waiting.clone_from(&waiting);
         applied.through = self.replicated.applied;
@@ -223,190 +235,10 @@ impl Host {
             && self.registered.values().all(|(machine, _)| machine.inline())
     }
 
-    /// Whether [`Host::begin_snapshot`] returns a snapshot.
-    pub fn is_snapshot_due(&self) -> bool {
-        let after = self.snapshot_after.max(self.snapshot_bytes);
-        // The nodes write their snapshots at different times, so that the cluster never pauses as a whole.
-        let later = after / 1_024 * (self.owner.0 % 256) as u64;
-        let is_due = self.is_demanded || self.grown > after.saturating_add(later) && self.is_build_in_force();
-        let applied = self.replicated.applied;
-        let last = self.newest.as_ref().map_or(self.baseline.last.index, Run::last);
-        let is_between_entries = last == applied && self.passed <= applied;
-        is_due && is_between_entries && applied > self.snapshot_at && !self.is_writing && self.halted.is_none()
-    }
-
-    /// Whether all nodes know the versions of this build. Until then, an operator may go back to the old build, which
-    /// could not read a state of this one.
-    fn is_build_in_force(&self) -> bool {
-        let versions = |named: &Named| Some((named.version, self.registered.get(&named.name)?.1.version));
-        self.replicated.machines.values().filter_map(versions).all(|(in_force, own)| own <= in_force)
-    }
-
-    /// Makes a snapshot due, even if the old build could then not read the state any more. `damaged` is a snapshot that
-    /// cannot be read.
-    pub fn demand_snapshot(&mut self, damaged: Option<Index>) {
-        self.is_demanded = true;
-        if damaged == Some(self.snapshot_at) {
-            self.snapshot_at = Index(0);
-        }
-    }
-
-    /// Returns a snapshot to write, if one is due. No other snapshot becomes due before [`Host::end_snapshot`].
-    pub fn begin_snapshot(&mut self) -> Option<NewSnapshot> {
-        if !self.is_snapshot_due() {
-            return None;
-        }
-        (self.grown, self.is_demanded, self.is_writing) = (0, false, true);
-        let (sources, is_frozen) = match self.freeze() {
-            Ok((sources, is_frozen)) => (Ok(sources), is_frozen),
-            Err(error) => (Err(error), false),
-        };
-        let (baseline, replicated) = (self.baseline.clone(), self.replicated.clone());
-        Some(NewSnapshot { baseline, replicated, sources, store: Arc::clone(&self.snapshots), is_frozen })
-    }
-
-    /// Copies the states if every machine offers a copy. Returns whether they are copies.
-    fn freeze(&mut self) -> Result<(VecMap<MachineId, Source>, bool), MachineError> {
-        if let Some(run) = self.newest.take() {
-            self.baseline.advance(&run).map_err(|error| unwritable(io::Error::other(error)))?;
-        }
-        let sources = self.sources();
-        let copy = |(id, source): (&MachineId, &Source)| {
-            let copy = match source {
-                Source::Machine(machine) => {
-                    let copy = guarded(|| machine.frozen())?;
-                    copy.map(|copy| Source::Machine(if mutant!(StateNotFrozen) { Arc::clone(machine) } else { copy }))
-                }
-                Source::Snapshot(stored) => Some(Source::Snapshot(stored.clone())),
-            };
-            Ok(copy.map(|copy| (*id, copy)))
-        };
-        let copies: Option<_> = sources.iter().map(copy).collect::<Result<_, _>>()?;
-        let is_frozen = copies.is_some();
-        Ok((copies.unwrap_or(sources), is_frozen))
-    }
-
-    /// Takes note of a snapshot that was written. Returns its baseline, or why it could not be written. Returns `None`
-    /// if the storage has given it up for a newer one from another node.
-    pub fn end_snapshot(&mut self, Written { baseline, bytes }: Written) -> Option<Result<Baseline, String>> {
-        self.is_writing = false;
-        let index = baseline.last.index;
-        match bytes {
-            Ok(bytes) => {
-                if index > self.snapshot_at {
-                    (self.snapshot_at, self.snapshot_bytes) = (index, bytes);
-                }
-                // A snapshot from before the conversion leaves Postcard commands in the log.
-                self.is_demanded =
-                    matches!(self.replicated.format, LogFormat::Converted { at } if self.snapshot_at < at);
-                Some(Ok(baseline))
-            }
-            Err(_) if self.receiving.as_ref().is_some_and(|(newer, _)| *newer > index) => None,
-            Err(error) => Some(Err(format!("the snapshot at {index} is given up: {error}"))),
-        }
-    }
-
-    /// Stores the next piece of a snapshot from another node. Returns how much of the snapshot is here now. After an
-    /// interruption, a call without a piece finds this out.
-    pub fn receive(&mut self, index: Index, piece: Option<(u64, Bytes)>) -> Result<Received, String> {
-        if index <= self.replicated.applied {
-            // From here on, this host may write a snapshot of its own at the same index.
-            return Err(format!("the snapshot at {index} is no longer needed"));
-        }
-        // If a complete snapshot is offered again, the storage has lost it.
-        let begun = self.receiving.take().filter(|(at, begun)| *at == index && !begun.is_complete);
-        let mut received = match begun {
-            Some((_, received)) => received,
-            None => Received::of(&*self.snapshots, index).map_err(|error| error.to_string())?,
-        };
-        if let Some((number, bytes)) = piece.filter(|(number, _)| *number == received.pieces) {
-            if received.is_next(&bytes) {
-                self.snapshots.write(index, number, &bytes).map_err(|error| error.to_string())?;
-                received.add(&bytes);
-            } else {
-                // The sender has written this snapshot again, or another node sends it now.
-                received = Received::default();
-            }
-        }
-        self.receiving = Some((index, received));
-        Ok(received)
-    }
-
-    /// Writes the replicated state. Replicas that have applied the same log write equal bytes.
-    pub fn write_snapshot(&self, out: &mut dyn io::Write) -> Result<(), MachineError> {
-        if let Some(reason) = &self.halted {
-            // A machine that panicked may be half changed. No other node may get such a state.
-            return Err(MachineError::Panicked(reason.clone()));
-        }
-        snapshot::write(out, &self.replicated, &self.sources())
-    }
-
-    /// Where the state of each machine is now. Machines without a command have no state.
-    fn sources(&self) -> VecMap<MachineId, Source> {
-        let source = |(id, named): (&MachineId, &Named)| {
-            let source = match (self.unclaimed.get(&named.name), self.registered.get(&named.name)) {
-                (Some(stored), _) => Source::Snapshot(stored.clone()),
-                (None, Some((machine, _))) if named.touched => Source::Machine(Arc::clone(machine)),
-                _ => return None,
-            };
-            Some((*id, source))
-        };
-        self.replicated.machines.iter().filter_map(source).collect()
-    }
-
-    /// Begins after `baseline`, with the state from its snapshot. At the founding of the cluster, there is no snapshot,
-    /// and all states are empty.
-    ///
-    /// If the snapshot cannot be read, or a machine refuses its part, apply halts.
-    pub fn restore(&mut self, baseline: Baseline) -> Result<(), MachineError> {
-        self.halted = None;
-        let result = self.restore_states(&baseline);
-        if let Err(error) = &result {
-            self.halted = Some(format!("the state at {} cannot be restored: {error}", baseline.last.index));
-        }
-        let applied = baseline.last.index;
-        (self.baseline, self.newest, self.snapshot_at) = (baseline, None, applied);
-        (self.grown, self.waiting, self.passed) = (0, None, applied);
-        (self.readable_changed, self.is_restored) = (true, true);
-        while self.queue.front().is_some_and(|run| run.last() <= applied) {
-            self.queue.pop_front();
-        }
-        self.cursor = Cursor::default();
-        self.queued_through = self.queue.back().map_or(applied, Run::last);
-        result
-    }
-
-    fn restore_states(&mut self, baseline: &Baseline) -> Result<(), MachineError> {
-        self.unclaimed.clear();
-        let applied = baseline.last.index;
-        if applied <= FOUNDING {
-            self.replicated = Replicated { applied, ..Replicated::default() };
-            return Ok(());
-        }
-        let snapshot = self.snapshots.open(applied).map_err(|error| snapshot::unreadable(io::Error::other(error)))?;
-        let Contents { replicated, mut states, bytes } = snapshot::read(PieceReader::new(snapshot), applied)?;
-        (self.replicated, self.snapshot_bytes, self.restored_at) = (replicated, bytes, applied);
-        self.own_session = self.replicated.sessions.of(self.owner, self.generation).or(self.own_session);
-        for (id, named) in self.replicated.machines.iter() {
-            let state = states.remove(id);
-            match (self.registered.get(&named.name), state) {
-                (Some((machine, _)), state) => {
-                    guarded(|| machine.restore(state.as_ref().map(|state| state as &dyn EncodedState)))?;
-                    // This comes second: a reader in between must not get the old state with the new journal.
-                    if state.is_some() {
-                        machine.continue_after(applied);
-                    }
-                }
-                (None, Some(state)) => {
-                    self.unclaimed.insert(named.name.clone(), state);
-                }
-                (None, None) => {}
-            }
-        }
-        Ok(())
-    }
-
     fn work_off(&mut self, budget: Budget, applied: &mut Applied) -> Result<(), Waiting> {
+        if self.halted.is_none() {
+            self.halted = self.disks.failure();
+        }
         if let Some(reason) = &self.halted {
             return Err(Waiting::Halted(reason.clone()));
         }
@@ -415,7 +247,7 @@ impl Host {
             let mut rest = run.entries_from(self.cursor);
             while let Some(entry) = rest.next() {
                 if entry.index > self.replicated.applied {
-                    if !slice.has_room_for(entry.payload) {
+                    if !slice.has_room_for(entry.payload) || self.waits_for_backlog(&run) {
                         return Ok(());
                     }
                     self.pass_deadlines(run.header(), entry.index)?;
@@ -443,6 +275,13 @@ impl Host {
             }
         }
         Ok(())
+    }
+
+    /// Whether the machine of this run is on disk, and too far behind. Its replica says when it has room again.
+    fn waits_for_backlog(&self, run: &Run) -> bool {
+        let is_full = !self.disks.is_empty() && self.disks.is_full(self.name_of(run.header().machine));
+        sometimes_if(is_full, Situation::BacklogFull);
+        is_full
     }
 
     fn note_applied(&mut self, run: Run, applied: &mut Applied) -> Result<(), Waiting> {
@@ -515,7 +354,10 @@ impl Host {
         let Progress { applied: last, cursor, asked } = commands.progress();
         (self.replicated.applied, self.cursor) = (last, cursor);
         if let (Some(named), Some((version, deadline))) = (self.replicated.machines.get_mut(&id), asked) {
-            named.note_change(version, deadline);
+            match self.disks.last(&named.name) {
+                None => named.note_change(version, deadline),
+                last => named.last_on_disk = last,
+            }
         }
         // No deadline comes before the entry that has failed, or else the commands would have ended there.
         self.passed = if result.is_ok() { last } else { last.next() };
@@ -600,8 +442,13 @@ impl Host {
                 _ => unannounced.push(entry(name, Some(readable.clone()))),
             }
         }
-        // A machine whose state waits in the snapshot may still be registered.
-        let is_here = |name: &str| self.registered.contains_key(name) || self.unclaimed.contains_key(name);
+        // A machine whose state waits in the snapshot or on disk may still be registered.
+        let on_disk = self.replicated.needs_on_disk();
+        let is_here = |name: &str| {
+            self.registered.contains_key(name)
+                || self.unclaimed.contains_key(name)
+                || on_disk.iter().any(|(known, _)| known == name)
+        };
         let gone = announced.keys().filter(|name| !is_here(name));
         unannounced.extend(gone.map(|name| entry(name, None)));
         unannounced

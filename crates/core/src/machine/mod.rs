@@ -17,6 +17,8 @@
 //! Apply never skips an entry, because replicas would then differ silently. It waits at a command for a machine that
 //! the application has not registered yet. It halts at a command that it cannot decode or that makes the machine panic.
 //!
+//! A machine on disk gets its commands from the host, too, but applies them later; see [`disk`].
+//!
 //! A machine may emit events. Its [`Journal`] keeps the latest ones for subscribers.
 //!
 //! The replicated state (sessions, names, machines) can be serialised. The same log gives the same bytes on every
@@ -27,6 +29,7 @@
 
 mod admission;
 mod codec;
+pub mod disk;
 mod encoding;
 mod entry;
 mod fenced;
@@ -63,7 +66,7 @@ pub use readable::ReadableCommands;
 pub use replicated::{BUILT_IN, REGISTERS_WITHIN};
 pub use session::{REPLIES_BYTES_MAX, SESSIONS_MAX, WINDOW_NUMBERS};
 pub use slice::Budget;
-pub use snapshot::{EncodedState, NewSnapshot, Written, version_of_snapshot};
+pub use snapshot::{EncodedState, NewSnapshot, Written, last_commands_on_disk, version_of_snapshot};
 pub use state_machine::{ApplyContext, StateMachine};
 pub use to_apply::ToApply;
 pub use typed::{Command, Machine, MachineError, Typed};

@@ -44,6 +44,8 @@ pub struct Builds {
     pub versions: Vec<Versions>,
     /// The nodes that cannot apply fenced commands.
     pub without_fences: Vec<NodeId>,
+    /// This node has a machine on disk, which must know how far the log is durable.
+    pub has_disks: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,11 +7,15 @@ use serde::de::{DeserializeOwned, Deserializer, Error as _, Visitor, value::Erro
 use serde::forward_to_deserialize_any;
 
 use super::codec::{CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN};
+use super::disk::CODEC_DISK;
 
 /// The most variants that a build announces. An enum with more variants is announced like a type that is no enum.
 const VARIANTS_MAX: usize = 1_000;
 /// The most bytes of the name of a variant.
 const VARIANT_BYTES_MAX: usize = 255;
+/// An announced variant that begins with this character is the engine. It sorts first. A field of its own would be lost
+/// in the snapshots of earlier releases.
+const ENGINE: char = '\0';
 
 /// The commands that one build can read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,7 +24,8 @@ pub struct ReadableCommands {
     pub version: u32,
     /// The variants of the command's enum, sorted. Empty if the names are unknown: then only the version counts.
     pub variants: Vec<String>,
-    /// The application's own codecs, and that of fenced commands. Every build can read MessagePack and JSON.
+    /// The application's own codecs, and those of fenced commands and of machines on disk. Every build can read
+    /// MessagePack and JSON.
     pub codecs: Vec<u8>,
 }
 
@@ -44,11 +49,21 @@ impl ReadableCommands {
             && self.codecs.len() <= usize::from(u8::MAX)
     }
 
+    /// Names the version of the code that decides what the commands of a machine on disk do, such as a database.
+    pub(super) fn set_engine(&mut self, engine: &str) {
+        self.variants.extend((!engine.is_empty()).then(|| format!("{ENGINE}{engine}")));
+        self.variants.sort_unstable();
+    }
+
+    pub(super) fn engine(&self) -> Option<&str> {
+        self.variants.first()?.strip_prefix(ENGINE).filter(|_| self.codecs.contains(&CODEC_DISK))
+    }
+
     pub(super) fn reads(&self, codec: u8, version: u32, variant: Option<&str>) -> bool {
         let knows = |name: &str| self.variants.binary_search_by(|known| known.as_str().cmp(name)).is_ok();
         version <= self.version
-            && (codec < CODEC_USER_MIN || self.codecs.contains(&codec))
-            && (self.variants.is_empty() || variant.is_none_or(knows))
+            && (codec < CODEC_USER_MIN && codec != CODEC_DISK || self.codecs.contains(&codec))
+            && (self.variants.len() == usize::from(self.engine().is_some()) || variant.is_none_or(knows))
     }
 }
 
@@ -61,7 +76,7 @@ pub(super) fn variant_of(codec: u8, bytes: &[u8]) -> Option<&str> {
 #[inline]
 pub(super) fn variant_bytes_of(codec: u8, bytes: &[u8]) -> Option<&[u8]> {
     let name = match codec {
-        CODEC_MESSAGE_PACK => {
+        CODEC_MESSAGE_PACK | CODEC_DISK => {
             // A variant with data is a map with one entry. 0x81 begins such a map, and 0xa0 to 0xbf a short text.
             match bytes.strip_prefix(b"\x81").unwrap_or(bytes) {
                 [0xd9, length, text @ ..] => text.get(..usize::from(*length))?,

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use super::disk::Needs;
 use super::entry::MachineEntry;
 use super::fenced::CODEC_FENCED;
 use super::readable::ReadableCommands;
 use super::session::Sessions;
 use crate::format::{FORMAT_CONVERTED, LogFormat};
 use crate::sorted::VecMap;
-use crate::{Index, LogTime, MachineId, NodeId};
+use crate::{Index, LogId, LogTime, MachineId, NodeId};
 
 /// An application registers its state machines one by one. A machine that is missing after this time is not part of its
 /// build.
@@ -98,6 +99,10 @@ impl Replicated {
         is_able.iter().filter(|(_, is_able)| !**is_able).map(|(node, _)| *node).collect()
     }
 
+    pub(super) fn needs_on_disk(&self) -> Needs {
+        self.machines.values().filter_map(|named| Some((named.name.clone(), named.last_on_disk?))).collect()
+    }
+
     /// The machines with a deadline. It does not pass while a node has not announced the machine, because that node
     /// could not follow.
     pub(super) fn with_deadline(&self) -> impl Iterator<Item = (MachineId, &Named, LogTime)> {
@@ -117,6 +122,8 @@ pub(super) struct Named {
     /// Whether a command was applied to this machine. Until then, snapshots omit the machine's state, because a node
     /// that has not registered the machine cannot write this state.
     pub(super) touched: bool,
+    /// The last command of a machine on disk. Snapshots hold this instead of the state.
+    pub(super) last_on_disk: Option<LogId>,
     /// The commands that each node can read.
     pub(super) readable_by: VecMap<NodeId, ReadableCommands>,
     /// The machine's deadline after its last entry, and the version that was then in force.

@@ -12,18 +12,19 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::codec::CodecError;
+use super::disk::Needs;
 use super::entry::ReadableRecord;
 use super::host::guarded;
 use super::readable::ReadableCommands;
 use super::replicated::{Named, Replicated};
 use super::session::{Session, Sessions, WINDOW_NUMBERS};
 use super::typed::{Machine, MachineError};
-use crate::format::{self, FORMAT_FIRST, LogFormat};
+use crate::format::{self, FORMAT_DISK, FORMAT_FIRST, LogFormat};
 use crate::mutants::mutant;
-use crate::snapshots::{LINK_BYTES, PieceReader, PieceWriter, SnapshotStore};
+use crate::snapshots::{LINK_BYTES, PieceReader, PieceWriter, Snapshot, SnapshotStore};
 use crate::sorted::VecMap;
 use crate::storage::Baseline;
-use crate::{Generation, Index, LogTime, MachineId, NodeId, SessionId};
+use crate::{Generation, Index, LogId, LogTime, MachineId, NodeId, SessionId, Term};
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -164,6 +165,7 @@ pub struct Written {
     pub(super) baseline: Baseline,
     /// The size of the snapshot.
     pub(super) bytes: Result<u64, MachineError>,
+    pub(super) needs: Needs,
 }
 
 impl NewSnapshot {
@@ -182,7 +184,7 @@ impl NewSnapshot {
             writer.failure.take().map_or(written, |failure| Err(unwritable(io::Error::other(failure))))?;
             writer.finish().map_err(unwritable)
         });
-        Written { baseline, bytes }
+        Written { baseline, bytes, needs: replicated.needs_on_disk() }
     }
 }
 
@@ -220,6 +222,7 @@ fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(M
         has_state: has_state(*id),
         deadline: named.deadline.map(|deadline| deadline.0),
         asked_by: named.asked_by,
+        last_on_disk: named.last_on_disk.map(|last| LogIdRecord { term: last.term.0, index: last.index.0 }),
         readable_by: named
             .readable_by
             .iter()
@@ -232,7 +235,7 @@ fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(M
     let nodes =
         replicated.nodes.iter().map(|(node, since)| NodeRecord { node: node.to_bytes().to_vec(), since: since.0 });
     let head = HeadRecord {
-        version: replicated.format.version(),
+        version: if replicated.needs_on_disk().is_empty() { replicated.format.version() } else { FORMAT_DISK },
         machines: machines.collect(),
         nodes: nodes.collect(),
         sessions: replicated.sessions.iter().count() as u32,
@@ -270,18 +273,24 @@ pub fn version_of_snapshot(first_piece: &[u8]) -> Option<u32> {
     prost::encoding::decode_varint(&mut head).ok()?.try_into().ok()
 }
 
+/// The name and the last command of each machine on disk. A node needs states with these commands to use the snapshot.
+pub fn last_commands_on_disk(snapshot: Arc<dyn Snapshot>) -> Result<Vec<(String, LogId)>, MachineError> {
+    let head: HeadRecord = read_record(&mut PieceReader::new(snapshot))?;
+    Ok(head.machines.into_iter().filter_map(|machine| Some((machine.name, machine.last_on_disk?.into()))).collect())
+}
+
 /// Reads everything but the states.
 pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents, MachineError> {
     let head: HeadRecord = read_record(&mut snapshot)?;
     format::check(head.version).map_err(MachineError::Format)?;
     let format = match (head.version, head.converted_at) {
-        (FORMAT_FIRST, _) => LogFormat::MessagePack,
+        (FORMAT_FIRST, _) | (FORMAT_DISK, None) => LogFormat::MessagePack,
         (_, None) => LogFormat::Postcard,
         (_, Some(at)) => LogFormat::Converted { at: Index(at) },
     };
     let (mut machines, mut states) = (VecMap::new(), VecMap::new());
     let mut with_state = Vec::new();
-    for MachineRecord { id, name, has_state, readable_by, deadline, asked_by } in head.machines {
+    for MachineRecord { id, name, has_state, readable_by, deadline, asked_by, last_on_disk } in head.machines {
         if machines.values().any(|named: &Named| named.name == name) {
             return Err(MachineError::Malformed("a machine name that stands there twice"));
         }
@@ -291,7 +300,9 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
         let (readable_by, deadline) =
             (readable_by.collect::<Result<_, _>>()?, deadline.map(LogTime).filter(|_| !mutant!(DeadlineForgotten)));
         let (version, is_everywhere) = Default::default();
-        let named = Named { name, touched: has_state, readable_by, deadline, asked_by, version, is_everywhere };
+        let last_on_disk = last_on_disk.map(LogId::from);
+        let named =
+            Named { name, touched: has_state, last_on_disk, readable_by, deadline, asked_by, version, is_everywhere };
         if machines.insert(MachineId(id), named).is_some() {
             return Err(MachineError::Malformed("a machine id that stands there twice"));
         }
@@ -387,6 +398,23 @@ struct MachineRecord {
     deadline: Option<u64>,
     #[prost(uint32, tag = "6")]
     asked_by: u32,
+    /// Needs version 4.
+    #[prost(message, optional, tag = "7")]
+    last_on_disk: Option<LogIdRecord>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct LogIdRecord {
+    #[prost(uint64, tag = "1")]
+    term: u64,
+    #[prost(uint64, tag = "2")]
+    index: u64,
+}
+
+impl From<LogIdRecord> for LogId {
+    fn from(LogIdRecord { term, index }: LogIdRecord) -> Self {
+        LogId::new(Term(term), Index(index))
+    }
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

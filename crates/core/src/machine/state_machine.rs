@@ -162,6 +162,8 @@ pub struct ApplyContext {
     pub(super) command: CommandId,
     pub(super) version: u32,
     pub(super) format: LogFormat,
+    /// This process has submitted the command. Machines never see this, because it differs between the nodes.
+    pub(super) is_own: bool,
     pub(super) draws: Cell<u64>,
     /// The events of the present call. After a panic, nobody reads them.
     pub(super) emitted: AssertUnwindSafe<RefCell<Vec<Untyped>>>,
@@ -170,8 +172,8 @@ pub struct ApplyContext {
 impl ApplyContext {
     pub(crate) fn new(header: &RunHeader, index: Index, command: CommandId, version: u32) -> Self {
         let RunHeader { term, log_time, wall_time, machine, .. } = *header;
-        let (format, draws, emitted) = Default::default();
-        ApplyContext { index, term, log_time, wall_time, machine, command, version, format, draws, emitted }
+        let (format, is_own, draws, emitted) = Default::default();
+        ApplyContext { index, term, log_time, wall_time, machine, command, version, format, is_own, draws, emitted }
     }
 
     /// Creates a context with an id that no command has.

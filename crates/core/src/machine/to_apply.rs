@@ -96,6 +96,7 @@ impl<'a> ToApply<'a> {
                 block = entry.block;
                 session = self.sessions.get_mut(id.session);
                 is_own = self.own_session == Some(id.session);
+                self.cx.is_own = is_own;
                 // The numbers of a block rise. If the first one is fresh, all are.
                 is_fresh = session.as_ref().is_some_and(|session| session.is_fresh(id.number, entry.acked_below));
                 if is_own {

@@ -8,6 +8,7 @@ use std::sync::{Arc, LockResult, PoisonError, RwLock, RwLockReadGuard, RwLockWri
 use bytes::Bytes;
 
 use super::codec::{CODEC_USER_MIN, Codec, CodecError};
+use super::disk::Backlog;
 use super::encoding::is_of_the_library;
 use super::journal::Journal;
 use super::readable::ReadableCommands;
@@ -53,6 +54,12 @@ pub enum MachineError {
     /// Nothing was restored.
     #[error("the snapshot {0}")]
     Format(UnknownFormat),
+    /// One build keeps the machine in memory, and another one on disk. `is_on_disk` describes this build.
+    #[error(
+        "this build keeps it {}, unlike the build that wrote its data: give the new machine another name",
+        if *is_on_disk { "on disk" } else { "in memory" }
+    )]
+    OtherKind { is_on_disk: bool },
     /// The first machine of this name stays registered.
     #[error("a machine named {0:?} is registered already")]
     AlreadyRegistered(String),
@@ -73,6 +80,11 @@ pub trait Machine: Send + Sync {
 
     /// The commands that this build can read.
     fn readable(&self) -> ReadableCommands;
+
+    /// The backlog of a machine on disk.
+    fn backlog(&self) -> Option<Arc<Backlog>> {
+        None
+    }
 
     /// Applies one command and returns the encoded reply. After an error, only `restore` may follow.
     ///
@@ -168,6 +180,11 @@ impl<S: StateMachine> Typed<S> {
     /// The latest events. Within [`Typed::read`], the journal ends where the state is.
     pub fn journal(&self) -> RwLockReadGuard<'_, Journal> {
         self.journal.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The journal alone, for a subscriber.
+    pub fn shared_journal(&self) -> Arc<RwLock<Journal>> {
+        Arc::clone(&self.journal)
     }
 
     /// Runs `apply` or `on_deadline`, and keeps the events that it emits. The caller must hold the lock of the state.

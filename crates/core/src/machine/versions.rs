@@ -23,7 +23,8 @@ impl Replicated {
             let nodes: VecSet<NodeId> = self.nodes.keys().chain(named.readable_by.keys()).copied().collect();
             let version = |node: &NodeId| (*node, named.readable_by.get(node).map(|readable| readable.version));
             let nodes = nodes.iter().map(version).collect();
-            Versions { name: named.name.clone(), in_force: named.version, is_used: named.touched, nodes }
+            let is_used = named.touched || named.last_on_disk.is_some();
+            Versions { name: named.name.clone(), in_force: named.version, is_used, nodes }
         };
         let is_shown = |named: &&Named| named.name != BUILT_IN && !named.readable_by.is_empty();
         self.machines.values().filter(is_shown).map(versions).collect()

@@ -202,6 +202,8 @@ pub enum Output {
     Restore(Baseline),
     /// Apply committed runs in order; answer with [`Input::Applied`].
     Apply(Vec<Run>),
+    /// The log durably holds the committed entries up to this one. Only a node with a machine on disk is told.
+    Durable(Index),
     /// Write a snapshot even if none is due. The storage is full, or the snapshot at `damaged` cannot be read.
     TakeSnapshot {
         damaged: Option<Index>,

@@ -329,6 +329,7 @@ impl Node {
         let mut has_acted = self.group.ask_leader(&mut self.cx);
         has_acted |= self.drain_parts();
         self.group.keep_snapshot(&mut self.cx);
+        self.group.tell_durable(&mut self.cx);
         self.repair.maybe_give_up(&mut self.cx, self.group.raft());
         self.group.look_after_leadership(&mut self.cx);
         has_acted |= self.group.is_transferring_leadership();

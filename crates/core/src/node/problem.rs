@@ -77,6 +77,9 @@ kinds! {
     OlderBuild = "older_build", true, "Finish the upgrade, or remove the nodes that will not come back";
     /// A key was just refused, because all keys together have reached their limit.
     KeysFull = "keys_full", true, "Delete keys, or let them expire";
+    /// A state machine on disk lacks its state on this node, or its disk has no space.
+    StateOnDisk = "state_on_disk", true,
+        "A full disk needs space. A missing or damaged state comes from another node; if none has it, restore a backup";
     /// A voter has stopped in order.
     VoterStopped = "voter_stopped", false, "Stop no other voter until it is back, or remove it";
     /// A voter does not answer the leader.
@@ -90,6 +93,9 @@ kinds! {
     FewVoters = "few_voters", false, "Start another node, or change the number with `slimcluster voters`";
     /// This node could not save its state, so its log grows.
     SnapshotFailed = "snapshot_failed", false, "Make room for three copies of the state, and check that it can be encoded";
+    /// The commands of a state machine on disk have changed other things here than on another node.
+    ReplicasDiffer = "replicas_differ", false,
+        "Make the commands deterministic. Then stop the node that is wrong, delete its data, and start it again";
     /// A node of another cluster with the same cluster id and key speaks to this node.
     OtherCluster = "other_cluster", false, "Correct the seeds, and give each cluster its own name and key";
 }

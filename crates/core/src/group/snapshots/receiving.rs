@@ -9,7 +9,7 @@ use crate::group::state::State;
 use crate::node::io::{Lane, Output, Receiving};
 use crate::node::peers::message::PeerMessage;
 use crate::node::warnings::Subject;
-use crate::situations::{Situation, sometimes_if};
+use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::snapshots::{PIECE_BYTES, Received};
 use crate::storage::Baseline;
 use crate::{Index, Instant, NodeId};
@@ -32,6 +32,8 @@ struct Transfer {
     asked: Option<u64>,
     /// Since when this node waits for the sender. `None` while it stores a piece or keeps the snapshot.
     waits_since: Option<Instant>,
+    /// The storage was told to keep the snapshot.
+    is_ending: bool,
 }
 
 impl SnapshotReceiver {
@@ -54,7 +56,8 @@ impl SnapshotReceiver {
         });
         if !goes_on && !has_committed(state, baseline.last.index) {
             cx.outbox.push(Output::Receive { index: baseline.last.index, piece: None });
-            self.0 = Some(Transfer { from, baseline, pieces: 0, of: 0, asked: None, waits_since: None });
+            self.0 =
+                Some(Transfer { from, baseline, pieces: 0, of: 0, asked: None, waits_since: None, is_ending: false });
         }
     }
 
@@ -74,12 +77,20 @@ impl SnapshotReceiver {
         index: Index,
         stored: Result<Received, String>,
     ) {
-        let Some(transfer) = self.0.as_mut().filter(|transfer| transfer.baseline.last.index == index) else { return };
+        let is_meant = |transfer: &&mut Transfer| transfer.baseline.last.index == index && !transfer.is_ending;
+        let Some(transfer) = self.0.as_mut().filter(is_meant) else { return };
         match stored {
             // Meanwhile the entries have arrived one by one.
             _ if has_committed(state, index) => self.0 = None,
+            Ok(Received { pieces, awaits_disk: true, .. }) => {
+                sometimes(Situation::SnapshotAwaitedImage);
+                // The request only makes the sender keep this snapshot and the log after it. A later offer repeats it.
+                (transfer.pieces, transfer.waits_since) = (pieces, Some(cx.now));
+                let request = PeerMessage::SnapshotRequest { group: state.id, index, piece: pieces - 1 };
+                cx.links.send(transfer.from, Lane::Control, &request);
+            }
             Ok(Received { pieces, is_complete: true, .. }) => {
-                transfer.pieces = pieces;
+                (transfer.pieces, transfer.waits_since, transfer.is_ending) = (pieces, None, true);
                 cx.outbox.push(Output::KeepSnapshot(transfer.baseline.clone()));
             }
             Ok(Received { pieces: piece, .. }) => {

@@ -176,7 +176,7 @@ impl World {
                 let addresses = ours.chain(self.stranger_addresses()).collect();
                 self.later(MILLISECOND, move |world| world.deliver(endpoint, Input::Discovered(addresses)));
             }
-            Output::Announce(_) | Output::Message(_) => {}
+            Output::Announce(_) | Output::Message(_) | Output::Durable(_) => {}
             Output::Connect { link, to } => self.network.connect(now, endpoint, link, to),
             Output::Frame { link, lane, bytes } => {
                 self.check_frame(endpoint, link, &bytes)?;

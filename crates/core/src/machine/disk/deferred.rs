@@ -1,0 +1,143 @@
+//! A machine on disk as the host sees it: it takes each command at once, and applies none.
+
+use std::io;
+use std::sync::Arc;
+
+use super::backlog::{Backlog, Queued, State, Whose};
+use crate::LogId;
+use crate::machine::{ApplyContext, Command, EncodedState, Machine, MachineError, ReadableCommands, ToApply};
+use crate::sorted::VecMap;
+use crate::storage::Reply;
+
+/// MessagePack for a machine on disk. A node announces this codec for exactly these machines.
+pub const CODEC_DISK: u8 = 4;
+
+/// Whether this is the placeholder of a reply that the replica gives. No real reply begins with this codec.
+pub fn is_deferred(reply: &[u8]) -> bool {
+    reply == [CODEC_DISK]
+}
+
+/// Register this with the host, and give the same backlog to a [`Replica`](super::Replica).
+pub struct Deferred {
+    backlog: Arc<Backlog>,
+    readable: ReadableCommands,
+}
+
+impl Deferred {
+    /// A command is admitted only while all nodes announce the same `engine`. It may be empty.
+    pub fn new(backlog: Arc<Backlog>, mut readable: ReadableCommands, engine: &str) -> Self {
+        readable.codecs.push(CODEC_DISK);
+        readable.set_engine(engine);
+        Deferred { backlog, readable }
+    }
+
+    fn add(&self, state: &mut State, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
+        if command.codec != CODEC_DISK {
+            return Err(MachineError::OtherKind { is_on_disk: true });
+        }
+        if cx.version > self.readable.version {
+            return Err(MachineError::Version { found: cx.version, known: self.readable.version });
+        }
+        let queued = Queued { cx: cx.again(), bytes: command.bytes.into() };
+        (state.last, state.bytes) = (queued.id(), state.bytes + queued.size());
+        state.commands.push_back(queued);
+        Ok(Reply::from_slice(&[CODEC_DISK]))
+    }
+}
+
+impl Machine for Deferred {
+    fn inline(&self) -> bool {
+        true
+    }
+
+    fn readable(&self) -> ReadableCommands {
+        self.readable.clone()
+    }
+
+    fn backlog(&self) -> Option<Arc<Backlog>> {
+        Some(Arc::clone(&self.backlog))
+    }
+
+    fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
+        self.backlog.change(|state| self.add(state, cx, command))
+    }
+
+    fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
+        self.backlog.change(|state| commands.apply_each(|cx, command| Ok((self.add(state, cx, command)?, None))))
+    }
+
+    fn write_state(&self, _: &mut dyn io::Write) -> Result<(), MachineError> {
+        Ok(())
+    }
+
+    fn restore(&self, state: Option<&dyn EncodedState>) -> Result<(), MachineError> {
+        state.map_or(Ok(()), |_| Err(MachineError::OtherKind { is_on_disk: true }))
+    }
+}
+
+/// The last command of each machine on disk, as a snapshot has it.
+pub(in crate::machine) type Needs = Vec<(String, LogId)>;
+
+/// The backlogs of the registered machines on disk.
+#[derive(Default)]
+pub(in crate::machine) struct Disks(VecMap<String, Arc<Backlog>>);
+
+impl Disks {
+    pub fn add(&mut self, name: &str, backlog: Option<Arc<Backlog>>) {
+        if let Some(backlog) = backlog {
+            self.0.insert(name.to_owned(), backlog);
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The last command that was passed on to this machine, if it is on disk.
+    pub fn last(&self, name: &str) -> Option<LogId> {
+        self.0.get(name).map(|backlog| backlog.last())
+    }
+
+    pub fn is_full(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|backlog| backlog.is_full())
+    }
+
+    pub fn failure(&self) -> Option<String> {
+        self.0
+            .iter()
+            .find_map(|(name, backlog)| Some(format!("machine {name:?}: {}", backlog.lock().failure.as_ref()?)))
+    }
+
+    /// The host continues after a snapshot in which `last` is the last command of this registered machine.
+    pub fn continue_after(&self, name: &str, last: LogId) -> Result<(), MachineError> {
+        let backlog = self.0.get(name).ok_or(MachineError::OtherKind { is_on_disk: false })?;
+        backlog.change(|state| (state.covered, state.last) = (last, last));
+        Ok(())
+    }
+
+    /// The host begins a snapshot. A backup needs images of the same moment.
+    pub fn on_snapshot_begun(&self) {
+        for backlog in self.0.values() {
+            backlog.change(|state| {
+                if std::mem::take(&mut state.wants_cut) {
+                    state.cut = Some(state.last);
+                }
+            });
+        }
+    }
+
+    /// Whether a snapshot of this node may count. A machine that is not registered has had no command since the
+    /// previous snapshot.
+    pub fn have_synced(&self, needs: &Needs) -> bool {
+        let waiting = needs.iter().filter_map(|(name, last)| Some(self.0.get(name)?.has_synced(Whose::Own, *last)));
+        waiting.fold(true, |all, one| all & one)
+    }
+
+    /// Whether a snapshot from the leader may count. The machines fetch what they lack.
+    pub fn have_fetched(&self, needs: &Needs) -> Result<bool, String> {
+        needs.iter().try_fold(true, |all, (name, last)| match self.0.get(name) {
+            Some(backlog) => Ok(all & backlog.has_synced(Whose::Leader, *last)),
+            None => Err(format!("it needs the state machine {name:?} on disk: attach it, or deploy a build that does")),
+        })
+    }
+}

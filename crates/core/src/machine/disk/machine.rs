@@ -1,0 +1,62 @@
+//! A state machine on disk without its types, and the errors of its disk.
+
+use std::sync::Arc;
+
+use super::batch::RawBatch;
+use super::bookmark::Bookmark;
+
+/// A failure of this node alone. It never becomes the reply to a command.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum DiskError {
+    /// The disk has no space, or the process has no free file descriptor. Nothing has changed. The node tries again
+    /// each second.
+    #[error("{0}")]
+    Full(String),
+    /// The files are not as they were written. The node gets the state again from another node.
+    #[error("{0}")]
+    Damaged(String),
+    /// Any other failure. The node applies nothing more until it is started again.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// `slimcluster::disk::DiskStateMachine` has the promises of each method.
+pub trait DiskMachine: Send {
+    fn open(&mut self) -> Result<Bookmark, DiskError>;
+
+    fn apply(&mut self, batch: &mut RawBatch<'_>) -> Result<(), DiskError>;
+
+    fn sync(&mut self) -> Result<(), DiskError>;
+
+    fn export(&mut self) -> Result<Option<Arc<dyn Image>>, DiskError>;
+
+    /// Replaces the state by the finished [`Incoming`]. The next call is [`DiskMachine::open`].
+    fn import(&mut self) -> Result<(), DiskError>;
+
+    fn upkeep(&mut self) -> Result<(), DiskError>;
+}
+
+/// The whole state at one moment, as the bytes of one file. Later commands do not change them.
+pub trait Image: Send + Sync {
+    /// The size of the file.
+    fn bytes(&self) -> u64;
+
+    /// Fills `buffer` with the bytes from `offset` on. They lie within the file. Any thread may call this.
+    ///
+    /// # Errors
+    /// [`DiskError::Damaged`] makes this node fetch its state again. After any error, the node gives the image up. So a
+    /// machine may end an image that has become too expensive to keep.
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
+}
+
+/// The file that receives the image of another node. It may hold anything at first.
+pub trait Incoming: Send {
+    /// Reads up to `length` bytes. Returns fewer at the end of the file.
+    fn read(&mut self, offset: u64, length: usize) -> Result<Vec<u8>, DiskError>;
+
+    fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
+
+    /// Cuts the file to this size, and syncs it.
+    fn finish(&mut self, bytes: u64) -> Result<(), DiskError>;
+}

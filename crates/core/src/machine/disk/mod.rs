@@ -1,0 +1,48 @@
+//! State machines that keep their state on disk.
+//!
+//! The host treats their commands like all others: it checks session, builds and fence. But it applies none of them.
+//! It adds each one to the machine's [`Backlog`], and records a placeholder in the session. A [`Replica`] works the
+//! backlog off on a thread of its own. So a slow command delays only its own machine.
+//!
+//! ```text
+//! log ─► Host ─► Backlog ─► Replica ─► DiskMachine        other node: Fetch ─► Incoming ─► DiskMachine::import
+//!          ▲        │           └─► replies, events                     ▲
+//!          └────────┘ synced                 Image ─► Backlog::serve ───┘
+//! ```
+//!
+//! The machine stores a [`Bookmark`] with its data. After a start, the host hands over all commands since its snapshot,
+//! and the replica skips those up to the bookmark. Nobody waits for their replies, because a new process has a new
+//! session.
+//!
+//! Invariants:
+//! 1. A replica applies only entries that its own log holds durably. So `slimcluster recover` finds no state that is
+//!    ahead of the log.
+//! 2. A snapshot holds only the last command of such a machine. It counts once the machine has synced that command. So
+//!    the log always reaches back to the bookmark, also after a power loss.
+//! 3. The same holds for a snapshot from the leader. The node first fetches an image that includes the command, from
+//!    any peer. So a node never acknowledges entries whose effects it lacks.
+//! 4. A state that lacks a command of the snapshot, or that is damaged, is neither read nor changed. It is fetched.
+//!
+//! Deliberately absent: deadlines, and replies to commands that an image includes.
+//!
+//! Reading order: `machine` (the traits), `bookmark`, `batch`, `backlog`, `deferred` (the machine as the host sees it),
+//! `replica`, `transfer`, `comparison`.
+
+mod backlog;
+mod batch;
+mod bookmark;
+mod comparison;
+mod deferred;
+mod machine;
+mod replica;
+mod transfer;
+
+pub use backlog::Backlog;
+pub use batch::RawBatch;
+pub use bookmark::{Bookmark, Digest};
+pub use comparison::Comparison;
+pub use deferred::{CODEC_DISK, Deferred, is_deferred};
+pub(super) use deferred::{Disks, Needs};
+pub use machine::{DiskError, DiskMachine, Image, Incoming};
+pub use replica::{Answer, Replica, Step, Trouble};
+pub use transfer::{Fetch, Fetched, PieceRequest, PieceResponse};

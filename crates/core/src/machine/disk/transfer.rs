@@ -1,0 +1,208 @@
+//! The way of an image from one node to another, or into a backup.
+//!
+//! The receiver pulls one piece at a time. Each request has the hash of what the receiver's file holds at that place,
+//! and the sender leaves out a piece that is equal. So a transfer needs no record of its progress. It continues after a
+//! crash of either side, even with a newer image, and it notices what a power loss has torn.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::backlog::Backlog;
+use super::machine::{DiskError, Image, Incoming};
+use crate::mutants::mutant;
+use crate::situations::{Situation, sometimes, sometimes_if};
+use crate::{Index, Instant, LogId, Term};
+
+/// An image may cost space for as long as it exists. So it is given up after this time without a request.
+const UNUSED_AFTER: Duration = Duration::from_secs(3);
+/// A response must fit into a message.
+const PIECE_BYTES_MAX: usize = 512 << 10;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct PieceRequest {
+    /// The image must include the command with this term and index.
+    #[prost(uint64, tag = "1")]
+    term: u64,
+    #[prost(uint64, tag = "2")]
+    index: u64,
+    #[prost(uint64, tag = "3")]
+    offset: u64,
+    #[prost(uint32, tag = "4")]
+    length: u32,
+    /// The hash of the bytes that the receiver has at this place.
+    #[prost(fixed64, tag = "5")]
+    hash: u64,
+}
+
+/// The default says that the sender has no such image now.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct PieceResponse {
+    #[prost(message, optional, tag = "1")]
+    image: Option<ImageRecord>,
+    #[prost(fixed64, tag = "2")]
+    hash: u64,
+    /// Empty if the receiver has these bytes.
+    #[prost(bytes = "bytes", tag = "3")]
+    piece: Bytes,
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+struct ImageRecord {
+    #[prost(fixed64, tag = "1")]
+    id: u64,
+    /// The last command of the image.
+    #[prost(uint64, tag = "2")]
+    term: u64,
+    #[prost(uint64, tag = "3")]
+    index: u64,
+    #[prost(uint64, tag = "4")]
+    bytes: u64,
+}
+
+/// The one image of a machine.
+pub(super) struct Lent {
+    pub(super) image: Arc<dyn Image>,
+    pub(super) id: u64,
+    pub(super) last: LogId,
+    pub(super) used: Instant,
+}
+
+impl Lent {
+    pub(super) fn is_unused(&self, now: Instant) -> bool {
+        now.since(self.used) >= UNUSED_AFTER && Arc::strong_count(&self.image) == 1
+    }
+}
+
+/// The sending side.
+impl Backlog {
+    /// Answers a peer. This reads from the disk, on the caller's thread.
+    pub fn serve(&self, now: Instant, request: &PieceRequest) -> PieceResponse {
+        let wanted = LogId::new(Term(request.term), Index(request.index));
+        let lent = self.lock().lent.as_mut().filter(|lent| lent.last >= wanted).map(|lent| {
+            lent.used = now;
+            (Arc::clone(&lent.image), lent.id, lent.last)
+        });
+        let Some((image, id, last)) = lent else {
+            self.change(|state| state.asked_for = Some(wanted));
+            return PieceResponse::default();
+        };
+        let bytes = image.bytes();
+        let mut piece = vec![0; piece_length(bytes, request.offset, request.length as usize)];
+        if !piece.is_empty() && self.read(&image, request.offset, &mut piece).is_err() {
+            return PieceResponse::default();
+        }
+        let hash = xxh3_64(&piece);
+        let piece = if hash == request.hash { Bytes::new() } else { piece.into() };
+        PieceResponse { image: Some(ImageRecord { id, term: last.term.0, index: last.index.0, bytes }), hash, piece }
+    }
+
+    /// Reads from an image of this machine, and gives the image up if that fails.
+    pub fn read(&self, image: &Arc<dyn Image>, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        image.read(offset, buffer).inspect_err(|error| {
+            self.change(|state| {
+                let was_lent = state.lent.take_if(|lent| Arc::ptr_eq(&lent.image, image)).is_some();
+                if let (DiskError::Damaged(reason), true) = (error, was_lent) {
+                    state.damage = Some(reason.clone());
+                }
+            });
+        })
+    }
+
+    /// Asks for an image at the next snapshot of the host. A backup needs all machines at one moment.
+    pub fn cut_at_next_snapshot(&self) {
+        self.lock().wants_cut = true;
+    }
+
+    /// The image after exactly this command. If there is none, the replica makes it, unless it is past that command.
+    pub fn image_at(&self, last: LogId) -> Option<Arc<dyn Image>> {
+        self.change(|state| {
+            let image = state.lent.as_ref().filter(|lent| lent.last == last).map(|lent| Arc::clone(&lent.image));
+            if image.is_none() {
+                state.cut.get_or_insert(last);
+            }
+            image
+        })
+    }
+}
+
+/// The receiving side. Its methods use the disk.
+pub struct Fetch {
+    backlog: Arc<Backlog>,
+    incoming: Box<dyn Incoming>,
+    piece_bytes: usize,
+    /// The file equals this image up to `offset`.
+    image: Option<ImageRecord>,
+    offset: u64,
+    /// The hash in the last request.
+    hash: u64,
+}
+
+/// The result of one response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fetched {
+    /// Ask the same peer again.
+    Piece { index: Index, bytes: u64, of: u64 },
+    /// The peer has no image now. Ask again after a pause, and another peer if that lasts.
+    Nothing,
+    /// The replica imports the file now.
+    Whole,
+}
+
+impl Fetch {
+    pub fn new(backlog: Arc<Backlog>, incoming: Box<dyn Incoming>, piece_bytes: usize) -> Self {
+        Fetch { backlog, incoming, piece_bytes: piece_bytes.min(PIECE_BYTES_MAX), image: None, offset: 0, hash: 0 }
+    }
+
+    /// The next request. `None` if this node needs no image.
+    pub fn request(&mut self) -> Result<Option<PieceRequest>, DiskError> {
+        let Some(LogId { term, index }) = self.backlog.wanted() else {
+            self.begin_anew();
+            return Ok(None);
+        };
+        let (offset, length) = (self.offset, self.piece_bytes);
+        self.hash = xxh3_64(&self.incoming.read(offset, length).inspect_err(|_| self.begin_anew())?);
+        Ok(Some(PieceRequest { term: term.0, index: index.0, offset, length: length as u32, hash: self.hash }))
+    }
+
+    /// Takes the response to the last request.
+    pub fn on_response(&mut self, response: &PieceResponse) -> Result<Fetched, DiskError> {
+        let Some(image) = response.image else { return Ok(Fetched::Nothing) };
+        if self.image.replace(image) != Some(image) && self.offset > 0 && !mutant!(ImagesMixed) {
+            sometimes(Situation::ImageChanged);
+            self.offset = 0;
+            return Ok(Fetched::Piece { index: Index(image.index), bytes: 0, of: image.bytes });
+        }
+        self.store(image, response).inspect_err(|_| self.begin_anew())
+    }
+
+    fn store(&mut self, image: ImageRecord, response: &PieceResponse) -> Result<Fetched, DiskError> {
+        let length = piece_length(image.bytes, self.offset, self.piece_bytes);
+        let is_here = response.hash == self.hash;
+        sometimes_if(is_here && length > 0, Situation::PieceOfImageKept);
+        if !is_here {
+            if response.piece.len() != length || xxh3_64(&response.piece) != response.hash {
+                return Ok(Fetched::Nothing);
+            }
+            self.incoming.write(self.offset, &response.piece)?;
+        }
+        self.offset += length as u64;
+        if self.offset < image.bytes {
+            return Ok(Fetched::Piece { index: Index(image.index), bytes: self.offset, of: image.bytes });
+        }
+        self.incoming.finish(image.bytes)?;
+        self.begin_anew();
+        self.backlog.change(|state| state.arrived = Some(LogId::new(Term(image.term), Index(image.index))));
+        Ok(Fetched::Whole)
+    }
+
+    fn begin_anew(&mut self) {
+        (self.image, self.offset) = (None, 0);
+    }
+}
+
+fn piece_length(bytes: u64, offset: u64, length: usize) -> usize {
+    bytes.saturating_sub(offset).min(length.min(PIECE_BYTES_MAX) as u64) as usize
+}

@@ -1,0 +1,243 @@
+//! The snapshots of the host: it writes its own, receives those of the leader, and restores its state from both.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{Host, guarded};
+use crate::format::LogFormat;
+use crate::machine::replicated::{Named, Replicated};
+use crate::machine::snapshot::{
+    self, Contents, EncodedState, NewSnapshot, Source, Written, last_commands_on_disk, unwritable,
+};
+use crate::machine::typed::MachineError;
+use crate::mutants::mutant;
+use crate::node::io::Input;
+use crate::run::Cursor;
+use crate::situations::{Situation, sometimes};
+use crate::snapshots::{PieceReader, Received};
+use crate::sorted::VecMap;
+use crate::storage::Baseline;
+use crate::{Index, MachineId, Run};
+
+/// The entry with the first configuration of the cluster.
+const FOUNDING: Index = Index(1);
+
+impl Host {
+    /// Whether [`Host::begin_snapshot`] returns a snapshot.
+    pub fn is_snapshot_due(&self) -> bool {
+        let after = self.snapshot_after.max(self.snapshot_bytes);
+        // The nodes write their snapshots at different times, so that the cluster never pauses as a whole.
+        let later = after / 1_024 * (self.owner.0 % 256) as u64;
+        let is_due = self.is_demanded || self.grown > after.saturating_add(later) && self.is_build_in_force();
+        let applied = self.replicated.applied;
+        let last = self.newest.as_ref().map_or(self.baseline.last.index, Run::last);
+        let is_between_entries = last == applied && self.passed <= applied;
+        is_due && is_between_entries && applied > self.snapshot_at && !self.is_writing && self.halted.is_none()
+    }
+
+    /// Whether all nodes know the versions of this build. Until then, an operator may go back to the old build, which
+    /// could not read a state of this one.
+    fn is_build_in_force(&self) -> bool {
+        let versions = |named: &Named| Some((named.version, self.registered.get(&named.name)?.1.version));
+        self.replicated.machines.values().filter_map(versions).all(|(in_force, own)| own <= in_force)
+    }
+
+    /// Makes a snapshot due, even if the old build could then not read the state any more. `damaged` is a snapshot that
+    /// cannot be read.
+    pub fn demand_snapshot(&mut self, damaged: Option<Index>) {
+        self.is_demanded = true;
+        if damaged == Some(self.snapshot_at) {
+            self.snapshot_at = Index(0);
+        }
+    }
+
+    /// Returns a snapshot to write, if one is due. No other snapshot becomes due before [`Host::end_snapshot`].
+    pub fn begin_snapshot(&mut self) -> Option<NewSnapshot> {
+        if !self.is_snapshot_due() {
+            return None;
+        }
+        (self.grown, self.is_demanded, self.is_writing) = (0, false, true);
+        let (sources, is_frozen) = match self.freeze() {
+            Ok((sources, is_frozen)) => (Ok(sources), is_frozen),
+            Err(error) => (Err(error), false),
+        };
+        self.disks.on_snapshot_begun();
+        let (baseline, replicated) = (self.baseline.clone(), self.replicated.clone());
+        Some(NewSnapshot { baseline, replicated, sources, store: Arc::clone(&self.snapshots), is_frozen })
+    }
+
+    /// Copies the states if every machine offers a copy. Returns whether they are copies.
+    fn freeze(&mut self) -> Result<(VecMap<MachineId, Source>, bool), MachineError> {
+        if let Some(run) = self.newest.take() {
+            self.baseline.advance(&run).map_err(|error| unwritable(io::Error::other(error)))?;
+        }
+        let sources = self.sources();
+        let copy = |(id, source): (&MachineId, &Source)| {
+            let copy = match source {
+                Source::Machine(machine) => {
+                    let copy = guarded(|| machine.frozen())?;
+                    copy.map(|copy| Source::Machine(if mutant!(StateNotFrozen) { Arc::clone(machine) } else { copy }))
+                }
+                Source::Snapshot(stored) => Some(Source::Snapshot(stored.clone())),
+            };
+            Ok(copy.map(|copy| (*id, copy)))
+        };
+        let copies: Option<_> = sources.iter().map(copy).collect::<Result<_, _>>()?;
+        let is_frozen = copies.is_some();
+        Ok((copies.unwrap_or(sources), is_frozen))
+    }
+
+    /// Takes note of a snapshot that was written. Returns its baseline, or why it could not be written. Returns `None`
+    /// if the storage has given it up for a newer one from another node, or if [`Host::poll_disks`] ends it later.
+    pub fn end_snapshot(&mut self, written: Written) -> Option<Result<Baseline, String>> {
+        if written.bytes.is_ok() && !self.disks.have_synced(&written.needs) {
+            sometimes(Situation::SnapshotAwaitedSync);
+            self.unsynced = Some(written);
+            return None;
+        }
+        let Written { baseline, bytes, .. } = written;
+        self.is_writing = false;
+        let index = baseline.last.index;
+        match bytes {
+            Ok(bytes) => {
+                if index > self.snapshot_at {
+                    (self.snapshot_at, self.snapshot_bytes) = (index, bytes);
+                }
+                // A snapshot from before the conversion leaves Postcard commands in the log.
+                self.is_demanded =
+                    matches!(self.replicated.format, LogFormat::Converted { at } if self.snapshot_at < at);
+                Some(Ok(baseline))
+            }
+            Err(_) if self.receiving.as_ref().is_some_and(|(newer, _)| *newer > index) => None,
+            Err(error) => Some(Err(format!("the snapshot at {index} is given up: {error}"))),
+        }
+    }
+
+    /// Returns an input for the node if a snapshot no longer waits for the machines on disk. Call this until it returns
+    /// `None` whenever a step of a replica concerns the host.
+    pub fn poll_disks(&mut self) -> Option<Input> {
+        if let Some((index, received)) = self.receiving.as_mut().filter(|(_, received)| received.awaits_disk)
+            && self.disks.have_fetched(&self.unfetched) == Ok(true)
+        {
+            received.awaits_disk = false;
+            return Some(Input::Received { index: *index, received: Ok(*received) });
+        }
+        let written = self.unsynced.take()?;
+        // The storage may have given it up for a newer one from another node.
+        let newer = self.receiving.as_ref().map_or(Index(0), |(index, _)| *index).max(self.snapshot_at);
+        if newer > written.baseline.last.index {
+            self.is_writing = false;
+            return None;
+        }
+        self.end_snapshot(written).map(Input::SnapshotTaken)
+    }
+
+    /// Stores the next piece of a snapshot from another node. Returns how much of the snapshot is here now. After an
+    /// interruption, a call without a piece finds this out.
+    pub fn receive(&mut self, index: Index, piece: Option<(u64, Bytes)>) -> Result<Received, String> {
+        if index <= self.replicated.applied {
+            // From here on, this host may write a snapshot of its own at the same index.
+            return Err(format!("the snapshot at {index} is no longer needed"));
+        }
+        // If a complete snapshot is offered again, the storage has lost it.
+        let begun =
+            self.receiving.take().filter(|(at, begun)| *at == index && (!begun.is_complete || begun.awaits_disk));
+        let mut received = match begun {
+            Some((_, received)) => received,
+            None => Received::of(&*self.snapshots, index).map_err(|error| error.to_string())?,
+        };
+        if let Some((number, bytes)) = piece.filter(|(number, _)| *number == received.pieces) {
+            if received.is_next(&bytes) {
+                self.snapshots.write(index, number, &bytes).map_err(|error| error.to_string())?;
+                received.add(&bytes);
+            } else {
+                // The sender has written this snapshot again, or another node sends it now.
+                received = Received::default();
+            }
+        }
+        if received.is_complete {
+            let snapshot = self.snapshots.open_unfinished(index).map_err(|error| error.to_string())?;
+            self.unfetched = last_commands_on_disk(snapshot).map_err(|error| error.to_string())?;
+            received.awaits_disk = !self.disks.have_fetched(&self.unfetched)?;
+        }
+        self.receiving = Some((index, received));
+        Ok(received)
+    }
+
+    /// Writes the replicated state. Replicas that have applied the same log write equal bytes.
+    pub fn write_snapshot(&self, out: &mut dyn io::Write) -> Result<(), MachineError> {
+        if let Some(reason) = &self.halted {
+            // A machine that panicked may be half changed. No other node may get such a state.
+            return Err(MachineError::Panicked(reason.clone()));
+        }
+        snapshot::write(out, &self.replicated, &self.sources())
+    }
+
+    /// Where the state of each machine is now. Machines without a command have no state.
+    fn sources(&self) -> VecMap<MachineId, Source> {
+        let source = |(id, named): (&MachineId, &Named)| {
+            let source = match (self.unclaimed.get(&named.name), self.registered.get(&named.name)) {
+                (Some(stored), _) => Source::Snapshot(stored.clone()),
+                (None, Some((machine, _))) if named.touched => Source::Machine(Arc::clone(machine)),
+                _ => return None,
+            };
+            Some((*id, source))
+        };
+        self.replicated.machines.iter().filter_map(source).collect()
+    }
+
+    /// Begins after `baseline`, with the state from its snapshot. At the founding of the cluster, there is no snapshot,
+    /// and all states are empty.
+    ///
+    /// If the snapshot cannot be read, or a machine refuses its part, apply halts.
+    pub fn restore(&mut self, baseline: Baseline) -> Result<(), MachineError> {
+        self.halted = None;
+        let result = self.restore_states(&baseline);
+        if let Err(error) = &result {
+            self.halted = Some(format!("the state at {} cannot be restored: {error}", baseline.last.index));
+        }
+        let applied = baseline.last.index;
+        (self.baseline, self.newest, self.snapshot_at) = (baseline, None, applied);
+        (self.grown, self.waiting, self.passed) = (0, None, applied);
+        (self.readable_changed, self.is_restored) = (true, true);
+        while self.queue.front().is_some_and(|run| run.last() <= applied) {
+            self.queue.pop_front();
+        }
+        self.cursor = Cursor::default();
+        self.queued_through = self.queue.back().map_or(applied, Run::last);
+        result
+    }
+
+    fn restore_states(&mut self, baseline: &Baseline) -> Result<(), MachineError> {
+        self.unclaimed.clear();
+        let applied = baseline.last.index;
+        if applied <= FOUNDING {
+            self.replicated = Replicated { applied, ..Replicated::default() };
+            return Ok(());
+        }
+        let snapshot = self.snapshots.open(applied).map_err(|error| snapshot::unreadable(io::Error::other(error)))?;
+        let Contents { replicated, mut states, bytes } = snapshot::read(PieceReader::new(snapshot), applied)?;
+        (self.replicated, self.snapshot_bytes, self.restored_at) = (replicated, bytes, applied);
+        self.own_session = self.replicated.sessions.of(self.owner, self.generation).or(self.own_session);
+        for (id, named) in self.replicated.machines.iter() {
+            let state = states.remove(id);
+            match (self.registered.get(&named.name), state) {
+                (Some((machine, _)), state) => {
+                    named.last_on_disk.map(|last| self.disks.continue_after(&named.name, last)).transpose()?;
+                    guarded(|| machine.restore(state.as_ref().map(|state| state as &dyn EncodedState)))?;
+                    // This comes second: a reader in between must not get the old state with the new journal.
+                    if state.is_some() {
+                        machine.continue_after(applied);
+                    }
+                }
+                (None, Some(state)) => {
+                    self.unclaimed.insert(named.name.clone(), state);
+                }
+                (None, None) => {}
+            }
+        }
+        Ok(())
+    }
+}
