@@ -100,6 +100,17 @@ enum Command {
         #[arg(value_parser = values::path())]
         directory: PathBuf,
     },
+    /// Takes one state machine on disk out of a backup. For a database, the result is a file that `sqlite3` opens.
+    Extract {
+        /// The file that `slimcluster backup` has written.
+        #[arg(value_parser = values::path())]
+        backup: PathBuf,
+        /// The name of the database or state machine.
+        machine: String,
+        /// The new file.
+        #[arg(value_parser = values::path())]
+        file: PathBuf,
+    },
     /// Continues a cluster whose majority is lost permanently. Writes that only the lost nodes had are gone.
     ///
     /// Stop all nodes first. The directory that holds most becomes the only voter, and the other nodes join it as new
@@ -241,6 +252,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Doctor(patient) => return Ok(doctor::examine(&patient)),
         Command::Backup { file, node } => recover::backup(&node, &file)?.into_bytes(),
         Command::Restore { file, directory } => recover::restore(&file, &directory)?.into_bytes(),
+        Command::Extract { backup, machine, file } => recover::extract(&backup, &machine, &file)?.into_bytes(),
         Command::Recover { directories, dry_run } => recover::recover(&directories, dry_run)?.into_bytes(),
         Command::K8s(wanted) => kubernetes::manifest(&wanted).into_bytes(),
         Command::Key => {

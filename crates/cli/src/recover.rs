@@ -1,9 +1,11 @@
-//! `slimcluster recover`, `backup` and `restore`: a cluster continues from one surviving store, or from a file.
+//! `slimcluster recover`, `backup`, `restore` and `extract`: a cluster continues from one surviving store, or from a file.
 
+use std::cell::Cell;
 use std::fmt::Display;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rand::TryRng as _;
 use rand::rngs::SysRng;
@@ -11,7 +13,7 @@ use slimcluster_core::raft::Configuration;
 use slimcluster_core::storage::{Identity, Phase};
 use slimcluster_core::types::StoreId;
 use slimcluster_core::{ClusterUuid, LogId, NodeId, WallTime};
-use slimcluster_wal::backup::Backup;
+use slimcluster_wal::backup::{Backup, Progress};
 use slimcluster_wal::{
     Disk, FreshIds, Inspection, Options, StdDisk, Wal, WalError, give_up, inspect_usable, make_only_voter,
 };
@@ -21,6 +23,8 @@ use crate::node::{Failure, Node};
 
 /// A scheduled backup must not hang forever.
 const BACKED_UP_WITHIN: Duration = Duration::from_secs(3_600);
+const SHOW_EVERY: Duration = Duration::from_secs(2);
+const STEP_BYTES: u64 = 4 << 20;
 
 /// A sound store of a node. Its directory stays locked.
 struct Survivor {
@@ -109,12 +113,21 @@ impl Survivor {
 
 pub fn backup(node: &Node, file: &Path) -> Result<String, Failure> {
     let unwritten = |error| cannot("write", file, error);
-    let folder = file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
+    let folder = folder_of(file);
     let mut new = NamedTempFile::new_in(folder).map_err(unwritten)?;
     let body = node.stream("/admin/backup", "application/octet-stream", Some(BACKED_UP_WITHIN))?;
-    let bytes = std::io::copy(&mut body.into_reader(), &mut new).map_err(|error| cannot("complete", file, error))?;
+    let (total, show) = (body.content_length().unwrap_or(0), progress("received"));
+    let (mut body, mut bytes) = (body.into_reader(), 0);
+    loop {
+        let copied = std::io::copy(&mut body.by_ref().take(STEP_BYTES), &mut new);
+        match copied.map_err(|error| cannot("complete", file, error))? {
+            0 => break,
+            more => bytes += more,
+        }
+        show(bytes, total);
+    }
     new.as_file().sync_all().map_err(unwritten)?;
-    let head = Backup::open(new.path()).map_err(said)?.head;
+    let head = Backup::open_with(new.path(), progress("verified")).map_err(said)?.head;
     new.persist(file).map_err(|error| unwritten(error.error))?;
     std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(unwritten)?;
     let (file, index) = (file.display(), head.baseline.last.index);
@@ -122,12 +135,44 @@ pub fn backup(node: &Node, file: &Path) -> Result<String, Failure> {
 }
 
 pub fn restore(file: &Path, directory: &Path) -> Result<String, String> {
-    let backup = Backup::open(file).map_err(said)?;
+    let backup = Backup::open_with(file, progress("read")).map_err(said)?;
     let disk = StdDisk::open(directory).map_err(|error| cannot("open", directory, error))?;
     let wal = backup.restore(Arc::new(disk), fresh_ids()?).map_err(said)?;
     let (directory, index) = (directory.display().to_string(), backup.head.baseline.last.index);
     let next_steps = continue_alone(wal, &backup.head.name, &directory)?;
     Ok(format!("{directory} holds the state of {:?} after entry {index}.\n{next_steps}", backup.head.cluster_id))
+}
+
+pub fn extract(backup: &Path, machine: &str, file: &Path) -> Result<String, String> {
+    let path = backup.display();
+    let backup = Backup::open_with(backup, progress("read")).map_err(said)?;
+    let names = backup.machines_on_disk();
+    if !names.contains(&machine) {
+        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        return Err(format!("{path} has no state machine on disk that is named {machine:?}; it has {names}"));
+    }
+    let unwritten = |error| cannot("write", file, error);
+    let mut new = NamedTempFile::new_in(folder_of(file)).map_err(unwritten)?;
+    backup.extract(machine, &mut new).map_err(said)?;
+    new.as_file().sync_all().map_err(unwritten)?;
+    // Files beside an existing database, such as its WAL, would spoil the new one.
+    new.persist_noclobber(file).map_err(|error| unwritten(error.error))?;
+    Ok(format!("{} holds the state of {machine:?} after entry {}\n", file.display(), backup.head.baseline.last.index))
+}
+
+fn folder_of(file: &Path) -> &Path {
+    file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
+}
+
+/// Says on standard error how far long work has come.
+fn progress(verb: &'static str) -> Progress {
+    let shown = Cell::new(Instant::now());
+    Box::new(move |bytes, of| {
+        if shown.get().elapsed() >= SHOW_EVERY {
+            shown.set(Instant::now());
+            eprintln!("{verb} {} of {} MiB", bytes >> 20, of.max(bytes) >> 20);
+        }
+    })
 }
 
 /// Makes the store the only voter. Returns the next steps of the operator.

@@ -17,7 +17,7 @@ use crate::error::{ChangeError, LeaveError, ReplicateError, TransferError};
 use crate::events::Events;
 #[cfg(feature = "http")]
 use crate::http::Tokens;
-use crate::replicated::{CommandCodec, Replicated};
+use crate::replicated::{Attachment, CommandCodec, Replicated};
 use crate::services::Services;
 use crate::settings::builder::check_http;
 use crate::status::{Leader, Member, MemberState, Status};
@@ -243,7 +243,7 @@ impl Cluster {
                 (machine, wakers)
             }
         };
-        Ok(Replicated::new(self.clone(), name, machine, wakers, codec))
+        Ok(Replicated::new(Attachment::new(self.clone(), &name, wakers, machine.shared_journal()), machine, codec))
     }
 
     /// How many messages this node has refused since its start, for each reason.

@@ -124,6 +124,14 @@ pub enum ReplicateError {
     /// The node is stopping or has stopped.
     #[error("the node is stopping")]
     ShuttingDown,
+    /// A state machine on disk cannot be attached.
+    #[error("the state machine {name:?} cannot be kept on disk: {reason}")]
+    OnDisk {
+        /// The name.
+        name: String,
+        /// The reason and the remedy, in plain words.
+        reason: String,
+    },
 }
 
 /// Why a command has no reply.
@@ -160,7 +168,8 @@ pub enum SubmitError {
     /// The command may have been applied, or may still be applied. The node has stopped, so it cannot find out.
     #[error("the node ended before the outcome of the command was known: it may have been applied or may still be")]
     NodeStopped,
-    /// The command was applied, but its reply cannot be decoded.
+    /// The command was applied, but its reply cannot be decoded. For a state machine on disk, the reply may also be
+    /// lost, because this node has taken its state from another one.
     #[error("the command was applied, but its reply cannot be decoded: {0}")]
     Reply(String),
 }

@@ -13,6 +13,7 @@
 //! * [`Replicated`]: submits commands and reads the state, on any node.
 //! * [`Cluster`]: the running node, with its members, leader, [`status`] and [`events`].
 //! * [`Error`] and [`SubmitError`]: what happened to an operation that failed.
+//! * [`disk`]: a state that is larger than memory.
 //! * [`http`]: forwards requests to the leader or to the owner of a key, and serves health checks.
 //! * [`metrics`]: the numbers of a node, as data and for Prometheus.
 //! * [`transport`], [`storage`], [`discovery`]: the parts that you can replace.
@@ -75,6 +76,7 @@ mod versions;
 #[cfg(feature = "contract")]
 pub mod contract;
 pub mod discovery;
+pub mod disk;
 pub mod events;
 #[cfg(feature = "http")]
 pub mod http;

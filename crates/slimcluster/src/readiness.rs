@@ -32,7 +32,9 @@ fn judge(status: &Status, has_consensus: bool, stopping: bool, drained: bool) ->
         let has_all = status.role == Role::Learner && status.applied_index == status.commit_index;
         return Some(if has_all { "waiting for its vote" } else { "not caught up with the leader yet" }.to_owned());
     }
-    let serves_old_data = |problem: &&Problem| matches!(problem.kind, ProblemKind::Behind | ProblemKind::Stalled);
+    let serves_old_data = |problem: &&Problem| {
+        matches!(problem.kind, ProblemKind::Behind | ProblemKind::Stalled | ProblemKind::StateOnDisk)
+    };
     status.problems.iter().find(serves_old_data).map(Problem::to_string)
 }
 

@@ -1,5 +1,7 @@
 //! A backup is one file: a frame that describes the cluster and a snapshot, then a frame for each of its pieces.
+//! The images of the state machines on disk follow, in frames of the same size.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -7,18 +9,20 @@ use bytes::Bytes;
 use prost::Message as _;
 use slimcluster_core::ClusterUuid;
 use slimcluster_core::format::FORMAT_FIRST;
+use slimcluster_core::machine::disk::{DiskError, Image, Incoming as _};
 use slimcluster_core::machine::version_of_snapshot;
 use slimcluster_core::raft::Configuration;
-use slimcluster_core::snapshots::{Received, Snapshot};
+use slimcluster_core::snapshots::{PIECE_BYTES, Received, Snapshot, SnapshotStore as _};
 use slimcluster_core::storage::{Baseline, Identity, Phase, StorageError};
 
 use crate::device::{Directory, StoreFile};
 use crate::mutants::Planted;
 use crate::stores::Stores;
-use crate::{Disk, FreshIds, Options, StdDisk, Wal, WalError, frame};
+use crate::{Disk, FreshIds, MachineFiles, Options, StdDisk, Wal, WalError, frame};
 
 const HEAD: [u8; 8] = *b"slimback";
 const PIECE: [u8; 8] = *b"slimpart";
+const IMAGE: [u8; 8] = *b"slimdisk";
 
 /// Everything in a backup but the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,25 +47,51 @@ pub enum BackupError {
     Open { path: String, source: std::io::Error },
     #[error(transparent)]
     Store(#[from] WalError),
+    #[error("cannot write the state of {name:?}: {reason}")]
+    Image { name: String, reason: String },
 }
 
-/// The bytes of a backup, frame by frame. Each step reads from the storage.
+/// The size of a backup, and its bytes frame by frame. Each step reads from the storage. `images` are those of the
+/// machines on disk at the snapshot, with their names.
 pub fn encode(
     head: &Head,
     snapshot: Arc<dyn Snapshot>,
-) -> Result<impl Iterator<Item = Result<Bytes, StorageError>> + use<>, StorageError> {
+    images: Vec<(String, Arc<dyn Image>)>,
+) -> Result<(u64, impl Iterator<Item = Result<Bytes, StorageError>> + use<>), StorageError> {
     let record = HeadRecord {
         cluster_id: head.cluster_id.clone(),
         name: head.name.clone(),
         uuid: head.uuid.to_bytes().to_vec(),
         founders: head.founders.encode().to_vec(),
         baseline: head.baseline.encode(),
+        images: images.iter().map(|(name, image)| ImageRecord { name: name.clone(), bytes: image.bytes() }).collect(),
     };
     let version = version_of_snapshot(&snapshot.read(0)?).unwrap_or(FORMAT_FIRST);
     let head = frame::encode_in_version(version, HEAD, &record.encode_to_vec())?.freeze();
-    let pieces = (0..snapshot.pieces()?).map(move |piece| Ok(frame::encode(PIECE, &snapshot.read(piece)?)?.freeze()));
-    Ok(std::iter::once(Ok(head)).chain(pieces))
+    let whole = snapshot.pieces()?.saturating_sub(1);
+    let framed = |bytes: u64, pieces: u64| bytes + pieces * frame::HEADER_BYTES as u64;
+    let of_snapshot = framed(whole * PIECE_BYTES as u64 + snapshot.read(whole)?.len() as u64, whole + 1);
+    let of_images = record.images.iter().map(|image| framed(image.bytes, pieces_of(image.bytes).count() as u64));
+    let bytes = head.len() as u64 + of_snapshot + of_images.sum::<u64>();
+
+    let pieces = (0..=whole).map(move |piece| Ok(frame::encode(PIECE, &snapshot.read(piece)?)?.freeze()));
+    let images = images.into_iter().flat_map(|(_, image)| {
+        pieces_of(image.bytes()).map(move |(offset, length)| {
+            let mut piece = vec![0; length];
+            image.read(offset, &mut piece).map_err(|error| StorageError::Failed(error.to_string()))?;
+            Ok(frame::encode(IMAGE, &piece)?.freeze())
+        })
+    });
+    Ok((bytes, std::iter::once(Ok(head)).chain(pieces).chain(images)))
 }
+
+/// The offset and the length of each piece of an image.
+fn pieces_of(bytes: u64) -> impl Iterator<Item = (u64, usize)> {
+    (0..bytes).step_by(PIECE_BYTES).map(move |offset| (offset, (bytes - offset).min(PIECE_BYTES as u64) as usize))
+}
+
+/// Gets the bytes of the backup that are read so far, and its size. Each pass over the file begins at 0.
+pub type Progress = Box<dyn Fn(u64, u64)>;
 
 /// A file that holds a complete backup.
 pub struct Backup {
@@ -69,27 +99,62 @@ pub struct Backup {
     path: String,
     file: StoreFile,
     first_piece: u64,
+    images: Vec<ImageRecord>,
+    progress: Progress,
+}
+
+/// A piece of a backup.
+enum Part<'a> {
+    /// The number of a piece of the snapshot.
+    Snapshot(u64),
+    Image {
+        name: &'a str,
+        offset: u64,
+    },
 }
 
 impl Backup {
     /// Reads and verifies the whole file.
     pub fn open(path: &Path) -> Result<Backup, BackupError> {
+        Backup::open_with(path, Box::new(|_, _| ()))
+    }
+
+    /// Like [`Backup::open`]. This call and all later ones report their progress.
+    pub fn open_with(path: &Path, progress: Progress) -> Result<Backup, BackupError> {
         let (real, path) = (path.canonicalize(), path.display().to_string());
         let unopened = |source| BackupError::Open { path: path.clone(), source };
         let real = real.map_err(unopened)?;
         let disk = StdDisk::open_read_only(real.parent().unwrap_or(&real)).map_err(unopened)?;
         let name = real.file_name().unwrap_or_default().to_string_lossy();
-        Backup::read(Arc::new(disk), &name, path)
+        Backup::read_with(Arc::new(disk), &name, path, progress)
     }
 
     /// Like [`Backup::open`], for the file `name` on any disk. Errors call the file `path`.
     pub fn read(disk: Arc<dyn Disk>, name: &str, path: String) -> Result<Backup, BackupError> {
+        Backup::read_with(disk, name, path, Box::new(|_, _| ()))
+    }
+
+    fn read_with(disk: Arc<dyn Disk>, name: &str, path: String, progress: Progress) -> Result<Backup, BackupError> {
         let file = Directory::new(disk, Planted::default()).open(name)?;
         let body = frame::read(&file, HEAD, 0)?.unwrap_or_default();
-        let Some(head) = decode(&body) else { return Err(BackupError::Broken { path, offset: 0 }) };
-        let backup = Backup { head, path, file, first_piece: (frame::HEADER_BYTES + body.len()) as u64 };
+        let Some((head, images)) = decode(&body) else { return Err(BackupError::Broken { path, offset: 0 }) };
+        let first_piece = (frame::HEADER_BYTES + body.len()) as u64;
+        let backup = Backup { head, path, file, first_piece, images, progress };
         backup.read_pieces(|_, _| Ok(()))?;
         Ok(backup)
+    }
+
+    /// The names of the state machines on disk.
+    pub fn machines_on_disk(&self) -> Vec<&str> {
+        self.images.iter().map(|image| image.name.as_str()).collect()
+    }
+
+    /// Writes the image of a machine on disk.
+    pub fn extract(&self, machine: &str, out: &mut dyn std::io::Write) -> Result<(), BackupError> {
+        self.read_pieces(|part, piece| match part {
+            Part::Image { name, .. } if name == machine => out.write_all(piece).map_err(|error| unwritten(name, error)),
+            _ => Ok(()),
+        })
     }
 
     /// Creates the store of a new node with this state. The node is no voter, until [`crate::make_only_voter`].
@@ -101,31 +166,62 @@ impl Backup {
         let (mut wal, recovered) = Wal::open(disk, Options::default(), &cluster_id, fresh)?;
 
         let snapshots = wal.snapshots();
-        self.read_pieces(|number, piece| snapshots.write(baseline.last.index, number, piece))?;
+        let mut machines = BTreeMap::new();
+        for ImageRecord { name, bytes } in &self.images {
+            let folder = snapshots.folder().ok_or_else(|| unwritten(name, "the disk has no folders"))?;
+            let files = MachineFiles::new(&folder, name).map_err(|reason| unwritten(name, reason))?;
+            machines.insert(name.as_str(), (files.incoming(), files, *bytes));
+        }
+        self.read_pieces(|part, piece| match part {
+            Part::Snapshot(number) => Ok(snapshots.write(baseline.last.index, number, piece)?),
+            Part::Image { name, offset } => {
+                let written = machines.get_mut(name).map_or(Ok(()), |(incoming, ..)| incoming.write(offset, piece));
+                written.map_err(|error| unwritten(name, error))
+            }
+        })?;
+        for (name, (mut incoming, files, bytes)) in machines {
+            let accepted: Result<(), DiskError> = incoming.finish(bytes).and_then(|()| files.accept_incoming());
+            accepted.map_err(|error| unwritten(name, error))?;
+        }
         wal.adopt(&Identity { phase: Phase::Formed { uuid, founders }, ..recovered.identity })?;
         wal.keep_snapshot(&baseline)?;
         wal.begin_after(&baseline)?;
         Ok(wal)
     }
 
-    fn read_pieces(&self, take: impl Fn(u64, &[u8]) -> Result<(), WalError>) -> Result<(), BackupError> {
-        let (mut received, mut offset) = (Received::default(), self.first_piece);
-        while !received.is_complete {
-            let piece = frame::read(&self.file, PIECE, offset)?.filter(|piece| received.is_next(piece));
+    fn read_pieces(&self, mut take: impl FnMut(Part<'_>, &[u8]) -> Result<(), BackupError>) -> Result<(), BackupError> {
+        let (size, mut offset) = (self.file.len()?, self.first_piece);
+        let mut next = |magic, is_right: &dyn Fn(&[u8]) -> bool| {
+            let piece = frame::read(&self.file, magic, offset)?.filter(|piece| is_right(piece));
             let piece = piece.ok_or_else(|| BackupError::Broken { path: self.path.clone(), offset })?;
-            take(received.pieces, &piece)?;
-            received.add(&piece);
             offset += (frame::HEADER_BYTES + piece.len()) as u64;
+            (self.progress)(offset, size);
+            Ok::<_, BackupError>(piece)
+        };
+        let mut received = Received::default();
+        while !received.is_complete {
+            let piece = next(PIECE, &|piece| received.is_next(piece))?;
+            take(Part::Snapshot(received.pieces), &piece)?;
+            received.add(&piece);
+        }
+        for ImageRecord { name, bytes } in &self.images {
+            for (offset, length) in pieces_of(*bytes) {
+                take(Part::Image { name, offset }, &next(IMAGE, &|piece| piece.len() == length)?)?;
+            }
         }
         Ok(())
     }
 }
 
-fn decode(body: &[u8]) -> Option<Head> {
-    let HeadRecord { cluster_id, name, uuid, founders, baseline } = HeadRecord::decode(body).ok()?;
+fn unwritten(name: &str, reason: impl ToString) -> BackupError {
+    BackupError::Image { name: name.to_owned(), reason: reason.to_string() }
+}
+
+fn decode(body: &[u8]) -> Option<(Head, Vec<ImageRecord>)> {
+    let HeadRecord { cluster_id, name, uuid, founders, baseline, images } = HeadRecord::decode(body).ok()?;
     let uuid = ClusterUuid::from_bytes(uuid.try_into().ok()?);
     let (founders, baseline) = (Configuration::decode(&founders).ok()?, Baseline::decode(&baseline)?);
-    Some(Head { cluster_id, name, uuid, founders, baseline })
+    Some((Head { cluster_id, name, uuid, founders, baseline }, images))
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -140,4 +236,15 @@ struct HeadRecord {
     founders: Vec<u8>,
     #[prost(bytes = "vec", tag = "5")]
     baseline: Vec<u8>,
+    /// Needs version 4.
+    #[prost(message, repeated, tag = "6")]
+    images: Vec<ImageRecord>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct ImageRecord {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(uint64, tag = "2")]
+    bytes: u64,
 }

@@ -31,6 +31,7 @@ mod device;
 mod error;
 pub mod file_system;
 mod frame;
+mod machine_files;
 mod mutants;
 mod options;
 
@@ -60,6 +61,7 @@ pub use disk::{Disk, DiskFile};
 pub use error::{Damage, WalError};
 pub use force_new_cluster::{give_up, make_only_voter};
 pub use inspect::{Inspection, Seen, SegmentSummary, inspect, inspect_usable};
+pub use machine_files::{FolderLock, MachineFiles, disk_error};
 pub use options::{FreshIds, Options};
 pub use reader::WalReader;
 pub use record::RecordKind;

@@ -51,7 +51,7 @@ mod timings;
 pub(crate) use answers::{Callers, Pending};
 pub(crate) use arrivals::Arrivals;
 pub(crate) use clock::Clock;
-pub(crate) use group::{Traced, Wakers};
+pub(crate) use group::{DiskThread, Standing, Traced, Wakers};
 pub(crate) use hooks::{ApplyObserver, Hooks, LoopHooks};
 pub(crate) use inbox::{Inbox, Refusal, Request, Room, ServiceRequest};
 #[cfg(test)]

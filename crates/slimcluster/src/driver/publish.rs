@@ -74,6 +74,7 @@ impl Publisher {
             *waiting = format!("{waiting}; {conflict}");
         }
         services.add_problems(now, &mut status);
+        self.shared.disks.add_news(&mut status);
         self.shared.commit_index.store(status.commit.0, Ordering::Relaxed);
         // These change all the time. So they alone are no reason for a new view.
         let (commit, applied) = (std::mem::take(&mut status.commit), std::mem::take(&mut status.applied));

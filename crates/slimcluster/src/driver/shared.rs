@@ -15,7 +15,7 @@ use slimcluster_core::storage::Stored;
 use slimcluster_core::{Index, LogTime, MachineId, NodeId};
 use tokio::sync::{broadcast, watch};
 
-use super::group::Wakers;
+use super::group::{Disks, Wakers};
 use super::inbox::Inbox;
 use super::pulse::Pulse;
 use super::timings::Timings;
@@ -38,6 +38,7 @@ pub(crate) struct Shared {
     pub was_ready: AtomicBool,
     pub machines: watch::Sender<BTreeMap<String, MachineId>>,
     pub attached: Mutex<BTreeMap<String, Attached>>,
+    pub disks: Disks,
     pub versions: Mutex<KnownVersions>,
     /// Every reader of a state machine holds this lock. So the event loop can see whether applying would block.
     pub readers: RwLock<()>,
@@ -73,7 +74,7 @@ pub(crate) struct Shared {
 
 /// A state machine that the application has attached.
 pub(crate) struct Attached {
-    /// Its `Typed<S>`.
+    /// Its `Typed<S>`, or `()` for a machine on disk.
     pub machine: Box<dyn Any + Send + Sync>,
     pub wakers: Arc<Wakers>,
 }
@@ -141,6 +142,7 @@ impl Shared {
             machines: watch::Sender::default(),
             versions: Mutex::default(),
             attached: Mutex::default(),
+            disks: Disks::default(),
             readers: RwLock::default(),
             failed: watch::Sender::default(),
             stopped: watch::Sender::new(false),

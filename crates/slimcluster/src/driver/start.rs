@@ -108,6 +108,7 @@ impl<H: Hooks> Drop for Ended<H> {
         if let Some(shared) = self.shared.take() {
             shared.begin_stop();
             shared.inbox.close();
+            shared.disks.stop();
             self.hooks.close();
             shared.end_events();
             shared.stopped.send_replace(true);
@@ -135,7 +136,16 @@ async fn open<H: Hooks>(
                 settings.cluster_id.clone_from(&cluster_id);
                 storage.open(&OpenOptions { cluster_id, ..ids }).map_err(|_| error)
             })?;
-            (recovered, Some(Store { writer, reader, snapshots, description: storage.describe() }))
+            (
+                recovered,
+                Some(Store {
+                    writer,
+                    reader,
+                    snapshots,
+                    description: storage.describe(),
+                    durability: storage.durability(),
+                }),
+            )
         }
         _ => (nothing_recovered(&settings.cluster_id)?, None),
     };

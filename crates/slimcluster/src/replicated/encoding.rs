@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use slimcluster_core::MachineId;
 use slimcluster_core::format::LogFormat;
-use slimcluster_core::machine::{CODEC_FENCED, CODEC_JSON, Codec};
-use slimcluster_core::node::ProposalOptions;
-use slimcluster_core::node::io::{self, CommandKind};
+use slimcluster_core::machine::{CODEC_JSON, Codec};
+use slimcluster_core::node::io::CommandKind;
 
 use crate::error::Refused;
 use crate::{Replicated, StateMachine};
@@ -26,31 +25,24 @@ impl<S: StateMachine> Replicated<S> {
         command: &S::Command,
         take: impl FnOnce(CommandKind, &mut Vec<u8>) -> T,
     ) -> Result<T, Refused> {
-        let version = S::since(command);
-        if version > S::VERSION {
-            let reason = format!("`since` returns {version}, and VERSION is only {}: raise VERSION", S::VERSION);
-            return Err(Refused::Codec(reason));
-        }
+        let version = checked_version(S::since(command), S::VERSION)?;
         let mut bytes = SCRATCH.take();
         self.codec.encode(command, &mut bytes)?;
-        let mut codec = self.codec.id();
-        if let Some(hold) = &self.hold {
-            let fence = hold.fence_in(&self.cluster).ok_or(Refused::Lost)?;
-            let prefix = fence.prefix(codec).ok_or_else(|| Refused::Codec("its fence is too long".to_owned()))?;
-            bytes.splice(..0, prefix);
-            codec = CODEC_FENCED;
-        }
-        let bytes_max = ProposalOptions::default().command_bytes_max;
-        if bytes.len() > bytes_max {
-            return Err(self.refused(io::Refused::TooLarge { bytes: bytes.len(), bytes_max }));
-        }
-        let taken = take(CommandKind { machine, codec, version }, &mut bytes);
+        let kind = self.attachment.prepare(CommandKind { machine, codec: self.codec.id(), version }, &mut bytes)?;
+        let taken = take(kind, &mut bytes);
         if bytes.capacity() <= SCRATCH_BYTES_MAX {
             bytes.clear();
             SCRATCH.set(bytes);
         }
         Ok(taken)
     }
+}
+
+/// `since` is the version that a command needs, and `own` that of this build.
+#[inline]
+pub(crate) fn checked_version(since: u32, own: u32) -> Result<u32, Refused> {
+    let too_new = || Refused::Codec(format!("`since` returns {since}, and VERSION is only {own}: raise VERSION"));
+    if since > own { Err(too_new()) } else { Ok(since) }
 }
 
 impl<S: StateMachine> CommandCodec<S> {

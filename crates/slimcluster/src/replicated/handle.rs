@@ -1,17 +1,15 @@
 //! The handle of a replicated state machine, and the submit of one command.
 
 use std::fmt;
-use std::sync::{Arc, OnceLock};
 
+use slimcluster_core::CommandId;
 use slimcluster_core::machine::Typed;
-use slimcluster_core::node::io::{self, CommandKind, Outcome};
-use slimcluster_core::{CommandId, MachineId};
-use tokio::sync::oneshot;
+use slimcluster_core::node::io::Outcome;
 
+use super::attachment::Attachment;
 use super::encoding::CommandCodec;
 use crate::cluster::Cluster;
-use crate::driver::{Request, Wakers};
-use crate::error::{Refused, SubmitError};
+use crate::error::SubmitError;
 use crate::{Hold, StateMachine};
 
 /// State that all nodes share. Clones are cheap, and every method works on every node, leader or not.
@@ -41,39 +39,30 @@ use crate::{Hold, StateMachine};
 /// # }
 /// ```
 pub struct Replicated<S: StateMachine> {
-    pub(crate) cluster: Cluster,
-    pub(super) name: Arc<str>,
-    pub(super) id: Arc<OnceLock<MachineId>>,
+    pub(crate) attachment: Attachment,
     pub(super) machine: Typed<S>,
-    pub(super) wakers: Arc<Wakers>,
     pub(super) codec: CommandCodec<S>,
-    /// The commands are fenced by this hold.
-    pub(super) hold: Option<Hold>,
 }
 
 impl<S: StateMachine> Replicated<S> {
-    pub(crate) fn new(
-        cluster: Cluster,
-        name: String,
-        machine: Typed<S>,
-        wakers: Arc<Wakers>,
-        codec: CommandCodec<S>,
-    ) -> Self {
-        Replicated { cluster, name: name.into(), id: Arc::default(), machine, wakers, codec, hold: None }
+    pub(crate) fn new(attachment: Attachment, machine: Typed<S>, codec: CommandCodec<S>) -> Self {
+        Replicated { attachment, machine, codec }
     }
 
     pub(crate) fn fenced_by(&self, hold: Hold) -> Self {
-        Replicated { hold: Some(hold), ..self.clone() }
+        let mut fenced = self.clone();
+        fenced.attachment.hold = Some(hold);
+        fenced
     }
 
     /// The name that was passed to [`Cluster::replicate`].
     pub fn name(&self) -> &str {
-        &self.name
+        &self.attachment.name
     }
 
     /// The node that this state machine is attached to.
     pub fn cluster(&self) -> &Cluster {
-        &self.cluster
+        &self.attachment.cluster
     }
 
     /// Applies `command` exactly once on every node. Returns the reply. A dropped future does not cancel the command.
@@ -82,9 +71,10 @@ impl<S: StateMachine> Replicated<S> {
     /// [`SubmitError`] says whether the command may have been applied. If that is unknown, [`Replicated::resubmit`]
     /// finds out. [`Replicated::submit_within`] does that by itself.
     pub async fn submit(&self, command: S::Command) -> Result<S::Reply, SubmitError> {
-        let span = tracing::debug_span!("submit", machine = &*self.name, command = tracing::field::Empty);
-        let machine = self.known_id().await?;
-        let outcome = span.in_scope(|| self.encoded(machine, &command, |kind, bytes| self.send(kind, bytes)))??;
+        let span = tracing::debug_span!("submit", machine = self.name(), command = tracing::field::Empty);
+        let machine = self.attachment.known_id().await?;
+        let outcome =
+            span.in_scope(|| self.encoded(machine, &command, |kind, bytes| self.attachment.send(kind, bytes)))??;
         // The future of a waiting caller must not keep a second copy.
         drop(command);
         let outcome = outcome.await.or(Err(SubmitError::NodeStopped))?;
@@ -92,25 +82,6 @@ impl<S: StateMachine> Replicated<S> {
             span.record("command", tracing::field::display(id));
         }
         self.reply(outcome)
-    }
-
-    pub(super) fn send(&self, kind: CommandKind, bytes: &mut Vec<u8>) -> Result<oneshot::Receiver<Outcome>, Refused> {
-        let (answer, outcome) = oneshot::channel();
-        self.cluster.shared().inbox.submit(kind, bytes, answer).map_err(|refusal| self.refused(refusal.into()))?;
-        Ok(outcome)
-    }
-
-    pub(super) async fn known_id(&self) -> Result<MachineId, Refused> {
-        if let Some(id) = self.id.get() {
-            return Ok(*id);
-        }
-        // The box keeps this rare wait out of every caller's future.
-        let id = Box::pin(self.machine_id(self.cluster.shared().deadline())).await;
-        id.map_err(|refused| self.refused(refused))
-    }
-
-    pub(super) fn refused(&self, refused: io::Refused) -> Refused {
-        Refused::new(refused, self.cluster.shared())
     }
 
     /// Returns the outcome of a command after [`SubmitError::Unknown`]. Applies the command first if necessary.
@@ -121,47 +92,24 @@ impl<S: StateMachine> Replicated<S> {
     /// # Errors
     /// Like [`Replicated::submit`], or [`SubmitError::Forgotten`].
     pub async fn resubmit(&self, id: CommandId) -> Result<S::Reply, SubmitError> {
-        let (answer, outcome) = oneshot::channel();
-        // If the node cannot take the request, the outcome stays unknown.
-        let pushed = self.cluster.shared().inbox.push(Request::Resubmit { id, answer });
-        pushed.map_err(|_| SubmitError::Unknown { id })?;
-        self.reply(outcome.await.or(Err(SubmitError::NodeStopped))?)
+        self.reply(self.attachment.resubmit(id).await?)
     }
 
     pub(super) fn reply(&self, outcome: Outcome) -> Result<S::Reply, SubmitError> {
-        match outcome {
-            Outcome::Committed { reply, .. } => {
-                (S::ENCODING.decode_reply)(&reply).map_err(|error| SubmitError::Reply(error.to_string()))
-            }
-            Outcome::NotCommitted(refused) => Err(self.refused(refused).into()),
-            Outcome::Unknown { id } => Err(self.halted(id).unwrap_or(SubmitError::Unknown { id })),
-            Outcome::Forgotten { id } => Err(self.halted(id).unwrap_or(SubmitError::Forgotten { id })),
-        }
-    }
-
-    fn halted(&self, id: CommandId) -> Option<SubmitError> {
-        let reason = self.cluster.shared().applied.borrow().halted.as_ref()?.to_string();
-        Some(SubmitError::Halted { id, reason })
+        let (.., reply) = self.attachment.committed(outcome)?;
+        (S::ENCODING.decode_reply)(&reply).map_err(|error| SubmitError::Reply(error.to_string()))
     }
 }
 
 impl<S: StateMachine> Clone for Replicated<S> {
     fn clone(&self) -> Self {
-        Replicated {
-            cluster: self.cluster.clone(),
-            name: Arc::clone(&self.name),
-            id: Arc::clone(&self.id),
-            machine: self.machine.clone(),
-            wakers: Arc::clone(&self.wakers),
-            codec: self.codec.clone(),
-            hold: self.hold.clone(),
-        }
+        Replicated { attachment: self.attachment.clone(), machine: self.machine.clone(), codec: self.codec.clone() }
     }
 }
 
 impl<S: StateMachine> fmt::Debug for Replicated<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Replicated").field("name", &self.name).field("cluster", &self.cluster).finish()
+        f.debug_struct("Replicated").field("name", &self.name()).field("cluster", self.cluster()).finish()
     }
 }
 

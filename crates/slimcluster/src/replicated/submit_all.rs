@@ -40,7 +40,7 @@ impl<S: StateMachine> Replicated<S> {
         commands: impl IntoIterator<Item = S::Command>,
     ) -> Vec<Result<S::Reply, SubmitError>> {
         let commands: Vec<S::Command> = commands.into_iter().collect();
-        let machine = match self.known_id().await {
+        let machine = match self.attachment.known_id().await {
             Ok(machine) => machine,
             Err(refused) => return commands.iter().map(|_| Err(refused.clone().into())).collect(),
         };
@@ -95,7 +95,7 @@ impl<S: StateMachine> Replicated<S> {
     async fn submit_part(&self, commands: CommandBuffer) -> Result<vec::IntoIter<Outcome>, SubmitError> {
         let (answer, outcomes) = oneshot::channel();
         let request = Request::Submit { commands, callers: Callers::one(answer) };
-        self.cluster.shared().inbox.push(request).map_err(|refusal| self.refused(refusal.into()))?;
+        self.cluster().shared().inbox.push(request).map_err(|refusal| self.attachment.refused(refusal.into()))?;
         outcomes.await.map(Vec::into_iter).or(Err(SubmitError::NodeStopped))
     }
 }

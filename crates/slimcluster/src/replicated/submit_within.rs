@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use slimcluster_core::node::io::CommandKind;
+use slimcluster_core::{CommandId, MachineId};
 use tokio::time::sleep;
 
+use super::attachment::Attachment;
 use crate::error::{Refused, SubmitError};
 use crate::{Replicated, StateMachine};
 
@@ -24,41 +25,65 @@ impl<S: StateMachine> Replicated<S> {
     /// # Errors
     /// The error of the last attempt. All errors that waiting cannot cure end the call at once.
     pub async fn submit_within(&self, time: Duration, command: S::Command) -> Result<S::Reply, SubmitError> {
-        let began = Instant::now();
-        let has_time = |pause| pause_within(time.saturating_sub(began.elapsed()), pause);
-        let machine = loop {
-            match self.known_id().await {
-                Err(refused) if has_time(pause_after(&refused)).await => {}
-                machine => break machine?,
-            }
-        };
+        let (attachment, patience) = (&self.attachment, Patience::new(time));
+        let machine = patience.known_id(attachment).await?;
         let (kind, bytes) = self.encoded(machine, &command, |kind, bytes| (kind, bytes.clone()))?;
         drop(command);
-        let mut result = self.attempt(kind, &bytes).await;
+        let attempt = || async {
+            let outcome = attachment.send(kind, &mut bytes.clone())?;
+            self.reply(outcome.await.or(Err(SubmitError::NodeStopped))?)
+        };
+        patience.submit(attachment, attempt, |id| self.resubmit(id)).await
+    }
+}
+
+/// The time in which new attempts may begin.
+pub(crate) struct Patience {
+    began: Instant,
+    time: Duration,
+}
+
+impl Patience {
+    pub fn new(time: Duration) -> Self {
+        Patience { began: Instant::now(), time }
+    }
+
+    pub async fn known_id(&self, attachment: &Attachment) -> Result<MachineId, Refused> {
+        loop {
+            match attachment.known_id().await {
+                Err(refused) if self.pause(pause_after(&refused)).await => {}
+                machine => return machine,
+            }
+        }
+    }
+
+    pub async fn submit<T, A: Future<Output = Result<T, SubmitError>>, R: Future<Output = Result<T, SubmitError>>>(
+        &self,
+        attachment: &Attachment,
+        attempt: impl Fn() -> A,
+        resubmit: impl Fn(CommandId) -> R,
+    ) -> Result<T, SubmitError> {
+        let mut result = attempt().await;
         loop {
             result = match result {
-                Err(SubmitError::Unknown { id }) if !self.cluster.is_stopped() && has_time(Some(PAUSE)).await => {
-                    self.resubmit(id).await
+                Err(SubmitError::Unknown { id })
+                    if !attachment.cluster.is_stopped() && self.pause(Some(PAUSE)).await =>
+                {
+                    resubmit(id).await
                 }
-                Err(SubmitError::NotCommitted(refused)) if has_time(pause_after(&refused)).await => {
-                    self.attempt(kind, &bytes).await
-                }
+                Err(SubmitError::NotCommitted(refused)) if self.pause(pause_after(&refused)).await => attempt().await,
                 result => return result,
             };
         }
     }
 
-    async fn attempt(&self, kind: CommandKind, bytes: &[u8]) -> Result<S::Reply, SubmitError> {
-        let outcome = self.send(kind, &mut bytes.to_vec())?;
-        self.reply(outcome.await.or(Err(SubmitError::NodeStopped))?)
+    /// Returns false at once if there is no `pause`, or no time is left.
+    async fn pause(&self, pause: Option<Duration>) -> bool {
+        let left = self.time.saturating_sub(self.began.elapsed());
+        let Some(pause) = pause.filter(|_| !left.is_zero()) else { return false };
+        sleep(left.min(pause)).await;
+        true
     }
-}
-
-/// Returns false at once if there is no `pause`, or no time is left.
-async fn pause_within(left: Duration, pause: Option<Duration>) -> bool {
-    let Some(pause) = pause.filter(|_| !left.is_zero()) else { return false };
-    sleep(left.min(pause)).await;
-    true
 }
 
 /// `None` if waiting does not help.

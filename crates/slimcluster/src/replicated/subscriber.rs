@@ -6,8 +6,7 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use slimcluster_core::ClusterUuid;
-use slimcluster_core::machine::{Missed, Place, StateEvent};
+use slimcluster_core::machine::{Place, StateEvent};
 
 use super::position::EventPosition;
 use crate::error::ReadError;
@@ -24,8 +23,8 @@ pub struct Subscriber<S: StateMachine, E> {
 /// An event with its position. It derefs to the event, which all subscribers of a node share.
 #[derive(Debug)]
 pub struct Emitted<E> {
-    event: Arc<E>,
-    position: EventPosition,
+    pub(super) event: Arc<E>,
+    pub(super) position: EventPosition,
 }
 
 /// Why a subscriber gets no further event.
@@ -76,28 +75,18 @@ impl<S: StateMachine> Replicated<S> {
         let (value, place) = self
             .read(|state| {
                 // The last event may be long ago. Other nodes can continue from a later position more often.
-                let applied = Place::end_of(self.cluster.shared().applied.borrow().index);
+                let applied = Place::end_of(self.cluster().shared().applied.borrow().index);
                 let place = self.machine.journal().end().max(applied);
                 (read(state), place)
             })
             .await?;
-        let uuid = self.formed().await.ok_or(ReadError::ShuttingDown)?;
-        Ok((value, self.subscribe_after(EventPosition::new(uuid, place))))
+        Ok((value, self.subscribe_after(self.attachment.position_of(place).await?)))
     }
 
     /// Continues after an event that a subscriber has got, on this node or on another one. If this node is not that far
     /// yet, the subscriber waits. If it has forgotten the next event, the subscriber gets [`EventError::Missed`].
     pub fn subscribe_after<E: StateEvent>(&self, position: EventPosition) -> Subscriber<S, E> {
         Subscriber { machine: self.clone(), position, events: PhantomData }
-    }
-
-    /// Waits until this node knows its cluster. Returns `None` if it stops first.
-    async fn formed(&self) -> Option<ClusterUuid> {
-        let known = self.cluster.shared().view.load().status.uuid;
-        match known {
-            Some(uuid) => Some(uuid),
-            None => Box::pin(self.cluster.watch_status().wait_for(|status| status.uuid.is_some())).await?.uuid,
-        }
     }
 }
 
@@ -109,28 +98,7 @@ impl<S: StateMachine, E: StateEvent> Subscriber<S, E> {
     /// # Errors
     /// Each error is final for this subscriber.
     pub async fn next(&mut self) -> Result<Emitted<E>, EventError> {
-        // A subscriber that is far behind must let other tasks run.
-        tokio::task::coop::consume_budget().await;
-        let Subscriber { machine, position, .. } = self;
-        loop {
-            // Each wait begins before its look, so that no event falls between them.
-            let emitted = machine.wakers.events.notified();
-            let uuid = machine.formed().await;
-            // The last events come before the error.
-            let running = machine.check_running();
-            let next = match uuid.map(|uuid| EventPosition::new(uuid, position.place)) {
-                Some(here) if here != *position => Err(Missed),
-                Some(_) => machine.machine.journal().next(&mut position.place),
-                None => Ok(None),
-            };
-            match (next, running) {
-                (Ok(Some(event)), _) => return Ok(Emitted { event, position: *position }),
-                (Err(Missed), _) => return Err(EventError::Missed { after: *position }),
-                (Ok(None), Ok(())) => emitted.await,
-                (Ok(None), Err(ReadError::Failed { reason })) => return Err(EventError::Stopped { reason }),
-                (Ok(None), Err(_)) => return Err(EventError::Stopped { reason: "the node has stopped".to_owned() }),
-            }
-        }
+        self.machine.attachment.next_event(&mut self.position).await
     }
 
     /// The position after which the next event comes, for [`Replicated::subscribe_after`].

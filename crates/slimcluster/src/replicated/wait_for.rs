@@ -47,14 +47,14 @@ impl<S: StateMachine> Replicated<S> {
     /// The first read has failed, or this node has stopped. Later elections and partitions only make the call wait.
     pub async fn wait_for<F: Found>(&self, mut condition: impl FnMut(&S) -> F) -> Result<F::Value, ReadError> {
         // Each wait begins before its look, so that no change falls between them.
-        let mut changed = self.wakers.state.notified();
+        let mut changed = self.attachment.wakers.state.notified();
         if let Some(value) = self.read(|state| condition(state).value()).await? {
             return Ok(value);
         }
         loop {
             changed.await;
-            changed = self.wakers.state.notified();
-            let running = self.check_running();
+            changed = self.attachment.wakers.state.notified();
+            let running = self.attachment.check_running();
             if let Some(value) = self.read_applied(|state| condition(state).value())? {
                 return Ok(value);
             }

@@ -29,8 +29,8 @@ use crate::driver::threads::ends_within;
 pub(super) enum Job {
     Restore(Baseline),
     Apply(Vec<Run>),
-    /// Write a snapshot, if one is due.
-    Snapshot,
+    /// A snapshot is due, or a machine on disk has done what the host may wait for.
+    Look,
     /// The argument of [`Host::demand_snapshot`].
     TakeSnapshot {
         damaged: Option<Index>,
@@ -80,9 +80,15 @@ impl<O: ApplyObserver> ApplyThread<O> {
     }
 
     pub fn send(&self, job: Job) {
-        self.work.queued.fetch_add(1, Ordering::SeqCst);
+        self.work.queued.fetch_add(usize::from(!matches!(job, Job::Look)), Ordering::SeqCst);
         // The send cannot fail, because the thread runs until it gets [`Job::End`].
         let _ = self.jobs.send(job);
+    }
+
+    /// A function for the threads of the machines on disk.
+    pub fn waker(&self) -> Box<dyn Fn() + Send + Sync> {
+        let jobs = self.jobs.clone();
+        Box::new(move || drop(jobs.send(Job::Look)))
     }
 
     /// Applies committed log entries on the calling thread if that is quick, or else on the apply thread.
@@ -106,6 +112,7 @@ impl<O: ApplyObserver> ApplyThread<O> {
 
 struct Work<O> {
     applier: Mutex<Applier<O>>,
+    /// The jobs that must come before the next entries.
     queued: AtomicUsize,
     shared: Arc<Shared>,
 }
@@ -148,6 +155,9 @@ impl<O: ApplyObserver> Work<O> {
 
     fn take_snapshot(&self, frozen: &Sender<NewSnapshot>) {
         let mut applier = self.applier();
+        while let Some(input) = applier.host.poll_disks() {
+            self.shared.inbox.report(input);
+        }
         let snapshot = applier.host.begin_snapshot();
         if snapshot.is_some() {
             self.shared.change_versions(|known| known.note_snapshot(self.shared.view.load().own));
@@ -174,7 +184,7 @@ impl<O: ApplyObserver> Work<O> {
             Job::Restore(baseline) => applier.restore(baseline),
             Job::Apply(runs) => applier.host.apply(runs),
             // This job only wakes the thread.
-            Job::Snapshot => {}
+            Job::Look => return false,
             Job::TakeSnapshot { damaged } => applier.host.demand_snapshot(damaged),
             Job::Receive(index, piece) => {
                 let received = applier.host.receive(index, piece);
@@ -216,7 +226,7 @@ impl<O: ApplyObserver> Work<O> {
             }
             began = Instant::now();
         }
-        applier.host.is_snapshot_due().then_some(Job::Snapshot)
+        applier.host.is_snapshot_due().then_some(Job::Look)
     }
 
     fn warn_of_slow_apply(&self, took: Duration) {

@@ -2,13 +2,19 @@
 //!
 //! * `workers` owns the threads, and gives each output of the core to the right one.
 //! * `apply_thread` runs the state machines, and writes their snapshots.
+//! * `disks` has the machines on disk. Each runs in a `disk_thread`, and its callers wait in `disk_answers`.
 //! * `traced` gives each command a span for log lines, and tells `wakers` of each change.
 
 mod apply_thread;
+mod disk_answers;
+mod disk_thread;
+mod disks;
 mod traced;
 mod wakers;
 mod workers;
 
+pub(crate) use disk_thread::{DiskThread, Standing};
+pub(crate) use disks::Disks;
 pub(crate) use traced::Traced;
 pub(crate) use wakers::Wakers;
 pub(super) use workers::{Store, Workers};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use slimcluster_core::machine::{CommandStatus, Host, Machine};
 use slimcluster_core::node::io::Output;
-use slimcluster_core::{CommandId, write_queue};
+use slimcluster_core::{CommandId, Durability, write_queue};
 use tokio::sync::oneshot;
 
 use super::apply_thread::{ApplyThread, Job};
@@ -20,6 +20,7 @@ pub(in crate::driver) struct Store {
     pub reader: Arc<dyn StorageReader>,
     pub snapshots: Arc<dyn SnapshotStore>,
     pub description: String,
+    pub durability: Durability,
 }
 
 /// The threads of a node with consensus.
@@ -29,18 +30,22 @@ pub(in crate::driver) struct Workers<O> {
     apply: ApplyThread<O>,
     snapshots: Arc<dyn SnapshotStore>,
     description: String,
+    shared: Arc<Shared>,
 }
 
 impl<O: ApplyObserver> Workers<O> {
     pub fn start(store: Store, host: Host, observer: O, shared: &Arc<Shared>) -> io::Result<Self> {
-        let (Store { writer, reader, snapshots, description }, name) = (store, &shared.settings.node_name);
-        Ok(Workers {
+        let (Store { writer, reader, snapshots, description, durability }, name) = (store, &shared.settings.node_name);
+        let workers = Workers {
             wal: WalThread::start(name, writer, Arc::clone(shared))?,
             read: ReadThread::start(name, reader, Arc::clone(&snapshots), Arc::clone(shared))?,
             apply: ApplyThread::start(name, host, observer, Arc::clone(shared))?,
             snapshots,
             description,
-        })
+            shared: Arc::clone(shared),
+        };
+        shared.disks.start(workers.snapshots.folder(), durability, workers.apply.waker());
+        Ok(workers)
     }
 
     /// Returns the output if it is for none of the threads.
@@ -55,6 +60,7 @@ impl<O: ApplyObserver> Workers<O> {
             Output::ReadPiece { to, index, piece } => self.read.read_piece(to, index, piece),
             Output::Restore(baseline) => self.apply.send(Job::Restore(baseline)),
             Output::Apply(runs) => self.apply.apply(runs),
+            Output::Durable(index) => self.shared.disks.on_durable(index),
             Output::Renamed { node, generation } => self.apply.send(Job::ChangeOwner(node, generation)),
             Output::TakeSnapshot { damaged } => self.apply.send(Job::TakeSnapshot { damaged }),
             Output::Receive { index, piece } => self.apply.send(Job::Receive(index, piece)),
@@ -77,8 +83,10 @@ impl<O: ApplyObserver> Workers<O> {
 
     /// Ends the threads. Returns the description of the storage if its disk does not answer.
     pub fn end(self) -> Option<String> {
+        self.shared.disks.stop();
         let is_free = self.wal.end();
         self.apply.end();
+        self.shared.disks.join();
         (!is_free).then_some(self.description)
     }
 }

@@ -32,7 +32,7 @@ impl Replicated<Coordination> {
     /// Waits until the cluster has formed. After a recovery, also until the revisions have their new base (rule 50).
     pub(super) async fn rebase(&self) -> Result<(), io::Refused> {
         let (shared, keys) = (self.cluster().shared(), &self.cluster().services().keys);
-        self.machine_id(shared.deadline()).await?;
+        self.attachment.machine_id(shared.deadline()).await?;
         let base = keys.revision_base();
         if base == 0 || self.read_applied(|state| state.keys().base() >= base) == Ok(true) {
             return Ok(());

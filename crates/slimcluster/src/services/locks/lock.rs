@@ -153,7 +153,7 @@ impl Lock {
         }
         let coordination = self.cluster.coordination().map_err(|_| LockError::NoConsensus)?;
         let refused = |refused| LockError::Refused(Refused::new(refused, shared));
-        coordination.machine_id(shared.deadline()).await.map_err(refused)?;
+        coordination.attachment.machine_id(shared.deadline()).await.map_err(refused)?;
         // Dropping this future drops the waiter, which leaves the queue.
         let number = self.cluster.services().locks.next_waiter();
         let waiter = Waiter { number, shared: Arc::clone(shared) };

@@ -1,0 +1,65 @@
+//! Starts the thread and the tasks of a state machine on disk.
+
+use std::sync::{Arc, PoisonError};
+
+use slimcluster_core::machine::ReadableCommands;
+use slimcluster_core::machine::disk::{Deferred, Replica};
+
+use super::erased::Erased;
+use super::{DiskStateMachine, OnDisk, comparison, transfer};
+use crate::driver::{Attached, DiskThread, Request};
+use crate::replicated::Attachment;
+use crate::{Cluster, ReplicateError};
+
+impl Cluster {
+    /// Attaches a state machine on disk. All nodes that use the same name share its state. Its files are in the data
+    /// directory. A node with [`Memory`](crate::Memory) keeps them in a temporary folder.
+    ///
+    /// Returns immediately, like [`Cluster::replicate`]. The tasks that talk to other nodes run on the caller's tokio
+    /// runtime.
+    ///
+    /// # Errors
+    /// The node has no consensus or is stopping, or the name is in use. A name has 1 to 40 of the characters `a-z`,
+    /// `0-9`, `-` and `_`. Nothing changed.
+    pub async fn replicate_on_disk<M: DiskStateMachine>(
+        &self,
+        name: impl Into<String>,
+        machine: M,
+    ) -> Result<OnDisk<M>, ReplicateError> {
+        let (name, shared) = (name.into(), self.shared());
+        if !shared.settings.has_consensus() {
+            return Err(ReplicateError::NoConsensus);
+        }
+        let refused = |reason: String| ReplicateError::OnDisk { name: name.clone(), reason };
+        let files = shared.disks.files(&name, self.node_id()).map_err(refused)?;
+        let (reader, engine) = (machine.reader(), machine.engine());
+        let readable = ReadableCommands { version: M::VERSION, variants: machine.variants(), codecs: Vec::new() };
+        let with_engine = [&readable.variants[..], &[format!(" {engine}")]].concat();
+        if !(ReadableCommands { variants: with_engine, ..ReadableCommands::default() }).is_allowed() {
+            return Err(refused("it has more than 999 kinds of commands, or a name of more than 255 bytes".to_owned()));
+        }
+
+        let mut attached = shared.attached.lock().unwrap_or_else(PoisonError::into_inner);
+        if attached.contains_key(&name) {
+            return Err(refused("the name is in use: attach each machine once, and clone its handle".to_owned()));
+        }
+        let journal = Arc::default();
+        let thread = DiskThread::start(shared, &name, |thread| {
+            let machine = Box::new(Erased::new(machine, files.clone(), Arc::clone(&thread.is_stopping)));
+            Replica::new(machine, Arc::clone(&thread.backlog), Arc::clone(&journal), transfer::nonce(self))
+        });
+        let thread = thread.map_err(|error| refused(format!("its thread cannot be started: {error}")))?;
+        shared.disks.add(&name, Arc::clone(&thread));
+        let deferred = Box::new(Deferred::new(Arc::clone(&thread.backlog), readable, &engine));
+        let request = Request::Register { name: name.clone(), machine: deferred };
+        shared.inbox.push(request).map_err(|_| ReplicateError::ShuttingDown)?;
+        attached.insert(name.clone(), Attached { machine: Box::new(()), wakers: Arc::clone(&thread.wakers) });
+        drop(attached);
+
+        let started =
+            transfer::start(self, &name, &thread, files).and_then(|()| comparison::start(self, &name, &thread));
+        started.map_err(|error| refused(error.to_string()))?;
+        let attachment = Attachment::new(self.clone(), &name, Arc::clone(&thread.wakers), journal);
+        Ok(OnDisk::new(attachment, thread, reader))
+    }
+}

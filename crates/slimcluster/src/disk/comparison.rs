@@ -1,0 +1,59 @@
+//! Sends the bookmark of this node to its peers, and reports those whose digests differ.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use slimcluster_core::machine::disk::Comparison;
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::Bookmark;
+use super::transfer::peers;
+use crate::driver::DiskThread;
+use crate::spawn::boxed;
+use crate::{Cluster, Message, MessageError, Problem, ProblemKind};
+
+const SEND_EVERY: Duration = Duration::from_secs(1);
+
+pub(super) fn start(cluster: &Cluster, name: &str, thread: &Arc<DiskThread>) -> Result<(), MessageError> {
+    let topic = format!("slimcluster/digest/{name}");
+    let mut heard = cluster.subscribe(&topic)?;
+    let (cluster, name, thread) = (cluster.unowned(), name.to_owned(), Arc::clone(thread));
+    tokio::spawn(boxed(async move {
+        let (mut comparison, clock) = (Comparison::default(), cluster.shared().pulse.clock);
+        let mut ticks = interval(SEND_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                message = heard.next() => match message {
+                    Some(Message::Heard { from, bytes }) => {
+                        if let Ok(bookmark) = Bookmark::from_bytes(&bytes) {
+                            comparison.on_bookmark(clock.now(), &thread.backlog, from, bookmark);
+                        }
+                    }
+                    Some(Message::Missed { .. }) => {}
+                    None => return,
+                },
+                _ = ticks.tick() => {
+                    let own = thread.standing.borrow().readable;
+                    for (peer, own) in peers(&cluster).into_iter().zip(own.iter().cycle()) {
+                        // The next tick sends it again.
+                        let _ = cluster.send(peer, &topic, own.to_bytes());
+                    }
+                    let names = |are_equal| cluster.shared().names_of(&comparison.peers(clock.now(), are_equal));
+                    let [others, equals] = [false, true].map(names);
+                    thread.news().difference = difference(&name, others, equals);
+                }
+            }
+        }
+    }));
+    Ok(())
+}
+
+fn difference(name: &str, mut others: Vec<String>, mut equals: Vec<String>) -> Option<Problem> {
+    others.first()?;
+    others.sort_unstable();
+    equals.sort_unstable();
+    let equals = if equals.is_empty() { "no other node".to_owned() } else { equals.join(", ") };
+    let text = format!("the state of {name:?} differs from that on {}, and equals that on {equals}", others.join(", "));
+    Some(Problem::new(ProblemKind::ReplicasDiffer, text))
+}

@@ -1,0 +1,65 @@
+//! The machine of a user as the core sees it: with its files, and without its types.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use slimcluster_core::machine::disk::{DiskMachine, RawBatch};
+use slimcluster_wal::{FolderLock, MachineFiles};
+
+use super::{Batch, Bookmark, DiskError, DiskStateMachine, Image};
+use crate::error::Refused;
+use crate::{Codec, MessagePack};
+
+pub(crate) struct Erased<M> {
+    machine: M,
+    files: MachineFiles,
+    is_stopping: Arc<AtomicBool>,
+    /// This field comes after `machine`, so that the machine closes its files first.
+    lock: Option<FolderLock>,
+}
+
+impl<M> Erased<M> {
+    pub fn new(machine: M, files: MachineFiles, is_stopping: Arc<AtomicBool>) -> Self {
+        Erased { machine, files, is_stopping, lock: None }
+    }
+}
+
+impl<M: DiskStateMachine> DiskMachine for Erased<M> {
+    fn open(&mut self) -> Result<Bookmark, DiskError> {
+        if self.lock.is_none() {
+            self.lock = Some(self.files.lock()?);
+        }
+        let folder = self.files.folder();
+        self.files.import(|file| self.machine.import(folder, file))?;
+        self.machine.open(folder)
+    }
+
+    fn apply(&mut self, batch: &mut RawBatch<'_>) -> Result<(), DiskError> {
+        self.machine.apply(&mut Batch::new(batch, &self.is_stopping))
+    }
+
+    fn sync(&mut self) -> Result<(), DiskError> {
+        self.machine.sync()
+    }
+
+    fn export(&mut self) -> Result<Option<Arc<dyn Image>>, DiskError> {
+        self.machine.export()
+    }
+
+    /// The next `open` does the rest, as it does after a crash or a restore.
+    fn import(&mut self) -> Result<(), DiskError> {
+        self.files.accept_incoming()
+    }
+
+    fn upkeep(&mut self) -> Result<(), DiskError> {
+        self.machine.upkeep()
+    }
+}
+
+/// Refuses a command that cannot be decoded again. In the log, it would halt every replica.
+pub(crate) fn encode<M: DiskStateMachine>(command: &M::Command) -> Result<Vec<u8>, Refused> {
+    let bytes = MessagePack.encode(command).map_err(|error| Refused::Codec(error.to_string()))?;
+    let unreadable = |error| Refused::Codec(format!("it was written and cannot be read back ({error})"));
+    Codec::<M::Command>::decode(&MessagePack, &bytes).map_err(unreadable)?;
+    Ok(bytes.into())
+}

@@ -1,0 +1,232 @@
+//! The handle of a state machine on disk: commands and reads.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use slimcluster_core::machine::decode_reply;
+use slimcluster_core::machine::disk::{CODEC_DISK, Trouble};
+use slimcluster_core::node::io::CommandKind;
+use slimcluster_core::{LogId, MachineId};
+
+use super::erased::encode;
+use super::{Bookmark, DiskStateMachine};
+use crate::driver::{DiskThread, Standing};
+use crate::replicated::{Attachment, Patience, checked_version};
+use crate::time::until;
+use crate::{Cluster, CommandId, Found, Hold, Index, ReadError, Refused, SubmitError};
+
+/// A state on disk that all nodes share. Clones are cheap, and every method works on every node, leader or not.
+pub struct OnDisk<M: DiskStateMachine> {
+    pub(super) attachment: Attachment,
+    thread: Arc<DiskThread>,
+    reader: M::Reader,
+    /// A state with this command has everything that an earlier process of this node may have shown.
+    shown_before: Arc<OnceLock<LogId>>,
+}
+
+impl<M: DiskStateMachine> OnDisk<M> {
+    pub(super) fn new(attachment: Attachment, thread: Arc<DiskThread>, reader: M::Reader) -> Self {
+        OnDisk { attachment, thread, reader, shown_before: Arc::default() }
+    }
+
+    /// The name that was passed to [`Cluster::replicate_on_disk`].
+    pub fn name(&self) -> &str {
+        &self.attachment.name
+    }
+
+    /// The node that this state machine is attached to.
+    pub fn cluster(&self) -> &Cluster {
+        &self.attachment.cluster
+    }
+
+    /// Returns a handle whose commands are fenced like those of [`Hold::submit`].
+    #[must_use]
+    pub fn fenced(&self, hold: &Hold) -> Self {
+        let mut fenced = self.clone();
+        fenced.attachment.hold = Some(hold.clone());
+        fenced
+    }
+
+    /// Returns a handle that does not keep the node running, for a task in the background.
+    #[must_use]
+    pub fn unowned(&self) -> Self {
+        let mut unowned = self.clone();
+        unowned.attachment.cluster = self.cluster().unowned();
+        unowned
+    }
+
+    /// Like [`Replicated::submit`](crate::Replicated::submit).
+    ///
+    /// # Errors
+    /// A command that takes longer than the `request_timeout` ends as [`SubmitError::Unknown`], and goes on. A node
+    /// refuses commands as [`Refused::Overloaded`] while its copy is far behind, missing, or cannot be written.
+    pub async fn submit(&self, command: M::Command) -> Result<M::Reply, SubmitError> {
+        let machine = self.attachment.known_id().await?;
+        let (kind, bytes) = self.encoded(machine, command)?;
+        self.attempt(kind, bytes).await
+    }
+
+    /// Like [`Replicated::submit_within`](crate::Replicated::submit_within).
+    ///
+    /// # Errors
+    /// The error of the last attempt.
+    pub async fn submit_within(&self, time: Duration, command: M::Command) -> Result<M::Reply, SubmitError> {
+        let patience = Patience::new(time);
+        let machine = patience.known_id(&self.attachment).await?;
+        let (kind, bytes) = self.encoded(machine, command)?;
+        patience.submit(&self.attachment, || self.attempt(kind, bytes.clone()), |id| self.resubmit(id)).await
+    }
+
+    /// Like [`Replicated::resubmit`](crate::Replicated::resubmit).
+    ///
+    /// # Errors
+    /// Like [`OnDisk::submit`], or [`SubmitError::Forgotten`].
+    pub async fn resubmit(&self, id: CommandId) -> Result<M::Reply, SubmitError> {
+        let deadline = self.cluster().shared().deadline();
+        let index = match self.thread.answers.take_late(id) {
+            Some(index) => index,
+            None => self.attachment.committed(self.attachment.resubmit(id).await?)?.1,
+        };
+        self.reply(id, index, deadline).await
+    }
+
+    fn encoded(&self, machine: MachineId, command: M::Command) -> Result<(CommandKind, Vec<u8>), Refused> {
+        let version = checked_version(M::since(&command), M::VERSION)?;
+        let mut bytes = encode::<M>(&command)?;
+        Ok((self.attachment.prepare(CommandKind { machine, codec: CODEC_DISK, version }, &mut bytes)?, bytes))
+    }
+
+    async fn attempt(&self, kind: CommandKind, mut bytes: Vec<u8>) -> Result<M::Reply, SubmitError> {
+        let deadline = self.cluster().shared().deadline();
+        let refusal = match &self.thread.standing.borrow().trouble {
+            Some(Trouble::Failed(reason)) => Some(Refused::Failed { reason: reason.clone() }),
+            Some(_) => Some(Refused::Overloaded),
+            None => self.thread.backlog.is_crowded().then_some(Refused::Overloaded),
+        };
+        let outcome = refusal.map_or_else(|| self.attachment.send(kind, &mut bytes), Err)?;
+        drop(bytes);
+        let (id, index, _) = self.attachment.committed(outcome.await.or(Err(SubmitError::NodeStopped))?)?;
+        self.reply(id, index, deadline).await
+    }
+
+    /// Waits until the machine has applied a command that the host has passed on.
+    async fn reply(&self, id: CommandId, index: Index, deadline: Instant) -> Result<M::Reply, SubmitError> {
+        let mut awaited = self.thread.answers.wait(index);
+        let answer = until(deadline, &mut awaited).await.map(Result::ok).or_else(|| {
+            // A reply that comes after this line is kept for `resubmit`.
+            awaited.close();
+            awaited.try_recv().ok().map(Some)
+        });
+        match answer {
+            Some(Some(Some(reply))) => decode_reply(&reply).map_err(|error| SubmitError::Reply(error.to_string())),
+            Some(Some(None)) => Err(SubmitError::Reply("this node does not have it any more".to_owned())),
+            Some(None) => Err(match self.failure() {
+                Some(reason) => SubmitError::Halted { id, reason },
+                None => SubmitError::NodeStopped,
+            }),
+            None => {
+                self.thread.answers.note_late(id, index);
+                Err(SubmitError::Unknown { id })
+            }
+        }
+    }
+
+    /// Waits until the state on this node includes every command that any node acknowledged before this call. So a
+    /// read through the result is linearizable.
+    ///
+    /// # Errors
+    /// Like [`Replicated::read`](crate::Replicated::read).
+    pub async fn latest(&self) -> Result<&M::Reader, ReadError> {
+        self.catch_up().await.map(|_| &self.reader)
+    }
+
+    /// Returns the reader without asking other nodes. The state may be stale, but never goes back in time. The call
+    /// waits only while this node opens or replaces its state.
+    ///
+    /// # Errors
+    /// [`ReadError::Behind`] if this node has restarted and has not caught up yet, or lacks its state.
+    pub async fn local(&self) -> Result<&M::Reader, ReadError> {
+        let shown_before = match self.shown_before.get() {
+            Some(command) => command,
+            None => {
+                self.attachment.check_local().map(|()| self.shown_before.get_or_init(|| self.thread.backlog.last()))?
+            }
+        };
+        self.reach(*shown_before, None).await.map(|_| &self.reader)
+    }
+
+    /// Like [`Replicated::wait_for`](crate::Replicated::wait_for). The condition is async, so that it can read on
+    /// another thread.
+    ///
+    /// # Errors
+    /// The condition or the first read has failed, or this node has stopped.
+    pub async fn wait_for<F: Found, E: From<ReadError>, C: Future<Output = Result<F, E>>>(
+        &self,
+        mut condition: impl FnMut(M::Reader) -> C,
+    ) -> Result<F::Value, E> {
+        self.catch_up().await?;
+        loop {
+            // Each wait begins before its look, so that no change falls between them.
+            let changed = self.attachment.wakers.state.notified();
+            let running = self.attachment.check_running();
+            let is_readable = self.thread.standing.borrow().readable.is_some();
+            if is_readable && let Some(value) = condition(self.reader.clone()).await?.value() {
+                return Ok(value);
+            }
+            running?;
+            changed.await;
+        }
+    }
+
+    /// Tells the node that a reader has found its files damaged. The node then fetches the state from another one.
+    pub fn report_damage(&self, reason: impl Into<String>) {
+        self.thread.backlog.report_damage(reason.into());
+    }
+
+    pub(super) async fn catch_up(&self) -> Result<Bookmark, ReadError> {
+        let deadline = self.cluster().shared().deadline();
+        self.attachment.catch_up(false, deadline).await?;
+        self.reach(self.thread.backlog.last(), Some(deadline)).await
+    }
+
+    /// Waits until the state can be read, and includes `command`.
+    async fn reach(&self, command: LogId, deadline: Option<Instant>) -> Result<Bookmark, ReadError> {
+        let judge = |standing: &Standing| match (standing.readable, &standing.trouble) {
+            (Some(bookmark), _) if bookmark.last() >= command => Some(Ok(bookmark)),
+            (_, Some(Trouble::Failed(reason))) => Some(Err(ReadError::Failed { reason: reason.clone() })),
+            _ => standing.has_ended.then_some(Err(ReadError::ShuttingDown)),
+        };
+        if let Some(result) = judge(&self.thread.standing.borrow()) {
+            return result;
+        }
+        let deadline = deadline.unwrap_or_else(|| self.cluster().shared().deadline());
+        let mut standing = self.thread.standing.subscribe();
+        let reached = until(deadline, standing.wait_for(|standing| judge(standing).is_some())).await;
+        reached.and_then(|standing| judge(&*standing.ok()?)).unwrap_or(Err(ReadError::Behind))
+    }
+
+    fn failure(&self) -> Option<String> {
+        match &self.thread.standing.borrow().trouble {
+            Some(Trouble::Failed(reason)) => Some(reason.clone()),
+            _ => None,
+        }
+    }
+}
+
+impl<M: DiskStateMachine> Clone for OnDisk<M> {
+    fn clone(&self) -> Self {
+        OnDisk {
+            attachment: self.attachment.clone(),
+            thread: Arc::clone(&self.thread),
+            reader: self.reader.clone(),
+            shown_before: Arc::clone(&self.shown_before),
+        }
+    }
+}
+
+impl<M: DiskStateMachine> fmt::Debug for OnDisk<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OnDisk").field("name", &self.name()).field("cluster", self.cluster()).finish()
+    }
+}

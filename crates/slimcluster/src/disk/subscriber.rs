@@ -1,0 +1,66 @@
+//! Follows the events of a state machine on disk.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use slimcluster_core::machine::Place;
+
+use super::{Bookmark, DiskStateMachine, OnDisk};
+use crate::replicated::Attachment;
+use crate::{Emitted, EventError, EventPosition, ReadError, StateEvent};
+
+/// Like a [`Subscriber`](crate::Subscriber), for a state machine on disk. An event comes once its batch can be read.
+pub struct DiskSubscriber<E> {
+    attachment: Attachment,
+    position: EventPosition,
+    events: PhantomData<fn() -> E>,
+}
+
+impl<M: DiskStateMachine> OnDisk<M> {
+    /// Like [`Replicated::subscribe`](crate::Replicated::subscribe).
+    ///
+    /// # Errors
+    /// Like [`OnDisk::latest`].
+    pub async fn subscribe<E: StateEvent>(&self) -> Result<DiskSubscriber<E>, ReadError> {
+        self.subscribe_at(self.catch_up().await?).await
+    }
+
+    /// Subscribes to exactly the events that a state with this bookmark does not include. Read the bookmark in the same
+    /// transaction as the data.
+    ///
+    /// # Errors
+    /// The node has stopped.
+    pub async fn subscribe_at<E: StateEvent>(&self, bookmark: Bookmark) -> Result<DiskSubscriber<E>, ReadError> {
+        Ok(self.subscribe_after(self.attachment.position_of(Place::end_of(bookmark.index())).await?))
+    }
+
+    /// Like [`Replicated::subscribe_after`](crate::Replicated::subscribe_after). A node has no events from before its
+    /// start.
+    pub fn subscribe_after<E: StateEvent>(&self, position: EventPosition) -> DiskSubscriber<E> {
+        DiskSubscriber { attachment: self.attachment.clone(), position, events: PhantomData }
+    }
+}
+
+impl<E: StateEvent> DiskSubscriber<E> {
+    /// Waits for the next event. Dropping the future loses nothing.
+    ///
+    /// # Errors
+    /// Each error is final for this subscriber.
+    pub async fn next(&mut self) -> Result<Emitted<E>, EventError> {
+        self.attachment.next_event(&mut self.position).await
+    }
+
+    /// The position after which the next event comes, for [`OnDisk::subscribe_after`].
+    pub fn position(&self) -> EventPosition {
+        self.position
+    }
+}
+
+impl<E> fmt::Debug for DiskSubscriber<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DiskSubscriber")
+            .field("machine", &self.attachment.name)
+            .field("position", &self.position)
+            .finish()
+    }
+}

@@ -1,0 +1,167 @@
+//! Carries the pieces of an image between two nodes, as requests on a topic. The core decides what they hold.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use prost::Message as _;
+use slimcluster_core::machine::disk::{Fetch, Fetched, PieceRequest, PieceResponse};
+use slimcluster_core::snapshots::PIECE_BYTES;
+use slimcluster_wal::MachineFiles;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use crate::driver::DiskThread;
+use crate::spawn::boxed;
+use crate::{Cluster, MessageError, NodeId, Receiving};
+
+const PIECE_WITHIN: Duration = Duration::from_secs(5);
+/// A peer needs a moment to make an image. After this time without one, the next peer is asked.
+const IMAGE_WITHIN: Duration = Duration::from_secs(2);
+const ASK_EVERY: Duration = Duration::from_millis(50);
+const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(5);
+/// The part of an image waits this long for its transfer to continue. Then it is deleted.
+const PART_KEPT_FOR: Duration = Duration::from_secs(600);
+
+/// A number that no other process has.
+pub(super) fn nonce(cluster: &Cluster) -> u64 {
+    RandomState::new().hash_one(cluster.node_id())
+}
+
+/// The other nodes of the log that run. The leader comes last, because it has the most work.
+pub(super) fn peers(cluster: &Cluster) -> Vec<NodeId> {
+    let view = cluster.shared().view.load();
+    let others = view.members.iter().filter(|member| !member.is_self && member.is_present() && !member.restarting);
+    let mut peers: Vec<NodeId> = others.map(|member| member.id).filter(|id| view.configuration.contains(*id)).collect();
+    peers.sort_by_key(|id| view.status.leader.as_ref().is_some_and(|leader| leader.id == *id));
+    peers
+}
+
+/// Answers the requests of other nodes, and fetches an image whenever this node needs one.
+pub(super) fn start(
+    cluster: &Cluster,
+    name: &str,
+    thread: &Arc<DiskThread>,
+    files: MachineFiles,
+) -> Result<(), MessageError> {
+    let (topic, clock) = (format!("slimcluster/image/{name}"), cluster.shared().pulse.clock);
+    let backlog = Arc::clone(&thread.backlog);
+    cluster.answer(&topic, move |_, bytes| {
+        let backlog = Arc::clone(&backlog);
+        let serve = move || Some(backlog.serve(clock.now(), &PieceRequest::decode(bytes).ok()?).encode_to_vec());
+        async { spawn_blocking(serve).await.ok().flatten().unwrap_or_default() }
+    })?;
+    let receiver =
+        Receiver { cluster: cluster.unowned(), name: name.to_owned(), topic, thread: Arc::clone(thread), files };
+    tokio::spawn(boxed(async move {
+        tokio::select! {
+            () = receiver.run() => {}
+            () = receiver.cluster.stopped() => {}
+        }
+    }));
+    Ok(())
+}
+
+struct Receiver {
+    cluster: Cluster,
+    name: String,
+    topic: String,
+    thread: Arc<DiskThread>,
+    files: MachineFiles,
+}
+
+impl Receiver {
+    async fn run(&self) {
+        loop {
+            if timeout(PART_KEPT_FOR, self.thread.needs_image.notified()).await.is_err() {
+                let mut part = self.files.incoming();
+                let _ = spawn_blocking(move || part.discard()).await;
+                continue;
+            }
+            let result = self.fetch().await;
+            self.show(
+                None,
+                result.as_ref().err().map(|error| format!("The state of another node is not stored: {error}")),
+            );
+            if result.is_err() {
+                sleep(PAUSE_AFTER_ERROR).await;
+            }
+        }
+    }
+
+    /// Returns when this node needs no image any more.
+    async fn fetch(&self) -> Result<(), String> {
+        let mut fetch = Fetch::new(Arc::clone(&self.thread.backlog), Box::new(self.files.incoming()), PIECE_BYTES);
+        let (mut response, mut source) = (PieceResponse::default(), Source::new());
+        let (node, began, mut sent) = (self.cluster.node_name(), Instant::now(), 0);
+        loop {
+            let step = move || {
+                let fetched = fetch.on_response(&response);
+                let next = fetched.and_then(|fetched| Ok((fetched, fetch.request()?)));
+                next.map(|(fetched, request)| (fetch, fetched, request)).map_err(|error| error.to_string())
+            };
+            let (fetched, request);
+            (fetch, fetched, request) = spawn_blocking(step).await.map_err(|error| error.to_string())??;
+            match fetched {
+                Fetched::Piece { index, bytes, of } => {
+                    source.on_piece();
+                    self.show(Some(Receiving { index, bytes, of }), None);
+                }
+                Fetched::Whole => {
+                    let (name, took) = (&self.name, began.elapsed());
+                    tracing::info!(node, "the state of {name:?} has arrived, in {sent} bytes and {took:.1?}");
+                }
+                Fetched::Nothing if request.is_some() => sleep(ASK_EVERY).await,
+                Fetched::Nothing => {}
+            }
+            let Some(request) = request else { return Ok(()) };
+            let peer = source.choose(|| peers(&self.cluster));
+            if source.has_asked_all {
+                self.show(None, Some("No other node has given it so far".to_owned()));
+            }
+            let answer = match peer {
+                Some(peer) => self.cluster.request(peer, &self.topic, request.encode_to_vec(), PIECE_WITHIN).await.ok(),
+                None => None,
+            };
+            sent += answer.as_ref().map_or(0, |answer| answer.len());
+            response = answer.and_then(|answer| PieceResponse::decode(answer).ok()).unwrap_or_default();
+        }
+    }
+
+    fn show(&self, receiving: Option<Receiving>, hindrance: Option<String>) {
+        let mut news = self.thread.news();
+        (news.receiving, news.hindrance) = (receiving, hindrance);
+    }
+}
+
+/// The peer that is asked, and those that come after it.
+struct Source {
+    peer: Option<NodeId>,
+    next: Vec<NodeId>,
+    until: Instant,
+    /// How often this node has begun with the first peer since the last piece.
+    rounds: u32,
+    has_asked_all: bool,
+}
+
+impl Source {
+    fn new() -> Self {
+        Source { peer: None, next: Vec::new(), until: Instant::now(), rounds: 0, has_asked_all: false }
+    }
+
+    fn on_piece(&mut self) {
+        (self.until, self.rounds, self.has_asked_all) = (Instant::now() + IMAGE_WITHIN, 0, false);
+    }
+
+    fn choose(&mut self, peers: impl FnOnce() -> Vec<NodeId>) -> Option<NodeId> {
+        if Instant::now() >= self.until {
+            if self.next.is_empty() {
+                self.next = peers().into_iter().rev().collect();
+                self.rounds += 1;
+                self.has_asked_all = self.rounds > 1;
+            }
+            (self.peer, self.until) = (self.next.pop(), Instant::now() + IMAGE_WITHIN);
+        }
+        self.peer
+    }
+}

@@ -1,0 +1,135 @@
+//! The thread of one state machine on disk. It runs the [`Replica`], and publishes the results of each step.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use slimcluster_core::machine::disk::{Backlog, Bookmark, Replica, Trouble};
+use tokio::sync::{Notify, watch};
+
+use super::disk_answers::DiskAnswers;
+use super::disks::News;
+use super::wakers::Wakers;
+use crate::driver::shared::Shared;
+use crate::driver::threads::ends_within;
+use crate::status::{Problem, ProblemKind, Receiving};
+
+/// The host waits for a machine that is this far behind, and so do all other machines of the node.
+const BACKLOG_BYTES_MAX: usize = 64 << 20;
+const END_WAIT_MAX: Duration = Duration::from_secs(1);
+
+pub(crate) struct DiskThread {
+    pub backlog: Arc<Backlog>,
+    pub answers: DiskAnswers,
+    pub standing: watch::Sender<Standing>,
+    pub wakers: Arc<Wakers>,
+    /// Says that the replica needs an image of a peer.
+    pub needs_image: Notify,
+    pub is_stopping: Arc<AtomicBool>,
+    news: Mutex<News>,
+    wake: SyncSender<()>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Standing {
+    /// `None` while the state must not be read.
+    pub readable: Option<Bookmark>,
+    pub trouble: Option<Trouble>,
+    pub has_ended: bool,
+}
+
+impl DiskThread {
+    pub fn start(
+        shared: &Arc<Shared>,
+        name: &str,
+        replica: impl FnOnce(&DiskThread) -> Replica,
+    ) -> io::Result<Arc<Self>> {
+        // One waiting signal is enough, because the thread then looks at everything.
+        let (wake, woken) = mpsc::sync_channel(1);
+        let by_backlog = wake.clone();
+        let backlog =
+            Arc::new(Backlog::new(BACKLOG_BYTES_MAX, Box::new(move || by_backlog.try_send(()).unwrap_or(()))));
+        let (answers, standing, wakers, needs_image, is_stopping, news, thread) = Default::default();
+        let disk =
+            Arc::new(DiskThread { backlog, answers, standing, wakers, needs_image, is_stopping, news, wake, thread });
+        let (replica, on_thread, shared) = (replica(&disk), Arc::clone(&disk), Arc::clone(shared));
+        let builder = std::thread::Builder::new().name(format!("disk-{name}"));
+        let thread = builder.spawn(move || on_thread.run(replica, &woken, &shared))?;
+        *disk.thread.lock().unwrap_or_else(PoisonError::into_inner) = Some(thread);
+        Ok(disk)
+    }
+
+    fn run(&self, mut replica: Replica, woken: &Receiver<()>, shared: &Shared) {
+        let clock = shared.pulse.clock;
+        while !self.is_stopping.load(Ordering::Relaxed) && !matches!(replica.trouble(), Some(Trouble::Failed(_))) {
+            let Some(step) = replica.step(clock.now()) else {
+                self.look_for_need();
+                let _ = woken.recv_timeout(replica.poll_timeout().since(clock.now()));
+                continue;
+            };
+            // A batch that the stop has interrupted is no trouble.
+            let trouble = replica.trouble().filter(|_| !self.is_stopping.load(Ordering::Relaxed)).cloned();
+            // A caller must find its command in a local read, so the standing comes before the answers.
+            self.publish(Standing { readable: replica.readable(), trouble, has_ended: false });
+            self.answers.deliver(step.answers, replica.readable().unwrap_or_default().index());
+            self.look_for_need();
+            if step.concerns_host {
+                shared.disks.wake_host();
+            }
+        }
+        let trouble = self.standing.borrow().trouble.clone();
+        self.publish(Standing { readable: None, trouble, has_ended: true });
+        self.answers.close();
+    }
+
+    fn look_for_need(&self) {
+        if self.backlog.wanted().is_some() {
+            self.needs_image.notify_one();
+        }
+    }
+
+    fn publish(&self, new: Standing) {
+        if self.standing.send_if_modified(|standing| std::mem::replace(standing, new) != *standing) {
+            self.wakers.wake_all();
+        }
+    }
+
+    pub fn news(&self) -> MutexGuard<'_, News> {
+        self.news.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The problems of this machine, and the progress of its transfer.
+    pub(super) fn report(&self, name: &str) -> (Vec<Problem>, Option<Receiving>) {
+        let news = self.news();
+        let hindrance = news.hindrance.as_deref();
+        let text = match (&self.standing.borrow().trouble, hindrance) {
+            (Some(Trouble::Full(reason)), _) => Some(format!("{name:?} cannot write its state: {reason}")),
+            (Some(Trouble::Unusable(reason)), _) => {
+                let transfer = hindrance.unwrap_or("This node fetches it from another one");
+                Some(format!("the state of {name:?} is not usable: {reason}. {transfer}"))
+            }
+            (_, Some(hindrance)) => Some(format!("this node needs a newer state of {name:?}. {hindrance}")),
+            _ => None,
+        };
+        let problem = text.map(|text| Problem::new(ProblemKind::StateOnDisk, text));
+        (problem.into_iter().chain(news.difference.clone()).collect(), news.receiving)
+    }
+
+    pub(super) fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+        // The send fails if a signal waits already, or the thread has ended.
+        let _ = self.wake.try_send(());
+    }
+
+    /// A machine that does not return in time is left running. It keeps its folder locked until it ends.
+    pub(super) fn join(&self) {
+        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if thread.is_some_and(|thread| !ends_within(END_WAIT_MAX, &thread)) {
+            tracing::warn!("a state machine on disk still works; its thread is left to itself");
+        }
+    }
+}

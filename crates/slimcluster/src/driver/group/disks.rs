@@ -1,0 +1,116 @@
+//! The state machines on disk of one node.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use slimcluster_core::node::io::Status;
+use slimcluster_core::{Durability, Index, NodeId};
+use slimcluster_wal::MachineFiles;
+
+use super::disk_thread::DiskThread;
+use crate::status::{Problem, Receiving};
+
+#[derive(Default)]
+pub(crate) struct Disks {
+    node: OnceLock<OfNode>,
+    threads: Mutex<Threads>,
+    /// Spares the event loop the lock.
+    has_any: AtomicBool,
+}
+
+struct OfNode {
+    folder: Option<PathBuf>,
+    durability: Durability,
+    wake_host: Box<dyn Fn() + Send + Sync>,
+}
+
+#[derive(Default)]
+struct Threads {
+    by_name: BTreeMap<String, Arc<DiskThread>>,
+    is_stopped: bool,
+}
+
+/// The part of the status that the tasks of one machine know.
+#[derive(Default)]
+pub(crate) struct News {
+    pub receiving: Option<Receiving>,
+    /// Why the transfer of an image does not go on.
+    pub hindrance: Option<String>,
+    pub difference: Option<Problem>,
+}
+
+impl Disks {
+    /// `folder` is that of the storage.
+    pub(super) fn start(
+        &self,
+        folder: Option<PathBuf>,
+        durability: Durability,
+        wake_host: Box<dyn Fn() + Send + Sync>,
+    ) {
+        self.node.get_or_init(|| OfNode { folder, durability, wake_host });
+    }
+
+    /// The files of a machine. A node whose log is in memory keeps them in the system's temporary folder.
+    pub fn files(&self, name: &str, own: NodeId) -> Result<MachineFiles, String> {
+        match self.node.get() {
+            Some(OfNode { folder: Some(folder), .. }) => MachineFiles::new(folder, name),
+            Some(OfNode { durability: Durability::Ephemeral, .. }) => {
+                MachineFiles::temporary(&std::env::temp_dir().join(format!("slimcluster-{:032x}-{name}", own.0)), name)
+            }
+            _ => {
+                Err("the storage of this node names no folder: use Wal, or implement SnapshotStore::folder".to_owned())
+            }
+        }
+    }
+
+    pub fn add(&self, name: &str, thread: Arc<DiskThread>) {
+        let mut threads = self.threads();
+        if threads.is_stopped {
+            thread.stop();
+        }
+        threads.by_name.insert(name.to_owned(), thread);
+        self.has_any.store(true, Ordering::Relaxed);
+    }
+
+    pub fn all(&self) -> BTreeMap<String, Arc<DiskThread>> {
+        self.threads().by_name.clone()
+    }
+
+    pub(super) fn wake_host(&self) {
+        self.node.get().into_iter().for_each(|node| (node.wake_host)());
+    }
+
+    pub(super) fn on_durable(&self, index: Index) {
+        self.threads().by_name.values().for_each(|thread| thread.backlog.on_durable(index));
+    }
+
+    pub(in crate::driver) fn add_news(&self, status: &mut Status) {
+        if !self.has_any.load(Ordering::Relaxed) {
+            return;
+        }
+        for (name, thread) in &self.threads().by_name {
+            let (problems, receiving) = thread.report(name);
+            status.receiving = receiving.or(status.receiving);
+            if !problems.is_empty() {
+                status.problems = status.problems.iter().cloned().chain(problems).collect();
+            }
+        }
+    }
+
+    /// Tells all threads to end.
+    pub(in crate::driver) fn stop(&self) {
+        let mut threads = self.threads();
+        threads.is_stopped = true;
+        threads.by_name.values().for_each(|thread| thread.stop());
+    }
+
+    pub(super) fn join(&self) {
+        self.all().values().for_each(|thread| thread.join());
+    }
+
+    fn threads(&self) -> MutexGuard<'_, Threads> {
+        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,222 @@
+//! A state machine on this node, without its types: everything that machines in memory and on disk have in common.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::time::{Duration, Instant};
+
+use slimcluster_core::machine::{CODEC_FENCED, Journal, Missed, Place, StateEvent};
+use slimcluster_core::node::ProposalOptions;
+use slimcluster_core::node::io::{self, CommandKind, Outcome};
+use slimcluster_core::storage::Reply;
+use slimcluster_core::{ClusterUuid, CommandId, Index, MachineId};
+use tokio::sync::oneshot;
+
+use super::position::EventPosition;
+use super::subscriber::{Emitted, EventError};
+use crate::driver::{Request, Shared, Wakers};
+use crate::error::{ReadError, Refused, SubmitError};
+use crate::time::until;
+use crate::{Cluster, Hold};
+
+/// The core always answers a read before its deadline. This margin is for a core that hangs.
+const MARGIN: Duration = Duration::from_millis(500);
+
+#[derive(Clone)]
+pub(crate) struct Attachment {
+    pub cluster: Cluster,
+    pub name: Arc<str>,
+    pub wakers: Arc<Wakers>,
+    /// The commands are fenced by this hold.
+    pub hold: Option<Hold>,
+    id: Arc<OnceLock<MachineId>>,
+    journal: Arc<RwLock<Journal>>,
+}
+
+impl Attachment {
+    pub fn new(cluster: Cluster, name: &str, wakers: Arc<Wakers>, journal: Arc<RwLock<Journal>>) -> Self {
+        Attachment { cluster, name: name.into(), wakers, hold: None, id: Arc::default(), journal }
+    }
+
+    /// Waits until the machine is attached and has its state. Commands carry its id instead of its name. A log entry
+    /// assigns the id once the cluster has formed.
+    pub async fn machine_id(&self, deadline: Instant) -> Result<MachineId, io::Refused> {
+        let shared = self.cluster.shared();
+        if let Some(id) = shared.machines.borrow().get(&*self.name) {
+            return Ok(*self.id.get_or_init(|| *id));
+        }
+        // If this node cannot serve requests, this finds out at once.
+        read_index(shared, false, deadline).await?;
+        let (mut machines, mut applied) = (shared.machines.subscribe(), shared.applied.subscribe());
+        let known = machines.wait_for(|machines| machines.contains_key(&*self.name));
+        let waited = tokio::select! {
+            waited = until(deadline, known) => waited,
+            Ok(_) = applied.wait_for(|applied| applied.halted.is_some()) => return Err(io::Refused::Failed),
+            () = shared.wait_stopped() => return Err(io::Refused::ShuttingDown),
+        };
+        match waited {
+            Some(Ok(machines)) => machines.get(&*self.name).copied().ok_or(io::Refused::NoLeader),
+            Some(Err(_)) => Err(io::Refused::ShuttingDown),
+            None => Err(io::Refused::NoLeader),
+        }
+    }
+
+    pub async fn known_id(&self) -> Result<MachineId, Refused> {
+        if let Some(id) = self.id.get() {
+            return Ok(*id);
+        }
+        // The box keeps this rare wait out of every caller's future.
+        let id = Box::pin(self.machine_id(self.cluster.shared().deadline())).await;
+        id.map_err(|refused| self.refused(refused))
+    }
+}
+
+/// Commands.
+impl Attachment {
+    /// Puts the fence before an encoded command, if there is one, and checks its size.
+    #[inline]
+    pub fn prepare(&self, mut kind: CommandKind, bytes: &mut Vec<u8>) -> Result<CommandKind, Refused> {
+        if let Some(hold) = &self.hold {
+            let fence = hold.fence_in(&self.cluster).ok_or(Refused::Lost)?;
+            let prefix = fence.prefix(kind.codec).ok_or_else(|| Refused::Codec("its fence is too long".to_owned()))?;
+            bytes.splice(..0, prefix);
+            kind.codec = CODEC_FENCED;
+        }
+        let bytes_max = ProposalOptions::default().command_bytes_max;
+        if bytes.len() > bytes_max {
+            return Err(self.refused(io::Refused::TooLarge { bytes: bytes.len(), bytes_max }));
+        }
+        Ok(kind)
+    }
+
+    pub fn send(&self, kind: CommandKind, bytes: &mut Vec<u8>) -> Result<oneshot::Receiver<Outcome>, Refused> {
+        let (answer, outcome) = oneshot::channel();
+        self.cluster.shared().inbox.submit(kind, bytes, answer).map_err(|refusal| self.refused(refusal.into()))?;
+        Ok(outcome)
+    }
+
+    pub async fn resubmit(&self, id: CommandId) -> Result<Outcome, SubmitError> {
+        let (answer, outcome) = oneshot::channel();
+        // If the node cannot take the request, the outcome stays unknown.
+        let pushed = self.cluster.shared().inbox.push(Request::Resubmit { id, answer });
+        pushed.map_err(|_| SubmitError::Unknown { id })?;
+        outcome.await.or(Err(SubmitError::NodeStopped))
+    }
+
+    /// The id, the index and the encoded reply of a committed command.
+    #[inline]
+    pub fn committed(&self, outcome: Outcome) -> Result<(CommandId, Index, Reply), SubmitError> {
+        match outcome {
+            Outcome::Committed { id, index, reply } => Ok((id, index, reply)),
+            Outcome::NotCommitted(refused) => Err(self.refused(refused).into()),
+            Outcome::Unknown { id } => Err(self.halted(id).unwrap_or(SubmitError::Unknown { id })),
+            Outcome::Forgotten { id } => Err(self.halted(id).unwrap_or(SubmitError::Forgotten { id })),
+        }
+    }
+
+    pub fn refused(&self, refused: io::Refused) -> Refused {
+        Refused::new(refused, self.cluster.shared())
+    }
+
+    fn halted(&self, id: CommandId) -> Option<SubmitError> {
+        let reason = self.cluster.shared().applied.borrow().halted.as_ref()?.to_string();
+        Some(SubmitError::Halted { id, reason })
+    }
+}
+
+/// Reads.
+impl Attachment {
+    /// Waits until the host has applied every command that any node acknowledged before this call.
+    pub async fn catch_up(&self, by_lease: bool, deadline: Instant) -> Result<(), ReadError> {
+        let shared = self.cluster.shared();
+        if self.id.get().is_none() {
+            Box::pin(self.machine_id(deadline)).await.map_err(|refused| ReadError::new(refused, shared))?;
+        }
+        let index = read_index(shared, by_lease, deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
+        wait_applied(shared, index, deadline).await
+    }
+
+    /// Fails unless the host has applied everything that this node has ever shown.
+    pub fn check_local(&self) -> Result<(), ReadError> {
+        let shared = self.cluster.shared();
+        let is_loaded = shared.machines.borrow().contains_key(&*self.name);
+        if !is_loaded && shared.applied.borrow().halted.is_some() {
+            return Err(ReadError::failed(shared));
+        }
+        if is_loaded && shared.was_ready.load(Ordering::Relaxed) { Ok(()) } else { Err(ReadError::Behind) }
+    }
+
+    /// Fails if the state on this node will never change again.
+    pub fn check_running(&self) -> Result<(), ReadError> {
+        let shared = self.cluster.shared();
+        let has_failed = shared.applied.borrow().halted.is_some() || shared.failed.borrow().is_some();
+        if has_failed {
+            return Err(ReadError::failed(shared));
+        }
+        if self.cluster.is_stopped() { Err(ReadError::ShuttingDown) } else { Ok(()) }
+    }
+}
+
+/// Events.
+impl Attachment {
+    pub async fn position_of(&self, place: Place) -> Result<EventPosition, ReadError> {
+        Ok(EventPosition::new(self.formed().await.ok_or(ReadError::ShuttingDown)?, place))
+    }
+
+    /// Waits for the next event of the type `E` after `position`, and moves the position there.
+    pub async fn next_event<E: StateEvent>(&self, position: &mut EventPosition) -> Result<Emitted<E>, EventError> {
+        // A subscriber that is far behind must let other tasks run.
+        tokio::task::coop::consume_budget().await;
+        loop {
+            // Each wait begins before its look, so that no event falls between them.
+            let emitted = self.wakers.events.notified();
+            let uuid = self.formed().await;
+            // The last events come before the error.
+            let running = self.check_running();
+            let next = match uuid.map(|uuid| EventPosition::new(uuid, position.place)) {
+                Some(here) if here != *position => Err(Missed),
+                Some(_) => self.journal.read().unwrap_or_else(PoisonError::into_inner).next(&mut position.place),
+                None => Ok(None),
+            };
+            match (next, running) {
+                (Ok(Some(event)), _) => return Ok(Emitted { event, position: *position }),
+                (Err(Missed), _) => return Err(EventError::Missed { after: *position }),
+                (Ok(None), Ok(())) => emitted.await,
+                (Ok(None), Err(ReadError::Failed { reason })) => return Err(EventError::Stopped { reason }),
+                (Ok(None), Err(_)) => return Err(EventError::Stopped { reason: "the node has stopped".to_owned() }),
+            }
+        }
+    }
+
+    /// Waits until this node knows its cluster. Returns `None` if it stops first.
+    async fn formed(&self) -> Option<ClusterUuid> {
+        let known = self.cluster.shared().view.load().status.uuid;
+        match known {
+            Some(uuid) => Some(uuid),
+            None => Box::pin(self.cluster.watch_status().wait_for(|status| status.uuid.is_some())).await?.uuid,
+        }
+    }
+}
+
+/// Asks the leader for the index that a linearizable read must wait for.
+async fn read_index(shared: &Shared, by_lease: bool, deadline: Instant) -> Result<Index, io::Refused> {
+    let index = shared.inbox.read(by_lease)?;
+    until(deadline + MARGIN, index.wait()).await.unwrap_or(Err(io::Refused::NoLeader))
+}
+
+async fn wait_applied(shared: &Shared, index: Index, deadline: Instant) -> Result<(), ReadError> {
+    if shared.applied.borrow().index >= index {
+        return Ok(());
+    }
+    let mut applied = shared.applied.subscribe();
+    let caught_up = applied.wait_for(|applied| applied.index >= index || applied.halted.is_some());
+    let waited = tokio::select! {
+        waited = until(deadline, caught_up) => waited,
+        () = shared.wait_stopped() => return Err(ReadError::ShuttingDown),
+    };
+    match waited {
+        Some(Ok(applied)) if applied.index >= index => Ok(()),
+        Some(Ok(_)) => Err(ReadError::failed(shared)),
+        Some(Err(_)) => Err(ReadError::ShuttingDown),
+        None => Err(ReadError::Behind),
+    }
+}

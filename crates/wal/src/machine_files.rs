@@ -1,0 +1,169 @@
+//! The files of one state machine on disk, beside the log:
+//!
+//! | Name | Contents |
+//! |---|---|
+//! | `NAME/` | the machine's own files |
+//! | `NAME.incoming` | a part of the image of another node |
+//! | `NAME.import` | a whole image, from another node or from a backup. It replaces the state before the next use |
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::FlockOperation;
+use rustix::io::Errno;
+use slimcluster_core::machine::disk::{DiskError, Incoming};
+
+use crate::device::STEP_BYTES;
+use crate::std_disk::create_directory;
+
+/// A name is also a part of a topic.
+const NAME_BYTES_MAX: usize = 40;
+
+#[derive(Clone, Debug)]
+pub struct MachineFiles {
+    parent: PathBuf,
+    own: PathBuf,
+    is_temporary: bool,
+}
+
+impl MachineFiles {
+    /// Touches no file. The error says which names are allowed.
+    pub fn new(parent: &Path, name: &str) -> Result<Self, String> {
+        let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+        if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_plain) {
+            return Err(format!("its name is also a folder, so use 1 to {NAME_BYTES_MAX} of a-z, 0-9, '-' and '_'"));
+        }
+        Ok(MachineFiles { parent: parent.to_owned(), own: parent.join(name), is_temporary: false })
+    }
+
+    /// Like [`MachineFiles::new`], but `parent` is deleted when the machine ends.
+    pub fn temporary(parent: &Path, name: &str) -> Result<Self, String> {
+        Ok(MachineFiles { is_temporary: true, ..MachineFiles::new(parent, name)? })
+    }
+
+    pub fn folder(&self) -> &Path {
+        &self.own
+    }
+
+    /// Creates the folder, and locks it. A thread of an earlier node in this process may still use it.
+    pub fn lock(&self) -> Result<FolderLock, DiskError> {
+        let locked = create_directory(&self.own).and_then(|()| File::open(&self.own)).and_then(|folder| {
+            rustix::fs::flock(&folder, FlockOperation::NonBlockingLockExclusive)?;
+            Ok(FolderLock { folder, to_delete: self.is_temporary.then(|| self.parent.clone()) })
+        });
+        locked.map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock => DiskError::Full(format!("{} is still in use", self.own.display())),
+            _ => disk_error(&self.own, &error),
+        })
+    }
+
+    pub fn incoming(&self) -> IncomingFile {
+        IncomingFile { path: self.own.with_extension("incoming"), file: None, unsynced: 0 }
+    }
+
+    /// Makes the finished incoming file the one to import. A second call does nothing.
+    pub fn accept_incoming(&self) -> Result<(), DiskError> {
+        let renamed = unless_missing(fs::rename(self.incoming().path, self.own.with_extension("import")));
+        renamed.and_then(|()| self.sync()).map_err(|error| disk_error(&self.parent, &error))
+    }
+
+    /// Gives `import` the file to import, if there is one. Then deletes the file, unless `import` has moved it.
+    pub fn import(&self, import: impl FnOnce(&Path) -> Result<(), DiskError>) -> Result<(), DiskError> {
+        let file = self.own.with_extension("import");
+        if !file.try_exists().map_err(|error| disk_error(&file, &error))? {
+            return Ok(());
+        }
+        import(&file)?;
+        unless_missing(fs::remove_file(&file)).and_then(|()| self.sync()).map_err(|error| disk_error(&file, &error))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        File::open(&self.parent)?.sync_all()
+    }
+}
+
+/// Dropping this value unlocks the folder of a machine.
+pub struct FolderLock {
+    folder: File,
+    to_delete: Option<PathBuf>,
+}
+
+impl Drop for FolderLock {
+    fn drop(&mut self) {
+        // Nobody is left to hear of a failure.
+        let _ = self.to_delete.as_ref().map(fs::remove_dir_all);
+        // A child process may share the descriptor, so closing it is not enough.
+        let _ = rustix::fs::flock(&self.folder, FlockOperation::Unlock);
+    }
+}
+
+pub struct IncomingFile {
+    path: PathBuf,
+    file: Option<File>,
+    unsynced: u64,
+}
+
+impl IncomingFile {
+    /// Deletes the part that has arrived.
+    pub fn discard(&mut self) {
+        self.file = None;
+        // A file that stays is checked piece by piece in the next transfer.
+        let _ = fs::remove_file(&self.path);
+    }
+
+    /// After a failure, the file is deleted: a full disk needs the space, and a failed sync leaves unknown bytes.
+    fn with<T>(&mut self, work: impl FnOnce(&File) -> io::Result<T>) -> Result<T, DiskError> {
+        let file = self.file.take().map_or_else(|| self.open(), Ok).map_err(|error| disk_error(&self.path, &error))?;
+        let result = work(self.file.insert(file)).map_err(|error| disk_error(&self.path, &error));
+        result.inspect_err(|_| self.discard())
+    }
+
+    fn open(&self) -> io::Result<File> {
+        self.path.parent().map(create_directory).transpose()?;
+        File::options().read(true).write(true).create(true).truncate(false).open(&self.path)
+    }
+}
+
+impl Incoming for IncomingFile {
+    fn read(&mut self, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
+        self.with(|file| {
+            let mut bytes = vec![0; file.metadata()?.len().saturating_sub(offset).min(length as u64) as usize];
+            file.read_exact_at(&mut bytes, offset).map(|()| bytes)
+        })
+    }
+
+    fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        self.unsynced += bytes.len() as u64;
+        // Sync often, so that a sync of the log never waits behind much data.
+        let is_due = self.unsynced >= STEP_BYTES / 4;
+        if is_due {
+            self.unsynced = 0;
+        }
+        self.with(|file| file.write_all_at(bytes, offset).and_then(|()| if is_due { file.sync_data() } else { Ok(()) }))
+    }
+
+    fn finish(&mut self, bytes: u64) -> Result<(), DiskError> {
+        self.with(|file| file.set_len(bytes).and_then(|()| file.sync_all()))?;
+        self.file = None;
+        Ok(())
+    }
+}
+
+fn unless_missing(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+/// Turns the error of a call on `path` into the right [`DiskError`]: a lack of space or of file descriptors passes, a
+/// file that ends too early is damaged, and everything else is a failure.
+pub fn disk_error(path: &Path, error: &io::Error) -> DiskError {
+    let text = format!("{}: {error}", path.display());
+    let lacks_descriptors = matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE));
+    match error.kind() {
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => DiskError::Full(text),
+        _ if lacks_descriptors => DiskError::Full(text),
+        ErrorKind::UnexpectedEof => DiskError::Damaged(text),
+        _ => DiskError::Failed(text),
+    }
+}
