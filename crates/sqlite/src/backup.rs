@@ -1,0 +1,103 @@
+//! Copies the database into a file that `sqlite3` opens.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use rusqlite::Connection;
+use rusqlite::backup::{Backup, StepResult};
+
+use crate::engine::{Fault, PAGE_BYTES, Reader};
+use crate::queries::error_of;
+use crate::{Database, Error, Result};
+
+/// The backup reports its progress, and notices a stop of the node, after this many pages: 4 MiB.
+const PAGES_PER_STEP: i32 = 1_024;
+
+/// How far a backup or an import has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Progress {
+    /// The bytes that a backup has copied, or the rows that an import has stored.
+    pub done: u64,
+    /// The same number at the end.
+    pub total: u64,
+}
+
+impl Database {
+    /// Writes the latest state into an ordinary SQLite file, and syncs it. Writes go on meanwhile. An existing file is
+    /// replaced only once the copy is complete.
+    ///
+    /// The file has this database alone. `slimcluster backup` saves it together with all other state of the cluster.
+    ///
+    /// # Errors
+    /// The file cannot be written, or this node cannot read now.
+    pub async fn backup(&self, path: impl AsRef<Path>, progress: impl FnMut(Progress) + Send + 'static) -> Result<()> {
+        let path = path.as_ref().to_owned();
+        let run = move |reader: &mut Reader| {
+            let unfinished = beside(&path, ".unfinished");
+            let result = copy(reader, &unfinished, progress).and_then(|()| Ok(finish(&unfinished, &path)?));
+            // After a success, the file is gone already.
+            let _ = fs::remove_file(&unfinished);
+            match result {
+                Ok(()) => Ok(Ok(())),
+                Err(Stop::Source(fault)) => Err(fault),
+                Err(Stop::Target(reason)) => Ok(Err(Error::File { path, reason })),
+            }
+        };
+        let to_error = |fault| error_of(&self.machine, fault);
+        self.pool().await?.run_long(run).map_err(to_error)?.await.map_err(to_error)?
+    }
+}
+
+enum Stop {
+    Source(Fault),
+    Target(String),
+}
+
+impl From<rusqlite::Error> for Stop {
+    fn from(error: rusqlite::Error) -> Self {
+        Fault::of_files().map_or_else(|| Stop::Target(error.to_string()), Stop::Source)
+    }
+}
+
+impl From<std::io::Error> for Stop {
+    fn from(error: std::io::Error) -> Self {
+        Stop::Target(error.to_string())
+    }
+}
+
+/// Copies pages, because `VACUUM INTO` may give rows other rowids.
+fn copy(reader: &mut Reader, path: &Path, mut progress: impl FnMut(Progress)) -> Result<(), Stop> {
+    File::create(path)?;
+    let mut target = Connection::open(path)?;
+    target.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
+    reader.begin().map_err(Stop::Source)?;
+    let backup = Backup::new(reader.connection(), &mut target)?;
+    loop {
+        let step = backup.step(PAGES_PER_STEP)?;
+        let pages = backup.progress();
+        let bytes = |pages: i32| u64::try_from(pages).unwrap_or(0) * PAGE_BYTES as u64;
+        progress(Progress { done: bytes(pages.pagecount - pages.remaining), total: bytes(pages.pagecount) });
+        match step {
+            StepResult::Done => break,
+            StepResult::More => reader.check_wanted().map_err(Stop::Source)?,
+            _ => return Err(Stop::Target("another backup writes this file".to_owned())),
+        }
+    }
+    drop(backup);
+    drop(target);
+    // The copy has the header of a database with a WAL. This makes it one file again.
+    Ok(Connection::open(path)?.execute_batch("PRAGMA journal_mode = DELETE")?)
+}
+
+fn finish(unfinished: &Path, path: &Path) -> std::io::Result<()> {
+    File::open(unfinished)?.sync_all()?;
+    fs::rename(unfinished, path)?;
+    File::open(path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new(".")))?.sync_all()
+}
+
+fn beside(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}

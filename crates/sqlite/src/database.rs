@@ -1,0 +1,124 @@
+//! The handle of a database, and its writes.
+
+use std::any::TypeId;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use slimcluster::disk::OnDisk;
+use slimcluster::{Cluster, Codec as _, Hold, MessagePack, Refused, SubmitError};
+
+use crate::engine::{Body, Done, Machine, Write};
+use crate::migrations::Migrations;
+use crate::{Command, Executed, Params, Result, SqlError, Statement};
+
+/// A database that all nodes share. Clones are cheap, and every method works on every node, leader or not.
+///
+/// Each write is one transaction, and is applied at most once. Queries are linearizable, except those of
+/// [`Database::local`].
+#[derive(Clone)]
+pub struct Database {
+    pub(crate) machine: OnDisk<Machine>,
+    pub(crate) migrations: Migrations,
+    pub(crate) commands: Arc<[TypeId]>,
+    pub(crate) is_local: bool,
+    pub(crate) patience: Option<Duration>,
+}
+
+impl Database {
+    /// The name that was passed to [`Database::builder`].
+    pub fn name(&self) -> &str {
+        self.machine.name()
+    }
+
+    /// The node that this database is attached to.
+    pub fn cluster(&self) -> &Cluster {
+        self.machine.cluster()
+    }
+
+    /// Waits until all migrations of this build are applied. During a deployment, that takes until the last node has
+    /// this build. So do not wait for it before the service is ready.
+    ///
+    /// # Errors
+    /// A migration has failed or was changed. The database then works with the migrations before it.
+    pub async fn migrated(&self) -> Result<()> {
+        self.migrations.ended().await
+    }
+
+    /// Returns a handle whose queries ask no other node. They may be stale, but never go back in time, and they see the
+    /// writes that this node has acknowledged.
+    #[must_use]
+    pub fn local(&self) -> Database {
+        Database { is_local: true, ..self.clone() }
+    }
+
+    /// Returns a handle whose writes do not give up before `time` has passed, like
+    /// [`Replicated::submit_within`](slimcluster::Replicated::submit_within). Each is still applied at most once.
+    #[must_use]
+    pub fn within(&self, time: Duration) -> Database {
+        Database { patience: Some(time), ..self.clone() }
+    }
+
+    /// Returns a handle whose writes are applied only while `hold` lasts, like those of [`Hold::submit`].
+    #[must_use]
+    pub fn fenced(&self, hold: &Hold) -> Database {
+        Database { machine: self.machine.fenced(hold), ..self.clone() }
+    }
+
+    /// Runs one statement on every node.
+    ///
+    /// # Errors
+    /// After [`Error::Sql`](crate::Error::Sql), nothing has changed. [`Error::Submit`](crate::Error::Submit) says
+    /// whether the statement may have been applied.
+    pub async fn execute(&self, sql: &str, params: impl Params) -> Result<Executed> {
+        Ok(self.transaction([Statement::new(sql, params)?]).await?.pop().unwrap_or_default())
+    }
+
+    /// Runs the statements as one transaction: all of them, or none. Returns the result of each.
+    ///
+    /// # Errors
+    /// Like [`Database::execute`].
+    pub async fn transaction(&self, statements: impl IntoIterator<Item = Statement>) -> Result<Vec<Executed>> {
+        match self.write(Body::Statements(statements.into_iter().collect())).await? {
+            Done::Statements(results) => Ok(results),
+            _ => Err(unexpected("it is of another kind")),
+        }
+    }
+
+    /// Runs a typed command on every node, as one transaction.
+    ///
+    /// # Errors
+    /// Like [`Database::execute`]. The error of [`Command::apply`] is an [`Error::Sql`](crate::Error::Sql).
+    pub async fn submit<C: Command>(&self, command: C) -> Result<C::Reply> {
+        if !self.commands.contains(&TypeId::of::<C>()) {
+            let reason = format!("the command {:?} is unknown: name it in DatabaseBuilder::command", C::NAME);
+            return Err(SubmitError::from(Refused::Codec(reason)).into());
+        }
+        // In the log, a command that cannot be decoded would halt every node.
+        let bytes = MessagePack.encode(&command).and_then(|bytes| MessagePack.decode(&bytes).map(|_: C| bytes));
+        let bytes = bytes.map_err(|error| SubmitError::from(Refused::Codec(error.to_string())))?;
+        match self.write(Body::Typed { name: C::NAME.to_owned(), version: C::VERSION, bytes }).await? {
+            Done::Typed(reply) => MessagePack.decode(&reply).map_err(unexpected),
+            _ => Err(unexpected("it is of another kind")),
+        }
+    }
+
+    pub(crate) async fn write(&self, body: Body) -> Result<Done> {
+        self.migrations.settled().await?;
+        let reply: Result<Done, SqlError> = match self.patience {
+            Some(time) => Box::pin(self.machine.submit_within(time, Write::new(body))).await?,
+            None => self.machine.submit(Write::new(body)).await?,
+        };
+        reply.map_err(|error| self.migrations.explain(error.into()))
+    }
+}
+
+fn unexpected(reason: impl ToString) -> crate::Error {
+    SubmitError::Reply(reason.to_string()).into()
+}
+
+impl fmt::Debug for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Database").field("name", &self.name()).field("cluster", self.cluster()).finish()
+    }
+}

@@ -1,0 +1,233 @@
+//! A thin layer between SQLite and the operating system, and all other calls of SQLite's C interface.
+//!
+//! * Each page of the main file ends with a checksum. So no damaged byte reaches a query or a command.
+//! * During a command, the clock is that of the log, and the time zone is unknown.
+//! * A failure of a file is noted, so that it is never mistaken for an error of the SQL.
+//!
+//! Only the connections of this crate use the layer. SQLite calls it on the thread of the statement.
+
+use std::cell::{Cell, RefCell};
+use std::ffi::{CStr, c_int, c_void};
+use std::path::Path;
+use std::sync::OnceLock;
+use std::{io, ptr, slice};
+
+use rusqlite::{Connection, ffi};
+use slimcluster::WallTime;
+use slimcluster::disk::{DiskError, disk_error};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+pub(crate) const PAGE_BYTES: usize = 4_096;
+/// SQLite leaves this many bytes at the end of each page alone.
+pub(super) const CHECKSUM_BYTES: usize = 8;
+const NAME: &CStr = c"slimcluster";
+/// One command or query may write this much to the files in which SQLite sorts.
+const SORTED_BYTES_MAX: u64 = 4 << 30;
+/// 1970 in SQLite's time: milliseconds of the Julian day.
+const EPOCH: i64 = 210_866_760_000_000;
+
+thread_local! {
+    /// The time of the command that this thread applies.
+    static NOW: Cell<Option<i64>> = const { Cell::new(None) };
+    static HAS_ASKED_FOR_ZONE: Cell<bool> = const { Cell::new(false) };
+    static SORTED_BYTES: Cell<u64> = const { Cell::new(0) };
+    static TROUBLE: RefCell<Option<DiskError>> = const { RefCell::new(None) };
+}
+
+/// Sets the clock of SQLite on this thread, until the value is dropped.
+pub(super) struct CommandTime(());
+
+impl CommandTime {
+    pub(super) fn set(time: WallTime) -> Self {
+        NOW.set(Some(EPOCH + (time.0 / 1_000).cast_signed()));
+        SORTED_BYTES.set(0);
+        CommandTime(())
+    }
+}
+
+impl Drop for CommandTime {
+    fn drop(&mut self) {
+        NOW.set(None);
+    }
+}
+
+pub(super) fn begin_query() {
+    SORTED_BYTES.set(0);
+    take_trouble();
+}
+
+/// The first failure of a file on this thread since the last call.
+pub(super) fn take_trouble() -> Option<DiskError> {
+    TROUBLE.take()
+}
+
+pub(super) fn take_refusal() -> Option<String> {
+    let reason = "'localtime' and 'utc' depend on the time zone of each node: store UTC, and convert it in a query";
+    HAS_ASKED_FOR_ZONE.take().then(|| reason.to_owned())
+}
+
+/// The offset is a part of the checksum, so that a page in the wrong place is noticed.
+fn checksum(offset: u64, page: &[u8]) -> [u8; CHECKSUM_BYTES] {
+    xxh3_64_with_seed(&page[..page.len() - CHECKSUM_BYTES], offset).to_le_bytes()
+}
+
+pub(super) fn is_sound(offset: u64, page: &[u8]) -> bool {
+    page.len() == PAGE_BYTES && page.ends_with(&checksum(offset, page))
+}
+
+pub(super) fn forget_last_rowid(connection: &Connection) {
+    // SAFETY: The handle is that of an open connection of this thread.
+    unsafe { ffi::sqlite3_set_last_insert_rowid(connection.handle(), 0) }
+}
+
+/// Whether a commit would fail now because of a deferred foreign key.
+pub(super) fn has_violated_keys(connection: &Connection) -> bool {
+    let (mut count, mut unused) = (0, 0);
+    // SAFETY: The handle is that of an open connection of this thread, and both numbers outlive the call.
+    unsafe {
+        ffi::sqlite3_db_status(connection.handle(), ffi::SQLITE_DBSTATUS_DEFERRED_FKS, &mut count, &mut unused, 0)
+    };
+    count > 0
+}
+
+/// The name of the layer. The first call registers it.
+pub(super) fn name() -> &'static CStr {
+    system();
+    NAME
+}
+
+/// The layer of the operating system, which ours calls.
+fn system() -> *mut ffi::sqlite3_vfs {
+    static SYSTEM: OnceLock<usize> = OnceLock::new();
+    // SAFETY: SQLite's own layer exists on every supported system, and is never freed. Ours is leaked, as SQLite
+    // demands. It is a copy, so the methods that it does not replace find the data that they expect.
+    let register = || unsafe {
+        let system = ffi::sqlite3_vfs_find(c"unix".as_ptr());
+        let ours = ffi::sqlite3_vfs {
+            szOsFile: (offset_of_layer((*system).szOsFile) + size_of::<Layer>()) as c_int,
+            pNext: ptr::null_mut(),
+            zName: NAME.as_ptr(),
+            xOpen: Some(open),
+            xCurrentTimeInt64: Some(current_time),
+            ..*system
+        };
+        ffi::sqlite3_vfs_register(Box::into_raw(Box::new(ours)), 0);
+        // SQLite has no other hook for the time zone. It serves the whole process, and changes nothing outside commands.
+        let local_time: unsafe extern "C" fn(*const c_void, *mut c_void) -> c_int = local_time;
+        ffi::sqlite3_test_control(ffi::SQLITE_TESTCTRL_LOCALTIME_FAULT, 2 as c_int, local_time);
+        system.expose_provenance()
+    };
+    ptr::with_exposed_provenance_mut(*SYSTEM.get_or_init(register))
+}
+
+/// Our part of an open file. It lies behind the part of the system's layer, and the file points to its first field.
+#[repr(C)]
+struct Layer {
+    methods: ffi::sqlite3_io_methods,
+    system: *const ffi::sqlite3_io_methods,
+    flags: c_int,
+}
+
+fn offset_of_layer(system_bytes: c_int) -> usize {
+    (system_bytes as usize).next_multiple_of(align_of::<Layer>())
+}
+
+unsafe extern "C" fn open(
+    _: *mut ffi::sqlite3_vfs,
+    name: ffi::sqlite3_filename,
+    file: *mut ffi::sqlite3_file,
+    flags: c_int,
+    out_flags: *mut c_int,
+) -> c_int {
+    // SAFETY: SQLite has allocated `szOsFile` aligned bytes at `file`, and keeps them until the file is closed. The
+    // system's layer has set the methods of a file that it has opened.
+    unsafe {
+        let system = system();
+        let code = (*system).xOpen.map_or(ffi::SQLITE_MISUSE, |open| open(system, name, file, flags, out_flags));
+        if code != ffi::SQLITE_OK {
+            return note_failure(code);
+        }
+        let layer = file.byte_add(offset_of_layer((*system).szOsFile)).cast::<Layer>();
+        let methods = ffi::sqlite3_io_methods { xRead: Some(read), xWrite: Some(write), ..*(*file).pMethods };
+        layer.write(Layer { methods, system: (*file).pMethods, flags });
+        (*file).pMethods = layer.cast();
+        ffi::SQLITE_OK
+    }
+}
+
+unsafe extern "C" fn read(file: *mut ffi::sqlite3_file, buffer: *mut c_void, length: c_int, offset: i64) -> c_int {
+    // SAFETY: Only `open` puts this function into a file. The system's layer fills all `length` bytes of `buffer`, with
+    // zeros after the end of the file.
+    let (flags, code, bytes) = unsafe {
+        let layer = &*(*file).pMethods.cast::<Layer>();
+        let code = (*layer.system).xRead.map_or(ffi::SQLITE_MISUSE, |read| read(file, buffer, length, offset));
+        if code != ffi::SQLITE_OK && code != ffi::SQLITE_IOERR_SHORT_READ {
+            note(DiskError::Damaged(format!("a file of the database cannot be read: {}", io::Error::last_os_error())));
+            return code;
+        }
+        (layer.flags, code, slice::from_raw_parts(buffer.cast::<u8>(), length as usize))
+    };
+    // A shorter read is that of the header. SQLite reads it again with its page.
+    if flags & ffi::SQLITE_OPEN_MAIN_DB == 0 || bytes.len() < 512 || is_sound(offset.cast_unsigned(), bytes) {
+        return code;
+    }
+    note(DiskError::Damaged(format!("the page at offset {offset} of the database is damaged")));
+    ffi::SQLITE_IOERR_DATA
+}
+
+unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, buffer: *const c_void, length: c_int, offset: i64) -> c_int {
+    // SAFETY: Only `open` puts this function into a file, and SQLite passes `length` bytes.
+    let (layer, mut bytes) =
+        unsafe { (&*(*file).pMethods.cast::<Layer>(), slice::from_raw_parts(buffer.cast::<u8>(), length as usize)) };
+    let mut page: [u8; PAGE_BYTES];
+    if layer.flags & ffi::SQLITE_OPEN_MAIN_DB != 0
+        && let Ok(whole) = bytes.try_into()
+    {
+        page = whole;
+        page[PAGE_BYTES - CHECKSUM_BYTES..].copy_from_slice(&checksum(offset.cast_unsigned(), bytes));
+        bytes = &page;
+    } else if layer.flags & (ffi::SQLITE_OPEN_TEMP_JOURNAL | ffi::SQLITE_OPEN_TRANSIENT_DB) != 0 {
+        SORTED_BYTES.set(SORTED_BYTES.get() + bytes.len() as u64);
+        if SORTED_BYTES.get() > SORTED_BYTES_MAX {
+            return ffi::SQLITE_FULL;
+        }
+    }
+    // SAFETY: The file is open, and `bytes` has `length` bytes.
+    let code = unsafe { (*layer.system).xWrite.map(|write| write(file, bytes.as_ptr().cast(), length, offset)) };
+    match code.unwrap_or(ffi::SQLITE_MISUSE) {
+        ffi::SQLITE_OK => ffi::SQLITE_OK,
+        code => note_failure(code),
+    }
+}
+
+fn note_failure(code: c_int) -> c_int {
+    let error = if code == ffi::SQLITE_FULL { io::ErrorKind::StorageFull.into() } else { io::Error::last_os_error() };
+    note(disk_error(Path::new("a file of the database"), &error));
+    code
+}
+
+fn note(error: DiskError) {
+    // The access fails only while the thread ends. Nobody asks then.
+    let _ = TROUBLE.try_with(|trouble| trouble.replace_with(|first| first.take().or(Some(error))));
+}
+
+unsafe extern "C" fn current_time(_: *mut ffi::sqlite3_vfs, time: *mut i64) -> c_int {
+    // SAFETY: SQLite passes room for one number.
+    unsafe {
+        let Some(now) = NOW.get() else {
+            return (*system()).xCurrentTimeInt64.map_or(ffi::SQLITE_MISUSE, |current| current(system(), time));
+        };
+        time.write(now);
+    }
+    ffi::SQLITE_OK
+}
+
+/// Returns 0 on success.
+unsafe extern "C" fn local_time(time: *const c_void, local: *mut c_void) -> c_int {
+    if NOW.get().is_some() {
+        HAS_ASKED_FOR_ZONE.set(true);
+        return 1;
+    }
+    // SAFETY: SQLite passes a `time_t` and room for a `tm`.
+    c_int::from(unsafe { libc::localtime_r(time.cast(), local.cast()) }.is_null())
+}

@@ -1,0 +1,133 @@
+//! The errors: those of SQL, which are the same on every node, and those of one node or of the cluster.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use slimcluster::{ReadError, ReplicateError, SubmitError};
+
+/// The result of a call of this crate.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a call has failed.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The database has refused the SQL or the command. Nothing changed.
+    #[error(transparent)]
+    Sql(#[from] SqlError),
+    /// A write has no reply. The inner error says whether it was applied.
+    #[error(transparent)]
+    Submit(#[from] SubmitError),
+    /// Nothing was read. It is safe to try again.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// The database was not attached.
+    #[error(transparent)]
+    Attach(#[from] ReplicateError),
+    /// A migration has failed, or differs from the one that the database has applied. It changed nothing.
+    #[error("migration {number} is not applied: {error}")]
+    Migration {
+        /// The number of the migration.
+        number: u32,
+        /// The reason.
+        error: SqlError,
+    },
+    /// This node cannot use its database now. Nothing changed, and it is safe to try again.
+    #[error("the database is not available on this node: {0}")]
+    Unavailable(String),
+    /// The file of a backup or an import cannot be used.
+    #[error("{}: {reason}", path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// The reason, in plain words.
+        reason: String,
+    },
+}
+
+/// Shows the message, so that a `main` that returns the error is readable.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// The database has refused SQL or a command. Every node gives the same answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct SqlError {
+    /// The kind of the refusal.
+    pub kind: SqlErrorKind,
+    /// The reason, in the words of SQLite or of this crate.
+    pub message: String,
+}
+
+/// The kind of a [`SqlError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SqlErrorKind {
+    /// The SQL is wrong, names something that does not exist, or has other parameters.
+    Invalid,
+    /// A row with this primary key or unique value exists.
+    Duplicate,
+    /// Another constraint is violated, or a trigger has raised an error.
+    Constraint,
+    /// The SQL could give different results on two nodes, or would take control of the connection.
+    NotAllowed,
+    /// The SQL has taken too many steps, or its result or its changes are too large.
+    Limit,
+    /// The rows do not fit the Rust type, or their number is wrong.
+    Mismatch,
+    /// A [`Command`](crate::Command) has refused with [`SqlError::refusal`].
+    Refusal,
+}
+
+impl SqlError {
+    /// A refusal of your own. A [`Command`](crate::Command) that returns it changes nothing.
+    pub fn refusal(message: impl Into<String>) -> Self {
+        SqlError::new(SqlErrorKind::Refusal, message)
+    }
+
+    pub(crate) fn new(kind: SqlErrorKind, message: impl Into<String>) -> Self {
+        SqlError { kind, message: message.into() }
+    }
+
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        SqlError::new(SqlErrorKind::Invalid, message)
+    }
+
+    /// Says where the error has happened.
+    pub(crate) fn within(self, place: impl fmt::Display) -> Self {
+        SqlError { message: format!("{place}: {}", self.message), ..self }
+    }
+}
+
+impl serde::de::Error for SqlError {
+    fn custom<T: fmt::Display>(message: T) -> Self {
+        SqlError::new(SqlErrorKind::Mismatch, message.to_string())
+    }
+}
+
+/// 400: the database has refused the SQL. 503: nothing was done, try again. 504: the outcome is unknown. 500: the
+/// service itself is wrong.
+#[cfg(feature = "http")]
+impl axum::response::IntoResponse for Error {
+    fn into_response(self) -> axum::response::Response {
+        use axum::http::StatusCode;
+        let text = format!("{self}\n");
+        let not_applied = ("slimcluster-outcome", "not-applied");
+        match self {
+            Error::Submit(error) => error.into_response(),
+            Error::Read(error) => error.into_response(),
+            Error::Sql(error) if error.kind != SqlErrorKind::Mismatch => {
+                (StatusCode::BAD_REQUEST, [not_applied], text).into_response()
+            }
+            Error::Unavailable(_) => {
+                (StatusCode::SERVICE_UNAVAILABLE, [not_applied, ("retry-after", "1")], text).into_response()
+            }
+            _ => (StatusCode::INTERNAL_SERVER_ERROR, text).into_response(),
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! A query whose rows come in parts, so that its result may be larger than memory.
+
+use std::fmt;
+use std::vec;
+
+use serde::de::DeserializeOwned;
+use slimcluster::disk::OnDisk;
+use tokio::sync::mpsc::{self, error::TrySendError};
+
+use crate::engine::{Fault, Machine, Pending, Reader};
+use crate::queries::error_of;
+use crate::{Database, Params, Result, Rows, Statement};
+
+/// The rows of [`Database::stream`]. All are from one moment. Dropping the stream ends the query.
+pub struct RowStream<T> {
+    machine: OnDisk<Machine>,
+    ready: vec::IntoIter<T>,
+    parts: mpsc::Receiver<Rows>,
+    /// The thread of the query waits for this signal while `parts` is full.
+    taken: std::sync::mpsc::SyncSender<()>,
+    /// The end of the query. `None` once the caller has got it.
+    end: Option<Pending<()>>,
+}
+
+impl Database {
+    /// Like [`Database::query`], for a result of any size. The query runs only a little ahead of the caller.
+    ///
+    /// An open stream keeps the changes since its beginning in a file that grows. So the node ends a stream that lasts
+    /// too long under many writes, or that holds up a transfer to another node.
+    ///
+    /// # Errors
+    /// This node cannot read now, or has eight streams and backups open. Errors of SQL come with the first row.
+    pub async fn stream<T: DeserializeOwned>(&self, sql: &str, params: impl Params) -> Result<RowStream<T>> {
+        let query = Statement::new(sql, params)?;
+        let ((sender, parts), (taken, has_room)) = (mpsc::channel(2), std::sync::mpsc::sync_channel(1));
+        let run = move |reader: &mut Reader| {
+            reader.parts(&query, |reader, mut part| {
+                loop {
+                    match sender.try_send(part) {
+                        Ok(()) => return Ok(true),
+                        Err(TrySendError::Closed(_)) => return Ok(false),
+                        Err(TrySendError::Full(unsent)) => part = unsent,
+                    }
+                    reader.wait(&has_room)?;
+                }
+            })
+        };
+        let end = self.pool().await?.run_long(run).map_err(|fault: Fault| error_of(&self.machine, fault))?;
+        Ok(RowStream { machine: self.machine.clone(), ready: Vec::new().into_iter(), parts, taken, end: Some(end) })
+    }
+}
+
+impl<T: DeserializeOwned> RowStream<T> {
+    /// Returns the next row, or `None` after the last one. Dropping the future loses nothing.
+    ///
+    /// # Errors
+    /// Like [`Database::query`]. An error ends the stream.
+    pub async fn next(&mut self) -> Result<Option<T>> {
+        loop {
+            if let Some(row) = self.ready.next() {
+                return Ok(Some(row));
+            }
+            let Some(end) = &mut self.end else { return Ok(None) };
+            let Some(part) = self.parts.recv().await else {
+                let result = end.await;
+                self.end = None;
+                return result.map(|()| None).map_err(|fault| error_of(&self.machine, fault));
+            };
+            // The send fails if a signal waits already, or the query has ended.
+            let _ = self.taken.try_send(());
+            let rows = part.decode().inspect_err(|_| {
+                self.end = None;
+                self.parts.close();
+            });
+            self.ready = rows?.into_iter();
+        }
+    }
+}
+
+impl<T> fmt::Debug for RowStream<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RowStream").field("database", &self.machine.name()).finish_non_exhaustive()
+    }
+}
