@@ -62,7 +62,8 @@ impl ReadableCommands {
     pub(super) fn reads(&self, codec: u8, version: u32, variant: Option<&str>) -> bool {
         let knows = |name: &str| self.variants.binary_search_by(|known| known.as_str().cmp(name)).is_ok();
         version <= self.version
-            && (codec < CODEC_USER_MIN && codec != CODEC_DISK || self.codecs.contains(&codec))
+            && (codec < CODEC_USER_MIN || self.codecs.contains(&codec))
+            && (codec == CODEC_DISK) == self.codecs.contains(&CODEC_DISK)
             && (self.variants.len() == usize::from(self.engine().is_some()) || variant.is_none_or(knows))
     }
 }

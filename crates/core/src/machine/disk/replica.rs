@@ -34,6 +34,8 @@ pub struct Replica {
     taken: Vec<Queued>,
     trouble: Option<Trouble>,
     next_look: Instant,
+    /// The last step was an upkeep. The pause begins at its end, or else a long upkeep would leave no time for commands.
+    was_upkeep: bool,
     next_image: u64,
 }
 
@@ -83,6 +85,7 @@ impl Replica {
             taken,
             trouble,
             next_look,
+            was_upkeep: false,
             next_image: nonce,
         }
     }
@@ -104,6 +107,9 @@ impl Replica {
 
     /// Does the next piece of work, which may take long. Returns `None` if there is none.
     pub fn step(&mut self, now: Instant) -> Option<Step> {
+        if std::mem::take(&mut self.was_upkeep) {
+            self.next_look = now + LOOK_EVERY;
+        }
         let is_due = now >= self.next_look;
         if is_due {
             self.next_look = now + LOOK_EVERY;
@@ -132,15 +138,16 @@ impl Replica {
         drop(unused);
 
         let last = self.bookmark.last;
-        if let Some(image) = arrived {
+        // Without an open state, a report is about files that are already given up.
+        if let Some(reason) = damage.filter(|_| self.is_open) {
+            return Err(DiskError::Damaged(reason));
+        } else if let Some(image) = arrived {
             self.import(image)?;
         } else if let Some(lacks) = lacks {
             self.backlog.lock().lacks = Some(lacks.max(covered));
             return Ok(false);
         } else if !self.is_open {
             self.open()?;
-        } else if let Some(reason) = damage {
-            return Err(DiskError::Damaged(reason));
         } else if last < covered && !mutant!(MissingStateUsed) {
             return Err(ends_early(last, covered));
         } else if to_sync.iter().any(|command| synced < *command && *command <= last) {
@@ -148,6 +155,7 @@ impl Replica {
             self.backlog.lock().synced = last;
         } else if needs_upkeep {
             self.machine.upkeep()?;
+            self.was_upkeep = true;
             return Ok(true);
         } else {
             return Ok(self.export(now)? || self.apply(step)?);
@@ -180,8 +188,7 @@ impl Replica {
             self.machine.import()?;
             sometimes(Situation::ImageImported);
         }
-        let mut state = self.backlog.lock();
-        (state.arrived, state.damage) = (None, None);
+        self.backlog.lock().arrived = None;
         Ok(())
     }
 
@@ -245,6 +252,10 @@ impl Replica {
     /// Moves commands from the backlog to `taken`. Returns how many of these may be applied now.
     fn take_commands(&mut self) -> usize {
         let mut state = self.backlog.lock();
+        // The host may have restored a snapshot since this step began. The next step finds that the state lacks it.
+        if self.bookmark.last < state.covered && !mutant!(MissingStateUsed) {
+            return 0;
+        }
         let durable = if mutant!(StateAheadOfLog) { state.last.index } else { state.durable };
         let mut bytes: usize = self.taken.iter().map(Queued::size).sum();
         while self.taken.len() < BATCH_COMMANDS_MAX

@@ -86,7 +86,8 @@ impl Backlog {
             (Arc::clone(&lent.image), lent.id, lent.last)
         });
         let Some((image, id, last)) = lent else {
-            self.change(|state| state.asked_for = Some(wanted));
+            // A peer that wants more than this node has must not displace the wish of another one.
+            self.change(|state| state.asked_for = Some(state.asked_for.map_or(wanted, |other| other.min(wanted))));
             return PieceResponse::default();
         };
         let bytes = image.bytes();
