@@ -70,7 +70,11 @@ pub fn check(version: u32) -> Result<(), UnknownFormat> {
 pub fn raised_by(run: &Run) -> Option<u32> {
     match run.kind() {
         RunKind::Machine => MachineEntry::decode(&run.payload()).ok()?.format,
-        RunKind::Command if run.header().codec == CODEC_FENCED => Some(FORMAT_FENCED),
+        // A fenced command begins with the codec of the command within it.
+        RunKind::Command if run.header().codec == CODEC_FENCED => {
+            let is_for_disk = run.entries().any(|entry| entry.payload.first() == Some(&CODEC_DISK));
+            Some(if is_for_disk { FORMAT_DISK } else { FORMAT_FENCED })
+        }
         RunKind::Command if run.header().codec == CODEC_DISK => Some(FORMAT_DISK),
         _ => None,
     }

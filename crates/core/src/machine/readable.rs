@@ -5,6 +5,7 @@
 
 use serde::de::{DeserializeOwned, Deserializer, Error as _, Visitor, value::Error};
 use serde::forward_to_deserialize_any;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::codec::{CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN};
 use super::disk::CODEC_DISK;
@@ -51,7 +52,17 @@ impl ReadableCommands {
 
     /// Names the version of the code that decides what the commands of a machine on disk do, such as a database.
     pub(super) fn set_engine(&mut self, engine: &str) {
-        self.variants.extend((!engine.is_empty()).then(|| format!("{ENGINE}{engine}")));
+        if engine.is_empty() {
+            return;
+        }
+        // The leader ignores an announcement beyond the limits.
+        if self.variants.len() == VARIANTS_MAX {
+            self.variants.clear();
+        }
+        self.variants.push(match engine.len() {
+            ..VARIANT_BYTES_MAX => format!("{ENGINE}{engine}"),
+            _ => format!("{ENGINE}{:016x}", xxh3_64(engine.as_bytes())),
+        });
         self.variants.sort_unstable();
     }
 
