@@ -121,7 +121,7 @@ impl World {
         if let Some(missing) = self.missing_to_strangers() {
             return Some(missing);
         }
-        if let Some(missing) = self.missing_coordination() {
+        if let Some(missing) = self.missing_coordination().or_else(|| self.missing_on_disk()) {
             return Some(missing);
         }
         let members = self.served.iter().enumerate().filter(|(place, _)| !is_lost[*place]);
@@ -168,6 +168,7 @@ impl World {
         }
         self.stats.changes = self.changes();
         self.records.searched.check()?;
+        self.audit_on_disk()?;
         self.workload.finish()
     }
 

@@ -24,7 +24,7 @@ impl World {
             return Ok(false);
         }
         self.restart(source, true)?;
-        let copy = (self.places[source].disk.image(), self.checkers.stores[source].clone());
+        let copy = (self.places[source].disks().map(SimDisk::image), self.checkers.stores[source].clone());
         let target = if rng.chance(1, 2) { source } else { rng.below(self.parameters.nodes as u64) as usize };
         self.try_later(SECOND + rng.below(8 * SECOND), move |world| world.start_from(copy, source, target));
         Ok(true)
@@ -33,11 +33,13 @@ impl World {
     fn may_clone(&mut self) -> bool {
         self.renew_budget();
         let is_sound = |place| *self.budget.health(place) == DiskHealth::Whole && !self.is_repairing(place);
-        let is_time = self.phase == Phase::Faults && self.has_formed && !self.has_namesakes();
+        let is_time =
+            self.phase == Phase::Faults && self.has_formed && !self.has_namesakes() && !self.is_state_harmed();
         is_time && self.checkers.outdated().is_none() && (0..self.parameters.nodes).all(is_sound)
     }
 
-    fn start_from(&mut self, (disk, store): (SimDisk, Store), source: usize, target: usize) -> Verdict {
+    fn start_from(&mut self, copy: ([SimDisk; 2], Store), source: usize, target: usize) -> Verdict {
+        let ([disk, state_disk], store) = copy;
         let Some(node) = store.node().filter(|_| self.may_clone() && self.is_noticed(&disk, target)) else {
             return Ok(());
         };
@@ -45,6 +47,7 @@ impl World {
         self.trace.event(self.now, [43, target as u64, 0], || format!("n{} gets a clone of {node:?}", target + 1));
         self.crash(target, true)?;
         self.places[target].disk.replace_by(&disk);
+        self.places[target].state_disk.replace_by(&state_disk);
         self.checkers.on_copied(target, store, node);
         self.budget.replace(target);
         self.note_quorum();

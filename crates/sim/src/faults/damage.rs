@@ -18,7 +18,7 @@ use crate::checkers::storage::Store;
 use crate::checkers::{Verdict, Violation};
 use crate::run::parameters::CLUSTER_ID;
 use crate::world::clock::SECOND;
-use crate::world::disk::Stray;
+use crate::world::disk::{SimDisk, Stray};
 use crate::world::network::Endpoint;
 use crate::world::phase::Phase;
 use crate::world::{Place, World};
@@ -60,7 +60,7 @@ impl World {
     pub(crate) fn hurt_disk(&mut self, place: usize, class: FaultClass, rng: &mut Random) -> Result<bool, Violation> {
         self.renew_budget();
         // With an empty disk, a node may join the other cluster of the same name.
-        let is_busy = self.is_repairing(place) || self.checkers.outdated().is_some();
+        let is_busy = self.is_repairing(place) || self.checkers.outdated().is_some() || self.is_state_harmed();
         if !self.has_formed || self.has_namesakes() || !self.budget.may_hurt(place) || is_busy {
             return Ok(false);
         }
@@ -135,6 +135,8 @@ impl World {
             return Err(Violation::of("recovery", format!("n{} leaves a sound store: {reason}", place + 1)));
         }
         sometimes(Situation::StoreBegunBesideDamage);
+        // The new store has another folder for its machines.
+        self.places[place].state_disk.replace();
         self.places[place].damaged = self.checkers.stores[place].node();
         self.renew_budget();
         self.checkers.on_replaced(place);
@@ -167,7 +169,7 @@ impl World {
 
     pub(crate) fn replace_disk(&mut self, place: usize) {
         self.trace.event(self.now, [42, place as u64, 0], || format!("n{} gets an empty disk", place + 1));
-        self.places[place].disk.replace();
+        self.places[place].disks().into_iter().for_each(SimDisk::replace);
         self.checkers.on_replaced(place);
         self.budget.replace(place);
         self.note_quorum();

@@ -14,6 +14,7 @@ use crate::checkers::{Verdict, Violation};
 use crate::run::parameters::log_uniform;
 use crate::world::World;
 use crate::world::clock::{MILLISECOND, SECOND};
+use crate::world::disk::SimDisk;
 use crate::world::network::{NetworkFaults, SlowReader};
 use crate::world::phase::Phase;
 
@@ -119,6 +120,8 @@ impl World {
             }
             FaultClass::SlowNode => trouble.slow_until = self.now + rng.below(5 * SECOND),
             FaultClass::SlowApply => trouble.slow_apply_until = self.now + rng.below(5 * SECOND),
+            FaultClass::SlowReplica => trouble.slow_replica_until = self.now + rng.below(15 * SECOND),
+            FaultClass::LostState | FaultClass::DamagedState => return self.harm_state(place, class, &mut rng),
             FaultClass::SlowDisk => {
                 let until = self.now + log_uniform(&mut rng, 100 * MILLISECOND, 30 * SECOND);
                 *(if rng.chance(1, 2) { &mut trouble.slow_disk_until } else { &mut trouble.stuck_disk_until }) = until;
@@ -137,18 +140,21 @@ impl World {
             FaultClass::PoisonCommand => self.poison(&mut rng)?,
             FaultClass::LonePanic => self.lone_panic(place, &mut rng),
 
-            FaultClass::SyncFailure => self.places[place].disk.fail_next_sync(),
+            FaultClass::SyncFailure => self.disks_to_hit(place, &mut rng).iter().for_each(SimDisk::fail_next_sync),
             FaultClass::DiskFull => {
                 let bytes = if rng.chance(1, 2) { 0 } else { log_uniform(&mut rng, 512, 64 * 1024) };
-                self.places[place].disk.limit_space(Some(bytes));
-                self.later(rng.below(10 * SECOND), move |world| world.places[place].disk.limit_space(None));
+                let lasts = rng.below(10 * SECOND);
+                let disks = self.disks_to_hit(place, &mut rng);
+                disks.iter().for_each(|disk| disk.limit_space(Some(bytes)));
+                self.later(lasts, move |_| disks.iter().for_each(|disk| disk.limit_space(None)));
             }
             // Other code in the process holds all file descriptors, for the next few calls or for up to 10 s.
             FaultClass::NoDescriptor => {
                 let calls = if rng.chance(1, 2) { u64::MAX } else { 1 + rng.below(3) };
-                self.places[place].disk.use_up_descriptors(calls);
                 let lasts = log_uniform(&mut rng, MILLISECOND, 10 * SECOND);
-                self.later(lasts, move |world| world.places[place].disk.use_up_descriptors(0));
+                let disks = self.disks_to_hit(place, &mut rng);
+                disks.iter().for_each(|disk| disk.use_up_descriptors(calls));
+                self.later(lasts, move |_| disks.iter().for_each(|disk| disk.use_up_descriptors(0)));
             }
             FaultClass::BitRot
             | FaultClass::BadSector
@@ -167,6 +173,14 @@ impl World {
             FaultClass::Strangers => self.meet_strangers(&mut rng)?,
         }
         Ok(true)
+    }
+
+    /// Selects the disk of the log, that of the machine on disk, or both.
+    fn disks_to_hit(&self, place: usize, rng: &mut Random) -> Vec<SimDisk> {
+        let disks = self.places[place].disks().map(SimDisk::clone);
+        let hit =
+            if self.parameters.has_disk_machine { [0..1, 1..2, 0..2][rng.below(3) as usize].clone() } else { 0..1 };
+        disks[hit].to_vec()
     }
 
     /// The operator asks any node for a change of the configuration. Returns false if that would leave too few disks.

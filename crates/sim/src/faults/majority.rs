@@ -73,7 +73,8 @@ impl World {
         self.quorum = voters - minority;
         let can_work = |place: usize| {
             let is_voter = self.checkers.stores[place].node().is_some_and(|node| configuration.is_voter(node));
-            is_voter && *self.budget.health(place) == DiskHealth::Whole && self.checkers.stores[place].is_formed()
+            let is_whole = *self.budget.health(place) == DiskHealth::Whole && self.places[place].harm.is_none();
+            is_voter && is_whole && self.checkers.stores[place].is_formed()
         };
         let mut is_core: Vec<bool> = (0..nodes).map(can_work).collect();
         let rest = voters - is_core.iter().filter(|is_core| **is_core).count();

@@ -6,7 +6,7 @@
 //! Reading order:
 //! * [`one_fault`]: the classes of faults; [`inject`]: begins a fault of any class, and has those of processes, clocks
 //!   and the network; [`trouble`]: the present faults of one place;
-//! * disks: [`budget`] (how many may be destroyed), [`damage`], `cloned_disks`;
+//! * disks: [`budget`] (how many may be destroyed), [`damage`], `cloned_disks`, [`states`] (of a machine on disk);
 //! * state machines: [`sabotage`] (a machine that fails on order), [`application`] (the orders), `upgrades`;
 //! * other endpoints on the network: [`attacker`], [`strangers`] (a second cluster);
 //! * after the planned faults: [`majority`] keeps a majority healthy, and gives each other node a [`breakage`].
@@ -21,6 +21,7 @@ pub mod inject;
 pub mod majority;
 pub mod one_fault;
 pub mod sabotage;
+pub mod states;
 pub mod strangers;
 pub mod trouble;
 mod upgrades;

@@ -113,6 +113,12 @@ fault_classes! {
     Transfer = "transfer", 1_000..10_000;
     /// The operator copies a disk. Later, the same node or another one starts from the copy.
     OldCopy = "old-copy", 3_000..20_000;
+    /// Each step of a machine on disk takes seconds.
+    SlowReplica = "slow-replica", 4_000..30_000;
+    /// The operator deletes the files of a machine on disk, but not the log.
+    LostState = "lost-state", 3_000..20_000;
+    /// A file of a machine on disk gets a wrong bit or an unreadable sector.
+    DamagedState = "damaged-state", 3_000..20_000;
 }
 
 impl FaultClass {
@@ -124,6 +130,10 @@ impl FaultClass {
     pub fn destroys(self) -> bool {
         use FaultClass::{BadSector, BitRot, MisdirectedWrite, OldCopy, PhantomWrite, WipedDisk};
         matches!(self, BitRot | BadSector | PhantomWrite | MisdirectedWrite | WipedDisk | OldCopy)
+    }
+
+    pub fn needs_disk_machine(self) -> bool {
+        matches!(self, FaultClass::SlowReplica | FaultClass::LostState | FaultClass::DamagedState)
     }
 
     pub fn is_hostile(self) -> bool {

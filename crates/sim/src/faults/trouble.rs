@@ -11,6 +11,8 @@ pub struct Trouble {
     pub stuck_disk_until: u64,
     /// Apply takes longer until this time.
     pub slow_apply_until: u64,
+    /// The steps of a machine on disk take longer until this time.
+    pub slow_replica_until: u64,
     pub crash: Option<PlannedCrash>,
     /// This many of the next starts crash during recovery or soon after.
     pub crash_loop: u32,

@@ -93,7 +93,8 @@ impl World {
     }
 
     pub(crate) fn on_submitted(&mut self, endpoint: Endpoint, request: RequestId, outcome: Outcome) -> Verdict {
-        if let Some(verdict) = self.on_answer(endpoint, request, &outcome) {
+        let on_disk = self.on_line_outcome(endpoint, request, &outcome);
+        if let Some(verdict) = on_disk.or_else(|| self.on_answer(endpoint, request, &outcome)) {
             return verdict;
         }
         let Some(operation) = self.process(endpoint).and_then(|process| process.requests.remove(&request)) else {
@@ -125,7 +126,7 @@ impl World {
             }
             Outcome::NotCommitted(refused) => {
                 self.stats.refused += 1;
-                let is_halted = |process: &mut Process| process.orders.has_panicked();
+                let is_halted = |process: &mut Process| process.has_failed_machine();
                 let is_expected = self.is_hurt(endpoint.place) || self.process(endpoint).is_some_and(is_halted);
                 if refused == Refused::Failed && !is_expected {
                     let detail = format!("n{} refused as failed", endpoint.place + 1);
@@ -187,6 +188,7 @@ impl World {
             Ok(_) => self.finish_read(endpoint, request),
             Err(_) => {
                 self.give_up_search(endpoint, request);
+                self.give_up_read_on_disk(endpoint, request);
                 let Some(process) = self.process(endpoint) else { return Ok(()) };
                 if let Some(operation) = process.requests.remove(&request) {
                     self.workload.on_read_refused(operation.id);
@@ -199,6 +201,9 @@ impl World {
 
     /// Reads the state of a replica that has reached the index of the read.
     pub(crate) fn finish_read(&mut self, endpoint: Endpoint, request: RequestId) -> Verdict {
+        if let Some(verdict) = self.read_on_disk(endpoint, request) {
+            return verdict;
+        }
         if self.read_searched_key(endpoint, request) {
             return Ok(());
         }

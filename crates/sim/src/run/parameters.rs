@@ -185,6 +185,12 @@ knobs! {
         has_helpers: bool = false,
         /// Half of the reads use leases. The clocks keep the bound of their drift, but machines still sleep.
         has_leases: bool = false,
+        /// The application also has a state machine on disk.
+        has_disk_machine: bool = false,
+        /// Commands that this machine has not applied yet.
+        backlog_bytes_max: usize = 64 << 20,
+        /// The size of a piece of its image.
+        piece_bytes: usize = 4_096,
         /// There is no failure detector: the members are a fixed list of addresses.
         static_members: bool = false,
         /// The maximum time for which a node stays down.
@@ -236,6 +242,20 @@ impl Parameters {
         }
     }
 
+    /// Adds a machine on disk to a third of the worlds with consensus, and to those of a recovery. `rng` is a generator
+    /// of its own, so that the rest of a world does not depend on this machine.
+    pub fn with_disk_machine(self, rng: &mut Random) -> Self {
+        let has_disk_machine = match self.mishap {
+            Some(mishap) => mishap == Mishap::Recovery,
+            None => self.members == 0 && rng.chance(1, 3),
+        };
+        if !has_disk_machine {
+            return self;
+        }
+        let (backlog_bytes_max, piece_bytes) = (small(rng, 1_024, 16 * 1024, 64 << 20), log_uniform(rng, 256, 8_192));
+        Parameters { has_disk_machine, backlog_bytes_max, piece_bytes: piece_bytes as usize, ..self }
+    }
+
     pub fn founders(&self) -> usize {
         self.nodes - self.joiners
     }
@@ -253,7 +273,7 @@ impl Parameters {
             FaultClass::ClockFreeze => !self.has_leases,
             // The second cluster has no key.
             FaultClass::Strangers => !self.has_keys,
-            _ => true,
+            _ => self.has_disk_machine || !class.needs_disk_machine(),
         }
     }
 
@@ -266,6 +286,7 @@ impl Parameters {
             (self.clients > 1_000, format!("{} clients, 1000 is the most", self.clients)),
             (self.members > MEMBERS_MAX, format!("{} members, {MEMBERS_MAX} is the most", self.members)),
             (self.acts.len() > ACTS_MAX, format!("{} acts, {ACTS_MAX} is the most", self.acts.len())),
+            (self.piece_bytes == 0 || self.backlog_bytes_max < 4, "no room for a machine on disk".to_owned()),
             (self.keys == 0, "no registers".to_owned()),
             (self.faults_for > 3_600 * SECOND, format!("faults for {} us, an hour is the most", self.faults_for)),
         ];
@@ -371,6 +392,7 @@ impl Parameters {
             has_locks: rng.chance(1, 2),
             has_helpers: rng.chance(1, 2),
             has_leases: rng.chance(1, 3),
+            ..Parameters::CALM
         };
         if parameters.long_command > 0 {
             parameters.command_bytes_max = ProposalOptions::default().command_bytes_max;
@@ -455,6 +477,8 @@ pub fn draw_class(rng: &mut Random, class: FaultClass, profile: Profile, odds: u
         Profile::General if class.destroys() => rng.chance(1, 16),
         // Each of the four kinds of attack is on in a quarter of these worlds.
         _ if class.is_hostile() => rng.chance(1, 4),
+        // Only some worlds have such a machine.
+        _ if class.needs_disk_machine() => rng.chance(1, 2),
         // A second cluster costs time to simulate.
         _ if class == FaultClass::Strangers => rng.chance(1, 6),
         // This fault stops all replicas for a while. Other faults show little meanwhile.

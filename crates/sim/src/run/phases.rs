@@ -135,6 +135,7 @@ impl World {
         }
         self.ask_for_service(&vec![true; self.parameters.nodes]);
         self.ask_for_coordination()?;
+        self.ask_on_disk();
         self.after(LOOK, Event::Phase);
         Ok(())
     }
@@ -252,9 +253,11 @@ impl World {
 
     pub(crate) fn heal_place(&mut self, place: usize) -> Verdict {
         let now = self.now;
-        self.places[place].disk.set_faults(DiskFaults::default());
-        self.places[place].disk.limit_space(None);
-        self.places[place].disk.use_up_descriptors(0);
+        for disk in self.places[place].disks() {
+            disk.set_faults(DiskFaults::default());
+            disk.limit_space(None);
+            disk.use_up_descriptors(0);
+        }
         self.places[place].trouble = Trouble::default();
         self.places[place].clock.freeze(now, false);
         let Some(process) = self.places[place].process.as_ref() else {
@@ -264,7 +267,7 @@ impl World {
             return Ok(());
         };
         process.orders.withdraw();
-        if process.stopped || process.is_stopping || process.orders.has_panicked() {
+        if process.stopped || process.is_stopping || process.has_failed_machine() {
             // The process is about to end anyway, and waiting for that would only take time.
             return self.restart(place, false);
         }
@@ -293,6 +296,7 @@ impl World {
         if applies {
             self.try_later(0, move |world| world.on_slice(endpoint));
         }
+        self.thaw_replica(endpoint);
         self.wake(endpoint, now);
     }
 }

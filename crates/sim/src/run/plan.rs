@@ -58,7 +58,7 @@ impl Plan {
         let mut rng = stream(seed, Concern::Parameters, 0);
         let drawn = Profile::draw(&mut rng);
         let profile = profile.unwrap_or(drawn);
-        let parameters = Parameters::draw(&mut rng, profile);
+        let parameters = Parameters::draw(&mut rng, profile).with_disk_machine(&mut stream(seed, Concern::OnDisk, 0));
         let odds = draw_odds(&mut rng);
         let mut faults = Vec::new();
         for (number, (class, _, low, high)) in FaultClass::ALL.iter().enumerate() {
@@ -173,6 +173,8 @@ pub enum Concern {
     Attacker,
     /// Number 0: the second cluster as a whole. Others: its nodes.
     Strangers,
+    /// Number 0: the parameters of a machine on disk. Others: its processes.
+    OnDisk,
 }
 
 /// Returns the random generator of one purpose. The generators are independent, so a plan that is made smaller keeps

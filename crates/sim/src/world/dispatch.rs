@@ -35,6 +35,9 @@ impl Simulation for World {
             };
             self.tick(at)?;
             self.happen(event)?;
+            if self.parameters.has_disk_machine {
+                self.wake_replicas();
+            }
             self.note_formed();
             self.post();
         }
@@ -49,7 +52,7 @@ impl Simulation for World {
         let mut stats = self.stats.clone();
         stats.faults.add(self.network.injected.counts());
         for place in &self.places {
-            stats.faults.add(&place.disk.injected());
+            place.disks().iter().for_each(|disk| stats.faults.add(&disk.injected()));
         }
         stats.time = self.now;
         stats.applied = self.workload.applied();

@@ -18,9 +18,11 @@ use crate::checkers::{Checkers, Verdict};
 use crate::faults::attacker::Attacker;
 use crate::faults::budget::Budget;
 use crate::faults::one_fault::OneFault;
+use crate::faults::states::Harm;
 use crate::faults::strangers::Strangers;
 use crate::faults::trouble::Trouble;
 use crate::load::coordination::Records;
+use crate::load::on_disk::History;
 use crate::load::workload::{Build, Client, Workload};
 use crate::run::options::RunOptions;
 use crate::run::parameters::Parameters;
@@ -43,6 +45,9 @@ pub enum Event {
 pub struct Place {
     pub name: String,
     pub disk: SimDisk,
+    /// The files of the state machine on disk, and what a fault has done to them.
+    pub state_disk: SimDisk,
+    pub harm: Option<Harm>,
     /// The node of the last store that was found damaged.
     pub damaged: Option<NodeId>,
     pub address: SocketAddr,
@@ -68,6 +73,10 @@ pub struct Place {
 }
 
 impl Place {
+    pub fn disks(&self) -> [&SimDisk; 2] {
+        [&self.disk, &self.state_disk]
+    }
+
     /// The term that the node leads, as of its last step.
     pub fn leads(&self) -> Option<Term> {
         self.process.as_ref()?.leads
@@ -97,6 +106,8 @@ pub struct World {
     pub(crate) changes_before: u64,
     /// The observations of the callers that use coordination.
     pub(crate) records: Records,
+    /// The observations of the machines on disk.
+    pub(crate) notebook: History,
     /// Whether the state machines had a deadline then.
     pub(crate) had_deadline: bool,
     /// For each place: whether it has served a write and a read in this phase.
@@ -139,10 +150,14 @@ impl World {
         let places = (0..parameters.nodes)
             .map(|place| {
                 let disk = SimDisk::new(stream(seed, Concern::Disk, place as u64));
+                let state_disk = SimDisk::new(stream(seed, Concern::Disk, 1 << 32 | place as u64));
                 disk.set_faults(parameters.disk);
+                state_disk.set_faults(parameters.disk);
                 Place {
                     name: format!("n{}", place + 1),
                     disk,
+                    state_disk,
+                    harm: None,
                     address: SocketAddr::from((Ipv4Addr::new(10, 0, 0, place as u8 + 1), 7_000)),
                     starts: 0,
                     failed_starts: 0,
@@ -185,6 +200,7 @@ impl World {
             applied_before: Index(0),
             changes_before: 0,
             records: Records::default(),
+            notebook: History::default(),
             had_deadline: false,
             next_media_check: 0,
             ends_before: u64::MAX,

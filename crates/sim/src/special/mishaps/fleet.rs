@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
+use slimcluster_core::machine::disk::Fetched;
 use slimcluster_core::machine::{CODEC_MESSAGE_PACK, Codec as _, MessagePack};
 use slimcluster_core::node::Node;
 use slimcluster_core::node::bootstrap::BootstrapOptions;
@@ -139,6 +141,7 @@ impl Fleet {
     pub(super) fn wipe(&mut self, pod: usize) {
         self.end(pod, false);
         self.pods[pod].steady.disk.replace();
+        self.pods[pod].steady.state_disk.replace();
     }
 
     /// Cuts the pods of `side` off from the rest of `all`.
@@ -194,7 +197,10 @@ impl Fleet {
             }
             Event::Start(pod) if self.node(pod).is_none() => self.on_start(pod),
             Event::Start(_) => Ok(()),
-            Event::Write => self.write(),
+            Event::Write => {
+                self.fetch_images();
+                self.write()
+            }
         }
     }
 
@@ -219,7 +225,29 @@ impl Fleet {
         let append = Append { appended: Appended { key: 0, id }, padding: vec![0; PADDING_BYTES], note: None };
         let command = MessagePack.encode(&Change::Append(append)).unwrap_or_default();
         let commands = Commands::one(CommandKind { machine, codec: CODEC_MESSAGE_PACK, version: 1 }, &command);
-        self.tell(pod, Input::Submit { request: RequestId(id), commands })
+        let line = self.pods[pod].steady.on_disk().filter(|_| id.is_multiple_of(2)).and_then(|copy| copy.command(id));
+        self.tell(pod, Input::Submit { request: RequestId(id), commands: line.unwrap_or(commands) })
+    }
+
+    /// Each machine on disk that needs an image takes all pieces that a random pod of its cluster gives it.
+    fn fetch_images(&mut self) {
+        for pod in 0..self.pods.len() {
+            if self.pods[pod].steady.on_disk().is_none_or(|copy| copy.backlog.wanted().is_none()) {
+                continue;
+            }
+            let peer = self.rng.below(self.pods.len() as u64) as usize;
+            let is_reached = self.uuid(peer) == self.uuid(pod) && !self.network.is_cut_between(pod, peer);
+            let steady = &self.pods[peer].steady;
+            let sender = steady.on_disk().map(|copy| Arc::clone(&copy.backlog)).zip(steady.time(self.now));
+            let (Some((sender, time)), Some(copy)) =
+                (sender.filter(|_| is_reached), self.pods[pod].steady.on_disk_mut())
+            else {
+                continue;
+            };
+            while let Ok(Some(request)) = copy.fetch.request()
+                && let Ok(Fetched::Piece { .. }) = copy.fetch.on_response(&sender.serve(time, &request))
+            {}
+        }
     }
 
     fn step(&mut self, endpoint: Endpoint, input: Option<Input>) -> Verdict {

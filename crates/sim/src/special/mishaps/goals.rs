@@ -7,6 +7,7 @@ use slimcluster_core::{ClusterUuid, Index};
 
 use super::Fleet;
 use crate::checkers::{Verdict, Violation};
+use crate::load::on_disk::DiskCopy;
 use crate::world::clock::{MILLISECOND, SECOND};
 
 /// A node in memory may wait for 30 s before it gives up a cluster, and a loss can take two such rounds.
@@ -44,6 +45,11 @@ impl Fleet {
                 let applied: BTreeSet<u64> = fleet.pods[pod].steady.appends().into_iter().collect();
                 due.iter().find(|id| !applied.contains(id)).map(|id| format!("p{pod} lacks the append {id}"))
             })
+        })?;
+        self.wait("equal states on disk", 0, |fleet| {
+            let lines = |pod: usize| fleet.pods[pod].steady.on_disk().map(DiskCopy::ids).unwrap_or_default();
+            let differs = |pod: &&usize| lines(**pod).iter().zip(lines(pods[0])).any(|(own, first)| *own != first);
+            pods.iter().find(differs).map(|pod| format!("p{pod} differs from p{}", pods[0]))
         })?;
         Ok(uuid)
     }

@@ -176,7 +176,8 @@ impl World {
                 let addresses = ours.chain(self.stranger_addresses()).collect();
                 self.later(MILLISECOND, move |world| world.deliver(endpoint, Input::Discovered(addresses)));
             }
-            Output::Announce(_) | Output::Message(_) | Output::Durable(_) => {}
+            Output::Announce(_) | Output::Message(_) => {}
+            Output::Durable(index) => self.copy(endpoint).into_iter().for_each(|copy| copy.backlog.on_durable(index)),
             Output::Connect { link, to } => self.network.connect(now, endpoint, link, to),
             Output::Frame { link, lane, bytes } => {
                 self.check_frame(endpoint, link, &bytes)?;

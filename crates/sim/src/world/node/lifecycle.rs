@@ -134,11 +134,12 @@ impl World {
         let (node, generation) = (identity.node, identity.generation);
         let callers =
             self.parameters.has_locks.then(|| Callers::new(&mut host, node, generation)).transpose().map_err(broken)?;
+        let on_disk = self.new_copy(endpoint, &mut host).map_err(broken)?;
         let clock = (self.now, &self.places[place].clock);
         let mut process = Process::new(endpoint, address, clock, options, opened, host, rng_seed).map_err(broken)?;
         process.orders = orders;
         process.gate = self.new_gate(place)?;
-        process.callers = callers;
+        (process.callers, process.on_disk) = (callers, on_disk);
         if self.parameters.has_tasks {
             process.has_tasks = true;
             process.node.handle(Input::LeaderTasks);
@@ -150,6 +151,7 @@ impl World {
         if self.parameters.has_locks {
             self.use_coordination(endpoint)?;
         }
+        self.use_disk_machine(endpoint);
         if std::mem::take(&mut self.places[place].trouble.power_loss_after_start) {
             let delay = self.places[place].rng.below(YOUNG);
             self.crash_after(delay, endpoint, true);
@@ -249,6 +251,8 @@ impl World {
             disk.crash_after(rng.below(CALLS_OF_A_SNAPSHOT));
             let _ = snapshot.write();
         }
+        let endpoint = process.endpoint;
+        self.crash_replica(endpoint);
         self.stats.crashes += 1;
         self.end(place, power_loss);
         Ok(())
@@ -268,10 +272,8 @@ impl World {
             self.workload.end(process.endpoint);
             self.checkers.on_ended(process.endpoint);
         }
-        if power_loss {
-            self.places[place].disk.power_loss();
-        } else {
-            self.places[place].disk.process_crash();
+        for disk in self.places[place].disks() {
+            if power_loss { disk.power_loss() } else { disk.process_crash() }
         }
         self.places[place].trouble.crash = None;
         self.network.process_ended(self.now, Endpoint { place, start }, power_loss);

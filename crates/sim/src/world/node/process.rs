@@ -26,6 +26,7 @@ use crate::checkers::contacts::Contacts;
 use crate::checkers::{Verdict, Violation};
 use crate::faults::sabotage::Orders;
 use crate::load::coordination::Callers;
+use crate::load::on_disk::DiskCopy;
 use crate::load::workload::Operation;
 use crate::world::clock::Clock;
 use crate::world::network::Endpoint;
@@ -95,6 +96,7 @@ pub struct Process {
     pub tenure: Option<Tenure>,
     /// The callers that use coordination.
     pub callers: Option<Callers>,
+    pub on_disk: Option<DiskCopy>,
     pub is_stopping: bool,
     /// The number of invalid datagrams that have arrived from the attacker.
     pub garbage: u64,
@@ -159,6 +161,7 @@ impl Process {
             has_tasks: false,
             tenure: None,
             callers: None,
+            on_disk: None,
             is_stopping: false,
             garbage: 0,
             stopped: false,
@@ -180,6 +183,11 @@ impl Process {
             return Err(Violation::of("no spinning", detail));
         }
         Ok(())
+    }
+
+    /// Whether a fault has stopped a state machine for the rest of this process.
+    pub fn has_failed_machine(&self) -> bool {
+        self.orders.has_panicked() || self.on_disk.as_ref().is_some_and(DiskCopy::has_failed)
     }
 
     pub fn check_invariants(&mut self) -> Verdict {
@@ -288,6 +296,7 @@ impl Process {
         if let Some((_, id)) = applied.machines.iter().find(|(machine, _)| machine == name) {
             self.machine = Some(*id);
         }
+        self.on_disk.iter_mut().for_each(|copy| copy.on_applied(&applied));
         Some(applied)
     }
 

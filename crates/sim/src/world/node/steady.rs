@@ -20,6 +20,7 @@ use slimcluster_core::{Instant, MachineId, NodeId, Nonce, WallTime, WriteQueue, 
 use slimcluster_wal::{FreshIds, Options as WalOptions, Snapshots, Wal, WalReader};
 
 use crate::checkers::{Verdict, Violation};
+use crate::load::on_disk::DiskCopy;
 use crate::load::register_machine::{MACHINE, Registers};
 use crate::run::parameters::Parameters;
 use crate::world::disk::SimDisk;
@@ -35,6 +36,8 @@ pub(crate) struct SteadyNode {
     pub endpoint: Endpoint,
     pub address: SocketAddr,
     pub disk: SimDisk,
+    /// The files of a state machine on disk.
+    pub state_disk: SimDisk,
     /// No write ends while this is set.
     pub is_disk_stuck: bool,
     /// Draws the ids, nonces and random seeds of the node.
@@ -50,6 +53,7 @@ struct Process {
     host: Host,
     state: Typed<Registers>,
     machine: Option<MachineId>,
+    on_disk: Option<DiskCopy>,
     began: u64,
     inbox: VecDeque<Input>,
     step_at: Option<u64>,
@@ -58,7 +62,17 @@ struct Process {
 impl SteadyNode {
     pub fn new(place: usize, address: SocketAddr, mut rng: Random) -> Self {
         let disk = SimDisk::new(rng.fork(0));
-        SteadyNode { endpoint: Endpoint { place, start: 0 }, address, disk, is_disk_stuck: false, rng, process: None }
+        // This disk has no faults, so its random numbers decide nothing.
+        let state_disk = SimDisk::new(Random::new(0));
+        SteadyNode {
+            endpoint: Endpoint { place, start: 0 },
+            address,
+            disk,
+            state_disk,
+            is_disk_stuck: false,
+            rng,
+            process: None,
+        }
     }
 
     /// `None` while the node is down.
@@ -71,10 +85,24 @@ impl SteadyNode {
         self.process.as_ref()?.machine
     }
 
-    /// The appends that this node has applied, in their order.
+    pub fn on_disk(&self) -> Option<&DiskCopy> {
+        self.process.as_ref()?.on_disk.as_ref()
+    }
+
+    pub fn on_disk_mut(&mut self) -> Option<&mut DiskCopy> {
+        self.process.as_mut()?.on_disk.as_mut()
+    }
+
+    /// The time of the process, if it runs.
+    pub fn time(&self, now: u64) -> Option<Instant> {
+        self.process.as_ref().map(|process| Instant::from_micros(now - process.began))
+    }
+
+    /// The appends that this node has applied, in their order. The lines of a machine on disk follow.
     pub fn appends(&self) -> Vec<u64> {
         let ids = |state: &Registers| state.order.iter().map(|appended| appended.id).collect();
-        self.process.as_ref().and_then(|process| process.state.read(ids).ok()).unwrap_or_default()
+        let appends: Option<Vec<u64>> = self.process.as_ref().and_then(|process| process.state.read(ids).ok());
+        appends.into_iter().chain(self.on_disk().map(DiskCopy::ids)).flatten().collect()
     }
 
     pub fn fresh_ids(&mut self) -> FreshIds {
@@ -99,6 +127,10 @@ impl SteadyNode {
             Host::new(identity.node, identity.generation, Arc::new(wal.snapshots()), parameters.snapshot_after);
         let state = Typed::new();
         host.register(MACHINE, Box::new(state.clone())).map_err(|error| self.broken(error))?;
+        // The nodes of a second cluster have no such machine.
+        let on_disk = (parameters.has_disk_machine && parameters.mishap.is_some())
+            .then(|| DiskCopy::new(&mut host, &self.state_disk, parameters, self.rng.fork(1)));
+        let on_disk = on_disk.transpose().map_err(|error| self.broken(error))?;
         let node = Node::new(self.options(bootstrap, parameters), recovered, self.rng.next(), Instant::ZERO);
         let node =
             node.map_err(|reason| Violation::of("recovery", format!("the node at {}: {reason}", self.address)))?;
@@ -112,6 +144,7 @@ impl SteadyNode {
             host,
             state,
             machine: None,
+            on_disk,
             began: now,
             inbox,
             step_at: None,
@@ -187,6 +220,7 @@ impl Process {
                 outputs.extend(self.carry_out(output)?);
             }
             self.apply();
+            self.apply_on_disk(time);
             for input in if is_disk_stuck { Vec::new() } else { self.log.finish(time) } {
                 match input {
                     Input::StorageFailed(reason) => return Err(reason),
@@ -201,7 +235,7 @@ impl Process {
 
     /// Returns the output if it leaves the node.
     fn carry_out(&mut self, output: Output) -> Result<Option<Output>, String> {
-        let Process { log, reader, snapshots, host, inbox, .. } = self;
+        let Process { log, reader, snapshots, host, inbox, on_disk, .. } = self;
         match output {
             Output::Write(write) => log.push(Job::Write(write)),
             Output::KeepSnapshot(baseline) => log.push(Job::KeepSnapshot(baseline)),
@@ -219,6 +253,7 @@ impl Process {
                 inbox.push_back(Input::Received { index, received: host.receive(index, piece) });
             }
             Output::Restore(baseline) => host.restore(baseline).map_err(|error| error.to_string())?,
+            Output::Durable(index) => on_disk.iter().for_each(|copy| copy.backlog.on_durable(index)),
             Output::Apply(runs) => host.apply(runs),
             Output::TakeSnapshot { damaged } => host.demand_snapshot(damaged),
             Output::Renamed { node, generation } => host.change_owner(node, generation),
@@ -227,13 +262,22 @@ impl Process {
         Ok(None)
     }
 
+    fn apply_on_disk(&mut self, time: Instant) {
+        while self.on_disk.as_mut().is_some_and(|copy| copy.replica.step(time).is_some()) {
+            self.inbox.extend(std::iter::from_fn(|| self.host.poll_disks()));
+            self.apply();
+        }
+    }
+
     fn apply(&mut self) {
         loop {
             if let Some(snapshot) = self.host.begin_snapshot() {
                 self.inbox.extend(self.host.end_snapshot(snapshot.write()).map(Input::SnapshotTaken));
             }
             let Some(applied) = self.host.step(UNBOUNDED) else { return };
-            self.machine = applied.machines.first().map(|(_, machine)| *machine).or(self.machine);
+            let named = applied.machines.iter().find(|(name, _)| name == MACHINE);
+            self.machine = named.map(|(_, machine)| *machine).or(self.machine);
+            self.on_disk.iter_mut().for_each(|copy| copy.on_applied(&applied));
             self.inbox.push_back(Input::Applied(applied));
         }
     }

@@ -168,7 +168,7 @@ impl World {
     }
 
     pub(crate) fn on_slice(&mut self, endpoint: Endpoint) -> Verdict {
-        let World { places, workload, now, .. } = self;
+        let World { places, now, .. } = self;
         let process = places[endpoint.place].process.as_mut().filter(|process| process.endpoint == endpoint);
         let Some(process) = process.filter(|process| process.applying_until == Some(*now)) else { return Ok(()) };
         process.applying_until = None;
@@ -176,7 +176,9 @@ impl World {
             self.start_applying(endpoint);
             return Ok(());
         }
-        let applied = process.apply_slice(workload.machine_name());
+        self.poll_disks(endpoint);
+        let Some(process) = self.places[endpoint.place].process.as_mut() else { return Ok(()) };
+        let applied = process.apply_slice(self.workload.machine_name());
         if applied.is_some() && process.snapshot.is_some() {
             sometimes(Situation::AppliedDuringASnapshot);
         }

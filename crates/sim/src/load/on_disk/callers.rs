@@ -1,0 +1,181 @@
+//! The callers of the machine on disk. A command waits for the answer of the replica, and so does a read.
+
+use std::collections::BTreeMap;
+
+use slimcluster_core::machine::disk::{Answer, is_deferred};
+use slimcluster_core::node::io::{Input, Outcome, RequestId};
+use slimcluster_core::storage::Reply;
+use slimcluster_core::{Index, LogId};
+
+use super::notebook::Line;
+use crate::checkers::{Verdict, Violation};
+use crate::world::World;
+use crate::world::clock::MILLISECOND;
+use crate::world::network::Endpoint;
+use crate::world::phase::Phase;
+
+/// The requests of these callers have numbers from here on. Those of the load are lower, those of coordination higher.
+const REQUESTS: u64 = 1 << 61;
+/// The longest pause between two operations of a process.
+const THINK_MAX: u64 = 300 * MILLISECOND;
+/// A process begins no operation while this many have no outcome.
+const ASKED_MAX: usize = 8;
+
+#[derive(Default)]
+pub(super) struct Callers {
+    last_request: u64,
+    /// The operations that wait for the node, each with the time of its beginning.
+    asked: BTreeMap<u64, (u64, Question)>,
+    /// The operations that wait until the replica has reached a command.
+    waiting: Vec<(u64, Wait)>,
+    /// An answer may come before the outcome of its command.
+    answers: BTreeMap<Index, Option<Reply>>,
+    /// When the last command and the last read began that have succeeded.
+    served: [Option<u64>; 2],
+}
+
+#[derive(Clone, Copy)]
+enum Question {
+    Line(u64),
+    /// The read must find this many lines, and the command at this index.
+    Read((usize, Index)),
+}
+
+enum Wait {
+    Line(Line),
+    Read((usize, Index), LogId),
+}
+
+impl World {
+    /// Lets a process use its machine as long as there is load, and look after images and bookmarks until the end.
+    pub(crate) fn use_disk_machine(&mut self, endpoint: Endpoint) {
+        // The clients of the load pause at the same times.
+        let has_load = match self.phase {
+            Phase::Majority => self.cut_from_leader.is_empty() && self.is_core[endpoint.place],
+            phase => matches!(phase, Phase::Faults | Phase::Healed),
+        };
+        let Some(copy) = self.copy(endpoint) else { return };
+        let has_room = copy.callers.asked.len() < ASKED_MAX && !copy.backlog.is_crowded();
+        let (pause, is_read, count) = (copy.rng.below(THINK_MAX), copy.rng.chance(1, 4), 1 + copy.rng.below(2));
+        if has_load && has_room {
+            (0..count).for_each(|_| self.begin_on_disk(endpoint, is_read));
+        }
+        self.maybe_fetch(endpoint);
+        self.send_bookmark(endpoint);
+        self.later(pause, move |world| world.use_disk_machine(endpoint));
+    }
+
+    fn begin_on_disk(&mut self, endpoint: Endpoint, is_read: bool) {
+        self.notebook.begun += 1;
+        let (now, id) = (self.now, self.notebook.begun);
+        let floor = (self.notebook.floor, self.notebook.acknowledged_through);
+        let process = self.process(endpoint).filter(|process| !process.stopped);
+        let Some(copy) = process.and_then(|process| process.on_disk.as_mut()) else { return };
+        let Some(commands) = copy.command(id) else { return };
+        copy.callers.last_request += 1;
+        let request = RequestId(REQUESTS | copy.callers.last_request);
+        copy.callers.asked.insert(request.0, (now, if is_read { Question::Read(floor) } else { Question::Line(id) }));
+        let by_lease = self.parameters.is_by_lease(request);
+        let input = if is_read { Input::Read { request, by_lease } } else { Input::Submit { request, commands } };
+        self.deliver(endpoint, input);
+    }
+
+    /// Returns `None` if the request belongs to other callers.
+    pub(crate) fn on_line_outcome(&mut self, at: Endpoint, request: RequestId, outcome: &Outcome) -> Option<Verdict> {
+        let callers = &mut self.copy(at)?.callers;
+        let (began, Question::Line(id)) = callers.asked.remove(&request.0)? else { return None };
+        Some(match outcome {
+            Outcome::Committed { index, reply, .. } if is_deferred(reply) => {
+                let line = Line { index: *index, id };
+                callers.waiting.push((began, Wait::Line(line)));
+                self.notebook.on_committed(line);
+                self.answer_on_disk(at, Vec::new())
+            }
+            Outcome::Committed { reply, .. } => Err(Violation::of("true replies", format!("line {id}: {reply:?}"))),
+            Outcome::NotCommitted(_) => self.notebook.on_refused(id),
+            Outcome::Unknown { .. } | Outcome::Forgotten { .. } => Ok(()),
+        })
+    }
+
+    /// The host has reached the index of a read. Returns `None` if the request belongs to other callers.
+    pub(crate) fn read_on_disk(&mut self, endpoint: Endpoint, request: RequestId) -> Option<Verdict> {
+        let copy = self.copy(endpoint)?;
+        let (began, Question::Read(floor)) = copy.callers.asked.remove(&request.0)? else { return None };
+        copy.callers.waiting.push((began, Wait::Read(floor, copy.backlog.last())));
+        Some(self.answer_on_disk(endpoint, Vec::new()))
+    }
+
+    pub(crate) fn give_up_read_on_disk(&mut self, endpoint: Endpoint, request: RequestId) {
+        if let Some(copy) = self.copy(endpoint) {
+            copy.callers.asked.remove(&request.0);
+        }
+    }
+
+    /// Ends the operations that the replica has reached.
+    pub(super) fn answer_on_disk(&mut self, endpoint: Endpoint, answers: Vec<Answer>) -> Verdict {
+        let process = self.places[endpoint.place].process.as_mut();
+        let Some(copy) = process.and_then(|process| process.on_disk.as_mut()) else { return Ok(()) };
+        let callers = &mut copy.callers;
+        callers.answers.extend(answers.into_iter().map(|Answer { index, reply }| (index, reply)));
+        let Some(bookmark) = copy.replica.readable() else { return Ok(()) };
+        let is_reached = |(_, wait): &mut (u64, Wait)| match wait {
+            Wait::Line(line) => line.index <= bookmark.index(),
+            Wait::Read(_, last) => *last <= bookmark.last(),
+        };
+        for (began, wait) in callers.waiting.extract_if(.., is_reached) {
+            let served = &mut callers.served[usize::from(matches!(wait, Wait::Read(..)))];
+            *served = Some(began).max(*served);
+            match wait {
+                // A snapshot from the leader brings outcomes whose commands never reach the replica.
+                Wait::Line(line) => {
+                    let reply = callers.answers.remove(&line.index).flatten();
+                    if reply.is_none() && !copy.seen.lock().has_skipped(line) {
+                        return Err(Violation::of("true replies", format!("{line:?} was applied without an answer")));
+                    }
+                    self.notebook.on_answer(line, reply.as_deref())?;
+                }
+                Wait::Read(floor, _) => self.notebook.on_read(floor, &copy.seen.lock().lines)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks each process for a command and then a read, unless it has already served them in this phase.
+    pub(crate) fn ask_on_disk(&mut self) {
+        for place in 0..self.parameters.nodes {
+            let Some(process) = &self.places[place].process else { continue };
+            let Some(Callers { asked, waiting, served, .. }) = process.on_disk.as_ref().map(|copy| &copy.callers)
+            else {
+                continue;
+            };
+            let unserved = served.iter().position(|began| *began < Some(self.phase_began));
+            if let Some(kind) = unserved.filter(|_| asked.is_empty() && waiting.is_empty()) {
+                self.begin_on_disk(process.endpoint, kind == 1);
+            }
+        }
+    }
+
+    /// Returns what some process still lacks after the faults. In the end, all have the same bookmark and digest.
+    pub(crate) fn missing_on_disk(&self) -> Option<String> {
+        let mut first = None;
+        self.places.iter().flat_map(|place| &place.process).find_map(|process| {
+            let (name, copy) = (process.endpoint.place + 1, process.on_disk.as_ref()?);
+            let (Callers { asked, waiting, served, .. }, bookmark) = (&copy.callers, copy.replica.readable());
+            if !copy.is_current() || *first.get_or_insert(bookmark) != bookmark {
+                let (trouble, wanted) = (copy.replica.trouble(), copy.backlog.wanted());
+                Some(format!("n{name} has {bookmark:?} on disk, others {first:?}; {trouble:?}, it wants {wanted:?}"))
+            } else if !asked.is_empty() || !waiting.is_empty() {
+                Some(format!("n{name} owes an answer of its machine on disk"))
+            } else {
+                let is_unserved = served.iter().any(|began| *began < Some(self.phase_began));
+                is_unserved.then(|| format!("n{name} has served no fresh command and read on disk"))
+            }
+        })
+    }
+
+    pub(crate) fn audit_on_disk(&self) -> Verdict {
+        let processes = self.places.iter().flat_map(|place| &place.process);
+        let mut copies = processes.filter_map(|process| Some((process.endpoint.place, process.on_disk.as_ref()?)));
+        copies.try_for_each(|(place, copy)| self.notebook.audit(place, &copy.seen.lock().lines))
+    }
+}

@@ -1,0 +1,166 @@
+//! The thread of the replica. As in production, it takes a step when its backlog wakes it, or when its time has come.
+
+use std::sync::atomic::Ordering;
+
+use slimcluster_core::machine::Host;
+use slimcluster_core::machine::disk::Trouble;
+use slimcluster_core::node::io::Input;
+use slimcluster_core::{Index, Instant, LogId};
+
+use super::copy::DiskCopy;
+use crate::checkers::{Verdict, Violation};
+use crate::faults::states::Harm;
+use crate::run::plan::{Concern, stream};
+use crate::world::clock::SECOND;
+use crate::world::network::Endpoint;
+use crate::world::{Place, World};
+
+/// A step makes about this many disk calls. A crash during a step comes before one of them.
+const CALLS_OF_A_STEP: u64 = 4;
+
+impl World {
+    /// `None` in a world without a machine on disk.
+    pub(crate) fn new_copy(&self, endpoint: Endpoint, host: &mut Host) -> Result<Option<DiskCopy>, String> {
+        let rng = stream(self.seed, Concern::OnDisk, (endpoint.place as u64) << 32 | endpoint.start);
+        let disk = &self.places[endpoint.place].state_disk;
+        self.parameters.has_disk_machine.then(|| DiskCopy::new(host, disk, &self.parameters, rng)).transpose()
+    }
+
+    pub(crate) fn copy(&mut self, endpoint: Endpoint) -> Option<&mut DiskCopy> {
+        self.process(endpoint)?.on_disk.as_mut()
+    }
+
+    /// The threads of the machine measure virtual time, as the log thread does.
+    pub(super) fn time_on_disk(&mut self, endpoint: Endpoint) -> Instant {
+        let now = self.now;
+        Instant::from_micros(self.process(endpoint).map_or(0, |process| now - process.began))
+    }
+
+    /// Plans a step for each replica that its backlog has woken during the last event.
+    pub(crate) fn wake_replicas(&mut self) {
+        for place in 0..self.parameters.nodes {
+            if let Some(process) = &self.places[place].process
+                && process.on_disk.as_ref().is_some_and(|copy| copy.is_woken.swap(false, Ordering::Relaxed))
+            {
+                self.plan_replica(process.endpoint, self.now);
+            }
+        }
+    }
+
+    /// Ends a slow step or a pause.
+    pub(crate) fn thaw_replica(&mut self, endpoint: Endpoint) {
+        let now = self.now;
+        let Some(copy) = self.copy(endpoint) else { return };
+        copy.busy_until = now;
+        self.plan_replica(endpoint, now);
+    }
+
+    fn plan_replica(&mut self, endpoint: Endpoint, at: u64) {
+        let Some(copy) = self.copy(endpoint) else { return };
+        let at = at.max(copy.busy_until);
+        if copy.step_at.is_none_or(|planned| at < planned) {
+            copy.step_at = Some(at);
+            self.try_later(at.saturating_sub(self.now), move |world| world.step_replica(endpoint, at));
+        }
+    }
+
+    fn step_replica(&mut self, endpoint: Endpoint, at: u64) -> Verdict {
+        let (now, time) = (self.now, self.time_on_disk(endpoint));
+        let (low, span) = self.parameters.write_latency;
+        let is_slow = self.places[endpoint.place].trouble.slow_replica_until > now;
+        let Some(process) = self.process(endpoint) else { return Ok(()) };
+        let (began, frozen_until) = (process.began, process.frozen_until);
+        let Some(copy) = process.on_disk.as_mut().filter(|copy| copy.step_at == Some(at)) else { return Ok(()) };
+        copy.step_at = None;
+        if frozen_until > now {
+            self.plan_replica(endpoint, frozen_until);
+            return Ok(());
+        }
+        let Some(step) = copy.replica.step(time) else {
+            let due = began + copy.replica.poll_timeout().as_micros();
+            self.plan_replica(endpoint, due);
+            return Ok(());
+        };
+        copy.busy_until = now + low + copy.rng.below(if is_slow { 3 * SECOND } else { span + 1 });
+        copy.concerns_host |= step.concerns_host;
+        let (readable, trouble) = (copy.replica.readable(), copy.replica.trouble().cloned());
+        let index = readable.map_or(0, |bookmark| bookmark.index().0);
+        self.trace.event(now, [50, endpoint.place as u64, index], || {
+            format!("n{} replica: {readable:?}, {trouble:?}, {step:?}", endpoint.place + 1)
+        });
+        self.check_state(endpoint)?;
+        self.check_trouble(endpoint, trouble)?;
+        if step.concerns_host {
+            self.start_applying(endpoint);
+        }
+        self.plan_replica(endpoint, now);
+        self.answer_on_disk(endpoint, step.answers)
+    }
+
+    /// The apply thread passes on the snapshots that no longer wait for the replica.
+    pub(crate) fn poll_disks(&mut self, endpoint: Endpoint) {
+        let Some(process) = self.process(endpoint) else { return };
+        if process.on_disk.as_mut().is_some_and(|copy| std::mem::take(&mut copy.concerns_host)) {
+            let inputs: Vec<Input> = std::iter::from_fn(|| process.host.poll_disks()).collect();
+            inputs.into_iter().for_each(|input| self.deliver(endpoint, input));
+        }
+    }
+
+    /// A process that crashes may be in the middle of a step.
+    pub(crate) fn crash_replica(&mut self, endpoint: Endpoint) {
+        let (time, disk) = (self.time_on_disk(endpoint), self.places[endpoint.place].state_disk.clone());
+        let Some(copy) = self.copy(endpoint) else { return };
+        disk.crash_after(copy.rng.below(CALLS_OF_A_STEP));
+        copy.replica.step(time);
+    }
+
+    fn check_state(&mut self, endpoint: Endpoint) -> Verdict {
+        let Place { process: Some(process), harm, state_disk, .. } = &mut self.places[endpoint.place] else {
+            return Ok(());
+        };
+        let Some(copy) = &mut process.on_disk else { return Ok(()) };
+        let (name, readable, mut seen) = (endpoint.place + 1, copy.replica.readable(), copy.seen.lock());
+        self.notebook.on_lines(endpoint.place, &mut seen)?;
+        let durable = self.checkers.stores[endpoint.place].durable_log().last().0;
+        if let Some(applied) = seen.applied.take().map(|(term, index)| LogId::new(term, index))
+            && (applied > durable || applied.index > durable.index)
+        {
+            let detail = format!("n{name} has applied {applied}, and its log is durable through {durable}");
+            return Err(Violation::of("no state ahead of the log", detail));
+        }
+        let Some(bookmark) = readable else { return Ok(()) };
+        if std::mem::take(&mut seen.has_imported) {
+            let image = copy.fetched.take().unwrap_or_default();
+            if bookmark.index() < image && harm.is_none() {
+                let detail = format!("n{name} has fetched an image with entry {image}, and opens {bookmark:?}");
+                return Err(Violation::of("whole images", detail));
+            }
+            *harm = harm.map(|_| Harm::Replaced);
+            state_disk.heal();
+        }
+        // Only a host that has restored its snapshot knows which commands the state needs.
+        if *harm == Some(Harm::Replaced) && process.host.applied() > Index(0) && copy.is_current() {
+            *harm = None;
+        }
+        Ok(())
+    }
+
+    /// A state needs a repair only after damage, and a replica stops only after a failure of its disk.
+    fn check_trouble(&mut self, endpoint: Endpoint, trouble: Option<Trouble>) -> Verdict {
+        let (name, place) = (endpoint.place + 1, &self.places[endpoint.place]);
+        match trouble {
+            Some(Trouble::Unusable(reason)) if place.harm.is_none() => {
+                Err(Violation::of("the log reaches back to the state", format!("n{name}: {reason}")))
+            }
+            Some(Trouble::Failed(reason)) if !place.state_disk.has_failed() => {
+                Err(Violation::of("a replica goes on", format!("n{name}: {reason}")))
+            }
+            Some(Trouble::Failed(_)) => {
+                self.checkers.expect_lone_halt(endpoint);
+                self.restart_soon(endpoint);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
