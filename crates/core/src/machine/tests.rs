@@ -397,7 +397,8 @@ fn a_snapshot_from_another_node_is_received_piece_by_piece() {
     let sent = Arc::new(MemorySnapshots::default());
     for (index, byte) in [(8, 1), (9, 2)] {
         let mut writer = PieceWriter::new(&*sent, Index(index));
-        writer.write_all(&vec![byte; 700_000]).unwrap();
+        // The host reads the head of a complete snapshot. This one has the length 0.
+        writer.write_all(&[vec![0; 4], vec![byte; 700_000]].concat()).unwrap();
         writer.finish().unwrap();
         sent.keep(Index(index));
     }

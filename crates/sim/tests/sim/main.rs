@@ -5,6 +5,7 @@ mod evidence;
 mod kit;
 mod linearizability;
 mod membership;
+mod on_disk;
 mod panics;
 mod regressions;
 mod seeds;

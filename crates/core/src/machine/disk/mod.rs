@@ -37,6 +37,9 @@ mod machine;
 mod replica;
 mod transfer;
 
+#[cfg(test)]
+mod tests;
+
 pub use backlog::Backlog;
 pub use batch::RawBatch;
 pub use bookmark::{Bookmark, Digest};
