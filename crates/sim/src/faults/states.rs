@@ -1,8 +1,8 @@
 //! Faults of the machine on disk: an operator deletes its files, or its disk damages them.
 //!
 //! Some node must keep a state that the others can fetch. So only one state is harmed at a time, and only while all
-//! logs are whole. No disk is destroyed until that state is sound again. Worlds in which the operator changes the voters
-//! have no such faults, because the harmed node could become the only one with a command.
+//! logs are whole. No disk is destroyed until that state is sound again. Worlds in which the operator changes the
+//! voters have no such faults, because the harmed node could become the only one with a command.
 
 use slimcluster_core::random::Random;
 

@@ -34,7 +34,7 @@ pub struct Replica {
     taken: Vec<Queued>,
     trouble: Option<Trouble>,
     next_look: Instant,
-    /// The last step was an upkeep. The pause begins at its end, or else a long upkeep would leave no time for commands.
+    /// The last step was an upkeep. The pause begins at its end, so that a long upkeep leaves time for commands.
     was_upkeep: bool,
     next_image: u64,
 }

@@ -1,7 +1,7 @@
 //! A state machine on disk beside the registers, with its threads, its callers and its checks.
 //!
-//! Backlog, replica, transfer and comparison are those of production. The machine has a simulated disk of its own, which
-//! loses power, fills up and fails together with that of the log. [`crate::faults::states`] damages it.
+//! Backlog, replica, transfer and comparison are those of production. The machine has a simulated disk of its own,
+//! which loses power, fills up and fails together with that of the log. [`crate::faults::states`] damages it.
 //!
 //! Reading order: `notebook` (the machine), `file` (its files), `copy` (the state of one process), `replica` (its
 //! thread), `transfer` (images and bookmarks between nodes), `callers`, `history` (the checks).
