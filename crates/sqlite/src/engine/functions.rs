@@ -4,8 +4,8 @@
 
 use std::sync::{Arc, Mutex};
 
+use rusqlite::Connection;
 use rusqlite::functions::{Context, FunctionFlags};
-use rusqlite::{Connection, ffi};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::reader::VALUE_BYTES_MAX;
@@ -40,18 +40,19 @@ pub(super) fn replace(connection: &Connection, shared: &Arc<Mutex<Shared>>) -> r
     // Like SQLite, this never returns the lowest number, which `abs` would refuse.
     let number = move |_: &mut Context<'_>| Ok(next(&mut lock(&of_number).random).cast_signed().max(-i64::MAX));
     connection.create_scalar_function("random", 0, flags, number)?;
-    connection.create_scalar_function("randomblob", 1, flags, move |call| blob(call, &mut lock(&of_blob).random))?;
+    connection
+        .create_scalar_function("randomblob", 1, flags, move |call| Ok(blob(call, &mut lock(&of_blob).random)))?;
     connection.create_scalar_function("changes", 0, flags, move |_| Ok(lock(&of_changes).last_changes.cast_signed()))
 }
 
-fn blob(call: &Context<'_>, state: &mut u64) -> rusqlite::Result<Vec<u8>> {
+fn blob(call: &Context<'_>, state: &mut u64) -> Vec<u8> {
     let text = || call.get::<String>(0).ok()?.trim().parse().ok();
     let length = call.get::<f64>(0).ok().or_else(text).unwrap_or(1.0).max(1.0) as usize;
-    if length > VALUE_BYTES_MAX as usize {
-        let too_large = Some("string or blob too big".to_owned());
-        return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_TOOBIG), too_large));
-    }
-    Ok(std::iter::repeat_with(|| next(state).to_le_bytes()).flatten().take(length).collect())
+    // SQLite refuses the result if it is too large.
+    std::iter::repeat_with(|| next(state).to_le_bytes())
+        .flatten()
+        .take(length.min(VALUE_BYTES_MAX as usize + 1))
+        .collect()
 }
 
 /// These numbers end up in rows, so the method must never change.

@@ -148,7 +148,12 @@ unsafe extern "C" fn open(
             return note_failure(code);
         }
         let layer = file.byte_add(offset_of_layer((*system).szOsFile)).cast::<Layer>();
-        let methods = ffi::sqlite3_io_methods { xRead: Some(read), xWrite: Some(write), ..*(*file).pMethods };
+        let methods = ffi::sqlite3_io_methods {
+            xRead: Some(read),
+            xWrite: Some(write),
+            xDeviceCharacteristics: Some(characteristics),
+            ..*(*file).pMethods
+        };
         layer.write(Layer { methods, system: (*file).pMethods, flags });
         (*file).pMethods = layer.cast();
         ffi::SQLITE_OK
@@ -198,6 +203,13 @@ unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, buffer: *const c_void, 
         ffi::SQLITE_OK => ffi::SQLITE_OK,
         code => note_failure(code),
     }
+}
+
+/// SQLite would read large values in parts of pages, which cannot be verified.
+unsafe extern "C" fn characteristics(file: *mut ffi::sqlite3_file) -> c_int {
+    // SAFETY: Only `open` puts this function into a file.
+    let all = unsafe { (*(*(*file).pMethods.cast::<Layer>()).system).xDeviceCharacteristics.map(|ask| ask(file)) };
+    all.unwrap_or(0) & !ffi::SQLITE_IOCAP_SUBPAGE_READ
 }
 
 fn note_failure(code: c_int) -> c_int {
