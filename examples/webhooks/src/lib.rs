@@ -1,0 +1,165 @@
+//! A webhook service without a database server or a broker. Any copy takes an event, and one copy delivers it.
+//! The API is for your own backend: it checks neither the callers nor the URLs of the customers.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use axum::extract::{Path, Query, State};
+use axum::routing::{get, put};
+use axum::{Json, Router, http::StatusCode, response::Result};
+use serde::{Deserialize, Serialize};
+use slimcluster::{BoxError, Cluster, Hold, Tick};
+use slimcluster_queue::{Job, JobError, NewJob, Queue, Queues, Work};
+use slimcluster_sqlite::Database;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+const SCHEMA: &str = "
+    CREATE TABLE customers (name TEXT PRIMARY KEY CHECK (octet_length(name) <= 128), url TEXT NOT NULL);
+    CREATE TABLE events (
+        id INTEGER PRIMARY KEY AUTOINCREMENT, customer TEXT NOT NULL REFERENCES customers, key TEXT NOT NULL,
+        body TEXT NOT NULL CHECK (json_valid(body)),
+        state TEXT NOT NULL DEFAULT 'new', -- then 'queued', and at last 'delivered' or 'dead'
+        tries INTEGER NOT NULL DEFAULT 0, error TEXT, created_at TEXT DEFAULT CURRENT_TIMESTAMP, ended_at TEXT,
+        UNIQUE (customer, key));
+    CREATE INDEX outbox ON events (id) WHERE state = 'new';
+    CREATE INDEX history ON events (customer, id);
+    CREATE INDEX ended ON events (ended_at);";
+
+/// Starts the background work of this copy, and returns its routes.
+pub async fn start(cluster: &Cluster) -> Result<Router, BoxError> {
+    let db = Database::builder("webhooks").migration(1, SCHEMA).attach(cluster).await?;
+    let queues = Queues::attach(cluster).await?;
+    let config = ureq::Agent::config_builder().timeout_global(Some(10 * SECOND)).max_redirects(0).proxy(None);
+    let courier = Courier { db: db.clone(), queue: queues.queue("deliveries")?, http: config.build().into() };
+
+    let [a, b, c, d] = [(); 4].map(|()| courier.clone());
+    cluster.run_on_leader("outbox", move |hold| a.clone().empty_outbox(hold))?;
+    courier.queue.work(Work::slots(64).back_off(10 * SECOND, 600 * SECOND), move |job| b.clone().deliver(job))?;
+    cluster.schedule("dead-jobs", "* * * * *", move |tick| c.clone().remove_dead_jobs(tick))?;
+    cluster.schedule("clean-up", "CRON_TZ=Europe/Berlin 0 3 * * *", move |tick| d.clone().clean_up(tick))?;
+
+    let routes = Router::new()
+        .route("/customers/{customer}", put(set_url))
+        .route("/customers/{customer}/events", get(history))
+        .route("/customers/{customer}/events/{key}", put(accept).get(status));
+    Ok(routes.with_state(db).merge(queues.api_router()))
+}
+
+#[derive(Serialize, Deserialize)]
+struct Event {
+    id: u64,
+    key: String,
+    state: String,
+    tries: u32,
+    error: Option<String>,
+    created_at: String,
+}
+
+#[derive(Deserialize)]
+struct After {
+    after: Option<u64>,
+}
+
+type Db = State<Database>;
+type EventPath = Path<(String, String)>;
+
+async fn set_url(State(db): Db, Path(customer): Path<String>, url: String) -> Result<()> {
+    db.execute("INSERT INTO customers VALUES (?1, ?2) ON CONFLICT DO UPDATE SET url = ?2", (customer, url)).await?;
+    Ok(())
+}
+
+/// The key makes the request idempotent: a repetition, such as after a 504, gets the id of the first one.
+async fn accept(State(db): Db, Path((customer, key)): EventPath, body: String) -> Result<Json<u64>> {
+    let insert = "INSERT INTO events (customer, key, body) VALUES (?1, ?2, ?3)
+                  ON CONFLICT DO UPDATE SET body = ?3 WHERE body = ?3 RETURNING id";
+    let id = db.execute(insert, (customer, key, body)).await?.returned.optional();
+    let id = id.map_err(slimcluster_sqlite::Error::from)?;
+    Ok(Json(id.ok_or((StatusCode::CONFLICT, "an event with another body has this key\n"))?))
+}
+
+/// Returns 50 events, the oldest first. `?after=ID` gives the next page.
+async fn history(State(db): Db, Path(customer): Path<String>, Query(page): Query<After>) -> Result<Json<Vec<Event>>> {
+    let select = "SELECT id, key, state, tries, error, created_at FROM events
+                  WHERE customer = ? AND id > ? ORDER BY id LIMIT 50";
+    Ok(Json(db.query(select, (customer, page.after.unwrap_or(0))).await?))
+}
+
+/// With `?after=N`, the answer waits up to 30 s until the event has more than N tries, or has ended.
+async fn status(State(db): Db, Path((customer, key)): EventPath, Query(wait): Query<After>) -> Result<Json<Event>> {
+    let select = "SELECT id, key, state, tries, error, created_at FROM events WHERE customer = ? AND key = ?";
+    if let Some(tries) = wait.after {
+        let news = format!("{select} AND (tries > ? OR ended_at NOT NULL)");
+        if let Ok(event) = tokio::time::timeout(30 * SECOND, db.wait_for(&news, (&customer, &key, tries))).await {
+            return Ok(Json(event?));
+        }
+    }
+    Ok(Json(db.query_optional(select, (customer, key)).await?.ok_or(StatusCode::NOT_FOUND)?))
+}
+
+/// The background work. The payload of a job is the id of an event.
+#[derive(Clone)]
+struct Courier {
+    db: Database,
+    queue: Queue<u64>,
+    http: ureq::Agent,
+}
+
+impl Courier {
+    /// The leader gives each new event a job. If it crashes half way, the idempotency key prevents a second job.
+    async fn empty_outbox(self, hold: Hold) -> Result<(), BoxError> {
+        let select = "SELECT id, customer FROM events WHERE state = 'new' ORDER BY id LIMIT 500";
+        let job = |(id, customer): (u64, String)| {
+            NewJob::new(id).key(customer).rate(20, SECOND).attempts(5).idempotency_key(id.to_string(), 3_600 * SECOND)
+        };
+        loop {
+            let _: (u64, String) = hold.run(self.db.wait_for(select, ())).await??;
+            let events: Vec<(u64, String)> = self.db.query(select, ()).await?;
+            let last = events.last().map(|(id, _)| *id);
+            self.queue.push_all(events.into_iter().map(job)).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+            self.db.execute("UPDATE events SET state = 'queued' WHERE state = 'new' AND id <= ?", [last]).await?;
+        }
+    }
+
+    /// After a crash, an event may arrive twice. The receiver recognises it by the header `webhook-id`.
+    async fn deliver(self, job: Job<u64>) -> Result<(), JobError> {
+        let id = job.payload;
+        let select = "SELECT url, body FROM events JOIN customers ON name = customer WHERE id = ? AND ended_at IS NULL";
+        let Some((url, body)) = self.db.query_optional::<(String, String)>(select, [id]).await? else { return Ok(()) };
+        let request = self.http.post(url).content_type("application/json").header("webhook-id", id);
+        let error = match tokio::task::spawn_blocking(move || request.send(body)).await? {
+            Ok(answer) if answer.status().is_success() => None,
+            Ok(answer) => Some(format!("http status: {}", answer.status().as_u16())),
+            Err(error) => Some(error.to_string()),
+        };
+        let state = match error {
+            None => "delivered",
+            Some(_) if job.attempt < job.attempts => "queued",
+            Some(_) => "dead",
+        };
+        // The fence refuses this write if another copy has the job by now.
+        let update = "UPDATE events SET state = ?1, tries = ?2, error = ?3,
+                      ended_at = iif(?1 = 'queued', NULL, CURRENT_TIMESTAMP) WHERE id = ?4";
+        self.db.fenced(&job.hold).execute(update, (state, job.attempt, &error, id)).await?;
+        error.map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Dead jobs take memory. If a copy has crashed in the last try, only the queue knows that the event is dead.
+    async fn remove_dead_jobs(self, _: Tick) -> Result<(), BoxError> {
+        let update = "UPDATE events SET state = 'dead', tries = ?, error = ?, ended_at = CURRENT_TIMESTAMP
+                      WHERE id = ? AND ended_at IS NULL";
+        while let Some(job) = self.queue.dead(None, 1).await?.pop() {
+            self.db.execute(update, (job.attempt, &job.error, job.payload()?)).await?;
+            self.queue.delete(job.id).await?;
+        }
+        Ok(())
+    }
+
+    /// Keeps 30 days of history. It deletes in parts, so that other writes do not wait long.
+    async fn clean_up(self, tick: Tick) -> Result<(), BoxError> {
+        let delete = "DELETE FROM events WHERE id IN
+                      (SELECT id FROM events WHERE ended_at < datetime(?, 'unixepoch', '-30 days') LIMIT 1000)";
+        let due = tick.due().duration_since(UNIX_EPOCH)?.as_secs();
+        while self.db.execute(delete, [due]).await?.changes > 0 {}
+        Ok(())
+    }
+}

@@ -1,0 +1,16 @@
+//! Runs one copy of the webhook service.
+
+use slimcluster_options::{Options, Program};
+
+#[tokio::main]
+async fn serve(options: Options) -> slimcluster::Result<()> {
+    let cluster = options.builder()?.start().await?;
+    let app = webhooks::start(&cluster).await.map_err(std::io::Error::other)?;
+    cluster.serve(options.http, app.merge(cluster.ops_router()).merge(cluster.admin_router())).await
+}
+
+fn main() -> std::process::ExitCode {
+    let about = "Delivers webhooks and keeps their history, however many copies of this program run";
+    let first_steps = "webhooks --help    every option of one node\n";
+    slimcluster_options::run(Program { name: "webhooks", about, first_steps }, serve)
+}
