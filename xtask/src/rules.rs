@@ -75,6 +75,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("crates/slimcluster", &["slimcluster-core", "slimcluster-seal", "slimcluster-wal", "slimcluster"]),
     ("crates/quic", &["slimcluster"]),
     ("crates/queue", &["slimcluster", "slimcluster-sim"]),
+    ("crates/sqlite", &["slimcluster"]),
     ("crates/options", &["slimcluster", "slimcluster-quic"]),
     ("examples/counter", &["slimcluster", "slimcluster-options"]),
     ("examples/cache", &["slimcluster", "slimcluster-options"]),
@@ -82,6 +83,8 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("examples/kv", &["slimcluster", "slimcluster-options"]),
     ("examples/rooms", &["slimcluster", "slimcluster-options"]),
     ("examples/servers", &["slimcluster"]),
+    ("examples/sql", &["slimcluster", "slimcluster-options", "slimcluster-sqlite"]),
+    ("examples/webhooks", &["slimcluster", "slimcluster-options", "slimcluster-queue", "slimcluster-sqlite"]),
     ("bench", &["slimcluster", "slimcluster-queue"]),
 ];
 /// Only `slimcluster` and the packages above it may use these crates, even in tests.

@@ -18,7 +18,7 @@
 //! * [`metrics`]: the numbers of a node, as data and for Prometheus.
 //! * [`transport`], [`storage`], [`discovery`]: the parts that you can replace.
 //! * `testing`, with the feature `testing`: a cluster for your tests, with faults and a time that can be advanced.
-//! * `contract`, with the feature `contract`: tests for your own storage, transport or codec.
+//! * `contract`, with the feature `contract`: tests for your own storage, transport, codec or machine on disk.
 
 #![warn(missing_docs)]
 

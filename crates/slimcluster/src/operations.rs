@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use crate::ProblemKind;
 use crate::cluster::Cluster;
 use crate::driver::{Refusal, Request};
 use crate::storage::SnapshotStore;
@@ -19,6 +20,8 @@ use crate::storage::SnapshotStore;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// A machine that has made no image after this many looks is busy, or past the command. The backup begins again.
 const LOOKS_FOR_IMAGE: u32 = 8;
+/// A machine makes its next image only after it has given up an unused one.
+const IMAGES_END_WITHIN: Duration = Duration::from_millis(4_500);
 
 /// The whole state at one entry of the log.
 pub(crate) struct Saved {
@@ -44,6 +47,10 @@ impl Cluster {
     pub(crate) async fn saved(&self) -> Result<Saved, String> {
         loop {
             let disks = self.shared().disks.all();
+            let problems = self.status().problems;
+            if let Some(problem) = problems.iter().find(|problem| problem.kind == ProblemKind::StateOnDisk) {
+                return Err(format!("{}; ask another node", problem.text));
+            }
             disks.values().for_each(|disk| disk.backlog.cut_at_next_snapshot());
             let (head, store) = self.snapshot_with(self.status().applied_index).await.ok_or("this node is stopping")?;
             let index = head.baseline.last.index;
@@ -61,6 +68,8 @@ impl Cluster {
             if images.len() == count {
                 return Ok(Saved { head, snapshot, images });
             }
+            drop(images);
+            sleep(IMAGES_END_WITHIN).await;
         }
     }
 

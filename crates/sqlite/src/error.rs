@@ -26,7 +26,7 @@ pub enum Error {
     #[error(transparent)]
     Attach(#[from] ReplicateError),
     /// A migration has failed, or differs from the one that the database has applied. It changed nothing.
-    #[error("migration {number} is not applied: {error}")]
+    #[error("migration {number} is refused: {error}")]
     Migration {
         /// The number of the migration.
         number: u32,

@@ -4,14 +4,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use rusqlite::{Connection, OpenFlags};
-use slimcluster::{Refused, SubmitError};
+use slimcluster::SubmitError;
 use tokio::sync::mpsc;
 
-use crate::engine::{Body, Done, ImportStep, OWN_PREFIX, quoted};
+use crate::engine::{Body, Done, ImportStep, OWN_PREFIX, objection_to_module, quoted};
 use crate::{Database, Error, Progress, Result, SqlError, Value};
 
 /// The rows of one command have about this size.
 const PART_BYTES: usize = 256 << 10;
+/// A row must fit into one command, with the names of its columns.
+const ROW_BYTES_MAX: usize = 1 << 20;
 /// An index of many gigabytes takes minutes, and an election must not end the import.
 const STEP_WITHIN: Duration = Duration::from_secs(3_600);
 
@@ -26,7 +28,8 @@ impl Database {
     /// it again: it then begins anew.
     ///
     /// # Errors
-    /// The file cannot be read, the database has rows, or the file has SQL that is not allowed or a row above 1 MiB.
+    /// The file cannot be read, or the database has rows. The file has SQL that is not allowed, a row above 1 MiB,
+    /// or a row that violates a foreign key.
     pub async fn import(&self, path: impl AsRef<Path>, mut progress: impl FnMut(Progress)) -> Result<()> {
         let (path, (sender, mut parts)) = (path.as_ref().to_owned(), mpsc::channel::<Part>(2));
         let unreadable = |reason: String| Error::File { path: path.clone(), reason };
@@ -42,9 +45,6 @@ impl Database {
             };
             patient.write(Body::Import { import, step }).await.map_err(|error| match error {
                 Error::Sql(error) => error.within(place).into(),
-                Error::Submit(SubmitError::NotCommitted(large @ Refused::TooLarge { .. })) => {
-                    unreadable(format!("{place}: a row is too large, because {large}"))
-                }
                 error => error,
             })?;
             progress(done);
@@ -83,6 +83,13 @@ fn read(path: &Path, parts: &mpsc::Sender<Part>) -> Result<(), Failure> {
     };
     let total = with_rows.clone().map(count).sum::<Result<i64, _>>()?.unsigned_abs();
 
+    // The first step empties the database, so a file that would be refused later is refused now.
+    objects.iter().try_for_each(Object::check_module)?;
+    if let Some(table) = file.prepare("PRAGMA foreign_key_check")?.query_map([], |row| row.get::<_, String>(0))?.next() {
+        return Err(format!("a row of {:?} violates a foreign key: correct the file", table?).into());
+    }
+    with_rows.clone().try_for_each(|table| table.read_rows(&file, &mut |_| Ok(())))?;
+
     let mut done = 0;
     let mut send = |step: ImportStep| {
         done += if let ImportStep::Rows { rows, .. } = &step { rows.len() as u64 } else { 0 };
@@ -111,6 +118,12 @@ impl Object {
         self.name == "sqlite_sequence" || self.name.starts_with(OWN_PREFIX)
     }
 
+    fn check_module(&self) -> Result<(), Failure> {
+        let words = self.sql.split(|letter: char| !letter.is_alphanumeric() && letter != '_').filter(|word| !word.is_empty());
+        let module = words.skip_while(|word| !word.eq_ignore_ascii_case("using")).nth(1).filter(|_| self.kind == "virtual");
+        module.and_then(objection_to_module).map_or(Ok(()), |reason| Err(format!("table {:?}: {reason}", self.name).into()))
+    }
+
     /// A backup of this crate brings its migrations, but not its place in the log.
     fn has_rows(&self) -> bool {
         matches!(self.kind.as_str(), "table" | "shadow") && self.name != "_slimcluster_state"
@@ -131,6 +144,9 @@ impl Object {
             let row: Option<Result<Vec<Value>, SqlError>> = found.next()?.map(values);
             let row = row.transpose().map_err(|error| error.within(format_args!("table {:?}", self.name)))?;
             let size = row.iter().flatten().map(Value::size).sum::<usize>();
+            if size > ROW_BYTES_MAX {
+                return Err(format!("a row of {:?} has {size} bytes, and at most {ROW_BYTES_MAX} fit", self.name).into());
+            }
             if row.is_none() || bytes + size > PART_BYTES {
                 let (table, columns) = (self.name.clone(), columns.clone());
                 send(ImportStep::Rows { table, columns, rows: std::mem::take(&mut rows), is_first })?;

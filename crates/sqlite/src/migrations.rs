@@ -8,7 +8,7 @@ use slimcluster::{Refused, SubmitError};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::engine::{Body, Machine, Write, check_migration};
+use crate::engine::{Body, IMPORT_RUNS, Machine, Write, check_migration};
 use crate::queries::rows_of;
 use crate::{Error, Result, SqlError, Statement};
 
@@ -103,6 +103,11 @@ async fn migrate(machine: &OnDisk<Machine>, all: &BTreeMap<u32, String>, stage: 
                 }
                 sleep(PAUSE_OF_A_DEPLOYMENT).await;
             }
+            // Calls must not wait, because one of them may complete the import.
+            Err(Error::Sql(error)) if error.message == IMPORT_RUNS => {
+                stage.send_replace(Stage::Deferred);
+                sleep(PAUSE_OF_A_DEPLOYMENT).await;
+            }
             Err(error) => {
                 running(error.to_string());
                 sleep(PAUSE).await;
@@ -136,6 +141,7 @@ async fn apply_missing(
             Err(SubmitError::NotCommitted(large @ Refused::TooLarge { .. })) => {
                 return Err(failed(SqlError::invalid(format!("{large}: split it"))));
             }
+            Ok(Err(error)) if error.message == IMPORT_RUNS => return Err(error.into()),
             outcome => drop(outcome?.map_err(failed)?),
         }
         tracing::info!(

@@ -184,6 +184,25 @@ macro_rules! codec_tests {
     };
 }
 
+/// Creates a test for each promise of a [`DiskStateMachine`](crate::disk::DiskStateMachine).
+///
+/// The arguments are a function that creates a machine, at least four commands, and a function that reads the whole
+/// state through a reader: `disk_tests!(Notes::default, samples(), |reader| reader.all())`.
+#[macro_export]
+macro_rules! disk_tests {
+    ($make:expr, $samples:expr, $view:expr) => {
+        $crate::contract_tests! { disk($make, &$samples, $view):
+            an_empty_folder_has_no_bookmark
+            no_result_depends_on_the_batch
+            a_restart_keeps_state_and_bookmark
+            the_files_of_an_open_machine_can_be_continued
+            an_image_is_the_state_of_one_moment
+            an_import_replaces_the_whole_state
+            overwritten_files_are_reported_as_damage
+        }
+    };
+}
+
 /// Creates a test for each named function of one module.
 #[doc(hidden)]
 #[macro_export]

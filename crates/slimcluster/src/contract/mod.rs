@@ -1,4 +1,5 @@
-//! Tests for your own [`Storage`](crate::Storage), [`Transport`](crate::Transport) or [`Codec`](crate::Codec).
+//! Tests for your own [`Storage`](crate::Storage), [`Transport`](crate::Transport), [`Codec`](crate::Codec) or
+//! [`DiskStateMachine`](crate::disk::DiskStateMachine).
 //!
 //! A *promise* is a property that this library relies on. One line in a test file creates a `#[test]` for each promise:
 //!
@@ -8,8 +9,8 @@
 //! }
 //! ```
 //!
-//! Each test calls the function with the same name in [`mod@storage`], [`mod@transport`] or [`mod@codec`]. Its
-//! documentation says why the promise matters, and cites the rule in `docs/rules.md` if there is one.
+//! Each test calls the function with the same name in [`mod@storage`], [`mod@transport`], [`mod@codec`] or
+//! [`disk`]. Its documentation says why the promise matters, and cites its rule in `docs/rules.md` if it has one.
 //!
 //! Enable the feature `contract` in `[dev-dependencies]`. It adds no dependency.
 //!
@@ -25,10 +26,13 @@ pub mod transport;
 
 pub mod codec;
 
+pub mod disk;
+mod disk_trial;
+
 mod report;
 mod suites;
 
-pub use crate::{codec_tests, storage_tests, transport_tests};
+pub use crate::{codec_tests, disk_tests, storage_tests, transport_tests};
 #[allow(deprecated, reason = "programs for 82d91938 use them")]
 pub use report::{Breach, Finding, Report};
 pub use storage::Fault;

@@ -1,7 +1,7 @@
 //! The handle of a state machine on disk: commands and reads.
 
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use slimcluster_core::machine::decode_reply;
@@ -21,13 +21,11 @@ pub struct OnDisk<M: DiskStateMachine> {
     pub(super) attachment: Attachment,
     thread: Arc<DiskThread>,
     reader: M::Reader,
-    /// A state with this command has everything that an earlier process of this node may have shown.
-    shown_before: Arc<OnceLock<LogId>>,
 }
 
 impl<M: DiskStateMachine> OnDisk<M> {
     pub(super) fn new(attachment: Attachment, thread: Arc<DiskThread>, reader: M::Reader) -> Self {
-        OnDisk { attachment, thread, reader, shown_before: Arc::default() }
+        OnDisk { attachment, thread, reader }
     }
 
     /// The name that was passed to [`Cluster::replicate_on_disk`].
@@ -147,13 +145,10 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// # Errors
     /// [`ReadError::Behind`] if this node has restarted and has not caught up yet, or lacks its state.
     pub async fn local(&self) -> Result<&M::Reader, ReadError> {
-        let shown_before = match self.shown_before.get() {
-            Some(command) => command,
-            None => {
-                self.attachment.check_local().map(|()| self.shown_before.get_or_init(|| self.thread.backlog.last()))?
-            }
+        let Some(shown_before) = self.thread.shown_before(self.cluster().shared()) else {
+            return Err(self.attachment.check_local().err().unwrap_or(ReadError::Behind));
         };
-        self.reach(*shown_before, None).await.map(|_| &self.reader)
+        self.reach(shown_before, None).await.map(|_| &self.reader)
     }
 
     /// Like [`Replicated::wait_for`](crate::Replicated::wait_for). The condition is async, so that it can read on
@@ -220,7 +215,6 @@ impl<M: DiskStateMachine> Clone for OnDisk<M> {
             attachment: self.attachment.clone(),
             thread: Arc::clone(&self.thread),
             reader: self.reader.clone(),
-            shown_before: Arc::clone(&self.shown_before),
         }
     }
 }

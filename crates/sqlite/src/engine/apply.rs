@@ -13,6 +13,8 @@ use super::wire::{Body, Done, ImportStep};
 use super::work::{Broken, Work};
 use crate::{Command, SqlError, SqlErrorKind, Statement, Transaction, Value};
 
+pub(crate) const IMPORT_RUNS: &str = "an import is not complete: wait for it, or import a file again";
+
 /// A typed command without its type.
 pub(crate) struct Handler {
     pub type_id: TypeId,
@@ -47,7 +49,7 @@ pub(super) fn command(
         Body::BeginImport => begin_import(&mut tx.work, import.is_some(), cx.index().0),
         Body::Import { import: own, step } if import == Some(own) => import_step(&mut tx.work, step),
         Body::Import { .. } => Err(SqlError::invalid("another import has taken the place of this one")),
-        _ if import.is_some() => Err(SqlError::invalid("an import is not complete: wait for it, or run it again")),
+        _ if import.is_some() => Err(SqlError::invalid(IMPORT_RUNS)),
         Body::Statements(statements) => execute(&mut tx.work, &statements),
         Body::Migrate { number, sql } => migrate(&mut tx.work, number, &sql),
         Body::Typed { name, version, bytes } => {
@@ -83,7 +85,7 @@ fn execute(work: &mut Work<'_>, statements: &[Statement]) -> Result<Done, SqlErr
 
 /// White space does not count, so that another line ending or indentation changes nothing.
 fn hash_of_migration(sql: &str) -> String {
-    format!("{:016x}", xxh3_64(sql.split_whitespace().collect::<Vec<_>>().join(" ").as_bytes()))
+    format!("{:016x}", xxh3_64(sql.trim_start_matches('\u{feff}').split_whitespace().collect::<String>().as_bytes()))
 }
 
 /// `hash` is that of the applied migration with the same number.
@@ -141,7 +143,10 @@ fn import_step(work: &mut Work<'_>, step: ImportStep) -> Result<Done, SqlError> 
             let insert = format!("INSERT INTO {table} ({names}) VALUES ({marks})");
             rows.iter().try_for_each(|row| work.own(&insert, row).map(drop))?;
         }
-        ImportStep::End => drop(work.own("UPDATE _slimcluster_state SET import = NULL", &[])?),
+        ImportStep::End => {
+            work.check_keys()?;
+            work.own("UPDATE _slimcluster_state SET import = NULL", &[])?;
+        }
     }
     Ok(Done::Nothing)
 }

@@ -66,13 +66,17 @@ fn try_batch(
     writer.begin(batch.is_stopping())?;
     writer.limit_growth(plan.proven.is_none().then_some(GROWTH_BYTES_MAX))?;
     let mut count = 0;
-    // Full-text search writes after the end of a command. If only that exceeds the growth, the command stands.
-    let after_commands = |count, broken| match broken {
-        Broken::Grown if plan.proven.is_none() && count > 0 => {
+    // Full-text search writes after the end of a command, so the next savepoint or the commit has its errors.
+    let after_commands = |count: usize, broken| match (broken, count.checked_sub(1)) {
+        (Broken::Node(error), _) => Stop::Node(error),
+        // The command itself has kept the limit.
+        (Broken::Grown, Some(_)) if plan.proven.is_none() => {
             Stop::Again(Plan { proven: Some(count), ..Plan::default() })
         }
-        Broken::Node(error) => Stop::Node(error),
-        other => Stop::Node(DiskError::Failed(format!("SQLite cannot end a command: {}", other.reply()))),
+        (broken, Some(last)) if plan.failure.is_none() || plan.proven != Some(last) => {
+            Stop::Again(Plan { proven: Some(last), failure: Some(broken.reply()), ..Plan::default() })
+        }
+        (broken, _) => Stop::Node(DiskError::Failed(format!("SQLite cannot end a batch: {}", broken.reply()))),
     };
     while !writer.is_stale() && plan.proven.is_none_or(|proven| count < proven + usize::from(plan.failure.is_some())) {
         let applied = batch.apply_next(|cx, command, digest| {

@@ -17,18 +17,16 @@ impl Fault {
     pub fn of_files() -> Option<Self> {
         vfs::take_trouble().map(Fault::Node)
     }
-
-    /// For a statement of this crate, which is right.
-    pub(super) fn into_node_error(self) -> DiskError {
-        match self {
-            Fault::Node(error) => error,
-            Fault::Sql(error) => DiskError::Failed(format!("the database cannot be used: {error}")),
-        }
-    }
 }
 
+/// For a statement of this crate that no SQL of a user can spoil.
 pub(super) fn node_error(error: Error) -> DiskError {
-    Fault::from(error).into_node_error()
+    let is_malformed = error.sqlite_error_code() == Some(ErrorCode::DatabaseCorrupt);
+    match Fault::from(error) {
+        Fault::Node(error) => error,
+        Fault::Sql(_) if is_malformed => DiskError::Damaged("the file of the database is malformed".to_owned()),
+        Fault::Sql(error) => DiskError::Failed(format!("the database cannot be used: {error}")),
+    }
 }
 
 impl From<SqlError> for Fault {
@@ -61,11 +59,12 @@ impl From<Error> for Fault {
             // A full disk is a failure of a file, so this is a limit.
             (ErrorCode::TooBig | ErrorCode::DiskFull, _) => SqlErrorKind::Limit,
             (ErrorCode::AuthorizationForStatementDenied, _) => SqlErrorKind::NotAllowed,
-            // Wrong SQL can make an index of full-text search differ from its table, or spoil `sqlite_sequence`.
-            (_, ffi::SQLITE_CORRUPT_VTAB | ffi::SQLITE_CORRUPT_SEQUENCE) => SqlErrorKind::Invalid,
-            (ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase, _) => {
-                return Fault::Node(DiskError::Damaged(of_sqlite));
+            // The pages have passed their checksums, so SQL has done this, on every node. It can make an index differ
+            // from its table, for example by a new column with the name of a word in the index's condition.
+            (ErrorCode::DatabaseCorrupt, _) => {
+                return SqlError::invalid(format!("{message}: an index does not fit its table; rebuild it")).into();
             }
+            (ErrorCode::NotADatabase, _) => return Fault::Node(DiskError::Damaged(of_sqlite)),
             (ErrorCode::DatabaseBusy | ErrorCode::CannotOpen, _) | (_, ffi::SQLITE_IOERR_SHMSIZE) => {
                 return Fault::Node(DiskError::Full(of_sqlite));
             }

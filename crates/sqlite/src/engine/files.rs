@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use slimcluster::disk::{DiskError, Image, disk_error};
+use slimcluster::disk::{Bookmark, DiskError, Image, disk_error};
 
 use super::fault::node_error;
 use super::pool::Pool;
@@ -61,6 +61,22 @@ impl Files {
         let file = File::open(path).map_err(|error| disk_error(path, &error))?;
         let (main, next_pass) = (Arc::new(MainFile { file, path: path.to_owned() }), Instant::now());
         Ok(Files { main, pool, image: Weak::new(), checkpointed_at: 0, hindered: None, verified: 0, next_pass })
+    }
+
+    /// SQLite ends a WAL at its first damaged frame. If a checkpoint had copied the later frames, the earlier ones
+    /// would hide only some of their pages. `shown` is the bookmark that SQLite reads.
+    pub(super) fn check_wal(&self, shown: Bookmark) -> Result<(), DiskError> {
+        // Page 2 has the one row with the bookmark, and a checkpoint writes it first.
+        // In the header of that row, 60 stands for a blob of 24 bytes.
+        let stored = self.main.pages(PAGE, PAGE).ok().and_then(|page| {
+            let cell = page.get(usize::from(u16::from_be_bytes([page[8], page[9]]))..)?;
+            let [_size, _rowid, 3, 60, _import, row @ ..] = cell else { return None };
+            Bookmark::from_bytes(row.get(..24)?).ok()
+        });
+        if stored.is_some_and(|stored| stored.index() > shown.index()) {
+            return Err(DiskError::Damaged(format!("the WAL of {} ends too early", self.main.path.display())));
+        }
+        Ok(())
     }
 
     /// A checkpoint syncs the main file before SQLite reuses the WAL. So only the WAL and the names are left.

@@ -36,6 +36,12 @@ pub(super) fn replace(connection: &Connection, shared: &Arc<Mutex<Shared>>) -> r
             Err(rusqlite::Error::UserFunctionError(reason.into()))
         })?;
     }
+    for (name, arguments) in [("jsonb_group_array", 1), ("jsonb_group_object", 2)] {
+        connection.create_scalar_function(name, arguments, flags, move |_| -> rusqlite::Result<i64> {
+            let remedy = format!("{name}() has no limit of memory: use jsonb({}(..))", name.replace("jsonb", "json"));
+            Err(rusqlite::Error::UserFunctionError(remedy.into()))
+        })?;
+    }
     let (of_number, of_blob, of_changes) = (Arc::clone(shared), Arc::clone(shared), Arc::clone(shared));
     // Like SQLite, this never returns the lowest number, which `abs` would refuse.
     let number = move |_: &mut Context<'_>| Ok(next(&mut lock(&of_number).random).cast_signed().max(-i64::MAX));

@@ -70,7 +70,9 @@ impl DiskStateMachine for Machine {
         let path = folder.join(files::NAME);
         let writer = Writer::open(&path)?;
         let (bookmark, files) = (writer.bookmark()?, Files::open(&path, self.pool.clone())?);
-        self.open = Some(Open { writer, files });
+        let open = Open { writer, files };
+        open.files.check_wal(bookmark)?;
+        self.open = Some(open);
         self.pool.open(path);
         Ok(bookmark)
     }
@@ -79,9 +81,7 @@ impl DiskStateMachine for Machine {
         let Open { writer, files } = opened(&mut self.open)?;
         // This comes first, because nothing may fail after the commit.
         files.limit_wal(writer)?;
-        super::batch::apply(writer, &self.handlers, batch)?;
-        self.pool.on_commit();
-        Ok(())
+        self.pool.committing(|| super::batch::apply(writer, &self.handlers, batch))
     }
 
     fn sync(&mut self) -> Result<(), DiskError> {

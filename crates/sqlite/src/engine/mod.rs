@@ -37,12 +37,12 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use apply::{Handler, check_migration};
+pub(crate) use apply::{Handler, IMPORT_RUNS, check_migration};
 pub(crate) use fault::Fault;
 pub(crate) use machine::Machine;
 pub(crate) use pool::{Pending, Pool};
 pub(crate) use reader::Reader;
-pub(crate) use rules::{OWN_PREFIX, quoted};
+pub(crate) use rules::{OWN_PREFIX, objection_to_module, quoted};
 pub(crate) use vfs::PAGE_BYTES;
 pub(crate) use wire::{Body, Done, ImportStep, Write};
 pub(crate) use work::Work;

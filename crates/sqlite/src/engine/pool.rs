@@ -18,6 +18,8 @@ use super::reader::Reader;
 const THREADS_MAX: usize = 16;
 const LONG_JOBS_MAX: usize = THREADS_MAX / 2;
 const WAITING_MAX: usize = 16_384;
+/// SQLite compiles nested SQL recursively, without a limit. Only the used part takes memory.
+const STACK_BYTES: usize = 256 << 20;
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
@@ -53,6 +55,7 @@ struct Source {
 
 #[derive(Default)]
 pub(super) struct Counts {
+    /// Rises before and after each batch, so it is odd during one.
     pub(super) commits: AtomicU64,
     /// A query ends when this changes.
     pub(super) evictions: AtomicU64,
@@ -103,8 +106,11 @@ impl Pool {
         self.0.counts.evictions.fetch_add(1, Ordering::SeqCst);
     }
 
-    pub(super) fn on_commit(&self) {
+    pub(super) fn committing<T>(&self, batch: impl FnOnce() -> T) -> T {
         self.0.counts.commits.fetch_add(1, Ordering::SeqCst);
+        let result = batch();
+        self.0.counts.commits.fetch_add(1, Ordering::SeqCst);
+        result
     }
 }
 
@@ -164,7 +170,11 @@ impl Shared {
             self.has_jobs.notify_one();
         } else if queue.threads < THREADS_MAX {
             let shared = Arc::clone(self);
-            match std::thread::Builder::new().name("sqlite-query".to_owned()).spawn(move || shared.work()) {
+            match std::thread::Builder::new()
+                .name("sqlite-query".to_owned())
+                .stack_size(STACK_BYTES)
+                .spawn(move || shared.work())
+            {
                 Ok(_) => (queue.threads, queue.idle, queue.woken) = (queue.threads + 1, 1, 1),
                 Err(_) if queue.threads > 0 => {}
                 Err(_) => queue.jobs.drain(..).for_each(|job| job(Err(busy("no thread can be started")))),

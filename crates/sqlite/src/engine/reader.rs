@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
-use slimcluster::disk::Bookmark;
+use slimcluster::disk::{Bookmark, DiskError};
 
-use super::fault::Fault;
+use super::fault::{Fault, node_error};
 use super::pool::{Counts, busy};
-use super::rules;
+use super::rules::{self, OWN_MARK};
 use super::vfs;
 use super::work::{Failure, STEPS_MAX};
 use crate::{Rows, SqlError, SqlErrorKind, Statement, Value};
@@ -21,6 +21,8 @@ use crate::{Rows, SqlError, SqlErrorKind, Statement, Value};
 pub(super) const VALUE_BYTES_MAX: i32 = 16 << 20;
 /// SQLite asks after this many steps whether to go on.
 pub(super) const STEPS_PER_LOOK: u16 = 1_000;
+/// The time and the stack of `LIKE` and `GLOB` grow with their pattern.
+const PATTERN_BYTES_MAX: i32 = 2_000;
 const RESULT_BYTES_MAX: usize = 32 << 20;
 /// A stream sends its rows in parts of this size.
 const PART_BYTES: usize = 64 << 10;
@@ -29,19 +31,24 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 pub(super) fn connect(path: &Path, access: OpenFlags) -> rusqlite::Result<Connection> {
     vfs::take_trouble();
+    vfs::work_on(path);
     let connection = Connection::open_with_flags_and_vfs(path, access | OpenFlags::SQLITE_OPEN_NO_MUTEX, vfs::name())?;
     // A checkpoint would change the main file under an image.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
     connection.set_limit(rusqlite::limits::Limit::SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX)?;
+    connection.set_limit(rusqlite::limits::Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, PATTERN_BYTES_MAX)?;
+    // Otherwise a misspelt "column" would be a text.
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
     connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
     Ok(connection)
 }
 
-pub(super) fn bookmark(connection: &Connection) -> Result<Bookmark, Fault> {
-    let mut query = connection.prepare_cached("SELECT bookmark FROM _slimcluster_state")?;
-    let bytes: Option<Vec<u8>> = query.query_one([], |row| row.get(0))?;
-    bytes.map_or(Ok(Bookmark::default()), |bytes| Bookmark::from_bytes(&bytes).map_err(Fault::Node))
+pub(super) fn bookmark(connection: &Connection) -> Result<Bookmark, DiskError> {
+    let query = connection.prepare_cached(&[OWN_MARK, "SELECT bookmark FROM _slimcluster_state"].concat());
+    let bytes: Option<Vec<u8>> =
+        query.and_then(|mut query| query.query_one([], |row| row.get(0))).map_err(node_error)?;
+    bytes.map_or(Ok(Bookmark::default()), |bytes| Bookmark::from_bytes(&bytes))
 }
 
 /// Where a result ends.
@@ -76,6 +83,9 @@ pub(super) fn collect(
         return Err(SqlError::invalid(format!("the statement has {wanted} parameters, but got {given} values")).into());
     }
     for (number, param) in (1_usize..).zip(params) {
+        // For SQLite, `$2` is a name, and takes the place of its first use. People mean the second value.
+        let meant = statement.parameter_name(number).and_then(|name| name.strip_prefix('$')?.parse::<usize>().ok());
+        let param = meant.and_then(|meant| params.get(meant.checked_sub(1)?)).unwrap_or(param);
         statement.raw_bind_parameter(number, param.borrowed())?;
     }
     let (mut found, mut result, mut bytes) = (statement.raw_query(), Rows::default(), 0);
@@ -118,7 +128,7 @@ pub(crate) struct Reader {
     connection: Connection,
     counts: Arc<Counts>,
     present: Arc<Present>,
-    /// The number of commits when the open transaction began.
+    /// The value of `Counts::commits` when the open transaction began.
     began_after: u64,
 }
 
@@ -150,16 +160,17 @@ impl Reader {
         self.present.evictions.store(self.counts.evictions.load(Ordering::SeqCst), Ordering::Relaxed);
         self.present.steps.store(0, Ordering::Relaxed);
         let commits = self.counts.commits.load(Ordering::SeqCst);
-        if std::mem::replace(&mut self.began_after, commits) != commits {
+        let may_commit = commits % 2 == 1;
+        if std::mem::replace(&mut self.began_after, commits) != commits || may_commit {
             self.end()?;
         }
-        if has_more { self.open_transaction() } else { Ok(()) }
+        if has_more && !may_commit { self.open_transaction() } else { Ok(()) }
     }
 
     /// All further reads of this job see one state. Returns its bookmark.
     pub fn begin(&mut self) -> Result<Bookmark, Fault> {
         self.open_transaction()?;
-        bookmark(&self.connection)
+        bookmark(&self.connection).map_err(Fault::Node)
     }
 
     fn open_transaction(&self) -> Result<(), Fault> {
@@ -230,6 +241,8 @@ impl Reader {
             }
             collect(&mut statement, params, limit)
         });
+        // Some functions of SQLite hide the errors of files.
+        Fault::of_files().map_or(Ok(()), Err)?;
         result.map_err(|failure| match failure.code() {
             Some(ErrorCode::OperationInterrupted) => {
                 self.check_wanted().err().unwrap_or_else(|| Limit::too_long(STEPS_MAX).into())

@@ -65,6 +65,9 @@ impl Rules {
                 self.foreign_keys = Some(["on", "1", "true", "yes"].iter().any(|on| value.eq_ignore_ascii_case(on)));
                 Authorization::Ignore
             }
+            (Author::Migration, AuthAction::Pragma { pragma_name, .. }) if is_any_of(pragma_name, &["defer_foreign_keys"]) => {
+                Authorization::Ignore
+            }
             _ => match objection(context) {
                 Some(reason) => {
                     self.refusal.get_or_insert(reason);
@@ -108,11 +111,7 @@ fn objection(context: &AuthContext<'_>) -> Option<String> {
         {
             TEMPORARY
         }
-        A::CreateVtable { module_name, .. }
-            if !is_any_of(module_name, &["fts5", "fts5vocab", "rtree", "rtree_i32"]) =>
-        {
-            return Some(format!("the module {module_name} may differ between nodes: use fts5, fts5vocab or rtree"));
-        }
+        A::CreateVtable { module_name, .. } => return objection_to_module(module_name),
         A::Read { table_name, .. } => {
             let is_of_a_node = is_any_of(table_name, &["_slimcluster_state", "dbstat", "pragma_data_version"]);
             return is_of_a_node.then(|| format!("{table_name} differs between nodes, so only a query may read it"));
@@ -125,12 +124,17 @@ fn objection(context: &AuthContext<'_>) -> Option<String> {
         | A::AlterTable { table_name: name, .. }
         | A::CreateIndex { table_name: name, .. }
         | A::CreateTrigger { table_name: name, .. } => {
-            return begins_with(name, OWN_PREFIX).then(|| format!("{name} belongs to SlimCluster: use another name"));
+            return begins_with(name, OWN_PREFIX).then(|| format!("{name} belongs to SlimCluster: change only your own tables"));
         }
         A::Unknown { .. } => "this kind of statement is not allowed",
         _ => return None,
     };
     Some(reason.to_owned())
+}
+
+pub(crate) fn objection_to_module(name: &str) -> Option<String> {
+    let is_allowed = is_any_of(name, &["fts5", "fts5vocab", "rtree", "rtree_i32"]);
+    (!is_allowed).then(|| format!("the module {name} may differ between nodes: use fts5, fts5vocab or rtree"))
 }
 
 /// The authorizer of a query. Its connection cannot write, and `check_text` has refused all but queries.

@@ -1,14 +1,18 @@
 //! A thin layer between SQLite and the operating system, and all other calls of SQLite's C interface.
 //!
-//! * Each page of the main file ends with a checksum. So no damaged byte reaches a query or a command.
+//! * Each page in the main file and in the WAL ends with a checksum. So no damaged byte reaches a query or a command.
+//!   SQLite sees zeros there, so its own checksums of the WAL stay right.
 //! * During a command, the clock is that of the log, and the time zone is unknown.
+//! * Temporary files are beside the database, because a container often has no other folder to write in.
 //! * A failure of a file is noted, so that it is never mistaken for an error of the SQL.
 //!
 //! Only the connections of this crate use the layer. SQLite calls it on the thread of the statement.
 
 use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, c_int, c_void};
-use std::path::Path;
+use std::hash::{BuildHasher as _, RandomState};
+use std::mem::MaybeUninit;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::{io, ptr, slice};
 
@@ -23,6 +27,8 @@ pub(super) const CHECKSUM_BYTES: usize = 8;
 const NAME: &CStr = c"slimcluster";
 /// One command or query may write this much to the files in which SQLite sorts.
 const SORTED_BYTES_MAX: u64 = 4 << 30;
+/// SQLite takes paths of up to 512 bytes, and expects zeros after them.
+const PATH_BYTES: usize = 520;
 /// 1970 in SQLite's time: milliseconds of the Julian day.
 const EPOCH: i64 = 210_866_760_000_000;
 
@@ -31,6 +37,7 @@ thread_local! {
     static NOW: Cell<Option<i64>> = const { Cell::new(None) };
     static HAS_ASKED_FOR_ZONE: Cell<bool> = const { Cell::new(false) };
     static SORTED_BYTES: Cell<u64> = const { Cell::new(0) };
+    static DATABASE: RefCell<PathBuf> = const { RefCell::new(PathBuf::new()) };
     static TROUBLE: RefCell<Option<DiskError>> = const { RefCell::new(None) };
 }
 
@@ -49,6 +56,22 @@ impl Drop for CommandTime {
     fn drop(&mut self) {
         NOW.set(None);
     }
+}
+
+/// The temporary files of this thread go beside this database.
+pub(super) fn work_on(database: &Path) {
+    DATABASE.with_borrow_mut(|path| database.clone_into(path));
+}
+
+/// A new path, followed by zeros. It is empty if it would be too long.
+fn temporary_path() -> [u8; PATH_BYTES] {
+    let name = format!("temporary-{:016x}", RandomState::new().hash_one(0));
+    let (path, mut bytes) = (DATABASE.with_borrow(|database| database.with_file_name(name)), [0; PATH_BYTES]);
+    let path = path.as_os_str().as_encoded_bytes();
+    if let Some(beginning) = bytes[..PATH_BYTES - 8].get_mut(..path.len()) {
+        beginning.copy_from_slice(path);
+    }
+    bytes
 }
 
 pub(super) fn begin_query() {
@@ -126,6 +149,8 @@ struct Layer {
     methods: ffi::sqlite3_io_methods,
     system: *const ffi::sqlite3_io_methods,
     flags: c_int,
+    /// The path of a temporary file. The system's layer points to it until the file is closed.
+    path: MaybeUninit<[u8; PATH_BYTES]>,
 }
 
 fn offset_of_layer(system_bytes: c_int) -> usize {
@@ -134,7 +159,7 @@ fn offset_of_layer(system_bytes: c_int) -> usize {
 
 unsafe extern "C" fn open(
     _: *mut ffi::sqlite3_vfs,
-    name: ffi::sqlite3_filename,
+    mut name: ffi::sqlite3_filename,
     file: *mut ffi::sqlite3_file,
     flags: c_int,
     out_flags: *mut c_int,
@@ -143,18 +168,23 @@ unsafe extern "C" fn open(
     // system's layer has set the methods of a file that it has opened.
     unsafe {
         let system = system();
+        let layer = file.byte_add(offset_of_layer((*system).szOsFile)).cast::<Layer>();
+        if name.is_null() {
+            let path = &raw mut (*layer).path;
+            path.write(MaybeUninit::new(temporary_path()));
+            name = path.cast();
+        }
         let code = (*system).xOpen.map_or(ffi::SQLITE_MISUSE, |open| open(system, name, file, flags, out_flags));
         if code != ffi::SQLITE_OK {
             return note_failure(code);
         }
-        let layer = file.byte_add(offset_of_layer((*system).szOsFile)).cast::<Layer>();
         let methods = ffi::sqlite3_io_methods {
             xRead: Some(read),
             xWrite: Some(write),
             xDeviceCharacteristics: Some(characteristics),
             ..*(*file).pMethods
         };
-        layer.write(Layer { methods, system: (*file).pMethods, flags });
+        ((*layer).methods, (*layer).system, (*layer).flags) = (methods, (*file).pMethods, flags);
         (*file).pMethods = layer.cast();
         ffi::SQLITE_OK
     }
@@ -170,14 +200,23 @@ unsafe extern "C" fn read(file: *mut ffi::sqlite3_file, buffer: *mut c_void, len
             note(DiskError::Damaged(format!("a file of the database cannot be read: {}", io::Error::last_os_error())));
             return code;
         }
-        (layer.flags, code, slice::from_raw_parts(buffer.cast::<u8>(), length as usize))
+        (layer.flags, code, slice::from_raw_parts_mut(buffer.cast::<u8>(), length as usize))
     };
-    // A shorter read is that of the header. SQLite reads it again with its page.
-    if flags & ffi::SQLITE_OPEN_MAIN_DB == 0 || bytes.len() < 512 || is_sound(offset.cast_unsigned(), bytes) {
+    let has_pages = flags & (ffi::SQLITE_OPEN_MAIN_DB | ffi::SQLITE_OPEN_WAL) != 0;
+    // A shorter read is that of a header. SQLite reads the one of the database again with its page.
+    if !has_pages || bytes.len() < 512 {
         return code;
     }
-    note(DiskError::Damaged(format!("the page at offset {offset} of the database is damaged")));
-    ffi::SQLITE_IOERR_DATA
+    // SQLite reads a page of the WAL with its header only to verify or to renew its own checksum.
+    let has_header = flags & ffi::SQLITE_OPEN_WAL != 0 && bytes.len() > PAGE_BYTES;
+    if !has_header && !is_sound(offset.cast_unsigned(), bytes) {
+        let file = if flags & ffi::SQLITE_OPEN_WAL != 0 { "the WAL of the database" } else { "the database" };
+        note(DiskError::Damaged(format!("the page at offset {offset} of {file} is damaged")));
+        return ffi::SQLITE_IOERR_DATA;
+    }
+    let end = bytes.len() - CHECKSUM_BYTES;
+    bytes[end..].fill(0);
+    code
 }
 
 unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, buffer: *const c_void, length: c_int, offset: i64) -> c_int {
@@ -185,7 +224,7 @@ unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, buffer: *const c_void, 
     let (layer, mut bytes) =
         unsafe { (&*(*file).pMethods.cast::<Layer>(), slice::from_raw_parts(buffer.cast::<u8>(), length as usize)) };
     let mut page: [u8; PAGE_BYTES];
-    if layer.flags & ffi::SQLITE_OPEN_MAIN_DB != 0
+    if layer.flags & (ffi::SQLITE_OPEN_MAIN_DB | ffi::SQLITE_OPEN_WAL) != 0
         && let Ok(whole) = bytes.try_into()
     {
         page = whole;

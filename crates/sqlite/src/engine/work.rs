@@ -133,8 +133,13 @@ impl<'a> Work<'a> {
                 is_unchecked |= !is_on;
             }
         }
+        if is_unchecked { self.check_keys() } else { Ok(()) }
+    }
+
+    /// SQLite counts violations wrongly in a table that has some already. So no command may leave one behind.
+    pub(super) fn check_keys(&mut self) -> Result<(), SqlError> {
         let check = r#"SELECT "table", parent FROM pragma_foreign_key_check ORDER BY 1, 2 LIMIT 1"#;
-        match if is_unchecked { self.own(check, &[])?.optional::<(String, String)>()? } else { None } {
+        match self.own(check, &[])?.optional::<(String, String)>()? {
             Some((table, parent)) => Err(violated(format!("a row of {table:?} has no parent in {parent:?}"))),
             None => Ok(()),
         }
@@ -190,8 +195,26 @@ impl<'a> Work<'a> {
         Err(self.broken.insert(broken).reply())
     }
 
+    /// `CREATE TABLE .. AS` numbers the columns that have one name, and takes random numbers after the fourth.
+    fn check_names(&mut self) -> Result<(), SqlError> {
+        let numbered = r#"SELECT name FROM sqlite_schema WHERE type = 'table' AND sql GLOB '*:3",*:4"*' LIMIT 1"#;
+        let Some(table) = (if self.writer.is_stale() { self.own(numbered, &[])?.optional::<String>()? } else { None })
+        else {
+            return Ok(());
+        };
+        Err(SqlError::new(
+            SqlErrorKind::NotAllowed,
+            format!("five columns of {table:?} have one name: rename them with AS"),
+        ))
+    }
+
     /// Keeps the changes if the command has succeeded, and adds them to the digest.
-    pub(super) fn end<T>(self, reply: Result<T, SqlError>, digest: &mut Digest) -> Result<Result<T, SqlError>, Broken> {
+    pub(super) fn end<T>(
+        mut self,
+        reply: Result<T, SqlError>,
+        digest: &mut Digest,
+    ) -> Result<Result<T, SqlError>, Broken> {
+        let reply = reply.and_then(|reply| self.check_names().map(|()| reply));
         if let Some(broken) = self.broken {
             return Err(broken);
         }

@@ -11,7 +11,7 @@ use rusqlite::{Connection, FileControl, OpenFlags};
 use slimcluster::disk::{Bookmark, Digest, DiskError};
 
 use super::changes::Changes;
-use super::fault::{Fault, node_error};
+use super::fault::node_error;
 use super::functions;
 use super::reader::{self, STEPS_PER_LOOK};
 use super::rules::{Author, OWN_MARK, Rules};
@@ -104,7 +104,7 @@ impl Writer {
     }
 
     pub(super) fn bookmark(&self) -> Result<Bookmark, DiskError> {
-        reader::bookmark(&self.connection).map_err(Fault::into_node_error)
+        reader::bookmark(&self.connection)
     }
 
     pub(super) fn wal_pages(&self) -> u64 {
@@ -141,6 +141,7 @@ impl Writer {
 /// The steps of a batch.
 impl Writer {
     pub(super) fn begin(&self, is_stopping: &Arc<AtomicBool>) -> Result<(), DiskError> {
+        vfs::work_on(&self.path);
         lock(&self.shared).is_stopping = Arc::clone(is_stopping);
         self.run("BEGIN IMMEDIATE").map_err(node_error)
     }
@@ -212,7 +213,7 @@ impl Writer {
     pub(super) fn add_changes_to(&self, digest: &mut Digest) -> Result<(), DiskError> {
         let changes = std::mem::take(&mut lock(&self.shared).changes);
         changes.add_to(digest, &self.connection);
-        Fault::of_files().map_or(Ok(()), |fault| Err(fault.into_node_error()))
+        vfs::take_trouble().map_or(Ok(()), Err)
     }
 
     pub(super) fn take_refusal(&self) -> Option<String> {

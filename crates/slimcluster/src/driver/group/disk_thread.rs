@@ -3,10 +3,11 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use slimcluster_core::LogId;
 use slimcluster_core::machine::disk::{Backlog, Bookmark, Replica, Trouble};
 use tokio::sync::{Notify, watch};
 
@@ -19,6 +20,9 @@ use crate::status::{Problem, ProblemKind, Receiving};
 
 /// The host waits for a machine that is this far behind, and so do all other machines of the node.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
+/// A database may compile a large command recursively. An overflow would end every node.
+/// Only the used part of a stack takes memory.
+const STACK_BYTES: usize = 256 << 20;
 const END_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct DiskThread {
@@ -29,6 +33,8 @@ pub(crate) struct DiskThread {
     /// Says that the replica needs an image of a peer.
     pub needs_image: Notify,
     pub is_stopping: Arc<AtomicBool>,
+    name: String,
+    shown_before: OnceLock<LogId>,
     news: Mutex<News>,
     wake: SyncSender<()>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -53,11 +59,11 @@ impl DiskThread {
         let by_backlog = wake.clone();
         let backlog =
             Arc::new(Backlog::new(BACKLOG_BYTES_MAX, Box::new(move || by_backlog.try_send(()).unwrap_or(()))));
-        let (answers, standing, wakers, needs_image, is_stopping, news, thread) = Default::default();
+        let (answers, standing, wakers, needs_image, is_stopping, news, thread, shown_before) = Default::default();
         let disk =
-            Arc::new(DiskThread { backlog, answers, standing, wakers, needs_image, is_stopping, news, wake, thread });
+            Arc::new(DiskThread { backlog, answers, standing, wakers, needs_image, is_stopping, name: name.to_owned(), shown_before, news, wake, thread });
         let (replica, on_thread, shared) = (replica(&disk), Arc::clone(&disk), Arc::clone(shared));
-        let builder = std::thread::Builder::new().name(format!("disk-{name}"));
+        let builder = std::thread::Builder::new().name(format!("disk-{name}")).stack_size(STACK_BYTES);
         let thread = builder.spawn(move || on_thread.run(replica, &woken, &shared))?;
         *disk.thread.lock().unwrap_or_else(PoisonError::into_inner) = Some(thread);
         Ok(disk)
@@ -66,6 +72,8 @@ impl DiskThread {
     fn run(&self, mut replica: Replica, woken: &Receiver<()>, shared: &Shared) {
         let clock = shared.pulse.clock;
         while !self.is_stopping.load(Ordering::Relaxed) && !matches!(replica.trouble(), Some(Trouble::Failed(_))) {
+            // This must be noted before a slow command, or else local reads would wait for that one.
+            self.shown_before(shared);
             let Some(step) = replica.step(clock.now()) else {
                 self.look_for_need();
                 let _ = woken.recv_timeout(replica.poll_timeout().since(clock.now()));
@@ -73,6 +81,7 @@ impl DiskThread {
             };
             // A batch that the stop has interrupted is no trouble.
             let trouble = replica.trouble().filter(|_| !self.is_stopping.load(Ordering::Relaxed)).cloned();
+            self.narrate(shared, trouble.as_ref());
             // A caller must find its command in a local read, so the standing comes before the answers.
             self.publish(Standing { readable: replica.readable(), trouble, has_ended: false });
             self.answers.deliver(step.answers, replica.readable().unwrap_or_default().index());
@@ -84,6 +93,23 @@ impl DiskThread {
         let trouble = self.standing.borrow().trouble.clone();
         self.publish(Standing { readable: None, trouble, has_ended: true });
         self.answers.close();
+    }
+
+    /// A state with this command has everything that an earlier process of this node may have shown. Returns `None`
+    /// until the host has caught up.
+    pub fn shown_before(&self, shared: &Shared) -> Option<LogId> {
+        let has_caught_up = || shared.was_ready.load(Ordering::Relaxed) && shared.machines.borrow().contains_key(&self.name);
+        let known = self.shown_before.get().or_else(|| has_caught_up().then(|| self.shown_before.get_or_init(|| self.backlog.last())));
+        known.copied()
+    }
+
+    /// A repair may be over before anybody looks at the status, so damage is logged at once.
+    fn narrate(&self, shared: &Shared, trouble: Option<&Trouble>) {
+        if let Some(Trouble::Unusable(reason)) = trouble.filter(|new| self.standing.borrow().trouble.as_ref() != Some(new)) {
+            let text = format!("the state of {:?} is not usable, so this node fetches it again: {reason}", self.name);
+            tracing::warn!(node = shared.settings.node_name, "{text}");
+            shared.note(text, None);
+        }
     }
 
     fn look_for_need(&self) {
@@ -103,8 +129,8 @@ impl DiskThread {
     }
 
     /// The problems of this machine, and the progress of its transfer.
-    pub(super) fn report(&self, name: &str) -> (Vec<Problem>, Option<Receiving>) {
-        let news = self.news();
+    pub(super) fn report(&self) -> (Vec<Problem>, Option<Receiving>) {
+        let (name, news) = (&self.name, self.news());
         let hindrance = news.hindrance.as_deref();
         let text = match (&self.standing.borrow().trouble, hindrance) {
             (Some(Trouble::Full(reason)), _) => Some(format!("{name:?} cannot write its state: {reason}")),

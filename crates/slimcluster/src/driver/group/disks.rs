@@ -90,8 +90,8 @@ impl Disks {
         if !self.has_any.load(Ordering::Relaxed) {
             return;
         }
-        for (name, thread) in &self.threads().by_name {
-            let (problems, receiving) = thread.report(name);
+        for thread in self.threads().by_name.values() {
+            let (problems, receiving) = thread.report();
             status.receiving = receiving.or(status.receiving);
             if !problems.is_empty() {
                 status.problems = status.problems.iter().cloned().chain(problems).collect();

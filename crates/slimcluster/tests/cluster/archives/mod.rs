@@ -3,16 +3,18 @@
 //! An archive holds the directories of three nodes that were killed, and the state as the old build saw it. Archives
 //! never change. `compatibility/write-archive` adds one, with the program in `writer.rs`.
 
+mod notes;
 mod services;
 mod shop;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
-use slimcluster::{Cluster, MemoryNetwork, NodeId, Raft, Replicated, Serialization, WallTime};
+use slimcluster::disk::OnDisk;
+use slimcluster::{Cluster, ClusterBuilder, MemoryNetwork, NodeId, Raft, Replicated, Serialization, WallTime};
 use slimcluster_core::format::{FORMAT_FENCED, FORMAT_FIRST, FORMAT_MAX};
 use slimcluster_core::types::StoreId;
 use slimcluster_wal::backup::Backup;
@@ -21,6 +23,7 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 
 use crate::common::within;
+use notes::Notes;
 use shop::Shop;
 
 type Node = (Cluster, Replicated<Shop>);
@@ -29,6 +32,8 @@ type Node = (Cluster, Replicated<Shop>);
 struct Archive {
     name: String,
     directory: TempDir,
+    /// The machines on disk of the nodes that were started, the latest one last.
+    notes: Mutex<Vec<OnDisk<Notes>>>,
 }
 
 impl Archive {
@@ -41,7 +46,7 @@ impl Archive {
         let directory = TempDir::new().unwrap();
         assert!(Command::new("tar").arg("-xzf").arg(file).arg("-C").arg(directory.path()).status().unwrap().success());
         let name = file.file_name().unwrap().to_str().unwrap().trim_end_matches(".tar.gz").to_owned();
-        Archive { name, directory }
+        Archive { name, directory, notes: Mutex::default() }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -67,13 +72,27 @@ impl Archive {
 
     async fn start(&self, network: &MemoryNetwork, numbers: &[u16]) -> Vec<Node> {
         let node = |number: &u16| shop::node(network, self.directory.path(), *number, self.serialization());
-        shop::start(numbers.iter().map(node)).await
+        self.start_with(numbers.iter().map(node).collect()).await
+    }
+
+    async fn start_with(&self, builders: Vec<ClusterBuilder>) -> Vec<Node> {
+        let nodes = shop::start(builders).await;
+        for (cluster, _) in nodes.iter().filter(|_| self.path("notes.json").exists()) {
+            let notes = cluster.replicate_on_disk("notes", Notes::default()).await.unwrap();
+            self.notes.lock().unwrap().push(notes);
+        }
+        nodes
     }
 
     async fn assert_whole(&self, (cluster, shop): &Node) {
         let place = format!("{}, {}", self.name, cluster.node_name());
         assert_eq!(Some(shop::state(shop).await), self.expected("shop.json"), "{place}");
         assert_eq!(cluster.status().damage, None, "{place}");
+        if let Some(expected) = self.expected("notes.json") {
+            let is_own = |notes: &&OnDisk<Notes>| notes.cluster().node_name() == cluster.node_name();
+            let notes = self.notes.lock().unwrap().iter().rfind(is_own).unwrap().clone();
+            assert_eq!(serde_json::to_value(&**notes.latest().await.unwrap()).unwrap(), expected, "{place}");
+        }
         let Some(expected) = self.expected("services.json") else { return };
         assert_eq!(services::state(cluster).await, expected, "{place}");
         for round in services::ROUNDS {
@@ -170,7 +189,7 @@ async fn every_backup_is_restored_whole_with_its_locks_and_schedules() {
         drop(wal);
         assert_eq!([archive.version_of_file("backup"), archive.version("n1")], [version; 2], "{}", archive.name);
         let builder = shop::node(&MemoryNetwork::new(), archive.directory.path(), 1, archive.serialization());
-        let nodes = shop::start([builder.consensus(Raft::nodes(1))]).await;
+        let nodes = archive.start_with(vec![builder.consensus(Raft::nodes(1))]).await;
         archive.assert_whole(&nodes[0]).await;
 
         let cluster = &nodes[0].0;
@@ -184,4 +203,10 @@ async fn every_backup_is_restored_whole_with_its_locks_and_schedules() {
         kill(nodes).await;
     })
     .await;
+}
+
+mod notes_keep_their_promises {
+    slimcluster::contract::disk_tests!(super::Notes::default, ["a", "b", "c", "d"].map(String::from), |texts| {
+        texts.read().unwrap().clone()
+    });
 }

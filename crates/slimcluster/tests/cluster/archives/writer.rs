@@ -1,7 +1,9 @@
 //! The program that writes the contents of an archive. `compatibility/write-archive` builds it as an example of a
 //! release. It continues the data that it finds, and ends like a process that is killed.
-#![allow(unexpected_cfgs, reason = "the script sets `machines_only` and `unfenced` for earlier releases")]
+#![allow(unexpected_cfgs, reason = "the script sets `machines_only`, `unfenced` and `in_memory` for earlier releases")]
 
+#[cfg(not(in_memory))]
+mod notes;
 #[cfg(not(machines_only))]
 mod services;
 mod shop;
@@ -37,6 +39,17 @@ async fn main() {
         let guard = cluster.lock("fence").acquire().await.unwrap();
         guard.submit(shop, shop::Command::Deliver { item: "fenced".to_owned(), count: 8 }).await.unwrap();
         guard.release().await.unwrap();
+    }
+    #[cfg(not(in_memory))]
+    {
+        let mut all = Vec::new();
+        for (cluster, _) in &nodes {
+            all.push(cluster.replicate_on_disk("notes", notes::Notes::default()).await.unwrap());
+        }
+        for (notes, text) in all.iter().zip(["one", "två", ""]) {
+            notes.submit_within(std::time::Duration::from_secs(30), text.to_owned()).await.unwrap();
+        }
+        save("notes.json", &serde_json::to_vec(&**all[0].latest().await.unwrap()).unwrap());
     }
     shop::trade(&nodes).await;
     save("shop.json", shop::state(&nodes[0].1).await.to_string().as_bytes());

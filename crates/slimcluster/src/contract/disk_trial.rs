@@ -1,0 +1,173 @@
+//! Runs a state machine on disk as a node does, but step by step, and with a log that the caller writes.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use slimcluster_core::machine::disk::{
+    Backlog, CODEC_DISK, Deferred, Fetch, Fetched, PieceRequest, PieceResponse, Replica, Trouble,
+};
+use slimcluster_core::machine::{Budget, Host, MachineEntry, ReadableCommands, SessionEntry, decode_reply};
+use slimcluster_core::snapshots::MemorySnapshots;
+use slimcluster_core::storage::Baseline;
+use slimcluster_core::{
+    Block, Generation, GroupId, Index, Instant, LogId, LogTime, MachineId, NodeId, Run, RunHeader, RunKind, SessionId,
+    Term, WallTime,
+};
+use slimcluster_wal::MachineFiles;
+
+use crate::disk::{Bookmark, DiskStateMachine, Erased, encode};
+
+const NAME: &str = "machine";
+const NODE: NodeId = NodeId(1);
+/// The entries that announce the machine and open the session. The commands follow.
+const ANNOUNCED: u64 = 2;
+const OPENED: u64 = 3;
+/// The wall time of entry 0: 2026-01-01 at midnight, UTC. Each entry comes a second later.
+const BEGINNING_MICROS: u64 = 1_767_225_600_000_000;
+
+/// One copy of a machine, in a temporary folder. Use it to test your commands without a cluster.
+///
+/// All methods panic if the machine fails.
+pub struct Trial<M: DiskStateMachine> {
+    make: Box<dyn Fn() -> M>,
+    commands: Vec<Vec<u8>>,
+    process: Option<Process<M>>,
+    folder: Folder,
+}
+
+struct Process<M: DiskStateMachine> {
+    host: Host,
+    backlog: Arc<Backlog>,
+    replica: Replica,
+    reader: M::Reader,
+    /// How many commands the host has got.
+    given: usize,
+}
+
+struct Folder(PathBuf);
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        // A folder that stays behind does no harm.
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
+}
+
+impl<M: DiskStateMachine> Trial<M> {
+    /// Opens a machine in an empty folder.
+    pub fn new(make: impl Fn() -> M + 'static) -> Self {
+        let folder = std::env::temp_dir().join(format!("slimcluster-trial-{:016x}", RandomState::new().hash_one(0)));
+        let mut trial = Trial { make: Box::new(make), commands: Vec::new(), process: None, folder: Folder(folder) };
+        trial.restart(|_| ());
+        trial
+    }
+
+    /// Gives the machine these commands at once, so that they are one batch. Returns their replies. The context of a
+    /// command depends only on the number of commands before it.
+    pub fn apply<'a>(&mut self, commands: impl IntoIterator<Item = &'a M::Command>) -> Vec<M::Reply> {
+        let encoded = commands.into_iter().map(|command| encode::<M>(command).expect("a command can be encoded"));
+        self.commands.extend(encoded);
+        let replies = self.work().into_iter().flatten().collect();
+        assert_eq!(self.process().replica.trouble(), None, "the machine has failed");
+        replies
+    }
+
+    /// Drops the machine, lets `change` work on its folder, and opens a new one. All commands come again, as from a log.
+    /// Returns how many of them the machine has applied again.
+    pub fn restart(&mut self, change: impl FnOnce(&Path)) -> usize {
+        self.process = None;
+        change(self.files().folder());
+        let machine = (self.make)();
+        let readable = ReadableCommands { version: M::VERSION, variants: machine.variants(), codecs: Vec::new() };
+        let backlog = Arc::new(Backlog::new(usize::MAX, Box::new(|| ())));
+        let deferred = Deferred::new(Arc::clone(&backlog), readable, &machine.engine());
+        let readable = Some(slimcluster_core::machine::Machine::readable(&deferred));
+        let mut host = Host::new(NODE, Generation(1), Arc::new(MemorySnapshots::default()), u64::MAX);
+        host.restore(Baseline { last: LogId::new(Term(1), Index(1)), ..Baseline::default() }).expect("an empty state");
+        host.register(NAME, Box::new(deferred)).expect("the only machine");
+        let announcement = MachineEntry { name: NAME.to_owned(), node: NODE, readable, format: None };
+        let session = SessionEntry::Open { node: NODE, generation: Generation(1) };
+        host.apply(vec![
+            Run::single(header(RunKind::Machine, ANNOUNCED), announcement.encode()),
+            Run::single(header(RunKind::Session, OPENED), session.encode()),
+        ]);
+        let reader = machine.reader();
+        let erased = Box::new(Erased::new(machine, self.files(), Arc::default()));
+        let replica = Replica::new(erased, Arc::clone(&backlog), Arc::default(), RandomState::new().hash_one(0));
+        self.process = Some(Process { host, backlog, replica, reader, given: 0 });
+        self.work().iter().flatten().count()
+    }
+
+    /// The bookmark of the state. `None` if the machine has found damage, or has failed.
+    pub fn bookmark(&self) -> Option<Bookmark> {
+        self.process().replica.readable()
+    }
+
+    /// The reader of the machine.
+    pub fn reader(&self) -> &M::Reader {
+        &self.process().reader
+    }
+
+    /// Replaces the state by an image of `source`, as after damage. `meanwhile` runs once the image exists. The
+    /// commands of `source` become those of this copy.
+    pub fn import(&mut self, source: &mut Trial<M>, meanwhile: impl FnOnce(&mut Trial<M>)) {
+        self.process().backlog.report_damage("the trial replaces it".to_owned());
+        self.work();
+        assert!(matches!(self.process().replica.trouble(), Some(Trouble::Unusable(_))), "the machine has failed");
+        // An odd size shows that any part of an image can be read.
+        let mut fetch = Fetch::new(Arc::clone(&self.process().backlog), Box::new(self.files().incoming()), 10_007);
+        let mut meanwhile = Some(meanwhile);
+        while let Some(request) = fetch.request().expect("the temporary folder works") {
+            let fetched = fetch.on_response(&source.serve(&request)).expect("the temporary folder works");
+            assert_ne!(fetched, Fetched::Nothing, "the machine gives no image, or cannot read it");
+            meanwhile.take().into_iter().for_each(|meanwhile| meanwhile(source));
+        }
+        self.work();
+        assert_eq!(self.process().replica.trouble(), None, "the machine cannot use an image");
+        self.commands.clone_from(&source.commands);
+    }
+
+    fn serve(&mut self, request: &PieceRequest) -> PieceResponse {
+        // The first request only makes the replica export.
+        self.process().backlog.serve(Instant::ZERO, request);
+        self.work();
+        self.process().backlog.serve(Instant::ZERO, request)
+    }
+
+    /// Returns an item for each new command: its reply, or `None` if the state included it.
+    fn work(&mut self) -> Vec<Option<M::Reply>> {
+        let Process { host, backlog, replica, given, .. } = self.process.as_mut().expect("a machine runs");
+        let run = |(number, bytes): (u64, &Vec<u8>)| {
+            let block = Block { session: SessionId(OPENED), first_number: number, count: 1, acked_below: number };
+            let header = header(RunKind::Command, OPENED + number);
+            let header = RunHeader { codec: CODEC_DISK, command_version: 1, machine: MachineId(ANNOUNCED), ..header };
+            Run::commands(header, vec![block], [&bytes[..]]).expect("a command fits")
+        };
+        host.apply((1..).zip(&self.commands).skip(*given).map(run).collect());
+        *given = self.commands.len();
+        while host.step(Budget { entries_max: usize::MAX, bytes_max: usize::MAX }).is_some() {}
+        backlog.on_durable(host.applied());
+        let answers = std::iter::from_fn(|| replica.step(Instant::ZERO)).flat_map(|step| step.answers);
+        answers.map(|answer| Some(decode_reply(&answer.reply?).expect("a reply can be decoded"))).collect()
+    }
+
+    fn process(&self) -> &Process<M> {
+        self.process.as_ref().expect("a machine runs")
+    }
+
+    fn files(&self) -> MachineFiles {
+        MachineFiles::new(&self.folder.0, NAME).expect("a plain name")
+    }
+}
+
+fn header(kind: RunKind, index: u64) -> RunHeader {
+    let (log_time, wall_time) = (LogTime(index * 1_000_000), WallTime(BEGINNING_MICROS + index * 1_000_000));
+    RunHeader { first: Index(index), log_time, wall_time, ..RunHeader::unplaced(GroupId::DEFAULT, kind, Term(1)) }
+}
+
+impl<M: DiskStateMachine> std::fmt::Debug for Trial<M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Trial").field("commands", &self.commands.len()).field("folder", &self.folder.0).finish()
+    }
+}

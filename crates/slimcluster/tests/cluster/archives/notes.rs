@@ -1,0 +1,87 @@
+//! A small state machine on disk: a list of texts in one file. Archives hold its commands and its file, so neither may
+//! change.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, RwLock};
+
+use slimcluster::disk::{Batch, Bookmark, DiskError, DiskStateMachine, Image, disk_error};
+
+#[derive(Default)]
+pub struct Notes {
+    texts: Arc<RwLock<Vec<String>>>,
+    file: PathBuf,
+    /// The file as it was last written.
+    bytes: Vec<u8>,
+}
+
+impl DiskStateMachine for Notes {
+    type Command = String;
+    type Reply = usize;
+    type Reader = Arc<RwLock<Vec<String>>>;
+
+    fn reader(&self) -> Self::Reader {
+        Arc::clone(&self.texts)
+    }
+
+    fn open(&mut self, folder: &Path) -> Result<Bookmark, DiskError> {
+        self.file = folder.join("notes.json");
+        if !self.file.exists() {
+            self.store(Bookmark::default(), Vec::new())?;
+        }
+        self.bytes = fs::read(&self.file).map_err(|error| disk_error(&self.file, &error))?;
+        let contents = serde_json::from_slice(&self.bytes).map_err(|error| DiskError::Damaged(error.to_string()))?;
+        let (bookmark, texts): (Vec<u8>, _) = contents;
+        *self.texts.write().unwrap() = texts;
+        Bookmark::from_bytes(&bookmark)
+    }
+
+    fn apply(&mut self, batch: &mut Batch<'_, Self>) -> Result<(), DiskError> {
+        let mut texts = self.texts.read().unwrap().clone();
+        while batch.apply_next(|_, text, digest| {
+            digest.add(text.as_bytes());
+            texts.push(text);
+            Ok::<_, DiskError>(texts.len())
+        })? {}
+        self.store(batch.bookmark(), texts)
+    }
+
+    fn sync(&mut self) -> Result<(), DiskError> {
+        sync(&self.file).and_then(|()| sync(self.file.parent().unwrap()))
+    }
+
+    fn export(&mut self) -> Result<Option<Arc<dyn Image>>, DiskError> {
+        Ok(Some(Arc::new(Copy(self.bytes.clone()))))
+    }
+
+    fn import(&mut self, folder: &Path, file: &Path) -> Result<(), DiskError> {
+        fs::rename(file, folder.join("notes.json")).map_err(|error| disk_error(file, &error))?;
+        sync(folder)
+    }
+}
+
+impl Notes {
+    fn store(&mut self, bookmark: Bookmark, texts: Vec<String>) -> Result<(), DiskError> {
+        let (bytes, new) = (serde_json::to_vec(&(bookmark.to_bytes(), &texts)).unwrap(), self.file.with_extension("new"));
+        fs::write(&new, &bytes).and_then(|()| fs::rename(&new, &self.file)).map_err(|error| disk_error(&new, &error))?;
+        (self.bytes, *self.texts.write().unwrap()) = (bytes, texts);
+        Ok(())
+    }
+}
+
+fn sync(path: &Path) -> Result<(), DiskError> {
+    fs::File::open(path).and_then(|file| file.sync_all()).map_err(|error| disk_error(path, &error))
+}
+
+struct Copy(Vec<u8>);
+
+impl Image for Copy {
+    fn bytes(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        buffer.copy_from_slice(&self.0[offset as usize..][..buffer.len()]);
+        Ok(())
+    }
+}

@@ -1,0 +1,93 @@
+//! Nodes that lose their state, and replicas that differ.
+
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use slimcluster::Raft;
+use slimcluster_sqlite::{Command, SqlError, Transaction};
+
+use super::*;
+
+/// This reads every page.
+const SUM: &str = "SELECT count(*), sum(length(name)) FROM accounts WHERE (SELECT * FROM pragma_integrity_check) = 'ok'";
+
+/// A cluster whose logs no longer begin with the first command.
+async fn with_short_log() -> TestCluster<Database> {
+    let settings = |_, node: slimcluster::ClusterBuilder| node.consensus(Raft::nodes(3).snapshot_after(64 << 10));
+    let attach = |node: Cluster| async move { Ok(builder().attach(&node).await?) };
+    let cluster = TestCluster::start_with(3, settings, attach).await.unwrap();
+    let name = "x".repeat(20_000);
+    while cluster.nodes().any(|node| node.status().snapshot.is_none() || node.status().log.first.0 < 50) {
+        cluster[0].execute("INSERT INTO accounts (name) VALUES (random() || ?)", [&name]).await.unwrap();
+    }
+    cluster
+}
+
+async fn file_of(db: &Database) -> PathBuf {
+    db.query_one("SELECT file FROM pragma_database_list WHERE seq = 0", ()).await.unwrap()
+}
+
+async fn assert_repaired(cluster: &TestCluster<Database>, node: usize, expected: (i64, i64)) {
+    let read = async {
+        loop {
+            if let Ok(sum) = cluster[node].query_one::<(i64, i64)>(SUM, ()).await {
+                return sum;
+            }
+        }
+    };
+    assert_eq!(tokio::time::timeout(HANG, read).await.unwrap(), expected);
+    wait_for_problem(cluster.node(node), ProblemKind::StateOnDisk, false).await;
+    cluster[node].within(HANG).execute("UPDATE accounts SET cents = 1", ()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wiped_node_and_a_damaged_file_get_the_state_from_a_peer() {
+    let mut cluster = with_short_log().await;
+    let expected = cluster[0].query_one(SUM, ()).await.unwrap();
+    cluster.wipe(2).await.unwrap();
+    cluster.restart(2).await.unwrap();
+    assert_repaired(&cluster, 2, expected).await;
+
+    // This node has its rows from an image, so they are in its main file.
+    let path = file_of(&cluster[2]).await;
+    cluster.crash(2).await.unwrap();
+    let at = std::fs::read(&path).unwrap().windows(4_000).rposition(|bytes| bytes.iter().all(|byte| *byte == b'x'));
+    std::fs::File::options().write(true).open(&path).unwrap().write_all_at(&[0], at.unwrap() as u64).unwrap();
+    cluster.restart(2).await.unwrap();
+    assert_repaired(&cluster, 2, expected).await;
+
+    cluster.crash(2).await.unwrap();
+    std::fs::remove_dir_all(path.parent().unwrap()).unwrap();
+    cluster.restart(2).await.unwrap();
+    assert_repaired(&cluster, 2, expected).await;
+}
+
+/// Stores another value on one node.
+#[derive(Serialize, Deserialize)]
+struct Peek;
+
+thread_local! {
+    static IS_ODD: bool = ODD.swap(false, std::sync::atomic::Ordering::SeqCst);
+}
+static ODD: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(true);
+
+impl Command for Peek {
+    const NAME: &'static str = "peek";
+    type Reply = ();
+
+    fn apply(self, tx: &mut Transaction<'_>) -> Result<(), SqlError> {
+        tx.execute("INSERT INTO accounts (cents) VALUES (?)", [IS_ODD.with(|is_odd| *is_odd)]).map(drop)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replicas_that_differ_are_reported_on_every_node() {
+    let cluster = cluster_of(3, || builder().command::<Peek>()).await;
+    cluster[0].submit(Peek).await.unwrap();
+    for db in cluster.iter() {
+        let is_odd: bool = db.query_one("SELECT cents FROM accounts", ()).await.unwrap();
+        let text = wait_for_problem(db.cluster(), ProblemKind::ReplicasDiffer, true).await.unwrap();
+        assert!(text.contains("\"bank\" differs") && (!is_odd || text.ends_with("no other node")), "{text}");
+    }
+}
