@@ -150,7 +150,10 @@ impl Sessions {
     pub(super) fn outcomes(&self, id: SessionId, applied: Index) -> Option<Vec<(CommandId, Index, CommandOutcome)>> {
         let session = self.open.get(&id)?;
         let numbers = session.replies.iter().map(|(number, _)| number).chain(session.settled.keys());
-        let settled = numbers.filter_map(|&number| {
+        // The commands of a batch get their outcomes in order, also if some of them were refused.
+        let mut numbers: Vec<u64> = numbers.copied().collect();
+        numbers.sort_unstable();
+        let settled = numbers.into_iter().filter_map(|number| {
             let command = CommandId { session: id, number };
             match session.look_up(number, 0) {
                 Known::Settled(index, outcome) => Some((command, index.unwrap_or(applied), outcome)),
