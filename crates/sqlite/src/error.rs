@@ -119,6 +119,11 @@ impl axum::response::IntoResponse for Error {
         let text = format!("{self}\n");
         let not_applied = ("slimcluster-outcome", "not-applied");
         match self {
+            // The lost reply may have been an error of SQL, so "applied" would promise too much.
+            Error::Submit(SubmitError::Reply(reason)) => {
+                let text = format!("the outcome is unknown, because the reply is missing: {reason}\n");
+                (StatusCode::GATEWAY_TIMEOUT, [("slimcluster-outcome", "unknown")], text).into_response()
+            }
             Error::Submit(error) => error.into_response(),
             Error::Read(error) => error.into_response(),
             Error::Sql(error) if error.kind != SqlErrorKind::Mismatch => {

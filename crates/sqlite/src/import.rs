@@ -85,7 +85,8 @@ fn read(path: &Path, parts: &mpsc::Sender<Part>) -> Result<(), Failure> {
 
     // The first step empties the database, so a file that would be refused later is refused now.
     objects.iter().try_for_each(Object::check_module)?;
-    if let Some(table) = file.prepare("PRAGMA foreign_key_check")?.query_map([], |row| row.get::<_, String>(0))?.next() {
+    if let Some(table) = file.prepare("PRAGMA foreign_key_check")?.query_map([], |row| row.get::<_, String>(0))?.next()
+    {
         return Err(format!("a row of {:?} violates a foreign key: correct the file", table?).into());
     }
     with_rows.clone().try_for_each(|table| table.read_rows(&file, &mut |_| Ok(())))?;
@@ -119,9 +120,13 @@ impl Object {
     }
 
     fn check_module(&self) -> Result<(), Failure> {
-        let words = self.sql.split(|letter: char| !letter.is_alphanumeric() && letter != '_').filter(|word| !word.is_empty());
-        let module = words.skip_while(|word| !word.eq_ignore_ascii_case("using")).nth(1).filter(|_| self.kind == "virtual");
-        module.and_then(objection_to_module).map_or(Ok(()), |reason| Err(format!("table {:?}: {reason}", self.name).into()))
+        let words =
+            self.sql.split(|letter: char| !letter.is_alphanumeric() && letter != '_').filter(|word| !word.is_empty());
+        let module =
+            words.skip_while(|word| !word.eq_ignore_ascii_case("using")).nth(1).filter(|_| self.kind == "virtual");
+        module
+            .and_then(objection_to_module)
+            .map_or(Ok(()), |reason| Err(format!("table {:?}: {reason}", self.name).into()))
     }
 
     /// A backup of this crate brings its migrations, but not its place in the log.
@@ -145,7 +150,9 @@ impl Object {
             let row = row.transpose().map_err(|error| error.within(format_args!("table {:?}", self.name)))?;
             let size = row.iter().flatten().map(Value::size).sum::<usize>();
             if size > ROW_BYTES_MAX {
-                return Err(format!("a row of {:?} has {size} bytes, and at most {ROW_BYTES_MAX} fit", self.name).into());
+                return Err(
+                    format!("a row of {:?} has {size} bytes, and at most {ROW_BYTES_MAX} fit", self.name).into()
+                );
             }
             if row.is_none() || bytes + size > PART_BYTES {
                 let (table, columns) = (self.name.clone(), columns.clone());

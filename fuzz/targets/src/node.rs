@@ -510,6 +510,8 @@ impl Trial {
 
     fn carry_out(&mut self, output: Output) {
         match output {
+            // This node has no machine on disk.
+            Output::Durable(index) => unreachable!("the node says that its log is durable up to {index}"),
             Output::Datagram { bytes, .. } => {
                 assert!(bytes.len() <= 1_232, "a datagram of {} bytes", bytes.len());
                 let decoded = decode_datagram(cluster_tag(CLUSTER_ID), &bytes);

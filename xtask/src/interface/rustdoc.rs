@@ -12,8 +12,14 @@ use serde_json::Value;
 use super::Result;
 
 /// The libraries with promises.
-pub const GUARDED: [&str; 6] =
-    ["slimcluster", "slimcluster_options", "slimcluster_queue", "slimcluster_quic", "slimcluster_sim", "slimcluster_sqlite"];
+pub const GUARDED: [&str; 6] = [
+    "slimcluster",
+    "slimcluster_options",
+    "slimcluster_queue",
+    "slimcluster_quic",
+    "slimcluster_sim",
+    "slimcluster_sqlite",
+];
 /// Their items have promises only where a guarded library offers them.
 const INNER: [&str; 3] = ["slimcluster_core", "slimcluster_seal", "slimcluster_wal"];
 /// Holds the folder for the JSON while cargo calls this program in place of rustdoc.

@@ -61,7 +61,7 @@ pub(crate) use fenced::is_refusal;
 pub use fenced::{CODEC_FENCED, Fences, fenced_prefix};
 pub use host::Host;
 pub use journal::{Journal, Missed, Place, StateEvent};
-pub use outcome::{Applied, Builds, CommandOutcome, CommandStatus, Waiting};
+pub use outcome::{Applied, Builds, CommandOutcome, CommandStatus, Unblocked, Waiting};
 pub use readable::ReadableCommands;
 pub use replicated::{BUILT_IN, REGISTERS_WITHIN};
 pub use session::{REPLIES_BYTES_MAX, SESSIONS_MAX, WINDOW_NUMBERS};

@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::entry::MachineEntry;
 use super::versions::Versions;
 use crate::format::LogFormat;
-use crate::storage::Reply;
+use crate::snapshots::Received;
+use crate::storage::{Baseline, Reply};
 use crate::{CommandId, Index, LogTime, MachineId, NodeId, SessionId};
 
 /// The results of one slice of the log, as far as this node must know them.
@@ -78,4 +79,13 @@ pub enum Waiting {
     Unregistered(String),
     /// The next entry cannot be applied, for example because the machine panicked. It is never skipped.
     Halted(String),
+}
+
+/// A snapshot that has waited for the machines on disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unblocked {
+    /// One of this node.
+    Taken(Result<Baseline, String>),
+    /// One from the leader.
+    Received(Index, Received),
 }

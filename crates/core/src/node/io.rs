@@ -10,7 +10,7 @@ pub use super::peers::message::Change;
 use super::peers::topics;
 pub use super::problem::{Problem, ProblemKind};
 use crate::coordination::{self, LockRequest, OwnLocks};
-use crate::machine::Applied;
+use crate::machine::{Applied, Unblocked};
 pub use crate::proposal::{CommandBuffer, CommandKind, Commands, Outcome, Refused};
 pub use crate::raft::LeaderInfo;
 use crate::snapshots::Received;
@@ -446,4 +446,13 @@ pub enum Stage {
         /// The reason, in plain words.
         reason: String,
     },
+}
+
+impl From<Unblocked> for Input {
+    fn from(unblocked: Unblocked) -> Self {
+        match unblocked {
+            Unblocked::Taken(taken) => Input::SnapshotTaken(taken),
+            Unblocked::Received(index, received) => Input::Received { index, received: Ok(received) },
+        }
+    }
 }

@@ -211,11 +211,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
 
 impl<M: DiskStateMachine> Clone for OnDisk<M> {
     fn clone(&self) -> Self {
-        OnDisk {
-            attachment: self.attachment.clone(),
-            thread: Arc::clone(&self.thread),
-            reader: self.reader.clone(),
-        }
+        OnDisk { attachment: self.attachment.clone(), thread: Arc::clone(&self.thread), reader: self.reader.clone() }
     }
 }
 

@@ -65,7 +65,9 @@ impl Rules {
                 self.foreign_keys = Some(["on", "1", "true", "yes"].iter().any(|on| value.eq_ignore_ascii_case(on)));
                 Authorization::Ignore
             }
-            (Author::Migration, AuthAction::Pragma { pragma_name, .. }) if is_any_of(pragma_name, &["defer_foreign_keys"]) => {
+            (Author::Migration, AuthAction::Pragma { pragma_name, .. })
+                if is_any_of(pragma_name, &["defer_foreign_keys"]) =>
+            {
                 Authorization::Ignore
             }
             _ => match objection(context) {
@@ -124,7 +126,8 @@ fn objection(context: &AuthContext<'_>) -> Option<String> {
         | A::AlterTable { table_name: name, .. }
         | A::CreateIndex { table_name: name, .. }
         | A::CreateTrigger { table_name: name, .. } => {
-            return begins_with(name, OWN_PREFIX).then(|| format!("{name} belongs to SlimCluster: change only your own tables"));
+            return begins_with(name, OWN_PREFIX)
+                .then(|| format!("{name} belongs to SlimCluster: change only your own tables"));
         }
         A::Unknown { .. } => "this kind of statement is not allowed",
         _ => return None,

@@ -195,17 +195,21 @@ impl<'a> Work<'a> {
         Err(self.broken.insert(broken).reply())
     }
 
-    /// `CREATE TABLE .. AS` numbers the columns that have one name, and takes random numbers after the fourth.
-    fn check_names(&mut self) -> Result<(), SqlError> {
-        let numbered = r#"SELECT name FROM sqlite_schema WHERE type = 'table' AND sql GLOB '*:3",*:4"*' LIMIT 1"#;
-        let Some(table) = (if self.writer.is_stale() { self.own(numbered, &[])?.optional::<String>()? } else { None })
-        else {
+    /// Finds what SQLite itself lets pass in a change of the schema.
+    fn check_schema(&mut self) -> Result<(), SqlError> {
+        if !self.writer.is_stale() || self.import().is_some() {
             return Ok(());
-        };
-        Err(SqlError::new(
-            SqlErrorKind::NotAllowed,
-            format!("five columns of {table:?} have one name: rename them with AS"),
-        ))
+        }
+        // `CREATE TABLE .. AS` numbers the columns that have one name, and takes random numbers after the fourth.
+        let numbered = r#"SELECT name FROM sqlite_schema WHERE type = 'table' AND sql GLOB '*:3",*:4"*' LIMIT 1"#;
+        if let Some(table) = self.own(numbered, &[])?.optional::<String>()? {
+            let reason = format!("five columns of {table:?} have one name: rename them with AS");
+            return Err(SqlError::new(SqlErrorKind::NotAllowed, reason));
+        }
+        // A new generated column gives old rows a value, and SQLite does not check its foreign key.
+        let generated = r#"SELECT 1 FROM sqlite_schema s, pragma_foreign_key_list(s.name) k, pragma_table_xinfo(s.name) c
+                           WHERE s.type = 'table' AND s.rootpage AND c.name = k."from" AND c.hidden LIMIT 1"#;
+        if self.own(generated, &[])?.rows.is_empty() { Ok(()) } else { self.check_keys() }
     }
 
     /// Keeps the changes if the command has succeeded, and adds them to the digest.
@@ -214,7 +218,7 @@ impl<'a> Work<'a> {
         reply: Result<T, SqlError>,
         digest: &mut Digest,
     ) -> Result<Result<T, SqlError>, Broken> {
-        let reply = reply.and_then(|reply| self.check_names().map(|()| reply));
+        let reply = reply.and_then(|reply| self.check_schema().map(|()| reply));
         if let Some(broken) = self.broken {
             return Err(broken);
         }

@@ -28,7 +28,11 @@ async fn a_file_is_imported_and_a_backup_is_an_ordinary_file() {
     let cluster = cluster_of(3, builder).await;
     let (db, mut reports) = (&cluster[1], Vec::new());
     assert!(matches!(db.import(folder.path().join("missing"), |_| ()).await, Err(Error::File { .. })));
-    for spoiler in ["CREATE VIRTUAL TABLE t USING fts4(a)", "CREATE TABLE t AS SELECT zeroblob(2e6)", "CREATE TABLE t AS SELECT CAST(x'e9' AS TEXT)"] {
+    for spoiler in [
+        "CREATE VIRTUAL TABLE t USING fts4(a)",
+        "CREATE TABLE t AS SELECT zeroblob(2e6)",
+        "CREATE TABLE t AS SELECT CAST(x'e9' AS TEXT)",
+    ] {
         let file = tempfile::NamedTempFile::new().unwrap();
         open(file.path()).execute_batch(spoiler).unwrap();
         assert!(matches!(db.import(file.path(), |_| ()).await, Err(Error::File { .. })), "{spoiler}");

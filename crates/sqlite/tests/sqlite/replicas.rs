@@ -10,7 +10,8 @@ use slimcluster_sqlite::{Command, SqlError, Transaction};
 use super::*;
 
 /// This reads every page.
-const SUM: &str = "SELECT count(*), sum(length(name)) FROM accounts WHERE (SELECT * FROM pragma_integrity_check) = 'ok'";
+const SUM: &str =
+    "SELECT count(*), sum(length(name)) FROM accounts WHERE (SELECT * FROM pragma_integrity_check) = 'ok'";
 
 /// A cluster whose logs no longer begin with the first command.
 async fn with_short_log() -> TestCluster<Database> {

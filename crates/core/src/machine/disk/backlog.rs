@@ -91,7 +91,7 @@ impl Backlog {
         self.lock().bytes >= self.bytes_max / CROWDED_SHARE
     }
 
-    /// Takes [`Output::Durable`](crate::node::io::Output::Durable).
+    /// The log of this node holds the committed entries up to `index` durably.
     pub fn on_durable(&self, index: Index) {
         let mut state = self.lock();
         let has_waited = state.last.index > state.durable;

@@ -7,13 +7,13 @@ use bytes::Bytes;
 
 use super::{Host, guarded};
 use crate::format::LogFormat;
+use crate::machine::outcome::Unblocked;
 use crate::machine::replicated::{Named, Replicated};
 use crate::machine::snapshot::{
     self, Contents, EncodedState, NewSnapshot, Source, Written, last_commands_on_disk, unwritable,
 };
 use crate::machine::typed::MachineError;
 use crate::mutants::mutant;
-use crate::node::io::Input;
 use crate::run::Cursor;
 use crate::situations::{Situation, sometimes};
 use crate::snapshots::{PieceReader, Received};
@@ -115,14 +115,14 @@ impl Host {
         }
     }
 
-    /// Returns an input for the node if a snapshot no longer waits for the machines on disk. Call this until it returns
+    /// Tells the node of a snapshot that no longer waits for the machines on disk. Call this until it returns
     /// `None` whenever a step of a replica concerns the host.
-    pub fn poll_disks(&mut self) -> Option<Input> {
+    pub fn poll_disks(&mut self) -> Option<Unblocked> {
         if let Some((index, received)) = self.receiving.as_mut().filter(|(_, received)| received.awaits_disk)
             && self.disks.have_fetched(&self.unfetched) == Ok(true)
         {
             received.awaits_disk = false;
-            return Some(Input::Received { index: *index, received: Ok(*received) });
+            return Some(Unblocked::Received(*index, *received));
         }
         let written = self.unsynced.take()?;
         // The storage may have given it up for a newer one from another node.
@@ -131,7 +131,7 @@ impl Host {
             self.is_writing = false;
             return None;
         }
-        self.end_snapshot(written).map(Input::SnapshotTaken)
+        self.end_snapshot(written).map(Unblocked::Taken)
     }
 
     /// Stores the next piece of a snapshot from another node. Returns how much of the snapshot is here now. After an

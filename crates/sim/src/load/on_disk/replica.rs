@@ -101,7 +101,7 @@ impl World {
     pub(crate) fn poll_disks(&mut self, endpoint: Endpoint) {
         let Some(process) = self.process(endpoint) else { return };
         if process.on_disk.as_mut().is_some_and(|copy| std::mem::take(&mut copy.concerns_host)) {
-            let inputs: Vec<Input> = std::iter::from_fn(|| process.host.poll_disks()).collect();
+            let inputs: Vec<Input> = std::iter::from_fn(|| process.host.poll_disks()).map(Input::from).collect();
             inputs.into_iter().for_each(|input| self.deliver(endpoint, input));
         }
     }

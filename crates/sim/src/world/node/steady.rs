@@ -264,7 +264,7 @@ impl Process {
 
     fn apply_on_disk(&mut self, time: Instant) {
         while self.on_disk.as_mut().is_some_and(|copy| copy.replica.step(time).is_some()) {
-            self.inbox.extend(std::iter::from_fn(|| self.host.poll_disks()));
+            self.inbox.extend(std::iter::from_fn(|| self.host.poll_disks()).map(Input::from));
             self.apply();
         }
     }

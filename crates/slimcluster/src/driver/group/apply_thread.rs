@@ -155,8 +155,8 @@ impl<O: ApplyObserver> Work<O> {
 
     fn take_snapshot(&self, frozen: &Sender<NewSnapshot>) {
         let mut applier = self.applier();
-        while let Some(input) = applier.host.poll_disks() {
-            self.shared.inbox.report(input);
+        while let Some(unblocked) = applier.host.poll_disks() {
+            self.shared.inbox.report(unblocked.into());
         }
         let snapshot = applier.host.begin_snapshot();
         if snapshot.is_some() {

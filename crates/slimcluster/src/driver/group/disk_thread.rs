@@ -60,8 +60,19 @@ impl DiskThread {
         let backlog =
             Arc::new(Backlog::new(BACKLOG_BYTES_MAX, Box::new(move || by_backlog.try_send(()).unwrap_or(()))));
         let (answers, standing, wakers, needs_image, is_stopping, news, thread, shown_before) = Default::default();
-        let disk =
-            Arc::new(DiskThread { backlog, answers, standing, wakers, needs_image, is_stopping, name: name.to_owned(), shown_before, news, wake, thread });
+        let disk = Arc::new(DiskThread {
+            backlog,
+            answers,
+            standing,
+            wakers,
+            needs_image,
+            is_stopping,
+            name: name.to_owned(),
+            shown_before,
+            news,
+            wake,
+            thread,
+        });
         let (replica, on_thread, shared) = (replica(&disk), Arc::clone(&disk), Arc::clone(shared));
         let builder = std::thread::Builder::new().name(format!("disk-{name}")).stack_size(STACK_BYTES);
         let thread = builder.spawn(move || on_thread.run(replica, &woken, &shared))?;
@@ -98,14 +109,20 @@ impl DiskThread {
     /// A state with this command has everything that an earlier process of this node may have shown. Returns `None`
     /// until the host has caught up.
     pub fn shown_before(&self, shared: &Shared) -> Option<LogId> {
-        let has_caught_up = || shared.was_ready.load(Ordering::Relaxed) && shared.machines.borrow().contains_key(&self.name);
-        let known = self.shown_before.get().or_else(|| has_caught_up().then(|| self.shown_before.get_or_init(|| self.backlog.last())));
+        let has_caught_up =
+            || shared.was_ready.load(Ordering::Relaxed) && shared.machines.borrow().contains_key(&self.name);
+        let known = self
+            .shown_before
+            .get()
+            .or_else(|| has_caught_up().then(|| self.shown_before.get_or_init(|| self.backlog.last())));
         known.copied()
     }
 
     /// A repair may be over before anybody looks at the status, so damage is logged at once.
     fn narrate(&self, shared: &Shared, trouble: Option<&Trouble>) {
-        if let Some(Trouble::Unusable(reason)) = trouble.filter(|new| self.standing.borrow().trouble.as_ref() != Some(new)) {
+        if let Some(Trouble::Unusable(reason)) =
+            trouble.filter(|new| self.standing.borrow().trouble.as_ref() != Some(new))
+        {
             let text = format!("the state of {:?} is not usable, so this node fetches it again: {reason}", self.name);
             tracing::warn!(node = shared.settings.node_name, "{text}");
             shared.note(text, None);

@@ -62,8 +62,11 @@ impl DiskStateMachine for Notes {
 
 impl Notes {
     fn store(&mut self, bookmark: Bookmark, texts: Vec<String>) -> Result<(), DiskError> {
-        let (bytes, new) = (serde_json::to_vec(&(bookmark.to_bytes(), &texts)).unwrap(), self.file.with_extension("new"));
-        fs::write(&new, &bytes).and_then(|()| fs::rename(&new, &self.file)).map_err(|error| disk_error(&new, &error))?;
+        let (bytes, new) =
+            (serde_json::to_vec(&(bookmark.to_bytes(), &texts)).unwrap(), self.file.with_extension("new"));
+        fs::write(&new, &bytes)
+            .and_then(|()| fs::rename(&new, &self.file))
+            .map_err(|error| disk_error(&new, &error))?;
         (self.bytes, *self.texts.write().unwrap()) = (bytes, texts);
         Ok(())
     }

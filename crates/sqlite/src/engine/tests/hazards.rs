@@ -250,7 +250,6 @@ fn spoil_wal(folder: &std::path::Path) {
 }
 
 #[test]
-#[ignore = "aborts the process"]
 fn a_long_pattern_does_not_overflow_the_stack() {
     assert_alike(plain, &[&["SELECT printf('%.*c', 25000, 'a') LIKE replace(printf('%.*c', 24999, 'a'), 'a', '%a')"]]);
 }

@@ -178,7 +178,7 @@ impl Rig {
         self.host.end_snapshot(written).map(Result::unwrap).unwrap_or_else(|| {
             self.work();
             match self.host.poll_disks() {
-                Some(node::io::Input::SnapshotTaken(Ok(baseline))) => baseline,
+                Some(Unblocked::Taken(Ok(baseline))) => baseline,
                 other => panic!("{other:?}"),
             }
         })
