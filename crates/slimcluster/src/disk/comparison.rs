@@ -7,10 +7,9 @@ use slimcluster_core::machine::disk::Comparison;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::Bookmark;
-use super::transfer::peers;
 use crate::driver::DiskThread;
 use crate::spawn::boxed;
-use crate::{Cluster, Message, MessageError, Problem, ProblemKind};
+use crate::{Cluster, Message, MessageError, NodeId, Problem, ProblemKind};
 
 const SEND_EVERY: Duration = Duration::from_secs(1);
 
@@ -47,6 +46,12 @@ pub(super) fn start(cluster: &Cluster, name: &str, thread: &Arc<DiskThread>) -> 
         }
     }));
     Ok(())
+}
+
+/// The other nodes of the log.
+fn peers(cluster: &Cluster) -> Vec<NodeId> {
+    let view = cluster.shared().view.load();
+    view.configuration.nodes().iter().map(|node| node.id).filter(|id| *id != view.own).collect()
 }
 
 fn difference(name: &str, mut others: Vec<String>, mut equals: Vec<String>) -> Option<Problem> {

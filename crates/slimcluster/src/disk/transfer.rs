@@ -18,6 +18,8 @@ use crate::{Cluster, MessageError, NodeId, Receiving};
 const PIECE_WITHIN: Duration = Duration::from_secs(5);
 /// A peer needs a moment to make an image. After this time without one, the next peer is asked.
 const IMAGE_WITHIN: Duration = Duration::from_secs(2);
+/// One round must not take long, although a cluster may have thousands of members without a log.
+const SOURCES_MAX: usize = 64;
 const ASK_EVERY: Duration = Duration::from_millis(50);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(5);
 /// The part of an image waits this long for its transfer to continue. Then it is deleted.
@@ -28,13 +30,16 @@ pub(super) fn nonce(cluster: &Cluster) -> u64 {
     RandomState::new().hash_one(cluster.node_id())
 }
 
-/// The other nodes of the log that run. The leader comes last, because it has the most work.
-pub(super) fn peers(cluster: &Cluster) -> Vec<NodeId> {
+/// The members that may have an image, the best one first. The leader has the most work, so it comes after the other
+/// nodes of the log. But a node without a log knows only the founders, so it asks all other members, too.
+fn sources(cluster: &Cluster) -> Vec<NodeId> {
     let view = cluster.shared().view.load();
     let others = view.members.iter().filter(|member| !member.is_self && member.is_present() && !member.restarting);
-    let mut peers: Vec<NodeId> = others.map(|member| member.id).filter(|id| view.configuration.contains(*id)).collect();
-    peers.sort_by_key(|id| view.status.leader.as_ref().is_some_and(|leader| leader.id == *id));
-    peers
+    let mut sources: Vec<NodeId> = others.map(|member| member.id).collect();
+    let leads = |id: NodeId| view.status.leader.as_ref().is_some_and(|leader| leader.id == id);
+    sources.sort_by_key(|id| (!view.configuration.contains(*id) && !leads(*id), leads(*id)));
+    sources.truncate(SOURCES_MAX);
+    sources
 }
 
 /// Answers the requests of other nodes, and fetches an image whenever this node needs one.
@@ -115,7 +120,7 @@ impl Receiver {
                 Fetched::Nothing => {}
             }
             let Some(request) = request else { return Ok(()) };
-            let peer = source.choose(|| peers(&self.cluster));
+            let peer = source.choose(|| sources(&self.cluster));
             if source.has_asked_all {
                 self.show(None, Some("No other node has given it so far".to_owned()));
             }

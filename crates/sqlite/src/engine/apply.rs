@@ -19,9 +19,11 @@ pub(crate) const IMPORT_RUNS: &str = "an import is not complete: wait for it, or
 pub(crate) struct Handler {
     pub type_id: TypeId,
     pub(super) version: u32,
-    /// The outer error says that this build cannot read the command.
-    apply: fn(&[u8], &mut Transaction<'_>) -> Result<Result<Bytes, SqlError>, String>,
+    apply: Apply,
 }
+
+/// The outer error says that this build cannot read the command.
+type Apply = fn(&[u8], &mut Transaction<'_>) -> Result<Result<Bytes, SqlError>, String>;
 
 impl Handler {
     pub fn of<C: Command>() -> Self {

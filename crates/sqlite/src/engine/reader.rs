@@ -90,7 +90,7 @@ pub(super) fn collect(
     }
     let (mut found, mut result, mut bytes) = (statement.raw_query(), Rows::default(), 0);
     // The names are read after the first step, because a change of the schema may have changed them.
-    let names = |statement: &rusqlite::Statement<'_>| statement.column_names().into_iter().map(str::to_owned).collect();
+    let names = |statement: &rusqlite::Statement<'_>| statement.column_names().map(str::to_owned).collect();
     while let Some(row) = found.next()? {
         if result.columns.is_empty() {
             result.columns = names(row.as_ref());

@@ -168,12 +168,16 @@ pub(super) fn check_text(sql: &str) -> Result<(), SqlError> {
         "VACUUM is not allowed, because it may change rowids; later rows reuse the free pages"
     } else if sql.trim_start().starts_with(OWN_MARK) {
         "a statement must not begin with the comment of SlimCluster"
-    } else if sql.contains('\0') {
-        "the SQL has a NUL character, after which SQLite would ignore the rest: pass such a text as a parameter"
     } else {
-        return Ok(());
+        return check_characters(sql);
     };
     Err(SqlError::new(SqlErrorKind::NotAllowed, reason))
+}
+
+pub(super) fn check_characters(sql: &str) -> Result<(), SqlError> {
+    let reason =
+        "the SQL has a NUL character, after which SQLite would ignore the rest: pass such a text as a parameter";
+    if sql.contains('\0') { Err(SqlError::new(SqlErrorKind::NotAllowed, reason)) } else { Ok(()) }
 }
 
 fn first_word(mut sql: &str) -> &str {

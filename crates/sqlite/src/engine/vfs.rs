@@ -37,7 +37,7 @@ thread_local! {
     static NOW: Cell<Option<i64>> = const { Cell::new(None) };
     static HAS_ASKED_FOR_ZONE: Cell<bool> = const { Cell::new(false) };
     static SORTED_BYTES: Cell<u64> = const { Cell::new(0) };
-    static DATABASE: RefCell<PathBuf> = const { RefCell::new(PathBuf::new()) };
+    static DATABASE: RefCell<PathBuf> = RefCell::default();
     static TROUBLE: RefCell<Option<DiskError>> = const { RefCell::new(None) };
 }
 

@@ -114,6 +114,7 @@ impl<'a> Work<'a> {
 
     /// Runs the statements of a migration. If it switches foreign keys off, they are checked at its end.
     pub(super) fn script(&mut self, sql: &str) -> Result<(), SqlError> {
+        rules::check_characters(sql)?;
         let (writer, mut is_unchecked) = (self.writer, false);
         // Editors on Windows begin a file with this mark.
         let mut statements = rusqlite::Batch::new(&writer.connection, sql.trim_start_matches('\u{feff}'));

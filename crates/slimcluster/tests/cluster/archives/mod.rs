@@ -188,7 +188,8 @@ async fn every_backup_is_restored_whole_with_its_locks_and_schedules() {
         make_only_voter(&mut wal, NodeId(3), "n1", WallTime(0)).unwrap();
         drop(wal);
         assert_eq!([archive.version_of_file("backup"), archive.version("n1")], [version; 2], "{}", archive.name);
-        let builder = shop::node(&MemoryNetwork::new(), archive.directory.path(), 1, archive.serialization());
+        let network = MemoryNetwork::new();
+        let builder = shop::node(&network, archive.directory.path(), 1, archive.serialization());
         let nodes = archive.start_with(vec![builder.consensus(Raft::nodes(1))]).await;
         archive.assert_whole(&nodes[0]).await;
 
@@ -200,6 +201,15 @@ async fn every_backup_is_restored_whole_with_its_locks_and_schedules() {
         assert!(cluster.lock("first").try_acquire().await.unwrap().is_none(), "{}", archive.name);
         let token = within("a lock of a dead process", cluster.lock("first of a process").acquire()).await.unwrap();
         assert!(token.fencing_token() > archive.expected("services.json").unwrap()["holders"][2][2].as_u64().unwrap());
+
+        // A new node knows only the founders, and none of them is left to give it the state on disk.
+        if let Some(expected) = archive.expected("notes.json") {
+            fs::remove_dir_all(archive.path("n2")).unwrap();
+            let joined = archive.start(&network, &[2]).await;
+            let notes = archive.notes.lock().unwrap().last().unwrap().clone();
+            assert_eq!(serde_json::to_value(&**notes.latest().await.unwrap()).unwrap(), expected);
+            kill(joined).await;
+        }
         kill(nodes).await;
     })
     .await;

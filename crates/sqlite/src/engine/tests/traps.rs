@@ -158,13 +158,14 @@ fn a_migration_runs_once_and_may_rebuild_a_table() {
         migration(1, &first.replace('\n', "\r\n")),
         migration(1, "CREATE TABLE other (a)"),
         migration(3, "PRAGMA foreign_keys = OFF; DELETE FROM p"),
+        migration(3, "CREATE TABLE other (a);\0 CREATE TABLE lost (a)"),
         migration(3, rebuild),
         migration(2, "CREATE TABLE other (a)"),
         sql(&["INSERT INTO c VALUES (2)"]),
     ];
     assert_eq!(
         kinds(trial.apply(&batch)),
-        [None, Some(Invalid), Some(Constraint), None, Some(Invalid), Some(Constraint)]
+        [None, Some(Invalid), Some(Constraint), Some(NotAllowed), None, Some(Invalid), Some(Constraint)]
     );
     assert_eq!(numbers(&trial, "SELECT p FROM c"), [1]);
 }
