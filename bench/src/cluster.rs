@@ -43,7 +43,8 @@ impl Cluster {
 
     pub async fn start_as(system: System, layout: Layout) -> Result<Cluster> {
         let mut cluster = Cluster { system, layout, folder: empty_folder()?, nodes: Vec::new(), leader: 0 };
-        let processes = if layout == Layout::OneProcess || system == System::Axum { 1 } else { 3 };
+        let is_alone = layout == Layout::OneProcess || matches!(system, System::Axum | System::SqlAlone);
+        let processes = if is_alone { 1 } else { 3 };
         for _ in 0..processes {
             cluster.add()?;
         }
@@ -118,6 +119,14 @@ impl Cluster {
         Ok(kib.ok_or("the system does not say how much memory a process has")?.parse()?)
     }
 
+    /// The bytes that a node has read from files since its start, also from the page cache.
+    pub fn read_bytes(&self, number: u16) -> Result<u64> {
+        let process = self.nodes[usize::from(number) - 1].child.id();
+        let counts = fs::read_to_string(format!("/proc/{process}/io"))?;
+        let bytes = counts.lines().find_map(|line| line.strip_prefix("rchar: "));
+        Ok(bytes.ok_or("the system does not say how much a process has read")?.parse()?)
+    }
+
     /// From now on, `VmHWM` counts anew.
     pub fn forget_memory_peak(&self, number: u16) -> Result<()> {
         let process = self.nodes[usize::from(number) - 1].child.id();
@@ -190,10 +199,21 @@ impl Cluster {
     }
 
     pub fn order<A: DeserializeOwned>(&mut self, number: u16, order: Order) -> Result<A> {
-        let Process { orders, answers, .. } = &mut self.nodes[usize::from(number) - 1];
-        writeln!(orders, "{}", serde_json::to_string(&order)?)?;
+        writeln!(self.nodes[usize::from(number) - 1].orders, "{}", serde_json::to_string(&order)?)?;
+        self.answer(number)
+    }
+
+    /// All nodes carry out the order at the same time.
+    pub fn order_all<A: DeserializeOwned>(&mut self, order: Order) -> Result<Vec<A>> {
+        for node in &mut self.nodes {
+            writeln!(node.orders, "{}", serde_json::to_string(&order)?)?;
+        }
+        (1..=self.nodes.len() as u16).map(|number| self.answer(number)).collect()
+    }
+
+    fn answer<A: DeserializeOwned>(&mut self, number: u16) -> Result<A> {
         let mut answer = String::new();
-        if answers.read_line(&mut answer)? == 0 {
+        if self.nodes[usize::from(number) - 1].answers.read_line(&mut answer)? == 0 {
             return Err(format!("node {number} of {} has ended", self.system).into());
         }
         Ok(serde_json::from_str(&answer)?)
@@ -261,8 +281,11 @@ pub async fn until<T>(attempt: impl AsyncFn() -> Option<T>) -> Result<T> {
 
 impl Process {
     fn start(system: System, layout: Layout, number: u16, folder: &Path, keys: Option<&str>) -> io::Result<Process> {
-        let mut command =
-            if system == System::Etcd { etcd(number, folder) } else { node(system, layout, number, folder)? };
+        let mut command = match system {
+            System::Etcd => etcd(number, folder),
+            System::Hiqlite => hiqlite(number, folder),
+            _ => node(system, layout, number, folder)?,
+        };
         keys.map(|keys| command.env("SLIMCLUSTER_KEY", keys));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let orders = child.stdin.take().expect("the input is piped");
@@ -285,6 +308,17 @@ fn node(system: System, layout: Layout, number: u16, folder: &Path) -> io::Resul
     let mut command = Command::new(std::env::current_exe()?);
     command.arg("node").arg(system.to_string()).arg(format!("{layout:?}")).arg(number.to_string()).arg(folder);
     Ok(command)
+}
+
+/// The program of the workspace `bench/hiqlite`.
+pub fn hiqlite_program() -> &'static Path {
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/hiqlite/target/release/slimcluster-bench-hiqlite"))
+}
+
+fn hiqlite(number: u16, folder: &Path) -> Command {
+    let mut command = Command::new(hiqlite_program());
+    command.arg(number.to_string()).arg(folder);
+    command
 }
 
 fn etcd(number: u16, folder: &Path) -> Command {

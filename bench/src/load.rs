@@ -13,7 +13,7 @@ pub const KEYS: u32 = 10_000;
 pub const VALUE: &[u8] = &[b'x'; 64 << 10];
 /// A client waits for this time after an error.
 const PAUSE: Duration = Duration::from_millis(10);
-const WARM_UP: Duration = Duration::from_secs(1);
+pub const WARM_UP: Duration = Duration::from_secs(1);
 
 /// The command that all systems execute.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -17,6 +17,7 @@ mod queue;
 mod rolling;
 mod shards;
 mod slim;
+mod sql;
 mod swap;
 mod transfer;
 mod watching;
@@ -75,6 +76,8 @@ enum Args {
     Broadcast,
     /// The work queue: beside commands, RabbitMQ and PostgreSQL, at rest, and with a million waiting jobs.
     Queue(queue::Plan),
+    /// SQLite on every copy: beside hiqlite and bare SQLite, and with 5 GiB of rows.
+    Sql(sql::Plan),
     /// One process of a cluster. The benchmark starts it.
     #[command(hide = true)]
     Node { system: System, layout: Layout, number: u16, folder: PathBuf },
@@ -87,6 +90,13 @@ enum System {
     SubmitAll,
     /// SlimCluster, with queues.
     Queue,
+    /// SlimCluster, with a database.
+    Sql,
+    /// The same with one voter. Further nodes are learners.
+    SqlAlone,
+    /// Processes with SQLite that do not know each other.
+    Sqlite,
+    Hiqlite,
     Ceiling,
     /// The ceiling that applies each command to a state.
     Applying,
@@ -129,6 +139,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::Watching => watching::run().await,
         Args::Shards => shards::run().await,
         Args::Queue(plan) => queue::run(&plan).await,
+        Args::Sql(plan) => sql::run(&plan).await,
         Args::Node { system, layout, number, folder } => match system {
             Slimcluster | SubmitAll => slim::run(layout, number, &folder, false).await,
             Queue => slim::run(layout, number, &folder, true).await,
@@ -137,7 +148,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             Axum => node::obey(number, ceiling::Plain::default()).await,
             Openraft => openraft_node::run(layout, number, &folder).await,
             Openraft09 => openraft_node::old::run().await,
-            Etcd => Err("etcd is a program of its own".into()),
+            System::Sql => sql::inside::run(number, &folder, 3).await,
+            System::SqlAlone => sql::inside::run(number, &folder, 1).await,
+            System::Sqlite => sql::bare::run(&folder).await,
+            Etcd | System::Hiqlite => Err(format!("{system} is another program").into()),
         },
     }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use crate::load::{self, Client, Put, Work};
-use crate::queue;
+use crate::{queue, sql};
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Order {
@@ -27,6 +27,8 @@ pub enum Order {
     /// The node holds or awaits the same lock as the others, until it ends.
     WantLock,
     Queue(queue::inside::Order),
+    Sql(sql::inside::Order),
+    Sqlite(sql::bare::Order),
 }
 
 /// Where the three nodes run, and where they keep their logs.

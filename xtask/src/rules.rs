@@ -85,7 +85,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("examples/servers", &["slimcluster"]),
     ("examples/sql", &["slimcluster", "slimcluster-options", "slimcluster-sqlite"]),
     ("examples/webhooks", &["slimcluster", "slimcluster-options", "slimcluster-queue", "slimcluster-sqlite"]),
-    ("bench", &["slimcluster", "slimcluster-queue"]),
+    ("bench", &["slimcluster", "slimcluster-queue", "slimcluster-sqlite"]),
 ];
 /// Only `slimcluster` and the packages above it may use these crates, even in tests.
 const RUNTIMES: &[&str] = &["tokio", "async-std", "smol", "futures", "hyper", "axum", "tower", "mio", "socket2"];
