@@ -1,4 +1,4 @@
-//! `slimcluster recover`, `backup`, `restore` and `extract`: a cluster continues from one surviving store, or from a file.
+//! `slimcluster recover`, `backup`, `restore` and `extract`: a cluster continues from one surviving store or a file.
 
 use std::cell::Cell;
 use std::fmt::Display;

@@ -53,6 +53,19 @@ impl fmt::Debug for Error {
     }
 }
 
+/// Lets `?` work in a function that returns [`slimcluster::Result`]. An HTTP handler should return this crate's error
+/// instead, because an error of SQL would become a 500.
+impl From<Error> for slimcluster::Error {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Submit(error) => error.into(),
+            Error::Read(error) => error.into(),
+            Error::Attach(error) => error.into(),
+            error => std::io::Error::other(error).into(),
+        }
+    }
+}
+
 /// The database has refused SQL or a command. Every node gives the same answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]

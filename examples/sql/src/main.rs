@@ -81,7 +81,7 @@ fn with_consistency(db: Database, options: Option<String>) -> Result<Database, R
 #[tokio::main]
 async fn serve(options: Options) -> slimcluster::Result<()> {
     let cluster = options.builder()?.start().await?;
-    let db = Database::builder("main").attach(&cluster).await.map_err(std::io::Error::other)?;
+    let db = Database::builder("main").attach(&cluster).await?;
     let app = Router::new()
         .route("/sql/execute", post(execute))
         .route("/sql/query", post(query))

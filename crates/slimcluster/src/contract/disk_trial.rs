@@ -73,8 +73,8 @@ impl<M: DiskStateMachine> Trial<M> {
         replies
     }
 
-    /// Drops the machine, lets `change` work on its folder, and opens a new one. All commands come again, as from a log.
-    /// Returns how many of them the machine has applied again.
+    /// Drops the machine, lets `change` work on its folder, and opens a new one. All commands come again, as from a
+    /// log. Returns how many of them the machine has applied again.
     pub fn restart(&mut self, change: impl FnOnce(&Path)) -> usize {
         self.process = None;
         change(self.files().folder());

@@ -99,7 +99,7 @@ impl Files {
             self.end_image();
             self.pool.end_queries();
         }
-        // SQLite reuses the WAL only at a moment without a query in it. After some checkpoints in vain, it waits for one.
+        // SQLite reuses the WAL only while no query reads it. After some checkpoints in vain, it waits for the queries.
         let mode = if pages >= 3 * CHECKPOINT_AFTER_PAGES { "RESTART" } else { "PASSIVE" };
         self.checkpoint(writer, mode).map(drop)
     }

@@ -7,7 +7,7 @@
 //! | the clock, random numbers | both come from the log (`vfs`, `functions`) |
 //! | the time zone, the version, the connection's history | the functions fail or are replaced (`vfs`, `functions`) |
 //! | settings, other files, transaction control | the SQL is refused (`rules`) |
-//! | the batch in which a command lies | a savepoint for each command, and a second try if SQLite undoes more (`batch`) |
+//! | the batch in which a command lies | a savepoint each, and a second try if SQLite undoes more (`batch`) |
 //! | the speed of a node | limits count steps and bytes, never time (`work`) |
 //! | a plan that depends on earlier statements | a new connection after each change of the schema (`writer`) |
 //! | the disk of one node | its errors are never replies (`fault`), and each page has a checksum (`vfs`) |

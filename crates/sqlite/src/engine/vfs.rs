@@ -4,7 +4,7 @@
 //!   SQLite sees zeros there, so its own checksums of the WAL stay right.
 //! * During a command, the clock is that of the log, and the time zone is unknown.
 //! * Temporary files are beside the database, because a container often has no other folder to write in.
-//! * A failure of a file is noted, so that it is never mistaken for an error of the SQL.
+//! * A failure of a file is noted, so that it never counts as an error of the SQL.
 //!
 //! Only the connections of this crate use the layer. SQLite calls it on the thread of the statement.
 
@@ -135,7 +135,7 @@ fn system() -> *mut ffi::sqlite3_vfs {
             ..*system
         };
         ffi::sqlite3_vfs_register(Box::into_raw(Box::new(ours)), 0);
-        // SQLite has no other hook for the time zone. It serves the whole process, and changes nothing outside commands.
+        // This is the only hook for the time zone. It serves the whole process, and changes nothing outside commands.
         let local_time: unsafe extern "C" fn(*const c_void, *mut c_void) -> c_int = local_time;
         ffi::sqlite3_test_control(ffi::SQLITE_TESTCTRL_LOCALTIME_FAULT, 2 as c_int, local_time);
         system.expose_provenance()
