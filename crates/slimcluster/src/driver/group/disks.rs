@@ -1,6 +1,7 @@
 //! The state machines on disk of one node.
 
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -23,7 +24,8 @@ pub(crate) struct Disks {
 struct OfNode {
     folder: Option<PathBuf>,
     durability: Durability,
-    wake_host: Box<dyn Fn() + Send + Sync>,
+    /// It only sends on a channel. The handles of a node must stay unwind safe.
+    wake_host: AssertUnwindSafe<Box<dyn Fn() + Send + Sync>>,
 }
 
 #[derive(Default)]
@@ -49,7 +51,7 @@ impl Disks {
         durability: Durability,
         wake_host: Box<dyn Fn() + Send + Sync>,
     ) {
-        self.node.get_or_init(|| OfNode { folder, durability, wake_host });
+        self.node.get_or_init(|| OfNode { folder, durability, wake_host: AssertUnwindSafe(wake_host) });
     }
 
     /// The files of a machine. A node whose log is in memory keeps them in the system's temporary folder.
@@ -79,7 +81,7 @@ impl Disks {
     }
 
     pub(super) fn wake_host(&self) {
-        self.node.get().into_iter().for_each(|node| (node.wake_host)());
+        self.node.get().into_iter().for_each(|node| (node.wake_host.0)());
     }
 
     pub(super) fn on_durable(&self, index: Index) {
