@@ -145,15 +145,20 @@ impl Sql {
 
 async fn insert_steadily(database: Database, mut ended: oneshot::Receiver<()>) -> Latencies {
     let (mut ticks, mut inserts) = (tokio::time::interval(STEADY_INTERVAL), JoinSet::new());
+    let mut outcomes = Vec::new();
     loop {
         ticks.tick().await;
+        // A finished task keeps its memory until it is joined, and that would count as memory of the node.
+        while let Some(outcome) = inserts.try_join_next() {
+            outcomes.push(outcome.expect("an insert does not panic"));
+        }
         let (database, sent) = (database.clone(), Instant::now());
         inserts.spawn(async move { (database.execute(INSERT, (BODY,)).await.is_ok(), sent.elapsed()) });
         if ended.try_recv() != Err(oneshot::error::TryRecvError::Empty) {
             break;
         }
     }
-    let outcomes = inserts.join_all().await;
+    outcomes.extend(inserts.join_all().await);
     let times_ms: Vec<f64> = outcomes.iter().map(|(_, time)| time.as_secs_f64() * 1e3).collect();
     let [p50_ms, p99_ms, max_ms] = [50, 99, 100].map(|percent| percentile(times_ms.clone(), percent));
     Latencies { p50_ms, p99_ms, max_ms, errors: outcomes.iter().filter(|(is_ok, _)| !is_ok).count() as u64 }
