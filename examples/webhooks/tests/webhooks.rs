@@ -164,11 +164,12 @@ async fn each_customer_gets_twenty_events_per_second_and_a_history_in_pages() {
     ok(world.test[0], "POST", "/v1/queues/deliveries/resume", "").await;
     world.wait_for_jobs("finished", 82).await;
 
-    // A slow machine only makes an arrival later.
+    // The queue spaces the starts by 50 ms, and lets each be up to 20 ms early. A slow machine only makes them later.
     let (anna, bob) = (world.arrivals_of("anna"), world.arrivals_of("bob"));
     assert_eq!((anna.len(), bob.len()), (61, 21));
     for (number, arrival) in anna.iter().enumerate().chain(bob.iter().enumerate()) {
-        assert!(arrival.at - begin >= Duration::from_millis(49 * number as u64), "{number} is early: {arrival:?}");
+        let earliest = Duration::from_millis((50 * number as u64).saturating_sub(20));
+        assert!(arrival.at - begin >= earliest, "{number} is early: {arrival:?}");
     }
     assert!(bob[20].at < anna[60].at, "bob has waited for anna");
 
