@@ -92,7 +92,7 @@ pub struct FolderLock {
 
 impl Drop for FolderLock {
     fn drop(&mut self) {
-        // Nobody is left to hear of a failure.
+        // A drop cannot report a failure. The folder then stays behind.
         let _ = self.to_delete.as_ref().map(fs::remove_dir_all);
         // A child process may share the descriptor, so closing it is not enough.
         let _ = rustix::fs::flock(&self.folder, FlockOperation::Unlock);

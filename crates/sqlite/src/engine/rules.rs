@@ -15,7 +15,7 @@ const PRAGMAS: &str = "PRAGMA is not allowed, because all nodes need the same se
 const OTHER_FILES: &str = "ATTACH and DETACH are not allowed, because other files are not on every node";
 const TEMPORARY: &str = "temporary objects are not allowed, because a restart of one node would lose them";
 
-/// Who has written a statement.
+/// The author of a statement decides which rules hold for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Author {
     #[default]

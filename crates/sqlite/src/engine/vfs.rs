@@ -258,7 +258,7 @@ fn note_failure(code: c_int) -> c_int {
 }
 
 fn note(error: DiskError) {
-    // The access fails only while the thread ends. Nobody asks then.
+    // The access fails only while the thread ends, when no statement runs any more.
     let _ = TROUBLE.try_with(|trouble| trouble.replace_with(|first| first.take().or(Some(error))));
 }
 
