@@ -4,15 +4,12 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use http::Method;
-use http::uri::PathAndQuery;
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-use tonic::client::Grpc;
-use tonic::transport::{Channel, Endpoint};
-use tonic_prost::ProstCodec;
 
+use crate::etcd::client::Etcd;
 use crate::load::{Client, Put};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -79,77 +76,5 @@ impl Client for Http {
 
     async fn get(&mut self, key: u32) -> Result<(), String> {
         self.call(Method::GET, &format!("/{key}"), Bytes::new()).await.map(drop).map_err(|error| error.to_string())
-    }
-}
-
-#[derive(Clone)]
-pub struct Etcd(Grpc<Channel>);
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct PutRequest {
-    #[prost(bytes = "vec", tag = "1")]
-    key: Vec<u8>,
-    #[prost(bytes = "bytes", tag = "2")]
-    value: Bytes,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct RangeRequest {
-    #[prost(bytes = "vec", tag = "1")]
-    key: Vec<u8>,
-}
-
-/// The benchmark ignores the fields of this answer.
-#[derive(Clone, PartialEq, prost::Message)]
-struct Response {}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct StatusRequest {}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct StatusResponse {
-    #[prost(message, tag = "1")]
-    header: Option<ResponseHeader>,
-    #[prost(uint64, tag = "4")]
-    leader: u64,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct ResponseHeader {
-    #[prost(uint64, tag = "2")]
-    member_id: u64,
-}
-
-impl Etcd {
-    pub async fn connect(address: String) -> Result<Etcd, tonic::transport::Error> {
-        Ok(Etcd(Grpc::new(Endpoint::from_shared(address)?.tcp_nodelay(true).connect().await?)))
-    }
-
-    pub async fn is_leader(&mut self) -> Result<bool, String> {
-        let status: StatusResponse = self.call("/etcdserverpb.Maintenance/Status", StatusRequest {}).await?;
-        Ok(status.header.is_some_and(|header| header.member_id == status.leader))
-    }
-
-    async fn call<Q, A>(&mut self, method: &'static str, request: Q) -> Result<A, String>
-    where
-        Q: prost::Message + 'static,
-        A: prost::Message + Default + 'static,
-    {
-        self.0.ready().await.map_err(|error| error.to_string())?;
-        let (request, codec) = (tonic::Request::new(request), ProstCodec::<Q, A>::default());
-        let response = self.0.unary(request, PathAndQuery::from_static(method), codec).await;
-        response.map(tonic::Response::into_inner).map_err(|error| error.to_string())
-    }
-}
-
-impl Client for Etcd {
-    async fn put(&mut self, put: Put) -> Result<(), String> {
-        let request = PutRequest { key: put.key.to_string().into_bytes(), value: put.value };
-        self.call("/etcdserverpb.KV/Put", request).await.map(|Response {}| ())
-    }
-
-    async fn get(&mut self, key: u32) -> Result<(), String> {
-        let request = RangeRequest { key: key.to_string().into_bytes() };
-        self.call("/etcdserverpb.KV/Range", request).await.map(|Response {}| ())
     }
 }

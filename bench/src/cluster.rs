@@ -12,14 +12,16 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::System;
-use crate::clients::{Etcd, Http, Outside};
+use crate::clients::{Http, Outside};
+use crate::etcd::agent;
+use crate::etcd::client::Etcd;
 use crate::load::{self, Figures, Work};
 use crate::node::{self, Layout, Order};
 
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// The connections that the clients of etcd share. gRPC carries many requests on each.
-const ETCD_CONNECTIONS: usize = 8;
+pub const ETCD_CONNECTIONS: usize = 8;
 
 /// The running processes of one system. Dropping this value stops them.
 pub struct Cluster {
@@ -79,19 +81,13 @@ impl Cluster {
         Ok(Duration::from_nanos(fs::read_dir(format!("/proc/{process}/task"))?.flatten().filter_map(nanos).sum()))
     }
 
-    /// The processor time of all nodes and of this process, which may run the clients. It includes threads that have
-    /// ended, but counts in steps of 10 ms.
+    /// The processor time of all nodes and of this process, which may run the clients.
     pub fn total_processor_time(&self) -> Result<Duration> {
-        let mut ticks = 0;
-        for process in self.nodes.iter().map(|node| node.child.id()).chain([std::process::id()]) {
-            let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
-            let (_, after_name) = stat.rsplit_once(") ").ok_or("the system does not describe a process")?;
-            // These are the fields `utime` and `stime`.
-            for field in after_name.split(' ').skip(11).take(2) {
-                ticks += field.parse::<u64>()?;
-            }
-        }
-        Ok(Duration::from_millis(10 * ticks))
+        Ok(self.nodes_processor_time()? + own_processor_time()?)
+    }
+
+    pub fn nodes_processor_time(&self) -> Result<Duration> {
+        self.nodes.iter().map(|node| processor_time_of(node.child.id())).sum()
     }
 
     pub fn kill(&mut self, number: u16) -> Result<()> {
@@ -171,28 +167,28 @@ impl Cluster {
 
     /// Runs the clients in this process if `is_outside`, else in the leader's process. Clients of etcd always run here.
     pub async fn measure(&mut self, clients: usize, work: Work, seconds: u64, is_outside: bool) -> Result<Figures> {
-        if is_outside || self.system == System::Etcd {
+        if is_outside || self.system.speaks_etcd() {
             return Ok(load::run(self.connect(self.leader, clients).await?, work, seconds).await);
         }
         self.order(self.leader, Order::Load { clients, work, seconds })
     }
 
     pub async fn connect(&self, number: u16, clients: usize) -> Result<Vec<Outside>> {
-        if self.system != System::Etcd {
+        if !self.system.speaks_etcd() {
             return Ok(connect(number, clients).await?.into_iter().map(Outside::Http).collect());
         }
         let mut connections = Vec::new();
         for _ in 0..clients.min(ETCD_CONNECTIONS) {
-            connections.push(Etcd::connect(etcd_address(number)).await?);
+            connections.push(Etcd::connect(node::client_address(number)).await?);
         }
         Ok(connections.into_iter().cycle().take(clients).map(Outside::Etcd).collect())
     }
 
     async fn is_leader(&mut self, number: u16) -> Result<bool> {
-        if self.system != System::Etcd {
+        if !self.system.speaks_etcd() {
             return self.order(number, Order::AreYouLeader);
         }
-        match Etcd::connect(etcd_address(number)).await {
+        match Etcd::connect(node::client_address(number)).await {
             Ok(mut etcd) => Ok(etcd.is_leader().await.unwrap_or(false)),
             Err(_) => Ok(false),
         }
@@ -218,6 +214,18 @@ impl Cluster {
         }
         Ok(serde_json::from_str(&answer)?)
     }
+}
+
+pub fn own_processor_time() -> Result<Duration> {
+    processor_time_of(std::process::id())
+}
+
+/// The time includes threads that have ended, but counts in steps of 10 ms.
+fn processor_time_of(process: u32) -> Result<Duration> {
+    let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
+    let (_, after_name) = stat.rsplit_once(") ").ok_or("the system does not describe a process")?;
+    // These are the fields `utime` and `stime`.
+    after_name.split(' ').skip(11).take(2).map(|ticks| Ok(Duration::from_millis(10 * ticks.parse::<u64>()?))).sum()
 }
 
 /// The folder for the data of one round. It is beside the program, because temporary folders are often in memory.
@@ -283,6 +291,7 @@ impl Process {
     fn start(system: System, layout: Layout, number: u16, folder: &Path, keys: Option<&str>) -> io::Result<Process> {
         let mut command = match system {
             System::Etcd => etcd(number, folder),
+            System::Agent => agent::command(number, folder)?,
             System::Hiqlite => hiqlite(number, folder),
             _ => node(system, layout, number, folder)?,
         };

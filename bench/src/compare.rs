@@ -54,18 +54,21 @@ impl Plan {
         }
     }
 
-    /// The systems in the order of their measurements.
     fn turns(&self, systems: &[System]) -> Vec<System> {
-        let mut systems = systems.to_vec();
-        systems.retain(|system| self.only.is_empty() || self.only.contains(system));
-        if systems.contains(&System::Etcd)
-            && Command::new("etcd").arg("--version").stdout(Stdio::null()).status().is_err()
-        {
-            eprintln!("etcd is left out, because it is not installed (Debian's package is called etcd-server)");
-            systems.retain(|system| *system != System::Etcd);
-        }
-        systems.repeat(self.rounds)
+        turns(systems, &self.only, self.rounds)
     }
+}
+
+/// The systems in the order of their measurements.
+pub fn turns(systems: &[System], only: &[System], rounds: usize) -> Vec<System> {
+    let mut systems = systems.to_vec();
+    systems.retain(|system| only.is_empty() || only.contains(system));
+    if systems.contains(&System::Etcd) && Command::new("etcd").arg("--version").stdout(Stdio::null()).status().is_err()
+    {
+        eprintln!("etcd is left out, because it is not installed (Debian's package is called etcd-server)");
+        systems.retain(|system| *system != System::Etcd);
+    }
+    systems.repeat(rounds)
 }
 
 /// The figures of one measurement, by column.
@@ -97,6 +100,16 @@ impl<S: Copy + Display + Ord> Table<S> {
         self.rounds.entry((clients, system)).or_default().push(row);
     }
 
+    /// The numbers that a system was measured with, in ascending order.
+    pub fn numbers(&self, system: S) -> Vec<usize> {
+        self.rounds.keys().filter(|key| key.1 == system).map(|key| key.0).collect()
+    }
+
+    pub fn median(&self, number: usize, system: S, column: &str) -> Option<f64> {
+        let cell = |row: &Row| Some(row.iter().find(|cell| cell.0 == column)?.1);
+        self.rounds.get(&(number, system))?.iter().map(cell).collect::<Option<_>>().map(median)
+    }
+
     /// Errors are added up, because a median would hide them.
     pub fn print_medians(&self) {
         let Some(widest) = self.rounds.values().flatten().max_by_key(|row| row.len()) else { return };
@@ -119,7 +132,7 @@ impl<S: Copy + Display + Ord> Table<S> {
         let rate =
             |clients, system| Some(median(self.rounds.get(&(clients, system))?.iter().map(|row| row[0].1).collect()));
         let others: BTreeSet<S> = self.rounds.keys().map(|key| key.1).filter(|system| *system != subject).collect();
-        let own: Vec<_> = self.rounds.keys().filter(|key| key.1 == subject).map(|key| key.0).collect();
+        let own = self.numbers(subject);
         if others.is_empty() || own.is_empty() {
             return;
         }
@@ -265,7 +278,7 @@ pub async fn recovery(plan: &Plan) -> Result<()> {
     Ok(())
 }
 
-async fn await_read(cluster: &Cluster, number: u16) -> Result<()> {
+pub async fn await_read(cluster: &Cluster, number: u16) -> Result<()> {
     let read = async || cluster.connect(number, 1).await.ok()?[0].get(0).await.ok();
     until(async || tokio::time::timeout(Duration::from_millis(200), read()).await.ok()?).await
 }

@@ -7,6 +7,7 @@ mod clients;
 mod cluster;
 mod compare;
 mod coordination;
+mod etcd;
 mod growth;
 mod handover;
 mod journal;
@@ -78,6 +79,8 @@ enum Args {
     Queue(queue::Plan),
     /// SQLite on every copy: beside hiqlite and bare SQLite, and with 5 GiB of rows.
     Sql(sql::Plan),
+    /// `slimcluster agent --etcd` beside etcd, with the same gRPC client.
+    Etcd(etcd::Plan),
     /// One process of a cluster. The benchmark starts it.
     #[command(hide = true)]
     Node { system: System, layout: Layout, number: u16, folder: PathBuf },
@@ -103,6 +106,8 @@ enum System {
     Axum,
     Openraft,
     Openraft09,
+    /// The program `slimcluster agent`, with the protocol of etcd.
+    Agent,
     Etcd,
 }
 
@@ -140,6 +145,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::Shards => shards::run().await,
         Args::Queue(plan) => queue::run(&plan).await,
         Args::Sql(plan) => sql::run(&plan).await,
+        Args::Etcd(plan) => etcd::run(&plan),
         Args::Node { system, layout, number, folder } => match system {
             Slimcluster | SubmitAll => slim::run(layout, number, &folder, false).await,
             Queue => slim::run(layout, number, &folder, true).await,
@@ -151,8 +157,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             System::Sql => sql::inside::run(number, &folder, 3).await,
             System::SqlAlone => sql::inside::run(number, &folder, 1).await,
             System::Sqlite => sql::bare::run(&folder).await,
-            Etcd | System::Hiqlite => Err(format!("{system} is another program").into()),
+            Etcd | System::Agent | System::Hiqlite => Err(format!("{system} is another program").into()),
         },
+    }
+}
+
+impl System {
+    fn speaks_etcd(self) -> bool {
+        matches!(self, System::Agent | System::Etcd)
     }
 }
 

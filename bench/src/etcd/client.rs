@@ -1,0 +1,157 @@
+//! A gRPC client of etcd's protocol. It uses HTTP/2 directly, because it shares the processor with the servers.
+
+use std::net::SocketAddr;
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
+use http::{HeaderMap, HeaderValue, Uri, header};
+use prost::Message;
+use tokio::net::TcpStream;
+
+use super::messages::{
+    PutRequest, RangeRequest, RangeResponse, RequestOp, StatusResponse, TxnRequest, WatchCreateRequest, WatchRequest,
+    WatchResponse,
+};
+use crate::load::{Client, Put};
+
+/// A message begins with a flag for compression and four bytes of length.
+const PREFIX_BYTES: usize = 5;
+/// The window of etcd's own client grows to this size.
+const WINDOW_BYTES: u32 = 16 << 20;
+
+/// Clones share one connection.
+#[derive(Clone)]
+pub struct Etcd(SendRequest<Bytes>);
+
+/// One stream with any number of watchers.
+pub struct Watch {
+    _requests: SendStream<Bytes>,
+    answers: Answers,
+}
+
+struct Answers {
+    body: RecvStream,
+    buffer: BytesMut,
+}
+
+impl Etcd {
+    pub async fn connect(address: SocketAddr) -> Result<Etcd, Box<dyn std::error::Error>> {
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        let mut builder = h2::client::Builder::new();
+        builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+        let (client, connection) = builder.handshake(stream).await?;
+        tokio::spawn(connection);
+        Ok(Etcd(client))
+    }
+
+    pub async fn is_leader(&mut self) -> Result<bool, String> {
+        let status: StatusResponse = self.call("http://localhost/etcdserverpb.Maintenance/Status", ()).await?;
+        Ok(status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader))
+    }
+
+    pub async fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, String> {
+        self.call("http://localhost/etcdserverpb.KV/Range", request).await
+    }
+
+    pub async fn transact(&mut self, puts: impl Iterator<Item = PutRequest>) -> Result<(), String> {
+        let success = puts.map(|put| RequestOp { put: Some(put) }).collect();
+        self.call("http://localhost/etcdserverpb.KV/Txn", TxnRequest { success }).await
+    }
+
+    /// Returns when the server has created all watchers.
+    pub async fn watch(&mut self, key: u32, watchers: usize) -> Result<Watch, String> {
+        let (response, mut requests) = self.open("http://localhost/etcdserverpb.Watch/Watch").await?;
+        let create = frame(WatchRequest { create: Some(WatchCreateRequest { key: key.to_string() }) });
+        requests.send_data(create.repeat(watchers).into(), false).map_err(text)?;
+        let mut watch = Watch { _requests: requests, answers: Answers::of(response).await? };
+        for _ in 0..watchers {
+            while !watch.next().await?.created {}
+        }
+        Ok(watch)
+    }
+
+    async fn call<A: Message + Default>(&mut self, uri: &'static str, request: impl Message) -> Result<A, String> {
+        let (response, mut requests) = self.open(uri).await?;
+        requests.send_data(frame(request), true).map_err(text)?;
+        let mut answers = Answers::of(response).await?;
+        match (answers.next().await?, answers.next::<()>().await?) {
+            (Some(answer), None) => Ok(answer),
+            _ => Err(format!("{uri} did not send exactly one answer")),
+        }
+    }
+
+    async fn open(&mut self, uri: &'static str) -> Result<(ResponseFuture, SendStream<Bytes>), String> {
+        std::future::poll_fn(|context| self.0.poll_ready(context)).await.map_err(text)?;
+        let request = http::Request::post(Uri::from_static(uri))
+            .header(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"))
+            .header(header::TE, HeaderValue::from_static("trailers"));
+        self.0.send_request(request.body(()).map_err(text)?, false).map_err(text)
+    }
+}
+
+impl Client for Etcd {
+    async fn put(&mut self, put: Put) -> Result<(), String> {
+        let request = PutRequest { key: put.key.to_string(), value: put.value };
+        self.call("http://localhost/etcdserverpb.KV/Put", request).await
+    }
+
+    async fn get(&mut self, key: u32) -> Result<(), String> {
+        self.range(RangeRequest { key: key.to_string(), ..RangeRequest::default() }).await.map(drop)
+    }
+}
+
+impl Watch {
+    pub async fn next(&mut self) -> Result<WatchResponse, String> {
+        let answer = self.answers.next::<WatchResponse>().await?;
+        answer.filter(|answer| !answer.canceled).ok_or_else(|| "the server has ended a watch".to_owned())
+    }
+}
+
+impl Answers {
+    async fn of(response: ResponseFuture) -> Result<Answers, String> {
+        let (head, body) = response.await.map_err(text)?.into_parts();
+        // A call that fails at once has its status in the headers.
+        check_status(&head.headers)?;
+        Ok(Answers { body, buffer: BytesMut::new() })
+    }
+
+    /// Returns `None` at the end of a successful call.
+    async fn next<A: Message + Default>(&mut self) -> Result<Option<A>, String> {
+        loop {
+            let end = self.buffer.get(1..PREFIX_BYTES).map(|mut length| PREFIX_BYTES + length.get_u32() as usize);
+            if let Some(end) = end.filter(|end| *end <= self.buffer.len()) {
+                let answer = A::decode(&self.buffer[PREFIX_BYTES..end]).map_err(text)?;
+                self.buffer.advance(end);
+                return Ok(Some(answer));
+            }
+            let Some(data) = self.body.data().await.transpose().map_err(text)? else {
+                let trailers = self.body.trailers().await.map_err(text)?.ok_or("a call has ended without a status")?;
+                return check_status(&trailers).map(|()| None);
+            };
+            self.body.flow_control().release_capacity(data.len()).map_err(text)?;
+            self.buffer.extend_from_slice(&data);
+        }
+    }
+}
+
+fn frame(message: impl Message) -> Bytes {
+    let length = message.encoded_len();
+    let mut frame = Vec::with_capacity(PREFIX_BYTES + length);
+    frame.put_u8(0);
+    frame.put_u32(length as u32);
+    message.encode(&mut frame).expect("a vector grows");
+    frame.into()
+}
+
+fn check_status(headers: &HeaderMap) -> Result<(), String> {
+    match headers.get("grpc-status") {
+        Some(code) if code != "0" => Err(format!("a call has failed: {headers:?}")),
+        _ => Ok(()),
+    }
+}
+
+fn text(error: impl std::error::Error) -> String {
+    error.to_string()
+}
