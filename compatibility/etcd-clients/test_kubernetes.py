@@ -7,9 +7,9 @@ from cluster import CONTROL, TIMEOUT, free_address, run, wait_for
 
 NAMES = [f"object-{number:04}" for number in range(1000)]
 # A write at the killed node loses its connection. etcd also loses a write that a follower had forwarded to that node.
-IN_FLIGHT = "code = Unavailable desc = .*(EOF|connection reset|broken pipe|transport is closing)"
+IN_FLIGHT = ["code = Unavailable desc = .*(EOF|connection reset|broken pipe|transport is closing)"]
 if CONTROL:
-    IN_FLIGHT += "|etcdserver: (request timed out|leader changed)"
+    IN_FLIGHT += ["etcdserver: (request timed out|leader changed)"]
 
 
 def test_the_watch_sees_each_object_once(cluster):
@@ -38,16 +38,16 @@ def test_the_watch_sees_each_object_once(cluster):
             wait_for(f"600 times {verb}", lambda: len(acknowledged()) >= 600 or client.poll() is not None)
         client.wait(TIMEOUT)
 
-        # kubectl sends one write at a time, so one kill can fail only one write. Its outcome is open.
+        # kubectl sends one write at a time, so one kill fails at most one write of each kind. Its outcome is open.
         failed, errors, left = set(NAMES) - acknowledged(), cluster.lines(f"{verb}.err"), left_over()
-        assert len(failed) == len(errors) <= 1, errors
+        kinds = sum(any(re.search(kind, error) for error in errors) for kind in IN_FLIGHT)
+        assert len(failed) == len(errors) == kinds, errors
         assert left <= failed, "an acknowledged write is lost"
         for error in errors:
-            assert re.search(IN_FLIGHT, error)
-            print(f"\nin flight at the kill, and {'not applied' if left else 'applied'}: {error}")
+            print(f"\nin flight at the kill: {error}")
         if left:
-            run(*kubectl, *command, "-f", manifest(cluster, left))
-        return [name for name in NAMES if name not in left] + list(left)
+            run(*kubectl, *command, "-f", manifest(cluster, sorted(left)))
+        return [name for name in NAMES if name not in left] + sorted(left)
 
     output = r'-o=jsonpath={.type} {.object.metadata.name}{"\n"}'
     watch = cluster.spawn("watch", *kubectl, "get", "configmaps", "--watch", "--output-watch-events", output)
