@@ -75,6 +75,7 @@ class Cluster:
             for endpoint, node in self.nodes.items():
                 assert node.poll() is None, f"the node at {endpoint} ended with {node.returncode}"
             rows = json.loads(self.etcdctl("endpoint", "status", "-w", "json", check=False) or "[]") or []
+            assert all("member_id" in row["Status"]["header"] for row in rows), f"a member has the id 0: {rows}"
             endpoints = {row["Status"]["header"]["member_id"]: row["Endpoint"] for row in rows}
             leaders = {row["Status"].get("leader") for row in rows}
             return len(endpoints) == len(self.nodes) and len(leaders) == 1 and endpoints.get(leaders.pop())
