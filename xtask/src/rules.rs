@@ -30,6 +30,9 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ("crates/core/src/node/bootstrap/", &["group::"]),
     ("crates/core/src/node/members/", &["group::"]),
     ("crates/core/src/node/peers/", &["group::", "members::"]),
+    ("crates/etcd/src/store/", &["async ", "tokio::", "watch::", "service::", "server::"]),
+    ("crates/etcd/src/watch/", &["service::", "server::"]),
+    ("crates/etcd/src/service/", &["server::"]),
     ("crates/slimcluster/src/services/", &["http::"]),
     ("crates/slimcluster/src/settings/", &["http::", "services::", "driver::", "cluster::"]),
 ];
@@ -76,6 +79,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("crates/quic", &["slimcluster"]),
     ("crates/queue", &["slimcluster", "slimcluster-sim"]),
     ("crates/sqlite", &["slimcluster"]),
+    ("crates/etcd", &["slimcluster", "slimcluster-sim"]),
     ("crates/options", &["slimcluster", "slimcluster-quic"]),
     ("examples/counter", &["slimcluster", "slimcluster-options"]),
     ("examples/cache", &["slimcluster", "slimcluster-options"]),

@@ -1,4 +1,4 @@
-//! A node for services in other languages. They use it over HTTP.
+//! A node for services in other languages. They use it over HTTP, or with a client of etcd.
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -6,8 +6,17 @@ use slimcluster::ClusterBuilder;
 use slimcluster_options::Options;
 use slimcluster_queue::Queues;
 
+use crate::etcd::Port;
+
 #[tokio::main]
-pub async fn serve(options: Options, requires_token: bool, build: Option<String>) -> slimcluster::Result<()> {
+pub async fn serve(
+    options: Options,
+    requires_token: bool,
+    build: Option<String>,
+    etcd: Port,
+) -> slimcluster::Result<()> {
+    // Bind first, because a node that has joined would have to leave again.
+    let etcd = etcd.bind(requires_token)?;
     let builder = build.into_iter().fold(options.builder()?, ClusterBuilder::build_name);
     // Without the flag, the variable may still say no explicitly.
     let cluster = if requires_token { builder.require_token(true) } else { builder }.start().await?;
@@ -16,5 +25,12 @@ pub async fn serve(options: Options, requires_token: bool, build: Option<String>
     let unknown =
         || async { (StatusCode::NOT_FOUND, "this path does not exist: GET /v1/openapi.json lists the routes\n") };
     let app = Router::new().merge(api).merge(cluster.ops_router()).merge(cluster.admin_router());
-    cluster.serve(options.http, app.fallback(unknown)).await
+    let etcd = async {
+        match etcd {
+            Some(server) => server.serve(&cluster).await,
+            None => slimcluster_etcd::attach_when_used(&cluster).await,
+        }
+    };
+    let (http, etcd) = tokio::join!(cluster.serve(options.http, app.fallback(unknown)), etcd);
+    http.and(etcd)
 }

@@ -3,13 +3,15 @@
 //!
 //! Reading order: [`node`] (requests to a node), [`view`] (what the nodes know about their cluster), [`top`] (the same,
 //! live), [`keys`] (keys and locks), [`queues`], [`log`] (a data directory), [`key`] (the cluster's key and tokens),
-//! [`agent`] (a node with the HTTP API), [`dev`] (several copies of a program), [`kubernetes`] (manifests), [`doctor`]
-//! (checks of a machine), [`recover`] (a lost quorum, and backups), [`values`] (parsers of options).
+//! [`agent`] (a node with the HTTP API), [`etcd`] (its port for clients of etcd), [`dev`] (several copies of a
+//! program), [`kubernetes`] (manifests), [`doctor`] (checks of a machine), [`recover`] (a lost quorum, and backups),
+//! [`values`] (parsers of options).
 
 mod agent;
 mod deployment;
 mod dev;
 mod doctor;
+mod etcd;
 mod key;
 mod keys;
 mod kubernetes;
@@ -60,7 +62,11 @@ enum Command {
         /// The name of this node's build, such as 1.4.2, for `slimcluster status` and the page.
         #[arg(long, value_name = "NAME", env = unless_empty("SLIMCLUSTER_BUILD"), value_parser = settings::text)]
         build: Option<String>,
+        #[command(flatten)]
+        etcd: Box<etcd::Port>,
     },
+    /// Copies the keys and leases of a running etcd into agents with --etcd. Stop the writers of that etcd first.
+    ImportEtcd(Box<etcd::Move>),
     /// Starts several copies of your program on this machine, and lets you kill, pause and cut them off.
     Dev(dev::Options),
     #[command(flatten)]
@@ -246,9 +252,10 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
     let text = match command {
         Command::Ask(question) => return ask(question),
         Command::Dev(options) => return Ok(dev::run(options)?),
-        Command::Agent { options, require_token, build } => {
-            return Ok(options.serve(|options| agent::serve(options, require_token, build)));
+        Command::Agent { options, require_token, build, etcd } => {
+            return Ok(options.serve(|options| agent::serve(options, require_token, build, *etcd)));
         }
+        Command::ImportEtcd(options) => etcd::import(*options)?.into_bytes(),
         Command::Doctor(patient) => return Ok(doctor::examine(&patient)),
         Command::Backup { file, node } => recover::backup(&node, &file)?.into_bytes(),
         Command::Restore { file, directory } => recover::restore(&file, &directory)?.into_bytes(),

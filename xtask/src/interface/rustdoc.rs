@@ -12,8 +12,9 @@ use serde_json::Value;
 use super::Result;
 
 /// The libraries with promises.
-pub const GUARDED: [&str; 6] = [
+pub const GUARDED: [&str; 7] = [
     "slimcluster",
+    "slimcluster_etcd",
     "slimcluster_options",
     "slimcluster_queue",
     "slimcluster_quic",

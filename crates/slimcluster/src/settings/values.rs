@@ -168,13 +168,18 @@ pub fn keys(text: &str) -> Result<Keyring, String> {
     list(text).join(",").to_lowercase().parse::<Keyring>().map_err(|error| error.to_string())
 }
 
-/// The keys in a file, which editors of Windows may have saved as UTF-16.
+/// The keys in a file.
 pub fn keys_in(file: &Path) -> Result<Keyring, String> {
+    keys(&text_in(file)?)
+}
+
+/// The text of a file, which editors of Windows may have saved as UTF-16.
+pub fn text_in(file: &Path) -> Result<String, String> {
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
     let units = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
     };
-    keys(&match &bytes[..] {
+    Ok(match &bytes[..] {
         [0xff, 0xfe, rest @ ..] => units(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => units(rest, u16::from_be_bytes),
         _ => String::from_utf8_lossy(&bytes).into_owned(),

@@ -1,0 +1,150 @@
+//! The options of the agent's port for clients of etcd, and the import from a running etcd.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use slimcluster::StartError;
+use slimcluster::settings::{self, unless_empty};
+use slimcluster_etcd::{Endpoint, ImportError, Imported, Server, ServerBuilder};
+
+use crate::node::Failure;
+use crate::values;
+
+#[derive(Args)]
+#[command(next_help_heading = "Clients of etcd")]
+pub struct Port {
+    /// Serves clients of etcd at this address, such as 127.0.0.1:2379.
+    #[arg(long, value_name = "ADDRESS:PORT", env = unless_empty("SLIMCLUSTER_ETCD"), value_parser = settings::text)]
+    etcd: Option<String>,
+    /// The URL at which clients reach this node, if it is not that address.
+    #[arg(long, value_name = "URL", env = unless_empty("SLIMCLUSTER_ETCD_ADVERTISE"), requires = "etcd")]
+    etcd_advertise: Option<String>,
+    /// The certificate chain for TLS, as PEM.
+    #[arg(long, value_name = "FILE", env = unless_empty("SLIMCLUSTER_ETCD_CERT"), value_parser = values::path())]
+    #[arg(requires_all = ["etcd", "etcd_key"])]
+    etcd_cert: Option<PathBuf>,
+    /// The private key of that certificate.
+    #[arg(long, value_name = "FILE", env = unless_empty("SLIMCLUSTER_ETCD_KEY"), value_parser = values::path())]
+    #[arg(requires = "etcd_cert")]
+    etcd_key: Option<PathBuf>,
+    /// Clients need a certificate of an authority in this file.
+    #[arg(long, value_name = "FILE", env = unless_empty("SLIMCLUSTER_ETCD_CLIENT_CA"), value_parser = values::path())]
+    #[arg(requires = "etcd_cert")]
+    etcd_client_ca: Option<PathBuf>,
+    /// Clients must log in as this user. Other users of this host can see an option, so prefer the variable.
+    #[arg(long, value_name = "NAME:PASSWORD", env = unless_empty("SLIMCLUSTER_ETCD_USER"), hide_env_values = true)]
+    #[arg(requires = "etcd")]
+    etcd_user: Option<String>,
+    /// The memory for keys, their history and leases; 1GiB by default.
+    #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_ETCD_BYTES_MAX"), value_parser = settings::bytes)]
+    #[arg(requires = "etcd")]
+    etcd_bytes_max: Option<u64>,
+}
+
+impl Port {
+    pub fn bind(self, requires_token: bool) -> Result<Option<Server>, StartError> {
+        let Some(address) = self.etcd else { return Ok(None) };
+        if requires_token && self.etcd_user.is_none() && self.etcd_client_ca.is_none() {
+            let problem = "--require-token does not guard the port for etcd; give --etcd-user or --etcd-client-ca";
+            return Err(StartError::Address { address, problem: problem.to_owned() });
+        }
+        let mut builder = Server::builder(address);
+        builder = self.etcd_advertise.into_iter().fold(builder, ServerBuilder::advertise);
+        builder = self.etcd_client_ca.into_iter().fold(builder, ServerBuilder::client_ca);
+        builder = self.etcd_bytes_max.into_iter().fold(builder, ServerBuilder::bytes_max);
+        if let Some((certificate, key)) = self.etcd_cert.zip(self.etcd_key) {
+            builder = builder.tls(certificate, key);
+        }
+        if let Some(user) = &self.etcd_user {
+            let missing = |remedy| StartError::Missing { variable: "the password in --etcd-user", remedy };
+            let (name, password) = credentials(user).map_err(missing)?;
+            builder = builder.user(name, password);
+        }
+        builder.bind().map(Some)
+    }
+}
+
+#[derive(Args)]
+pub struct Move {
+    /// The URL of one server of etcd.
+    #[arg(long, value_name = "URL")]
+    from: String,
+    /// The authority that has signed its certificate.
+    #[arg(long, value_name = "FILE", value_parser = values::path())]
+    from_cacert: Option<PathBuf>,
+    /// A client certificate for it.
+    #[arg(long, value_name = "FILE", value_parser = values::path(), requires = "from_key")]
+    from_cert: Option<PathBuf>,
+    /// The private key of that certificate.
+    #[arg(long, value_name = "FILE", value_parser = values::path(), requires = "from_cert")]
+    from_key: Option<PathBuf>,
+    /// A user of etcd that may read all keys.
+    #[arg(long, value_name = "NAME:PASSWORD", env = unless_empty("SLIMCLUSTER_ETCD_FROM_USER"), hide_env_values = true)]
+    from_user: Option<String>,
+    /// The URL at which one agent serves clients of etcd.
+    #[arg(long, value_name = "URL")]
+    to: String,
+    /// The authority that has signed its certificate.
+    #[arg(long, value_name = "FILE", value_parser = values::path())]
+    to_cacert: Option<PathBuf>,
+    /// A client certificate for it.
+    #[arg(long, value_name = "FILE", value_parser = values::path(), requires = "to_key")]
+    to_cert: Option<PathBuf>,
+    /// The private key of that certificate.
+    #[arg(long, value_name = "FILE", value_parser = values::path(), requires = "to_cert")]
+    to_key: Option<PathBuf>,
+    /// The user of the agent.
+    #[arg(long, value_name = "NAME:PASSWORD", env = unless_empty("SLIMCLUSTER_ETCD_USER"), hide_env_values = true)]
+    to_user: Option<String>,
+}
+
+#[tokio::main]
+pub async fn import(options: Move) -> Result<String, Failure> {
+    let from =
+        endpoint(&options.from, options.from_cacert, options.from_cert.zip(options.from_key), options.from_user)?;
+    let to = endpoint(&options.to, options.to_cacert, options.to_cert.zip(options.to_key), options.to_user)?;
+    let mut shown_at = Instant::now();
+    let progress = |read, total| {
+        if read == total || shown_at.elapsed() >= Duration::from_secs(1) {
+            shown_at = Instant::now();
+            eprintln!("{read} of {total} keys");
+        }
+    };
+    let Imported { keys, leases, source_revision, missed_revisions, revision, .. } =
+        slimcluster_etcd::import(&from, &to, progress).await.map_err(|error| Failure {
+            reason: error.to_string(),
+            is_unknown: matches!(error, ImportError::Unknown(_)),
+        })?;
+    if missed_revisions > 0 {
+        eprintln!(
+            "warning: etcd has reached revision {} meanwhile, and these changes are missing. To get them, stop its \
+             writers, delete all keys of the cluster, and import again.",
+            source_revision + missed_revisions
+        );
+    }
+    Ok(format!(
+        "revision {source_revision} is imported (keys: {keys}, leases: {leases}); the cluster continues at revision {revision}\n"
+    ))
+}
+
+fn endpoint(
+    url: &str,
+    ca: Option<PathBuf>,
+    identity: Option<(PathBuf, PathBuf)>,
+    user: Option<String>,
+) -> Result<Endpoint, String> {
+    let mut endpoint = ca.into_iter().fold(Endpoint::new(url), Endpoint::ca);
+    if let Some((certificate, key)) = identity {
+        endpoint = endpoint.certificate(certificate, key);
+    }
+    if let Some((name, password)) = user.as_deref().map(credentials).transpose()? {
+        endpoint = endpoint.user(name, password);
+    }
+    Ok(endpoint)
+}
+
+/// This is no parser of clap, because the error of clap would show the password.
+fn credentials(user: &str) -> Result<(&str, &str), String> {
+    settings::clean(user).split_once(':').ok_or_else(|| "give the user as NAME:PASSWORD".to_owned())
+}

@@ -1,0 +1,183 @@
+//! One call, in either encoding: it admits the client, decodes the requests and encodes the responses.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use http_body_util::combinators::UnsyncBoxBody;
+use hyper::body::Incoming;
+use tokio::sync::OwnedSemaphorePermit;
+use tonic::Status;
+
+use super::{gateway, grpc};
+use crate::proto::{Json, Refusal};
+use crate::service::{Node, Requests, Responses, Result};
+
+pub type Response = http::Response<UnsyncBoxBody<Bytes, Infallible>>;
+
+pub trait Message: prost::Message + Json + 'static {}
+
+impl<T: prost::Message + Json + 'static> Message for T {}
+
+#[derive(Clone, Copy)]
+pub enum Encoding {
+    Grpc,
+    Json,
+}
+
+/// The encoded responses. A stream ends after its first error.
+pub enum Answer {
+    One(Bytes),
+    Many(BoxStream<'static, Result<Bytes>>),
+}
+
+pub struct Call<'a> {
+    node: &'a Arc<Node>,
+    encoding: Encoding,
+    body: Incoming,
+    access: Result<()>,
+    needs_leader: bool,
+    permit: OwnedSemaphorePermit,
+}
+
+impl<'a> Call<'a> {
+    pub fn new(
+        node: &'a Arc<Node>,
+        encoding: Encoding,
+        request: http::Request<Incoming>,
+        access: Result<()>,
+        permit: OwnedSemaphorePermit,
+    ) -> Self {
+        let is_set = |name| request.headers().get(name).is_some_and(|value| value == "true");
+        let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
+        Call { node, encoding, body: request.into_body(), access, needs_leader, permit }
+    }
+
+    pub fn unary<Q: Message, R: Message, F: Future<Output = Result<R>> + Send>(
+        self,
+        handle: impl FnOnce(Q) -> F + Send + 'a,
+    ) -> BoxFuture<'a, Result<Answer>> {
+        Box::pin(async move {
+            self.admit().await?;
+            self.exchange(MESSAGE_BYTES_MAX, handle).await
+        })
+    }
+
+    /// A unary call that may wait without a limit.
+    pub fn long<Q: Message, R: Message, F: Future<Output = Result<R>> + Send>(
+        self,
+        handle: impl FnOnce(Q) -> F + Send + 'a,
+    ) -> BoxFuture<'a, Result<Answer>> {
+        let (interruption, answer) = (Arc::clone(self.node).interruption(self.needs_leader), self.unary(handle));
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                answer = answer => answer,
+                status = interruption => Err(status),
+            }
+        })
+    }
+
+    /// A unary call that needs no password and no majority. Clients make these calls before they log in.
+    pub fn public<Q: Message, R: Message, F: Future<Output = Result<R>> + Send + 'a>(
+        self,
+        handle: impl FnOnce(Q) -> F + Send + 'a,
+    ) -> BoxFuture<'a, Result<Answer>> {
+        self.exchange(PUBLIC_BYTES_MAX, handle).boxed()
+    }
+
+    pub fn stream<Q: Message, R: Message>(
+        self,
+        handle: fn(Arc<Node>, Requests<Q>) -> Responses<R>,
+    ) -> BoxFuture<'a, Result<Answer>> {
+        Box::pin(async move {
+            self.admit().await?;
+            let responses = handle(Arc::clone(self.node), self.encoding.decode(self.body, MESSAGE_BYTES_MAX));
+            let chunks = match self.encoding {
+                Encoding::Grpc => responses.and_then(|all| encode(all, grpc::encode)).boxed(),
+                // Some clients of the gateway expect each message in a chunk of its own.
+                Encoding::Json => (responses.map_ok(|all| stream::iter(all).map(Ok)).try_flatten())
+                    .and_then(|one| encode(vec![one], gateway::encode_items))
+                    .boxed(),
+            };
+            let interruption = Arc::clone(self.node).interruption(self.needs_leader).boxed();
+            Ok(Answer::Many(until_error(chunks, interruption, self.permit)))
+        })
+    }
+
+    async fn admit(&self) -> Result<()> {
+        self.access.clone()?;
+        if self.needs_leader && !self.node.has_leader() {
+            return Err(Refusal::NoLeader.into());
+        }
+        self.node.wait_until_open().await
+    }
+
+    async fn exchange<Q: Message, R: Message, F: Future<Output = Result<R>>>(
+        self,
+        bytes_max: usize,
+        handle: impl FnOnce(Q) -> F,
+    ) -> Result<Answer> {
+        let (mut requests, encoding) = (self.encoding.decode(self.body, bytes_max), self.encoding);
+        let receive = async move {
+            match (requests.try_next().await?, encoding) {
+                (Some(request), _) if requests.try_next().await?.is_none() => Ok(request),
+                (None, Encoding::Json) => Ok(Q::default()),
+                _ => Err(Status::invalid_argument("this call takes exactly one message")),
+            }
+        };
+        let request = tokio::time::timeout(RECEIVING_MAX, receive).await.or(Err(Refusal::TimedOut))??;
+        let write = match encoding {
+            Encoding::Grpc => grpc::encode,
+            Encoding::Json => gateway::encode,
+        };
+        encode(vec![handle(request).await?], write).await.map(Answer::One)
+    }
+}
+
+impl Encoding {
+    fn decode<Q: Message>(self, body: Incoming, bytes_max: usize) -> Requests<Q> {
+        match self {
+            Encoding::Grpc => grpc::decode(body, bytes_max),
+            Encoding::Json => gateway::decode(body, bytes_max),
+        }
+    }
+}
+
+/// Encodes a large answer on another thread. `write` also gets the size of the messages as protobuf.
+async fn encode<R: Message>(messages: Vec<R>, write: fn(&[R], usize) -> Bytes) -> Result<Bytes> {
+    match messages.iter().map(R::encoded_len).sum() {
+        bytes @ ..MESSAGE_BYTES_MAX => Ok(write(&messages, bytes)),
+        bytes if bytes > i32::MAX as usize => Err(Refusal::AnswerTooLarge.into()),
+        bytes => Ok(tokio::task::spawn_blocking(move || write(&messages, bytes)).await.or(Err(Refusal::Stopped))?),
+    }
+}
+
+fn until_error(
+    chunks: BoxStream<'static, Result<Bytes>>,
+    mut interruption: BoxFuture<'static, Status>,
+    permit: OwnedSemaphorePermit,
+) -> BoxStream<'static, Result<Bytes>> {
+    let mut open = Some((chunks, permit));
+    Box::pin(stream::poll_fn(move |cx| {
+        let Some((chunks, _)) = &mut open else { return Poll::Ready(None) };
+        let next = match interruption.poll_unpin(cx) {
+            Poll::Ready(status) => Some(Err(status)),
+            Poll::Pending => std::task::ready!(chunks.poll_next_unpin(cx)),
+        };
+        open.take_if(|_| !matches!(next, Some(Ok(_))));
+        Poll::Ready(next)
+    }))
+}
+
+/// etcd reads 512 KiB more than a write may have.
+const MESSAGE_BYTES_MAX: usize = 2 << 20;
+/// This is enough for a name and a password.
+const PUBLIC_BYTES_MAX: usize = 4 << 10;
+/// A request that never ends must not keep its place among the calls.
+const RECEIVING_MAX: Duration = Duration::from_secs(60);

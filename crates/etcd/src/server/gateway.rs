@@ -1,0 +1,147 @@
+//! A call as JSON over HTTP. A stream is a series of values, and each of its responses is one line.
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, StatusCode};
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use serde_json::{Value, json};
+use tonic::{Code, Status};
+
+use super::call::{Answer, Message, Response};
+use super::grpc::too_large;
+use crate::proto::Refusal;
+use crate::service::{Requests, Result};
+
+pub fn decode<Q: Message>(body: Incoming, bytes_max: usize) -> Requests<Q> {
+    // The text is longer than the message, mostly by base64.
+    let values = Values { body, text: BytesMut::new(), bytes_max: bytes_max / 2 * 3 };
+    let values = stream::try_unfold(values, Values::next);
+    values.map(|value| Q::read(&value?, &[]).map_err(Status::invalid_argument)).boxed()
+}
+
+pub fn encode<R: Message>(messages: &[R], bytes: usize) -> Bytes {
+    enclosed("", messages, "", bytes)
+}
+
+pub fn encode_items<R: Message>(messages: &[R], bytes: usize) -> Bytes {
+    enclosed("{\"result\":", messages, "}\n", bytes)
+}
+
+fn enclosed<R: Message>(before: &str, messages: &[R], after: &str, bytes: usize) -> Bytes {
+    let mut out = String::with_capacity(bytes * 2);
+    for message in messages {
+        out.push_str(before);
+        message.write(&[], &mut out);
+        out.push_str(after);
+    }
+    out.into()
+}
+
+/// The first response of a stream decides the HTTP status.
+pub async fn respond(answer: Result<Answer>) -> Response {
+    let body = match answer {
+        Ok(Answer::One(bytes)) => Ok(Full::new(bytes).boxed_unsync()),
+        Ok(Answer::Many(mut lines)) => lines.try_next().await.map(|first| {
+            let lines = stream::iter(first).chain(lines.map(|line| line.unwrap_or_else(|status| last_line(&status))));
+            StreamBody::new(lines.map(|line| Ok(Frame::data(line)))).boxed_unsync()
+        }),
+        Err(status) => Err(status),
+    };
+    match body {
+        Ok(body) => labelled(Response::new(body), StatusCode::OK, JSON),
+        Err(status) => {
+            let (code, text) = (status.code(), status.message());
+            json(http_status(code), &json!({"error": text, "message": text, "code": code as i32}))
+        }
+    }
+}
+
+pub fn json(status: StatusCode, value: &Value) -> Response {
+    labelled(Response::new(Full::from(value.to_string()).boxed_unsync()), status, JSON)
+}
+
+pub fn plain(status: StatusCode) -> Response {
+    let text = format!("{}\n", status.canonical_reason().unwrap_or_default());
+    labelled(Response::new(Full::from(text).boxed_unsync()), status, "text/plain; charset=utf-8")
+}
+
+fn labelled(mut response: Response, status: StatusCode, content_type: &'static str) -> Response {
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+fn last_line(status: &Status) -> Bytes {
+    let (code, http) = (status.code() as i32, http_status(status.code()));
+    let error = json!({
+        "code": code,
+        "message": status.message(),
+        "grpc_code": code,
+        "http_code": http.as_u16(),
+        "http_status": http.canonical_reason(),
+    });
+    format!("{{\"error\":{error}}}\n").into()
+}
+
+fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::FailedPrecondition => StatusCode::PRECONDITION_FAILED,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+/// The values in a body, each as soon as it has arrived.
+struct Values {
+    body: Incoming,
+    text: BytesMut,
+    bytes_max: usize,
+}
+
+impl Values {
+    async fn next(mut self) -> Result<Option<(Value, Self)>> {
+        let mut has_ended = false;
+        loop {
+            let mut values = serde_json::Deserializer::from_slice(&self.text).into_iter();
+            match values.next() {
+                Some(Ok(value)) => {
+                    self.text.advance(values.byte_offset());
+                    return Ok(Some((value, self)));
+                }
+                None if has_ended => return Ok(None),
+                Some(Err(error)) if has_ended || !error.is_eof() => {
+                    return Err(match error.to_string() {
+                        text if text.contains("recursion limit") => Refusal::TooManyOperations.into(),
+                        text => Status::invalid_argument(format!("give JSON as the body: {text}")),
+                    });
+                }
+                _ => has_ended = !self.receive().await?,
+            }
+        }
+    }
+
+    /// Reads until an object may be complete. Returns false at the end of the body.
+    async fn receive(&mut self) -> Result<bool> {
+        while let Some(frame) = self.body.frame().await {
+            let chunk = frame.map_err(|error| Status::cancelled(error.to_string()))?.into_data().unwrap_or_default();
+            self.text.extend_from_slice(&chunk);
+            if self.text.len() > self.bytes_max {
+                return Err(too_large(self.text.len(), self.bytes_max));
+            }
+            if chunk.contains(&b'}') {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+const JSON: &str = "application/json";

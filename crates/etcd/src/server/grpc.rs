@@ -1,0 +1,100 @@
+//! A call as gRPC. tonic reads the requests. The responses are framed here, so that a large one is not copied again.
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use futures_util::{StreamExt as _, stream};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::{Frame, Incoming};
+use tonic::codec::{BufferSettings, DecodeBuf, Decoder};
+use tonic::{Code, Status, Streaming};
+
+use super::call::{Answer, Message, Response};
+use crate::proto::Refusal;
+use crate::service::{Requests, Result};
+
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(GRPC.as_bytes()))
+}
+
+pub fn decode<Q: Message>(body: Incoming, bytes_max: usize) -> Requests<Q> {
+    let decode = move |bytes: Result<Bytes>| {
+        Q::decode(bytes.map_err(|status| reworded(status, bytes_max))?).map_err(|error| match error.to_string() {
+            text if text.contains("recursion limit") => Refusal::TooManyOperations.into(),
+            text => Status::internal(format!("grpc: error unmarshalling request: {text:.200}")),
+        })
+    };
+    Streaming::new_request(Undecoded, body, None, Some(bytes_max)).map(decode).boxed()
+}
+
+pub fn encode<R: Message>(messages: &[R], bytes: usize) -> Bytes {
+    let mut out = Vec::with_capacity(bytes + messages.len() * PREFIX_BYTES);
+    for message in messages {
+        out.put_bytes(0, PREFIX_BYTES);
+        let begin = out.len();
+        message.encode_raw(&mut out);
+        let length = (out.len() - begin) as u32;
+        out[begin - 4..begin].copy_from_slice(&length.to_be_bytes());
+    }
+    out.into()
+}
+
+pub fn respond(answer: Result<Answer>) -> Response {
+    let body = match answer {
+        Err(status) => return status.into_http(),
+        Ok(Answer::One(bytes)) => {
+            StreamBody::new(stream::iter([Ok(Frame::data(bytes)), Ok(trailers(None))])).boxed_unsync()
+        }
+        Ok(Answer::Many(chunks)) => {
+            let frames = stream::unfold(Some(chunks), |mut chunks| async move {
+                match chunks.as_mut()?.next().await.transpose() {
+                    Ok(Some(bytes)) => Some((Ok(Frame::data(bytes)), chunks)),
+                    end => Some((Ok(trailers(end.err())), None)),
+                }
+            });
+            StreamBody::new(frames).boxed_unsync()
+        }
+    };
+    let mut response = Response::new(body);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
+    response
+}
+
+/// The error of Go's gRPC, which clients such as Kubernetes recognise.
+pub fn too_large(bytes: usize, bytes_max: usize) -> Status {
+    Status::resource_exhausted(format!("grpc: received message larger than max ({bytes} vs. {bytes_max})"))
+}
+
+/// tonic names the size of a message that is too large only in its text.
+fn reworded(status: Status, bytes_max: usize) -> Status {
+    let bytes = status.message().split(' ').find_map(|word| word.parse().ok());
+    bytes.filter(|_| status.code() == Code::OutOfRange).map_or(status, |bytes| too_large(bytes, bytes_max))
+}
+
+fn trailers(error: Option<Status>) -> Frame<Bytes> {
+    let mut trailers = HeaderMap::new();
+    // This cannot fail, because tonic escapes the text.
+    let _ = error.unwrap_or_else(|| Status::ok("")).add_header(&mut trailers);
+    Frame::trailers(trailers)
+}
+
+struct Undecoded;
+
+impl Decoder for Undecoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(USUAL_BYTES, USUAL_BYTES)
+    }
+}
+
+const GRPC: &str = "application/grpc";
+/// A flag for compression, and the length.
+const PREFIX_BYTES: usize = 5;
+/// tonic would take 8 KiB for each call.
+const USUAL_BYTES: usize = 512;

@@ -1,0 +1,55 @@
+//! The calls about leases.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, TryStreamExt as _};
+
+use super::node::{Node, Requests, Responses, Result, unexpected};
+use crate::proto::{Done, Empty, LeaseGrantRequest, LeaseId, LeaseResponse, LeasesResponse, TimeToLiveRequest};
+use crate::store::{Command, Reply};
+
+impl Node {
+    pub async fn grant(&self, LeaseGrantRequest { ttl, id }: LeaseGrantRequest) -> Result<LeaseResponse> {
+        self.lease_after(Command::Grant { id, ttl }).await
+    }
+
+    pub async fn revoke(&self, lease: LeaseId) -> Result<Done> {
+        self.carry_out(Command::Revoke(lease.id)).await
+    }
+
+    pub async fn time_to_live(&self, request: TimeToLiveRequest) -> Result<LeaseResponse> {
+        let mut response = self.lease_after(Command::TimeToLive(request.id)).await?;
+        if request.keys {
+            response.keys = self.local()?.keys.of_lease(request.id).map(|record| record.to_message().key).collect();
+        }
+        Ok(response)
+    }
+
+    pub async fn leases(&self, _: Empty) -> Result<LeasesResponse> {
+        let store = self.latest().await?;
+        let leases = store.leases.ids().map(|id| LeaseId { id }).collect();
+        Ok(LeasesResponse { header: self.header(store.revision), leases })
+    }
+
+    /// The renewals that arrive during one command make up the next one.
+    pub fn keep_alive(self: Arc<Self>, requests: Requests<LeaseId>) -> Responses<LeaseResponse> {
+        let batches = requests.map_ok(|lease| lease.id).try_ready_chunks(RENEWALS_MAX).map_err(|error| error.1);
+        batches.and_then(move |ids| Arc::clone(&self).renew(ids)).boxed()
+    }
+
+    async fn renew(self: Arc<Self>, ids: Vec<i64>) -> Result<Vec<LeaseResponse>> {
+        let (revision, reply) = self.submit(Command::Renew(ids.clone())).await?;
+        let Reply::Renewed(ttls) = reply else { return Err(unexpected(&reply)) };
+        let response = |(id, ttl)| LeaseResponse { header: self.header(revision), id, ttl, ..LeaseResponse::default() };
+        Ok(ids.into_iter().zip(ttls).map(response).collect())
+    }
+
+    async fn lease_after(&self, command: Command) -> Result<LeaseResponse> {
+        let (revision, reply) = self.submit(command).await?;
+        let Reply::Lease { id, ttl, granted_ttl } = reply else { return Err(unexpected(&reply)) };
+        Ok(LeaseResponse { header: self.header(revision), id, ttl, granted_ttl, keys: Vec::new() })
+    }
+}
+
+/// So many renewals take about a millisecond in `apply`.
+const RENEWALS_MAX: usize = 256;

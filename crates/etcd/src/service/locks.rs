@@ -1,0 +1,187 @@
+//! Locks and elections. Each caller has the key `NAME/LEASE`, and the oldest key wins.
+//!
+//! The client libraries of etcd use the same keys, so their locks and these exclude each other.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::sync::oneshot;
+
+use super::node::{Node, Requests, Responses, Result};
+use crate::proto::{
+    CampaignRequest, CampaignResponse, Compare, CompareTarget, DeleteRangeRequest, Done, Header, KeyValue, LeaderKey,
+    LeaderRequest, LeaderResponse, LeaseGrantRequest, LockRequest, LockResponse, ProclaimRequest, PutRequest,
+    RangeRequest, Refusal, RequestOp, ResignRequest, TxnRequest, TxnResponse, UnlockRequest, WatchCreateRequest,
+    WatchRequest,
+};
+use crate::store::{Record, Span, Store};
+
+impl Node {
+    pub async fn lock(self: &Arc<Self>, LockRequest { name, lease }: LockRequest) -> Result<LockResponse> {
+        let won = self.campaign(CampaignRequest { name, lease, value: Bytes::new() }).await?;
+        Ok(LockResponse { header: won.header, key: won.leader.unwrap_or_default().key })
+    }
+
+    pub async fn unlock(&self, request: UnlockRequest) -> Result<Done> {
+        Ok(Done { header: self.txn(TxnRequest::of(delete(request.key))).await?.header })
+    }
+
+    pub async fn campaign(self: &Arc<Self>, request: CampaignRequest) -> Result<CampaignResponse> {
+        // The task outlives a client that gives up, and takes its key out of the queue.
+        let (answer, answered) = oneshot::channel();
+        tokio::spawn(Arc::clone(self).stand_in_queue(request, answer));
+        answered.await.or(Err(Refusal::Stopped))?
+    }
+
+    pub async fn proclaim(&self, ProclaimRequest { leader, value }: ProclaimRequest) -> Result<Done> {
+        let leader = leader.ok_or(Refusal::NoLeaderKey)?;
+        let put = PutRequest { key: leader.key.clone(), value, lease: leader.lease, ..PutRequest::default() };
+        let response = self.only_if(leader.key, CompareTarget::Create, leader.rev, RequestOp::put(put)).await?;
+        if response.succeeded { Ok(Done { header: response.header }) } else { Err(Refusal::NotElected.into()) }
+    }
+
+    pub async fn resign(&self, request: ResignRequest) -> Result<Done> {
+        let LeaderKey { key, rev, .. } = request.leader.ok_or(Refusal::NoLeaderKey)?;
+        Ok(Done { header: self.only_if(key.clone(), CompareTarget::Create, rev, delete(key)).await?.header })
+    }
+
+    pub async fn leader(&self, request: LeaderRequest) -> Result<LeaderResponse> {
+        let store = self.latest().await?;
+        let first = Queue::of(&request.name).first(&store, store.revision).ok_or(Refusal::NobodyElected)?;
+        Ok(LeaderResponse { header: self.header(store.revision), kv: Some(first) })
+    }
+
+    /// Reports the present leader, and then each new leader and each proclamation.
+    pub fn observe(self: Arc<Self>, requests: Requests<LeaderRequest>) -> Responses<LeaderResponse> {
+        requests.take(1).and_then(move |request| Arc::clone(&self).leaders(request.name)).try_flatten().boxed()
+    }
+
+    async fn leaders(self: Arc<Self>, name: Bytes) -> Result<Responses<LeaderResponse>> {
+        let (queue, now, mut reported) = (Queue::of(&name), self.latest().await?.revision, 0);
+        let changes = self.changes_after(now, vec![(queue.key.clone(), queue.end.clone())]);
+        let leaders = stream::iter([Ok(vec![now])]).chain(changes).map(move |revisions| {
+            let store = self.local()?;
+            let report = |revision: i64| {
+                let revision = revision.max(store.space.floor);
+                let first = queue.first(&store, revision).filter(|first| first.mod_revision != reported)?;
+                reported = first.mod_revision;
+                Some(LeaderResponse { header: self.header(revision), kv: Some(first) })
+            };
+            Ok(revisions?.into_iter().filter_map(report).collect())
+        });
+        Ok(leaders.boxed())
+    }
+
+    async fn stand_in_queue(
+        self: Arc<Self>,
+        request: CampaignRequest,
+        mut answer: oneshot::Sender<Result<CampaignResponse>>,
+    ) {
+        let queue = Queue::of(&request.name);
+        let own = match self.enter(&queue, request.lease, request.value).await {
+            Ok(own) => own,
+            Err(status) => return drop(answer.send(Err(status))),
+        };
+        let turn = tokio::select! {
+            biased;
+            turn = self.wait_for_turn(&queue, &own) => turn,
+            () = answer.closed() => Err(Refusal::Stopped.into()),
+        };
+        let has_won = turn.is_ok();
+        let leader = LeaderKey { name: request.name, key: own.key.clone(), rev: own.create_revision, lease: own.lease };
+        let is_heard = answer.send(turn.map(|header| CampaignResponse { header, leader: Some(leader) })).is_ok();
+        // An earlier call with the same lease may have told the client that it holds the lock.
+        if !has_won || !is_heard && own.version == 1 {
+            // After a failure, the key ends with its lease.
+            let _ = self.only_if(own.key.clone(), CompareTarget::Mod, own.mod_revision, delete(own.key)).await;
+        }
+    }
+
+    /// A repeated call keeps its place, but writes the key again. So the late clean-up of the earlier call, perhaps on
+    /// another node, cannot delete a lock that the client holds.
+    async fn enter(&self, queue: &Queue, mut lease: i64, value: Bytes) -> Result<KeyValue> {
+        if lease == 0 {
+            lease = self.grant(LeaseGrantRequest { ttl: TTL_DEFAULT, id: 0 }).await?.id;
+        }
+        let suffix = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
+        let key = Bytes::from([&queue.key, suffix.as_bytes()].concat());
+        let put = RequestOp::put(PutRequest { key: key.clone(), value, lease, ..PutRequest::default() });
+        let get = RequestOp::range(RangeRequest { key, ..RangeRequest::default() });
+        let mut response = self.txn(TxnRequest { success: vec![put, get], ..TxnRequest::default() }).await?;
+        Ok(response.responses.pop().and_then(|get| get.response_range?.kvs.pop()).ok_or(Refusal::SessionExpired)?)
+    }
+
+    /// Watches only its own key and the one before it, so that a release wakes one caller.
+    async fn wait_for_turn(self: &Arc<Self>, queue: &Queue, own: &KeyValue) -> Result<Option<Header>> {
+        loop {
+            let mut changes = {
+                let store = self.local()?;
+                if store.keys.get(&own.key, store.keys.now()).map(Record::create_revision) != Some(own.create_revision)
+                {
+                    return Err(Refusal::SessionExpired.into());
+                }
+                let older = queue.at(&store, store.revision).filter(|it| it.create_revision() < own.create_revision);
+                let Some(before) = older.max_by_key(|it| it.create_revision()) else {
+                    return Ok(self.header(store.revision));
+                };
+                let keys = [before.to_message().key, own.key.clone()];
+                self.changes_after(store.revision, keys.map(|key| (key, Bytes::new())).into())
+            };
+            changes.try_next().await?;
+        }
+    }
+
+    /// The revisions that change a key in these spans. The stream ends if a compaction overtakes it.
+    fn changes_after(self: &Arc<Self>, revision: i64, spans: Vec<(Bytes, Bytes)>) -> Responses<i64> {
+        let create = move |(key, range_end)| {
+            let create = WatchCreateRequest { key, range_end, start_revision: revision + 1, ..Default::default() };
+            Ok(WatchRequest { create_request: Some(create), ..WatchRequest::default() })
+        };
+        let responses = Arc::clone(self).watch(stream::iter(spans).map(create).boxed());
+        let responses =
+            responses.try_take_while(|all| std::future::ready(Ok(all.iter().all(|it| it.compact_revision == 0))));
+        let revisions = responses.try_filter_map(|all| async move {
+            if all.iter().any(|response| response.canceled) {
+                return Err(Refusal::TooManyRequests.into());
+            }
+            let changed = all.into_iter().flat_map(|response| response.events).filter_map(|event| event.kv);
+            Ok(Some(changed.map(|kv| kv.mod_revision).collect::<Vec<_>>()).filter(|revisions| !revisions.is_empty()))
+        });
+        revisions.boxed()
+    }
+
+    async fn only_if(&self, key: Bytes, target: CompareTarget, revision: i64, then: RequestOp) -> Result<TxnResponse> {
+        let (target, create_revision, mod_revision) = (target as i32, revision, revision);
+        let compare = Compare { key, target, create_revision, mod_revision, ..Compare::default() };
+        self.txn(TxnRequest { compare: vec![compare], ..TxnRequest::of(then) }).await
+    }
+}
+
+/// The keys of one lock or election.
+struct Queue {
+    key: Bytes,
+    end: Bytes,
+}
+
+impl Queue {
+    fn of(name: &[u8]) -> Self {
+        // In ASCII, 0 follows the slash.
+        Queue { key: [name, b"/"].concat().into(), end: [name, b"0"].concat().into() }
+    }
+
+    fn at<'a>(&'a self, store: &'a Store, revision: i64) -> impl Iterator<Item = &'a Record> {
+        store.keys.range(Span::new(&self.key, &self.end), store.keys.moment_of(revision))
+    }
+
+    fn first(&self, store: &Store, revision: i64) -> Option<KeyValue> {
+        self.at(store, revision).min_by_key(|record| record.create_revision()).map(Record::to_message)
+    }
+}
+
+fn delete(key: Bytes) -> RequestOp {
+    RequestOp::delete(DeleteRangeRequest { key, ..DeleteRangeRequest::default() })
+}
+
+/// A caller without a lease gets one of this many seconds, as in etcd.
+const TTL_DEFAULT: i64 = 60;

@@ -1,0 +1,90 @@
+//! Attaches and opens the store, and keeps the node's view of the cluster current.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use slimcluster::{Cluster, MessagePack, ReplicateError, Status};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::node::{Node, Result, submit_error};
+use crate::proto::{Header, Refusal};
+use crate::store::{Command, Store};
+
+/// Keeps the keys of etcd on a node that does not serve them. Every node of a cluster needs this or a server.
+///
+/// It waits until any node serves etcd, or until this node stops. Before that, the keys cost this node nothing.
+///
+/// # Errors
+/// The application has a state machine with the name `slimcluster/etcd`.
+pub async fn attach_when_used(cluster: &Cluster) -> slimcluster::Result<()> {
+    let is_used = |status: &Status| status.machines.iter().any(|machine| machine.name == Store::NAME);
+    if cluster.watch_status().wait_for(is_used).await.is_some() {
+        Node::attach(cluster).await?;
+    }
+    Ok(())
+}
+
+impl Node {
+    /// Returns `None` if the node is stopping.
+    pub async fn attach(cluster: &Cluster) -> slimcluster::Result<Option<Arc<Node>>> {
+        match cluster.replicate_with(Store::NAME, MessagePack).await {
+            Err(ReplicateError::ShuttingDown) => Ok(None),
+            store => Ok(Some(Arc::new(Node::new(store?)))),
+        }
+    }
+
+    /// This must run as long as the node serves clients.
+    pub async fn keep_up(self: Arc<Self>, bytes_max: u64) {
+        let serve = async {
+            while let Err(status) = self.open(bytes_max).await {
+                drop(self.opened.send_replace(Err(status)));
+                sleep(PAUSE).await;
+            }
+            drop(self.opened.send_replace(Ok(())));
+            self.call_watchers().await;
+        };
+        tokio::join!(self.follow_status(), serve);
+    }
+
+    async fn open(&self, bytes_max: u64) -> Result<()> {
+        self.cluster().watch_status().wait_for(|status| status.ready).await.ok_or(Refusal::Stopped)?;
+        let stored = self.latest().await.map(|store| (store.cluster_id, store.space.bytes_max))?;
+        let cluster_id = short_id(self.cluster().status().uuid.ok_or(Refusal::NoLeader)?.0);
+        if stored != (Some(cluster_id), bytes_max) {
+            self.store.submit(Command::Open { cluster_id, bytes_max }).await.map_err(submit_error)??;
+        }
+        self.local().map(drop)
+    }
+
+    async fn follow_status(&self) {
+        let (mut statuses, mut leaderless_at) = (self.cluster().watch_status(), None);
+        loop {
+            let status = statuses.current();
+            self.header.send_replace(header_of(self.cluster()));
+            let is_led = status.leader.is_some() && status.waiting().is_none();
+            leaderless_at = leaderless_at.or(Some(Instant::now() + ELECTION_MAX)).filter(|_| !is_led);
+            let has_leader = leaderless_at.is_none_or(|at| Instant::now() < at);
+            self.has_leader.send_if_modified(|known| std::mem::replace(known, has_leader) != has_leader);
+            tokio::select! {
+                changed = statuses.changed() => if changed.is_none() { return },
+                () = sleep_until(leaderless_at.unwrap_or_else(Instant::now)), if has_leader && !is_led => {}
+            }
+        }
+    }
+}
+
+pub(super) fn header_of(cluster: &Cluster) -> Header {
+    let (status, member_id) = (cluster.status(), short_id(cluster.node_id().0));
+    let cluster_id = status.uuid.map_or(0, |uuid| short_id(uuid.0));
+    Header { cluster_id, member_id, revision: 0, raft_term: status.term.0 }
+}
+
+/// The ids of etcd have 64 bits.
+pub(super) fn short_id(id: u128) -> u64 {
+    (id >> 64) as u64 ^ id as u64
+}
+
+/// The pause after a failure of background work.
+pub(super) const PAUSE: Duration = Duration::from_millis(250);
+/// Calls that need a leader fail only after this time without one.
+const ELECTION_MAX: Duration = Duration::from_secs(2);

@@ -1,0 +1,174 @@
+//! Reads the answer of a transaction from the history. Only the node of the client does this, outside of `apply`.
+
+use std::slice;
+
+use super::keys::Keys;
+use super::machine::Store;
+use super::record::{OVERHEAD_BYTES, Record};
+use super::span::Span;
+use super::txn::Trace;
+use crate::proto::{
+    DeleteRangeResponse, Header, KeyValue, Operation, PutResponse, RangeRequest, RangeResponse, Refusal, ResponseOp,
+    SortOrder, SortTarget, TxnRequest, TxnResponse,
+};
+
+/// The work that a request may still cause, in bytes of records.
+pub struct Budget(u64);
+
+impl Budget {
+    /// About a millisecond, which a task may take from the other tasks of its thread.
+    pub fn of_a_task() -> Self {
+        Budget(1 << 20)
+    }
+
+    /// Compares with about two million keys. Every node repeats them, and all writes wait meanwhile.
+    pub(super) fn of_a_write() -> Self {
+        Budget(300_000_000)
+    }
+
+    /// The largest message that clients of gRPC accept.
+    pub fn of_a_thread() -> Self {
+        Budget(i32::MAX as u64)
+    }
+
+    #[cfg(test)]
+    pub fn of(bytes: u64) -> Self {
+        Budget(bytes)
+    }
+
+    pub fn is_spent(&self) -> bool {
+        self.0 == 0
+    }
+
+    /// Counts one record, of which `bytes` are read.
+    pub fn spend(&mut self, bytes: usize) -> Option<()> {
+        self.0 = self.0.saturating_sub(OVERHEAD_BYTES + bytes as u64);
+        (!self.is_spent()).then_some(())
+    }
+}
+
+impl Trace {
+    /// `store` includes the transaction, and may be later. It is required only for ranges and previous values.
+    pub fn answer(&self, txn: &TxnRequest, store: Option<&Store>, budget: &mut Budget) -> Result<TxnResponse, Refusal> {
+        let (branches, deleted, (_, moment)) = (self.branches.iter(), self.deleted.iter(), self.before);
+        let mut replay = Replay { store, budget, before: self.before, moment, branches, deleted };
+        let response = replay.txn(txn)?;
+        Ok(TxnResponse { header: replay.header(), ..response })
+    }
+}
+
+struct Replay<'a> {
+    store: Option<&'a Store>,
+    budget: &'a mut Budget,
+    before: (i64, i64),
+    moment: i64,
+    branches: slice::Iter<'a, bool>,
+    deleted: slice::Iter<'a, i64>,
+}
+
+impl<'a> Replay<'a> {
+    fn txn(&mut self, txn: &TxnRequest) -> Result<TxnResponse, Refusal> {
+        let succeeded = self.branches.next() == Some(&true);
+        let responses = txn.branch(succeeded).map(|operation| self.operation(operation)).collect::<Result<_, _>>()?;
+        Ok(TxnResponse { header: Header::at(0), succeeded, responses })
+    }
+
+    fn operation(&mut self, operation: Operation<'_>) -> Result<ResponseOp, Refusal> {
+        let mut response = ResponseOp::default();
+        match operation {
+            Operation::Txn(txn) => response.response_txn = Some(self.txn(txn)?),
+            Operation::Range(range) => response.response_range = Some(self.range(range)?),
+            Operation::Put(put) => {
+                let prev_kv = self.previous(put.prev_kv, Span::new(&put.key, &[]))?.pop();
+                self.moment += 1;
+                response.response_put = Some(PutResponse { header: self.header(), prev_kv });
+            }
+            Operation::Delete(delete) => {
+                let prev_kvs = self.previous(delete.prev_kv, Span::new(&delete.key, &delete.range_end))?;
+                let deleted = self.deleted.next().copied().unwrap_or(0);
+                self.moment += deleted;
+                response.response_delete_range = Some(DeleteRangeResponse { header: self.header(), deleted, prev_kvs });
+            }
+        }
+        Ok(response)
+    }
+
+    fn range(&mut self, range: &RangeRequest) -> Result<RangeResponse, Refusal> {
+        let (span, is_old) = (Span::new(&range.key, &range.range_end), range.revision > 0);
+        let keys = self.keys(if is_old { range.revision } else { self.before.0 })?;
+        let moment = if is_old { keys.moment_of(range.revision) } else { self.moment };
+        let limit = usize::try_from(range.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+        let (needed, mut seen, mut found) = (needed(range, limit), 0, Vec::new());
+        for record in keys.range(span, moment) {
+            if found.len() == needed {
+                seen = keys.count(span, moment);
+                break;
+            }
+            self.budget.spend(0).ok_or(Refusal::AnswerTooLarge)?;
+            seen += 1;
+            found.extend(passes_filters(range, record).then_some(record));
+        }
+        sort(range, &mut found);
+        let kvs = found.iter().take(limit).map(|record| self.message(record, range.keys_only));
+        let kvs = kvs.collect::<Result<_, _>>()?;
+        Ok(RangeResponse { header: self.header(), kvs, more: found.len() > limit, count: seen as i64 })
+    }
+
+    fn previous(&mut self, is_wanted: bool, span: Span<'_>) -> Result<Vec<KeyValue>, Refusal> {
+        if !is_wanted {
+            return Ok(Vec::new());
+        }
+        self.keys(self.before.0)?.range(span, self.moment).map(|record| self.message(record, false)).collect()
+    }
+
+    fn message(&mut self, record: &Record, keys_only: bool) -> Result<KeyValue, Refusal> {
+        let mut kv = record.to_message();
+        if keys_only {
+            kv.value.clear();
+        }
+        self.budget.spend(kv.key.len() + kv.value.len()).map(|()| kv).ok_or(Refusal::AnswerTooLarge)
+    }
+
+    /// Fails if this node has paused for seconds after a write, and a compaction has freed the revision meanwhile.
+    fn keys(&self, revision: i64) -> Result<&'a Keys, Refusal> {
+        self.store.filter(|store| store.space.floor <= revision).map(|store| &store.keys).ok_or(Refusal::TimedOut)
+    }
+
+    fn header(&self) -> Option<Header> {
+        Header::at(self.before.0 + i64::from(self.moment > self.before.1))
+    }
+}
+
+/// How many keys a range must find before it sorts them. One key more than the limit tells whether there are more.
+fn needed(range: &RangeRequest, limit: usize) -> usize {
+    let filters =
+        [range.min_mod_revision, range.max_mod_revision, range.min_create_revision, range.max_create_revision];
+    match (SortTarget::of(range.sort_target), SortOrder::of(range.sort_order)) {
+        _ if range.count_only => 0,
+        (Some(SortTarget::Key), Some(SortOrder::Unsorted | SortOrder::Ascend)) => limit.saturating_add(1),
+        // With a target but no order, etcd sorts only these first keys.
+        (_, Some(SortOrder::Unsorted)) if filters == [0; 4] => limit.saturating_add(1),
+        _ => usize::MAX,
+    }
+}
+
+fn passes_filters(range: &RangeRequest, record: &Record) -> bool {
+    let is_within = |revision, min, max| revision >= min && (max == 0 || revision <= max);
+    is_within(record.revision(), range.min_mod_revision, range.max_mod_revision)
+        && is_within(record.create_revision(), range.min_create_revision, range.max_create_revision)
+}
+
+/// Equal records stay in the order of their keys.
+fn sort(range: &RangeRequest, records: &mut [&Record]) {
+    let target = SortTarget::of(range.sort_target);
+    records.sort_by(|a, b| {
+        let order = match target {
+            Some(SortTarget::Key) | None => a.key().cmp(b.key()),
+            Some(SortTarget::Version) => a.version().cmp(&b.version()),
+            Some(SortTarget::Create) => a.create_revision().cmp(&b.create_revision()),
+            Some(SortTarget::Mod) => a.revision().cmp(&b.revision()),
+            Some(SortTarget::Value) => a.value().cmp(b.value()),
+        };
+        if range.sort_order == SortOrder::Descend as i32 { order.reverse() } else { order }
+    });
+}

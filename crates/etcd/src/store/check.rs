@@ -1,0 +1,89 @@
+//! The checks of a transaction that need no state. They refuse the same requests as etcd, with the same errors.
+
+use std::collections::BTreeSet;
+
+use super::span::Span;
+use crate::proto::{Operation, Refusal, SortOrder, SortTarget, TxnRequest};
+
+pub const REQUEST_BYTES_MAX: usize = 1_536 * 1_024;
+/// A nested transaction may have as many operations as the outer ones leave over.
+const OPERATIONS_MAX: usize = 128;
+
+pub fn check(txn: &TxnRequest) -> Result<(), Refusal> {
+    check_operations(txn, OPERATIONS_MAX)?;
+    Writes::of(Operation::Txn(txn)).map(drop)
+}
+
+fn check_operations(txn: &TxnRequest, allowed: usize) -> Result<(), Refusal> {
+    let require = |holds: bool, refusal| if holds { Ok(()) } else { Err(refusal) };
+    let widest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
+    require(widest <= allowed, Refusal::TooManyOperations)?;
+    require(txn.compare.iter().all(|compare| !compare.key.is_empty()), Refusal::EmptyKey)?;
+    txn.success.iter().chain(&txn.failure).try_for_each(|request| match request.operation() {
+        Some(Operation::Range(range)) => {
+            require(!range.key.is_empty(), Refusal::EmptyKey)?;
+            require(
+                SortOrder::of(range.sort_order).and(SortTarget::of(range.sort_target)).is_some(),
+                Refusal::InvalidSort,
+            )
+        }
+        Some(Operation::Put(put)) => {
+            require(!put.key.is_empty(), Refusal::EmptyKey)?;
+            require(!put.ignore_value || put.value.is_empty(), Refusal::ValueProvided)?;
+            require(!put.ignore_lease || put.lease == 0, Refusal::LeaseProvided)
+        }
+        Some(Operation::Delete(delete)) => require(!delete.key.is_empty(), Refusal::EmptyKey),
+        Some(Operation::Txn(nested)) => check_operations(nested, allowed - widest),
+        None => Err(Refusal::KeyNotFound),
+    })
+}
+
+/// Everything that an operation may write.
+#[derive(Default)]
+struct Writes<'a> {
+    puts: BTreeSet<&'a [u8]>,
+    deletes: Vec<Span<'a>>,
+}
+
+impl<'a> Writes<'a> {
+    /// Fails if a branch writes a key twice.
+    ///
+    /// etcd has two exceptions, on which clients may rely: a delete without an end, and a nested delete after a nested
+    /// put.
+    fn of(operation: Operation<'a>) -> Result<Self, Refusal> {
+        let mut writes = Writes::default();
+        match operation {
+            Operation::Put(put) => drop(writes.puts.insert(&put.key)),
+            Operation::Delete(delete) if delete.range_end != Span::NO_END => {
+                writes.deletes.push(Span::new(&delete.key, &delete.range_end));
+            }
+            Operation::Delete(_) | Operation::Range(_) => {}
+            Operation::Txn(txn) => {
+                writes = Writes::of_branch(txn, true)?;
+                writes.merge(Writes::of_branch(txn, false)?);
+            }
+        }
+        Ok(writes)
+    }
+
+    fn of_branch(txn: &'a TxnRequest, succeeded: bool) -> Result<Self, Refusal> {
+        // A delete conflicts with the puts before it in this order.
+        let mut operations: Vec<_> = txn.branch(succeeded).rev().collect();
+        operations.sort_by_key(|it| (!matches!(it, Operation::Put(_)), matches!(it, Operation::Delete(_))));
+        let mut all = Writes::default();
+        for operation in operations {
+            let next = Writes::of(operation)?;
+            let hits = |span: &Span<'a>| all.puts.range(span.key..).next().is_some_and(|key| span.reaches(key));
+            if next.deletes.iter().any(hits) || !next.puts.is_disjoint(&all.puts) {
+                return Err(Refusal::DuplicateKey);
+            }
+            all.merge(next);
+        }
+        Ok(all)
+    }
+
+    fn merge(&mut self, other: Writes<'a>) {
+        self.puts.extend(other.puts);
+        self.deletes.extend(other.deletes);
+    }
+}

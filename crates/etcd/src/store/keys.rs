@@ -1,0 +1,249 @@
+//! All versions of all keys, by key, by time and by lease.
+//!
+//! A *moment* is the sequence number of the last change that a read sees.
+
+use std::ops::Add;
+
+use bytes::Bytes;
+use serde::ser::SerializeSeq as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::record::Record;
+use super::span::Span;
+use super::tree::{Item, Tree};
+use crate::proto::KeyValue;
+
+#[derive(Clone, Default)]
+pub struct Keys {
+    /// Sorted by key, then by sequence.
+    versions: Tree<Version>,
+    /// The records after `marks.forgotten`, sorted by sequence.
+    history: Tree<Record>,
+    /// The present records with a lease, sorted by lease, then by key.
+    leased: Tree<Record>,
+    marks: Marks,
+    bytes: u64,
+    present_bytes: u64,
+}
+
+// Invariant: forgotten <= swept <= now.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+struct Marks {
+    now: i64,
+    /// The last change that has left the history.
+    forgotten: i64,
+    /// The last change whose previous version is freed.
+    swept: i64,
+}
+
+/// A record is visible at the moments `from..until`. That range is empty for a deletion.
+#[derive(Clone)]
+struct Version {
+    record: Record,
+    from: i64,
+    until: i64,
+}
+
+const PRESENT: i64 = i64::MAX;
+
+/// Reads.
+impl Keys {
+    pub fn now(&self) -> i64 {
+        self.marks.now
+    }
+
+    /// The moment at the end of a revision that is not compacted.
+    pub fn moment_of(&self, revision: i64) -> i64 {
+        self.history.last(|record| record.revision() <= revision).map_or(self.marks.forgotten, Record::sequence)
+    }
+
+    pub fn get(&self, key: &[u8], moment: i64) -> Option<&Record> {
+        self.latest(key, moment).filter(|record| !record.is_deletion())
+    }
+
+    pub fn range<'a>(&'a self, span: Span<'a>, moment: i64) -> impl Iterator<Item = &'a Record> {
+        let before = |version: &Version| version.record.key() < span.key;
+        let is_one = span.end.is_empty();
+        let many =
+            (!is_one).then(|| self.versions.iter_from(&before, move |lives| lives.visible_at(moment) != Some(0)));
+        let many = many.into_iter().flatten().filter(move |version| (version.from..version.until).contains(&moment));
+        let many = many.map(|version| &version.record).take_while(move |record| span.reaches(record.key()));
+        is_one.then(|| self.get(span.key, moment)).flatten().into_iter().chain(many)
+    }
+
+    /// The time of this call depends on the changes after `moment`, and hardly on the number of keys.
+    pub fn count(&self, span: Span<'_>, moment: i64) -> u64 {
+        let from = |version: &Version| version.record.key() < span.key;
+        self.versions.count(&from, &|version| span.reaches(version.record.key()), |lives| lives.visible_at(moment))
+    }
+
+    pub fn changes_from(&self, revision: i64) -> impl Iterator<Item = &Record> {
+        self.history.iter_from(&|record| record.revision() < revision, |_| true)
+    }
+
+    pub fn of_lease(&self, lease: i64) -> impl Iterator<Item = &Record> {
+        let from = self.leased.iter_from(&|record| record.lease() < lease, |_| true);
+        from.take_while(move |record| record.lease() == lease)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The bytes without old versions.
+    pub fn present_bytes(&self) -> u64 {
+        self.present_bytes
+    }
+
+    fn latest(&self, key: &[u8], moment: i64) -> Option<&Record> {
+        self.versions.last(up_to(key, moment)).map(|version| &version.record).filter(|record| record.key() == key)
+    }
+}
+
+/// Writes.
+impl Keys {
+    pub(super) fn change(&mut self, kv: &KeyValue) {
+        self.marks.now += 1;
+        self.add(Record::new(self.marks.now, kv));
+    }
+
+    pub(super) fn delete(&mut self, records: Vec<Record>, revision: i64) {
+        for record in records {
+            let key = Bytes::copy_from_slice(record.key());
+            self.change(&KeyValue { key, mod_revision: revision, ..KeyValue::default() });
+        }
+    }
+
+    /// Adds the newest version of a key. A record with the sequence 0 is no part of the history.
+    pub(super) fn add(&mut self, record: Record) {
+        let (key, from) = (record.key(), record.sequence());
+        let version =
+            Version { record: record.clone(), from, until: if record.is_deletion() { from } else { PRESENT } };
+        let replaced = self.versions.edit(up_to(key, from), |versions, at| {
+            versions.insert(at, version);
+            let old = versions[..at].last_mut().filter(|old| old.until == PRESENT && old.record.key() == key)?;
+            old.until = from;
+            Some(old.record.clone())
+        });
+        if let Some(old) = replaced {
+            self.present_bytes -= old.bytes();
+            if old.lease() != 0 {
+                self.leased.remove_last(|other| (other.lease(), other.key()) <= (old.lease(), key));
+            }
+        }
+        if record.lease() != 0 {
+            self.leased.insert(|other| (other.lease(), other.key()) < (record.lease(), key), record.clone());
+        }
+        self.bytes += record.bytes();
+        self.present_bytes += if record.is_deletion() { 0 } else { record.bytes() };
+        if from > self.marks.forgotten {
+            let is_newest = from == self.marks.now;
+            self.history.insert(|other| is_newest || other.sequence() < from, record);
+        }
+    }
+
+    /// Frees one change's share of the data that only revisions below `floor` need. Returns false if none is left.
+    ///
+    /// The changes of `floor` itself stay, also its deletions, because a watch may begin there.
+    pub(super) fn sweep(&mut self, floor: i64) -> bool {
+        let after = |sequence| self.history.iter_from(&|record| record.sequence() <= sequence, |_| true).next();
+        let obsolete = after(self.marks.forgotten).filter(|change| change.revision() < floor);
+        let change = obsolete.or_else(|| after(self.marks.swept).filter(|change| change.revision() == floor));
+        let Some(change) = change.cloned() else { return false };
+        let (key, sequence) = (change.key(), change.sequence());
+        if self.latest(key, sequence - 1).is_some_and(|previous| previous.revision() < floor) {
+            self.free(key, sequence - 1);
+        }
+        self.marks.swept = self.marks.swept.max(sequence);
+        if change.revision() < floor {
+            self.marks.forgotten = sequence;
+            self.history.remove_last(|record| record.sequence() <= sequence);
+            if change.is_deletion() {
+                self.free(key, sequence);
+            }
+        }
+        true
+    }
+
+    fn free(&mut self, key: &[u8], moment: i64) {
+        self.bytes -= self.versions.remove_last(up_to(key, moment)).map_or(0, |version| version.record.bytes());
+    }
+}
+
+fn up_to(key: &[u8], moment: i64) -> impl Fn(&Version) -> bool {
+    move |version| version.record.key().cmp(key).then(version.from.cmp(&moment)).is_le()
+}
+
+/// The summary of some versions.
+#[derive(Clone, Copy)]
+struct Lives {
+    all: u64,
+    present: u64,
+    /// The first and the last moment at which one of them has appeared or disappeared.
+    first: i64,
+    last: i64,
+}
+
+impl Lives {
+    fn visible_at(&self, moment: i64) -> Option<u64> {
+        if moment >= self.last {
+            Some(self.present)
+        } else if moment < self.first {
+            Some(0)
+        } else {
+            (self.all == 1).then_some(1)
+        }
+    }
+}
+
+impl Add for Lives {
+    type Output = Lives;
+
+    fn add(self, other: Lives) -> Lives {
+        let (first, last) = (self.first.min(other.first), self.last.max(other.last));
+        Lives { all: self.all + other.all, present: self.present + other.present, first, last }
+    }
+}
+
+impl Item for Version {
+    type Summary = Lives;
+
+    fn summary(&self) -> Lives {
+        let (present, last) = if self.until == PRESENT { (1, self.from) } else { (0, self.until) };
+        Lives { all: 1, present, first: self.from, last }
+    }
+}
+
+impl Item for Record {
+    type Summary = u64;
+
+    fn summary(&self) -> u64 {
+        1
+    }
+}
+
+/// A snapshot has the marks, and each record once. The rest follows from them.
+impl Serialize for Keys {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (self.marks, &self.versions).serialize(serializer)
+    }
+}
+
+impl Serialize for Tree<Version> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        // Without the length, MessagePack would gather the whole list in memory.
+        let length = self.count(&|_| false, &|_| true, |lives| Some(lives.all));
+        let mut list = serializer.serialize_seq(Some(length as usize))?;
+        self.iter_from(&|_| false, |_| true).try_for_each(|version| list.serialize_element(&version.record))?;
+        list.end()
+    }
+}
+
+impl<'de> Deserialize<'de> for Keys {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (marks, records) = <(Marks, Vec<Record>)>::deserialize(deserializer)?;
+        let mut keys = Keys { marks, ..Keys::default() };
+        records.into_iter().for_each(|record| keys.add(record));
+        Ok(keys)
+    }
+}

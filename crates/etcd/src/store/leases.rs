@@ -1,0 +1,79 @@
+//! The leases and their ends, in log time. That time stands still without a leader, so an election ends no lease.
+
+use std::time::Duration;
+
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
+use serde::{Deserialize, Serialize};
+use slimcluster::LogTime;
+
+use crate::proto::Refusal;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Leases {
+    by_id: RedBlackTreeMapSync<i64, Lease>,
+    by_end: RedBlackTreeSetSync<(LogTime, i64)>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Lease {
+    /// In seconds.
+    pub ttl: i64,
+    pub end: LogTime,
+}
+
+impl Leases {
+    pub fn get(&self, id: i64) -> Option<Lease> {
+        self.by_id.get(&id).copied()
+    }
+
+    /// The ids, with the lease that ends first at the front.
+    pub fn ids(&self) -> impl Iterator<Item = i64> {
+        self.by_end.iter().map(|(_, id)| *id)
+    }
+
+    pub(super) fn next_end(&self) -> Option<(LogTime, i64)> {
+        self.by_end.first().copied()
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.by_id.size() as u64 * LEASE_BYTES
+    }
+
+    /// Returns the time that was granted.
+    pub(super) fn grant(&mut self, now: LogTime, id: i64, ttl: i64) -> Result<i64, Refusal> {
+        if ttl > TTL_MAX {
+            return Err(Refusal::TtlTooLarge);
+        }
+        if self.by_id.contains_key(&id) {
+            return Err(Refusal::LeaseExists);
+        }
+        Ok(self.begin(now, id, ttl.max(TTL_MIN)))
+    }
+
+    /// Returns the time to live, or 0 for an unknown lease.
+    pub(super) fn renew(&mut self, now: LogTime, id: i64) -> i64 {
+        self.get(id).map_or(0, |lease| self.begin(now, id, lease.ttl))
+    }
+
+    pub(super) fn remove(&mut self, id: i64) {
+        if let Some(lease) = self.get(id) {
+            self.by_id.remove_mut(&id);
+            self.by_end.remove_mut(&(lease.end, id));
+        }
+    }
+
+    /// Gives a new or a known lease its whole time.
+    pub(super) fn begin(&mut self, now: LogTime, id: i64, ttl: i64) -> i64 {
+        self.remove(id);
+        let end = now + Duration::from_secs(ttl.unsigned_abs());
+        self.by_id.insert_mut(id, Lease { ttl, end });
+        self.by_end.insert_mut((end, id));
+        ttl
+    }
+}
+
+// These are the bounds of etcd with its default settings.
+const TTL_MIN: i64 = 2;
+const TTL_MAX: i64 = 9_000_000_000;
+/// The memory of one lease in both trees.
+pub(super) const LEASE_BYTES: u64 = 250;

@@ -1,0 +1,130 @@
+//! Runs a transaction: it chooses all branches, checks all operations, and only then writes.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use slimcluster::LogTime;
+
+use super::answer::Budget;
+use super::keys::Keys;
+use super::machine::Store;
+use super::record::Record;
+use super::span::Span;
+use crate::proto::{Compare, CompareTarget, KeyValue, Operation, PutRequest, Refusal, Relation, TxnRequest};
+
+/// The course of a transaction. Together with the history, it gives the answer.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Trace {
+    /// The revision and the moment before the transaction.
+    pub(super) before: (i64, i64),
+    /// Whether the compares held, for each transaction that ran, outer ones first.
+    pub(super) branches: Vec<bool>,
+    /// The number of keys of each delete that ran.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) deleted: Vec<i64>,
+}
+
+impl Store {
+    /// Returns the operations that will run. Compares and checks all see the state before the transaction.
+    pub fn plan<'a>(&self, txn: &'a TxnRequest, budget: &mut Budget) -> Result<(Trace, Vec<Operation<'a>>), Refusal> {
+        let mut trace = Trace { before: (self.revision, self.keys.now()), ..Trace::default() };
+        let (mut open, mut chosen) = (vec![Operation::Txn(txn)], Vec::new());
+        while let Some(operation) = open.pop() {
+            if let Operation::Txn(txn) = operation {
+                let succeeded = self.all_hold(&txn.compare, budget).ok_or(Refusal::TooManyOperations)?;
+                trace.branches.push(succeeded);
+                open.extend(txn.branch(succeeded).rev());
+            } else {
+                chosen.push(operation);
+            }
+        }
+        for put in puts(&chosen) {
+            if (put.ignore_value || put.ignore_lease) && self.keys.get(&put.key, self.keys.now()).is_none() {
+                return Err(Refusal::KeyNotFound);
+            }
+            if put.lease != 0 && self.leases.get(put.lease).is_none() {
+                return Err(Refusal::LeaseNotFound);
+            }
+        }
+        chosen.iter().try_for_each(|operation| match operation {
+            Operation::Range(range) if range.revision > self.revision => Err(Refusal::FutureRevision),
+            Operation::Range(range) if range.revision != 0 && range.revision < self.space.compacted => {
+                Err(Refusal::Compacted)
+            }
+            _ => Ok(()),
+        })?;
+        Ok((trace, chosen))
+    }
+
+    pub(super) fn transact(&mut self, now: LogTime, txn: &TxnRequest) -> Result<Trace, Refusal> {
+        let (mut trace, operations) = self.plan(txn, &mut Budget::of_a_write())?;
+        let before = self.keys.now();
+        self.reserve(
+            puts(&operations).map(|put| Record::bytes_of(&put.key, &content(&self.keys, put, before).0)).sum(),
+        )?;
+        self.revise(now, |keys, revision| {
+            for operation in operations {
+                match operation {
+                    Operation::Put(put) => {
+                        let ((value, lease), key) = (content(keys, put, before), put.key.clone());
+                        let old = keys.get(&key, keys.now()).map(|old| (old.create_revision(), old.version() + 1));
+                        let (create_revision, version) = old.unwrap_or((revision, 1));
+                        keys.change(&KeyValue { key, create_revision, mod_revision: revision, version, value, lease });
+                    }
+                    Operation::Delete(delete) => {
+                        let span = Span::new(&delete.key, &delete.range_end);
+                        let records: Vec<Record> = keys.range(span, keys.now()).cloned().collect();
+                        trace.deleted.push(records.len() as i64);
+                        keys.delete(records, revision);
+                    }
+                    Operation::Range(_) | Operation::Txn(_) => {}
+                }
+            }
+        });
+        Ok(trace)
+    }
+
+    /// Returns `None` if the budget ends first.
+    fn all_hold(&self, compares: &[Compare], budget: &mut Budget) -> Option<bool> {
+        for compare in compares {
+            let mut records = self.keys.range(Span::new(&compare.key, &compare.range_end), self.keys.now());
+            for record in [records.next()].into_iter().chain(records.map(Some)) {
+                budget.spend(compare.value.len())?;
+                if !holds(compare, record) {
+                    return Some(false);
+                }
+            }
+        }
+        Some(true)
+    }
+}
+
+fn puts<'a>(operations: &[Operation<'a>]) -> impl Iterator<Item = &'a PutRequest> {
+    operations.iter().filter_map(|operation| if let Operation::Put(put) = operation { Some(*put) } else { None })
+}
+
+/// The value and the lease that a put stores.
+fn content(keys: &Keys, put: &PutRequest, moment: i64) -> (Bytes, i64) {
+    let kept = |is_kept: bool| is_kept.then(|| keys.get(&put.key, moment)).flatten();
+    let value = kept(put.ignore_value).map_or_else(|| put.value.clone(), |old| old.to_message().value);
+    (value, kept(put.ignore_lease).map_or(put.lease, Record::lease))
+}
+
+/// All numbers of a missing key are 0, but every compare of its value fails.
+fn holds(compare: &Compare, record: Option<&Record>) -> bool {
+    let number = |of: fn(&Record) -> i64| record.map_or(0, of);
+    let order = match (CompareTarget::of(compare.target), record) {
+        (Some(CompareTarget::Value), None) => return false,
+        (Some(CompareTarget::Value), Some(record)) => record.value().cmp(&compare.value),
+        (Some(CompareTarget::Version), _) => number(Record::version).cmp(&compare.version),
+        (Some(CompareTarget::Create), _) => number(Record::create_revision).cmp(&compare.create_revision),
+        (Some(CompareTarget::Mod), _) => number(Record::revision).cmp(&compare.mod_revision),
+        (Some(CompareTarget::Lease), _) => number(Record::lease).cmp(&compare.lease),
+        (None, _) => std::cmp::Ordering::Equal,
+    };
+    Relation::of(compare.result).is_none_or(|relation| match relation {
+        Relation::Equal => order.is_eq(),
+        Relation::NotEqual => order.is_ne(),
+        Relation::Greater => order.is_gt(),
+        Relation::Less => order.is_lt(),
+    })
+}

@@ -1,0 +1,133 @@
+//! Large requests, slow clients, wrong input and a full store.
+
+use std::time::Duration;
+
+use prost::Message as _;
+
+use super::servers::*;
+use crate::proto::*;
+use crate::store::REQUEST_BYTES_MAX;
+use crate::{Endpoint, Server};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_largest_requests_work_and_a_large_revision_comes_in_fragments() {
+    let test = nodes(3).await;
+    let large = |node: usize| put(node.to_string(), vec![node as u8; REQUEST_BYTES_MAX - 7]);
+    assert_eq!(large(0).encoded_len(), REQUEST_BYTES_MAX);
+    futures_util::future::try_join_all((0..3).map(|node| test[node].send(PUT, large(node)))).await.unwrap();
+    assert!(test[0].all().await.iter().map(|kv| kv.value.clone()).eq((0..3).map(|node| large(node).value)));
+    for (fragment, expected) in [(true, &[(1, true), (1, true), (1, false)][..]), (false, &[(3, false)])] {
+        let options = WatchCreateRequest { start_revision: 5, prev_kv: true, fragment, ..Default::default() };
+        let mut watch = test[0].watch_all(options).await;
+        assert_eq!(test[1].send(DELETE, delete_all()).await, Ok(5));
+        for expected in expected {
+            assert_eq!(watch.next().await.map(|it| (it.events.len(), it.fragment)).unwrap(), *expected);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stalled_watcher_has_no_queue_and_holds_up_no_other() {
+    let test = nodes(1).await;
+    let other = Port { client: Endpoint::new(test[0].address).connect().await.unwrap(), ..test[0] };
+    let mut stalled = other.watch_all(WatchCreateRequest::default()).await;
+    let mut quick = test[0].watch_all(WatchCreateRequest::default()).await;
+    let mut idle: Duplex<_, WatchResponse> =
+        test[0].open(WATCH, create(WatchCreateRequest { key: "idle".into(), ..Default::default() })).await;
+    assert!(idle.next().await.unwrap().created);
+    for _ in 0..100 {
+        test[0].send(PUT, put("a", vec![0; 200_000])).await.unwrap();
+        assert_eq!(quick.next().await.unwrap().events.len(), 1);
+    }
+    test[0].send(COMPACT, CompactionRequest { revision: 101, physical: true }).await.unwrap();
+    let mut buffered = 0;
+    while let response @ WatchResponse { compact_revision: 0, .. } = stalled.next().await.unwrap() {
+        buffered += response.events.len();
+        assert!(buffered < 30, "the node has kept more than the windows of HTTP/2 hold");
+    }
+    test[0].send(PUT, put("idle", "")).await.unwrap();
+    assert_eq!(idle.next().await.unwrap().events.len(), 1, "a compaction ends no watcher that lacks nothing");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_store_takes_deletes_and_compacts_by_itself_after_ten_minutes() {
+    let mut test = nodes_with(1, |builder| builder.bytes_max(1 << 20)).await;
+    let port = test[0].clone();
+    let fill = async || {
+        while port.send(PUT, put("a", vec![0; 10_000])).await.is_ok() {}
+        assert_eq!(port.send(PUT, put("b", "")).await, refused(Refusal::NoSpace));
+        assert_eq!(port.post("/health", "").await.0, 503);
+    };
+    fill().await;
+    let revision = port.send(DELETE, delete_all()).await.unwrap();
+    port.send(COMPACT, CompactionRequest { revision, physical: false }).await.unwrap();
+    port.send("/etcdserverpb.Maintenance/Defragment", Empty {}).await.unwrap();
+    assert_eq!(port.post("/health", "").await.0, 200);
+
+    fill().await;
+    test.advance(Duration::from_secs(540)).await.unwrap();
+    port.send(RANGE, RangeRequest { revision, ..everything() }).await.unwrap();
+    test.advance(Duration::from_secs(130)).await.unwrap();
+    until(async || port.client.call::<AlarmResponse>(ALARM, Empty {}).await.unwrap().alarms.is_empty()).await;
+    assert_eq!(port.send(RANGE, RangeRequest { revision, ..everything() }).await, refused(Refusal::Compacted));
+    port.send(PUT, put("b", "")).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_request_cannot_cause_unbounded_work() {
+    let test = nodes(1).await;
+    test[0].send(PUT, put("a", vec![0; 1 << 20])).await.unwrap();
+    let many = |inner: TxnRequest| all_of(vec![nested(inner); 60].into_iter().chain([RequestOp::put(put("b", ""))]));
+    let ranges = many(all_of(vec![RequestOp::range(everything()); 60]));
+    assert_eq!(test[0].send(TXN, ranges).await, refused(Refusal::AnswerTooLarge));
+    for batch in 0..5 {
+        test[0].send(TXN, all_of((0..128).map(|key| RequestOp::put(put(vec![batch, key], ""))))).await.unwrap();
+    }
+    let exists = Compare { key: "\0".into(), range_end: "\0".into(), result: 1, ..Compare::default() };
+    let compares = many(TxnRequest { compare: vec![exists; 60], ..TxnRequest::default() });
+    assert_eq!(test[0].send(TXN, compares).await, refused(Refusal::TooManyOperations));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_gateway_explains_wrong_requests() {
+    let test = nodes(1).await;
+    for (path, body, status, text) in [
+        ("kv/put", r#"{"key": "foo"}"#, 400, r#"key: give base64, not "foo""#),
+        ("kv/put", r#"{"key": "#, 400, "give JSON"),
+        ("kv/put", "[]", 400, "give an object"),
+        ("kv/put", "{}{}", 400, "exactly one"),
+        ("kv/range", r#"{"limit": 1e30}"#, 400, "limit: give an integer"),
+        ("kv/range", r#"{"sort_order": "up"}"#, 400, "NONE or ASCEND or DESCEND"),
+        ("kv/range", r#"{"key": "YQ==", "sort_target": -9}"#, 400, "invalid sort option"),
+        ("watch", r#"{"create_request": 1}"#, 400, "create_request: give an object"),
+        ("maintenance/snapshot", "", 501, "slimcluster backup"),
+        ("cluster/member/remove", "", 501, "slimcluster remove"),
+        ("auth/role/add", "", 501, "--etcd-user"),
+        ("kv/get", "", 404, "kv/get"),
+    ] {
+        let answer = test[0].post(&format!("/v3/{path}"), body).await;
+        assert!(answer.0 == status && answer.1["message"].as_str().unwrap().contains(text), "{body}: {answer:?}");
+    }
+}
+
+#[test]
+fn wrong_settings_are_refused_with_a_remedy() {
+    let (local, open) = (|| Server::builder(" http://localhost:0/\n"), || Server::builder("0.0.0.0:0"));
+    let bound = local().advertise("n1:2379").bind().unwrap();
+    for (builder, remedy) in [
+        (open(), "--etcd-cert"),
+        (open().user("root", "secret"), "--etcd-cert"),
+        (open().tls("Cargo.toml", "Cargo.toml"), "--etcd-client-ca"),
+        (open().tls("Cargo.toml", "Cargo.toml").user("root", "secret"), "PEM"),
+        (local().client_ca("Cargo.toml"), "a certificate and a key"),
+        (local().user("root", ""), "not empty"),
+        (local().bytes_max(1), "1 MiB"),
+        (local().advertise("http://0.0.0.0:2379"), "clients can reach"),
+        (Server::builder("https://127.0.0.1:0"), "with a certificate"),
+        (Server::builder("2379"), "127.0.0.1:2379"),
+        (Server::builder(bound.address()), "free"),
+    ] {
+        let error = builder.bind().unwrap_err().to_string();
+        assert!(error.contains(remedy), "{error}");
+    }
+}

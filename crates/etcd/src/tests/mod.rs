@@ -1,0 +1,14 @@
+//! These tests are within the crate, because they need its messages.
+//!
+//! `simulated` and `audience` run the store and its watches in the test kit. `differential` compares running nodes with
+//! a real etcd. The other files test running nodes where etcd cannot be the judge.
+
+mod audience;
+mod differential;
+mod failures;
+mod limits;
+mod locks;
+mod moving;
+mod random;
+mod servers;
+mod simulated;

@@ -1,0 +1,201 @@
+//! Running nodes, a real etcd, and one client for both.
+
+use std::net::SocketAddr;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream;
+use http::uri::PathAndQuery;
+use http_body_util::{BodyExt as _, Full};
+use hyper_util::rt::TokioIo;
+use prost::Message;
+use serde_json::Value;
+use slimcluster::testing::TestCluster;
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tonic::{Request, Status, Streaming};
+use tonic_prost::ProstCodec;
+
+use crate::import::client::Client;
+use crate::proto::*;
+use crate::{Endpoint, Server, ServerBuilder};
+
+pub const RANGE: &str = "/etcdserverpb.KV/Range";
+pub const PUT: &str = "/etcdserverpb.KV/Put";
+pub const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
+pub const TXN: &str = "/etcdserverpb.KV/Txn";
+pub const COMPACT: &str = "/etcdserverpb.KV/Compact";
+pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
+pub const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+pub const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
+pub const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+pub const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
+pub const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
+
+pub async fn nodes(count: usize) -> TestCluster<Port> {
+    nodes_with(count, |builder| builder).await
+}
+
+pub async fn nodes_with(count: usize, settings: fn(ServerBuilder) -> ServerBuilder) -> TestCluster<Port> {
+    let setup = move |cluster| async move {
+        let server = settings(Server::builder("127.0.0.1:0")).bind()?;
+        let address = server.address();
+        tokio::spawn(async move { server.serve(&cluster).await });
+        Ok(Port { address, client: Endpoint::new(address).connect().await? })
+    };
+    TestCluster::start(count, setup).await.unwrap()
+}
+
+/// Generous timeout: only a hang exceeds it.
+pub async fn soon<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(Duration::from_secs(60), work).await.expect("an end within a minute")
+}
+
+pub async fn until(condition: impl AsyncFn() -> bool) {
+    soon(async {
+        while !condition().await {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+}
+
+pub struct Etcd {
+    process: Child,
+    _data: tempfile::TempDir,
+}
+
+impl Etcd {
+    /// Returns `None` if etcd is not installed, unless `ETCD_REQUIRED` is set.
+    pub async fn start() -> Option<(Etcd, Port)> {
+        let (data, address) = (tempfile::tempdir().unwrap(), free_address());
+        let (url, mut command) = (format!("http://{address}"), Command::new("etcd"));
+        command.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);
+        command.args(["--listen-peer-urls", "http://127.0.0.1:0"]).current_dir(&data).stderr(Stdio::null());
+        let Ok(process) = command.spawn() else {
+            assert!(std::env::var_os("ETCD_REQUIRED").is_none(), "there is no etcd");
+            eprintln!("left out: there is no etcd");
+            return None;
+        };
+        let etcd = Etcd { process, _data: data };
+        until(async || TcpStream::connect(address).await.is_ok()).await;
+        Some((etcd, Port { address, client: Endpoint::new(address).connect().await.unwrap() }))
+    }
+}
+
+impl Drop for Etcd {
+    fn drop(&mut self) {
+        self.process.kill().and_then(|()| self.process.wait()).unwrap();
+    }
+}
+
+/// The port is below those that the system assigns, so no other test takes it before etcd does.
+fn free_address() -> SocketAddr {
+    static GIVEN: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
+    loop {
+        let at = std::process::id() * 20 + GIVEN.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let address = SocketAddr::from(([127, 0, 0, 1], 14_000 + (at % 4_000) as u16));
+        // A socket that does not listen blocks nobody, even if a child process inherits it for a moment.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        if socket.set_reuseaddr(true).and_then(|()| socket.bind(address)).is_ok() {
+            return address;
+        }
+    }
+}
+
+#[derive(Clone)]
+pub struct Port {
+    pub address: SocketAddr,
+    pub client: Client,
+}
+
+impl Port {
+    /// Returns the revision, or the text of the error.
+    pub async fn send(&self, path: &'static str, request: impl Message + 'static) -> Result<i64, String> {
+        let done: Done = self.client.call(path, request).await.map_err(|status| status.message().to_owned())?;
+        Ok(done.header.unwrap().revision)
+    }
+
+    pub async fn all(&self) -> Vec<KeyValue> {
+        self.client.call::<RangeResponse>(RANGE, everything()).await.unwrap().kvs
+    }
+
+    /// The stream asks for a leader, like those of Kubernetes.
+    pub async fn open<Q: Message + 'static, R: Message + Default + 'static>(
+        &self,
+        path: &'static str,
+        first: Q,
+    ) -> Duplex<Q, R> {
+        let ((requests, mut queued), mut grpc) = (mpsc::unbounded_channel(), self.client.grpc.clone());
+        requests.send(first).unwrap();
+        let mut request = Request::new(stream::poll_fn(move |cx| queued.poll_recv(cx)));
+        request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+        grpc.ready().await.unwrap();
+        let responses = soon(grpc.streaming(request, PathAndQuery::from_static(path), ProstCodec::new())).await;
+        Duplex { requests, responses: responses.unwrap().into_inner() }
+    }
+
+    pub async fn watch_all(&self, options: WatchCreateRequest) -> Duplex<WatchRequest, WatchResponse> {
+        let all = WatchCreateRequest { key: "\0".into(), range_end: "\0".into(), ..options };
+        let mut watch: Duplex<_, WatchResponse> = self.open(WATCH, create(all)).await;
+        assert!(watch.next().await.unwrap().created);
+        watch
+    }
+
+    pub async fn post(&self, path: &str, body: &str) -> (u16, Value) {
+        let stream = TokioIo::new(TcpStream::connect(self.address).await.unwrap());
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
+        tokio::spawn(connection);
+        let request = http::Request::post(path).header("host", "localhost").body(Full::<Bytes>::from(body.to_owned()));
+        let (head, body) = soon(sender.send_request(request.unwrap())).await.unwrap().into_parts();
+        (head.status.as_u16(), serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap())
+    }
+}
+
+pub struct Duplex<Q, R> {
+    pub requests: mpsc::UnboundedSender<Q>,
+    responses: Streaming<R>,
+}
+
+impl<Q, R> Duplex<Q, R> {
+    pub async fn next(&mut self) -> Result<R, Status> {
+        soon(self.responses.message()).await.map(|response| response.expect("an open stream"))
+    }
+}
+
+pub fn refused<T>(refusal: Refusal) -> Result<T, String> {
+    Err(Status::from(refusal).message().to_owned())
+}
+
+pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> PutRequest {
+    PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }
+}
+
+pub fn all_of(operations: impl IntoIterator<Item = RequestOp>) -> TxnRequest {
+    TxnRequest { success: operations.into_iter().collect(), ..TxnRequest::default() }
+}
+
+pub fn nested(txn: TxnRequest) -> RequestOp {
+    RequestOp { request_txn: Some(Box::new(txn)), ..RequestOp::default() }
+}
+
+pub fn everything() -> RangeRequest {
+    RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() }
+}
+
+pub fn delete_all() -> DeleteRangeRequest {
+    DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: false }
+}
+
+pub fn create(request: WatchCreateRequest) -> WatchRequest {
+    WatchRequest { create_request: Some(request), ..WatchRequest::default() }
+}
+
+pub fn cancel(watch_id: i64) -> WatchRequest {
+    WatchRequest { cancel_request: Some(WatchCancelRequest { watch_id }), ..WatchRequest::default() }
+}
+
+pub fn progress() -> WatchRequest {
+    WatchRequest { progress_request: Some(Empty {}), ..WatchRequest::default() }
+}

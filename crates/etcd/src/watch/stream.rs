@@ -1,0 +1,191 @@
+//! The watchers of one call. They take turns, so that one that is far behind holds up no other.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use tokio::sync::Notify;
+
+use super::lobby::Lobby;
+use super::watcher::Watcher;
+use crate::proto::{Header, WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::store::{Budget, Store};
+
+// Invariant: no event after `horizon` was sent. A watcher that is not ready has all events up to `horizon`.
+pub struct WatchStream {
+    lobby: Lobby,
+    id: u64,
+    bell: Arc<Notify>,
+    watchers: BTreeMap<i64, Watcher>,
+    ready: VecDeque<i64>,
+    next_id: i64,
+    horizon: i64,
+    /// The number of open requests for progress, and the revision of the node at the first one.
+    progress: Option<(usize, i64)>,
+    out: Vec<WatchResponse>,
+}
+
+impl WatchStream {
+    pub fn new(lobby: &Lobby) -> Self {
+        let (id, bell) = lobby.lock().open();
+        let (watchers, ready, out) = Default::default();
+        WatchStream { lobby: lobby.clone(), id, bell, watchers, ready, next_id: 0, horizon: 0, progress: None, out }
+    }
+
+    /// Waits until [`WatchStream::poll`] may have work. Dropping the future loses nothing.
+    pub async fn work(&self) {
+        self.bell.notified().await;
+    }
+
+    /// A call of `poll` must follow.
+    pub fn handle(&mut self, store: &Store, request: &WatchRequest) {
+        self.lobby.advance(store);
+        if let Some(create) = &request.create_request {
+            self.create(store, create);
+        } else if let Some(cancel) = &request.cancel_request {
+            self.cancel(cancel.watch_id, store.revision, 0);
+        } else if request.progress_request.is_some() {
+            let (count, _) = self.progress.get_or_insert((0, store.revision));
+            *count = PROGRESS_REQUESTS_MAX.min(*count + 1);
+        }
+    }
+
+    /// Tells quiet watchers how far they are, if they have asked for that. A call of `poll` must follow.
+    pub fn tick(&mut self) {
+        self.catch_up();
+        for (id, watcher) in self.watchers.iter_mut().filter(|(_, watcher)| watcher.wants_progress) {
+            if std::mem::replace(&mut watcher.is_quiet, true) && !watcher.is_ready && watcher.next <= self.horizon + 1 {
+                self.out.push(response(*id, self.horizon));
+            }
+        }
+    }
+
+    /// Returns the next responses. `latest` reads the store of this node, which includes all that the lobby has seen.
+    pub fn poll<E>(
+        &mut self,
+        latest: impl FnOnce() -> Result<Store, E>,
+        mut budget: Budget,
+    ) -> Result<Vec<WatchResponse>, E> {
+        self.catch_up();
+        if !self.ready.is_empty() {
+            self.read(&latest()?, &mut budget);
+        }
+        if !self.ready.is_empty() {
+            self.bell.notify_one();
+        } else if let Some((count, _)) = self.progress.filter(|_| self.may_report_progress()) {
+            self.out.extend(std::iter::repeat_n(response(NO_WATCHER, self.horizon), count));
+            self.progress = None;
+            // The lobby may have rung while the horizon stood still.
+            self.bell.notify_one();
+        }
+        Ok(std::mem::take(&mut self.out))
+    }
+
+    /// Moves the horizon to the revision of the lobby. It stands still while progress waits for the ready watchers,
+    /// because they might never all reach a moving one.
+    fn catch_up(&mut self) {
+        if self.may_report_progress() {
+            return;
+        }
+        let called;
+        (self.horizon, called) = self.lobby.lock().take_called(self.id);
+        for (id, from) in called {
+            if let Some(watcher) = self.watchers.get_mut(&id) {
+                (watcher.next, watcher.is_ready) = (watcher.next.max(from), true);
+                self.ready.push_back(id);
+            }
+        }
+    }
+
+    /// A client continues after the reported revision. So a node that lags must not report one below a watcher's start.
+    fn may_report_progress(&self) -> bool {
+        self.progress.is_some_and(|(_, revision)| revision <= self.horizon)
+            && self.watchers.values().all(|watcher| watcher.next <= self.horizon + 1)
+    }
+
+    fn read(&mut self, store: &Store, budget: &mut Budget) {
+        while !budget.is_spent()
+            && let Some(id) = self.ready.pop_front()
+            && let Some(watcher) = self.watchers.get_mut(&id)
+        {
+            if watcher.next < store.space.floor {
+                self.cancel(id, 0, store.space.compacted);
+                continue;
+            }
+            let events = watcher.read(store, self.horizon, budget);
+            watcher.respond(id, events, &mut self.out);
+            watcher.is_ready = watcher.next <= self.horizon;
+            if watcher.is_ready {
+                self.ready.push_back(id);
+            } else {
+                self.lobby.lock().wait((self.id, id), watcher);
+            }
+        }
+    }
+
+    fn create(&mut self, store: &Store, request: &WatchCreateRequest) {
+        let watcher = Watcher::new(request, store);
+        let created = |id| WatchResponse { created: true, ..response(id, store.revision) };
+        match self.admit(&watcher, request.watch_id) {
+            Err(reason) => {
+                self.out.push(WatchResponse {
+                    canceled: true,
+                    cancel_reason: reason.to_owned(),
+                    ..created(NO_WATCHER)
+                });
+            }
+            Ok(id) => {
+                let is_compacted = watcher.next < store.space.compacted;
+                self.out.push(created(id));
+                self.watchers.insert(id, watcher);
+                self.ready.push_back(id);
+                if is_compacted {
+                    self.cancel(id, 0, store.space.compacted);
+                }
+            }
+        }
+    }
+
+    /// Chooses an id if `id` is 0.
+    fn admit(&mut self, watcher: &Watcher, id: i64) -> Result<i64, &'static str> {
+        if !watcher.span().reaches(&watcher.key) {
+            return Err("mvcc: watcher range is empty");
+        }
+        if id != 0 && self.watchers.contains_key(&id) {
+            return Err("mvcc: duplicate watch ID provided on the WatchStream");
+        }
+        if !self.lobby.lock().admit(watcher) {
+            return Err("this node has too many watchers: cancel some, or use another node");
+        }
+        if id != 0 {
+            return Ok(id);
+        }
+        while self.watchers.contains_key(&self.next_id) {
+            self.next_id += 1;
+        }
+        self.next_id += 1;
+        Ok(self.next_id - 1)
+    }
+
+    fn cancel(&mut self, id: i64, revision: i64, compact_revision: i64) {
+        if let Some(watcher) = self.watchers.remove(&id) {
+            self.ready.retain(|other| *other != id);
+            self.lobby.lock().dismiss((self.id, id), &watcher);
+            self.out.push(WatchResponse { canceled: true, compact_revision, ..response(id, revision) });
+        }
+    }
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        self.watchers.iter().for_each(|(id, watcher)| self.lobby.lock().dismiss((self.id, *id), watcher));
+        self.lobby.lock().close(self.id);
+    }
+}
+
+fn response(watch_id: i64, revision: i64) -> WatchResponse {
+    WatchResponse { header: Header::at(revision), watch_id, ..WatchResponse::default() }
+}
+
+const NO_WATCHER: i64 = -1;
+/// Further open requests share the answers of these.
+const PROGRESS_REQUESTS_MAX: usize = 64;

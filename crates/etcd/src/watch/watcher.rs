@@ -1,0 +1,111 @@
+//! One watcher: the events that it wants, and how far it has got.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use crate::proto::{Event, EventKind, Filter, Header, WatchCreateRequest, WatchResponse};
+use crate::store::{Budget, REQUEST_BYTES_MAX, Record, Span, Store};
+
+pub(super) struct Watcher {
+    pub key: Bytes,
+    pub end: Bytes,
+    /// The client has all events before this revision.
+    pub next: i64,
+    /// The watcher waits for its turn in the stream, not in the lobby.
+    pub is_ready: bool,
+    /// The watcher has had no event since the last tick.
+    pub is_quiet: bool,
+    pub wants_progress: bool,
+    wants_puts: bool,
+    wants_deletes: bool,
+    /// Events after this revision carry the previous value.
+    previous_after: i64,
+    wants_fragments: bool,
+}
+
+impl Watcher {
+    pub fn new(request: &WatchCreateRequest, store: &Store) -> Self {
+        let passes = |filter| !request.filters.iter().any(|number| Filter::of(*number) == Some(filter));
+        Watcher {
+            // The copies free the buffer of the connection.
+            key: Bytes::copy_from_slice(if request.key.is_empty() { b"\0" } else { &request.key }),
+            end: Bytes::copy_from_slice(&request.range_end),
+            next: if request.start_revision == 0 { store.revision + 1 } else { request.start_revision },
+            is_ready: true,
+            is_quiet: true,
+            wants_progress: request.progress_notify,
+            wants_puts: passes(Filter::NoPut),
+            wants_deletes: passes(Filter::NoDelete),
+            previous_after: if request.prev_kv { store.space.compacted } else { i64::MAX },
+            wants_fragments: request.fragment,
+        }
+    }
+
+    pub fn span(&self) -> Span<'_> {
+        Span::new(&self.key, &self.end)
+    }
+
+    /// The memory of this watcher, with its place in the lobby.
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.end.len() + 512
+    }
+
+    /// Reads whole revisions up to `last`, until the budget is spent.
+    pub fn read(&mut self, store: &Store, last: i64, budget: &mut Budget) -> Vec<Event> {
+        let mut events = Vec::new();
+        for change in store.keys.changes_from(self.next).take_while(|change| change.revision() <= last) {
+            if budget.is_spent() && change.revision() >= self.next {
+                return events;
+            }
+            self.next = change.revision() + 1;
+            let event = self.event(store, change);
+            budget.spend(event.as_ref().map_or(0, Event::encoded_len));
+            events.extend(event);
+        }
+        self.next = self.next.max(last + 1);
+        events
+    }
+
+    fn event(&self, store: &Store, change: &Record) -> Option<Event> {
+        let (kind, is_wanted) = match change.is_deletion() {
+            true => (EventKind::Delete, self.wants_deletes),
+            false => (EventKind::Put, self.wants_puts),
+        };
+        (is_wanted && self.span().contains(change.key())).then(|| {
+            let has_previous = change.version() != 1 && change.revision() > store.space.floor.max(self.previous_after);
+            let previous =
+                has_previous.then(|| store.keys.get(change.key(), store.keys.moment_of(change.revision() - 1)));
+            Event {
+                kind: kind as i32,
+                kv: Some(change.to_message()),
+                prev_kv: previous.flatten().map(Record::to_message),
+            }
+        })
+    }
+
+    /// Puts the events that were just read into one response, or into its fragments.
+    pub fn respond(&mut self, watch_id: i64, events: Vec<Event>, out: &mut Vec<WatchResponse>) {
+        if events.is_empty() {
+            return;
+        }
+        self.is_quiet = false;
+        let blank = WatchResponse { header: Header::at(self.next - 1), watch_id, ..WatchResponse::default() };
+        if !self.wants_fragments {
+            return out.push(WatchResponse { events, ..blank });
+        }
+        let (mut part, mut bytes) = (Vec::new(), 0);
+        for event in events {
+            let size = event.encoded_len() + FRAMING_BYTES;
+            if !part.is_empty() && bytes + size > REQUEST_BYTES_MAX {
+                out.push(WatchResponse { events: std::mem::take(&mut part), fragment: true, ..blank.clone() });
+                bytes = 0;
+            }
+            bytes += size;
+            part.push(event);
+        }
+        out.push(WatchResponse { events: part, ..blank });
+    }
+}
+
+/// This covers the tag and the length of an event, and its share of the header.
+const FRAMING_BYTES: usize = 32;
