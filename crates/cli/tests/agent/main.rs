@@ -4,6 +4,7 @@ mod commands;
 mod contract;
 mod damage;
 mod edge;
+mod etcd;
 mod health;
 mod histories;
 // `http.rs` and `nodes.rs` are links to files of the counter's demo. A package gets copies of them.
