@@ -113,7 +113,7 @@ pub async fn import(options: Move) -> Result<String, Failure> {
     };
     let Imported { keys, leases, source_revision, missed_revisions, revision, .. } =
         slimcluster_etcd::import(&from, &to, progress).await.map_err(|error| Failure {
-            reason: error.to_string(),
+            reason: format!("{error}\nFor TLS and passwords, see `slimcluster import-etcd --help`."),
             is_unknown: matches!(error, ImportError::Unknown(_)),
         })?;
     if missed_revisions > 0 {

@@ -8,6 +8,7 @@ use std::os::fd::AsRawFd as _;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -167,12 +168,26 @@ async fn converse(routes: Arc<Routes>, stream: Box<dyn Connection>, client: Sock
     });
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
-        _ = connection.as_mut() => return,
+        () = after_other_tasks(|cx| connection.as_mut().poll(cx).map(drop)) => return,
         () = routes.node.cluster().stopping() => {}
         false = sleep(SILENCE_MAX).map(|()| is_known.load(Ordering::Relaxed)) => {}
     }
     connection.as_mut().graceful_shutdown();
     let _ = timeout(GOODBYE_MAX, connection).await;
+}
+
+/// Lets the other ready tasks run before each poll, so that their responses share one write to the socket. Otherwise
+/// tokio runs the connection right after each task that wakes it.
+fn after_other_tasks(mut poll: impl FnMut(&mut Context<'_>) -> Poll<()>) -> impl Future<Output = ()> {
+    let mut has_waited = true;
+    std::future::poll_fn(move |cx| {
+        if std::mem::take(&mut has_waited) {
+            return poll(cx);
+        }
+        has_waited = true;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
 }
 
 const CONNECTIONS_MAX: usize = 16_384;

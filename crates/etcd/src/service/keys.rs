@@ -20,7 +20,13 @@ impl Node {
     }
 
     pub async fn put(&self, request: PutRequest) -> Result<PutResponse> {
-        let (header, response) = self.single(request, RequestOp::put).await?;
+        let lease = request.lease;
+        let (header, response) = self.single(request, RequestOp::put).await.map_err(|status| {
+            // If both are missing, etcd names the lease for a put, and the key within a transaction.
+            let lacks_key = status.message() == Status::from(Refusal::KeyNotFound).message();
+            let lacks_lease = lease != 0 && self.local().is_ok_and(|store| store.leases.get(lease).is_none());
+            if lacks_key && lacks_lease { Refusal::LeaseNotFound.into() } else { status }
+        })?;
         Ok(PutResponse { header, ..response.response_put.unwrap_or_default() })
     }
 

@@ -42,6 +42,9 @@ async fn limits_alarms_locks_and_elections_get_the_answers_of_etcd() {
         pair.by_grpc::<PutResponse>(PUT, put("large", vec![7; bytes])).await;
     }
     pair.by_grpc::<RangeResponse>(RANGE, everything()).await;
+    let lacks_both = PutRequest { lease: 3, ignore_value: true, ..put("none", "") };
+    pair.by_grpc::<TxnResponse>(TXN, all_of([RequestOp::put(lacks_both.clone())])).await;
+    pair.by_grpc::<PutResponse>(PUT, lacks_both).await;
     let puts = |count| all_of((0..count).map(|key: u32| RequestOp::put(put(key.to_string(), ""))));
     let deep = |depth| (0..depth).fold(puts(1), |inner, _| all_of([nested(inner)]));
     for txn in [puts(128), puts(129), all_of([nested(puts(127))]), all_of([nested(puts(128))]), deep(30), deep(130)] {

@@ -6,6 +6,7 @@
 mod audience;
 mod differential;
 mod failures;
+mod format;
 mod limits;
 mod locks;
 mod moving;
