@@ -7,8 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::oneshot;
+use tonic::Code;
 
 use super::node::{Node, Requests, Responses, Result};
+use super::upkeep::PAUSE;
 use crate::proto::{
     CampaignRequest, CampaignResponse, Compare, CompareTarget, DeleteRangeRequest, Done, Header, KeyValue, LeaderKey,
     LeaderRequest, LeaderResponse, LeaseGrantRequest, LockRequest, LockResponse, ProclaimRequest, PutRequest,
@@ -70,7 +72,8 @@ impl Node {
             };
             Ok(revisions?.into_iter().filter_map(report).collect())
         });
-        Ok(leaders.boxed())
+        // An error makes the client observe anew after a compaction.
+        Ok(leaders.chain(stream::iter([Err(Refusal::TimedOut.into())])).boxed())
     }
 
     async fn stand_in_queue(
@@ -93,8 +96,11 @@ impl Node {
         let is_heard = answer.send(turn.map(|header| CampaignResponse { header, leader: Some(leader) })).is_ok();
         // An earlier call with the same lease may have told the client that it holds the lock.
         if !has_won || !is_heard && own.version == 1 {
-            // After a failure, the key ends with its lease.
-            let _ = self.only_if(own.key.clone(), CompareTarget::Mod, own.mod_revision, delete(own.key)).await;
+            // The key would get the lock for a client that has left, so the delete must outlast a lost majority.
+            let leave = || self.only_if(own.key.clone(), CompareTarget::Mod, own.mod_revision, delete(own.key.clone()));
+            while leave().await.is_err_and(|it| it.code() != Code::InvalidArgument) && !self.cluster().is_stopped() {
+                tokio::time::sleep(PAUSE).await;
+            }
         }
     }
 

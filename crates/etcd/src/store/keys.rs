@@ -135,7 +135,7 @@ impl Keys {
             self.leased.insert(|other| (other.lease(), other.key()) < (record.lease(), key), record.clone());
         }
         self.bytes += record.bytes();
-        self.present_bytes += if record.is_deletion() { 0 } else { record.bytes() };
+        self.present_bytes += record.bytes();
         if from > self.marks.forgotten {
             let is_newest = from == self.marks.now;
             self.history.insert(|other| is_newest || other.sequence() < from, record);

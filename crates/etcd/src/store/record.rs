@@ -52,9 +52,10 @@ impl Record {
         &self.0[NUMBERS_BYTES..][self.number(5) as usize..]
     }
 
-    /// The memory that this record takes in the store.
+    /// The size of this record in the store. A deletion is free, because those of the latest revision survive every
+    /// compaction and could keep the store full.
     pub fn bytes(&self) -> u64 {
-        Record::bytes_of(self.key(), self.value())
+        if self.is_deletion() { 0 } else { Record::bytes_of(self.key(), self.value()) }
     }
 
     pub fn bytes_of(key: &[u8], value: &[u8]) -> u64 {

@@ -119,11 +119,12 @@ impl Store {
         self.space.is_full &= !self.has_room();
     }
 
-    /// Old versions may take a quarter of the room that the present keys and the leases leave.
+    /// Old versions may take a quarter of the room that the present keys and the leases leave, and none in a full
+    /// store.
     fn next_compaction(&self) -> Option<(LogTime, i64)> {
         let old = self.keys.bytes() - self.keys.present_bytes();
         let room = self.space.bytes_max.saturating_sub(self.bytes() - old);
-        self.space.minutes.front().copied().filter(|_| old > room / 4)
+        self.space.minutes.front().copied().filter(|_| old > if self.space.is_full { 0 } else { room / 4 })
     }
 
     fn has_room(&self) -> bool {

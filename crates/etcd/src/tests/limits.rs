@@ -131,3 +131,25 @@ fn wrong_settings_are_refused_with_a_remedy() {
         assert!(error.contains(remedy), "{error}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_full_of_keys_without_values_gets_room_again() {
+    let mut test = nodes_with(1, |builder| builder.bytes_max(1 << 20)).await;
+    let port = test[0].clone();
+    // 128 such keys fill the store exactly.
+    let marker = |number: u8| put(vec![number; 8_192 - 150], "");
+    port.send(TXN, all_of((0..128).map(marker).map(RequestOp::put))).await.unwrap();
+    assert_eq!(port.send(PUT, marker(0)).await, refused(Refusal::NoSpace));
+    let revision = port.send(DELETE, delete_all()).await.unwrap();
+    port.send(COMPACT, CompactionRequest { revision, physical: true }).await.unwrap();
+
+    // Very little history keeps this store above 98 %.
+    port.send(TXN, all_of((0..125).map(marker).map(RequestOp::put))).await.unwrap();
+    for bytes in [5_000, 0] {
+        port.send(PUT, put("a", vec![0; bytes])).await.unwrap();
+    }
+    assert_eq!(port.send(PUT, put("b", vec![0; 30_000])).await, refused(Refusal::NoSpace));
+    assert_eq!(port.post("/health", "").await.0, 503);
+    test.advance(Duration::from_secs(670)).await.unwrap();
+    until(async || port.post("/health", "").await.0 == 200).await;
+}

@@ -95,6 +95,7 @@ impl Checked {
         if revision == store.space.floor && store.space.has_freed(revision) {
             let kept =
                 expected.iter().filter(|kv| kv.mod_revision < revision).chain(events.iter().flat_map(|it| &it.kv));
+            let kept = kept.filter(|kv| kv.version > 0);
             assert_eq!(store.keys.bytes(), kept.map(|kv| Record::bytes_of(&kv.key, &kv.value)).sum::<u64>(), "a leak");
         }
         audience.step(store, dice);
