@@ -6,7 +6,7 @@ use crate::machine::Waiting;
 use crate::node::io::{MemberState, Refused, Role, Stage};
 use crate::node::options::ConsensusOptions;
 use crate::node::peers::releases::REMEDY;
-use crate::raft::{self, Raft};
+use crate::raft::{self, ConfiguredNode, Raft, Standing};
 use crate::{Instant, NodeId};
 
 /// A node that has run for this time knows which members are alive.
@@ -36,16 +36,17 @@ pub(super) fn is_ready(cx: &Context, state: &State, is_announced: bool) -> bool 
 /// rolling update must not stop.
 fn awaits_its_vote(cx: &Context, state: &State) -> bool {
     let Some(configuration) = state.raft.as_ref().map(Raft::configuration) else { return false };
-    if configuration.is_voter(cx.id()) {
+    // A joint configuration still needs a majority of its old half, so an incoming vote does not count yet.
+    let has_vote = |node: &&ConfiguredNode| !matches!(node.standing, Standing::Learner | Standing::Incoming);
+    let voters = || configuration.nodes().iter().filter(has_vote);
+    if voters().any(|voter| voter.id == cx.id()) {
         return false;
     }
-    let voter = configuration.nodes().iter().find(|node| configuration.is_voter(node.id));
     let may_vote = cx.options.consensus.as_ref().is_some_and(|ConsensusOptions { bootstrap, .. }| {
-        bootstrap.may_vote && voter.is_some_and(|voter| voter.durability == bootstrap.durability)
+        bootstrap.may_vote && voters().next().is_some_and(|voter| voter.durability == bootstrap.durability)
     });
-    let is_namesake = |id| configuration.get(id).is_some_and(|node| node.name == cx.options.name);
     let is_missing =
-        configuration.voters().count() < configuration.voters_wanted() || configuration.voters().any(is_namesake);
+        voters().count() < configuration.voters_wanted() || voters().any(|voter| voter.name == cx.options.name);
     may_vote && is_missing && configuration.voters_wanted() > 0
 }
 

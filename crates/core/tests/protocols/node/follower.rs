@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use super::support::{Host, SECOND, hello, turn};
-use crate::samples::{command, formed_by};
+use crate::samples::{command, formed_by, header};
 use bytes::Bytes;
 use slimcluster_core::node::io::{Input, Output, Receiving};
 use slimcluster_core::node::peers::message::{PeerMessage, Report};
-use slimcluster_core::raft::{AppendEntries, Message, RequestVote};
+use slimcluster_core::raft::{AppendEntries, Configuration, ConfiguredNode, Message, RequestVote, Standing};
 use slimcluster_core::snapshots::Received;
 use slimcluster_core::storage::Baseline;
 use slimcluster_core::wire::{Codec, encode_peer_message};
-use slimcluster_core::{GroupId, Index, LogId, Run, Term};
+use slimcluster_core::{Durability, GroupId, Index, LogId, NodeId, Run, RunKind, Term};
 
 /// A buffer with data that was read from a link. The second field counts the references to it.
 struct ReadBuffer(Vec<u8>, #[expect(dead_code, reason = "counted")] Arc<()>);
@@ -58,6 +58,41 @@ fn a_node_is_ready_once_it_has_everything_that_the_leader_had_committed() {
     assert_eq!((host.node.status().applied, host.node.status().ready), (Index(2), false));
     host.say(link, &append(LogId::new(Term(2), Index(2)), Index(3), 2, vec![second]));
     assert_eq!((host.node.status().applied, host.node.status().ready), (Index(3), true));
+}
+
+/// Whether node 1 is ready as a learner, in the joint configuration, and as a voter. Nodes 2 and 3 vote all the time.
+fn readiness_during_a_promotion(voters_wanted: u32, replaced: Option<&str>) -> [bool; 3] {
+    use Standing::{Incoming, Learner, Outgoing, Voter};
+    let node = |id, name: &str, standing| ConfiguredNode {
+        id: NodeId(id),
+        name: name.to_owned(),
+        durability: Durability::Fsync,
+        standing,
+    };
+    let mut host = Host::formed();
+    host.accepts = Some(hello());
+    let link = host.greet(hello());
+    let (mut last, mut chain) = (LogId::new(Term(1), Index(1)), formed_by(2).founding_log(GroupId::DEFAULT).chain());
+    [(Learner, Some(Voter)), (Incoming, Some(Outgoing)), (Voter, None)].map(|(own, other)| {
+        let mut nodes = vec![node(1, "n1", own), node(2, "n2", Voter), node(3, "n3", Voter)];
+        nodes.extend(replaced.zip(other).map(|(name, standing)| node(4, name, standing)));
+        let configuration = Configuration::new(nodes).unwrap().with_voters_wanted(voters_wanted);
+        let run =
+            Run::single(header(RunKind::Configuration, Term(2), last.index.next(), chain), configuration.encode());
+        host.say(link, &append(last, run.first(), last.index.0, vec![run.clone()]));
+        (last, chain) = (run.last_id(), run.chain_end());
+        assert_eq!(host.node.status().applied, last.index);
+        host.node.status().ready
+    })
+}
+
+/// A joint configuration still needs a majority of the old voters, so none of them may stop yet.
+#[test]
+fn a_node_whose_vote_is_missing_is_ready_only_after_the_joint_configuration() {
+    assert_eq!(readiness_during_a_promotion(3, Some("n1")), [false, false, true], "it has lost its data");
+    assert_eq!(readiness_during_a_promotion(3, None), [false, false, true], "there are too few voters");
+    assert_eq!(readiness_during_a_promotion(3, Some("n4")), [true; 3], "a spare node serves all the time");
+    assert_eq!(readiness_during_a_promotion(0, Some("n1")), [true; 3], "the operator manages the voters");
 }
 
 /// A leader commits an entry with the disks of others. After a power loss, this node could hold the snapshot with the
