@@ -55,6 +55,13 @@ async fn voters((cluster, _): &Node, names: &[&str]) {
     within(&format!("the voters {names:?}"), cluster.watch_status().wait_for(is_so)).await.unwrap();
 }
 
+/// Crashes one of three voters, and waits until the leader has told the witness. Before that, the leader counts on it.
+async fn crash_noticed((victim, _): &Node, (witness, _): &Node) {
+    within("three voters", witness.watch_status().wait_for(|status| status.tolerates == Some(1))).await.unwrap();
+    within("a crash", victim.abort()).await;
+    within("two voters", witness.watch_status().wait_for(|status| status.tolerates == Some(0))).await.unwrap();
+}
+
 async fn add((_, counter): &Node, sum: i64) {
     assert_eq!(within("a submit", counter.submit(Command::Add(1))).await.unwrap(), sum);
 }
@@ -147,7 +154,7 @@ async fn copies_in_memory_are_replaced_one_by_one() {
 async fn a_node_leaves_only_if_the_others_can_go_on() {
     let data = tempfile::tempdir().unwrap();
     let (network, mut nodes) = founders(data.path()).await;
-    within("a crash", nodes[2].0.abort()).await;
+    crash_noticed(&nodes[2], &nodes[1]).await;
     let refused = within("a refusal", nodes[1].0.leave_cluster()).await.unwrap_err().to_string();
     assert!(refused.contains("n3 would be 1 of 2 voters"), "{refused}");
     add(&nodes[1], 1).await;
