@@ -8,7 +8,6 @@ use std::os::fd::AsRawFd as _;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -18,7 +17,6 @@ use hyper_util::server::conn::auto;
 use rustix::process::{Resource, getrlimit};
 use slimcluster::Cluster;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -27,6 +25,7 @@ use tokio_rustls::TlsAcceptor;
 use super::builder::ServerBuilder;
 use super::password::User;
 use super::routes::{CALLS_MAX, Routes};
+use super::socket::Socket;
 use super::tls::Tls;
 use crate::service::{Node, URL_TAG};
 
@@ -139,21 +138,16 @@ async fn connect(
     SockRef::from(&stream)
         .set_tcp_keepalive(&TcpKeepalive::new().with_time(SILENCE_MAX).with_interval(HANDSHAKE_MAX))?;
     match tls {
-        None => converse(routes, Box::new(stream), client).await,
+        None => converse(routes, Socket::new(stream), client).await,
         Some(tls) => match timeout(HANDSHAKE_MAX, tls.accept(stream)).await? {
-            Ok(stream) => converse(routes, Box::new(stream), client).await,
+            Ok(stream) => converse(routes, Socket::new(stream), client).await,
             Err(error) => routes.warn_of_handshake(client, &error),
         },
     }
     Ok(())
 }
 
-/// With this trait, hyper is compiled once for TCP and TLS.
-trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
-
-async fn converse(routes: Arc<Routes>, stream: Box<dyn Connection>, client: SocketAddr) {
+async fn converse(routes: Arc<Routes>, socket: Socket, client: SocketAddr) {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(SILENCE_MAX);
     // A client may put all its watches on one connection, and cancel them together.
@@ -166,28 +160,14 @@ async fn converse(routes: Arc<Routes>, stream: Box<dyn Connection>, client: Sock
         is_known.fetch_or(access.is_ok(), Ordering::Relaxed);
         Arc::clone(&routes).answer(request, client.ip().to_canonical(), access).map(Ok::<_, Infallible>)
     });
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket.clone()), service));
     tokio::select! {
-        () = after_other_tasks(|cx| connection.as_mut().poll(cx).map(drop)) => return,
+        () = socket.drive(connection.as_mut()) => return,
         () = routes.node.cluster().stopping() => {}
         false = sleep(SILENCE_MAX).map(|()| is_known.load(Ordering::Relaxed)) => {}
     }
     connection.as_mut().graceful_shutdown();
-    let _ = timeout(GOODBYE_MAX, connection).await;
-}
-
-/// Lets the other ready tasks run before each poll, so that their responses share one write to the socket. Otherwise
-/// tokio runs the connection right after each task that wakes it.
-fn after_other_tasks(mut poll: impl FnMut(&mut Context<'_>) -> Poll<()>) -> impl Future<Output = ()> {
-    let mut has_waited = true;
-    std::future::poll_fn(move |cx| {
-        if std::mem::take(&mut has_waited) {
-            return poll(cx);
-        }
-        has_waited = true;
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
+    let _ = timeout(GOODBYE_MAX, socket.drive(connection)).await;
 }
 
 const CONNECTIONS_MAX: usize = 16_384;

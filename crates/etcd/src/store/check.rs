@@ -11,7 +11,14 @@ const OPERATIONS_MAX: usize = 128;
 
 pub fn check(txn: &TxnRequest) -> Result<(), Refusal> {
     check_operations(txn, OPERATIONS_MAX)?;
-    Writes::of(Operation::Txn(txn)).map(drop)
+    if has_several(txn) { Writes::of(Operation::Txn(txn)).map(drop) } else { Ok(()) }
+}
+
+/// Whether more than one operation may run.
+fn has_several(txn: &TxnRequest) -> bool {
+    [&txn.success, &txn.failure]
+        .iter()
+        .any(|branch| branch.len() > 1 || branch.iter().any(|it| it.request_txn.is_some()))
 }
 
 fn check_operations(txn: &TxnRequest, allowed: usize) -> Result<(), Refusal> {

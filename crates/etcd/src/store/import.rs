@@ -67,7 +67,7 @@ impl Import {
             if !is_valid {
                 return Err(Refusal::Malformed);
             }
-            self.keys.add(Record::new(0, kv));
+            self.keys.add(&Record::new(0, kv));
             self.revision = self.revision.max(kv.mod_revision);
         }
         (self.revision, self.end) = (self.revision.max(step.revision), now + PAUSE_MAX);

@@ -102,28 +102,44 @@ impl Keys {
 
 /// Writes.
 impl Keys {
-    pub(super) fn change(&mut self, kv: &KeyValue) {
-        self.marks.now += 1;
-        self.add(Record::new(self.marks.now, kv));
+    pub(super) fn put(&mut self, key: &Bytes, value: Bytes, lease: i64, revision: i64) {
+        self.change(key, |old| {
+            let (create_revision, version) =
+                old.map_or((revision, 1), |old| (old.create_revision(), old.version() + 1));
+            KeyValue { key: key.clone(), create_revision, mod_revision: revision, version, value, lease }
+        });
     }
 
     pub(super) fn delete(&mut self, records: Vec<Record>, revision: i64) {
         for record in records {
             let key = Bytes::copy_from_slice(record.key());
-            self.change(&KeyValue { key, mod_revision: revision, ..KeyValue::default() });
+            self.change(record.key(), |_| KeyValue { key, mod_revision: revision, ..KeyValue::default() });
         }
     }
 
     /// Adds the newest version of a key. A record with the sequence 0 is no part of the history.
-    pub(super) fn add(&mut self, record: Record) {
-        let (key, from) = (record.key(), record.sequence());
-        let version =
-            Version { record: record.clone(), from, until: if record.is_deletion() { from } else { PRESENT } };
-        let replaced = self.versions.edit(up_to(key, from), |versions, at| {
-            versions.insert(at, version);
-            let old = versions[..at].last_mut().filter(|old| old.until == PRESENT && old.record.key() == key)?;
-            old.until = from;
-            Some(old.record.clone())
+    pub(super) fn add(&mut self, record: &Record) {
+        self.replace(record.key(), record.sequence(), |_| record.clone());
+    }
+
+    fn change(&mut self, key: &[u8], next: impl FnOnce(Option<&Record>) -> KeyValue) {
+        self.marks.now += 1;
+        let now = self.marks.now;
+        self.replace(key, now, |old| Record::new(now, &next(old)));
+    }
+
+    /// `next` gets the present record of the key, and returns the one with the sequence `from`.
+    fn replace(&mut self, key: &[u8], from: i64, next: impl FnOnce(Option<&Record>) -> Record) {
+        let (replaced, record) = self.versions.edit(up_to(key, from), |versions, at| {
+            let old = versions[..at].last_mut().filter(|old| old.until == PRESENT && old.record.key() == key);
+            let replaced = old.map(|old| {
+                old.until = from;
+                old.record.clone()
+            });
+            let record = next(replaced.as_ref());
+            let until = if record.is_deletion() { from } else { PRESENT };
+            versions.insert(at, Version { record: record.clone(), from, until });
+            (replaced, record)
         });
         if let Some(old) = replaced {
             self.present_bytes -= old.bytes();
@@ -137,8 +153,7 @@ impl Keys {
         self.bytes += record.bytes();
         self.present_bytes += record.bytes();
         if from > self.marks.forgotten {
-            let is_newest = from == self.marks.now;
-            self.history.insert(|other| is_newest || other.sequence() < from, record);
+            self.history.insert(|other| other.sequence() < from, record);
         }
     }
 
@@ -243,7 +258,7 @@ impl<'de> Deserialize<'de> for Keys {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (marks, records) = <(Marks, Vec<Record>)>::deserialize(deserializer)?;
         let mut keys = Keys { marks, ..Keys::default() };
-        records.into_iter().for_each(|record| keys.add(record));
+        records.iter().for_each(|record| keys.add(record));
         Ok(keys)
     }
 }

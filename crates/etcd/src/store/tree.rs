@@ -46,7 +46,7 @@ impl<T: Item> Tree<T> {
         loop {
             match node {
                 Node::Branch(children) => node = &children[child_at(children, &before)].node,
-                Node::Leaf(items) => return items[..items.partition_point(before)].last(),
+                Node::Leaf(items) => return items[..position(items, before)].last(),
             }
         }
     }
@@ -60,7 +60,7 @@ impl<T: Item> Tree<T> {
         let (mut node, mut path) = (&*self.0, Vec::<slice::Iter<'a, Child<T>>>::new());
         let mut leaf = loop {
             match node {
-                Node::Leaf(items) => break items[items.partition_point(before)..].iter(),
+                Node::Leaf(items) => break items[position(items, before)..].iter(),
                 Node::Branch(children) => {
                     let at = child_at(children, before);
                     path.push(children[at + 1..].iter());
@@ -120,8 +120,8 @@ impl<T: Item> Node<T> {
     ) -> u64 {
         match self {
             Node::Leaf(items) => {
-                let items = &items[from.map_or(0, |from| items.partition_point(from))..];
-                let items = &items[..to.map_or(items.len(), |to| items.partition_point(to))];
+                let items = &items[from.map_or(0, |from| position(items, from))..];
+                let items = &items[..to.map_or(items.len(), |to| position(items, to))];
                 items.iter().filter_map(|item| known(&item.summary())).sum()
             }
             Node::Branch(children) => {
@@ -144,7 +144,7 @@ impl<T: Item> Node<T> {
                 if items.len() == items.capacity() {
                     items.reserve_exact(GROWTH);
                 }
-                let at = items.partition_point(before);
+                let at = position(items, before);
                 return change(items, at);
             }
         };
@@ -203,7 +203,13 @@ impl<T: Item> Child<T> {
 }
 
 fn child_at<T: Item>(children: &[Child<T>], before: impl Fn(&T) -> bool) -> usize {
-    children[1..].partition_point(|child| before(&child.first))
+    position(&children[1..], |child| before(&child.first))
+}
+
+/// A comparison follows a pointer. A scan waits for several of these loads at once, and so beats a binary search. It
+/// begins at the end, where the history is mostly read.
+fn position<E>(entries: &[E], before: impl Fn(&E) -> bool) -> usize {
+    entries.iter().rposition(before).map_or(0, |last| last + 1)
 }
 
 /// Tests get deep trees from few keys.

@@ -9,7 +9,7 @@ use super::keys::Keys;
 use super::machine::Store;
 use super::record::Record;
 use super::span::Span;
-use crate::proto::{Compare, CompareTarget, KeyValue, Operation, PutRequest, Refusal, Relation, TxnRequest};
+use crate::proto::{Compare, CompareTarget, Operation, PutRequest, Refusal, Relation, TxnRequest};
 
 /// The course of a transaction. Together with the history, it gives the answer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -65,10 +65,8 @@ impl Store {
             for operation in operations {
                 match operation {
                     Operation::Put(put) => {
-                        let ((value, lease), key) = (content(keys, put, before), put.key.clone());
-                        let old = keys.get(&key, keys.now()).map(|old| (old.create_revision(), old.version() + 1));
-                        let (create_revision, version) = old.unwrap_or((revision, 1));
-                        keys.change(&KeyValue { key, create_revision, mod_revision: revision, version, value, lease });
+                        let (value, lease) = content(keys, put, before);
+                        keys.put(&put.key, value, lease, revision);
                     }
                     Operation::Delete(delete) => {
                         let span = Span::new(&delete.key, &delete.range_end);

@@ -1,0 +1,110 @@
+//! A socket on which the responses of many calls share one write. hyper would make a system call for nearly each one.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
+
+/// hyper owns one clone, and [`Socket::drive`] flushes through another. Both belong to one task.
+#[derive(Clone)]
+pub struct Socket(Arc<Mutex<Buffered>>);
+
+type Buffered = BufWriter<Box<dyn Stream>>;
+
+/// With this trait, hyper is compiled once for TCP and TLS.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}
+
+impl Socket {
+    pub fn new(stream: impl Stream) -> Self {
+        Socket(Arc::new(Mutex::new(BufWriter::with_capacity(BUFFER_BYTES, Box::new(stream)))))
+    }
+
+    /// Runs the connection that uses this socket, and sends its output after each poll. Ends when either has ended.
+    pub async fn drive(&self, mut connection: Pin<&mut impl Future>) {
+        let mut has_yielded = true;
+        std::future::poll_fn(|cx| {
+            // tokio would run the connection right after each task that wakes it. The other ready tasks go first.
+            if !std::mem::take(&mut has_yielded) {
+                has_yielded = true;
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            let ended = connection.as_mut().poll(cx).map(drop);
+            match self.with(|stream| stream.poll_flush(cx)) {
+                Poll::Ready(Err(_)) => Poll::Ready(()),
+                Poll::Ready(Ok(())) | Poll::Pending => ended,
+            }
+        })
+        .await;
+    }
+
+    fn with<R>(&self, poll: impl FnOnce(Pin<&mut Buffered>) -> R) -> R {
+        poll(Pin::new(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner)))
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.with(|stream| stream.poll_read(cx, buffer))
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.with(|stream| stream.poll_write(cx, bytes))
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.with(|stream| stream.poll_write_vectored(cx, parts))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    /// This sends the rest of the buffer first.
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.with(|stream| stream.poll_shutdown(cx))
+    }
+}
+
+/// One record of TLS. A full frame of HTTP/2 is larger, and is written without a copy.
+const BUFFER_BYTES: usize = 16 << 10;
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn output_waits_for_the_end_of_a_poll_and_reaches_a_slow_reader_while_the_connection_is_idle() {
+        let (near, mut far) = duplex(2);
+        let (socket, mut received) = (Socket::new(near), [0; 3]);
+        for part in [b"one", b"two"] {
+            socket.clone().write_all(part).await.unwrap();
+            socket.clone().flush().now_or_never().unwrap().unwrap();
+        }
+        assert!(far.read_u8().now_or_never().is_none());
+        let driving = tokio::spawn(async move { socket.drive(pin!(std::future::pending::<()>())).await });
+        far.read_exact(&mut received).await.unwrap();
+        assert_eq!(&received, b"one");
+        drop(far);
+        driving.await.unwrap();
+    }
+}
