@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use slimcluster::MessagePack;
+
 use super::servers::*;
+use crate::attach_when_used;
 use crate::proto::*;
+use crate::store::{Command, Store};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_sends_its_watchers_away_and_serves_only_stale_reads() {
@@ -46,4 +50,32 @@ async fn a_renewal_survives_the_leader_and_an_expiry_is_one_revision() {
     assert_eq!(watch.next().await.map(|progress| progress.header.unwrap().revision).unwrap(), 3);
     test.advance(Duration::from_secs(101)).await.unwrap();
     assert_eq!((port.all().await, port.send(RANGE, everything()).await), (vec![], Ok(4)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_server_keeps_the_keys() {
+    let mut test = nodes_without_servers(2).await;
+    let port = Port::at(serve(test.node(0), |builder| builder)).await;
+    soon(attach_when_used(test.node(1))).await.unwrap();
+    assert_eq!(port.send(PUT, put("a", "")).await, Ok(2));
+    test.restart(1).await.unwrap();
+    soon(attach_when_used(test.node(1))).await.unwrap();
+    test.ready().await.unwrap();
+    assert_eq!(port.send(PUT, put("b", "")).await, Ok(3));
+}
+
+/// A restore gives the cluster a new id.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_revisions_jump_once_if_another_cluster_has_written_the_store() {
+    let mut test = nodes_without_servers(1).await;
+    let store: slimcluster::Replicated<Store> = test.node(0).replicate_with(Store::NAME, MessagePack).await.unwrap();
+    store.submit(Command::Open { cluster_id: 1, bytes_max: 1 << 20 }).await.unwrap().unwrap();
+    let mut revisions = Vec::new();
+    for bytes in [1 << 20, 2 << 20] {
+        test.restart(0).await.unwrap();
+        let port = Port::at(serve(test.node(0), |builder| builder.bytes_max(bytes))).await;
+        revisions.push(port.send(RANGE, everything()).await.unwrap());
+        assert_eq!(port.send(RANGE, RangeRequest { revision: 1, ..everything() }).await, refused(Refusal::Compacted));
+    }
+    assert!(revisions[0] > 1_000_000_000 && revisions[1] == revisions[0], "{revisions:?}");
 }

@@ -52,3 +52,23 @@ async fn the_end_of_an_earlier_call_leaves_the_key_of_its_repetition() {
     test[0].send(REVOKE, LeaseId { id: 1 }).await.unwrap();
     assert_eq!(repeated.await.unwrap().unwrap().leader.unwrap().rev, 3);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caller_that_gives_up_while_its_node_is_cut_off_loses_its_place_afterwards() {
+    let mut test = nodes(3).await;
+    let leader = test.ready().await.unwrap();
+    let cut = (leader + 1) % 3;
+    campaign(&test[leader], 1).await.await.unwrap().unwrap();
+    let waiter = campaign(&test[cut], 2).await;
+    // Replies come in order, so the node knows its key after this one.
+    test[cut].send(GRANT, LeaseGrantRequest { id: 3, ttl: 900 }).await.unwrap();
+    test.cut(cut).unwrap();
+    until(async || test.node(cut).leader().is_none()).await;
+    waiter.abort();
+    // These calls outlast the first attempt to delete the key.
+    for _ in 0..2 {
+        test[cut].send(REVOKE, LeaseId { id: 3 }).await.unwrap_err();
+    }
+    test.heal();
+    until(async || test[leader].all().await.len() == 1).await;
+}

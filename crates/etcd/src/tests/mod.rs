@@ -3,6 +3,7 @@
 //! `simulated` and `audience` run the store and its watches in the test kit. `differential` compares running nodes with
 //! a real etcd. The other files test running nodes where etcd cannot be the judge.
 
+mod access;
 mod audience;
 mod differential;
 mod failures;

@@ -11,6 +11,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::TokioIo;
 use prost::Message;
 use serde_json::Value;
+use slimcluster::Cluster;
 use slimcluster::testing::TestCluster;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -38,13 +39,19 @@ pub async fn nodes(count: usize) -> TestCluster<Port> {
 }
 
 pub async fn nodes_with(count: usize, settings: fn(ServerBuilder) -> ServerBuilder) -> TestCluster<Port> {
-    let setup = move |cluster| async move {
-        let server = settings(Server::builder("127.0.0.1:0")).bind()?;
-        let address = server.address();
-        tokio::spawn(async move { server.serve(&cluster).await });
-        Ok(Port { address, client: Endpoint::new(address).connect().await? })
-    };
+    let setup = move |cluster| async move { Ok(Port::at(serve(&cluster, settings)).await) };
     TestCluster::start(count, setup).await.unwrap()
+}
+
+pub async fn nodes_without_servers(count: usize) -> TestCluster<()> {
+    TestCluster::start(count, |_| async { Ok(()) }).await.unwrap()
+}
+
+pub fn serve(cluster: &Cluster, settings: impl FnOnce(ServerBuilder) -> ServerBuilder) -> SocketAddr {
+    let server = settings(Server::builder("127.0.0.1:0")).bind().unwrap();
+    let (address, cluster) = (server.address(), cluster.clone());
+    tokio::spawn(async move { server.serve(&cluster).await });
+    address
 }
 
 /// Generous timeout: only a hang exceeds it.
@@ -80,7 +87,7 @@ impl Etcd {
         };
         let etcd = Etcd { process, _data: data };
         until(async || TcpStream::connect(address).await.is_ok()).await;
-        Some((etcd, Port { address, client: Endpoint::new(address).connect().await.unwrap() }))
+        Some((etcd, Port::at(address).await))
     }
 }
 
@@ -111,6 +118,10 @@ pub struct Port {
 }
 
 impl Port {
+    pub async fn at(address: SocketAddr) -> Port {
+        Port { address, client: Endpoint::new(address).connect().await.unwrap() }
+    }
+
     /// Returns the revision, or the text of the error.
     pub async fn send(&self, path: &'static str, request: impl Message + 'static) -> Result<i64, String> {
         let done: Done = self.client.call(path, request).await.map_err(|status| status.message().to_owned())?;
@@ -144,10 +155,14 @@ impl Port {
     }
 
     pub async fn post(&self, path: &str, body: &str) -> (u16, Value) {
+        self.exchange(http::Request::post(path), body).await
+    }
+
+    pub async fn exchange(&self, head: http::request::Builder, body: &str) -> (u16, Value) {
         let stream = TokioIo::new(TcpStream::connect(self.address).await.unwrap());
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
         tokio::spawn(connection);
-        let request = http::Request::post(path).header("host", "localhost").body(Full::<Bytes>::from(body.to_owned()));
+        let request = head.header("host", "localhost").body(Full::<Bytes>::from(body.to_owned()));
         let (head, body) = soon(sender.send_request(request.unwrap())).await.unwrap().into_parts();
         (head.status.as_u16(), serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap())
     }
