@@ -97,7 +97,7 @@ mod tests {
         let (near, mut far) = duplex(2);
         let (socket, mut received) = (Socket::new(near), [0; 3]);
         for part in [b"one", b"two"] {
-            socket.clone().write_all(part).await.unwrap();
+            socket.clone().write_all(part).now_or_never().unwrap().unwrap();
             socket.clone().flush().now_or_never().unwrap().unwrap();
         }
         assert!(far.read_u8().now_or_never().is_none());
