@@ -181,4 +181,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(75);
 const GOODBYE_MAX: Duration = Duration::from_millis(2_500);
 // The unread requests of a stalled watch must leave room for the other calls of its connection.
 const STREAM_WINDOW: u32 = 256 << 10;
-const CONNECTION_WINDOW: u32 = 4 << 20;
+/// h2 counts each unread small frame with up to 256 bytes, and ends the connection at half of this window. A stream
+/// window full of the smallest renewals counts as 9 MiB.
+const CONNECTION_WINDOW: u32 = 32 << 20;

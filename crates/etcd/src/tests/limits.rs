@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use prost::Message as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 
 use super::servers::*;
 use crate::proto::*;
@@ -47,6 +49,38 @@ async fn a_stalled_watcher_has_no_queue_and_holds_up_no_other() {
     }
     test[0].send(PUT, put("idle", "")).await.unwrap();
     assert_eq!(idle.next().await.unwrap().events.len(), 1, "a compaction ends no watcher that lacks nothing");
+}
+
+/// The client of Go renews all its leases at once, each in a frame of its own. tonic would join these frames.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_window_full_of_small_requests_keeps_its_connection() {
+    let [data, headers, settings, ping, go_away, window_update] = [0, 1, 4, 6, 7, 8];
+    let frame =
+        |kind, flags, stream, body: &[u8]| [&[0, 0, body.len() as u8, kind, flags, 0, 0, 0, stream], body].concat();
+    let test = nodes(1).await;
+    let mut socket = TcpStream::connect(test[0].address).await.unwrap();
+    let mut exchange = async |parts: &[Vec<u8>], awaited| {
+        socket.write_all(&parts.concat()).await.unwrap();
+        let mut head = [0; 9];
+        while head[3] != awaited {
+            socket.read_exact(&mut head).await.unwrap();
+            let mut body = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+            socket.read_exact(&mut body).await.unwrap();
+            assert_ne!(head[3], go_away, "{}", body.escape_ascii());
+        }
+    };
+    // The node cannot answer without a window, so the requests stay unread.
+    let no_window = frame(settings, 0, 0, &[0, 4, 0, 0, 0, 0]);
+    soon(exchange(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), no_window], window_update)).await;
+
+    let fields =
+        [(":method", "POST"), (":scheme", "http"), (":path", KEEP_ALIVE), ("content-type", "application/grpc")];
+    let fields = fields
+        .map(|(name, text)| [&[0, name.len() as u8], name.as_bytes(), &[text.len() as u8], text.as_bytes()].concat());
+    let (acknowledgement, call) = (frame(settings, 1, 0, &[]), frame(headers, 4, 1, &fields.concat()));
+    let renewal = [vec![0, 0, 0, 0, 2], LeaseId { id: 1 }.encode_to_vec()].concat();
+    let renewals = frame(data, 0, 1, &renewal).repeat((256 << 10) / renewal.len());
+    soon(exchange(&[acknowledgement, call, renewals, frame(ping, 0, 0, &[0; 8])], ping)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
