@@ -147,7 +147,7 @@ async fn connect(
     Ok(())
 }
 
-async fn converse(routes: Arc<Routes>, socket: Socket, client: SocketAddr) {
+async fn converse(routes: Arc<Routes>, mut socket: Socket, client: SocketAddr) {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(SILENCE_MAX);
     // A client may put all its watches on one connection, and cancel them together.

@@ -9,7 +9,11 @@ use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
 /// hyper owns one clone, and [`Socket::drive`] flushes through another. Both belong to one task.
 #[derive(Clone)]
-pub struct Socket(Arc<Mutex<Buffered>>);
+pub struct Socket {
+    stream: Arc<Mutex<Buffered>>,
+    /// A later call of `drive` must not poll a connection that has ended.
+    has_ended: bool,
+}
 
 type Buffered = BufWriter<Box<dyn Stream>>;
 
@@ -20,11 +24,14 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}
 
 impl Socket {
     pub fn new(stream: impl Stream) -> Self {
-        Socket(Arc::new(Mutex::new(BufWriter::with_capacity(BUFFER_BYTES, Box::new(stream)))))
+        let stream = Buffered::with_capacity(BUFFER_BYTES, Box::new(stream));
+        Socket { stream: Arc::new(Mutex::new(stream)), has_ended: false }
     }
 
-    /// Runs the connection that uses this socket, and sends its output after each poll. Ends when either has ended.
-    pub async fn drive(&self, mut connection: Pin<&mut impl Future>) {
+    /// Runs the connection that uses this socket, and sends its output after each poll.
+    ///
+    /// hyper assumes that buffered output is sent, and may end the connection as idle. So this also waits for the rest.
+    pub async fn drive(&mut self, mut connection: Pin<&mut impl Future>) {
         let mut has_yielded = true;
         std::future::poll_fn(|cx| {
             // tokio would run the connection right after each task that wakes it. The other ready tasks go first.
@@ -33,17 +40,17 @@ impl Socket {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            let ended = connection.as_mut().poll(cx).map(drop);
+            self.has_ended = self.has_ended || connection.as_mut().poll(cx).is_ready();
             match self.with(|stream| stream.poll_flush(cx)) {
-                Poll::Ready(Err(_)) => Poll::Ready(()),
-                Poll::Ready(Ok(())) | Poll::Pending => ended,
+                Poll::Ready(flushed) if self.has_ended || flushed.is_err() => Poll::Ready(()),
+                _ => Poll::Pending,
             }
         })
         .await;
     }
 
     fn with<R>(&self, poll: impl FnOnce(Pin<&mut Buffered>) -> R) -> R {
-        poll(Pin::new(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner)))
+        poll(Pin::new(&mut self.stream.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 }
 
@@ -95,7 +102,7 @@ mod tests {
     #[tokio::test]
     async fn output_waits_for_the_end_of_a_poll_and_reaches_a_slow_reader_while_the_connection_is_idle() {
         let (near, mut far) = duplex(2);
-        let (socket, mut received) = (Socket::new(near), [0; 3]);
+        let (mut socket, mut received) = (Socket::new(near), [0; 3]);
         for part in [b"one", b"two"] {
             socket.clone().write_all(part).now_or_never().unwrap().unwrap();
             socket.clone().flush().now_or_never().unwrap().unwrap();
@@ -106,5 +113,15 @@ mod tests {
         assert_eq!(&received, b"one");
         drop(far);
         driving.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn output_reaches_a_slow_reader_after_the_connection_has_ended() {
+        let (near, mut far) = duplex(2);
+        let (mut socket, mut received) = (Socket::new(near), String::new());
+        socket.write_all(b"the tail").await.unwrap();
+        tokio::spawn(async move { socket.drive(pin!(async {})).await });
+        far.read_to_string(&mut received).await.unwrap();
+        assert_eq!(received, "the tail");
     }
 }
