@@ -5,7 +5,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
 use http_body_util::{BodyExt as _, Full, StreamBody};
-use hyper::body::{Frame, Incoming};
+use hyper::body::{Body as _, Frame, Incoming};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
@@ -134,6 +134,7 @@ impl Values {
             let chunk = frame.map_err(|error| Status::cancelled(error.to_string()))?.into_data().unwrap_or_default();
             self.text.extend_from_slice(&chunk);
             if self.text.len() > self.bytes_max {
+                self.discard_rest().await;
                 return Err(too_large(self.text.len(), self.bytes_max));
             }
             if chunk.contains(&b'}') {
@@ -142,6 +143,14 @@ impl Values {
         }
         Ok(false)
     }
+
+    /// Many clients read the answer only after they have sent the whole body. They would see only a broken pipe.
+    async fn discard_rest(&mut self) {
+        if self.body.size_hint().exact().is_some_and(|rest| rest <= DISCARDED_BYTES_MAX) {
+            while let Some(Ok(_)) = self.body.frame().await {}
+        }
+    }
 }
 
+const DISCARDED_BYTES_MAX: u64 = 64 << 20;
 const JSON: &str = "application/json";

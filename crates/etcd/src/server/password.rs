@@ -1,5 +1,6 @@
 //! The one user. Its token follows from the password, so it is valid on every node and after every restart.
 
+use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ pub struct User {
     name: String,
     password: Digest,
     token: String,
-    /// A wrong password delays the next login of any client, so that parallel guesses are no faster.
-    next_login: Mutex<Instant>,
+    /// A wrong password delays the next login in its queue, so that parallel guesses are no faster.
+    next_logins: [Mutex<Instant>; QUEUES],
 }
 
 impl User {
@@ -27,11 +28,11 @@ impl User {
         let (salt, mut token) = (format!("slimcluster-etcd\0{cluster_id}\0{name}"), [0; 32]);
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ROUNDS, salt.as_bytes(), password.as_bytes(), &mut token);
         let (password, token) = (digest(&SHA256, password.as_bytes()), URL_SAFE_NO_PAD.encode(token));
-        User { name, password, token, next_login: Mutex::new(Instant::now()) }
+        User { name, password, token, next_logins: std::array::from_fn(|_| Mutex::new(Instant::now())) }
     }
 
-    pub async fn log_in(&self, request: &AuthenticateRequest) -> Result<String, Refusal> {
-        let mut next_login = self.next_login.lock().await;
+    pub async fn log_in(&self, request: &AuthenticateRequest, client: IpAddr) -> Result<String, Refusal> {
+        let mut next_login = self.next_logins[queue_of(client)].lock().await;
         sleep_until(*next_login).await;
         let is_right = digest(&SHA256, request.password.as_bytes()).as_ref().ct_eq(self.password.as_ref());
         if is_right.into() && request.name == self.name {
@@ -48,6 +49,31 @@ impl User {
     }
 }
 
+fn queue_of(client: IpAddr) -> usize {
+    let sum = |bytes: &[u8]| bytes.iter().map(|byte| usize::from(*byte)).sum::<usize>();
+    match client {
+        IpAddr::V4(address) => sum(&address.octets()) % QUEUES,
+        IpAddr::V6(address) => sum(&address.octets()) % QUEUES,
+    }
+}
+
+/// A host with an old password delays few others, and many addresses allow only so many guesses at once.
+const QUEUES: usize = 64;
 /// The rounds make it expensive to guess the password through tokens.
 const ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
 const PENALTY: Duration = Duration::from_millis(50);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wrong_password_delays_its_own_host_and_not_the_next_one() {
+        let (user, began) = (User::new("shop", "root".into(), "new"), Instant::now());
+        for (host, password, is_delayed) in [(1, "old", false), (2, "new", false), (1, "new", true)] {
+            let login = AuthenticateRequest { name: "root".into(), password: password.into() };
+            let is_admitted = user.log_in(&login, [127, 0, 0, host].into()).await.is_ok();
+            assert_eq!((is_admitted, began.elapsed() >= PENALTY), (password == "new", is_delayed), "host {host}");
+        }
+    }
+}

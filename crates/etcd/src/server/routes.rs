@@ -107,7 +107,7 @@ impl Routes {
                 call.public(move |Empty {}| async move { Ok(node.members(client)) })
             }
             "/etcdserverpb.Auth/Authenticate" | "auth/authenticate" => call.public(move |login| async move {
-                let token = self.user.as_ref().ok_or(Refusal::NoAuthentication)?.log_in(&login).await?;
+                let token = self.user.as_ref().ok_or(Refusal::NoAuthentication)?.log_in(&login, client).await?;
                 Ok(AuthenticateResponse { header: node.local_header(), token })
             }),
             "/etcdserverpb.Auth/AuthStatus" | "auth/status" => call.public(move |Empty {}| async move {

@@ -1,5 +1,6 @@
 //! TLS from files that may be replaced while the server runs.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -27,7 +28,8 @@ pub struct TlsFiles {
     pub client_ca: Option<PathBuf>,
 }
 
-type Stamps = [Option<SystemTime>; 3];
+/// The inode and the date of each file. Some tools give all files the same date.
+type Stamps = [Option<(u64, SystemTime)>; 3];
 
 impl Tls {
     pub fn new(files: TlsFiles) -> Result<Self, StartError> {
@@ -54,7 +56,7 @@ impl Tls {
 impl TlsFiles {
     fn stamps(&self) -> Stamps {
         [Some(&self.certificate), Some(&self.key), self.client_ca.as_ref()]
-            .map(|file| file?.metadata().ok()?.modified().ok())
+            .map(|file| file?.metadata().and_then(|found| Ok((found.ino(), found.modified()?))).ok())
     }
 
     fn load(&self) -> Result<TlsAcceptor, StartError> {

@@ -58,9 +58,16 @@ async fn a_client_needs_both_its_certificate_and_the_password() {
 async fn a_renewed_certificate_is_used_once_its_key_is_there() {
     let (test, [used, old, new]) = (nodes_without_servers(1).await, [(); 3].map(|()| Identity::new()));
     let copy = |from: &PathBuf, to: &PathBuf| fs::write(to, fs::read(from).unwrap()).unwrap();
-    copy(&used.certificate, &old.certificate);
     let address = serve(test.node(0), |builder| builder.tls(&used.certificate, &used.key));
     let shows = |identity: &Identity| can_write(Endpoint::new(address).ca(&identity.certificate));
+    // These are other files with the same date.
+    for (from, to) in [(&old.certificate, &used.certificate), (&old.key, &used.key)] {
+        let staged = to.with_extension("new");
+        copy(from, &staged);
+        File::open(&staged).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        fs::rename(staged, to).unwrap();
+    }
+    assert!(shows(&old).await);
     copy(&new.certificate, &used.certificate);
     assert_eq!((shows(&old).await, shows(&new).await), (true, false));
     copy(&new.key, &used.key);

@@ -51,7 +51,7 @@ async fn a_stalled_watcher_has_no_queue_and_holds_up_no_other() {
     assert_eq!(idle.next().await.unwrap().events.len(), 1, "a compaction ends no watcher that lacks nothing");
 }
 
-/// The client of Go renews all its leases at once, each in a frame of its own. tonic would join these frames.
+/// A client may renew all its leases at once, each in a frame of its own. tonic would join these frames.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_window_full_of_small_requests_keeps_its_connection() {
     let [data, headers, settings, ping, go_away, window_update] = [0, 1, 4, 6, 7, 8];
@@ -120,6 +120,18 @@ async fn a_small_request_cannot_cause_unbounded_work() {
     let exists = Compare { key: "\0".into(), range_end: "\0".into(), result: 1, ..Compare::default() };
     let compares = many(TxnRequest { compare: vec![exists; 60], ..TxnRequest::default() });
     assert_eq!(test[0].send(TXN, compares).await, refused(Refusal::TooManyOperations));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_reads_only_after_its_whole_request_learns_that_it_is_too_large() {
+    let (test, mut answer) = (nodes(1).await, String::new());
+    let body = format!(r#"{{"key": "{}"}}"#, "A".repeat(40 << 20));
+    let request =
+        format!("POST /v3/kv/put HTTP/1.1\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    let mut socket = TcpStream::connect(test[0].address).await.unwrap();
+    soon(socket.write_all(request.as_bytes())).await.unwrap();
+    soon(socket.read_to_string(&mut answer)).await.unwrap();
+    assert!(answer.starts_with("HTTP/1.1 429") && answer.contains("larger than max"), "{answer}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
