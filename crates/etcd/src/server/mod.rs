@@ -1,7 +1,7 @@
 //! One port for gRPC, the JSON gateway, `/version` and `/health`.
 //!
-//! Reading order: `builder` (the settings), `listener` (connections), `socket`, `tls`, `password`, `routes` (the list of
-//! all calls), `call` (one of them), `grpc` and `gateway` (its two encodings).
+//! Reading order: `builder` (the settings), `listener` (connections), `socket`, `tls`, `password`, `routes` (the list
+//! of all calls), `call` (one of them), `grpc` and `gateway` (its two encodings).
 
 mod builder;
 mod call;
