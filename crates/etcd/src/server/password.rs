@@ -57,7 +57,7 @@ fn queue_of(client: IpAddr) -> usize {
     }
 }
 
-/// A host with an old password delays few others, and many addresses allow only so many guesses at once.
+/// A host with an old password delays only the hosts of its queue. The number of queues bounds parallel guesses.
 const QUEUES: usize = 64;
 /// The rounds make it expensive to guess the password through tokens.
 const ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();

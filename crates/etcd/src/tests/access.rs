@@ -1,4 +1,4 @@
-//! Who may use the port: certificates, their renewal, and web pages.
+//! The port checks certificates and passwords, notices renewed files, and refuses web pages.
 
 use std::fs::{self, File};
 use std::path::PathBuf;

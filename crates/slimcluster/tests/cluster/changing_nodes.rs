@@ -57,9 +57,9 @@ async fn voters((cluster, _): &Node, names: &[&str]) {
 
 /// Crashes one of three voters, and waits until the leader has told the witness. Before that, the leader counts on it.
 async fn crash_noticed((victim, _): &Node, (witness, _): &Node) {
-    within("three voters", witness.watch_status().wait_for(|status| status.tolerates == Some(1))).await.unwrap();
+    status(witness, "three voters", |status| status.tolerates == Some(1)).await;
     within("a crash", victim.abort()).await;
-    within("two voters", witness.watch_status().wait_for(|status| status.tolerates == Some(0))).await.unwrap();
+    status(witness, "two voters", |status| status.tolerates == Some(0)).await;
 }
 
 async fn add((_, counter): &Node, sum: i64) {
