@@ -77,15 +77,17 @@ fn agent(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {
     }
     queues(session, &node)?;
     node.wait("GET /cluster", |answer| answer.json()["snapshot"].is_object())?;
+    // A metric shows its label only while it has a value. The datagram also fills `keys_heard`.
+    node.send_garbage()?;
+    node.wait("GET /metrics", |answer| answer.body.contains("refused_messages_total{"))?;
+    // All fields must have their values by now. Viewers of `/cluster/live` share an answer for a while, so `top` may
+    // print the one that is requested here.
     for path in ["/v1/kv/a", "/v1/kv/b", "/v1/kv", "/v1/watch", "/v1/locks", "/v1/members", "/v1/leader"] {
         session.request(&node, &format!("GET {path}"), "")?;
     }
     for path in ["/cluster", "/cluster/live", "/cluster/ui", "/livez", "/readyz", "/commands/x", "/admin/backup"] {
         session.request(&node, &format!("GET {path}"), "")?;
     }
-    // A metric shows its label only while it has a value.
-    node.send_garbage()?;
-    node.wait("GET /metrics", |answer| answer.body.contains("refused_messages_total{"))?;
     session.metrics(&node)?;
 
     let url = [(URL, &*node.http)];
