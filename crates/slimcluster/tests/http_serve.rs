@@ -8,7 +8,8 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::routing;
+use axum::extract::Request;
+use axum::{middleware, routing};
 use common::within;
 use http_common::{app, call};
 use slimcluster::prelude::*;
@@ -59,6 +60,12 @@ async fn no_client_keeps_a_node_from_stopping() {
     // One node of three has no quorum.
     let cluster = builder(&MemoryNetwork::new()).consensus(Raft::nodes(3)).handle_signals(false).start().await.unwrap();
     let app = app(&cluster).await.route("/never", routing::get(std::future::pending::<()>));
+    let arrived = Arc::new(Semaphore::new(0));
+    let arrives = Arc::clone(&arrived);
+    let app = app.layer(middleware::map_request(move |request: Request| {
+        arrives.add_permits(1);
+        async { request }
+    }));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let http = listener.local_addr().unwrap();
     let server = cluster.clone();
@@ -72,6 +79,7 @@ async fn no_client_keeps_a_node_from_stopping() {
     assert!(within("an answer", idle.read(&mut [0; 1024])).await.unwrap() > 0);
     let never = tokio::spawn(call(http, "GET", "/never"));
     let read = tokio::spawn(call(http, "GET", "/value"));
+    let _ = within("the three whole requests", arrived.acquire_many(3)).await.unwrap();
 
     let begin = Instant::now();
     cluster.shutdown().await;
