@@ -12,7 +12,7 @@ mod relay;
 use std::time::{Duration, Instant};
 
 use attack::Flood;
-use nodes::{Nodes, SECRET};
+use nodes::{NAMES, Nodes, SECRET};
 
 const KEY: &str = "5e0cd1a72c3f4b6a8897f0e1d2c3b4a5968778695a4b3c2d1e0f112233445566";
 /// How long the flood lasts.
@@ -26,7 +26,7 @@ async fn a_recording_shows_no_command_and_no_name() {
         nodes.say().await.unwrap();
         nodes.until("three members alive", |view| view.alive() == 3).await;
         let tape = nodes.tape.lock().unwrap();
-        for text in [SECRET, "alice", "bob", "carol"] {
+        for text in [SECRET, NAMES[0], NAMES[1], NAMES[2]] {
             assert_eq!(tape.shows(text), is_readable, "{text}, with the key {key:?}");
         }
     }

@@ -16,7 +16,8 @@ use crate::relay::{self, Parts, Tape};
 
 /// The text of each command.
 pub const SECRET: &str = "attack at dawn";
-const NAMES: [&str; 4] = ["alice", "bob", "carol", "dave"];
+/// The names are long, because encrypted bytes spell a short one by chance.
+pub const NAMES: [&str; 4] = ["first-node", "second-node", "third-node", "fourth-node"];
 /// The variable that makes this program a node. It holds the number and the ports of the node.
 const NODE: &str = "OUTSIDER_NODE";
 
