@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::backlog::Backlog;
 use super::bookmark::Bookmark;
 use crate::sorted::VecMap;
-use crate::{Instant, NodeId};
+use crate::{Instant, LogId, NodeId};
 
 /// Of two nodes, the one that is behind finds a common command later. The other one looks this many commands back.
 const RECENT_MAX: usize = 65_536;
@@ -32,8 +32,10 @@ struct Peer {
     heard: Instant,
     /// A bookmark that this node has not reached yet.
     ahead: Option<Bookmark>,
-    /// `None` before the first common command.
-    is_equal: Option<bool>,
+    /// The last command at which the states were equal, unless they have differed since.
+    equal_at: Option<LogId>,
+    /// The first command at which they were seen to differ, unless they have been equal since.
+    differs_at: Option<LogId>,
 }
 
 impl Comparison {
@@ -43,16 +45,21 @@ impl Comparison {
         for theirs in peer.ahead.take().into_iter().chain([bookmark]) {
             let recent = &backlog.lock().recent;
             match recent.binary_search_by_key(&theirs.last, |own| own.last) {
-                Ok(at) => peer.is_equal = Some(recent[at] == theirs),
+                Ok(at) if recent[at] == theirs => (peer.equal_at, peer.differs_at) = (Some(theirs.last), None),
+                Ok(_) => (peer.equal_at, peer.differs_at) = (None, peer.differs_at.or(Some(theirs.last))),
                 Err(at) if at == recent.len() => drop(peer.ahead.get_or_insert(theirs)),
                 Err(_) => {}
             }
         }
     }
 
-    /// The peers whose states equal that of this node, or those whose states differ.
+    /// The peers whose states equal that of this node, or those whose states differ. A peer that has not reached
+    /// the differences of the others is neither: it would make a wrong state look like that of the majority.
     pub fn peers(&mut self, now: Instant, are_equal: bool) -> Vec<NodeId> {
         self.0.retain(|_, peer| now.since(peer.heard) < FORGOTTEN_AFTER);
-        self.0.iter().filter(|(_, peer)| peer.is_equal == Some(are_equal)).map(|(id, _)| *id).collect()
+        let difference = self.0.iter().filter_map(|(_, peer)| peer.differs_at).max().unwrap_or_default();
+        let is_equal = |peer: &Peer| peer.equal_at.is_some_and(|at| at >= difference);
+        let is_wanted = |peer: &Peer| if are_equal { is_equal(peer) } else { peer.differs_at.is_some() };
+        self.0.iter().filter(|(_, peer)| is_wanted(peer)).map(|(id, _)| *id).collect()
     }
 }

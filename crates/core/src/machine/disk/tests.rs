@@ -184,6 +184,29 @@ fn both_nodes_find_a_difference_although_one_is_behind() {
 }
 
 #[test]
+fn a_peer_counts_as_equal_only_when_it_has_reached_the_difference() {
+    let bookmarks = |rig: &mut Rig, biases: [_; 3]| {
+        biases.map(|bias| {
+            rig.files().bias = bias;
+            rig.add(&[1]);
+            rig.work();
+            rig.replica.readable().unwrap()
+        })
+    };
+    let (mut rig, mut comparison, slow) = (Rig::new(), Comparison::default(), NodeId(3));
+    let (own, other) = (bookmarks(&mut rig, [0, 0, 0]), bookmarks(&mut Rig::new(), [0, 1, 0]));
+    let mut equals_after = |from, bookmark| {
+        comparison.on_bookmark(Instant::ZERO, &rig.backlog, from, bookmark);
+        comparison.peers(Instant::ZERO, true)
+    };
+    assert_eq!(equals_after(slow, own[0]), [slow]);
+    assert_eq!(equals_after(OTHER, other[1]), [], "the slow peer may still go either way");
+    assert_eq!(equals_after(slow, own[1]), [slow]);
+    assert_eq!(equals_after(OTHER, other[2]), [slow], "it need not keep up with further commands");
+    assert_eq!(equals_after(OTHER, own[2]), [OTHER, slow], "a repair ends the difference");
+}
+
+#[test]
 fn a_rewind_changes_no_reply_no_event_and_no_digest() {
     let [plain, rewound] = [false, true].map(|rewinds| {
         let mut rig = Rig::new();
