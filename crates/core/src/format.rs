@@ -4,9 +4,9 @@
 //! |---|---|---|
 //! | 1 | release 82d91938 | Postcard |
 //! | 1 | release 4a616ad0, and later builds in a cluster that 82d91938 did not begin | MessagePack |
-//! | 2 | later builds in a cluster that 82d91938 began | Postcard up to the conversion, then MessagePack |
-//! | 3 | later builds, from the first fenced command on | as in the version before; codec 3 wraps a command |
-//! | 4 | later builds, from the first command for a machine on disk on | as before; codec 4 is for such a machine |
+//! | 2 | 164c04a1 and later, in a cluster that 82d91938 began | Postcard up to the conversion, then MessagePack |
+//! | 3 | 164c04a1 and later, from the first fenced command on | as in the version before; codec 3 wraps a command |
+//! | 4 | 164c04a1 and later, from the first command for a machine on disk on | as before; codec 4 is for that machine |
 //!
 //! No file says which kind of version 1 it holds, but the log does: a machine entry of 82d91938 names no node. The
 //! *conversion* rewrites nothing. It is the first machine entry that asks for version 2. So it is atomic, and it has
