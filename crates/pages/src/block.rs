@@ -1,0 +1,62 @@
+//! The unit in which the file is stored and compared.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use rpds::RedBlackTreeMapSync;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// SQLite's default page size. The last block of a file is filled up with zeros.
+pub const BLOCK_BYTES: usize = 4096;
+/// Blocks have numbers of 32 bits.
+pub(crate) const FILE_BYTES_MAX: u64 = offset_of(u32::MAX);
+pub(crate) const ZEROS: Block = [0; BLOCK_BYTES];
+
+pub(crate) type Block = [u8; BLOCK_BYTES];
+/// Blocks by their numbers. A clone takes constant time.
+pub(crate) type BlockMap = RedBlackTreeMapSync<u32, Arc<Block>>;
+
+pub(crate) fn checksum(block: &Block) -> u32 {
+    xxh3_64(block) as u32
+}
+
+pub(crate) const fn offset_of(number: u32) -> u64 {
+    number as u64 * BLOCK_BYTES as u64
+}
+
+/// The number of blocks in a file of this size.
+pub(crate) fn count_of(bytes: u64) -> u32 {
+    bytes.div_ceil(BLOCK_BYTES as u64) as u32
+}
+
+/// Cuts a part of the file at the borders of blocks. Yields each block's number, the range in that block, and the same
+/// range in the part.
+pub(crate) fn pieces(offset: u64, length: usize) -> impl Iterator<Item = (u32, Range<usize>, Range<usize>)> {
+    let mut done = 0;
+    std::iter::from_fn(move || {
+        let at = offset + done as u64;
+        let start = (at % BLOCK_BYTES as u64) as usize;
+        let size = (BLOCK_BYTES - start).min(length - done);
+        done += size;
+        (size > 0).then_some(((at / BLOCK_BYTES as u64) as u32, start..start + size, done - size..done))
+    })
+}
+
+/// Fills `buffer` with the bytes from `offset` on. `read` gives whole blocks.
+pub(crate) fn read_bytes<E>(
+    offset: u64,
+    buffer: &mut [u8],
+    mut read: impl FnMut(u32, &mut Block) -> Result<(), E>,
+) -> Result<(), E> {
+    for (number, in_block, in_buffer) in pieces(offset, buffer.len()) {
+        let piece = &mut buffer[in_buffer];
+        if let Some(whole) = piece.first_chunk_mut() {
+            read(number, whole)?;
+        } else {
+            let mut block = ZEROS;
+            read(number, &mut block)?;
+            piece.copy_from_slice(&block[in_block]);
+        }
+    }
+    Ok(())
+}

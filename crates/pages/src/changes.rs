@@ -1,0 +1,98 @@
+//! The blocks that one transaction has written. They move to disk when they exceed one command.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::block::{Block, ZEROS, count_of};
+use crate::store::Spill;
+use crate::{BLOCK_BYTES, PageError, Pages};
+
+#[derive(Default)]
+pub(crate) struct Changes {
+    /// The new size of the file.
+    pub bytes: u64,
+    /// The transaction has cut off or added the blocks from here on. They are zeros unless it has written them.
+    kept: u32,
+    pub blocks: Blocks,
+}
+
+pub(crate) enum Blocks {
+    Small(BTreeMap<u32, Arc<Block>>),
+    Large(Spill),
+}
+
+impl Default for Blocks {
+    fn default() -> Self {
+        Blocks::Small(BTreeMap::new())
+    }
+}
+
+impl Changes {
+    pub fn new(bytes: u64) -> Self {
+        Changes { bytes, kept: count_of(bytes), blocks: Blocks::default() }
+    }
+
+    pub fn count(&self) -> usize {
+        match &self.blocks {
+            Blocks::Small(blocks) => blocks.len(),
+            Blocks::Large(spill) => spill.count(),
+        }
+    }
+
+    /// The blocks of a small transaction. A large one yields nothing.
+    pub fn in_memory(&self) -> impl Iterator<Item = (&u32, &Arc<Block>)> {
+        let blocks = if let Blocks::Small(blocks) = &self.blocks { Some(blocks) } else { None };
+        blocks.into_iter().flatten()
+    }
+
+    /// Returns false if the transaction has left this block alone.
+    pub fn read(&self, number: u32, block: &mut Block) -> Result<bool, PageError> {
+        let is_written = match &self.blocks {
+            Blocks::Small(blocks) => blocks.get(&number).map(|written| *block = **written).is_some(),
+            Blocks::Large(spill) => spill.read(number, block)?,
+        };
+        if !is_written && number >= self.kept {
+            *block = ZEROS;
+        }
+        Ok(is_written || number >= self.kept)
+    }
+
+    pub fn write(&mut self, pages: &Pages, number: u32, block: &Block) -> Result<(), PageError> {
+        match &mut self.blocks {
+            Blocks::Small(blocks) => drop(blocks.insert(number, Arc::new(*block))),
+            Blocks::Large(spill) => spill.write(number, block)?,
+        }
+        if (self.count() * BLOCK_BYTES) as u64 > pages.limits.transaction_bytes_max {
+            return Err(PageError::TooLarge(pages.limits.transaction_bytes_max));
+        }
+        if matches!(self.blocks, Blocks::Small(_)) && self.count() > pages.limits.command_blocks_max {
+            let mut spill = Spill::new(pages.scratch_file()?);
+            self.in_memory().try_for_each(|(number, block)| spill.write(*number, block))?;
+            self.blocks = Blocks::Large(spill);
+        }
+        Ok(())
+    }
+
+    pub fn resize(&mut self, bytes: u64) {
+        let count = count_of(bytes);
+        (self.bytes, self.kept) = (bytes, self.kept.min(count));
+        match &mut self.blocks {
+            Blocks::Small(blocks) => drop(blocks.split_off(&count)),
+            Blocks::Large(spill) => spill.truncate(count),
+        }
+    }
+
+    /// A commit must have every new block. Otherwise, one from before an earlier truncation could come back.
+    pub fn fill_holes(&mut self, pages: &Pages) -> Result<(), PageError> {
+        for number in self.kept..count_of(self.bytes) {
+            let is_written = match &self.blocks {
+                Blocks::Small(blocks) => blocks.contains_key(&number),
+                Blocks::Large(spill) => spill.contains(number),
+            };
+            if !is_written {
+                self.write(pages, number, &ZEROS)?;
+            }
+        }
+        Ok(())
+    }
+}

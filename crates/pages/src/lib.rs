@@ -1,0 +1,46 @@
+//! One file that all nodes share, with transactions. `slimcluster-vfs` puts SQLite on top of it.
+//!
+//! A transaction runs once, on one node. The log carries the bytes that it has changed. The file is cut into *blocks* of
+//! 4 KiB, whatever the page size of the database is.
+//!
+//! ```text
+//! Connection ─► write lock ─► pending commits ─► Command ─► the log ─► Store, on every node
+//!     ▲              ▲                ▲                                  │
+//!     │              └──── token ─────┴────────────── Ledger ◄───────────┤
+//!     └─────────────────────────────────────── Pin ◄─ Versions ◄─────────┘
+//! ```
+//!
+//! Invariants:
+//! 1. Each commit names its predecessor, and the ledger refuses any other. So the commits form one chain, whatever the
+//!    nodes believe about the token.
+//! 2. A reader sees one committed version from its beginning to its end. Nothing waits for a reader.
+//! 3. A writer may see pending commits of its own node. Its commit goes through the log even if it has changed nothing,
+//!    so it succeeds only if all its reads were true.
+//! 4. A process has at most one command under way. Commits that gather meanwhile become one command.
+//!
+//! The host passes in the time, the files and the results of the log. It also runs the steps of the checkpoints.
+//!
+//! Reading order: `command`, `ledger` (the rules of the log), `block`, `patch`, `connection`, `changes`, `writers`,
+//! `pages` (joins them), `store`.
+
+mod answer;
+mod block;
+mod changes;
+mod command;
+mod connection;
+mod error;
+mod ledger;
+mod limits;
+mod pages;
+mod patch;
+mod store;
+mod writers;
+
+pub use block::BLOCK_BYTES;
+pub use command::{Command, WriterId};
+pub use connection::{Connection, Intent, Kind};
+pub use error::PageError;
+pub use limits::Limits;
+pub use pages::{Figures, Host, Pages};
+pub use store::{Draft, File, Folder, MAIN_FILE, StdFile, StdFolder, Store, bytes_in_image};
+pub use writers::Patience;

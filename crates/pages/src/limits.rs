@@ -1,0 +1,30 @@
+//! The sizes by which one node works. Nodes may have different ones, and the simulator makes them small.
+
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// The blocks that one transaction may change, in bytes. Each GiB takes about 10 MiB of memory.
+    pub transaction_bytes_max: u64,
+    /// The blocks in one command, which has at most 1.25 MiB. A larger transaction goes to disk, and is staged.
+    pub command_blocks_max: usize,
+    /// A checkpoint begins when this many blocks are only in memory. At twice as many, commands wait for it.
+    pub checkpoint_blocks: usize,
+    /// The same for the size of the journal, which a start must replay.
+    pub checkpoint_journal_bytes: u64,
+    /// A checkpoint syncs after this many blocks, so that a sync of the log never waits behind much data.
+    pub step_blocks: usize,
+    /// The blocks that are kept for old readers, unless the file itself has more.
+    pub old_blocks_max: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Limits {
+            transaction_bytes_max: 16 << 30,
+            command_blocks_max: 256,
+            checkpoint_blocks: 4_096,
+            checkpoint_journal_bytes: 64 << 20,
+            step_blocks: 512,
+            old_blocks_max: 262_144,
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! The file in one process: everything that its connections, its store and its host share.
+
+use std::sync::{Arc, Mutex};
+
+use slimcluster_core::Instant;
+
+use crate::answer::lock;
+use crate::store::{Checkpoints, Pin, Version, Versions};
+use crate::writers::{LockId, Tip, Verdict, Writers};
+use crate::{Command, File, Limits, PageError, WriterId};
+
+/// The process around the file. Any thread may call it, and no call may block.
+pub trait Host: Send + Sync {
+    fn now(&self) -> Instant;
+
+    /// The host must call [`Pages::poll_command`] and [`Pages::poll_timeout`] soon.
+    fn wake_sender(&self);
+
+    /// The host must call [`Pages::step_checkpoint`] until that returns false.
+    fn wake_checkpoint(&self);
+}
+
+pub struct Pages {
+    pub(crate) host: Arc<dyn Host>,
+    pub(crate) limits: Limits,
+    pub(crate) versions: Versions,
+    pub(crate) checkpoints: Checkpoints,
+    /// A new version appears only under this lock, so that the pending commits always fit the current version.
+    writers: Mutex<Writers>,
+}
+
+/// The numbers of one process, for its metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Figures {
+    pub bytes: u64,
+    pub has_token: bool,
+    pub waiting_writers: u64,
+    pub commits: u64,
+    pub failed_commits: u64,
+}
+
+impl Pages {
+    pub fn new(host: Arc<dyn Host>, own: WriterId, limits: Limits) -> Arc<Self> {
+        let writers = Mutex::new(Writers::new(own, limits.command_blocks_max));
+        Arc::new(Pages { host, limits, versions: Versions::default(), checkpoints: Checkpoints::default(), writers })
+    }
+
+    /// The next command for the log. This may read from the disk. No other command follows until the store has applied
+    /// this one, or the host has called [`Pages::on_failure`].
+    pub fn poll_command(&self) -> Option<Command> {
+        let (outgoing, pin) = self.writers(|writers, now| Some((writers.send(now)?, self.versions.pin())))?;
+        let serial = outgoing.serial;
+        pin.and_then(|pin| outgoing.build(&pin)).inspect_err(|error| self.on_failure(serial, error)).ok()
+    }
+
+    /// The host has given up a command. The error must be [`PageError::Unknown`] if the log may have it.
+    pub fn on_failure(&self, serial: u64, error: &PageError) {
+        self.writers(|writers, now| writers.on_failure(now, serial, error));
+    }
+
+    /// Ends the waits whose time is up. Returns when the host must call this again.
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        self.writers(Writers::poll_timeout)
+    }
+
+    /// Does one step of the running checkpoint. Returns false if there is nothing to do now.
+    pub fn step_checkpoint(&self) -> bool {
+        self.checkpoints.step(self) == Ok(true)
+    }
+
+    /// The node will stop soon. From now on, it holds the token only while it writes.
+    pub fn on_stopping(&self) {
+        self.writers(|writers, _| writers.on_stopping());
+    }
+
+    /// Whether the store is open, and has applied any command. An empty store may be one whose files were lost.
+    pub fn has_state(&self) -> bool {
+        self.versions.current().is_ok_and(|version| version.position.batches > 0)
+    }
+
+    /// Whether a commit of [`Kind::Import`](crate::Kind::Import) has happened.
+    pub fn is_imported(&self) -> bool {
+        self.versions.current().is_ok_and(|version| version.position.ledger.is_imported)
+    }
+
+    /// A file without a name, on the disk of the store.
+    pub fn scratch_file(&self) -> Result<Arc<dyn File>, PageError> {
+        Ok(self.versions.current()?.main.folder.scratch()?)
+    }
+
+    pub fn figures(&self) -> Figures {
+        lock(&self.writers).figures()
+    }
+
+    pub(crate) fn view_of(&self, holder: LockId) -> Result<(Pin, Tip), PageError> {
+        let writers = lock(&self.writers);
+        Ok((self.versions.pin()?, writers.tip(holder)?))
+    }
+
+    pub(crate) fn publish(&self, version: &Arc<Version>, verdicts: &[Verdict]) {
+        // The old version may be large, so it is dropped outside the lock.
+        let _old = self.writers(|writers, now| {
+            writers.on_applied(now, &version.position.ledger, verdicts);
+            self.versions.publish(Arc::clone(version))
+        });
+    }
+
+    /// Changes the writers, and then wakes everybody whom that concerns.
+    pub(crate) fn writers<R>(&self, change: impl FnOnce(&mut Writers, Instant) -> R) -> R {
+        let mut writers = lock(&self.writers);
+        let now = self.host.now();
+        let result = change(&mut writers, now);
+        let (answers, needs_sender) = (writers.advance(now), writers.needs_sender(now));
+        drop(writers);
+        if needs_sender {
+            self.host.wake_sender();
+        }
+        answers.into_iter().for_each(|(answer, outcome)| answer.give(outcome));
+        result
+    }
+}

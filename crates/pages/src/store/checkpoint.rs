@@ -1,0 +1,178 @@
+//! Moves the layers of one version into the main file. A step that meets a full disk can be repeated.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use slimcluster_core::machine::disk::DiskError;
+
+use super::block_file::GrowingFile;
+use super::files::number_of;
+use super::manifest::{Manifest, Plan};
+use super::version::{Layer, Version};
+use super::versions::OldReaders;
+use crate::answer::lock;
+use crate::block::{ZEROS, offset_of};
+use crate::{Limits, Pages};
+
+/// The store begins a checkpoint, and any thread takes its steps.
+#[derive(Default)]
+pub(crate) struct Checkpoints {
+    /// A step holds this lock, so the store takes it only if it wants to wait.
+    work: Mutex<Work>,
+    is_running: AtomicBool,
+    has_failed: AtomicBool,
+}
+
+#[derive(Default)]
+struct Work {
+    /// `None` until the first checkpoint after a start has written it anew.
+    manifest: Option<Manifest>,
+    running: Option<Checkpoint>,
+    /// An error after which no step may follow.
+    failure: Option<DiskError>,
+}
+
+struct Checkpoint {
+    version: Arc<Version>,
+    plan: Plan,
+    phase: Phase,
+}
+
+enum Phase {
+    /// The next layer gets a file, which has the blocks below `next`.
+    Save {
+        file: Option<GrowingFile>,
+        next: u32,
+    },
+    /// The main file has the first `done` of these blocks. Those beyond its new end only concern the old readers.
+    Copy {
+        readers: OldReaders,
+        numbers: Vec<u32>,
+        done: usize,
+    },
+    Tidy,
+}
+
+impl Checkpoints {
+    /// `version` has no recent blocks. The numbers just below `journal` are free, one for each layer.
+    pub(super) fn begin(&self, version: Arc<Version>, journal: u64) {
+        let staged = version.staged.as_ref().map(|staged| staged.complete().listing);
+        let plan = Plan { position: version.position.clone(), journal, layers: Vec::new(), staged };
+        let mut work = lock(&self.work);
+        work.running = Some(Checkpoint { version, plan, phase: Phase::Save { file: None, next: 0 } });
+        self.is_running.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.is_running.load(Ordering::Acquire)
+    }
+
+    /// Whether the last step has failed.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Acquire)
+    }
+
+    /// Returns whether more steps follow.
+    pub fn step(&self, pages: &Pages) -> Result<bool, DiskError> {
+        let Work { manifest, running, failure } = &mut *lock(&self.work);
+        let Some(checkpoint) = running else { return Ok(false) };
+        let result = failure.clone().map_or_else(|| checkpoint.step(pages, manifest), Err);
+        match &result {
+            Ok(true) | Err(DiskError::Full(_)) => {}
+            Ok(false) => *running = None,
+            Err(error) => *failure = Some(error.clone()),
+        }
+        self.has_failed.store(result.is_err(), Ordering::Release);
+        self.is_running.store(running.is_some(), Ordering::Release);
+        result
+    }
+
+    /// No step touches the files after this call.
+    pub(super) fn close(&self) {
+        *lock(&self.work) = Work::default();
+        self.has_failed.store(false, Ordering::Release);
+        self.is_running.store(false, Ordering::Release);
+    }
+}
+
+impl Checkpoint {
+    fn step(&mut self, pages: &Pages, manifest: &mut Option<Manifest>) -> Result<bool, DiskError> {
+        let Limits { step_blocks, old_blocks_max, .. } = pages.limits;
+        let (version, plan) = (&self.version, &mut self.plan);
+        let main = &version.main;
+        match &mut self.phase {
+            Phase::Save { file, next } => match version.layers.get(plan.layers.len()) {
+                Some(Layer::File(file)) => plan.layers.push(file.listing.clone()),
+                Some(Layer::Memory(layer)) => {
+                    let number = plan.journal - 1 - plan.layers.len() as u64;
+                    let open = file.take().map_or_else(|| GrowingFile::create(&*main.folder, number), Ok)?;
+                    let part = layer.range(*next..).take(step_blocks).map(|(number, block)| (*number, **block));
+                    let (numbers, blocks): (Vec<_>, Vec<_>) = part.unzip();
+                    if let Some(last) = numbers.last() {
+                        file.insert(open).append(&numbers, &blocks)?;
+                        *next = last + 1;
+                    } else {
+                        plan.layers.push(open.complete().listing);
+                        *next = 0;
+                    }
+                }
+                None => self.record(pages, manifest)?,
+            },
+            Phase::Copy { readers, numbers, done } if *done < numbers.len() => {
+                let part = &numbers[*done..numbers.len().min(*done + step_blocks)];
+                readers.save(part, old_blocks_max);
+                copy(version, &part[..part.partition_point(|number| *number < version.count())])?;
+                *done += part.len();
+            }
+            Phase::Copy { readers, .. } => {
+                main.file.resize(version.position.ledger.bytes)?;
+                main.file.sync()?;
+                manifest.as_mut().map(Manifest::finish).transpose()?;
+                plan.update(&mut lock(&main.checksums));
+                readers.drop_layers();
+                self.phase = Phase::Tidy;
+            }
+            Phase::Tidy => return self.remove_old_files().map(|()| false),
+        }
+        Ok(true)
+    }
+
+    /// Puts the plan into the manifest. From then on, the main file may change.
+    fn record(&mut self, pages: &Pages, manifest: &mut Option<Manifest>) -> Result<(), DiskError> {
+        let (main, count) = (&self.version.main, self.version.count());
+        if let Some(manifest) = manifest.as_mut().filter(|manifest| manifest.has_room()) {
+            manifest.begin(&*main.folder, &self.plan)?;
+        } else {
+            let checksums = lock(&main.checksums).clone();
+            *manifest = Some(Manifest::create(&*main.folder, &checksums, &self.plan)?);
+        }
+        let readers = pages.versions.older_than(&self.version);
+        let changed = self.plan.entries().map(|entry| entry.number).filter(|number| *number < count);
+        let mut numbers: Vec<u32> = changed.chain(count..readers.count_max()).collect();
+        numbers.sort_unstable();
+        numbers.dedup();
+        self.phase = Phase::Copy { readers, numbers, done: 0 };
+        Ok(())
+    }
+
+    fn remove_old_files(&self) -> Result<(), DiskError> {
+        let (folder, staged) = (&self.version.main.folder, self.plan.staged.as_ref().map(|staged| staged.file));
+        let is_old = |number: u64| number < self.plan.journal && Some(number) != staged;
+        folder
+            .list()?
+            .iter()
+            .filter(|name| number_of(name).is_some_and(is_old))
+            .try_for_each(|name| folder.remove(name))
+    }
+}
+
+/// Writes these blocks of a version into its main file, durably.
+fn copy(version: &Version, numbers: &[u32]) -> Result<(), DiskError> {
+    let mut blocks = Vec::new();
+    for neighbours in numbers.chunk_by(|before, after| before + 1 == *after) {
+        blocks.resize(neighbours.len(), ZEROS);
+        neighbours.iter().zip(&mut blocks).try_for_each(|(number, block)| version.read(*number, block))?;
+        version.main.file.write(offset_of(neighbours[0]), blocks.as_flattened())?;
+    }
+    version.main.file.sync()
+}

@@ -1,0 +1,76 @@
+//! The next version, while the commands of a batch are applied to it.
+
+use slimcluster_core::machine::disk::{Bookmark, Digest, DiskError};
+
+use super::block_file::GrowingFile;
+use super::journal::{Batch, Effect};
+use super::version::{Position, Version};
+use crate::Command;
+use crate::command::{Action, Commit, CommitId, Content};
+use crate::writers::Verdict;
+
+/// A command of a few bytes can change hundreds of blocks. A batch ends once it has added this many to the memory.
+const BLOCKS_MAX: usize = 1_024;
+
+pub struct Draft<'a> {
+    version: Version,
+    last_file: &'a mut u64,
+    blocks_before: usize,
+    effects: Vec<Effect>,
+    verdicts: Vec<Verdict>,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(version: Version, last_file: &'a mut u64) -> Self {
+        Draft { blocks_before: version.recent.size(), version, last_file, effects: Vec::new(), verdicts: Vec::new() }
+    }
+
+    /// Whether the batch may get another command.
+    pub fn has_room(&self) -> bool {
+        self.version.recent.size() < self.blocks_before + BLOCKS_MAX
+    }
+
+    pub fn apply(&mut self, command: Command, digest: Option<&mut Digest>) -> Result<(), DiskError> {
+        let count = self.version.count();
+        let ledger = &mut self.version.position.ledger;
+        let is_accepted = ledger.apply(&command);
+        // The checksums in the patches compare the blocks.
+        if let Some(digest) = digest {
+            let CommitId(writer, number) = ledger.head;
+            digest.add([writer.0, number, ledger.activity].map(u64::to_le_bytes).as_flattened());
+        }
+        self.verdicts.push(Verdict { writer: command.writer, serial: command.serial, is_accepted });
+        let effect = match command.action {
+            _ if !is_accepted => return Ok(()),
+            Action::Ask | Action::Take { .. } | Action::Pass(_) => return Ok(()),
+            Action::Stage { before, numbers, blocks, .. } => {
+                Effect::Stage(self.staged(before == 0)?.append(&numbers, blocks.as_chunks().0)?)
+            }
+            Action::Commit(Commit { content: Content::Patch(patch), .. }) => {
+                self.version.patch(count, &patch)?;
+                Effect::Patch { count, patch }
+            }
+            Action::Commit(Commit { content: Content::Staged { .. }, .. }) => {
+                self.version.commit_staged()?;
+                Effect::CommitStaged
+            }
+        };
+        self.effects.push(effect);
+        Ok(())
+    }
+
+    pub(super) fn finish(mut self, bookmark: Bookmark) -> (Version, Batch, Vec<Verdict>) {
+        let Position { batches, ledger, .. } = self.version.position.clone();
+        let position = Position { batches: batches + 1, bookmark: bookmark.to_bytes().into(), ledger };
+        self.version.move_to(position.clone());
+        (self.version, Batch { position, effects: self.effects }, self.verdicts)
+    }
+
+    fn staged(&mut self, is_first_chunk: bool) -> Result<&mut GrowingFile, DiskError> {
+        if is_first_chunk {
+            *self.last_file += 1;
+            self.version.staged = Some(GrowingFile::create(&*self.version.main.folder, *self.last_file)?);
+        }
+        self.version.staged.as_mut().ok_or_else(|| DiskError::Damaged("staged blocks are missing".to_owned()))
+    }
+}

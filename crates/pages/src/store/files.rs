@@ -1,0 +1,78 @@
+//! The disk as the store sees it, and the names of the files.
+
+use std::sync::Arc;
+
+use slimcluster_core::machine::disk::DiskError;
+
+use crate::block::{Block, checksum, offset_of};
+
+pub const MAIN_FILE: &str = "database.sqlite";
+pub(super) const MANIFEST: &str = "manifest";
+pub(super) const NEW_MANIFEST: &str = "manifest.new";
+pub(super) const JOURNAL: Numbered = Numbered("journal-");
+pub(super) const BLOCKS: Numbered = Numbered("blocks-");
+
+/// One directory. Changes of its names are durable only after [`Folder::sync`].
+pub trait Folder: Send + Sync {
+    fn list(&self) -> Result<Vec<String>, DiskError>;
+
+    /// A missing file is [`DiskError::Damaged`].
+    fn open(&self, name: &str) -> Result<Arc<dyn File>, DiskError>;
+
+    /// Creates an empty file, in place of any other with this name.
+    fn create(&self, name: &str) -> Result<Arc<dyn File>, DiskError>;
+
+    /// Creates a file that disappears when it is dropped.
+    fn scratch(&self) -> Result<Arc<dyn File>, DiskError>;
+
+    fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
+
+    /// An open file can still be used.
+    fn remove(&self, name: &str) -> Result<(), DiskError>;
+
+    /// Every error is [`DiskError::Failed`], as for [`File::sync`].
+    fn sync(&self) -> Result<(), DiskError>;
+}
+
+pub trait File: Send + Sync {
+    /// For messages.
+    fn name(&self) -> String;
+
+    fn bytes(&self) -> Result<u64, DiskError>;
+
+    /// Fills the whole buffer. The part beyond the end of the file gets zeros.
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
+
+    fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
+
+    fn resize(&self, bytes: u64) -> Result<(), DiskError>;
+
+    /// Every error is [`DiskError::Failed`], because a second sync may succeed without the data.
+    fn sync(&self) -> Result<(), DiskError>;
+}
+
+/// A kind of files. All kinds draw their numbers from one counter.
+pub(super) struct Numbered(&'static str);
+
+impl Numbered {
+    pub fn name(&self, number: u64) -> String {
+        format!("{}{number}", self.0)
+    }
+
+    pub fn number(&self, name: &str) -> Option<u64> {
+        name.strip_prefix(self.0)?.parse().ok().filter(|number| *number < 1 << 63 && self.name(*number) == name)
+    }
+}
+
+pub(super) fn number_of(name: &str) -> Option<u64> {
+    JOURNAL.number(name).or_else(|| BLOCKS.number(name))
+}
+
+/// Reads the block at this place of a file, and verifies it.
+pub(super) fn read_block(file: &dyn File, place: u32, expected: u32, block: &mut Block) -> Result<(), DiskError> {
+    file.read(offset_of(place), block)?;
+    if checksum(block) != expected {
+        return Err(DiskError::Damaged(format!("{} has wrong bytes at offset {}", file.name(), offset_of(place))));
+    }
+    Ok(())
+}

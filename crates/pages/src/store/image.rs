@@ -1,0 +1,109 @@
+//! The whole state as one file, for another node or a backup.
+//!
+//! ```text
+//! the blocks of the shared file | staged blocks | format | summary | offset of the format: u64 | MAGIC
+//! ```
+//!
+//! An image begins like the main file, so an import renames it and cuts off the rest.
+
+use serde::{Deserialize, Serialize};
+use slimcluster_core::machine::disk::{DiskError, Image};
+
+use super::block_file::{BlockFile, Entry, GrowingFile};
+use super::files::{File, Folder, JOURNAL, MANIFEST, number_of, read_block};
+use super::manifest::{Manifest, Plan};
+use super::records::{self, FORMAT, RecordReader};
+use super::version::{Position, Version};
+use super::versions::Pin;
+use crate::block::{Block, ZEROS, count_of, offset_of, read_bytes};
+use crate::{Limits, PageError};
+
+const MAGIC: [u8; 8] = *b"SLIMPAGE";
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Summary {
+    position: Position,
+    checksums: Vec<u32>,
+    staged: Option<Vec<Entry>>,
+}
+
+pub(super) struct Exported {
+    pin: Pin,
+    staged: Option<BlockFile>,
+    /// The bytes after all blocks, and their offset.
+    tail: Vec<u8>,
+    tail_at: u64,
+}
+
+impl Exported {
+    pub fn new(version: &Version, pin: Pin) -> Result<Self, DiskError> {
+        let staged = version.staged.as_ref().map(GrowingFile::complete);
+        let entries = staged.as_ref().map(|staged| staged.listing.entries.clone());
+        let tail_at = offset_of(version.count()) + offset_of(entries.as_ref().map_or(0, Vec::len) as u32);
+        let summary = Summary { position: version.position.clone(), checksums: version.checksums(), staged: entries };
+        let mut tail = records::encode(tail_at, &FORMAT)?;
+        tail.extend(records::encode(tail_at + tail.len() as u64, &summary)?);
+        tail.extend([tail_at.to_le_bytes(), MAGIC].as_flattened());
+        Ok(Exported { pin, staged, tail, tail_at })
+    }
+
+    fn read_block(&self, number: u32, block: &mut Block) -> Result<(), DiskError> {
+        match (number.checked_sub(count_of(self.pin.bytes)), &self.staged) {
+            (Some(place), Some(staged)) => staged.read(place as usize, block),
+            _ => self.pin.read(number, block).map_err(|error| match error {
+                PageError::Disk(error) => error,
+                expired => DiskError::Failed(expired.to_string()),
+            }),
+        }
+    }
+}
+
+impl Image for Exported {
+    fn bytes(&self) -> u64 {
+        self.tail_at + self.tail.len() as u64
+    }
+
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        let (blocks, tail) = buffer.split_at_mut(self.tail_at.saturating_sub(offset).min(buffer.len() as u64) as usize);
+        tail.copy_from_slice(&self.tail[offset.saturating_sub(self.tail_at) as usize..][..tail.len()]);
+        read_bytes(offset, blocks, |number, block| self.read_block(number, block))
+    }
+}
+
+/// The size of the shared file, with which `image` begins. Returns `None` for the image of another kind of machine.
+pub fn bytes_in_image(image: &dyn File) -> Result<Option<u64>, DiskError> {
+    Ok(Summary::read(image)?.map(|summary| summary.position.ledger.bytes))
+}
+
+impl Summary {
+    pub fn read(image: &dyn File) -> Result<Option<Self>, DiskError> {
+        let mut end = [[0; 8]; 2];
+        image.read(image.bytes()?.saturating_sub(size_of_val(&end) as u64), end.as_flattened_mut())?;
+        let [offset, MAGIC] = end else { return Ok(None) };
+        let mut records = RecordReader::new(image, u64::from_le_bytes(offset))?;
+        records.expect_format()?;
+        records.expect().map(Some)
+    }
+
+    /// Durably replaces all files but the main one.
+    pub fn unpack(self, image: &dyn File, folder: &dyn Folder, limits: &Limits) -> Result<(), DiskError> {
+        let is_old = |name: &&String| *name == MANIFEST || number_of(name).is_some();
+        folder.list()?.iter().filter(is_old).try_for_each(|name| folder.remove(name))?;
+        folder.sync()?;
+        let mut places = count_of(self.position.ledger.bytes)..;
+        let mut plan = Plan { position: self.position, journal: 1, layers: Vec::new(), staged: None };
+        if let Some(entries) = self.staged {
+            let mut staged = GrowingFile::create(folder, 0)?;
+            for part in entries.chunks(limits.step_blocks) {
+                let mut blocks = vec![ZEROS; part.len()];
+                for ((entry, block), place) in part.iter().zip(&mut blocks).zip(&mut places) {
+                    read_block(image, place, entry.checksum, block)?;
+                }
+                staged.append(&part.iter().map(|entry| entry.number).collect::<Vec<_>>(), &blocks)?;
+            }
+            plan.staged = Some(staged.complete().listing);
+        }
+        folder.create(&JOURNAL.name(plan.journal))?;
+        Manifest::create(folder, &self.checksums, &plan).map(drop)
+    }
+}

@@ -1,0 +1,48 @@
+//! The batches since the last checkpoint. A journal is synced only when the node wants to free its log.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use slimcluster_core::machine::disk::DiskError;
+
+use super::File;
+use super::block_file::{GrowingFile, Listing};
+use super::records::RecordReader;
+use super::version::{Position, Version};
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Batch {
+    pub position: Position,
+    pub effects: Vec<Effect>,
+}
+
+/// The change of the blocks by one accepted command.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Effect {
+    /// The file had `count` blocks before.
+    Patch {
+        count: u32,
+        patch: Bytes,
+    },
+    Stage(Listing),
+    CommitStaged,
+}
+
+/// Applies the batches that continue `version`. The log has those after a torn record, or else the node notices that
+/// the state ends too early.
+pub(super) fn replay(journal: &dyn File, version: &mut Version) -> Result<(), DiskError> {
+    let mut records = RecordReader::new(journal, 0)?;
+    while let Some(Batch { position, effects }) = records.next()?
+        && position.batches == version.position.batches + 1
+    {
+        for effect in effects {
+            match (effect, &mut version.staged) {
+                (Effect::Patch { count, patch }, _) => version.patch(count, &patch)?,
+                (Effect::Stage(chunk), Some(staged)) if staged.number == chunk.file => staged.extend(chunk.entries),
+                (Effect::Stage(chunk), staged) => *staged = Some(GrowingFile::open(&*version.main.folder, chunk)?),
+                (Effect::CommitStaged, _) => version.commit_staged()?,
+            }
+        }
+        version.move_to(position);
+    }
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! The root of the files. Its records are the format, the checksums of the main file, and then two for each checkpoint.
+//!
+//! A damaged record looks like a torn one. But the records before it name files that are deleted, which shows the damage.
+
+use std::sync::{Arc, Mutex, OnceLock};
+
+use serde::{Deserialize, Serialize};
+use slimcluster_core::machine::disk::DiskError;
+
+use super::block_file::{BlockFile, Entry, GrowingFile, Listing};
+use super::files::{Folder, JOURNAL, MAIN_FILE, MANIFEST, NEW_MANIFEST};
+use super::journal;
+use super::records::{FORMAT, RecordReader, RecordWriter};
+use super::version::{Layer, MainFile, Position, Version, overlay};
+use crate::block::{BlockMap, count_of};
+
+/// The manifest is written anew when it has doubled, and has grown by at least this size.
+const GROWTH_BYTES_MIN: u64 = 64 << 10;
+
+/// The state at the beginning of a checkpoint.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Plan {
+    pub position: Position,
+    /// This journal and the later ones continue the state.
+    pub journal: u64,
+    /// The main file may or may not have these blocks.
+    pub layers: Vec<Listing>,
+    pub staged: Option<Listing>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Record<P> {
+    Begun(P),
+    /// The main file has the layers of the last plan.
+    Done,
+}
+
+pub(super) struct Manifest {
+    records: RecordWriter,
+    bytes_max: u64,
+}
+
+impl Plan {
+    pub fn entries(&self) -> impl Iterator<Item = Entry> {
+        self.layers.iter().flat_map(|layer| &layer.entries).copied()
+    }
+
+    /// Turns the checksums before the checkpoint into those after it.
+    pub fn update(&self, checksums: &mut Vec<u32>) {
+        overlay(checksums, count_of(self.position.ledger.bytes), self.entries());
+    }
+}
+
+impl Manifest {
+    /// Durably replaces the manifest.
+    pub fn create(folder: &dyn Folder, checksums: &[u32], plan: &Plan) -> Result<Self, DiskError> {
+        let mut records = RecordWriter::new(folder.create(NEW_MANIFEST)?);
+        records.append(&FORMAT)?;
+        records.append(&(checksums, plan))?;
+        records.file.sync()?;
+        // The files of the plan must have their names first.
+        folder.sync()?;
+        folder.rename(NEW_MANIFEST, MANIFEST)?;
+        folder.sync()?;
+        Ok(Manifest { bytes_max: 2 * records.end + GROWTH_BYTES_MIN, records })
+    }
+
+    pub fn has_room(&self) -> bool {
+        self.records.end < self.bytes_max
+    }
+
+    pub fn begin(&mut self, folder: &dyn Folder, plan: &Plan) -> Result<(), DiskError> {
+        folder.sync()?;
+        self.append(&Record::Begun(plan))
+    }
+
+    pub fn finish(&mut self) -> Result<(), DiskError> {
+        self.append(&Record::Done)
+    }
+
+    fn append(&mut self, record: &Record<&Plan>) -> Result<(), DiskError> {
+        self.records.append(record)?;
+        self.records.file.sync()
+    }
+}
+
+/// Reads the newest version that the files hold. Writes nothing.
+pub(super) fn load(folder: &Arc<dyn Folder>) -> Result<Version, DiskError> {
+    let manifest = folder.open(MANIFEST)?;
+    let mut records = RecordReader::new(&*manifest, 0)?;
+    records.expect_format()?;
+    let (mut checksums, mut plan): (Vec<u32>, Plan) = records.expect()?;
+    while let Some(record) = records.next()? {
+        match record {
+            Record::Begun(next) => plan = next,
+            Record::Done => {
+                plan.update(&mut checksums);
+                plan.layers.clear();
+            }
+        }
+    }
+
+    let file = folder.open(MAIN_FILE)?;
+    if plan.layers.is_empty() && count_of(file.bytes()?) < count_of(plan.position.ledger.bytes) {
+        return Err(DiskError::Damaged(format!("{} is too short", file.name())));
+    }
+    let main = MainFile { folder: Arc::clone(folder), file, checksums: Mutex::new(checksums), damage: OnceLock::new() };
+    let layer = |listing| Ok(Layer::File(Arc::new(BlockFile::open(&**folder, listing)?)));
+    let mut version = Version {
+        position: plan.position,
+        main: Arc::new(main),
+        layers: plan.layers.into_iter().map(layer).collect::<Result<_, DiskError>>()?,
+        recent: BlockMap::default(),
+        staged: plan.staged.map(|listing| GrowingFile::open(&**folder, listing)).transpose()?,
+    };
+    let mut later: Vec<u64> = folder.list()?.iter().filter_map(|name| JOURNAL.number(name)).collect();
+    later.retain(|number| *number > plan.journal);
+    later.sort_unstable();
+    for number in [plan.journal].into_iter().chain(later) {
+        journal::replay(&*folder.open(&JOURNAL.name(number))?, &mut version)?;
+    }
+    Ok(version)
+}

@@ -1,0 +1,46 @@
+//! The committed blocks of one node, on disk and in memory. `docs/pages-format.md` describes the files.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `database.sqlite` | the *main file*: the shared file as of the last checkpoint, and nothing else |
+//! | `manifest` | the checksums of the main file, and the files that continue it |
+//! | `journal-N` | one record for each batch since then |
+//! | `blocks-N` | whole blocks: a large commit, or the copy that a checkpoint makes first |
+//!
+//! A *version* is the main file below some *layers* of newer blocks. A *checkpoint* moves the layers into the main file,
+//! in steps on another thread.
+//!
+//! Invariants:
+//! 1. A block of the main file is overwritten only after the manifest names a durable copy of the new one. So a power
+//!    loss may leave anything in that block.
+//! 2. Each older reader gets its own copy of the old block first.
+//! 3. A record names a file of blocks only after these are synced.
+//! 4. A start appends to no old journal or manifest. Their ends may be torn, or only in the cache.
+//!
+//! Reading order: `files`, `version`, `block_file`, `versions` (the readers), `spill`, `store`, `draft`, `journal`,
+//! `checkpoint`, `manifest`, `records`, `image`, `std_files`.
+
+mod block_file;
+mod checkpoint;
+mod draft;
+mod files;
+mod image;
+mod journal;
+mod manifest;
+mod records;
+mod spill;
+mod std_files;
+#[allow(clippy::module_inception)]
+mod store;
+mod version;
+mod versions;
+
+pub(crate) use checkpoint::Checkpoints;
+pub use draft::Draft;
+pub use files::{File, Folder, MAIN_FILE};
+pub use image::bytes_in_image;
+pub(crate) use spill::Spill;
+pub use std_files::{StdFile, StdFolder};
+pub use store::Store;
+pub(crate) use version::Version;
+pub(crate) use versions::{Pin, Versions};

@@ -1,0 +1,94 @@
+//! A sequence of records in a file: the form of journals, of the manifest, and of the end of an image.
+//!
+//! A record is its size (u64), an XXH3 that is seeded with its offset (u64), and a value as MessagePack without names.
+
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use slimcluster_core::machine::disk::DiskError;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::File;
+
+/// The first record of a manifest or an image. It also stands for the files that these name.
+pub(super) const FORMAT: u32 = 1;
+const HEAD_BYTES: usize = 16;
+
+pub(super) struct RecordWriter {
+    pub file: Arc<dyn File>,
+    pub end: u64,
+}
+
+impl RecordWriter {
+    pub fn new(file: Arc<dyn File>) -> Self {
+        RecordWriter { file, end: 0 }
+    }
+
+    /// After an error, the next record takes the same place.
+    pub fn append(&mut self, value: &impl Serialize) -> Result<(), DiskError> {
+        let record = encode(self.end, value)?;
+        self.file.write(self.end, &record)?;
+        self.end += record.len() as u64;
+        Ok(())
+    }
+}
+
+pub(super) fn encode(offset: u64, value: &impl Serialize) -> Result<Vec<u8>, DiskError> {
+    let mut record = vec![0; HEAD_BYTES];
+    rmp_serde::encode::write(&mut record, value).map_err(|error| DiskError::Failed(error.to_string()))?;
+    let (head, body) = record.split_at_mut(HEAD_BYTES);
+    head.copy_from_slice([body.len() as u64, xxh3_64_with_seed(body, offset)].map(u64::to_le_bytes).as_flattened());
+    Ok(record)
+}
+
+pub(super) struct RecordReader<'a> {
+    file: &'a dyn File,
+    offset: u64,
+    end: u64,
+}
+
+impl<'a> RecordReader<'a> {
+    pub fn new(file: &'a dyn File, offset: u64) -> Result<Self, DiskError> {
+        let end = file.bytes()?;
+        Ok(RecordReader { file, offset: offset.min(end), end })
+    }
+
+    /// Returns `None` at the end, and at a record that is torn or damaged.
+    pub fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, DiskError> {
+        let mut head = [[0; 8]; 2];
+        self.file.read(self.offset, head.as_flattened_mut())?;
+        let ([size, hash], start) = (head.map(u64::from_le_bytes), self.offset + HEAD_BYTES as u64);
+        if start.saturating_add(size) > self.end {
+            return Ok(None);
+        }
+        let mut body = vec![0; size as usize];
+        self.file.read(start, &mut body)?;
+        if xxh3_64_with_seed(&body, self.offset) != hash {
+            return Ok(None);
+        }
+        let value = rmp_serde::from_slice(&body).map_err(|_| self.damage())?;
+        self.offset = start + size;
+        Ok(Some(value))
+    }
+
+    /// Reads a record that was synced before the file got its name.
+    pub fn expect<T: DeserializeOwned>(&mut self) -> Result<T, DiskError> {
+        self.next()?.ok_or_else(|| self.damage())
+    }
+
+    pub fn expect_format(&mut self) -> Result<(), DiskError> {
+        match self.expect()? {
+            FORMAT => Ok(()),
+            found => Err(DiskError::Failed(format!(
+                "{} has format version {found}, and this build reads version {FORMAT}: start the build that wrote it, \
+                 or a newer one",
+                self.file.name()
+            ))),
+        }
+    }
+
+    fn damage(&self) -> DiskError {
+        DiskError::Damaged(format!("{} has no sound record at offset {}", self.file.name(), self.offset))
+    }
+}

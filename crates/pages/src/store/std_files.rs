@@ -1,0 +1,123 @@
+//! The files of the operating system.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use slimcluster_core::machine::disk::DiskError;
+use slimcluster_wal::disk_error;
+
+use super::{File, Folder};
+
+pub struct StdFolder {
+    path: PathBuf,
+    /// Stays open, so that a sync needs no free descriptor.
+    directory: fs::File,
+}
+
+pub struct StdFile {
+    path: PathBuf,
+    file: fs::File,
+}
+
+impl StdFolder {
+    pub fn open(path: &Path) -> Result<Arc<Self>, DiskError> {
+        Ok(Arc::new(StdFolder { path: path.to_owned(), directory: at(path, fs::File::open(path))? }))
+    }
+
+    fn file(&self, name: &str, is_new: bool) -> Result<Arc<dyn File>, DiskError> {
+        let path = self.path.join(name);
+        let file = at(&path, fs::File::options().read(true).write(true).create(is_new).truncate(is_new).open(&path))?;
+        Ok(Arc::new(StdFile { path, file }))
+    }
+}
+
+impl Folder for StdFolder {
+    fn list(&self) -> Result<Vec<String>, DiskError> {
+        let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
+        at(&self.path, fs::read_dir(&self.path).and_then(|entries| entries.map(name).collect()))
+    }
+
+    fn open(&self, name: &str) -> Result<Arc<dyn File>, DiskError> {
+        self.file(name, false)
+    }
+
+    fn create(&self, name: &str) -> Result<Arc<dyn File>, DiskError> {
+        self.file(name, true)
+    }
+
+    fn scratch(&self) -> Result<Arc<dyn File>, DiskError> {
+        let file = at(&self.path, tempfile::tempfile_in(&self.path))?;
+        Ok(Arc::new(StdFile { path: self.path.join("(temporary file)"), file }))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
+        let from = self.path.join(from);
+        at(&from, fs::rename(&from, self.path.join(to)))
+    }
+
+    fn remove(&self, name: &str) -> Result<(), DiskError> {
+        let path = self.path.join(name);
+        at(&path, fs::remove_file(&path))
+    }
+
+    fn sync(&self) -> Result<(), DiskError> {
+        synced(&self.path, self.directory.sync_all())
+    }
+}
+
+impl StdFile {
+    /// Opens a file for reading.
+    pub fn open(path: &Path) -> Result<Self, DiskError> {
+        Ok(StdFile { path: path.to_owned(), file: at(path, fs::File::open(path))? })
+    }
+}
+
+impl File for StdFile {
+    fn name(&self) -> String {
+        self.path.display().to_string()
+    }
+
+    fn bytes(&self) -> Result<u64, DiskError> {
+        Ok(at(&self.path, self.file.metadata())?.len())
+    }
+
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        let mut done = 0;
+        while done < buffer.len() {
+            match self.file.read_at(&mut buffer[done..], offset + done as u64) {
+                Ok(0) => break,
+                Ok(count) => done += count,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(DiskError::Damaged(format!("{} cannot be read: {error}", self.name()))),
+            }
+        }
+        buffer[done..].fill(0);
+        Ok(())
+    }
+
+    fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        at(&self.path, self.file.write_all_at(bytes, offset))
+    }
+
+    fn resize(&self, bytes: u64) -> Result<(), DiskError> {
+        at(&self.path, self.file.set_len(bytes))
+    }
+
+    fn sync(&self) -> Result<(), DiskError> {
+        synced(&self.path, self.file.sync_data())
+    }
+}
+
+fn at<T>(path: &Path, result: io::Result<T>) -> Result<T, DiskError> {
+    result.map_err(|error| match error.kind() {
+        ErrorKind::NotFound => DiskError::Damaged(format!("{} is missing", path.display())),
+        _ => disk_error(path, &error),
+    })
+}
+
+fn synced(path: &Path, result: io::Result<()>) -> Result<(), DiskError> {
+    result.map_err(|error| DiskError::Failed(format!("{} cannot be synced: {error}", path.display())))
+}

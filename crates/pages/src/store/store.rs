@@ -1,0 +1,244 @@
+//! The machine on disk. `slimcluster::disk::DiskStateMachine` has the promises of each method.
+
+use std::sync::Arc;
+
+use slimcluster_core::machine::disk::{Bookmark, DiskError, Image};
+
+use super::draft::Draft;
+use super::files::{File, Folder, JOURNAL, MAIN_FILE, MANIFEST, number_of};
+use super::image::{Exported, Summary};
+use super::manifest::{self, Manifest, Plan};
+use super::records::RecordWriter;
+use super::version::{Layer, Version};
+use crate::block::ZEROS;
+use crate::{PageError, Pages};
+
+/// Each read looks into all layers. Commands wait for the checkpoint while there are more.
+const LAYERS_MAX: usize = 16;
+/// The main file is brought up to date after this many seconds without a command.
+const QUIET_UPKEEPS: u32 = 5;
+
+pub struct Store {
+    pages: Arc<Pages>,
+    open: Option<Open>,
+    /// The writers were told that the store cannot apply commands.
+    has_trouble: bool,
+}
+
+struct Open {
+    version: Arc<Version>,
+    journal: RecordWriter,
+    last_file: u64,
+    running: Option<Running>,
+    quiet_upkeeps: u32,
+    next_to_verify: u32,
+    /// Staged blocks were given up. A checkpoint deletes their file.
+    has_garbage: bool,
+}
+
+/// The parts that the running checkpoint makes needless.
+struct Running {
+    layers: usize,
+    journal: Arc<dyn File>,
+}
+
+impl Store {
+    pub fn new(pages: Arc<Pages>) -> Self {
+        Store { pages, open: None, has_trouble: false }
+    }
+
+    pub fn open(&mut self, folder: &Arc<dyn Folder>) -> Result<Bookmark, DiskError> {
+        let open = Open::new(&self.pages, folder).inspect_err(|error| self.shut(error.clone().into()))?;
+        self.pages.publish(&open.version, &[]);
+        self.open = Some(open);
+        self.with_open(|open, _| Bookmark::from_bytes(&open.version.position.bookmark))
+    }
+
+    /// `fill` applies the commands of one batch to the draft, and returns the bookmark after them.
+    pub fn apply(&mut self, fill: impl FnOnce(&mut Draft<'_>) -> Result<Bookmark, DiskError>) -> Result<(), DiskError> {
+        self.with_open(|open, pages| {
+            // This comes first, because nothing may fail after the record.
+            open.tend_checkpoints(pages)?;
+            let mut last_file = open.last_file;
+            let mut draft = Draft::new(Version::clone(&open.version), &mut last_file);
+            let bookmark = fill(&mut draft)?;
+            let (version, batch, verdicts) = draft.finish(bookmark);
+            open.journal.append(&batch)?;
+            let staged = |version: &Version| version.staged.as_ref().map(|staged| staged.number);
+            open.has_garbage |= staged(&open.version).is_some_and(|old| Some(old) != staged(&version));
+            (open.last_file, open.quiet_upkeeps) = (last_file, 0);
+            open.version = Arc::new(version);
+            pages.publish(&open.version, &verdicts);
+            Ok(())
+        })
+    }
+
+    pub fn sync(&mut self) -> Result<(), DiskError> {
+        self.with_open(|open, _| {
+            open.running.as_ref().map(|running| running.journal.sync()).transpose()?;
+            open.journal.file.sync()?;
+            open.version.main.folder.sync()
+        })
+    }
+
+    pub fn export(&mut self) -> Result<Arc<dyn Image>, DiskError> {
+        self.with_open(|open, pages| {
+            let pin = pages.versions.pin().map_err(|error| DiskError::Failed(error.to_string()))?;
+            Ok(Arc::new(Exported::new(&open.version, pin)?) as _)
+        })
+    }
+
+    /// `move_in` renames the image to [`MAIN_FILE`] in the folder.
+    pub fn import(
+        &mut self,
+        folder: &dyn Folder,
+        image: &dyn File,
+        move_in: impl FnOnce() -> Result<(), DiskError>,
+    ) -> Result<(), DiskError> {
+        self.shut(PageError::Unavailable("this copy takes the database from another one".to_owned()));
+        let foreign = || DiskError::Damaged(format!("{} is no database of slimcluster-vfs", image.name()));
+        Summary::read(image)?.ok_or_else(foreign)?.unpack(image, folder, &self.pages.limits)?;
+        move_in()?;
+        folder.sync()
+    }
+
+    pub fn upkeep(&mut self) -> Result<(), DiskError> {
+        self.with_open(|open, pages| {
+            open.quiet_upkeeps = open.quiet_upkeeps.saturating_add(1);
+            open.tend_checkpoints(pages)?;
+            open.verify_some(pages)
+        })
+    }
+
+    /// The orderly stop: ends all transactions, and brings the main file up to date.
+    pub fn close(&mut self) -> Result<(), DiskError> {
+        let stopped = PageError::Unavailable("the node has stopped".to_owned());
+        self.report(Some(stopped.clone()));
+        self.pages.versions.close(stopped.clone());
+        let result = self.open.as_mut().map_or(Ok(()), |open| {
+            open.finish_checkpoint(&self.pages)?;
+            if open.journal.end > 0 {
+                open.begin_checkpoint(&self.pages)?;
+            }
+            open.finish_checkpoint(&self.pages)
+        });
+        self.shut(stopped);
+        result
+    }
+
+    fn with_open<T>(&mut self, work: impl FnOnce(&mut Open, &Pages) -> Result<T, DiskError>) -> Result<T, DiskError> {
+        let open = self.open.as_mut().ok_or_else(|| DiskError::Failed("the database is not open".to_owned()))?;
+        let result = open.version.main.damage.get().cloned().map_or_else(|| work(open, &self.pages), Err);
+        match &result {
+            Ok(_) => self.report(None),
+            Err(full @ DiskError::Full(_)) => self.report(Some(full.clone().into())),
+            Err(error) => self.shut(error.clone().into()),
+        }
+        result
+    }
+
+    fn shut(&mut self, error: PageError) {
+        self.report(Some(error.clone()));
+        self.pages.versions.close(error);
+        self.pages.checkpoints.close();
+        self.open = None;
+    }
+
+    fn report(&mut self, trouble: Option<PageError>) {
+        if std::mem::replace(&mut self.has_trouble, trouble.is_some()) || trouble.is_some() {
+            self.pages.writers(|writers, now| writers.on_trouble(now, trouble));
+        }
+    }
+}
+
+impl Open {
+    fn new(pages: &Pages, folder: &Arc<dyn Folder>) -> Result<Self, DiskError> {
+        let names = folder.list()?;
+        if !names.iter().any(|name| name == MANIFEST) {
+            create(&**folder, &names)?;
+        }
+        let mut version = manifest::load(folder)?;
+        // Verifies the first block, which another program changes with any write.
+        version.read(0, &mut { ZEROS })?;
+        let mut last_file = names.iter().filter_map(|name| number_of(name)).max().unwrap_or(0);
+        let journal = next_journal(&mut version, &mut last_file)?;
+        let running = Some(Running { layers: version.layers.len(), journal: Arc::clone(&journal.file) });
+        let (version, (quiet_upkeeps, next_to_verify, has_garbage)) = (Arc::new(version), Default::default());
+        pages.checkpoints.begin(Arc::clone(&version), last_file);
+        let mut open = Open { version, journal, last_file, running, quiet_upkeeps, next_to_verify, has_garbage };
+        open.finish_checkpoint(pages)?;
+        Ok(open)
+    }
+
+    /// Takes the result of the running checkpoint, and begins the next one if it is due.
+    fn tend_checkpoints(&mut self, pages: &Pages) -> Result<(), DiskError> {
+        if let Some(running) = &self.running {
+            let is_overdue = self.fill(pages, running.layers) >= 2 || self.version.layers.len() > LAYERS_MAX;
+            if pages.checkpoints.is_running() && !pages.checkpoints.has_failed() && !is_overdue {
+                return Ok(());
+            }
+            self.finish_checkpoint(pages)?;
+            pages.publish(&self.version, &[]);
+        }
+        let is_quiet = self.quiet_upkeeps >= QUIET_UPKEEPS && self.journal.end > 0;
+        if self.fill(pages, 0) >= 1 || !self.version.layers.is_empty() || self.has_garbage || is_quiet {
+            self.begin_checkpoint(pages)?;
+            pages.host.wake_checkpoint();
+        }
+        Ok(())
+    }
+
+    /// How many checkpoints the journal or the memory above these layers would fill.
+    fn fill(&self, pages: &Pages, layers: usize) -> u64 {
+        let size = |layer: &Layer| if let Layer::Memory(blocks) = layer { blocks.size() } else { 0 };
+        let blocks = self.version.recent.size() + self.version.layers[layers..].iter().map(size).sum::<usize>();
+        ((blocks / pages.limits.checkpoint_blocks) as u64).max(self.journal.end / pages.limits.checkpoint_journal_bytes)
+    }
+
+    fn begin_checkpoint(&mut self, pages: &Pages) -> Result<(), DiskError> {
+        let journal = next_journal(Arc::make_mut(&mut self.version), &mut self.last_file)?;
+        let journal = std::mem::replace(&mut self.journal, journal).file;
+        (self.running, self.has_garbage) = (Some(Running { layers: self.version.layers.len(), journal }), false);
+        pages.checkpoints.begin(Arc::clone(&self.version), self.last_file);
+        Ok(())
+    }
+
+    /// Takes the remaining steps on this thread.
+    fn finish_checkpoint(&mut self, pages: &Pages) -> Result<(), DiskError> {
+        while pages.checkpoints.step(pages)? {}
+        if let Some(running) = self.running.take() {
+            Arc::make_mut(&mut self.version).layers.drain(..running.layers);
+        }
+        Ok(())
+    }
+
+    /// Finds damage in blocks that nobody reads, while other nodes still have them.
+    fn verify_some(&mut self, pages: &Pages) -> Result<(), DiskError> {
+        let (first, count, mut block) = (self.next_to_verify, self.version.count(), ZEROS);
+        let end = count.min(first.saturating_add(pages.limits.step_blocks as u32));
+        self.next_to_verify = if end < count { end } else { 0 };
+        (first..end).try_for_each(|number| self.version.read(number, &mut block))
+    }
+}
+
+/// Prepares a checkpoint: freezes the version, reserves a number for each layer, and begins the journal after it.
+fn next_journal(version: &mut Version, last_file: &mut u64) -> Result<RecordWriter, DiskError> {
+    version.freeze();
+    *last_file += version.layers.len() as u64 + 1;
+    version.main.folder.create(&JOURNAL.name(*last_file)).map(RecordWriter::new)
+}
+
+/// Writes the state before the first command, unless the folder has any data.
+fn create(folder: &dyn Folder, names: &[String]) -> Result<(), DiskError> {
+    for name in names.iter().filter(|name| *name == MAIN_FILE || number_of(name).is_some()) {
+        let file = folder.open(name)?;
+        if file.bytes()? > 0 {
+            let name = file.name();
+            return Err(DiskError::Damaged(format!("{name} has lost its manifest, or is not from slimcluster-vfs")));
+        }
+    }
+    let plan = Plan::default();
+    folder.create(MAIN_FILE)?;
+    folder.create(&JOURNAL.name(plan.journal))?;
+    Manifest::create(folder, &[], &plan).map(drop)
+}

@@ -1,0 +1,159 @@
+//! The whole state after one batch. A clone shares all blocks.
+
+use std::sync::{Arc, Mutex, OnceLock};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use slimcluster_core::machine::disk::{Bookmark, DiskError};
+
+use super::block_file::{BlockFile, Entry, GrowingFile};
+use super::files::{File, Folder, read_block};
+use crate::answer::lock;
+use crate::block::{Block, BlockMap, ZEROS, checksum, count_of};
+use crate::ledger::Ledger;
+use crate::patch;
+
+#[derive(Clone)]
+pub(crate) struct Version {
+    pub position: Position,
+    pub main: Arc<MainFile>,
+    /// The oldest layer comes first.
+    pub(super) layers: Vec<Layer>,
+    /// The blocks above all layers.
+    pub(super) recent: BlockMap,
+    /// The chunks of a large commit, which no reader sees yet.
+    pub(super) staged: Option<GrowingFile>,
+}
+
+/// The state apart from its blocks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Position {
+    /// Orders the versions of one node.
+    pub batches: u64,
+    pub bookmark: Bytes,
+    pub ledger: Ledger,
+}
+
+impl Default for Position {
+    fn default() -> Self {
+        Position { batches: 0, bookmark: Bookmark::default().to_bytes().into(), ledger: Ledger::default() }
+    }
+}
+
+pub(crate) struct MainFile {
+    pub folder: Arc<dyn Folder>,
+    pub(super) file: Arc<dyn File>,
+    pub(super) checksums: Mutex<Vec<u32>>,
+    /// The first error of any reader. The store reports it to the node.
+    pub(super) damage: OnceLock<DiskError>,
+}
+
+#[derive(Clone)]
+pub(super) enum Layer {
+    Memory(BlockMap),
+    File(Arc<BlockFile>),
+}
+
+impl Version {
+    pub fn count(&self) -> u32 {
+        count_of(self.position.ledger.bytes)
+    }
+
+    /// A block beyond the end has zeros.
+    pub(super) fn read(&self, number: u32, block: &mut Block) -> Result<(), DiskError> {
+        self.read_within(self.count(), number, block)
+    }
+
+    /// Applies a patch to a file that had `count` blocks.
+    pub(super) fn patch(&mut self, count: u32, bytes: &[u8]) -> Result<(), DiskError> {
+        for patch in patch::parse(bytes).ok_or_else(|| DiskError::Damaged("a patch is malformed".to_owned()))? {
+            let mut block = Arc::new(ZEROS);
+            let content = Arc::make_mut(&mut block);
+            self.read_within(count, patch.number, content)?;
+            if !patch.apply(content) {
+                return Err(DiskError::Damaged(format!("block {} differs from that of the writer", patch.number)));
+            }
+            self.recent.insert_mut(patch.number, block);
+        }
+        Ok(())
+    }
+
+    /// Makes the staged blocks the newest layer.
+    pub(super) fn commit_staged(&mut self) -> Result<(), DiskError> {
+        let staged = self.staged.take().ok_or_else(|| DiskError::Damaged("staged blocks are missing".to_owned()))?;
+        self.freeze();
+        self.layers.push(Layer::File(Arc::new(staged.complete())));
+        Ok(())
+    }
+
+    /// Makes the recent blocks a layer.
+    pub(super) fn freeze(&mut self) {
+        if !self.recent.is_empty() {
+            self.layers.push(Layer::Memory(std::mem::take(&mut self.recent)));
+        }
+    }
+
+    /// Ends a batch.
+    pub(super) fn move_to(&mut self, position: Position) {
+        self.staged.take_if(|_| position.ledger.staged.is_none());
+        self.position = position;
+    }
+
+    /// The checksums of all blocks.
+    pub(super) fn checksums(&self) -> Vec<u32> {
+        let mut checksums = lock(&self.main.checksums).clone();
+        let recent = Layer::Memory(self.recent.clone());
+        overlay(&mut checksums, self.count(), self.layers.iter().chain([&recent]).flat_map(Layer::entries));
+        checksums
+    }
+
+    fn read_within(&self, count: u32, number: u32, block: &mut Block) -> Result<(), DiskError> {
+        if number >= count {
+            *block = ZEROS;
+        } else if let Some(recent) = self.recent.get(&number) {
+            *block = **recent;
+        } else {
+            let read = self.layers.iter().rev().find_map(|layer| layer.read(number, block));
+            let read = read.unwrap_or_else(|| self.main.read(number, block));
+            read.map_err(|error| self.main.damage.get_or_init(|| error).clone())?;
+        }
+        Ok(())
+    }
+}
+
+impl MainFile {
+    fn read(&self, number: u32, block: &mut Block) -> Result<(), DiskError> {
+        let expected = lock(&self.checksums).get(number as usize).copied().unwrap_or_default();
+        read_block(&*self.file, number, expected, block)
+    }
+}
+
+impl Layer {
+    /// Returns `None` if the block is not here.
+    fn read(&self, number: u32, block: &mut Block) -> Option<Result<(), DiskError>> {
+        match self {
+            Layer::Memory(blocks) => {
+                *block = **blocks.get(&number)?;
+                Some(Ok(()))
+            }
+            Layer::File(file) => Some(file.read(file.place_of(number)?, block)),
+        }
+    }
+
+    fn entries(&self) -> Vec<Entry> {
+        match self {
+            Layer::Memory(blocks) => {
+                blocks.iter().map(|(&number, block)| Entry { number, checksum: checksum(block) }).collect()
+            }
+            Layer::File(file) => file.listing.entries.clone(),
+        }
+    }
+}
+
+/// Updates the checksums of a file that now has `count` blocks. Later entries win.
+pub(super) fn overlay(checksums: &mut Vec<u32>, count: u32, entries: impl Iterator<Item = Entry>) {
+    checksums.resize(count as usize, 0);
+    for entry in entries.filter(|entry| entry.number < count) {
+        checksums[entry.number as usize] = entry.checksum;
+    }
+}

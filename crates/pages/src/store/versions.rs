@@ -1,0 +1,152 @@
+//! The current version, and the older ones that readers have pinned.
+
+use std::sync::{Arc, Mutex, Weak};
+
+use slimcluster_core::machine::disk::DiskError;
+
+use super::{Spill, Version};
+use crate::PageError;
+use crate::answer::lock;
+use crate::block::{Block, BlockMap, ZEROS};
+use crate::command::CommitId;
+
+pub(crate) struct Versions(Mutex<State>);
+
+struct State {
+    current: Result<Arc<Version>, PageError>,
+    /// The oldest reader comes first.
+    readers: Vec<Weak<Reader>>,
+}
+
+/// Keeps one version readable.
+pub(crate) struct Pin {
+    pub head: CommitId,
+    pub bytes: u64,
+    reader: Arc<Reader>,
+}
+
+/// The error says why the version was given up.
+type Reader = Mutex<Result<Pinned, &'static str>>;
+
+struct Pinned {
+    version: Arc<Version>,
+    /// The blocks that checkpoints have overwritten since.
+    saved: Option<Spill>,
+}
+
+/// The readers whose blocks a checkpoint overwrites.
+pub(super) struct OldReaders(Vec<Weak<Reader>>);
+
+impl Default for Versions {
+    fn default() -> Self {
+        let closed = PageError::Unavailable("this copy has not opened its files yet".to_owned());
+        Versions(Mutex::new(State { current: Err(closed), readers: Vec::new() }))
+    }
+}
+
+impl Versions {
+    pub fn current(&self) -> Result<Arc<Version>, PageError> {
+        lock(&self.0).current.clone()
+    }
+
+    pub fn pin(&self) -> Result<Pin, PageError> {
+        let State { current, readers } = &mut *lock(&self.0);
+        let version = current.clone()?;
+        let (head, bytes) = (version.position.ledger.head, version.position.ledger.bytes);
+        let reader = Arc::new(Mutex::new(Ok(Pinned { version, saved: None })));
+        if readers.len() == readers.capacity() {
+            readers.retain(|reader| reader.strong_count() > 0);
+            readers.reserve(readers.len());
+        }
+        readers.push(Arc::downgrade(&reader));
+        Ok(Pin { head, bytes, reader })
+    }
+
+    /// Returns the version before.
+    pub fn publish(&self, version: Arc<Version>) -> Option<Arc<Version>> {
+        std::mem::replace(&mut lock(&self.0).current, Ok(version)).ok()
+    }
+
+    /// Ends all readers. New ones get this error.
+    pub(super) fn close(&self, error: PageError) {
+        let old = std::mem::replace(&mut *lock(&self.0), State { current: Err(error), readers: Vec::new() });
+        for reader in old.readers.iter().filter_map(Weak::upgrade) {
+            *lock(&reader) = Err("this copy has closed its files");
+        }
+    }
+
+    pub(super) fn older_than(&self, new: &Version) -> OldReaders {
+        let is_older = |pinned: &Pinned| {
+            let (old, new) = (&pinned.version.position, &new.position);
+            old.batches < new.batches && old.ledger.head != new.ledger.head
+        };
+        let mut readers = lock(&self.0).readers.clone();
+        readers.retain(|reader| reader.upgrade().is_some_and(|reader| lock(&reader).as_ref().is_ok_and(is_older)));
+        OldReaders(readers)
+    }
+}
+
+impl Pin {
+    pub fn read(&self, number: u32, block: &mut Block) -> Result<(), PageError> {
+        let reader = lock(&self.reader);
+        let Pinned { version, saved } = reader.as_ref().map_err(|why| PageError::Expired(why))?;
+        match saved.as_ref().map_or(Ok(false), |saved| saved.read(number, block)) {
+            Ok(true) => Ok(()),
+            Ok(false) => Ok(version.read(number, block)?),
+            Err(_) => Err(PageError::Expired("its temporary file is damaged")),
+        }
+    }
+}
+
+impl OldReaders {
+    /// The most blocks that any of the versions has.
+    pub fn count_max(&self) -> u32 {
+        let counts = self.living().filter_map(|reader| Some(lock(&reader).as_ref().ok()?.version.count()));
+        counts.max().unwrap_or(0)
+    }
+
+    /// Gives each reader a copy of these blocks. The oldest readers end if the copies exceed `blocks_max`, and the size
+    /// of their own versions. So one reader alone never ends.
+    pub fn save(&self, numbers: &[u32], blocks_max: usize) {
+        let mut total = 0;
+        for reader in self.living().rev() {
+            let mut reader = lock(&reader);
+            let Ok(pinned) = &mut *reader else { continue };
+            let blocks_max = blocks_max.max(pinned.version.count() as usize);
+            match pinned.save(numbers) {
+                Ok(count) if total + count <= blocks_max => total += count,
+                Ok(_) => *reader = Err("too much has changed since it began"),
+                Err(_) => *reader = Err("the disk cannot hold it"),
+            }
+        }
+    }
+
+    /// The checkpoint is done. So each block of the old layers is saved, or is in the main file.
+    pub fn drop_layers(&self) {
+        for reader in self.living() {
+            if let Ok(Pinned { version, .. }) = &mut *lock(&reader) {
+                let version = Arc::make_mut(version);
+                (version.layers, version.recent, version.staged) = (Vec::new(), BlockMap::default(), None);
+            }
+        }
+    }
+
+    fn living(&self) -> impl DoubleEndedIterator<Item = Arc<Reader>> {
+        self.0.iter().filter_map(Weak::upgrade)
+    }
+}
+
+impl Pinned {
+    /// Returns how many blocks are saved in all.
+    fn save(&mut self, numbers: &[u32]) -> Result<usize, DiskError> {
+        let saved = self.saved.take().map_or_else(|| self.version.main.folder.scratch().map(Spill::new), Ok)?;
+        let (saved, mut block) = (self.saved.insert(saved), ZEROS);
+        for &number in numbers {
+            if number < self.version.count() && !saved.contains(number) {
+                self.version.read(number, &mut block)?;
+                saved.write(number, &block)?;
+            }
+        }
+        Ok(saved.count())
+    }
+}

@@ -1,0 +1,84 @@
+//! A command that is decided, but not built yet. Building reads from the disk, so it happens outside all locks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::block::{Block, ZEROS, count_of};
+use crate::changes::Changes;
+use crate::command::{Action, Commit, CommitId, Content, Pass};
+use crate::store::Pin;
+use crate::{Command, Kind, PageError, WriterId, patch};
+
+pub(crate) struct Outgoing {
+    pub(super) writer: WriterId,
+    pub serial: u64,
+    pub(super) work: Work,
+}
+
+pub(super) enum Work {
+    Token(Action),
+    Chunk { id: CommitId, before: u32, numbers: Vec<u32>, changes: Arc<Changes> },
+    Commit(Group),
+}
+
+/// Transactions that commit together. A block that several of them have written is sent once.
+#[derive(Default)]
+pub(super) struct Group {
+    after: CommitId,
+    id: CommitId,
+    bytes: u64,
+    blocks: BTreeMap<u32, Arc<Block>>,
+    /// The blocks of a large transaction, which the log already has.
+    staged: u32,
+    is_import: bool,
+    pub pass: Option<Pass>,
+}
+
+impl Outgoing {
+    /// `committed` is the version that the pending commits build on.
+    pub fn build(self, committed: &Pin) -> Result<Command, PageError> {
+        let action = match self.work {
+            Work::Token(action) => action,
+            Work::Chunk { id, before, numbers, changes } => {
+                let mut blocks = vec![ZEROS; numbers.len()];
+                for (number, block) in numbers.iter().zip(&mut blocks) {
+                    changes.read(*number, block)?;
+                }
+                Action::Stage { id, before, numbers, blocks: blocks.into_flattened().into() }
+            }
+            Work::Commit(group) => {
+                let Group { after, id, bytes, is_import, pass, .. } = group;
+                Action::Commit(Commit { after, id, bytes, content: group.content(committed)?, is_import, pass })
+            }
+        };
+        Ok(Command { writer: self.writer, serial: self.serial, action })
+    }
+}
+
+impl Group {
+    pub fn new(after: CommitId, staged: u32) -> Self {
+        Group { after, staged, ..Group::default() }
+    }
+
+    pub fn count(&self) -> usize {
+        self.blocks.len()
+    }
+
+    pub fn add(&mut self, id: CommitId, changes: &Changes, kind: Kind) {
+        (self.id, self.bytes) = (id, changes.bytes);
+        self.is_import |= kind == Kind::Import;
+        self.blocks.extend(changes.in_memory().map(|(number, block)| (*number, Arc::clone(block))));
+    }
+
+    fn content(&self, committed: &Pin) -> Result<Content, PageError> {
+        if self.staged > 0 {
+            return Ok(Content::Staged { count: self.staged });
+        }
+        let (mut bytes, mut old) = (Vec::new(), ZEROS);
+        for (number, new) in self.blocks.range(..count_of(self.bytes)) {
+            committed.read(*number, &mut old)?;
+            patch::append(&mut bytes, *number, &old, new);
+        }
+        Ok(Content::Patch(bytes.into()))
+    }
+}

@@ -1,0 +1,152 @@
+//! When this process asks for the token, uses it and passes it on. These times decide only the speed, never safety.
+
+use std::time::Duration;
+
+use slimcluster_core::Instant;
+
+use crate::WriterId;
+use crate::command::{Action, Pass};
+use crate::ledger::Ledger;
+
+/// A holder begins transactions for this time, even if others wait.
+const SLICE: Duration = Duration::from_millis(10);
+/// A holder whose transaction others wait for gives a sign of life after this time.
+const SIGN_EVERY: Duration = Duration::from_millis(200);
+/// A holder begins transactions only this long after it has sent a command. Later, the token may have been taken.
+const TRUSTED_FOR: Duration = Duration::from_millis(500);
+/// An unused token is given up, so that the next writer gets it in one round, even if this process dies.
+const IDLE_MAX: Duration = Duration::from_millis(400);
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// A large commit keeps the disks busy, and is expensive to repeat.
+const SILENCE_MAX_WHILE_STAGING: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct Token {
+    pub own: WriterId,
+    pub ledger: Ledger,
+    pub is_stopping: bool,
+    /// A command that passes the token on is under way.
+    pub is_passing: bool,
+    /// When the last command of this process was sent. `None` if that command has failed.
+    confirmed: Option<Instant>,
+    /// When that command was applied.
+    answered: Instant,
+    /// Since when this process has waited without a sign of the holder.
+    silent_since: Instant,
+    last_needed: Instant,
+    slice_began: Option<Instant>,
+    /// The transactions since this process last got the token.
+    transactions: u64,
+    /// Recent writes came one at a time, or on changing nodes. So the next commit passes the token on unasked.
+    is_brief: bool,
+}
+
+/// The needs of the connections of this process.
+#[derive(Clone, Copy)]
+pub(super) struct Demand {
+    pub is_writing: bool,
+    pub has_waiters: bool,
+}
+
+impl Token {
+    pub fn new(own: WriterId) -> Self {
+        Token { own, ..Token::default() }
+    }
+
+    pub fn is_held(&self) -> bool {
+        self.ledger.holder() == Some(self.own)
+    }
+
+    /// Whether this process holds or awaits the token.
+    pub fn is_in_queue(&self) -> bool {
+        self.ledger.queue.contains(&self.own)
+    }
+
+    pub fn is_awaited(&self) -> bool {
+        self.ledger.queue.len() > 1
+    }
+
+    /// Whether a transaction may begin.
+    pub fn is_usable(&self, now: Instant) -> bool {
+        // A cluster whose rounds take longer than the trust lasts must still write.
+        let is_trusted = self.has_sent_within(now, TRUSTED_FOR) || (self.confirmed.is_some() && now == self.answered);
+        self.is_held() && is_trusted && !self.is_passing && !self.is_slice_over(now)
+    }
+
+    pub fn on_needed(&mut self, now: Instant) {
+        self.last_needed = now;
+    }
+
+    pub fn on_transaction(&mut self, now: Instant) {
+        self.slice_began.get_or_insert(now);
+        self.transactions += 1;
+    }
+
+    /// A command of this process has ended. `sent` is `None` after a failure: the process then writes again only after
+    /// another command has gone through the log.
+    pub fn on_answer(&mut self, now: Instant, sent: Option<Instant>) {
+        (self.confirmed, self.answered) = (sent, now);
+        if std::mem::take(&mut self.is_passing) {
+            self.slice_began = None;
+        }
+    }
+
+    pub fn on_ledger(&mut self, now: Instant, ledger: &Ledger) {
+        if ledger.activity != self.ledger.activity || !self.is_in_queue() {
+            self.silent_since = now;
+        }
+        if ledger.holder() == Some(self.own) && !self.is_held() {
+            let is_series = ledger.head.0 == self.own && self.has_sent_within(now, IDLE_MAX);
+            self.is_brief = self.transactions == 1 && !is_series;
+            (self.slice_began, self.transactions) = (None, 0);
+        }
+        self.ledger.clone_from(ledger);
+    }
+
+    /// Whether the holder passes the token on with its last pending commit.
+    pub fn pass_with_commit(&self, now: Instant, demand: Demand) -> Option<Pass> {
+        let is_done = self.is_brief && self.transactions == 1 && !demand.has_waiters;
+        match self.pass(now, demand) {
+            // The callers of several commits will probably come back before the token does.
+            Some(_) if self.transactions > 1 && !self.is_stopping => Some(Pass::AskAgain),
+            pass => pass.or(is_done.then_some(Pass::Leave)),
+        }
+    }
+
+    /// The next command while no commit is pending.
+    pub fn next_action(&self, now: Instant, demand: Demand) -> Option<Action> {
+        if !self.is_in_queue() {
+            return demand.has_waiters.then_some(Action::Ask);
+        }
+        if now.since(self.last_needed) >= IDLE_MAX && !demand.is_writing && !demand.has_waiters {
+            return Some(Action::Pass(Pass::Leave));
+        }
+        if !self.is_held() {
+            let silence_max = if self.ledger.staged.is_some() { SILENCE_MAX_WHILE_STAGING } else { SILENCE_MAX };
+            let is_silent = now.since(self.silent_since) >= silence_max;
+            return (is_silent && demand.has_waiters).then_some(Action::Take { activity: self.ledger.activity });
+        }
+        let needs_sign = if demand.is_writing {
+            self.is_awaited() && !self.has_sent_within(now, SIGN_EVERY)
+        } else {
+            demand.has_waiters && !self.is_usable(now)
+        };
+        self.pass(now, demand).map(Action::Pass).or(needs_sign.then_some(Action::Ask))
+    }
+
+    fn pass(&self, now: Instant, demand: Demand) -> Option<Pass> {
+        match demand {
+            Demand { is_writing: true, .. } => None,
+            Demand { has_waiters: true, .. } => self.is_slice_over(now).then_some(Pass::AskAgain),
+            Demand { .. } => (self.is_awaited() || self.is_stopping).then_some(Pass::Leave),
+        }
+    }
+
+    fn is_slice_over(&self, now: Instant) -> bool {
+        self.is_awaited() && self.slice_began.is_some_and(|began| now.since(began) >= SLICE)
+    }
+
+    fn has_sent_within(&self, now: Instant, time: Duration) -> bool {
+        self.confirmed.is_some_and(|sent| now.since(sent) < time)
+    }
+}

@@ -1,0 +1,137 @@
+//! The lock among the connections of one process. It serves them in order, and does not wait forever for its holder.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use slimcluster_core::Instant;
+
+use super::Answers;
+use crate::PageError;
+use crate::answer::Answer;
+use crate::command::CommitId;
+
+/// A transaction that has not written yet may never do so. It holds up other writers for this time at most.
+const GUESS_HOLD_MAX: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LockId(u64);
+
+/// The times of one request for the write lock.
+#[derive(Clone, Copy, Debug)]
+pub struct Patience {
+    /// The time of the first attempt. A repeated request keeps its place by it.
+    pub since: Instant,
+    pub deadline: Instant,
+    /// The holder loses the lock once it has held up others for this time.
+    pub hold_max: Duration,
+}
+
+/// The version that a transaction wants to build on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Claim {
+    /// The latest one, even if it is pending.
+    Pending,
+    /// The latest one, once it is committed.
+    Settled,
+    /// The same, for a transaction that may not write at all.
+    Guess,
+    /// The one that it has already read.
+    After(CommitId),
+}
+
+/// Each connection has at most one entry here, so the lists need no limit.
+#[derive(Default)]
+pub(super) struct WriteLock {
+    last_id: LockId,
+    holder: Option<Holder>,
+    waiters: VecDeque<Waiter>,
+    /// Former holders that do not know of their loss yet.
+    losses: Vec<(LockId, PageError)>,
+}
+
+struct Holder {
+    id: LockId,
+    hold_max: Duration,
+    awaited_since: Option<Instant>,
+}
+
+pub(super) struct Waiter {
+    id: LockId,
+    pub claim: Claim,
+    pub patience: Patience,
+    answer: Answer,
+}
+
+impl WriteLock {
+    pub fn is_held(&self) -> bool {
+        self.holder.is_some()
+    }
+
+    pub fn waiting(&self) -> usize {
+        self.waiters.len()
+    }
+
+    pub fn next_claim(&self) -> Option<Claim> {
+        self.waiters.front().map(|waiter| waiter.claim)
+    }
+
+    pub fn request(&mut self, claim: Claim, patience: Patience) -> (LockId, Answer) {
+        self.last_id.0 += 1;
+        let (id, answer) = (self.last_id, Answer::default());
+        let place = self.waiters.partition_point(|waiter| waiter.patience.since <= patience.since);
+        self.waiters.insert(place, Waiter { id, claim, patience, answer: answer.clone() });
+        (id, answer)
+    }
+
+    pub fn grant(&mut self, answers: &mut Answers) {
+        if let Some(Waiter { id, claim, patience, answer }) = self.waiters.pop_front() {
+            let hold_max = if claim == Claim::Guess { GUESS_HOLD_MAX } else { patience.hold_max };
+            self.holder = Some(Holder { id, hold_max, awaited_since: None });
+            answers.push((answer, Ok(())));
+        }
+    }
+
+    /// The holder begins to write. Returns false if it has lost the lock.
+    pub fn confirm(&mut self, id: LockId, hold_max: Duration) -> bool {
+        self.holder.as_mut().filter(|holder| holder.id == id).map(|holder| holder.hold_max = hold_max).is_some()
+    }
+
+    /// Fails with the reason why `id` does not hold the lock.
+    pub fn check(&self, id: LockId) -> Result<(), PageError> {
+        if self.holder.as_ref().is_some_and(|holder| holder.id == id) {
+            return Ok(());
+        }
+        Err(self.losses.iter().find(|(loser, _)| *loser == id).map_or(PageError::Displaced, |(_, why)| why.clone()))
+    }
+
+    pub fn release(&mut self, id: LockId) {
+        if self.holder.take_if(|holder| holder.id == id).is_none() {
+            self.waiters.retain(|waiter| waiter.id != id);
+            self.losses.retain(|(loser, _)| *loser != id);
+        }
+    }
+
+    pub fn revoke(&mut self, why: PageError) {
+        self.losses.extend(self.holder.take().map(|holder| (holder.id, why)));
+    }
+
+    /// Takes the lock from a holder that has held up others for too long.
+    pub fn revoke_if_slow(&mut self, now: Instant, is_awaited_elsewhere: bool) {
+        let is_awaited = is_awaited_elsewhere || !self.waiters.is_empty();
+        if let Some(Holder { hold_max, awaited_since, .. }) = self.holder.as_mut().filter(|_| is_awaited)
+            && now.since(*awaited_since.get_or_insert(now)) >= *hold_max
+        {
+            let why = PageError::TooSlow(*hold_max);
+            self.revoke(why);
+        }
+    }
+
+    /// Ends each wait for which `judge` has an error.
+    pub fn refuse(&mut self, answers: &mut Answers, judge: impl Fn(&Waiter) -> Option<PageError>) {
+        self.waiters.retain(|waiter| {
+            let Some(error) = judge(waiter) else { return true };
+            answers.push((waiter.answer.clone(), Err(error)));
+            false
+        });
+    }
+}

@@ -1,0 +1,254 @@
+//! Joins the write lock, the token and the pending commits, and decides the next command.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use slimcluster_core::Instant;
+
+use super::Answers;
+use super::outgoing::{Outgoing, Work};
+use super::pending::{Load, Pending, Tip};
+use super::token::{Demand, Token};
+use super::write_lock::{Claim, LockId, Patience, WriteLock};
+use crate::answer::Answer;
+use crate::changes::Changes;
+use crate::command::{Action, CommitId};
+use crate::ledger::Ledger;
+use crate::{Figures, Kind, PageError, WriterId};
+
+/// A commit waits this long for the transactions behind it. A round costs as much work as several transactions.
+const GATHER_MAX: Duration = Duration::from_millis(2);
+/// The precision of all other deadlines.
+const TICK: Duration = Duration::from_millis(25);
+/// A failure may come at once, so the next command waits.
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(50);
+/// A waiter blames the cluster instead of another transaction if a command has had no answer for this time.
+const UNANSWERED_AFTER: Duration = Duration::from_secs(3);
+
+pub(crate) struct Writers {
+    lock: WriteLock,
+    token: Token,
+    pending: Pending,
+    sent: Option<Sent>,
+    /// Numbers commands and commits.
+    serial: u64,
+    /// The store cannot apply commands.
+    trouble: Option<PageError>,
+    paused_until: Instant,
+    sender_wakes_at: Option<Instant>,
+    answers: Answers,
+}
+
+/// The command under way.
+struct Sent {
+    serial: u64,
+    at: Instant,
+    load: Load,
+}
+
+/// The decision of the ledger about one command.
+pub(crate) struct Verdict {
+    pub writer: WriterId,
+    pub serial: u64,
+    pub is_accepted: bool,
+}
+
+/// The calls of connections.
+impl Writers {
+    pub fn request(&mut self, claim: Claim, patience: Patience) -> (LockId, Answer) {
+        self.lock.request(claim, patience)
+    }
+
+    pub fn tip(&self, holder: LockId) -> Result<Tip, PageError> {
+        self.lock.check(holder).map(|()| self.pending.tip.clone())
+    }
+
+    pub fn confirm(&mut self, holder: LockId, patience: Patience) -> bool {
+        self.lock.confirm(holder, patience.hold_max)
+    }
+
+    pub fn commit(
+        &mut self,
+        now: Instant,
+        holder: LockId,
+        changes: Arc<Changes>,
+        kind: Kind,
+    ) -> Result<(CommitId, Answer), PageError> {
+        let held = self.lock.check(holder);
+        self.lock.release(holder);
+        held.inspect_err(|_| self.pending.failures += 1)?;
+        self.serial += 1;
+        let is_unchanged = changes.count() == 0 && changes.bytes == self.pending.tip.bytes;
+        let id = if is_unchanged { self.pending.tip.id } else { CommitId(self.token.own, self.serial) };
+        Ok((id, self.pending.push(now, id, changes, kind)))
+    }
+
+    /// The answer comes when the commits that the holder has seen are decided.
+    pub fn release(&mut self, holder: LockId) -> Answer {
+        let held = self.lock.check(holder);
+        self.lock.release(holder);
+        held.map_or_else(|loss| Answer::given(Err(loss)), |()| self.pending.watch())
+    }
+}
+
+/// The calls of the host and the store.
+impl Writers {
+    pub fn new(own: WriterId, command_blocks_max: usize) -> Self {
+        let (token, pending) = (Token::new(own), Pending::new(command_blocks_max));
+        let (lock, sent, serial, trouble, paused_until, sender_wakes_at, answers) = Default::default();
+        Writers { lock, token, pending, sent, serial, trouble, paused_until, sender_wakes_at, answers }
+    }
+
+    pub fn send(&mut self, now: Instant) -> Option<Outgoing> {
+        if !self.has_command(now) {
+            return None;
+        }
+        let for_token = || Some((Work::Token(self.token.next_action(now, self.demand())?), Load::Nothing));
+        let (mut work, load) = self.pending.next().or_else(for_token)?;
+        self.token.is_passing = match (&mut work, load) {
+            (Work::Commit(group), Load::Transactions(count)) if count == self.pending.count() => {
+                group.pass = self.token.pass_with_commit(now, self.demand());
+                group.pass.is_some()
+            }
+            (work, _) => matches!(work, Work::Token(Action::Pass(_))),
+        };
+        self.serial += 1;
+        self.sent = Some(Sent { serial: self.serial, at: now, load });
+        Some(Outgoing { writer: self.token.own, serial: self.serial, work })
+    }
+
+    pub fn on_applied(&mut self, now: Instant, ledger: &Ledger, verdicts: &[Verdict]) {
+        self.token.on_ledger(now, ledger);
+        let own = self.token.own;
+        for verdict in verdicts.iter().filter(|verdict| verdict.writer == own) {
+            let Some(sent) = self.sent.take_if(|sent| sent.serial == verdict.serial) else { continue };
+            self.token.on_answer(now, Some(sent.at));
+            if verdict.is_accepted {
+                self.pending.on_accepted(sent.load, &mut self.answers);
+            } else if !matches!(sent.load, Load::Nothing) {
+                self.discard(sent.load, &PageError::Displaced);
+            }
+        }
+        // A commit under way keeps its callers until its verdict. An image may have brought it already.
+        let awaits_verdict = self.sent.as_ref().is_some_and(|sent| !matches!(sent.load, Load::Nothing));
+        if self.is_displaced() && awaits_verdict {
+            self.lock.revoke(PageError::Displaced);
+        } else if self.is_displaced() {
+            self.discard(Load::Nothing, &PageError::Displaced);
+        }
+    }
+
+    pub fn on_failure(&mut self, now: Instant, serial: u64, error: &PageError) {
+        let Some(sent) = self.sent.take_if(|sent| sent.serial == serial) else { return };
+        self.token.on_answer(now, None);
+        self.paused_until = now + PAUSE_AFTER_FAILURE;
+        self.discard(sent.load, error);
+        self.lock.refuse(&mut self.answers, |_| Some(error.for_unsent()));
+    }
+
+    /// The store cannot apply commands, or can again. It would not see the verdict of the command under way in time.
+    pub fn on_trouble(&mut self, now: Instant, trouble: Option<PageError>) {
+        if let Some(trouble) = &trouble {
+            let load = self.sent.take().map_or(Load::Nothing, |sent| sent.load);
+            self.token.on_answer(now, None);
+            match load {
+                Load::Transactions(_) => self.discard(load, &PageError::Unknown(trouble.to_string())),
+                _ => self.discard(load, trouble),
+            }
+        }
+        self.trouble = trouble;
+    }
+
+    pub fn on_stopping(&mut self) {
+        self.token.is_stopping = true;
+    }
+
+    /// Draws the consequences of the last call and of the time. Returns the callers to wake.
+    pub fn advance(&mut self, now: Instant) -> Answers {
+        if self.is_busy() || !self.answers.is_empty() {
+            self.token.on_needed(now);
+        }
+        self.lock.revoke_if_slow(now, self.token.is_awaited());
+        let is_unanswered = self.sent.as_ref().is_some_and(|sent| now.since(sent.at) >= UNANSWERED_AFTER);
+        self.lock.refuse(&mut self.answers, |waiter| match waiter.claim {
+            _ if self.trouble.is_some() => self.trouble.clone(),
+            Claim::After(read) if read != self.pending.tip.id => Some(PageError::Outdated),
+            _ if now < waiter.patience.deadline => None,
+            _ if is_unanswered => Some(PageError::Unavailable("no majority has answered in time".to_owned())),
+            _ => Some(PageError::Busy),
+        });
+        if self.can_grant(now) {
+            self.token.on_transaction(now);
+            self.lock.grant(&mut self.answers);
+        }
+        std::mem::take(&mut self.answers)
+    }
+
+    pub fn poll_timeout(&mut self, now: Instant) -> Option<Instant> {
+        self.sender_wakes_at = self.timeout(now);
+        self.sender_wakes_at
+    }
+
+    pub fn needs_sender(&self, now: Instant) -> bool {
+        let is_early = |timeout| self.sender_wakes_at.is_none_or(|planned| timeout < planned);
+        self.has_command(now) || self.timeout(now).is_some_and(is_early)
+    }
+
+    pub fn figures(&self) -> Figures {
+        Figures {
+            bytes: self.token.ledger.bytes,
+            has_token: self.token.is_held(),
+            waiting_writers: self.lock.waiting() as u64,
+            commits: self.pending.commits,
+            failed_commits: self.pending.failures,
+        }
+    }
+}
+
+impl Writers {
+    fn can_grant(&self, now: Instant) -> bool {
+        let has_version = match self.lock.next_claim() {
+            None => false,
+            Some(Claim::Pending | Claim::After(_)) => self.pending.has_room(),
+            Some(Claim::Settled | Claim::Guess) => self.pending.count() == 0,
+        };
+        has_version && !self.lock.is_held() && !self.is_displaced() && self.token.is_usable(now)
+    }
+
+    fn has_command(&self, now: Instant) -> bool {
+        if self.sent.is_some() || self.trouble.is_some() || now < self.paused_until {
+            return false;
+        }
+        match self.pending.oldest() {
+            Some(queued) => !self.lock.is_held() || now.since(queued) >= GATHER_MAX,
+            None => self.token.next_action(now, self.demand()).is_some(),
+        }
+    }
+
+    fn timeout(&self, now: Instant) -> Option<Instant> {
+        let gathered = self.pending.oldest().map(|queued| queued + GATHER_MAX);
+        let tick = (self.is_busy() || self.token.is_in_queue()).then_some(now + TICK);
+        gathered.filter(|gathered| self.sent.is_none() && now < *gathered).or(tick)
+    }
+
+    /// Gives up all pending commits, and the transaction that builds on them.
+    fn discard(&mut self, load: Load, error: &PageError) {
+        self.pending.fail(load, error, &mut self.answers);
+        self.lock.revoke(error.for_unsent());
+        let Ledger { head, bytes, .. } = self.token.ledger;
+        (self.pending.base, self.pending.tip) = (head, Tip::at(head, bytes));
+    }
+
+    /// Whether the ledger would refuse the pending commits.
+    fn is_displaced(&self) -> bool {
+        !self.token.is_held() || self.token.ledger.head != self.pending.base
+    }
+
+    fn is_busy(&self) -> bool {
+        self.lock.is_held() || self.lock.waiting() > 0 || self.pending.count() > 0
+    }
+
+    fn demand(&self) -> Demand {
+        Demand { is_writing: self.lock.is_held(), has_waiters: self.lock.waiting() > 0 }
+    }
+}
