@@ -15,7 +15,7 @@ use slimcluster_core::types::StoreId;
 use slimcluster_core::{ClusterUuid, LogId, NodeId, WallTime};
 use slimcluster_wal::backup::{Backup, Progress};
 use slimcluster_wal::{
-    Disk, FreshIds, Inspection, Options, StdDisk, Wal, WalError, give_up, inspect_usable, make_only_voter,
+    Agreement, Disk, FreshIds, Inspection, Options, StateOnDisk, StdDisk, Wal, WalError, give_up, inspect_usable,
 };
 use tempfile::NamedTempFile;
 
@@ -33,6 +33,7 @@ struct Survivor {
     uuid: ClusterUuid,
     last: LogId,
     configuration: Configuration,
+    states: Vec<StateOnDisk>,
 }
 
 pub fn recover(directories: &[PathBuf], is_dry_run: bool) -> Result<String, String> {
@@ -43,7 +44,8 @@ pub fn recover(directories: &[PathBuf], is_dry_run: bool) -> Result<String, Stri
         survivors.extend(survivor);
     }
     // The log that would win an election has every committed entry that any of these logs has.
-    survivors.sort_by_key(|survivor| std::cmp::Reverse(survivor.last));
+    survivors
+        .sort_by_key(|survivor| (std::cmp::Reverse(survivor.last), survivor.is_flawed(), survivor.is_unlabelled()));
     let Some((best, others)) = survivors.split_first() else {
         return Err(text + "No directory holds usable data: use `slimcluster restore` with a backup");
     };
@@ -57,6 +59,9 @@ pub fn recover(directories: &[PathBuf], is_dry_run: bool) -> Result<String, Stri
         let names = best.voters(survives);
         return Err(format!("nothing needs to be recovered, because {names} can still form a quorum: start the nodes"));
     }
+    if best.is_flawed() {
+        return Err(text + &refusal(best, others));
+    }
     // The node corrects its name when it leads.
     let name = best.name().unwrap_or("survivor");
     let lost = best.voters(|id| !survives(id));
@@ -65,7 +70,7 @@ pub fn recover(directories: &[PathBuf], is_dry_run: bool) -> Result<String, Stri
         return Ok(text + "Nothing was changed. Without --dry-run, it becomes the only voter.\n");
     }
     let opened = Wal::open(Arc::clone(&best.disk), Options::default(), &best.identity.cluster_id, fresh_ids()?);
-    let next_steps = continue_alone(opened.map_err(said)?.0, name, &directory)?;
+    let next_steps = continue_alone(opened.map_err(said)?.0, &best.states, name, &directory)?;
     for other in others {
         give_up(Arc::clone(&other.disk)).map_err(|error| format!("{text}{next_steps}{error}"))?;
         text += &format!("{} now counts as empty. Its files are in a folder given-up-N.\n", other.disk.describe());
@@ -73,12 +78,31 @@ pub fn recover(directories: &[PathBuf], is_dry_run: bool) -> Result<String, Stri
     Ok(text + &next_steps)
 }
 
+/// Names a better node than `best`. A shorter log loses writes, so only the operator may choose it.
+fn refusal(best: &Survivor, others: &[Survivor]) -> String {
+    let is_named = |id: NodeId| others.iter().chain([best]).any(|survivor| survivor.identity.node == id);
+    let unnamed = best.voters(|id| !is_named(id));
+    let remedy = match others.iter().find(|other| !other.is_flawed()) {
+        Some(other) => {
+            let (directory, last) = (other.disk.describe(), other.last.index);
+            format!("Run `slimcluster recover {directory}` instead, which loses the writes after entry {last}")
+        }
+        None if unnamed.is_empty() => "Use `slimcluster restore` with a backup".to_owned(),
+        None => format!("Name the directory of another voter ({unnamed}), or use `slimcluster restore` with a backup"),
+    };
+    format!(
+        "{} holds most, but a state on disk does not agree with its log. Nothing was changed.\n{remedy}.\n\
+         If the state may be sound, start its node once with this build, stop it in order, and try again",
+        best.disk.describe()
+    )
+}
+
 /// Reads a directory, and says what it holds.
 fn examine(directory: &Path, is_dry_run: bool) -> Result<(Option<Survivor>, String), String> {
     // Opening for writing would create a missing directory.
     let open = if is_dry_run || !directory.exists() { StdDisk::open_read_only } else { StdDisk::open };
     let disk: Arc<dyn Disk> = Arc::new(open(directory).map_err(|error| cannot("open", directory, error))?);
-    let Inspection { identity, log, .. } = match inspect_usable(Arc::clone(&disk)) {
+    let Inspection { identity, log, states, .. } = match inspect_usable(Arc::clone(&disk)) {
         Err(WalError::NoStore { .. }) => return Ok((None, "empty".to_owned())),
         Err(WalError::Damaged(damage)) => return Ok((None, format!("not usable, because {damage}"))),
         Err(WalError::InUse { directory }) => {
@@ -91,14 +115,36 @@ fn examine(directory: &Path, is_dry_run: bool) -> Result<(Option<Survivor>, Stri
         return Ok((None, "a new node without data".to_owned()));
     };
     let (last, configuration) = (log.last(), log.configuration_at(log.last().index).clone());
-    let survivor = Survivor { disk, identity, uuid, last, configuration };
+    let survivor = Survivor { disk, identity, uuid, last, configuration, states: states? };
     let (name, cluster) = (survivor.name().unwrap_or("a new node"), &survivor.identity.cluster_id);
     let (LogId { index, term }, voters) = (last, survivor.voters(|_| true));
     let holds = format!("{name} of {cluster:?}, with the entries up to {index} (term {term}); the voters are {voters}");
-    Ok((Some(survivor), holds))
+    let states: String = survivor.states.iter().map(describe).collect();
+    Ok((Some(survivor), holds + &states))
+}
+
+fn describe(state: &StateOnDisk) -> String {
+    let finding = match &state.agreement {
+        Agreement::Agrees => "agrees with the log",
+        Agreement::Unlabelled => {
+            "has no label, so only its node can compare it with the log. To know that before the recovery, start the \
+             node once with this build"
+        }
+        Agreement::Rebuildable => "is built again from the log, if this directory is recovered",
+        Agreement::Flawed(flaw) => &flaw.to_string(),
+    };
+    format!("\n  the state of {:?} on disk {finding}", state.name)
 }
 
 impl Survivor {
+    fn is_flawed(&self) -> bool {
+        self.states.iter().any(|state| matches!(state.agreement, Agreement::Flawed(_)))
+    }
+
+    fn is_unlabelled(&self) -> bool {
+        self.states.iter().any(|state| state.agreement == Agreement::Unlabelled)
+    }
+
     fn name(&self) -> Option<&str> {
         self.configuration.get(self.identity.node).map(|node| node.name.as_str())
     }
@@ -139,7 +185,7 @@ pub fn restore(file: &Path, directory: &Path) -> Result<String, String> {
     let disk = StdDisk::open(directory).map_err(|error| cannot("open", directory, error))?;
     let wal = backup.restore(Arc::new(disk), fresh_ids()?).map_err(said)?;
     let (directory, index) = (directory.display().to_string(), backup.head.baseline.last.index);
-    let next_steps = continue_alone(wal, &backup.head.name, &directory)?;
+    let next_steps = continue_alone(wal, &[], &backup.head.name, &directory)?;
     Ok(format!("{directory} holds the state of {:?} after entry {index}.\n{next_steps}", backup.head.cluster_id))
 }
 
@@ -176,9 +222,9 @@ fn progress(verb: &'static str) -> Progress {
 }
 
 /// Makes the store the only voter. Returns the next steps of the operator.
-fn continue_alone(mut wal: Wal, name: &str, directory: &str) -> Result<String, String> {
+fn continue_alone(mut wal: Wal, states: &[StateOnDisk], name: &str, directory: &str) -> Result<String, String> {
     let now = WallTime(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let uuid = make_only_voter(&mut wal, NodeId(random()?), name, now).map_err(said)?;
+    let uuid = slimcluster_wal::recover(&mut wal, states, NodeId(random()?), name, now).map_err(said)?;
     Ok(format!(
         "{directory} is now the only voter of the cluster {uuid}.\n\
          Start a node with it first, then the others with empty directories. They join by themselves.\n\

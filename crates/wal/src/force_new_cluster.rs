@@ -3,21 +3,57 @@
 use std::sync::Arc;
 
 use slimcluster_core::coordination::time_of_recovery;
+use slimcluster_core::machine::disk::DiskError;
 use slimcluster_core::node::bootstrap::founding_uuid;
 use slimcluster_core::raft::{ConfiguredNode, Standing};
 use slimcluster_core::storage::{Identity, Phase, Write};
 use slimcluster_core::{
-    ClusterUuid, Durability, GroupId, HardState, NodeId, Run, RunHeader, RunKind, WallTime, WriteSeq,
+    ClusterUuid, Durability, GroupId, HardState, NodeId, Run, RunHeader, RunKind, Term, WallTime, WriteSeq,
 };
 
 use crate::stores::{self, Stores};
-use crate::{Disk, Wal, WalError};
+use crate::{Disk, StateOnDisk, Wal, WalError};
+
+/// The lost voters may have held elections that the survivor has missed, but not this many. So the term of a bookmark
+/// tells whether its command is from before the recovery.
+const TERMS_SKIPPED: u64 = 1_000_000;
+
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    #[error(transparent)]
+    Store(#[from] WalError),
+    #[error(transparent)]
+    State(#[from] DiskError),
+}
+
+/// Like [`make_only_voter`], for a surviving store with these `states`. The caller refuses a store with a flawed one.
+///
+/// The states are prepared first. After a crash in between, they still work in the old cluster.
+pub fn recover(
+    wal: &mut Wal,
+    states: &[StateOnDisk],
+    id: NodeId,
+    name: &str,
+    now: WallTime,
+) -> Result<ClusterUuid, RecoverError> {
+    let term = Term(next_term(wal).0.saturating_add(if states.is_empty() { 0 } else { TERMS_SKIPPED }));
+    states.iter().try_for_each(|state| state.prepare(wal.parts.log.last(), term))?;
+    Ok(begin_alone(wal, term, id, name, now)?)
+}
 
 /// Makes the node of this store the only voter of a cluster with a new uuid, and returns the uuid. All entries of the
 /// log will be committed. The node takes the random `id`, because the store may be a copy whose original returns.
 ///
 /// The uuid becomes durable first. So after a crash, the old cluster never has two sets of voters.
 pub fn make_only_voter(wal: &mut Wal, id: NodeId, name: &str, now: WallTime) -> Result<ClusterUuid, WalError> {
+    begin_alone(wal, next_term(wal), id, name, now)
+}
+
+fn next_term(wal: &Wal) -> Term {
+    wal.parts.hard_state.state().term.max(wal.parts.log.last().term).next()
+}
+
+fn begin_alone(wal: &mut Wal, term: Term, id: NodeId, name: &str, now: WallTime) -> Result<ClusterUuid, WalError> {
     let (identity, log) = (wal.parts.identity.clone(), &wal.parts.log);
     let Phase::Formed { uuid, founders } = identity.phase else {
         return Err(WalError::NoStore { directory: wal.parts.directory.path() });
@@ -28,7 +64,6 @@ pub fn make_only_voter(wal: &mut Wal, id: NodeId, name: &str, now: WallTime) -> 
     let voter = ConfiguredNode { id, name, durability: Durability::Fsync, standing: Standing::Voter };
     let configuration = log.configuration_at(log.last().index).edited(|nodes| *nodes = vec![voter]);
     let configuration = configuration.map_err(|error| WalError::Invariant(error.to_string()))?;
-    let term = wal.parts.hard_state.state().term.max(log.last().term).next();
     let header = RunHeader {
         first: log.last().index.next(),
         log_time: log.log_time(),

@@ -9,6 +9,7 @@ use crate::device::Directory;
 use crate::error::WalError;
 use crate::record::RecordKind;
 use crate::snapshots::SnapshotSummary;
+use crate::states::{self, StateOnDisk};
 use crate::stores::Stores;
 use crate::{Disk, hard_state, identity, recovery, segment, snapshots};
 
@@ -45,6 +46,8 @@ pub struct Inspection {
     /// A torn write without its first sector is not reported, because it looks like the old bytes of a reused file.
     pub has_torn_tail: bool,
     pub peers: Vec<KnownPeer>,
+    /// The states of the machines on disk, or why they cannot be examined.
+    pub states: Result<Vec<StateOnDisk>, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +102,7 @@ fn inspect_store(directory: &Directory, visit: &mut dyn FnMut(Seen<'_>)) -> Resu
         used: ends.iter().find(|(number, _)| *number == segment.number).map_or(0, |(_, end)| *end),
     });
     Ok(Inspection {
+        states: states::examine(directory, &names, &found),
         log: found.replay.log,
         snapshots: snapshots::examine(directory, found.identity.identity.store, &names)?,
         segments: segments.collect(),

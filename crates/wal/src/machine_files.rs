@@ -5,6 +5,8 @@
 //! | `NAME/` | the machine's own files |
 //! | `NAME.incoming` | a part of the image of another node |
 //! | `NAME.import` | a whole image, from another node or from a backup. It replaces the state before the next use |
+//! | `NAME.label` | how far the state has come, and whether it is damaged |
+//! | `NAME.given-up-N/` | the files of a state that a recovery has set aside |
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -25,7 +27,7 @@ const NAME_BYTES_MAX: usize = 40;
 pub struct MachineFiles {
     parent: PathBuf,
     own: PathBuf,
-    is_temporary: bool,
+    pub(crate) is_temporary: bool,
 }
 
 impl MachineFiles {
@@ -60,18 +62,18 @@ impl MachineFiles {
     }
 
     pub fn incoming(&self) -> IncomingFile {
-        IncomingFile { path: self.own.with_extension("incoming"), file: None, unsynced: 0 }
+        IncomingFile { path: self.part(), file: None, unsynced: 0 }
     }
 
     /// Makes the finished incoming file the one to import. A second call does nothing.
     pub fn accept_incoming(&self) -> Result<(), DiskError> {
-        let renamed = unless_missing(fs::rename(self.incoming().path, self.own.with_extension("import")));
+        let renamed = unless_missing(fs::rename(self.part(), self.image()));
         renamed.and_then(|()| self.sync()).map_err(|error| disk_error(&self.parent, &error))
     }
 
     /// Gives `import` the file to import, if there is one. Then deletes the file, unless `import` has moved it.
     pub fn import(&self, import: impl FnOnce(&Path) -> Result<(), DiskError>) -> Result<(), DiskError> {
-        let file = self.own.with_extension("import");
+        let file = self.image();
         if !file.try_exists().map_err(|error| disk_error(&file, &error))? {
             return Ok(());
         }
@@ -79,7 +81,31 @@ impl MachineFiles {
         unless_missing(fs::remove_file(&file)).and_then(|()| self.sync()).map_err(|error| disk_error(&file, &error))
     }
 
-    fn sync(&self) -> io::Result<()> {
+    /// Moves all files into a new folder, so that the machine begins empty.
+    pub(crate) fn give_up(&self) -> io::Result<()> {
+        let mut folders = (1..u32::MAX).map(|number| self.own.with_extension(format!("given-up-{number}")));
+        let folder = folders.find(|folder| !folder.exists()).ok_or(ErrorKind::AlreadyExists)?;
+        create_directory(&folder)?;
+        for path in [self.label(), self.part(), self.image(), self.own.clone()] {
+            unless_missing(fs::rename(&path, folder.join(path.file_name().unwrap_or_default())))?;
+        }
+        File::open(folder)?.sync_all()?;
+        self.sync()
+    }
+
+    pub(crate) fn part(&self) -> PathBuf {
+        self.own.with_extension("incoming")
+    }
+
+    pub(crate) fn image(&self) -> PathBuf {
+        self.own.with_extension("import")
+    }
+
+    pub(crate) fn label(&self) -> PathBuf {
+        self.own.with_extension("label")
+    }
+
+    pub(crate) fn sync(&self) -> io::Result<()> {
         File::open(&self.parent)?.sync_all()
     }
 }
@@ -151,7 +177,7 @@ impl Incoming for IncomingFile {
     }
 }
 
-fn unless_missing(result: io::Result<()>) -> io::Result<()> {
+pub(crate) fn unless_missing(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 

@@ -8,12 +8,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message as _;
-use slimcluster_core::Index;
-use slimcluster_core::machine::version_of_snapshot;
+use slimcluster_core::format::FORMAT_DISK;
+use slimcluster_core::machine::{last_commands_on_disk, version_of_snapshot};
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::snapshots::{PIECE_BYTES, Snapshot, SnapshotStore};
 use slimcluster_core::storage::{self, Baseline, StorageError};
 use slimcluster_core::types::StoreId;
+use slimcluster_core::{Index, LogId};
 
 use crate::device::{Directory, StoreFile, WeakDirectory, or_full};
 use crate::error::WalError;
@@ -50,12 +51,28 @@ pub(crate) fn index(name: &str) -> Option<Index> {
     (self::name(index) == name).then_some(index)
 }
 
+/// The indices of the snapshots that are not complete.
+pub(crate) fn unfinished(names: &[String]) -> impl Iterator<Item = Index> {
+    names.iter().filter_map(|name| index(name.strip_suffix(UNFINISHED)?))
+}
+
 /// A snapshot as its file describes it.
 pub(crate) struct Kept {
     pub file: StoreFile,
     pub baseline: Baseline,
     /// The log lacked the last entry of this snapshot when the snapshot was kept.
     pub is_ahead: bool,
+}
+
+impl Kept {
+    /// The name and the last command of each machine on disk.
+    pub fn last_commands_on_disk(&self, store: StoreId) -> Result<Vec<(String, LogId)>, String> {
+        let snapshot = StoredSnapshot { file: self.file.clone(), store, index: self.baseline.last.index };
+        if version_of_snapshot(&snapshot.read(0).map_err(|error| error.to_string())?) < Some(FORMAT_DISK) {
+            return Ok(Vec::new());
+        }
+        last_commands_on_disk(Arc::new(snapshot)).map_err(|error| format!("{}: {error}", self.file.name()))
+    }
 }
 
 /// Returns the newest valid snapshot last, and the previous one before it. Reads both to verify them. `skipped` gets
@@ -202,9 +219,8 @@ pub(crate) fn complete(directory: &Directory, baseline: &Baseline, is_ahead: boo
 /// it may still be completed.
 pub(crate) fn delete_unfinished(directory: &Directory, names: &[String]) -> Result<(), WalError> {
     let kept = names.iter().filter_map(|name| index(name)).max();
-    let unfinished = || names.iter().filter_map(|name| index(name.strip_suffix(UNFINISHED)?));
-    let spared = unfinished().max().filter(|newest| Some(*newest) > kept);
-    let mut given_up = unfinished().filter(|index| Some(*index) != spared);
+    let spared = unfinished(names).max().filter(|newest| Some(*newest) > kept);
+    let mut given_up = unfinished(names).filter(|index| Some(*index) != spared);
     given_up.try_for_each(|index| directory.give_up(&unfinished_name(index)))
 }
 

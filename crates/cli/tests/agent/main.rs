@@ -12,10 +12,15 @@ mod histories;
 mod http;
 #[expect(dead_code, reason = "the demo of the counter needs more of it")]
 mod nodes;
+// `notes.rs` and `shop.rs` are links to the state machines that the archives hold.
+mod notes;
 mod porcupine;
 mod queues;
 mod settings;
+#[expect(dead_code, reason = "the tests of the archives need more of it")]
+mod shop;
 mod single;
+mod states;
 
 use std::path::Path;
 use std::time::{Duration, Instant};

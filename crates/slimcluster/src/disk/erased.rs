@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use slimcluster_core::LogId;
 use slimcluster_core::machine::disk::{DiskMachine, RawBatch};
-use slimcluster_wal::{FolderLock, MachineFiles};
+use slimcluster_wal::{FolderLock, Labeller, MachineFiles};
 
 use super::{Batch, Bookmark, DiskError, DiskStateMachine, Image};
 use crate::error::Refused;
@@ -14,32 +15,47 @@ pub(crate) struct Erased<M> {
     machine: M,
     files: MachineFiles,
     is_stopping: Arc<AtomicBool>,
-    /// This field comes after `machine`, so that the machine closes its files first.
+    /// These two fields come after `machine`, so that the machine closes its files first.
+    labeller: Option<Labeller>,
     lock: Option<FolderLock>,
 }
 
 impl<M> Erased<M> {
     pub fn new(machine: M, files: MachineFiles, is_stopping: Arc<AtomicBool>) -> Self {
-        Erased { machine, files, is_stopping, lock: None }
+        Erased { machine, files, is_stopping, labeller: None, lock: None }
+    }
+
+    /// The first call locks the folder.
+    fn labeller(&mut self) -> Result<&mut Labeller, DiskError> {
+        if self.lock.is_none() {
+            self.lock = Some(self.files.lock()?);
+        }
+        match &mut self.labeller {
+            Some(labeller) => Ok(labeller),
+            none => Ok(none.insert(Labeller::new(self.files.clone())?)),
+        }
     }
 }
 
 impl<M: DiskStateMachine> DiskMachine for Erased<M> {
     fn open(&mut self) -> Result<Bookmark, DiskError> {
-        if self.lock.is_none() {
-            self.lock = Some(self.files.lock()?);
-        }
+        self.labeller()?;
         let folder = self.files.folder();
         self.files.import(|file| self.machine.import(folder, file))?;
-        self.machine.open(folder)
+        let bookmark = self.machine.open(folder)?;
+        self.labeller()?.on_opened(bookmark.last())?;
+        Ok(bookmark)
     }
 
     fn apply(&mut self, batch: &mut RawBatch<'_>) -> Result<(), DiskError> {
-        self.machine.apply(&mut Batch::new(batch, &self.is_stopping))
+        self.machine.apply(&mut Batch::new(batch, &self.is_stopping))?;
+        self.labeller()?.on_applied(batch.bookmark().last());
+        Ok(())
     }
 
     fn sync(&mut self) -> Result<(), DiskError> {
-        self.machine.sync()
+        self.machine.sync()?;
+        self.labeller()?.on_synced()
     }
 
     fn export(&mut self) -> Result<Option<Arc<dyn Image>>, DiskError> {
@@ -53,6 +69,16 @@ impl<M: DiskStateMachine> DiskMachine for Erased<M> {
 
     fn upkeep(&mut self) -> Result<(), DiskError> {
         self.machine.upkeep()
+    }
+
+    fn before_import(&mut self, last: LogId) -> Result<(), DiskError> {
+        self.labeller()?.before_import(last)
+    }
+
+    fn on_damage(&mut self, reason: &str) {
+        if let Some(labeller) = &mut self.labeller {
+            labeller.on_damage(reason);
+        }
     }
 }
 

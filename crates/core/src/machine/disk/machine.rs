@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::batch::RawBatch;
 use super::bookmark::Bookmark;
+use crate::LogId;
 
 /// A failure of this node alone. It never becomes the reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,6 +36,14 @@ pub trait DiskMachine: Send {
     fn import(&mut self) -> Result<(), DiskError>;
 
     fn upkeep(&mut self) -> Result<(), DiskError>;
+
+    /// Names the last command of the image that [`DiskMachine::import`] takes next. The log may lack that command.
+    fn before_import(&mut self, _last: LogId) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    /// The replica has given the state up, and waits for an image.
+    fn on_damage(&mut self, _reason: &str) {}
 }
 
 /// The whole state at one moment, as the bytes of one file. Later commands do not change them.

@@ -15,8 +15,8 @@
 //! session.
 //!
 //! Invariants:
-//! 1. A replica applies only entries that its own log holds durably. So `slimcluster recover` finds no state that is
-//!    ahead of the log.
+//! 1. A replica applies only entries that its own log holds durably. So only an image can be ahead of the log, and
+//!    the replica announces each one for `slimcluster recover` (rule 55).
 //! 2. A snapshot holds only the last command of such a machine. It counts once the machine has synced that command. So
 //!    the log always reaches back to the bookmark, also after a power loss.
 //! 3. The same holds for a snapshot from the leader. The node first fetches an image that includes the command, from

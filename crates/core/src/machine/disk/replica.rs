@@ -185,6 +185,7 @@ impl Replica {
         if !self.is_open || image > self.bookmark.last {
             self.is_open = false;
             self.forget_state(None);
+            self.machine.before_import(image)?;
             self.machine.import()?;
             sometimes(Situation::ImageImported);
         }
@@ -278,6 +279,7 @@ impl Replica {
             }
             DiskError::Damaged(reason) => {
                 sometimes(Situation::StateUnusable);
+                self.machine.on_damage(&reason);
                 self.is_open = false;
                 self.forget_state(Some(self.shown));
                 self.backlog.lock().arrived = None;

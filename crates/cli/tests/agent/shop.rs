@@ -1,0 +1,1 @@
+../../../slimcluster/tests/cluster/archives/shop.rs

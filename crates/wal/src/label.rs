@@ -1,0 +1,191 @@
+//! The label of a state on disk: the facts that `slimcluster recover` cannot read from the machine's own files.
+//!
+//! A node needs no label to run. Release 164c04a1 neither reads nor writes one, so a label may be missing or outdated.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::path::Path;
+
+use prost::Message as _;
+use slimcluster_core::machine::disk::DiskError;
+use slimcluster_core::{Index, LogId, Term};
+
+use crate::{MachineFiles, disk_error, frame};
+
+const MAGIC: [u8; 8] = *b"slimlabl";
+/// A label must fit into a frame. It lists no files of a state that has more.
+const FILES_MAX: usize = 128;
+const REASON_CHARACTERS_MAX: usize = 1_000;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Label {
+    /// The last command of the state when the label was written. All later ones came from the node's own log.
+    #[prost(message, required, tag = "1")]
+    pub last: Position,
+    /// `last` is that of an image, and the machine has not opened it yet.
+    #[prost(bool, tag = "2")]
+    pub is_image: bool,
+    #[prost(string, optional, tag = "3")]
+    pub damage: Option<String>,
+    /// The files of the state that are not empty.
+    #[prost(string, repeated, tag = "4")]
+    pub files: Vec<String>,
+    /// One item for each recovery since the state was last opened.
+    #[prost(message, repeated, tag = "5")]
+    pub lost: Vec<Lost>,
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Position {
+    #[prost(uint64, tag = "1")]
+    term: u64,
+    #[prost(uint64, tag = "2")]
+    index: u64,
+}
+
+/// The entries of the former cluster that a recovered log lacks.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Lost {
+    #[prost(message, required, tag = "1")]
+    pub after: Position,
+    #[prost(uint64, tag = "2")]
+    pub below_term: u64,
+}
+
+impl Label {
+    /// Returns `None` if the file is missing or damaged.
+    pub fn read(files: &MachineFiles) -> io::Result<Option<Label>> {
+        let mut bytes = Vec::new();
+        match File::open(files.label()) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            file => file?.take(frame::FILE_BYTES_MAX as u64).read_to_end(&mut bytes)?,
+        };
+        let is_framed = |body: &&[u8]| frame::encode(MAGIC, body).is_ok_and(|frame| frame == bytes);
+        Ok(bytes.get(frame::HEADER_BYTES..).filter(is_framed).and_then(|body| Label::decode(body).ok()))
+    }
+
+    pub fn write(&self, files: &MachineFiles) -> io::Result<()> {
+        let new = files.label().with_extension("label.new");
+        let mut file = File::create(&new)?;
+        file.write_all(&frame::encode(MAGIC, &self.encode_to_vec()).map_err(io::Error::other)?)?;
+        file.sync_all()?;
+        fs::rename(new, files.label())?;
+        files.sync()
+    }
+}
+
+/// Keeps the label of a running machine up to date. Drop it after the machine, and before the lock of the folder.
+pub struct Labeller {
+    files: MachineFiles,
+    label: Label,
+    written: Option<Label>,
+    /// The last command of the state, while the state is open.
+    open_at: Option<LogId>,
+}
+
+impl Labeller {
+    pub fn new(files: MachineFiles) -> Result<Self, DiskError> {
+        let written = Label::read(&files).map_err(|error| disk_error(&files.label(), &error))?;
+        Ok(Labeller { files, label: written.clone().unwrap_or_default(), written, open_at: None })
+    }
+
+    /// Fails if the state has a command that a recovery has lost.
+    pub fn on_opened(&mut self, last: LogId) -> Result<(), DiskError> {
+        let later = self.label.lost.iter().filter(|lost| last.term.0 < lost.below_term);
+        if let Some(end) = later.map(|lost| LogId::from(lost.after)).find(|end| last > *end || last.index > end.index) {
+            return Err(DiskError::Damaged(format!(
+                "it includes entry {}, which the log lacks: the cluster was recovered after entry {}. Recover from \
+                 another node, or restore a backup",
+                last.index, end.index
+            )));
+        }
+        self.on_applied(last);
+        // A state must be readable on a full disk. The next sync writes the label.
+        let _ = self.on_synced();
+        Ok(())
+    }
+
+    pub fn on_applied(&mut self, last: LogId) {
+        self.open_at = Some(last);
+    }
+
+    /// A snapshot must not count before this has succeeded, or the state would seem too old for it.
+    pub fn on_synced(&mut self) -> Result<(), DiskError> {
+        let Some(last) = self.open_at.map(Position::from) else { return Ok(()) };
+        let folder = self.files.folder();
+        let found = files_in(folder).map_err(|error| disk_error(folder, &error))?;
+        let mut files: Vec<_> = found.into_iter().filter(|(_, bytes)| *bytes > 0).map(|(name, _)| name).collect();
+        if files.len() > FILES_MAX {
+            files.clear();
+        }
+        // A machine does not read its whole state when it opens, so a new start does not disprove damage.
+        let damage = self.label.damage.take().filter(|_| self.label.last == last && last != Position::default());
+        self.label = Label { last, damage, files, ..Label::default() };
+        self.write()
+    }
+
+    /// An image may be ahead of the log. So it must not replace the state before this has succeeded.
+    pub fn before_import(&mut self, last: LogId) -> Result<(), DiskError> {
+        self.open_at = None;
+        self.label = Label { last: last.into(), is_image: true, ..Label::default() };
+        self.write()
+    }
+
+    pub fn on_damage(&mut self, reason: &str) {
+        self.label.last = self.open_at.take().unwrap_or_default().into();
+        self.label.damage = Some(reason.chars().take(REASON_CHARACTERS_MAX).collect());
+        // The repair must begin even if the label cannot be written.
+        let _ = self.write();
+    }
+
+    fn write(&mut self) -> Result<(), DiskError> {
+        if self.written.as_ref() != Some(&self.label) && !self.files.is_temporary {
+            self.written = None;
+            self.label.write(&self.files).map_err(|error| disk_error(&self.files.label(), &error))?;
+            self.written = Some(self.label.clone());
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Labeller {
+    /// A machine may delete files when it closes, and these must not count as missing.
+    fn drop(&mut self) {
+        if self.open_at.is_some() {
+            self.label.files.retain(|name| self.files.folder().join(name).exists());
+            // A drop cannot report a failure.
+            let _ = self.write();
+        }
+    }
+}
+
+/// The relative path and the size of each file below `folder`, sorted. A missing folder has none.
+pub(crate) fn files_in(folder: &Path) -> io::Result<Vec<(String, u64)>> {
+    let (mut files, mut paths) = (Vec::new(), vec![folder.to_owned()]);
+    while let Some(path) = paths.pop() {
+        let looked = fs::metadata(&path).and_then(|metadata| {
+            // Links within the folder could form a cycle.
+            if metadata.is_dir() && (path == folder || !path.is_symlink()) {
+                return fs::read_dir(&path)?.try_for_each(|entry| entry.map(|entry| paths.push(entry.path())));
+            }
+            files.push((path.strip_prefix(folder).unwrap_or(&path).display().to_string(), metadata.len()));
+            Ok(())
+        });
+        // Another thread of the machine may delete files meanwhile.
+        crate::machine_files::unless_missing(looked)?;
+    }
+    files.sort();
+    Ok(files)
+}
+
+impl From<LogId> for Position {
+    fn from(id: LogId) -> Self {
+        Position { term: id.term.0, index: id.index.0 }
+    }
+}
+
+impl From<Position> for LogId {
+    fn from(position: Position) -> Self {
+        LogId::new(Term(position.term), Index(position.index))
+    }
+}

@@ -1,0 +1,140 @@
+//! Compares the states on disk of a stopped node with its log. After a recovery, no peer can repair them (rule 55).
+
+use std::collections::BTreeMap;
+use std::{fs, io};
+
+use slimcluster_core::machine::disk::DiskError;
+use slimcluster_core::storage::LogSummary;
+use slimcluster_core::{Index, LogId, Term};
+
+use crate::device::Directory;
+use crate::label::{Label, Lost, files_in};
+use crate::machine_files::unless_missing;
+use crate::recovery::Contents;
+use crate::{MachineFiles, disk_error, snapshots, stores};
+
+#[derive(Clone, Debug)]
+pub struct StateOnDisk {
+    pub name: String,
+    pub agreement: Agreement,
+    files: MachineFiles,
+    label: Label,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Agreement {
+    Agrees,
+    /// The state has no label, and no visible flaw. The node compares it with the log when it opens it.
+    Unlabelled,
+    /// The state has a flaw or no label, but all its commands follow the snapshot. So the node can apply them again.
+    Rebuildable,
+    Flawed(Flaw),
+}
+
+/// The text continues a sentence that names the state.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Flaw {
+    #[error("is missing")]
+    Missing,
+    #[error("lacks its file {0}")]
+    LacksFile(String),
+    #[error("is not usable: {0}")]
+    Damaged(String),
+    #[error("ends with entry {last}, but the snapshot needs entry {needed}")]
+    Behind { last: Index, needed: Index },
+    #[error("is ahead of the log, which lacks its entry {0}")]
+    Ahead(Index),
+    #[error("was being replaced by that of another node")]
+    InTransfer,
+}
+
+/// Judges each state that has files, or that the newest snapshot needs. `names` are the files of the store.
+pub(crate) fn examine(directory: &Directory, names: &[String], found: &Contents) -> Result<Vec<StateOnDisk>, String> {
+    let store = found.identity.identity.store;
+    let Some(parent) = directory.path_of(&stores::folder_of_machines(directory.store, store)) else {
+        return Ok(Vec::new());
+    };
+    let unread = |error| format!("cannot read the files in {}: {error}", parent.display());
+    let newest = found.snapshots.last();
+    let needs = newest.map_or(Ok(Vec::new()), |kept| kept.last_commands_on_disk(store))?;
+    let mut needs: BTreeMap<String, LogId> = needs.into_iter().collect();
+    let listed = fs::read_dir(&parent).and_then(|entries| {
+        for entry in entries {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            needs.entry(name.strip_suffix(".import").unwrap_or(&name).to_owned()).or_default();
+        }
+        Ok(())
+    });
+    unless_missing(listed).map_err(unread)?;
+
+    let anew = newest.filter(|_| found.begins_anew).map(|kept| LogSummary::new(kept.baseline.clone()));
+    let log = anew.as_ref().unwrap_or(&found.replay.log);
+    // A node imports its images before it keeps a snapshot of the leader.
+    let receives_snapshot = snapshots::unfinished(names).any(|index| index > log.last().index);
+    let mut states = Vec::new();
+    for (name, needed) in needs {
+        let Ok(files) = MachineFiles::new(&parent, &name) else { continue };
+        let label = Label::read(&files).map_err(unread)?;
+        // An interrupted recovery leaves a label that says nothing about the state.
+        let known = label.as_ref().filter(|label| label.lost.is_empty() || describes_state(label));
+        let agreement = match flaw(&files, known, needed, log, receives_snapshot).map_err(unread)? {
+            None if known.is_some() => Agreement::Agrees,
+            _ if needed == LogId::default() => Agreement::Rebuildable,
+            None => Agreement::Unlabelled,
+            Some(flaw) => Agreement::Flawed(flaw),
+        };
+        states.push(StateOnDisk { name, agreement, files, label: label.unwrap_or_default() });
+    }
+    Ok(states)
+}
+
+fn describes_state(label: &Label) -> bool {
+    label.damage.is_some() || LogId::from(label.last) != LogId::default()
+}
+
+fn flaw(
+    files: &MachineFiles,
+    label: Option<&Label>,
+    needed: LogId,
+    log: &LogSummary,
+    receives_snapshot: bool,
+) -> io::Result<Option<Flaw>> {
+    let (has_part, has_image) = (files.part().try_exists()?, files.image().try_exists()?);
+    let present = files_in(files.folder())?;
+    if !has_image && present.iter().all(|(_, bytes)| *bytes == 0) {
+        return Ok(Some(Flaw::Missing));
+    }
+    let Some(label) = label else {
+        return Ok((has_part || has_image || receives_snapshot).then_some(Flaw::InTransfer));
+    };
+    let last = LogId::from(label.last);
+    let is_about_other_files = if label.is_image { has_part } else { has_image };
+    Ok(if let Some(reason) = &label.damage {
+        Some(Flaw::Damaged(reason.clone()))
+    } else if is_about_other_files {
+        Some(Flaw::InTransfer)
+    } else if last < needed {
+        Some(Flaw::Behind { last: last.index, needed: needed.index })
+    } else if last > log.base() && log.term_at(last.index) != Some(last.term) {
+        Some(Flaw::Ahead(last.index))
+    } else {
+        // A machine may replace its files by others, as a compaction does.
+        let has_new_file = present.iter().any(|(name, bytes)| *bytes > 0 && !label.files.contains(name));
+        let gone = label.files.iter().find(|listed| present.iter().all(|(name, _)| name != *listed));
+        gone.filter(|_| !has_new_file).cloned().map(Flaw::LacksFile)
+    })
+}
+
+impl StateOnDisk {
+    /// Prepares the state for a log that ends with `last`, and continues in `term`.
+    pub(crate) fn prepare(&self, last: LogId, term: Term) -> Result<(), DiskError> {
+        let prepared = if self.agreement == Agreement::Rebuildable {
+            self.files.give_up()
+        } else {
+            let mut label = self.label.clone();
+            label.lost.push(Lost { after: last.into(), below_term: term.0 });
+            label.write(&self.files)
+        };
+        prepared.map_err(|error| disk_error(self.files.folder(), &error))
+    }
+}
