@@ -55,6 +55,13 @@ impl Connection {
         Connection { pages, view: None, lock: None, changes: None, seen: None }
     }
 
+    /// A connection that has begun to read the current version of this node.
+    pub fn reader(pages: Arc<Pages>) -> Result<Self, PageError> {
+        let mut reader = Connection::new(pages);
+        reader.view = Some(reader.committed_view()?);
+        Ok(reader)
+    }
+
     /// Chooses the version to read. `catch_up` waits until this node is new enough for a reader.
     ///
     /// Returns whether the caller may keep the bytes that it has cached. The bytes of the file cannot tell that: a lost

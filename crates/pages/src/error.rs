@@ -31,6 +31,10 @@ pub enum PageError {
 }
 
 impl PageError {
+    pub(crate) fn stopped() -> Self {
+        PageError::Unavailable("the node has stopped; it also stops when its last handle is dropped".to_owned())
+    }
+
     /// The same trouble for a caller whose commit was not sent.
     pub(crate) fn for_unsent(&self) -> Self {
         match self {

@@ -42,5 +42,6 @@ pub use connection::{Connection, Intent, Kind};
 pub use error::PageError;
 pub use limits::Limits;
 pub use pages::{Figures, Host, Pages};
+pub use slimcluster_core::Instant;
 pub use store::{Draft, File, Folder, MAIN_FILE, StdFile, StdFolder, Store, bytes_in_image};
 pub use writers::Patience;

@@ -73,6 +73,16 @@ impl Pages {
         self.writers(|writers, _| writers.on_stopping());
     }
 
+    /// Ends all waits. The host sends nothing any more, and the store may hang on its disk.
+    pub fn on_stopped(&self) {
+        self.writers(|writers, now| writers.on_stopped(now));
+    }
+
+    /// Why the store cannot apply commands.
+    pub fn trouble(&self) -> Option<PageError> {
+        lock(&self.writers).trouble.clone()
+    }
+
     /// Whether the store is open, and has applied any command. An empty store may be one whose files were lost.
     pub fn has_state(&self) -> bool {
         self.versions.current().is_ok_and(|version| version.position.batches > 0)

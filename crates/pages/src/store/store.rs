@@ -112,7 +112,7 @@ impl Store {
 
     /// The orderly stop: ends all transactions, and brings the main file up to date.
     pub fn close(&mut self) -> Result<(), DiskError> {
-        let stopped = PageError::Unavailable("the node has stopped".to_owned());
+        let stopped = PageError::stopped();
         self.report(Some(stopped.clone()));
         self.pages.versions.close(stopped.clone());
         let result = self.open.as_mut().map_or(Ok(()), |open| {

@@ -33,7 +33,7 @@ pub(crate) struct Writers {
     /// Numbers commands and commits.
     serial: u64,
     /// The store cannot apply commands.
-    trouble: Option<PageError>,
+    pub trouble: Option<PageError>,
     paused_until: Instant,
     sender_wakes_at: Option<Instant>,
     answers: Answers,
@@ -161,6 +161,10 @@ impl Writers {
 
     pub fn on_stopping(&mut self) {
         self.token.is_stopping = true;
+    }
+
+    pub fn on_stopped(&mut self, now: Instant) {
+        self.on_trouble(now, Some(PageError::stopped()));
     }
 
     /// Draws the consequences of the last call and of the time. Returns the callers to wake.

@@ -136,7 +136,19 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// # Errors
     /// Like [`Replicated::read`](crate::Replicated::read).
     pub async fn latest(&self) -> Result<&M::Reader, ReadError> {
-        self.catch_up().await.map(|_| &self.reader)
+        self.catch_up(false).await.map(|_| &self.reader)
+    }
+
+    /// Like [`OnDisk::latest`], but the leader trusts its clock, as in
+    /// [`Replicated::read_leased`](crate::Replicated::read_leased).
+    ///
+    /// # Errors
+    /// Like [`OnDisk::latest`], or [`ReadError::LeasesOff`].
+    pub async fn latest_leased(&self) -> Result<&M::Reader, ReadError> {
+        if !self.cluster().shared().settings.has_leases() {
+            return Err(ReadError::LeasesOff);
+        }
+        self.catch_up(true).await.map(|_| &self.reader)
     }
 
     /// Returns the reader without asking other nodes. The state may be stale, but never goes back in time. The call
@@ -160,7 +172,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
         &self,
         mut condition: impl FnMut(M::Reader) -> C,
     ) -> Result<F::Value, E> {
-        self.catch_up().await?;
+        self.catch_up(false).await?;
         loop {
             // Each wait begins before its look, so that no change falls between them.
             let changed = self.attachment.wakers.state.notified();
@@ -179,9 +191,9 @@ impl<M: DiskStateMachine> OnDisk<M> {
         self.thread.backlog.report_damage(reason.into());
     }
 
-    pub(super) async fn catch_up(&self) -> Result<Bookmark, ReadError> {
+    pub(super) async fn catch_up(&self, by_lease: bool) -> Result<Bookmark, ReadError> {
         let deadline = self.cluster().shared().deadline();
-        self.attachment.catch_up(false, deadline).await?;
+        self.attachment.catch_up(by_lease, deadline).await?;
         self.reach(self.thread.backlog.last(), Some(deadline)).await
     }
 

@@ -22,7 +22,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// # Errors
     /// Like [`OnDisk::latest`].
     pub async fn subscribe<E: StateEvent>(&self) -> Result<DiskSubscriber<E>, ReadError> {
-        self.subscribe_at(self.catch_up().await?).await
+        self.subscribe_at(self.catch_up(false).await?).await
     }
 
     /// Subscribes to exactly the events that a state with this bookmark does not include. Read the bookmark in the same

@@ -24,6 +24,8 @@ const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// Only the used part of a stack takes memory.
 const STACK_BYTES: usize = 256 << 20;
 const END_WAIT_MAX: Duration = Duration::from_secs(1);
+/// A machine that has finished its commands gets this time more to put its files in order.
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(4);
 
 pub(crate) struct DiskThread {
     pub backlog: Arc<Backlog>,
@@ -171,7 +173,9 @@ impl DiskThread {
     /// A machine that does not return in time is left running. It keeps its folder locked until it ends.
     pub(super) fn join(&self) {
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if thread.is_some_and(|thread| !ends_within(END_WAIT_MAX, &thread)) {
+        let is_closing = || self.standing.borrow().has_ended;
+        let ends = |thread| ends_within(END_WAIT_MAX, &thread) || is_closing() && ends_within(CLOSE_WAIT_MAX, &thread);
+        if !thread.is_none_or(ends) {
             tracing::warn!("a state machine on disk still works; its thread is left to itself");
         }
     }

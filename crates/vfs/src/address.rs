@@ -1,0 +1,52 @@
+//! The paths by which SQLite finds the databases of this process.
+
+use std::collections::BTreeMap;
+use std::ffi::CStr;
+use std::sync::{Arc, Mutex, Weak};
+
+use crate::site::{Site, lock};
+use crate::{Cause, Failure};
+
+/// No such directory exists. So an address that has lost its `vfs` fails, and creates no local file.
+pub(crate) const FOLDER: &str = "/slimcluster-vfs/";
+
+/// A path is never used again, so that the pool of a stopped node cannot reach the database of another one.
+static SITES: Mutex<BTreeMap<String, Weak<Site>>> = Mutex::new(BTreeMap::new());
+
+/// How new the version of a reader must be. Each kind is a VFS, because sqlx passes on no other parameter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reads {
+    Linearizable,
+    Leased,
+    Local,
+}
+
+impl Reads {
+    pub const ALL: [Reads; 3] = [Reads::Linearizable, Reads::Leased, Reads::Local];
+
+    pub fn vfs(self) -> &'static CStr {
+        match self {
+            Reads::Linearizable => c"slimcluster",
+            Reads::Leased => c"slimcluster-leased",
+            Reads::Local => c"slimcluster-local",
+        }
+    }
+}
+
+/// Gives a site its path. That is its name, with a number if another node of this process had the name before.
+pub(crate) fn register(name: &str, site: impl FnOnce(String) -> Site) -> Arc<Site> {
+    let (mut sites, mut path) = (lock(&SITES), format!("{FOLDER}{name}"));
+    if sites.contains_key(&path) {
+        path = format!("{path}.{}", sites.len());
+    }
+    let site = Arc::new(site(path.clone()));
+    sites.insert(path, Arc::downgrade(&site));
+    site
+}
+
+pub(crate) fn find(path: &str) -> Result<Arc<Site>, Failure> {
+    let stopped = || Failure::new(Cause::Unavailable, format!("the node of {path:?} has stopped"));
+    let remedy = "call slimcluster_vfs::attach first, and use its url() or uri()";
+    let unknown = || Failure::new(Cause::Refused, format!("{path:?} is no attached database: {remedy}"));
+    lock(&SITES).get(path).ok_or_else(unknown)?.upgrade().ok_or_else(stopped)
+}

@@ -1,0 +1,98 @@
+//! The handle of a database.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use slimcluster::Cluster;
+
+use crate::address::Reads;
+use crate::site::Site;
+use crate::{Error, Failure, Options, transfer};
+
+/// Attaches a SQLite database. All nodes that use the same name share it. Its files are in the data directory.
+///
+/// Returns immediately. The first statements wait until the cluster has formed, for up to five minutes. Attach all
+/// databases and state machines of the program before the first statement.
+///
+/// # Errors
+/// The node has no consensus or is stopping, or the name is in use. A name has 1 to 40 of the characters `a-z`, `0-9`,
+/// `-` and `_`.
+pub async fn attach(cluster: &Cluster, name: &str) -> Result<DatabaseFile, Error> {
+    Options::default().attach(cluster, name).await
+}
+
+/// A SQLite file that all nodes share. Clones are cheap, and keep the node running, like a [`Cluster`].
+///
+/// Connections work as long as the node runs. They do not keep it running.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct DatabaseFile {
+    cluster: Cluster,
+    site: Arc<Site>,
+    reads: Reads,
+}
+
+impl DatabaseFile {
+    pub(crate) fn new(cluster: &Cluster, site: Arc<Site>) -> Self {
+        DatabaseFile { cluster: cluster.clone(), site, reads: Reads::Linearizable }
+    }
+
+    /// The address for sqlx and sea-orm. It works only in this process.
+    pub fn url(&self) -> String {
+        format!("sqlite://{}", self.site.address(self.reads))
+    }
+
+    /// The address for diesel, rusqlite and `ATTACH`. It works only in this process.
+    pub fn uri(&self) -> String {
+        format!("file:{}", self.site.address(self.reads))
+    }
+
+    /// Returns a handle whose addresses read without asking other nodes. Such reads work without a majority, also after
+    /// a restart. They may lack the latest commits of other copies. Writes are as safe as always.
+    #[must_use]
+    pub fn local(&self) -> Self {
+        DatabaseFile { reads: Reads::Local, ..self.clone() }
+    }
+
+    /// Returns a handle whose addresses read like [`read_leased`](slimcluster::Replicated::read_leased): the leader
+    /// trusts its clock instead of asking a majority. The nodes need [`Raft::leases`](slimcluster::Raft::leases).
+    #[must_use]
+    pub fn leased(&self) -> Self {
+        DatabaseFile { reads: Reads::Leased, ..self.clone() }
+    }
+
+    /// Makes an existing SQLite file the content of the empty database, in one transaction. This includes the commits
+    /// in its `-wal`. The file stays as it is.
+    ///
+    /// Returns false if any copy has already imported a file. The path is then ignored. So all copies may make this
+    /// call, at every start.
+    ///
+    /// # Errors
+    /// The file is no sound database, the database has other data, or the transaction has failed.
+    pub async fn import(&self, file: impl AsRef<Path>) -> Result<bool, Error> {
+        let (site, file) = (Arc::clone(&self.site), file.as_ref().to_owned());
+        self.site.background.run_blocking(move || transfer::import(&site, &file)).await?
+    }
+
+    /// Writes the database of one moment into a new, ordinary SQLite file. Writers go on meanwhile.
+    ///
+    /// # Errors
+    /// The file exists or cannot be written, or the database cannot be read. No part of the file stays.
+    pub async fn export(&self, file: impl AsRef<Path>) -> Result<(), Error> {
+        let (site, reads, file) = (Arc::clone(&self.site), self.reads, file.as_ref().to_owned());
+        self.site.background.run_blocking(move || transfer::export(&site, reads, &file)).await?
+    }
+
+    /// The last failure of any connection to this database in this process, for a message to people. A decision needs
+    /// [`Cause::of_code`](crate::Cause::of_code), because another connection may have failed since.
+    pub fn last_failure(&self) -> Option<Failure> {
+        self.site.last_failure()
+    }
+}
+
+impl fmt::Debug for DatabaseFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DatabaseFile").field("uri", &self.uri()).field("cluster", &self.cluster).finish()
+    }
+}

@@ -1,0 +1,123 @@
+//! Why a statement has failed. SQLite takes only a number from a VFS, so the cause travels in the extended error code.
+
+use std::cell::Cell;
+use std::ffi::c_int;
+use std::fmt;
+
+use libsqlite3_sys::{SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_IOERR};
+use slimcluster::disk::DiskError;
+use slimcluster_pages::PageError;
+
+thread_local! {
+    static LAST: Cell<Option<Failure>> = const { Cell::new(None) };
+}
+
+/// Why the cluster has failed a statement. The statement has committed nothing, except with [`Cause::Unknown`].
+// The numbers are the second byte of the extended code. Those of SQLite itself are below 40.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Cause {
+    /// `SQLITE_BUSY`, as with a local file. Run the transaction again.
+    Busy = 0,
+    /// **The commit may have happened, or may still happen.**
+    Unknown = 200,
+    /// This copy reaches no majority, repairs its files, or has stopped. Try again, best on another copy.
+    Unavailable = 201,
+    /// The write lock or the version of the transaction is gone. Run the transaction again.
+    Interrupted = 202,
+    /// The transaction has exceeded [`Options::hold_max`](crate::Options::hold_max).
+    TooSlow = 203,
+    /// The transaction has exceeded [`Options::transaction_bytes_max`](crate::Options::transaction_bytes_max).
+    TooLarge = 204,
+    /// The disk of this copy is full, or the process has no free file descriptor.
+    DiskFull = 205,
+    /// The address names no attached database, or the program asks for something that cannot work in a cluster.
+    Refused = 206,
+}
+
+/// A [`Cause`] with its details and its remedy. The node also logs it, unless it is [`Cause::Busy`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+#[non_exhaustive]
+pub struct Failure {
+    cause: Cause,
+    reason: String,
+}
+
+impl Cause {
+    /// Reads an extended error code of SQLite. Returns `None` for other errors, such as a duplicate key.
+    pub fn of_code(extended_code: i32) -> Option<Self> {
+        use Cause::*;
+        let all = [Unknown, Unavailable, Interrupted, TooSlow, TooLarge, DiskFull, Refused];
+        match extended_code & 0xff {
+            SQLITE_BUSY => Some(Busy),
+            SQLITE_CANTOPEN | SQLITE_FULL | SQLITE_IOERR => all.into_iter().find(|it| *it as i32 == extended_code >> 8),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Cause::Busy => "not committed: another transaction came first",
+            Cause::Unknown => "the commit may have happened, or may still happen",
+            Cause::Unavailable => "not committed: this copy reaches no majority, repairs its files, or has stopped",
+            Cause::Interrupted => "not committed: the transaction has lost its write lock or its version",
+            Cause::TooSlow => "not committed: the transaction has held up other writers for too long",
+            Cause::TooLarge => "not committed: the transaction changes too much",
+            Cause::DiskFull => "not committed: the disk is full",
+            Cause::Refused => "not committed: the address is wrong, or this cannot work in a cluster",
+        })
+    }
+}
+
+impl Failure {
+    /// The kind of the failure.
+    pub fn cause(&self) -> Cause {
+        self.cause
+    }
+
+    /// Takes the failure of the last transaction on this thread. This is for diesel, which hides SQLite's codes. Call
+    /// it right after the error.
+    pub fn take_from_thread() -> Option<Self> {
+        LAST.try_with(Cell::take).ok().flatten()
+    }
+
+    pub(crate) fn new(cause: Cause, reason: impl fmt::Display) -> Self {
+        Failure { cause, reason: reason.to_string() }
+    }
+
+    pub(crate) fn is_on_thread() -> bool {
+        Failure::take_from_thread().map(Failure::leave_on_thread).is_some()
+    }
+
+    pub(crate) fn leave_on_thread(self) {
+        // This fails only while the thread ends.
+        let _ = LAST.try_with(|last| last.set(Some(self)));
+    }
+
+    /// The extended code for SQLite. `primary` is the usual error of the call.
+    pub(crate) fn code(&self, primary: c_int) -> c_int {
+        match self.cause {
+            Cause::Busy => SQLITE_BUSY,
+            Cause::TooLarge | Cause::DiskFull => SQLITE_FULL | (self.cause as c_int) << 8,
+            cause => primary | (cause as c_int) << 8,
+        }
+    }
+
+    /// Not a `From`, which would make the inner crate a part of the interface.
+    pub(crate) fn of(error: impl Into<PageError>) -> Self {
+        let error = error.into();
+        let cause = match error {
+            PageError::Busy | PageError::Outdated => Cause::Busy,
+            PageError::TooSlow(_) => Cause::TooSlow,
+            PageError::Displaced | PageError::Expired(_) => Cause::Interrupted,
+            PageError::TooLarge(_) => Cause::TooLarge,
+            PageError::Disk(DiskError::Full(_)) => Cause::DiskFull,
+            PageError::Unavailable(_) | PageError::Disk(_) => Cause::Unavailable,
+            PageError::Unknown(_) => Cause::Unknown,
+        };
+        Failure::new(cause, error)
+    }
+}

@@ -1,0 +1,238 @@
+//! The methods of an open database or journal. SQLite never calls two of them on one file at the same time.
+
+use std::ffi::{CStr, c_char, c_int, c_void};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::slice;
+
+use libsqlite3_sys::*;
+
+use super::owner::Owner;
+use crate::session::{Journal, Session};
+use crate::{Cause, Failure};
+
+/// SQLite ignores errors in the last step of such a commit, and that step is the whole commit here.
+pub(super) const TWO_FILES: &str =
+    "one transaction cannot write a shared database and another file: use a plain BEGIN, and commit each file alone";
+const EXCLUSIVE: &CStr =
+    c"locking_mode=EXCLUSIVE cannot work, because other copies use this database too: remove the pragma";
+/// `SQLITE_FCNTL_PDB` of SQLite 3.15, which tells a file its connection.
+const FCNTL_CONNECTION: c_int = 30;
+
+/// SQLite provides the memory for this value, with an alignment of 8.
+#[repr(C)]
+pub(super) struct File {
+    base: sqlite3_file,
+    owner: Owner,
+    content: Content,
+}
+
+const _: () = assert!(align_of::<File>() <= 8);
+
+pub(super) enum Content {
+    Database(Box<Session>),
+    Journal(Journal),
+}
+
+/// Version 1 has no shared memory. So SQLite answers `PRAGMA journal_mode=WAL` with `delete`, and maps no file.
+static METHODS: sqlite3_io_methods = sqlite3_io_methods {
+    iVersion: 1,
+    xClose: Some(close),
+    xRead: Some(read),
+    xWrite: Some(write),
+    xTruncate: Some(truncate),
+    xSync: Some(sync),
+    xFileSize: Some(file_size),
+    xLock: Some(lock),
+    xUnlock: Some(unlock),
+    xCheckReservedLock: Some(check_reserved_lock),
+    xFileControl: Some(file_control),
+    xSectorSize: Some(sector_size),
+    xDeviceCharacteristics: Some(device_characteristics),
+    // SAFETY: the other fields are optional functions.
+    ..unsafe { std::mem::zeroed() }
+};
+
+impl File {
+    /// # Safety
+    /// `memory` has room for a `File`.
+    pub unsafe fn place(memory: *mut sqlite3_file, content: Content, flags: c_int) {
+        let file = File { base: sqlite3_file { pMethods: &METHODS }, owner: Owner::new(flags), content };
+        // SAFETY: see above.
+        unsafe { memory.cast::<File>().write(file) }
+    }
+
+    /// # Safety
+    /// `file` is open, and nothing else uses it during `'a`.
+    unsafe fn of<'a>(file: *mut sqlite3_file) -> &'a mut File {
+        // SAFETY: only `place` gives a file these methods.
+        unsafe { &mut *file.cast() }
+    }
+
+    /// Turns a failure or a panic into a code. With `SQLITE_IOERR` as `primary`, SQLite then ends the transaction and
+    /// drops its cache.
+    fn call(&mut self, primary: c_int, work: impl FnOnce(&mut Content, &Owner) -> Result<c_int, Failure>) -> c_int {
+        let failure = match catch_unwind(AssertUnwindSafe(|| work(&mut self.content, &self.owner))) {
+            Ok(Ok(code)) => return code,
+            Ok(Err(failure)) => failure,
+            Err(_) => Failure::new(Cause::Unknown, "slimcluster-vfs has panicked: please report this"),
+        };
+        let site = match &self.content {
+            Content::Database(session) => &session.site,
+            Content::Journal(journal) => &journal.site,
+        };
+        // This runs the program's own logger.
+        let _ = catch_unwind(AssertUnwindSafe(|| site.note(&failure)));
+        let code = failure.code(primary);
+        failure.leave_on_thread();
+        self.owner.watch_rollback();
+        code
+    }
+
+    fn call_session(
+        &mut self,
+        primary: c_int,
+        work: impl FnOnce(&mut Session, &Owner) -> Result<(), Failure>,
+    ) -> c_int {
+        self.call(primary, |content, owner| match content {
+            Content::Database(session) => work(session, owner).map(|()| SQLITE_OK),
+            Content::Journal(_) => Ok(SQLITE_OK),
+        })
+    }
+}
+
+unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
+    // SAFETY: SQLite closes an open file once.
+    let file = unsafe { file.cast::<File>().read() };
+    catch_unwind(AssertUnwindSafe(|| drop(file))).map_or(SQLITE_IOERR, |()| SQLITE_OK)
+}
+
+unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, length: c_int, offset: i64) -> c_int {
+    let (buffer, length) = (buffer.cast::<u8>(), length as usize);
+    // SAFETY: SQLite passes an open file, and room for `length` bytes. A slice needs them initialised.
+    let (file, buffer) = unsafe {
+        buffer.write_bytes(0, length);
+        (File::of(file), slice::from_raw_parts_mut(buffer, length))
+    };
+    file.call(SQLITE_IOERR, |content, _| {
+        let found = match content {
+            Content::Database(session) => session.read(offset as u64, buffer)?,
+            Content::Journal(journal) => journal.read(offset as u64, buffer)?,
+        };
+        Ok(if found == length { SQLITE_OK } else { SQLITE_IOERR_SHORT_READ })
+    })
+}
+
+unsafe extern "C" fn write(file: *mut sqlite3_file, bytes: *const c_void, length: c_int, offset: i64) -> c_int {
+    // SAFETY: SQLite passes an open file, and `length` bytes.
+    let (file, bytes) = unsafe { (File::of(file), slice::from_raw_parts(bytes.cast(), length as usize)) };
+    file.call(SQLITE_IOERR, |content, _| match content {
+        Content::Database(session) => session.write(offset as u64, bytes).map(|()| SQLITE_OK),
+        Content::Journal(journal) => journal.write(offset as u64, bytes).map(|()| SQLITE_OK),
+    })
+}
+
+unsafe extern "C" fn truncate(file: *mut sqlite3_file, bytes: i64) -> c_int {
+    // SAFETY: SQLite passes an open file.
+    unsafe { File::of(file) }.call(SQLITE_IOERR, |content, _| match content {
+        Content::Database(session) => session.truncate(bytes as u64).map(|()| SQLITE_OK),
+        Content::Journal(journal) => journal.truncate(bytes as u64).map(|()| SQLITE_OK),
+    })
+}
+
+/// The commit is durable through the log, whatever `PRAGMA synchronous` says.
+extern "C" fn sync(_: *mut sqlite3_file, _: c_int) -> c_int {
+    SQLITE_OK
+}
+
+unsafe extern "C" fn file_size(file: *mut sqlite3_file, bytes: *mut i64) -> c_int {
+    // SAFETY: SQLite passes an open file, and a place for the result.
+    unsafe {
+        *bytes = match &File::of(file).content {
+            Content::Database(session) => session.bytes(),
+            Content::Journal(journal) => journal.bytes,
+        } as i64;
+    }
+    SQLITE_OK
+}
+
+/// A failure here leaves an open transaction as it is.
+unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
+    // SAFETY: SQLite passes an open file.
+    unsafe { File::of(file) }.call_session(SQLITE_CANTOPEN, |session, owner| {
+        if !session.is_reading() {
+            session.begin(owner.running_statement().unwrap_or_default())?;
+        }
+        if level >= SQLITE_LOCK_RESERVED && !session.is_writing() {
+            session.reserve(owner.running_statement().unwrap_or_default())?;
+        }
+        Ok(())
+    })
+}
+
+unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
+    // SAFETY: SQLite passes an open file.
+    unsafe { File::of(file) }.call_session(SQLITE_IOERR, |session, owner| {
+        // The failure may have been one of a journal, which does not know its connection.
+        if Failure::is_on_thread() {
+            owner.watch_rollback();
+        }
+        if level == SQLITE_LOCK_NONE {
+            session.end();
+        } else {
+            session.stop_writing();
+        }
+        Ok(())
+    })
+}
+
+/// SQLite asks this only about a journal that it has found.
+unsafe extern "C" fn check_reserved_lock(_: *mut sqlite3_file, is_reserved: *mut c_int) -> c_int {
+    // SAFETY: SQLite passes a place for the result.
+    unsafe { *is_reserved = 0 };
+    SQLITE_OK
+}
+
+unsafe extern "C" fn file_control(file: *mut sqlite3_file, operation: c_int, argument: *mut c_void) -> c_int {
+    // SAFETY: SQLite passes an open file.
+    let file = unsafe { File::of(file) };
+    match operation {
+        SQLITE_FCNTL_COMMIT_PHASETWO => file.call_session(SQLITE_IOERR, |session, _| session.commit()),
+        // The argument names the journal of a commit in several files.
+        SQLITE_FCNTL_SYNC if !argument.is_null() => {
+            file.call(SQLITE_IOERR, |_, _| Err(Failure::new(Cause::Refused, TWO_FILES)))
+        }
+        // SAFETY: this operation comes with such an array.
+        SQLITE_FCNTL_PRAGMA => unsafe { pragma(&mut *argument.cast()) },
+        FCNTL_CONNECTION => {
+            // SAFETY: the argument points into the B-tree that owns this file.
+            unsafe { file.owner.connect(argument.cast()) };
+            SQLITE_OK
+        }
+        _ => SQLITE_NOTFOUND,
+    }
+}
+
+/// # Safety
+/// `name` is a C string, and `value` is null or one.
+unsafe fn pragma([error, name, value]: &mut [*mut c_char; 3]) -> c_int {
+    // SAFETY: see above. SQLite frees the message.
+    unsafe {
+        let is = |text: *mut c_char, word: &[u8]| {
+            !text.is_null() && CStr::from_ptr(text).to_bytes().eq_ignore_ascii_case(word)
+        };
+        if !(is(*name, b"locking_mode") && is(*value, b"exclusive")) {
+            return SQLITE_NOTFOUND;
+        }
+        *error = sqlite3_mprintf(c"%s".as_ptr(), EXCLUSIVE.as_ptr());
+    }
+    SQLITE_ERROR
+}
+
+extern "C" fn sector_size(_: *mut sqlite3_file) -> c_int {
+    512
+}
+
+/// No crash can show a part of a write, so SQLite may skip its precautions.
+extern "C" fn device_characteristics(_: *mut sqlite3_file) -> c_int {
+    SQLITE_IOCAP_SAFE_APPEND | SQLITE_IOCAP_SEQUENTIAL | SQLITE_IOCAP_POWERSAFE_OVERWRITE
+}

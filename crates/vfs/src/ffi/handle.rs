@@ -1,0 +1,81 @@
+//! A connection of this crate's own, for an import.
+
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+use std::ptr;
+
+use libsqlite3_sys::*;
+
+pub(crate) struct Handle(*mut sqlite3);
+
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct SqliteError {
+    /// The primary code.
+    pub code: c_int,
+    message: String,
+}
+
+impl SqliteError {
+    pub fn damage(verdict: &str) -> Self {
+        let message = format!("the database is damaged, so repair it with `sqlite3 FILE .recover` first: {verdict}");
+        SqliteError { code: SQLITE_CORRUPT, message }
+    }
+}
+
+impl Handle {
+    pub fn open(path: &Path, flags: c_int) -> Result<Self, SqliteError> {
+        let unnamed = |_| SqliteError { code: SQLITE_MISUSE, message: "the path has a zero byte".to_owned() };
+        let (path, mut handle) = (CString::new(path.as_os_str().as_bytes()).map_err(unnamed)?, Handle(ptr::null_mut()));
+        // SAFETY: the path is a C string. The handle must be closed also after an error.
+        let code = unsafe { sqlite3_open_v2(path.as_ptr(), &mut handle.0, flags, ptr::null()) };
+        handle.check(code).map(|()| handle)
+    }
+
+    /// Runs statements, and returns the first column of their last row.
+    pub fn run(&self, sql: &CStr) -> Result<String, SqliteError> {
+        let mut last = String::new();
+        // SAFETY: the connection is open, and `last` outlives the call.
+        let code = unsafe { sqlite3_exec(self.0, sql.as_ptr(), Some(keep), (&raw mut last).cast(), ptr::null_mut()) };
+        self.check(code).map(|()| last)
+    }
+
+    /// Replaces the database of `target` by this one, in one transaction.
+    pub fn copy_to(&self, target: &Handle) -> Result<(), SqliteError> {
+        // SAFETY: both connections are open, and the backup ends here.
+        target.check(unsafe {
+            let backup = sqlite3_backup_init(target.0, c"main".as_ptr(), self.0, c"main".as_ptr());
+            let code = if backup.is_null() { SQLITE_ERROR } else { sqlite3_backup_step(backup, -1) };
+            sqlite3_backup_finish(backup);
+            if code == SQLITE_DONE { SQLITE_OK } else { code }
+        })
+    }
+
+    fn check(&self, code: c_int) -> Result<(), SqliteError> {
+        // SAFETY: the function takes null too, and always returns a C string.
+        let message = || unsafe { CStr::from_ptr(sqlite3_errmsg(self.0)) }.to_string_lossy().into_owned();
+        match code & 0xff {
+            SQLITE_OK => Ok(()),
+            SQLITE_CORRUPT => Err(SqliteError::damage(&message())),
+            code => Err(SqliteError { code, message: message() }),
+        }
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        // SAFETY: the connection is null or open, and has no statements.
+        unsafe { sqlite3_close(self.0) };
+    }
+}
+
+unsafe extern "C" fn keep(last: *mut c_void, _: c_int, values: *mut *mut c_char, _: *mut *mut c_char) -> c_int {
+    // SAFETY: `run` passes a string. A row has at least one value, which is null or a C string.
+    unsafe {
+        if !(*values).is_null() {
+            *last.cast::<String>() = CStr::from_ptr(*values).to_string_lossy().into_owned();
+        }
+    }
+    0
+}

@@ -1,0 +1,15 @@
+//! All calls from and to SQLite's C interface. The code here converts pointers and codes, and catches panics.
+//!
+//! It uses only functions of SQLite 3.14, because older versions of `libsqlite3-sys` declare no others.
+//!
+//! Reading order: `vfs` (names), `file` (open files), `owner` (the connection of a file), `rollback` (a repair for
+//! sqlx), `handle` (this crate's own connections).
+
+mod file;
+mod handle;
+mod owner;
+mod rollback;
+mod vfs;
+
+pub(crate) use handle::{Handle, SqliteError};
+pub(crate) use vfs::register;

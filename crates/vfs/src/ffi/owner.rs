@@ -1,0 +1,64 @@
+//! The connection that a file belongs to. Its methods run within calls of that connection, so on the thread that has it.
+
+use std::ffi::{CStr, c_int};
+use std::ptr;
+
+use libsqlite3_sys::*;
+
+use super::rollback;
+use crate::session::Statement;
+
+pub(super) struct Owner {
+    /// Null for a journal, and if SQLite does not tell it. Transactions are then slower, and as safe.
+    connection: *const *mut sqlite3,
+    /// Among the drivers, only sqlx asks for a private cache by itself.
+    is_sqlx: bool,
+}
+
+impl Owner {
+    pub fn new(flags: c_int) -> Self {
+        Owner { connection: ptr::null(), is_sqlx: flags & SQLITE_OPEN_PRIVATECACHE != 0 }
+    }
+
+    /// # Safety
+    /// During each later call on the file, `connection` points to the connection that makes the call.
+    pub unsafe fn connect(&mut self, connection: *const *mut sqlite3) {
+        self.connection = connection;
+    }
+
+    /// Returns `None` unless exactly one statement runs.
+    pub fn running_statement(&self) -> Option<Statement> {
+        let mut running = self.running();
+        let (Some(statement), None) = (running.next(), running.next()) else { return None };
+        // SAFETY: the statement lives during this call, and so does its text. These functions only read fields.
+        unsafe {
+            let sql = CStr::from_ptr(Some(sqlite3_sql(statement)).filter(|sql| !sql.is_null())?);
+            let is_in_transaction = sqlite3_get_autocommit(sqlite3_db_handle(statement)) == 0;
+            Some(Statement::new(sql.to_bytes(), sqlite3_stmt_readonly(statement) != 0, is_in_transaction))
+        }
+    }
+
+    /// The running statement fails, and SQLite may end its transaction.
+    pub fn watch_rollback(&self) {
+        if self.is_sqlx
+            && let Some(statement) = self.running().next()
+        {
+            // SAFETY: the connection of a running statement is open.
+            unsafe { rollback::watch(sqlite3_db_handle(statement)) }
+        }
+    }
+
+    fn running(&self) -> impl Iterator<Item = *mut sqlite3_stmt> {
+        let mut statement = ptr::null_mut();
+        // SAFETY: see `connect`. No other thread can change the list of statements during a call of this connection.
+        std::iter::from_fn(move || unsafe {
+            loop {
+                statement = sqlite3_next_stmt(*self.connection.as_ref()?, statement);
+                if statement.is_null() || sqlite3_stmt_busy(statement) != 0 {
+                    return (!statement.is_null()).then_some(statement);
+                }
+            }
+        })
+        .fuse()
+    }
+}

@@ -1,0 +1,157 @@
+//! The VFS. It passes all paths outside its folder on to the system's: temporary files, `ATTACH` and `VACUUM INTO`.
+
+use std::ffi::{CStr, c_char, c_int};
+use std::panic::catch_unwind;
+use std::ptr;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use libsqlite3_sys::*;
+
+use super::file::{Content, File, TWO_FILES};
+use crate::address::{self, FOLDER, Reads};
+use crate::session::{Journal, Purpose, Session, defer_sleep};
+use crate::{Cause, Error, Failure};
+
+/// Calls a method of the system's VFS.
+macro_rules! system {
+    ($method:ident($($argument:expr),*)) => {{
+        let system = sqlite3_vfs_find(c"unix".as_ptr());
+        system.as_ref().and_then(|it| it.$method).map_or(SQLITE_IOERR, |method| method(system, $($argument),*))
+    }};
+}
+
+/// Registers a VFS for each kind of reads. They stay for the life of the process, so no connection outlives its VFS.
+pub(crate) fn register() -> Result<(), Error> {
+    static IS_REGISTERED: OnceLock<bool> = OnceLock::new();
+    let is_registered = *IS_REGISTERED.get_or_init(|| Reads::ALL.into_iter().all(register_one));
+    is_registered.then_some(()).ok_or_else(|| Error::System("SQLite lacks its VFS \"unix\", or threads".to_owned()))
+}
+
+fn register_one(reads: Reads) -> bool {
+    // SAFETY: a VFS of SQLite is static. The methods that are not replaced ignore their first argument.
+    unsafe {
+        let Some(&system) = sqlite3_vfs_find(c"unix".as_ptr()).as_ref() else { return false };
+        let vfs = sqlite3_vfs {
+            szOsFile: system.szOsFile.max(size_of::<File>() as c_int),
+            zName: reads.vfs().as_ptr(),
+            xOpen: Some(open),
+            xDelete: Some(delete),
+            xAccess: Some(access),
+            xFullPathname: Some(full_pathname),
+            xSleep: Some(sleep),
+            ..system
+        };
+        sqlite3_threadsafe() != 0 && sqlite3_vfs_register(Box::into_raw(Box::new(vfs)), 0) == SQLITE_OK
+    }
+}
+
+/// # Safety
+/// `name` is null or a C string.
+unsafe fn is_ours(name: *const c_char) -> bool {
+    // SAFETY: see above.
+    !name.is_null() && unsafe { CStr::from_ptr(name) }.to_bytes().starts_with(FOLDER.as_bytes())
+}
+
+unsafe extern "C" fn open(
+    vfs: *mut sqlite3_vfs,
+    name: *const c_char,
+    file: *mut sqlite3_file,
+    flags: c_int,
+    granted: *mut c_int,
+) -> c_int {
+    // SAFETY: SQLite passes one of our VFSs, `szOsFile` bytes for the file, and null or a C string as the name. The name
+    // of a main database is followed by its parameters.
+    unsafe {
+        let is_main = flags & SQLITE_OPEN_MAIN_DB != 0 && !name.is_null();
+        // A mistyped address must not become a local file.
+        let names_vfs = is_main && !sqlite3_uri_parameter(name, c"vfs".as_ptr()).is_null();
+        if !is_ours(name) && !names_vfs {
+            return system!(xOpen(name, file, flags, granted));
+        }
+        (*file).pMethods = ptr::null();
+        let (path, vfs) = (CStr::from_ptr(name).to_string_lossy(), CStr::from_ptr((*vfs).zName));
+        let is_set = |parameter: &CStr| sqlite3_uri_boolean(name, parameter.as_ptr(), 0) != 0;
+        let opened = catch_unwind(|| {
+            let opened = if is_main { open_database(&path, vfs, flags, is_set) } else { open_journal(&path, flags) };
+            opened.map_err(|failure| refuse(&path, failure))
+        });
+        match opened.unwrap_or(Err(SQLITE_CANTOPEN)) {
+            Ok(content) => File::place(file, content, flags),
+            Err(code) => return code,
+        }
+        granted.as_mut().into_iter().for_each(|granted| *granted = flags);
+        SQLITE_OK
+    }
+}
+
+fn open_database(path: &str, vfs: &CStr, flags: c_int, is_set: impl Fn(&CStr) -> bool) -> Result<Content, Failure> {
+    let site = address::find(path)?;
+    if is_set(c"immutable") || is_set(c"nolock") || flags & SQLITE_OPEN_SHAREDCACHE != 0 {
+        let reason =
+            "with immutable, nolock or cache=shared, SQLite misses the commits of other copies: leave them out";
+        return Err(Failure::new(Cause::Refused, reason));
+    }
+    let purpose = match flags & SQLITE_OPEN_READONLY {
+        0 if is_set(c"import") => Purpose::Import,
+        0 => Purpose::ReadWrite,
+        _ => Purpose::ReadOnly,
+    };
+    let reads = Reads::ALL.into_iter().find(|reads| reads.vfs() == vfs).unwrap_or(Reads::Linearizable);
+    Ok(Content::Database(Box::new(Session::new(site, reads, purpose))))
+}
+
+fn open_journal(path: &str, flags: c_int) -> Result<Content, Failure> {
+    match path.strip_suffix("-journal") {
+        Some(database) => Ok(Content::Journal(Journal::new(address::find(database)?))),
+        None if flags & SQLITE_OPEN_WAL != 0 => Err(Failure::new(Cause::Refused, "a shared database has no WAL")),
+        None => Err(Failure::new(Cause::Refused, TWO_FILES)),
+    }
+}
+
+fn refuse(path: &str, failure: Failure) -> c_int {
+    match address::find(path) {
+        Ok(site) => site.note(&failure),
+        Err(_) => tracing::warn!("a statement fails: {failure}"),
+    }
+    let code = failure.code(SQLITE_CANTOPEN);
+    failure.leave_on_thread();
+    code
+}
+
+unsafe extern "C" fn delete(_: *mut sqlite3_vfs, name: *const c_char, syncs: c_int) -> c_int {
+    // SAFETY: SQLite passes a C string.
+    unsafe { if is_ours(name) { SQLITE_OK } else { system!(xDelete(name, syncs)) } }
+}
+
+/// No journal or WAL exists for another connection to find.
+unsafe extern "C" fn access(_: *mut sqlite3_vfs, name: *const c_char, flags: c_int, exists: *mut c_int) -> c_int {
+    // SAFETY: SQLite passes a C string, and a place for the result.
+    unsafe {
+        *exists = 0;
+        if is_ours(name) { SQLITE_OK } else { system!(xAccess(name, flags, exists)) }
+    }
+}
+
+unsafe extern "C" fn full_pathname(_: *mut sqlite3_vfs, name: *const c_char, room: c_int, full: *mut c_char) -> c_int {
+    // SAFETY: SQLite passes a C string, and `room` bytes for the result.
+    unsafe {
+        if !is_ours(name) {
+            return system!(xFullPathname(name, room, full));
+        }
+        let length = CStr::from_ptr(name).count_bytes() + 1;
+        if length > room as usize {
+            return SQLITE_CANTOPEN;
+        }
+        ptr::copy(name, full, length);
+        SQLITE_OK
+    }
+}
+
+extern "C" fn sleep(_: *mut sqlite3_vfs, micros: c_int) -> c_int {
+    let time = Duration::from_micros(micros.max(0) as u64);
+    if !defer_sleep(time) {
+        std::thread::sleep(time);
+    }
+    micros
+}

@@ -1,0 +1,43 @@
+//! Runs a program that uses SQLite on several copies, with its own driver: sqlx, diesel, sea-orm or rusqlite.
+//!
+//! ```no_run
+//! # async fn example(cluster: slimcluster::Cluster) -> Result<(), slimcluster::BoxError> {
+//! let db = slimcluster_vfs::attach(&cluster, "shop").await?;
+//! let connection = rusqlite::Connection::open(db.uri())?; // db.url() for sqlx and sea-orm
+//! connection.execute("CREATE TABLE IF NOT EXISTS items (name TEXT)", ())?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Every copy reads and writes. Transactions are strictly serializable, and a commit that has returned is on the disks
+//! of a majority. SQL runs only on the copy that was given it; the others get the changed bytes.
+//!
+//! Where to read on:
+//! * [`DatabaseFile`]: the addresses for drivers, and the ways into the cluster and out of it.
+//! * [`Cause`]: whether a failed commit may have happened.
+//! * [`Options`]: the limits.
+
+#![warn(missing_docs)]
+
+/// Compiles the examples of the book.
+#[cfg(doctest)]
+#[doc = include_str!("../guide.md")]
+mod guide {}
+
+// A call of SQLite goes through `ffi` to a `session`, and from there to `slimcluster-pages`, which has the decisions
+// that safety rests on. `site` connects that crate to the node.
+mod address;
+mod database_file;
+mod error;
+mod failure;
+#[allow(unsafe_code)]
+mod ffi;
+mod options;
+mod session;
+mod site;
+mod transfer;
+
+pub use database_file::{DatabaseFile, attach};
+pub use error::Error;
+pub use failure::{Cause, Failure};
+pub use options::Options;

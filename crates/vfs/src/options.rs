@@ -1,0 +1,74 @@
+//! The settings of one database on one copy.
+
+use std::time::Duration;
+
+use slimcluster::Cluster;
+use slimcluster_pages::Limits;
+
+use crate::site::Site;
+use crate::{DatabaseFile, Error};
+
+const HOLD_MIN: Duration = Duration::from_millis(100);
+const TRANSACTION_BYTES_MIN: u64 = 64 << 10;
+
+/// The settings of a database. They concern only the transactions of this copy, so the copies may differ.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Options {
+    pub(crate) hold_max: Duration,
+    pub(crate) is_pipelined: bool,
+    pub(crate) limits: Limits,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Options { hold_max: Duration::from_secs(10), is_pipelined: true, limits: Limits::default() }
+    }
+}
+
+impl Options {
+    /// How long an open transaction may hold up other writers: 10 s by default, and at least 100 ms. Then it loses the
+    /// write lock, and its commit fails with [`Cause::TooSlow`](crate::Cause::TooSlow). A transaction that no writer
+    /// waits for has no limit.
+    #[must_use]
+    pub fn hold_max(mut self, time: Duration) -> Self {
+        self.hold_max = time;
+        self
+    }
+
+    /// The size of the pages that one transaction may change: 16 GiB by default, and at least 64 KiB. `VACUUM` and an
+    /// import change all pages.
+    #[must_use]
+    pub fn transaction_bytes_max(mut self, bytes: u64) -> Self {
+        self.limits.transaction_bytes_max = bytes;
+        self
+    }
+
+    /// Whether a writer begins while earlier commits of this copy are still on their way. This is the default.
+    ///
+    /// Such a writer may read rows that are lost a moment later. It then cannot commit. Switch this off if your program
+    /// acts on the reads of a writing transaction before its commit. Each commit then needs a round of its own.
+    #[must_use]
+    pub fn pipelined(mut self, is_pipelined: bool) -> Self {
+        self.is_pipelined = is_pipelined;
+        self
+    }
+
+    /// Like [`attach`](crate::attach), with these settings.
+    ///
+    /// # Errors
+    /// Like [`attach`](crate::attach), or a setting is out of its range.
+    pub async fn attach(self, cluster: &Cluster, name: &str) -> Result<DatabaseFile, Error> {
+        let Options { hold_max, limits: Limits { transaction_bytes_max: bytes, .. }, .. } = self;
+        if hold_max < HOLD_MIN {
+            return Err(Error::Setting(format!("hold_max is {hold_max:?}: give it at least {HOLD_MIN:?}")));
+        }
+        if bytes < TRANSACTION_BYTES_MIN {
+            return Err(Error::Setting(format!(
+                "transaction_bytes_max is {bytes}: give it at least {TRANSACTION_BYTES_MIN}"
+            )));
+        }
+        crate::ffi::register()?;
+        Ok(DatabaseFile::new(cluster, Site::start(cluster, name, self).await?))
+    }
+}

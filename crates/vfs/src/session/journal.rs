@@ -1,0 +1,63 @@
+//! SQLite's rollback journal. Only its own connection reads it, for savepoints and rollbacks, so it is never durable.
+
+use std::sync::Arc;
+
+use slimcluster_pages::File;
+
+use crate::Failure;
+use crate::site::Site;
+
+/// A larger journal moves into a temporary file.
+const MEMORY_BYTES_MAX: u64 = 1 << 20;
+/// Enough for most transactions.
+const FIRST_BYTES: usize = 32 << 10;
+
+pub(crate) struct Journal {
+    pub site: Arc<Site>,
+    pub bytes: u64,
+    memory: Vec<u8>,
+    file: Option<Arc<dyn File>>,
+}
+
+impl Journal {
+    pub fn new(site: Arc<Site>) -> Self {
+        Journal { site, bytes: 0, memory: Vec::with_capacity(FIRST_BYTES), file: None }
+    }
+
+    /// Returns how many bytes lie within the journal. The rest of `buffer` gets zeros.
+    pub fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<usize, Failure> {
+        let length = self.bytes.saturating_sub(offset).min(buffer.len() as u64) as usize;
+        let (within, beyond) = buffer.split_at_mut(length);
+        beyond.fill(0);
+        match &self.file {
+            Some(file) => file.read(offset, within).map_err(Failure::of)?,
+            None => within.copy_from_slice(&self.memory[offset.min(self.bytes) as usize..][..length]),
+        }
+        Ok(length)
+    }
+
+    pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
+        let end = self.bytes.max(offset + bytes.len() as u64);
+        if end > MEMORY_BYTES_MAX && self.file.is_none() {
+            let file = self.site.pages.scratch_file().map_err(Failure::of)?;
+            file.write(0, &self.memory).map_err(Failure::of)?;
+            (self.memory, self.file) = (Vec::new(), Some(file));
+        }
+        match &self.file {
+            Some(file) => file.write(offset, bytes).map_err(Failure::of)?,
+            None if offset == self.bytes => self.memory.extend_from_slice(bytes),
+            None => {
+                self.memory.resize(end as usize, 0);
+                self.memory[offset as usize..][..bytes.len()].copy_from_slice(bytes);
+            }
+        }
+        self.bytes = end;
+        Ok(())
+    }
+
+    pub fn truncate(&mut self, bytes: u64) -> Result<(), Failure> {
+        self.bytes = self.bytes.min(bytes);
+        self.memory.truncate(self.bytes as usize);
+        self.file.iter().try_for_each(|file| file.resize(self.bytes)).map_err(Failure::of)
+    }
+}

@@ -1,0 +1,114 @@
+//! Lets copies that start together run their migrations one after the other.
+//!
+//! The drivers take no lock for that with SQLite: all copies would find a migration missing, and all but one would fail.
+//! So the first statement about migrations takes a lock of the cluster. The *turn* ends when they have come to rest.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use slimcluster::{Guard, LockError, Refused};
+use slimcluster_pages::{Instant, PageError};
+use tokio::time::{sleep, timeout};
+
+use super::statement::{Sort, Statement};
+use crate::site::{Site, lock};
+
+/// The longest turn. A migration may hold up other writers for as long.
+pub(super) const TURN_MAX: Duration = Duration::from_secs(600);
+const REST: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// A program may have several libraries with migrations of their own.
+const TURNS_MAX: usize = 16;
+
+#[derive(Default)]
+pub(crate) struct Migrations {
+    state: Mutex<State>,
+    /// Only one connection of this process waits for the lock.
+    gate: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The statements that have begun a turn. Some programs repeat them on each new connection.
+    known: Vec<u64>,
+    /// The turn ends at this time, or with the last transaction that has begun before it.
+    ends: Option<Instant>,
+    transactions: usize,
+}
+
+/// A transaction within a turn.
+pub(super) struct Step {
+    site: Arc<Site>,
+    began: Instant,
+    /// It shows that the migrations go on.
+    pub is_progress: bool,
+}
+
+impl Migrations {
+    /// Waits for the turn, if `first` begins migrations.
+    pub(super) async fn take_turn(site: &Arc<Site>, first: Statement) -> Result<(), PageError> {
+        let Migrations { state, gate } = &site.migrations;
+        let is_new = |state: &State| state.known.len() < TURNS_MAX && !state.known.contains(&first.hash);
+        if !first.is_about_migrations || first.sort == Sort::Change || !is_new(&lock(state)) {
+            return Ok(());
+        }
+        let _alone = gate.lock().await;
+        let is_running = lock(state).ends.as_mut().map(|ends| *ends = site.now() + REST).is_some();
+        if !is_running {
+            let guard = acquire(site).await?;
+            lock(state).ends = Some(site.now() + REST);
+            site.background.runtime.spawn(release_at_rest(Arc::clone(site), guard));
+        }
+        lock(state).known.push(first.hash);
+        Ok(())
+    }
+
+    /// Returns `None` outside a turn.
+    pub(super) fn step(site: &Arc<Site>, first: Statement) -> Option<Step> {
+        let mut state = lock(&site.migrations.state);
+        let (ends, began) = (state.ends?, site.now());
+        (began < ends).then(|| {
+            state.transactions += 1;
+            Step { site: Arc::clone(site), began, is_progress: first.is_about_migrations && first.sort == Sort::Change }
+        })
+    }
+}
+
+impl Drop for Step {
+    fn drop(&mut self) {
+        let (mut state, now) = (lock(&self.site.migrations.state), self.site.now());
+        state.transactions -= 1;
+        // A long transaction may have been a migration of data.
+        if self.is_progress || now.since(self.began) >= REST / 2 {
+            state.ends = state.ends.map(|_| now + REST);
+        }
+    }
+}
+
+async fn acquire(site: &Site) -> Result<Guard, PageError> {
+    let lock = site.cluster().lock(format!("slimcluster/migrations/{}", site.name()));
+    let acquired = async {
+        loop {
+            match lock.acquire().await {
+                // Another copy is still starting.
+                Err(LockError::Refused(Refused::Unreadable { .. } | Refused::Overloaded)) => sleep(LOOK_EVERY).await,
+                result => return result.map_err(|error| format!("the migrations cannot begin: {error}")),
+            }
+        }
+    };
+    let late = |_| Err("other copies still run their migrations: start this copy again later".to_owned());
+    timeout(2 * TURN_MAX, acquired).await.unwrap_or_else(late).map_err(PageError::Unavailable)
+}
+
+async fn release_at_rest(site: Arc<Site>, guard: Guard) {
+    let began = site.now();
+    loop {
+        sleep(LOOK_EVERY).await;
+        let (mut state, now) = (lock(&site.migrations.state), site.now());
+        let is_at_rest = state.transactions == 0 && state.ends <= Some(now);
+        if is_at_rest || now.since(began) >= TURN_MAX || !guard.is_held() {
+            state.ends = None;
+            return;
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! The database file of one SQLite connection.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use slimcluster_pages::{Connection, Instant, Intent, Kind, PageError, Patience};
+
+use super::forecast::Forecast;
+use super::migrations::{Migrations, Step, TURN_MAX};
+use super::retry;
+use super::statement::{Sort, Statement};
+use crate::address::Reads;
+use crate::site::{Site, block_on};
+use crate::{Cause, Failure};
+
+/// A writer waits this long even without a `busy_timeout`, which diesel does not set. The token takes time to arrive.
+const WAIT_MIN: Duration = Duration::from_secs(5);
+/// A query that only announces a write goes on as a reader after this time.
+const WAIT_OF_A_QUERY: Duration = Duration::from_secs(2);
+/// An import may wait for that of another copy, and may hold it up, for this time.
+const IMPORT_MAX: Duration = Duration::from_secs(3_600);
+
+// Parts of the header of a database: <https://www.sqlite.org/fileformat.html#the_database_header>.
+const HEADER_BYTES: usize = 100;
+const PAGE_SIZE: Range<usize> = 16..18;
+const JOURNAL_MODE: Range<usize> = 18..20;
+const CHANGE_COUNTERS: Range<usize> = 24..40;
+const SCHEMA_COOKIE: Range<usize> = 40..44;
+const ROLLBACK_JOURNAL: [u8; 2] = [1, 1];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    ReadOnly,
+    ReadWrite,
+    Import,
+}
+
+pub(crate) struct Session {
+    pub site: Arc<Site>,
+    reads: Reads,
+    purpose: Purpose,
+    connection: Connection,
+    forecast: Forecast,
+    transaction: Option<Transaction>,
+    /// The last statement that got `BUSY`.
+    refused: Option<Attempt>,
+    is_cache_outdated: bool,
+}
+
+struct Transaction {
+    first: Attempt,
+    /// The first statement that has asked for the write lock.
+    writer: Option<Statement>,
+    /// The kind of the commit, while writes are allowed.
+    kind: Option<Kind>,
+    migration: Option<Step>,
+}
+
+#[derive(Clone, Copy)]
+struct Attempt {
+    statement: Statement,
+    since: Instant,
+    /// The time that SQLite's busy handler has granted so far.
+    granted: Duration,
+}
+
+impl Session {
+    pub fn new(site: Arc<Site>, reads: Reads, purpose: Purpose) -> Self {
+        let connection = Connection::new(Arc::clone(&site.pages));
+        let (forecast, transaction, refused, is_cache_outdated) = Default::default();
+        Session { site, reads, purpose, connection, forecast, transaction, refused, is_cache_outdated }
+    }
+
+    pub fn is_reading(&self) -> bool {
+        self.transaction.is_some()
+    }
+
+    pub fn is_writing(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.kind.is_some())
+    }
+
+    pub fn begin(&mut self, statement: Statement) -> Result<(), Failure> {
+        Failure::take_from_thread();
+        let refused = self.refused.take().filter(|refused| refused.statement == statement);
+        let retried = refused.zip(retry::take_deferred_sleep());
+        let retried = retried.map(|(attempt, sleep)| Attempt { granted: attempt.granted + sleep, ..attempt });
+        let intent = self.intent(statement, retried.is_some());
+        let (site, reads) = (Arc::clone(&self.site), self.reads);
+        site.background.block_on(async {
+            let needs_cluster = reads != Reads::Local || statement.sort != Sort::Query;
+            site.started(if needs_cluster { Reads::Linearizable } else { reads }).await;
+            if needs_cluster {
+                Migrations::take_turn(&site, statement).await.map_err(Failure::of)?;
+            }
+            let first = retried.unwrap_or_else(|| self.attempt(statement));
+            let migration = Migrations::step(&site, statement);
+            let mut patience = self.patience(first, migration.is_some());
+            if intent == Intent::MayWrite && statement.sort == Sort::Query {
+                patience.deadline = first.since + WAIT_OF_A_QUERY;
+            }
+            let begun = self.connection.begin(intent, patience, site.catch_up(reads)).await;
+            self.is_cache_outdated |= !begun.map_err(|error| self.refuse(first, error))?;
+            self.transaction = Some(Transaction { first, writer: None, kind: None, migration });
+            Ok(())
+        })
+    }
+
+    pub fn reserve(&mut self, statement: Statement) -> Result<(), Failure> {
+        let transaction = self.transaction()?;
+        let first =
+            Some(transaction.first).filter(|first| first.statement == statement && transaction.writer.is_none());
+        let is_migration = transaction.migration.is_some();
+        transaction.writer.get_or_insert(statement);
+        if self.purpose == Purpose::Import && self.bytes() > 0 {
+            return Err(Failure::new(Cause::Busy, "another copy has filled the database"));
+        }
+        let attempt = first.unwrap_or_else(|| self.attempt(statement));
+        let patience = self.patience(attempt, is_migration);
+        block_on(self.connection.reserve(patience)).map_err(|error| self.refuse(attempt, error))?;
+        self.transaction()?.kind = Some(if self.purpose == Purpose::Import { Kind::Import } else { Kind::Ordinary });
+        Ok(())
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.connection.bytes()
+    }
+
+    /// Returns how many bytes lie within the file. The rest of `buffer` gets zeros.
+    pub fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<usize, Failure> {
+        if !self.is_reading() {
+            // SQLite looks at the page size when it opens a file, and again under its first lock.
+            buffer.fill(0);
+            let reader = Connection::reader(Arc::clone(&self.site.pages));
+            return Ok(reader.and_then(|reader| reader.read(offset, buffer)).unwrap_or(0));
+        }
+        let checks_cache = (offset, buffer.len()) == (CHANGE_COUNTERS.start as u64, CHANGE_COUNTERS.len());
+        if checks_cache && std::mem::take(&mut self.is_cache_outdated) {
+            // No database has these counters, so SQLite drops its cache.
+            buffer.fill(0xfe);
+            return Ok(buffer.len());
+        }
+        self.connection.read(offset, buffer).map_err(Failure::of)
+    }
+
+    pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
+        let Some(new) = bytes.first_chunk::<HEADER_BYTES>().filter(|_| offset == 0) else {
+            return self.connection.write(offset, bytes).map_err(Failure::of);
+        };
+        let mut old = [0; HEADER_BYTES];
+        self.read(0, &mut old)?;
+        // Connections cache a schema by its cookie. If the commit were lost, the next schema would get the same one.
+        if [PAGE_SIZE, SCHEMA_COOKIE].into_iter().any(|field| old[field.clone()] != new[field]) {
+            let Transaction { kind, migration, .. } = self.transaction()?;
+            *kind = kind.map(|kind| if kind == Kind::Ordinary { Kind::Hidden } else { kind });
+            migration.iter_mut().for_each(|step| step.is_progress = true);
+        }
+        self.connection.write(0, bytes).map_err(Failure::of)?;
+        // The copy of a file in WAL mode has this mode, too. No connection could open it here.
+        if new[JOURNAL_MODE] != ROLLBACK_JOURNAL {
+            self.is_cache_outdated = true;
+            self.connection.write(JOURNAL_MODE.start as u64, &ROLLBACK_JOURNAL).map_err(Failure::of)?;
+        }
+        Ok(())
+    }
+
+    pub fn truncate(&mut self, bytes: u64) -> Result<(), Failure> {
+        self.connection.resize(bytes).map_err(Failure::of)
+    }
+
+    pub fn commit(&mut self) -> Result<(), Failure> {
+        let kind = self.transaction()?.kind.take().ok_or_else(without_lock)?;
+        block_on(self.connection.commit(kind)).map_err(Failure::of)
+    }
+
+    /// Ends the writes. Reads may go on.
+    pub fn stop_writing(&mut self) {
+        if let Some(transaction) = self.transaction.as_mut().filter(|transaction| transaction.writer.is_some()) {
+            transaction.kind = None;
+            block_on(self.connection.roll_back());
+        }
+    }
+
+    pub fn end(&mut self) {
+        if let Some(transaction) = self.transaction.take() {
+            self.forecast.learn(&self.site.upgrades, transaction.first.statement, transaction.writer);
+            block_on(self.connection.end());
+        }
+    }
+
+    fn intent(&self, first: Statement, is_retry: bool) -> Intent {
+        let intent = match self.purpose {
+            Purpose::ReadOnly => Intent::Read,
+            Purpose::Import => Intent::WriteSettled,
+            // Only a writer gets `BUSY`.
+            Purpose::ReadWrite if is_retry => Intent::Write,
+            Purpose::ReadWrite => self.forecast.intent(&self.site.upgrades, first),
+        };
+        if intent == Intent::Write && !self.site.options.is_pipelined { Intent::WriteSettled } else { intent }
+    }
+
+    fn attempt(&self, statement: Statement) -> Attempt {
+        Attempt { statement, since: self.site.now(), granted: Duration::ZERO }
+    }
+
+    fn patience(&self, Attempt { since, granted, .. }: Attempt, is_migration: bool) -> Patience {
+        let least = match self.purpose {
+            Purpose::Import => IMPORT_MAX,
+            _ if is_migration => TURN_MAX,
+            _ => Duration::ZERO,
+        };
+        let wait = if self.purpose == Purpose::Import { IMPORT_MAX } else { granted.max(WAIT_MIN) };
+        Patience { since, deadline: since + wait, hold_max: self.site.options.hold_max.max(least) }
+    }
+
+    fn refuse(&mut self, attempt: Attempt, error: PageError) -> Failure {
+        if matches!(error, PageError::Busy | PageError::Outdated) {
+            self.refused = Some(attempt);
+            retry::expect_sleep();
+        }
+        Failure::of(error)
+    }
+
+    fn transaction(&mut self) -> Result<&mut Transaction, Failure> {
+        self.transaction.as_mut().ok_or_else(without_lock)
+    }
+}
+
+fn without_lock() -> Failure {
+    Failure::new(Cause::Refused, "SQLite writes without taking a lock: leave `PRAGMA locking_mode` at NORMAL")
+}

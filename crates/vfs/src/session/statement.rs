@@ -1,0 +1,79 @@
+//! The facts about the statement that asks for a lock.
+
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The tables in which sqlx, diesel, sea-orm and refinery record migrations end like this.
+const HISTORY_TABLES: [&str; 2] = ["_migrations", "_schema_history"];
+/// A statement names its table within this many bytes. The rest may be large, and holds the user's data.
+const HEAD_BYTES: usize = 96;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Statement {
+    /// Stands for the text.
+    pub hash: u64,
+    pub sort: Sort,
+    /// It belongs to a transaction that has begun before it.
+    pub is_in_transaction: bool,
+    /// It prepares, reads or writes the record of migrations.
+    pub is_about_migrations: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Sort {
+    #[default]
+    Query,
+    /// It takes the write lock of the same files each time, such as `INSERT` and `BEGIN IMMEDIATE`.
+    Change,
+    /// It may write, such as `CREATE TABLE IF NOT EXISTS`.
+    Other,
+}
+
+impl Statement {
+    pub fn new(sql: &[u8], is_read_only: bool, is_in_transaction: bool) -> Self {
+        let text = without_comments(sql);
+        let head = &text[..text.len().min(HEAD_BYTES)];
+        let begins = |word: &&str| head.get(..word.len()).is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()));
+        let names = |word: &&str| head.windows(word.len()).any(|it| it.eq_ignore_ascii_case(word.as_bytes()));
+        let sort = match is_read_only {
+            true => Sort::Query,
+            false if ["insert", "update", "delete", "replace", "with", "begin"].iter().any(begins) => Sort::Change,
+            false => Sort::Other,
+        };
+        let is_about_migrations =
+            if begins(&"pragma") { names(&"user_version") } else { !is_read_only && HISTORY_TABLES.iter().any(names) };
+        Statement { hash: xxh3_64(sql), sort, is_in_transaction, is_about_migrations }
+    }
+}
+
+/// Skips the comments and spaces at the beginning.
+fn without_comments(mut sql: &[u8]) -> &[u8] {
+    loop {
+        let (rest, end): (_, &[u8]) = match sql.trim_ascii_start() {
+            [b'-', b'-', rest @ ..] => (rest, b"\n"),
+            [b'/', b'*', rest @ ..] => (rest, b"*/"),
+            text => return text,
+        };
+        sql = rest.windows(end.len()).position(|it| it == end).map_or(&[], |at| &rest[at + end.len()..]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn statements_are_told_apart_by_their_first_words() {
+        for (sql, is_read_only, sort, is_about_migrations) in [
+            ("SELECT * FROM _sqlx_migrations", true, Sort::Query, false),
+            ("PRAGMA user_version", true, Sort::Query, true),
+            (" -- insert\r\n/* a */ Insert INTO t VALUES (1)", false, Sort::Change, false),
+            ("/* insert */ CREATE TABLE IF NOT EXISTS t (a)", false, Sort::Other, false),
+            ("\nCREATE TABLE IF NOT EXISTS __diesel_schema_migrations (", false, Sort::Other, true),
+            ("INSERT INTO \"seaql_migrations\" VALUES (?)", false, Sort::Change, true),
+            ("/* open", false, Sort::Other, false),
+        ] {
+            let statement = Statement::new(sql.as_bytes(), is_read_only, false);
+            assert_eq!((statement.sort, statement.is_about_migrations), (sort, is_about_migrations), "{sql}");
+        }
+    }
+}

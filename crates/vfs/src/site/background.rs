@@ -1,0 +1,81 @@
+//! The runtime of one database, on a thread of its own. It ends when this value is dropped.
+
+use std::pin::pin;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread;
+
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+use tokio::task::coop::unconstrained;
+
+use super::lock;
+use crate::Error;
+
+pub(crate) struct Background {
+    pub runtime: Handle,
+    _alive: oneshot::Sender<()>,
+}
+
+impl Background {
+    pub async fn start() -> Result<Self, Error> {
+        let ((_alive, dropped), (started, has_started)) = (oneshot::channel(), oneshot::channel());
+        // The thread builds the runtime, because no async code may drop one.
+        let run = move || match Builder::new_current_thread().enable_time().thread_name("vfs-disk").build() {
+            Ok(runtime) => {
+                let _ = started.send(Ok(runtime.handle().clone()));
+                let _ = runtime.block_on(dropped);
+            }
+            Err(error) => drop(started.send(Err(error))),
+        };
+        thread::Builder::new().name("vfs".to_owned()).spawn(run).map_err(system)?;
+        Ok(Background { runtime: has_started.await.map_err(system)?.map_err(system)?, _alive })
+    }
+
+    pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Result<T, Error> {
+        self.runtime.spawn(work).await.map_err(system)
+    }
+
+    pub async fn run_blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+        self.runtime.spawn_blocking(work).await.map_err(system)
+    }
+
+    /// Like [`block_on`], for work that uses tokio. Unlike tokio's own function, this one may be called within a task,
+    /// where a synchronous driver often is.
+    pub fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+        let _timers = self.runtime.enter();
+        // The budget of the surrounding task would never be filled again.
+        block_on(unconstrained(work))
+    }
+}
+
+/// Runs `work` on the caller's thread.
+pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
+    let signal = Arc::new(Signal::default());
+    let (mut work, waker) = (pin!(work), Waker::from(Arc::clone(&signal)));
+    loop {
+        if let Poll::Ready(done) = work.as_mut().poll(&mut Context::from_waker(&waker)) {
+            return done;
+        }
+        let woken = signal.changed.wait_while(lock(&signal.is_woken), |is_woken| !*is_woken);
+        *woken.unwrap_or_else(PoisonError::into_inner) = false;
+    }
+}
+
+fn system(error: impl std::fmt::Display) -> Error {
+    Error::System(error.to_string())
+}
+
+/// Parking the thread instead could swallow a wake-up that is meant for the caller's own executor.
+#[derive(Default)]
+struct Signal {
+    is_woken: Mutex<bool>,
+    changed: Condvar,
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        *lock(&self.is_woken) = true;
+        self.changed.notify_one();
+    }
+}

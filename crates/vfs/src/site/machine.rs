@@ -1,0 +1,70 @@
+//! The store of pages as a state machine on disk.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use slimcluster::disk::{Batch, Bookmark, DiskError, DiskStateMachine, Image, disk_error};
+use slimcluster_pages::{Command, Folder, MAIN_FILE, Pages, StdFile, StdFolder, Store};
+
+pub(super) struct Machine {
+    pages: Arc<Pages>,
+    store: Store,
+}
+
+impl Machine {
+    pub fn new(pages: Arc<Pages>) -> Self {
+        Machine { store: Store::new(Arc::clone(&pages)), pages }
+    }
+}
+
+impl DiskStateMachine for Machine {
+    type Command = Command;
+    type Reply = ();
+    type Reader = Arc<Pages>;
+
+    /// A node that has another kind of database under the same name then gets no command of this one, and gives none.
+    fn engine(&self) -> String {
+        "pages".to_owned()
+    }
+
+    fn reader(&self) -> Arc<Pages> {
+        Arc::clone(&self.pages)
+    }
+
+    fn open(&mut self, folder: &Path) -> Result<Bookmark, DiskError> {
+        self.store.open(&(StdFolder::open(folder)? as Arc<dyn Folder>))
+    }
+
+    fn apply(&mut self, batch: &mut Batch<'_, Self>) -> Result<(), DiskError> {
+        self.store.apply(|draft| {
+            while draft.has_room() && batch.apply_next(|_, command, digest| draft.apply(command, Some(digest)))? {}
+            Ok(batch.bookmark())
+        })
+    }
+
+    fn sync(&mut self) -> Result<(), DiskError> {
+        self.store.sync()
+    }
+
+    fn export(&mut self) -> Result<Option<Arc<dyn Image>>, DiskError> {
+        self.store.export().map(Some)
+    }
+
+    fn import(&mut self, folder: &Path, file: &Path) -> Result<(), DiskError> {
+        let move_in = || fs::rename(file, folder.join(MAIN_FILE)).map_err(|error| disk_error(file, &error));
+        self.store.import(&*StdFolder::open(folder)?, &StdFile::open(file)?, move_in)
+    }
+
+    fn upkeep(&mut self) -> Result<(), DiskError> {
+        self.store.upkeep()
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        if let Err(error) = self.store.close() {
+            tracing::warn!("{MAIN_FILE} is not up to date, so read it only through `slimcluster extract`: {error}");
+        }
+    }
+}

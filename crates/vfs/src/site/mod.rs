@@ -1,0 +1,15 @@
+//! One database on one node: it connects `slimcluster-pages` to the log, the clock and the disk.
+//!
+//! A driver blocks its thread during a commit, and that may be the only thread of the program. So no work of a site runs
+//! on the program's runtime.
+//!
+//! Reading order: `site`, `machine`, `tasks` (the way to the log, and the checkpoints), `background` (their thread).
+
+mod background;
+mod machine;
+#[allow(clippy::module_inception)]
+mod site;
+mod tasks;
+
+pub(crate) use background::block_on;
+pub(crate) use site::{Site, lock};

@@ -1,0 +1,157 @@
+//! The parts that all connections to one database share.
+
+use std::fmt::Display;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use slimcluster::disk::OnDisk;
+use slimcluster::{Cluster, ReadError};
+use slimcluster_pages::{Connection, Host as _, Instant, PageError, Pages, WriterId};
+use tokio::time::sleep;
+
+use super::background::Background;
+use super::machine::Machine;
+use super::tasks::{self, Signals};
+use crate::address::{self, Reads};
+use crate::session::{Migrations, Upgrades};
+use crate::{Cause, Error, Failure, Options};
+
+/// A program ends if its first statements fail. So these wait while people start the other copies.
+const START_WAIT_MAX: Duration = Duration::from_secs(300);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// A copy without a majority may fail thousands of statements per second.
+const LOG_EVERY: Duration = Duration::from_secs(1);
+
+pub(crate) struct Site {
+    pub pages: Arc<Pages>,
+    pub options: Options,
+    pub background: Background,
+    pub migrations: Migrations,
+    pub upgrades: Upgrades,
+    /// Does not keep the node running.
+    pub(super) machine: OnDisk<Machine>,
+    pub(super) signals: Arc<Signals>,
+    path: String,
+    has_started: AtomicBool,
+    /// With the time at which its cause was last logged.
+    last_failure: Mutex<Option<(Failure, Instant)>>,
+}
+
+impl Site {
+    pub async fn start(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Self>, Error> {
+        let (background, signals) = (Background::start().await?, Signals::new());
+        let own = WriterId(RandomState::new().hash_one(cluster.node_id().0));
+        let pages = Pages::new(Arc::clone(&signals) as _, own, options.limits);
+        let attached = {
+            let (cluster, name, machine) = (cluster.clone(), name.to_owned(), Machine::new(Arc::clone(&pages)));
+            async move { cluster.replicate_on_disk(name, machine).await }
+        };
+        let machine = background.run(attached).await??.unowned();
+        let (migrations, upgrades, has_started, last_failure) = Default::default();
+        let site = address::register(name, |path| Site {
+            pages,
+            options,
+            background,
+            migrations,
+            upgrades,
+            machine,
+            signals,
+            path,
+            has_started,
+            last_failure,
+        });
+        site.background.runtime.spawn(tasks::run(Arc::clone(&site)));
+        Ok(site)
+    }
+
+    pub fn name(&self) -> &str {
+        self.machine.name()
+    }
+
+    pub fn cluster(&self) -> &Cluster {
+        self.machine.cluster()
+    }
+
+    /// The time since the site began.
+    pub fn now(&self) -> Instant {
+        self.signals.now()
+    }
+
+    pub fn address(&self, reads: Reads) -> String {
+        format!("{}?vfs={}", self.path, reads.vfs().to_string_lossy())
+    }
+
+    /// Waits until this node can serve such reads for the first time. The next call reports any failure.
+    pub async fn started(&self, reads: Reads) {
+        if self.has_started.load(Ordering::Relaxed) || self.is_enough(reads) {
+            return;
+        }
+        let has_caught_up = async {
+            while self.now().since(Instant::ZERO) < START_WAIT_MAX
+                && let Err(ReadError::NoLeader { .. } | ReadError::Behind) = self.machine.latest().await
+            {
+                sleep(LOOK_EVERY).await;
+            }
+            self.has_started.store(true, Ordering::Relaxed);
+        };
+        let has_opened = async {
+            while !self.is_enough(reads) {
+                sleep(LOOK_EVERY).await;
+            }
+        };
+        tokio::select! {
+            () = has_caught_up => {}
+            () = has_opened => {}
+        }
+    }
+
+    /// Waits until the current version is new enough.
+    pub async fn catch_up(&self, reads: Reads) -> Result<(), PageError> {
+        let caught_up = match reads {
+            _ if self.is_enough(reads) => return Ok(()),
+            Reads::Linearizable => self.machine.latest().await,
+            Reads::Leased => self.machine.latest_leased().await,
+            Reads::Local => self.machine.local().await,
+        };
+        caught_up
+            .map(drop)
+            .map_err(|error| self.pages.trouble().unwrap_or_else(|| PageError::Unavailable(self.with_problems(error))))
+    }
+
+    /// A reader of the whole file. This blocks.
+    pub fn snapshot(&self, reads: Reads) -> Result<Connection, Failure> {
+        self.background.block_on(self.started(reads));
+        self.background.block_on(self.catch_up(reads)).map_err(Failure::of)?;
+        Connection::reader(Arc::clone(&self.pages)).map_err(Failure::of)
+    }
+
+    pub fn note(&self, failure: &Failure) {
+        let (now, mut last) = (self.now(), lock(&self.last_failure));
+        let logged = last.take().filter(|(last, at)| last.cause() == failure.cause() && now.since(*at) < LOG_EVERY);
+        *last = Some((failure.clone(), logged.as_ref().map_or(now, |(_, at)| *at)));
+        drop(last);
+        if logged.is_none() && failure.cause() != Cause::Busy {
+            tracing::warn!(node = self.cluster().node_name(), database = self.name(), "a statement fails: {failure}");
+        }
+    }
+
+    pub fn last_failure(&self) -> Option<Failure> {
+        lock(&self.last_failure).as_ref().map(|(failure, _)| failure.clone())
+    }
+
+    /// The node often knows the cause behind an error, such as a full disk.
+    pub(super) fn with_problems(&self, error: impl Display) -> String {
+        self.cluster().status().problems.iter().fold(error.to_string(), |text, problem| text + "; " + &problem.text)
+    }
+
+    fn is_enough(&self, reads: Reads) -> bool {
+        reads == Reads::Local && self.pages.has_state()
+    }
+}
+
+/// No code of the user runs under a lock of this crate.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

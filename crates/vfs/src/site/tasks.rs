@@ -1,0 +1,100 @@
+//! The work of a site beside its connections. It moves commands and time, and decides nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use slimcluster::SubmitError;
+use slimcluster::metrics::Table;
+use slimcluster_pages::{Command, Figures, Host, Instant, PageError};
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use super::Site;
+
+/// A command is tried again for this time, which covers several elections.
+const SUBMIT_FOR: Duration = Duration::from_secs(3);
+
+pub(super) struct Signals {
+    began: std::time::Instant,
+    sender: Notify,
+    checkpoint: Notify,
+}
+
+impl Signals {
+    pub fn new() -> Arc<Self> {
+        Arc::new(Signals { began: std::time::Instant::now(), sender: Notify::new(), checkpoint: Notify::new() })
+    }
+}
+
+impl Host for Signals {
+    fn now(&self) -> Instant {
+        Instant::ZERO + self.began.elapsed()
+    }
+
+    fn wake_sender(&self) {
+        self.sender.notify_one();
+    }
+
+    fn wake_checkpoint(&self) {
+        self.checkpoint.notify_one();
+    }
+}
+
+/// Keeps the site alive until the node has stopped.
+pub(super) async fn run(site: Arc<Site>) {
+    let (name, pages) = (site.machine.name().to_owned(), Arc::clone(&site.pages));
+    let _shown = site.cluster().show_table(table(), move || vec![(name.clone(), row(pages.figures()))]);
+    let tasks = [tokio::spawn(send_commands(Arc::clone(&site))), tokio::spawn(run_checkpoints(Arc::clone(&site)))];
+    site.cluster().stopping().await;
+    site.pages.on_stopping();
+    site.cluster().stopped().await;
+    site.pages.on_stopped();
+    tasks.iter().for_each(tokio::task::JoinHandle::abort);
+}
+
+async fn send_commands(site: Arc<Site>) {
+    loop {
+        if let Some(command) = site.pages.poll_command() {
+            tokio::spawn(submit(Arc::clone(&site), command));
+        }
+        let woken = site.signals.sender.notified();
+        match site.pages.poll_timeout() {
+            Some(due) => drop(timeout(due.since(site.now()), woken).await),
+            None => woken.await,
+        }
+    }
+}
+
+/// After a success, the store has already told the writers.
+async fn submit(site: Arc<Site>, command: Command) {
+    let serial = command.serial;
+    let error = match site.machine.submit_within(SUBMIT_FOR, command).await {
+        Ok(()) => return,
+        Err(SubmitError::NotCommitted(refused)) => PageError::Unavailable(site.with_problems(refused)),
+        Err(SubmitError::Unknown { .. }) => PageError::Unknown(site.with_problems("no majority has answered in time")),
+        Err(error) => PageError::Unknown(error.to_string()),
+    };
+    site.pages.on_failure(serial, &error);
+}
+
+async fn run_checkpoints(site: Arc<Site>) {
+    loop {
+        site.signals.checkpoint.notified().await;
+        let pages = Arc::clone(&site.pages);
+        // The store takes the remaining steps itself when it needs their result, and reports their errors.
+        let _ = site.background.run_blocking(move || while pages.step_checkpoint() {}).await;
+    }
+}
+
+fn table() -> Table {
+    Table::new("database", "Databases")
+        .gauge("bytes", "The size of the database.")
+        .gauge("writing", "Whether this copy is the one that may write now.")
+        .gauge("waiting_writers", "The connections of this copy that wait for the write lock.")
+        .counter("commits", "The transactions that this copy has committed.")
+        .counter("failed_commits", "The commits of this copy that have failed, or whose outcome is unknown.")
+}
+
+fn row(figures: Figures) -> Vec<u64> {
+    vec![figures.bytes, figures.has_token.into(), figures.waiting_writers, figures.commits, figures.failed_commits]
+}

@@ -1,0 +1,120 @@
+//! The way of an ordinary file into the cluster, and out of it. All functions block.
+
+use std::ffi::OsString;
+use std::fmt::Display;
+use std::fs;
+use std::io::{self, Read as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use libsqlite3_sys::{
+    SQLITE_CANTOPEN, SQLITE_ERROR, SQLITE_OPEN_READONLY, SQLITE_OPEN_READWRITE, SQLITE_OPEN_URI, SQLITE_READONLY,
+};
+use tempfile::NamedTempFile;
+
+use crate::address::Reads;
+use crate::ffi::{Handle, SqliteError};
+use crate::site::Site;
+use crate::{Error, Failure};
+
+const MAGIC: &[u8] = b"SQLite format 3\0";
+/// The files beside a database that belong to its content.
+const COMPANIONS: [&str; 2] = ["-wal", "-journal"];
+/// An export syncs after each part, so that a sync of the log never waits behind much data.
+const PART_BYTES: usize = 4 << 20;
+
+pub(crate) fn import(site: &Site, path: &Path) -> Result<bool, Error> {
+    if !needs_import(site)? {
+        return Ok(false);
+    }
+    match copy_in(site, path) {
+        Ok(()) => Ok(true),
+        // Another copy may have been faster.
+        Err(error) => match needs_import(site) {
+            Ok(true) | Err(Error::Failed(_)) => Err(error),
+            other => other,
+        },
+    }
+}
+
+fn needs_import(site: &Site) -> Result<bool, Error> {
+    // A restarted copy knows this without a majority.
+    let reads = if site.snapshot(Reads::Local)?.bytes() > 0 { Reads::Local } else { Reads::Linearizable };
+    match site.snapshot(reads)?.bytes() {
+        _ if site.pages.is_imported() => Ok(false),
+        0 => Ok(true),
+        _ => Err(Error::NotEmpty),
+    }
+}
+
+fn copy_in(site: &Site, path: &Path) -> Result<(), Error> {
+    let mut start = Vec::new();
+    // SQLite looks for the `-wal` beside the target of a link.
+    let real = fs::canonicalize(path).map_err(at(path))?;
+    fs::File::open(&real).and_then(|file| file.take(MAGIC.len() as u64).read_to_end(&mut start)).map_err(at(path))?;
+    if start != MAGIC {
+        return Err(at(path)(
+            "this is no SQLite database; if it is a dump, load it with `sqlite3 new.db < dump` first",
+        ));
+    }
+    let spare;
+    let source = match open_checked(&real, SQLITE_OPEN_READONLY) {
+        // SQLite must write to recover after a crash, and to read a WAL without its index.
+        Err(SqliteError { code: SQLITE_CANTOPEN | SQLITE_READONLY, .. }) => {
+            spare = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
+            let copy = spare.path().join("copy");
+            copy_with_companions(&real, &copy).map_err(at(&copy))?;
+            open_checked(&copy, SQLITE_OPEN_READWRITE)
+        }
+        opened => opened,
+    };
+    let source = source.map_err(at(path))?;
+    let uri = format!("file:{}&import=1", site.address(Reads::Linearizable));
+    let copied = Handle::open(uri.as_ref(), SQLITE_OPEN_READWRITE | SQLITE_OPEN_URI).and_then(|to| source.copy_to(&to));
+    copied.map_err(|error| Failure::take_from_thread().map_or_else(|| at(path)(error), Error::Failed))
+}
+
+/// Opens a file within a transaction, so that the checked version is the one that gets copied.
+fn open_checked(path: &Path, flags: i32) -> Result<Handle, SqliteError> {
+    let source = Handle::open(path, flags)?;
+    source.run(c"PRAGMA busy_timeout = 30000; PRAGMA ignore_check_constraints = ON")?;
+    source.run(c"BEGIN; SELECT count(*) FROM sqlite_master")?;
+    match source.run(c"PRAGMA quick_check(1)") {
+        Ok(verdict) if verdict != "ok" => Err(SqliteError::damage(&verdict)),
+        // The schema may need a collation or a function that only the program's own connections have.
+        Ok(_) | Err(SqliteError { code: SQLITE_ERROR, .. }) => Ok(source),
+        Err(error) => Err(error),
+    }
+}
+
+fn copy_with_companions(from: &Path, to: &Path) -> io::Result<()> {
+    for suffix in [""].into_iter().chain(COMPANIONS).filter(|suffix| with_suffix(from, suffix).exists()) {
+        // Unlike `fs::copy`, this does not pass on a write protection.
+        io::copy(&mut fs::File::open(with_suffix(from, suffix))?, &mut fs::File::create(with_suffix(to, suffix))?)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn export(site: &Site, reads: Reads, path: &Path) -> Result<(), Error> {
+    // SQLite would apply an old companion to the new file.
+    let mut taken = [""].into_iter().chain(COMPANIONS).map(|suffix| with_suffix(path, suffix));
+    if let Some(taken) = taken.find(|path| path.exists()) {
+        return Err(at(&taken)("the file exists: delete it, or export under another name"));
+    }
+    let folder = path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
+    let mut new = NamedTempFile::new_in(folder).map_err(at(path))?;
+    let (snapshot, mut part) = (site.snapshot(reads)?, vec![0; PART_BYTES]);
+    for offset in (0..snapshot.bytes()).step_by(PART_BYTES) {
+        let length = snapshot.read(offset, &mut part).map_err(Failure::of)?;
+        new.write_all(&part[..length]).and_then(|()| new.as_file().sync_data()).map_err(at(path))?;
+    }
+    new.persist_noclobber(path).map_err(at(path))?;
+    fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(at(folder))
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    OsString::from_iter([path.as_os_str(), suffix.as_ref()]).into()
+}
+
+fn at<E: Display>(path: &Path) -> impl Fn(E) -> Error {
+    |reason| Error::File { path: path.to_owned(), reason: reason.to_string() }
+}

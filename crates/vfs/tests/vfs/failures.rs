@@ -1,0 +1,77 @@
+//! Each failed commit says whether it may have happened, and leaves its connection usable.
+
+use rusqlite::OpenFlags;
+
+use super::*;
+
+#[tokio::test]
+async fn a_copy_that_is_cut_off_shows_no_lost_row_and_loses_the_token() {
+    let mut copies = copies(3).await;
+    let leader = copies.ready().await.unwrap();
+    let (lonely, other) = (connect(&copies[leader]), connect(&copies[(leader + 1) % 3]));
+    run(&lonely, "CREATE TABLE t (a); BEGIN; INSERT INTO t VALUES ('lost')");
+    copies.cut(leader).unwrap();
+    // A busy machine may let the node notice the cut before it sends the commit.
+    assert!(matches!(cause(lonely.execute_batch("COMMIT")), Some(Cause::Unknown | Cause::Unavailable)));
+    assert_eq!(count(&connect(&copies[leader].local())), 0);
+    assert_eq!(cause(lonely.execute_batch("SELECT * FROM t")), Some(Cause::Unavailable));
+    run(&other, "INSERT INTO t VALUES ('kept')");
+    copies.heal();
+    copies.ready().await.unwrap();
+    run(&lonely, "INSERT INTO t VALUES ('later')");
+    for db in [&lonely, &other] {
+        assert_eq!(one::<String>(db, "SELECT group_concat(a) FROM t"), "kept,later");
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_beyond_its_limit_changes_nothing() {
+    let copies = copies_with(1, Options::default().transaction_bytes_max(1 << 20), |_, node| node).await;
+    let db = connect(&copies[0]);
+    run(&db, &fill(500));
+    // The first size fails in the commit, and the second one while SQLite spills its cache.
+    for rows in [1_200, 9_000] {
+        assert_eq!(cause(db.execute_batch(&fill(rows))), Some(Cause::TooLarge));
+        assert!(copies[0].last_failure().unwrap().to_string().contains("1048576 bytes"));
+        assert_eq!(count(&db), 500);
+    }
+    run(&db, &fill(500));
+    assert_sound(&db);
+}
+
+/// These are the flags and the statements of sqlx 0.8.
+#[tokio::test]
+async fn sqlx_can_roll_back_a_transaction_that_has_already_failed() {
+    let copies = copies_with(1, Options::default().transaction_bytes_max(1 << 20), |_, node| node).await;
+    let flags = OpenFlags::default() | OpenFlags::SQLITE_OPEN_PRIVATE_CACHE;
+    let db = Connection::open_with_flags(copies[0].uri(), flags).unwrap();
+    run(&db, &format!("{}; BEGIN; {}", fill(1), fill(1_200)));
+    assert_eq!(cause(db.execute_batch("COMMIT")), Some(Cause::TooLarge));
+    run(&db, "ROLLBACK");
+
+    run(&db, "BEGIN; INSERT INTO t VALUES (1); SAVEPOINT _sqlx_savepoint_1");
+    assert_eq!(cause(db.execute_batch("INSERT INTO t VALUES (randomblob(9000000))")), Some(Cause::TooLarge));
+    run(&db, "ROLLBACK TO SAVEPOINT _sqlx_savepoint_1");
+    run(&db, "INSERT INTO t VALUES (2)");
+    assert!(db.execute_batch("COMMIT").is_err(), "half of a transaction was committed");
+    run(&db, "ROLLBACK");
+
+    ["BEGIN", "INSERT INTO t VALUES (3)", "COMMIT"].into_iter().for_each(|sql| run(&db, sql));
+    assert_eq!(count(&connect(&copies[0])), 2);
+}
+
+#[tokio::test]
+async fn connections_outlive_their_node() {
+    let copies = copies(1).await;
+    let (uri, writer, reader) = (copies[0].uri(), connect(&copies[0]), connect(&copies[0]));
+    run(&writer, &format!("{}; BEGIN; INSERT INTO t VALUES (1)", fill(100)));
+    run(&reader, "BEGIN");
+    assert_eq!(one::<i64>(&reader, "SELECT min(rowid) FROM t"), 1);
+    copies.node(0).shutdown().await;
+    drop(copies);
+    assert!(matches!(cause(writer.execute_batch("COMMIT")), Some(Cause::Unavailable | Cause::Interrupted)));
+    assert_eq!(cause(reader.execute_batch("SELECT total(a) FROM t")), Some(Cause::Interrupted));
+    assert_eq!(cause(writer.execute_batch("DELETE FROM t")), Some(Cause::Unavailable));
+    drop((writer, reader));
+    wait_until(|| Connection::open(&uri).is_err());
+}

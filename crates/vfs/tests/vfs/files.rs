@@ -1,0 +1,80 @@
+//! The ways of an ordinary file into the cluster, and out of it.
+
+use std::fs;
+
+use slimcluster_vfs::Error;
+
+use super::*;
+
+#[tokio::test]
+async fn three_copies_import_one_file_with_its_wal_once() {
+    let (copies, folder) = (copies(3).await, tempfile::tempdir().unwrap());
+    let [living, file, out] = ["living.db", "a b?#%.db", "out.db"].map(|name| folder.path().join(name));
+    let old = Connection::open(&living).unwrap();
+    run(&old, "PRAGMA page_size = 1024; PRAGMA user_version = 9; PRAGMA encoding = 'UTF-16'");
+    assert_eq!(one::<String>(&old, "PRAGMA journal_mode = WAL"), "wal");
+    run(&old, &format!("{}; INSERT INTO t VALUES ('only in the WAL')", fill(1_000)));
+    fs::copy(&living, &file).unwrap();
+    fs::copy(living.with_extension("db-wal"), file.with_extension("db-wal")).unwrap();
+    let before = fs::read(&file).unwrap();
+
+    let (a, b, c) = tokio::join!(copies[0].import(&file), copies[1].import(&file), copies[2].import(&file));
+    assert_eq!([a, b, c].into_iter().filter(|it| *it.as_ref().unwrap()).count(), 1);
+    assert!(fs::read(&file).unwrap() == before);
+    run(&connect(&copies[1]), "INSERT INTO t VALUES (1)");
+    assert!(!copies[2].import("gone.db").await.unwrap());
+
+    copies[0].export(&out).await.unwrap();
+    assert!(copies[0].export(&out).await.unwrap_err().to_string().contains("exists"));
+    let out = Connection::open(out).unwrap();
+    assert_eq!((count(&out), one(&out, "PRAGMA user_version"), one(&out, "PRAGMA page_size")), (1_002, 9, 1_024));
+    assert_sound(&out);
+}
+
+#[tokio::test]
+async fn a_file_whose_writer_crashed_comes_without_the_half_transaction() {
+    let (copies, folder) = (copies(1).await, tempfile::tempdir().unwrap());
+    let [living, file] = ["living.db", "crashed.db"].map(|name| folder.path().join(name));
+    let old = Connection::open(&living).unwrap();
+    run(&old, &format!("{}; PRAGMA cache_size = 1; BEGIN; UPDATE t SET a = printf('%01000d', 0)", fill(100)));
+    fs::copy(&living, &file).unwrap();
+    fs::copy(living.with_extension("db-journal"), file.with_extension("db-journal")).unwrap();
+    assert!(copies[0].import(&file).await.unwrap());
+    assert_eq!(one::<f64>(&connect(&copies[0]), "SELECT total(a) FROM t"), 5_050.0);
+}
+
+#[tokio::test]
+async fn an_import_takes_no_wrong_file_and_overwrites_nothing() {
+    let (copies, folder) = (copies(1).await, tempfile::tempdir().unwrap());
+    let [sound, wrong] = ["sound.db", "wrong.db"].map(|name| folder.path().join(name));
+    run(&Connection::open(&sound).unwrap(), &fill(100));
+    let bytes = fs::read(&sound).unwrap();
+    assert!(copies[0].import(&wrong).await.unwrap_err().to_string().contains("No such file"));
+    for (content, reason) in [
+        (&b""[..], "no SQLite database"),
+        (b"CREATE TABLE t (a);\n", "no SQLite database"),
+        (&bytes[..50_000], "damaged"),
+        (&[&bytes[..40_960], &[7; 4_096], &bytes[45_056..]].concat(), "damaged"),
+    ] {
+        fs::write(&wrong, content).unwrap();
+        let error = copies[0].import(&wrong).await.unwrap_err().to_string();
+        assert!(error.contains("wrong.db") && error.contains(reason), "{error}");
+    }
+    run(&connect(&copies[0]), &fill(1));
+    assert!(matches!(copies[0].import(&sound).await, Err(Error::NotEmpty)));
+    assert_eq!(count(&connect(&copies[0])), 1);
+}
+
+#[tokio::test]
+async fn a_stopped_node_leaves_an_ordinary_file_that_others_may_read() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut copies = copies_in(1, folder.path()).await;
+    for round in 1..=2 {
+        run(&connect(&copies[0]), &format!("{}; {}", fill(2_000), fill(1)));
+        copies.node(0).shutdown().await;
+        let plain = Connection::open(main_file(folder.path(), 0)).unwrap();
+        assert_eq!(count(&plain), 2_001 * round);
+        assert_sound(&plain);
+        copies.restart(0).await.unwrap();
+    }
+}
