@@ -79,7 +79,7 @@ fn read(path: &Path, parts: &mpsc::Sender<Part>) -> Result<(), Failure> {
     }
     let with_rows = objects.iter().filter(|object| object.has_rows());
     let count = |table: &Object| {
-        file.query_one(&format!("SELECT count(*) FROM {}", quoted(&table.name)), [], |row| row.get::<_, i64>(0))
+        file.query_row(&format!("SELECT count(*) FROM {}", quoted(&table.name)), [], |row| row.get::<_, i64>(0))
     };
     let total = with_rows.clone().map(count).sum::<Result<i64, _>>()?.unsigned_abs();
 
@@ -173,7 +173,7 @@ impl Object {
         // Every other primary key has an index.
         let is_rowid = "SELECT EXISTS (SELECT 1 FROM pragma_table_xinfo(?1) WHERE pk)
                         AND NOT EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk')";
-        let needs_rowid = self.has_rowid && !file.query_one(is_rowid, [&self.name], |row| row.get::<_, bool>(0))?;
+        let needs_rowid = self.has_rowid && !file.query_row(is_rowid, [&self.name], |row| row.get::<_, bool>(0))?;
         let is_free = |name: &&str| needs_rowid && !all.iter().any(|(column, _)| column.eq_ignore_ascii_case(name));
         let rowid = ["_rowid_", "rowid", "oid"].into_iter().find(is_free).map(str::to_owned);
         Ok(rowid.into_iter().chain(all.into_iter().filter(|(_, is_hidden)| !is_hidden).map(|(name, _)| name)).collect())

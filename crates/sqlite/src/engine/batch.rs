@@ -100,6 +100,9 @@ fn try_batch(
             Ok(false) | Err(Stop::End) => break,
             Err(stop) => return Err(stop),
         }
+        if writer.leaks.deferred_keys {
+            break;
+        }
     }
     writer.commit(batch.bookmark()).map_err(|broken| after_commands(count, broken))
 }

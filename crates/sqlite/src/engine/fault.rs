@@ -3,7 +3,7 @@
 use rusqlite::{Error, ErrorCode, ffi};
 use slimcluster::disk::DiskError;
 
-use super::vfs;
+use super::{versions, vfs};
 use crate::{SqlError, SqlErrorKind};
 
 #[derive(Debug)]
@@ -47,11 +47,10 @@ impl From<Error> for Fault {
             Error::MultipleStatement => {
                 return SqlError::invalid("the SQL has several statements: send each by itself").into();
             }
-            Error::Empty => return SqlError::invalid("the SQL has no statement").into(),
             other => return SqlError::invalid(other.to_string()).into(),
         };
         let of_sqlite = format!("SQLite says: {message}");
-        let kind = match (code.code, code.extended_code.get()) {
+        let kind = match (code.code, versions::number(code.extended_code)) {
             (_, ffi::SQLITE_CONSTRAINT_UNIQUE | ffi::SQLITE_CONSTRAINT_PRIMARYKEY | ffi::SQLITE_CONSTRAINT_ROWID) => {
                 SqlErrorKind::Duplicate
             }

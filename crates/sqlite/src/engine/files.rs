@@ -112,7 +112,7 @@ impl Files {
         }
         let is_whole =
             |row: &rusqlite::Row<'_>| Ok(row.get::<_, i64>(1)? >= 0 && row.get::<_, i64>(1)? == row.get::<_, i64>(2)?);
-        writer.connection.query_one(&format!("PRAGMA wal_checkpoint({mode})"), [], is_whole).map_err(node_error)
+        writer.connection.query_row(&format!("PRAGMA wal_checkpoint({mode})"), [], is_whole).map_err(node_error)
     }
 
     pub(super) fn export(&mut self, writer: &Writer) -> Result<Option<Arc<dyn Image>>, DiskError> {

@@ -44,8 +44,8 @@ pub(super) fn replace(connection: &Connection, shared: &Arc<Mutex<Shared>>) -> r
     }
     let (of_number, of_blob, of_changes) = (Arc::clone(shared), Arc::clone(shared), Arc::clone(shared));
     // Like SQLite, this never returns the lowest number, which `abs` would refuse.
-    let number = move |_: &mut Context<'_>| Ok(next(&mut lock(&of_number).random).cast_signed().max(-i64::MAX));
-    connection.create_scalar_function("random", 0, flags, number)?;
+    let number = move || Ok(next(&mut lock(&of_number).random).cast_signed().max(-i64::MAX));
+    connection.create_scalar_function("random", 0, flags, move |_| number())?;
     connection
         .create_scalar_function("randomblob", 1, flags, move |call| Ok(blob(call, &mut lock(&of_blob).random)))?;
     connection.create_scalar_function("changes", 0, flags, move |_| Ok(lock(&of_changes).last_changes.cast_signed()))

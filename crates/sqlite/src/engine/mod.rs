@@ -16,7 +16,7 @@
 //! batches again. This crate makes all checkpoints itself. So the main file stands still while it serves as an image.
 //!
 //! Reading order: `wire` (the commands), `machine`, `batch`, `apply`, `work`, `changes`, `writer`, `rules`,
-//! `functions`, `files`, `pool`, `reader`, `fault`, `vfs`.
+//! `functions`, `files`, `pool`, `reader`, `fault`, `vfs`, `versions`.
 
 mod apply;
 mod batch;
@@ -28,6 +28,7 @@ mod machine;
 mod pool;
 mod reader;
 mod rules;
+mod versions;
 #[allow(unsafe_code, reason = "rusqlite offers no layer between SQLite and its files")]
 mod vfs;
 mod wire;

@@ -13,6 +13,7 @@ use slimcluster::disk::{Bookmark, DiskError};
 use super::fault::{Fault, node_error};
 use super::pool::{Counts, busy};
 use super::rules::{self, OWN_MARK};
+use super::versions::{self, Checked as _};
 use super::vfs;
 use super::work::{Failure, STEPS_MAX};
 use crate::{Rows, SqlError, SqlErrorKind, Statement, Value};
@@ -36,8 +37,8 @@ pub(super) fn connect(path: &Path, access: OpenFlags) -> rusqlite::Result<Connec
     // A checkpoint would change the main file under an image.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
-    connection.set_limit(rusqlite::limits::Limit::SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX)?;
-    connection.set_limit(rusqlite::limits::Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, PATTERN_BYTES_MAX)?;
+    connection.set_limit(rusqlite::limits::Limit::SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX).checked()?;
+    connection.set_limit(rusqlite::limits::Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, PATTERN_BYTES_MAX).checked()?;
     // Otherwise a misspelt "column" would be a text.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
     connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
@@ -47,7 +48,7 @@ pub(super) fn connect(path: &Path, access: OpenFlags) -> rusqlite::Result<Connec
 pub(super) fn bookmark(connection: &Connection) -> Result<Bookmark, DiskError> {
     let query = connection.prepare_cached(&[OWN_MARK, "SELECT bookmark FROM _slimcluster_state"].concat());
     let bytes: Option<Vec<u8>> =
-        query.and_then(|mut query| query.query_one([], |row| row.get(0))).map_err(node_error)?;
+        query.and_then(|mut query| query.query_row([], |row| row.get(0))).map_err(node_error)?;
     bytes.map_or(Ok(Bookmark::default()), |bytes| Bookmark::from_bytes(&bytes))
 }
 
@@ -86,11 +87,11 @@ pub(super) fn collect(
         // For SQLite, `$2` is a name, and takes the place of its first use. People mean the second value.
         let meant = statement.parameter_name(number).and_then(|name| name.strip_prefix('$')?.parse::<usize>().ok());
         let param = meant.and_then(|meant| params.get(meant.checked_sub(1)?)).unwrap_or(param);
-        statement.raw_bind_parameter(number, param.borrowed())?;
+        versions::bind(statement, number, param)?;
     }
     let (mut found, mut result, mut bytes) = (statement.raw_query(), Rows::default(), 0);
     // The names are read after the first step, because a change of the schema may have changed them.
-    let names = |statement: &rusqlite::Statement<'_>| statement.column_names().map(str::to_owned).collect();
+    let names = |statement: &rusqlite::Statement<'_>| versions::owned(statement.column_names());
     while let Some(row) = found.next()? {
         if result.columns.is_empty() {
             result.columns = names(row.as_ref());
@@ -141,15 +142,16 @@ struct Present {
 
 impl Reader {
     pub(super) fn open(path: &Path, counts: Arc<Counts>) -> Result<Self, Fault> {
+        #[allow(unused_mut, reason = "the hooks need it from rusqlite 0.41 on")]
         let mut connection = connect(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
-        connection.authorizer(Some(rules::authorize_query))?;
+        connection.authorizer(Some(rules::authorize_query)).checked()?;
         let present = Arc::<Present>::default();
         let (of_pool, of_job) = (Arc::clone(&counts), Arc::clone(&present));
         let on_steps = move || {
             of_job.steps.fetch_add(STEPS_PER_LOOK.into(), Ordering::Relaxed) > STEPS_MAX
                 || of_pool.evictions.load(Ordering::Relaxed) != of_job.evictions.load(Ordering::Relaxed)
         };
-        connection.progress_handler(STEPS_PER_LOOK.into(), Some(on_steps))?;
+        connection.progress_handler(STEPS_PER_LOOK.into(), Some(on_steps)).checked()?;
         Ok(Reader { connection, counts, present, began_after: 0 })
     }
 
@@ -233,7 +235,7 @@ impl Reader {
 
     fn run(&self, Statement { sql, params }: &Statement, limit: Limit<'_>) -> Result<Rows, Fault> {
         rules::check_text(sql)?;
-        let result = self.connection.prepare_cached(sql).map_err(Failure::Sqlite).and_then(|mut statement| {
+        let result = versions::prepare_one(&self.connection, sql).and_then(|mut statement| {
             if !statement.readonly() && statement.is_explain() == 0 {
                 return Err(
                     SqlError::new(SqlErrorKind::NotAllowed, "a query cannot write: execute this statement").into()

@@ -180,7 +180,7 @@ pub(super) fn check_characters(sql: &str) -> Result<(), SqlError> {
     if sql.contains('\0') { Err(SqlError::new(SqlErrorKind::NotAllowed, reason)) } else { Ok(()) }
 }
 
-fn first_word(mut sql: &str) -> &str {
+pub(super) fn first_word(mut sql: &str) -> &str {
     loop {
         sql = sql.trim_start_matches(|letter: char| letter.is_whitespace() || matches!(letter, ';' | '\u{feff}'));
         sql = match (sql.strip_prefix("--"), sql.strip_prefix("/*")) {

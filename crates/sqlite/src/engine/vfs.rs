@@ -9,11 +9,12 @@
 //! Only the connections of this crate use the layer. SQLite calls it on the thread of the statement.
 
 use std::cell::{Cell, RefCell};
-use std::ffi::{CStr, c_int, c_void};
+use std::ffi::{CStr, c_char, c_int, c_void};
 use std::hash::{BuildHasher as _, RandomState};
 use std::mem::MaybeUninit;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::{io, ptr, slice};
 
 use rusqlite::{Connection, ffi};
@@ -29,6 +30,8 @@ const NAME: &CStr = c"slimcluster";
 const SORTED_BYTES_MAX: u64 = 4 << 30;
 /// SQLite takes paths of up to 512 bytes, and expects zeros after them.
 const PATH_BYTES: usize = 520;
+/// SQLite 3.46 lacks this flag.
+const IOCAP_SUBPAGE_READ: c_int = 0x8000;
 /// 1970 in SQLite's time: milliseconds of the Julian day.
 const EPOCH: i64 = 210_866_760_000_000;
 
@@ -103,6 +106,44 @@ pub(super) fn forget_last_rowid(connection: &Connection) {
     unsafe { ffi::sqlite3_set_last_insert_rowid(connection.handle(), 0) }
 }
 
+/// Leaves room for a checksum at the end of each page.
+pub(super) fn reserve_checksums(connection: &Connection) -> rusqlite::Result<()> {
+    let mut bytes = CHECKSUM_BYTES as c_int;
+    // SAFETY: The handle is that of an open connection of this thread, and the number outlives the call.
+    succeeded(unsafe {
+        ffi::sqlite3_file_control(
+            connection.handle(),
+            c"main".as_ptr(),
+            ffi::SQLITE_FCNTL_RESERVE_BYTES,
+            (&raw mut bytes).cast(),
+        )
+    })
+}
+
+/// Stores the number of pages in the WAL after each commit.
+pub(super) fn count_wal_pages(connection: &Connection, pages: Arc<AtomicU64>) -> rusqlite::Result<()> {
+    unsafe extern "C" fn on_commit(pages: *mut c_void, _: *mut ffi::sqlite3, _: *const c_char, count: c_int) -> c_int {
+        // SAFETY: The connection owns a reference to the number.
+        unsafe { &*pages.cast::<AtomicU64>() }.store(count.unsigned_abs().into(), Ordering::Relaxed);
+        ffi::SQLITE_OK
+    }
+    unsafe extern "C" fn release(pages: *mut c_void) {
+        // SAFETY: The pointer is from `Arc::into_raw`, and SQLite calls this function once.
+        drop(unsafe { Arc::from_raw(pages.cast::<AtomicU64>()) });
+    }
+    let pages = Arc::into_raw(pages).cast_mut().cast();
+    // SAFETY: The handle is that of an open connection of this thread. It keeps its client data until it closes.
+    unsafe {
+        succeeded(ffi::sqlite3_set_clientdata(connection.handle(), NAME.as_ptr(), pages, Some(release)))?;
+        ffi::sqlite3_wal_hook(connection.handle(), Some(on_commit), pages);
+    }
+    Ok(())
+}
+
+fn succeeded(code: c_int) -> rusqlite::Result<()> {
+    if code == ffi::SQLITE_OK { Ok(()) } else { Err(rusqlite::Error::SqliteFailure(ffi::Error::new(code), None)) }
+}
+
 /// Whether a commit would fail now because of a deferred foreign key.
 pub(super) fn has_violated_keys(connection: &Connection) -> bool {
     let (mut count, mut unused) = (0, 0);
@@ -114,9 +155,9 @@ pub(super) fn has_violated_keys(connection: &Connection) -> bool {
 }
 
 /// The name of the layer. The first call registers it.
-pub(super) fn name() -> &'static CStr {
+pub(super) fn name() -> &'static str {
     system();
-    NAME
+    NAME.to_str().unwrap_or_default()
 }
 
 /// The layer of the operating system, which ours calls.
@@ -191,6 +232,18 @@ unsafe extern "C" fn open(
 }
 
 unsafe extern "C" fn read(file: *mut ffi::sqlite3_file, buffer: *mut c_void, length: c_int, offset: i64) -> c_int {
+    // SAFETY: Only `open` puts this function into a file.
+    let is_main = unsafe { (*(*file).pMethods.cast::<Layer>()).flags } & ffi::SQLITE_OPEN_MAIN_DB != 0;
+    // SQLite 3.46 reads a large value from the beginning of each of its pages, and leaves the checksum out.
+    if is_main && offset > 0 && offset % PAGE_BYTES as i64 == 0 && (length as usize) < PAGE_BYTES {
+        let mut page = [0_u8; PAGE_BYTES];
+        // SAFETY: `buffer` has `length` bytes, and `page` has more.
+        return unsafe {
+            let code = read(file, page.as_mut_ptr().cast(), PAGE_BYTES as c_int, offset);
+            ptr::copy_nonoverlapping(page.as_ptr(), buffer.cast(), length as usize);
+            code
+        };
+    }
     // SAFETY: Only `open` puts this function into a file. The system's layer fills all `length` bytes of `buffer`, with
     // zeros after the end of the file.
     let (flags, code, bytes) = unsafe {
@@ -244,11 +297,11 @@ unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, buffer: *const c_void, 
     }
 }
 
-/// SQLite would read large values in parts of pages, which cannot be verified.
+/// SQLite would read large values in parts of pages, which must be copied to be verified.
 unsafe extern "C" fn characteristics(file: *mut ffi::sqlite3_file) -> c_int {
     // SAFETY: Only `open` puts this function into a file.
     let all = unsafe { (*(*(*file).pMethods.cast::<Layer>()).system).xDeviceCharacteristics.map(|ask| ask(file)) };
-    all.unwrap_or(0) & !ffi::SQLITE_IOCAP_SUBPAGE_READ
+    all.unwrap_or(0) & !IOCAP_SUBPAGE_READ
 }
 
 fn note_failure(code: c_int) -> c_int {

@@ -5,7 +5,6 @@
 //! interrupts a statement a little later.
 
 use rusqlite::config::DbConfig;
-use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::{ErrorCode, StatementStatus};
 use slimcluster::ApplyContext;
 use slimcluster::disk::{Digest, DiskError};
@@ -13,8 +12,8 @@ use slimcluster::disk::{Digest, DiskError};
 use super::fault::Fault;
 use super::reader::{Limit, collect};
 use super::rules::{self, Author, OWN_MARK};
-use super::vfs;
 use super::writer::Writer;
+use super::{versions, vfs};
 use crate::{Executed, Rows, SqlError, SqlErrorKind, Value};
 
 /// The steps of SQLite's virtual machine in one command or query: a few seconds.
@@ -117,17 +116,13 @@ impl<'a> Work<'a> {
         rules::check_characters(sql)?;
         let (writer, mut is_unchecked) = (self.writer, false);
         // Editors on Windows begin a file with this mark.
-        let mut statements = rusqlite::Batch::new(&writer.connection, sql.trim_start_matches('\u{feff}'));
+        let mut statements = versions::statements(&writer.connection, sql.trim_start_matches('\u{feff}'));
         for number in 1.. {
-            let run = || match statements.next() {
-                Ok(Some(mut statement)) => counted(&mut statement, &[]),
-                Ok(None) => (0, Err(rusqlite::Error::Empty.into())),
-                Err(error) => (0, Err(error.into())),
+            let run = || match statements.next()? {
+                Ok(mut statement) => Some(counted(&mut statement, &[])),
+                Err(error) => Some((0, Err(error.into()))),
             };
-            let (steps, result) = writer.as_author(Author::Migration, run);
-            if matches!(result, Err(Failure::Sqlite(rusqlite::Error::Empty))) {
-                break;
-            }
+            let Some((steps, result)) = writer.as_author(Author::Migration, run) else { break };
             self.judge(steps, result).map_err(|error| error.within(format_args!("statement {number}")))?;
             if let Some(is_on) = writer.take_foreign_keys() {
                 self.configure(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, is_on)?;
@@ -162,9 +157,9 @@ impl<'a> Work<'a> {
             return Err(broken.reply());
         }
         let (writer, before) = (self.writer, self.writer.count_changes());
-        let (steps, result) = writer.as_author(author, || match writer.connection.prepare_cached(sql) {
+        let (steps, result) = writer.as_author(author, || match versions::prepare_one(&writer.connection, sql) {
             Ok(mut statement) => counted(&mut statement, params),
-            Err(error) => (0, Err(error.into())),
+            Err(failure) => (0, Err(failure)),
         });
         let returned = self.judge(steps, result)?;
         let changes = writer.end_statement(before, params);
@@ -190,7 +185,10 @@ impl<'a> Work<'a> {
                 format!("the rowid {} is refused, because SQLite would choose the next ones at random", i64::MAX),
             )),
             (Err(Fault::Sql(error)), _) if self.writer.connection.is_autocommit() => Broken::Reply(error),
-            (Err(Fault::Sql(error)), _) => return Err(error),
+            (Err(Fault::Sql(error)), _) => {
+                self.writer.on_undone();
+                return Err(error);
+            }
             (Ok(value), _) => return Ok(value),
         };
         Err(self.broken.insert(broken).reply())
@@ -228,7 +226,10 @@ impl<'a> Work<'a> {
         let reply = if is_violated { Err(violated("a deferred key is violated at the end".to_owned())) } else { reply };
         match reply {
             Ok(_) => self.writer.add_changes_to(digest).map_err(Broken::Node)?,
-            Err(_) => self.writer.run("ROLLBACK TO command").map_err(Broken::of)?,
+            Err(_) => {
+                self.writer.on_undone();
+                self.writer.run("ROLLBACK TO command").map_err(Broken::of)?;
+            }
         }
         self.writer.run("RELEASE command").map_err(Broken::of)?;
         Ok(reply)

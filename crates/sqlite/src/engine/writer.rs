@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rusqlite::config::DbConfig;
 use rusqlite::hooks::AuthContext;
-use rusqlite::{Connection, FileControl, OpenFlags};
+use rusqlite::{Connection, OpenFlags};
 use slimcluster::disk::{Bookmark, Digest, DiskError};
 
 use super::changes::Changes;
@@ -15,7 +15,8 @@ use super::fault::node_error;
 use super::functions;
 use super::reader::{self, STEPS_PER_LOOK};
 use super::rules::{Author, OWN_MARK, Rules};
-use super::vfs::{self, CHECKSUM_BYTES, PAGE_BYTES};
+use super::versions::{Checked as _, Leaks};
+use super::vfs::{self, PAGE_BYTES};
 use super::work::Broken;
 use crate::Value;
 
@@ -40,6 +41,7 @@ pub(super) struct Writer {
     pub(super) connection: Connection,
     /// The import that is not complete. Each of its commands renews the connection.
     pub(super) import: Option<u64>,
+    pub(super) leaks: Leaks,
     path: PathBuf,
     shared: Arc<Mutex<Shared>>,
     /// The pages in the WAL after the last commit.
@@ -68,16 +70,18 @@ impl Writer {
     }
 
     fn connect(path: &Path, wal_pages: Arc<AtomicU64>) -> rusqlite::Result<Self> {
+        #[allow(unused_mut, reason = "the hooks need it from rusqlite 0.41 on")]
         let mut connection = reader::connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE)?;
         // This counts only for a new file.
-        connection.file_control(Some("main"), FileControl::ReserveBytes(&mut (CHECKSUM_BYTES as i32)))?;
+        vfs::reserve_checksums(&connection)?;
         connection.pragma_update(None, "page_size", PAGE_BYTES as i64)?;
         connection.execute_batch(SETTINGS)?;
-        if !connection.table_exists(None, "_slimcluster_state")? {
+        if !connection.prepare("SELECT 1 FROM sqlite_schema WHERE name = '_slimcluster_state'")?.exists([])? {
             connection.execute_batch(OWN_TABLES)?;
         }
         let import =
-            connection.query_one("SELECT import FROM _slimcluster_state", [], |row| row.get::<_, Option<i64>>(0))?;
+            connection.query_row("SELECT import FROM _slimcluster_state", [], |row| row.get::<_, Option<i64>>(0))?;
+        let leaks = Leaks::of(&connection)?;
         connection.busy_timeout(QUERIES_END_WITHIN)?;
         // Without this, a plan would depend on the parameters of an earlier run of the statement.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
@@ -85,22 +89,27 @@ impl Writer {
         let shared = Arc::<Mutex<Shared>>::default();
         functions::replace(&connection, &shared)?;
         let (of_rules, of_rows, of_steps) = (Arc::clone(&shared), Arc::clone(&shared), Arc::clone(&shared));
-        connection.authorizer(Some(move |context: AuthContext<'_>| lock(&of_rules).rules.authorize(&context)))?;
+        connection
+            .authorizer(Some(move |context: AuthContext<'_>| lock(&of_rules).rules.authorize(&context)))
+            .checked()?;
         let on_row = move |action, _: &str, table: &str, rowid| lock(&of_rows).changes.on_row(action, table, rowid);
-        connection.update_hook(Some(on_row))?;
+        connection.update_hook(Some(on_row)).checked()?;
         let on_steps = move || {
             let mut shared = lock(&of_steps);
             shared.steps_left = shared.steps_left.saturating_sub(STEPS_PER_LOOK.into());
             shared.rules.is_in_statement && (shared.steps_left == 0 || shared.is_stopping.load(Ordering::Relaxed))
         };
-        connection.progress_handler(STEPS_PER_LOOK.into(), Some(on_steps))?;
+        connection.progress_handler(STEPS_PER_LOOK.into(), Some(on_steps)).checked()?;
         // This hook also switches the automatic checkpoints off.
-        let pages = Arc::clone(&wal_pages);
-        connection.wal_hook(Some(move |_: &mut rusqlite::hooks::Wal, count: i32| {
-            pages.store(count.unsigned_abs().into(), Ordering::Relaxed);
-            Ok(())
-        }))?;
-        Ok(Writer { connection, import: import.map(i64::cast_unsigned), path: path.to_owned(), shared, wal_pages })
+        vfs::count_wal_pages(&connection, Arc::clone(&wal_pages))?;
+        Ok(Writer {
+            connection,
+            import: import.map(i64::cast_unsigned),
+            leaks,
+            path: path.to_owned(),
+            shared,
+            wal_pages,
+        })
     }
 
     pub(super) fn bookmark(&self) -> Result<Bookmark, DiskError> {
@@ -121,6 +130,13 @@ impl Writer {
         lock(&self.shared).rules.is_stale = true;
     }
 
+    /// A statement, a command or a batch was rolled back.
+    pub(super) fn on_undone(&self) {
+        if self.leaks.undone_settings {
+            self.mark_stale();
+        }
+    }
+
     pub(super) fn renew_if_stale(&mut self) -> Result<(), DiskError> {
         if self.is_stale() {
             *self = Writer::connect(&self.path, Arc::clone(&self.wal_pages)).map_err(node_error)?;
@@ -134,7 +150,7 @@ impl Writer {
     }
 
     pub(super) fn number(&self, sql: &str) -> Result<u64, DiskError> {
-        self.connection.query_one(sql, [], |row| row.get(0)).map(i64::unsigned_abs).map_err(node_error)
+        self.connection.query_row(sql, [], |row| row.get(0)).map(i64::unsigned_abs).map_err(node_error)
     }
 }
 
@@ -165,6 +181,7 @@ impl Writer {
 
     /// If this fails, the next connection begins without the transaction.
     pub(super) fn roll_back(&self) {
+        self.on_undone();
         if !self.connection.is_autocommit() && self.run("ROLLBACK").is_err() {
             self.mark_stale();
         }

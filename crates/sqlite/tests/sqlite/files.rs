@@ -54,8 +54,8 @@ async fn a_file_is_imported_and_a_backup_is_an_ordinary_file() {
     assert_eq!(reported.iter().last().unwrap().done, backup.metadata().unwrap().len());
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 2);
     let file = open(&backup);
-    assert_eq!(file.query_one(facts, [], |row| row.get::<_, i64>(1)).unwrap(), 2);
-    assert_eq!(file.query_one("PRAGMA integrity_check", [], |row| row.get::<_, String>(0)).unwrap(), "ok");
+    assert_eq!(file.query_row(facts, [], |row| row.get::<_, i64>(1)).unwrap(), 2);
+    assert_eq!(file.query_row("PRAGMA integrity_check", [], |row| row.get::<_, String>(0)).unwrap(), "ok");
     assert!(matches!(db.backup(folder.path().join("no/folder"), |_| ()).await, Err(Error::File { .. })));
 
     let other = cluster_of(1, builder).await;

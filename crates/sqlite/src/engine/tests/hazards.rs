@@ -242,6 +242,21 @@ fn damage_in_the_wal_never_reaches_a_query() {
     }
 }
 
+#[test]
+fn a_large_value_in_the_main_file_is_read_whole_and_verified() {
+    let (mut source, mut trial, mut path) = (plain(), Trial::new(machine), std::path::PathBuf::new());
+    execute(&mut source, "INSERT INTO t VALUES (printf('%.*cneedle%.*c', 20000, 'a', 20000, 'b'))").unwrap();
+    trial.import(&mut source, |_| ());
+    let search = "SELECT instr(a, 'needle') FROM t";
+    assert_eq!(numbers(&trial, search), [20_001]);
+
+    trial.restart(|folder| path = folder.join("database.sqlite"));
+    let at = std::fs::read(&path).unwrap().windows(6).position(|bytes| bytes == b"needle").unwrap();
+    std::fs::File::options().write(true).open(path).unwrap().write_all_at(b"noodle", at as u64).unwrap();
+    let (query, runtime) = (Statement::new(search, ()), tokio::runtime::Builder::new_current_thread().build());
+    assert!(runtime.unwrap().block_on(trial.reader().run(move |reader| reader.rows(&query?))).is_err());
+}
+
 fn spoil_wal(folder: &std::path::Path) {
     let path = folder.join("database.sqlite-wal");
     if let Some(at) = std::fs::read(&path).unwrap().windows(6).rposition(|bytes| bytes == b"needle") {
