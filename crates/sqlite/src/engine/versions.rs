@@ -5,6 +5,8 @@ use std::sync::LazyLock;
 
 #[allow(unused_imports, reason = "`Batch::next` is no method of this trait in rusqlite 0.32")]
 use fallible_iterator::FallibleIterator as _;
+use rusqlite::functions::FunctionFlags;
+use rusqlite::limits::Limit;
 use rusqlite::{Batch, CachedStatement, Connection, Error, Result, Statement};
 
 use super::rules;
@@ -30,7 +32,7 @@ pub(super) struct Leaks {
 impl Leaks {
     /// A change of the schema renews the connection, so the result holds as long as the connection.
     pub(super) fn of(connection: &Connection) -> Result<Self> {
-        if rusqlite::version_number() >= 3_055_000 {
+        if !is_old() {
             return Ok(Leaks::default());
         }
         let mut tables = connection.prepare("SELECT 1 FROM sqlite_schema WHERE type = 'table' AND sql LIKE ?")?;
@@ -39,6 +41,25 @@ impl Leaks {
             undone_settings: tables.exists(["%USING%fts%"])?,
         })
     }
+}
+
+/// SQLite before 3.55 allocates the result of `concat` and `concat_ws` before it checks the length. At 2 GiB, it
+/// reports a lack of memory, which would halt every node. 127 values or separators of 16 MiB stay below that.
+pub(super) fn limit_arguments(connection: &Connection) -> Result<()> {
+    if !is_old() {
+        return Ok(());
+    }
+    connection.set_limit(Limit::SQLITE_LIMIT_FUNCTION_ARG, 127).checked()?;
+    let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS | FunctionFlags::SQLITE_DETERMINISTIC;
+    (65..=127).try_for_each(|arguments| {
+        connection.create_scalar_function("concat_ws", arguments, flags, |_| -> Result<i64> {
+            Err(Error::UserFunctionError("concat_ws() takes at most 64 arguments before SQLite 3.55".into()))
+        })
+    })
+}
+
+fn is_old() -> bool {
+    rusqlite::version_number() < 3_055_000
 }
 
 /// Compiles a text that must have exactly one statement, or takes it from the cache.

@@ -15,7 +15,7 @@ use super::fault::node_error;
 use super::functions;
 use super::reader::{self, STEPS_PER_LOOK};
 use super::rules::{Author, OWN_MARK, Rules};
-use super::versions::{Checked as _, Leaks};
+use super::versions::{self, Checked as _, Leaks};
 use super::vfs::{self, PAGE_BYTES};
 use super::work::Broken;
 use crate::Value;
@@ -87,6 +87,7 @@ impl Writer {
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
 
         let shared = Arc::<Mutex<Shared>>::default();
+        versions::limit_arguments(&connection)?;
         functions::replace(&connection, &shared)?;
         let (of_rules, of_rows, of_steps) = (Arc::clone(&shared), Arc::clone(&shared), Arc::clone(&shared));
         connection

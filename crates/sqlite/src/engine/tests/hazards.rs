@@ -46,6 +46,10 @@ fn a_restart_does_not_let_a_command_read_the_bookmark() {
 fn a_text_above_two_gigabytes_is_a_reply_and_no_lack_of_memory() {
     let statement = format!("SELECT concat_ws(hex(zeroblob(4000000)){})", ", 1".repeat(300));
     assert_alike(plain, &[&[&statement]]);
+    let statement =
+        format!("SELECT concat_ws(zeroblob(16777216){}{})", ", zeroblob(16777216)".repeat(4), ", 1".repeat(122));
+    assert_alike(plain, &[&[&statement]]);
+    assert!(execute(&mut plain(), "SELECT concat_ws('-', 1, 2)").is_ok());
 }
 
 #[test]
