@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::CStr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use crate::site::{Site, lock};
@@ -44,7 +45,14 @@ pub(crate) fn register(name: &str, site: impl FnOnce(String) -> Site) -> Arc<Sit
     site
 }
 
+/// With `cache=shared`, connections to an equal path would share their locks, and so read outdated versions.
+pub(crate) fn with_unique_end(path: &str) -> String {
+    static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
+    format!("{path}~{}", CONNECTIONS.fetch_add(1, Ordering::Relaxed))
+}
+
 pub(crate) fn find(path: &str) -> Result<Arc<Site>, Failure> {
+    let path = path.split_once('~').map_or(path, |(path, _)| path);
     let stopped = || Failure::new(Cause::Unavailable, format!("the node of {path:?} has stopped"));
     let remedy = "call slimcluster_vfs::attach first, and use its url() or uri()";
     let unknown = || Failure::new(Cause::Refused, format!("{path:?} is no attached database: {remedy}"));

@@ -55,8 +55,8 @@ static METHODS: sqlite3_io_methods = sqlite3_io_methods {
 impl File {
     /// # Safety
     /// `memory` has room for a `File`.
-    pub unsafe fn place(memory: *mut sqlite3_file, content: Content, flags: c_int) {
-        let file = File { base: sqlite3_file { pMethods: &METHODS }, owner: Owner::new(flags), content };
+    pub unsafe fn place(memory: *mut sqlite3_file, content: Content) {
+        let file = File { base: sqlite3_file { pMethods: &METHODS }, owner: Owner::default(), content };
         // SAFETY: see above.
         unsafe { memory.cast::<File>().write(file) }
     }
@@ -84,8 +84,22 @@ impl File {
         let _ = catch_unwind(AssertUnwindSafe(|| site.note(&failure)));
         let code = failure.code(primary);
         failure.leave_on_thread();
-        self.owner.watch_rollback();
+        self.after_failure();
         code
+    }
+
+    /// Keeps the driver from mistaking the failure on this thread.
+    fn after_failure(&mut self) {
+        self.owner.watch_rollback();
+        if let Content::Database(session) = &mut self.content
+            && self.owner.is_deaf()
+        {
+            let _ = catch_unwind(AssertUnwindSafe(|| session.give_up()));
+            // Any return would tell the program that its write has succeeded.
+            loop {
+                std::thread::park();
+            }
+        }
     }
 
     fn call_session(
@@ -171,11 +185,12 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
 
 unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
     // SAFETY: SQLite passes an open file.
-    unsafe { File::of(file) }.call_session(SQLITE_IOERR, |session, owner| {
-        // The failure may have been one of a journal, which does not know its connection.
-        if Failure::is_on_thread() {
-            owner.watch_rollback();
-        }
+    let file = unsafe { File::of(file) };
+    // The failure may have been one of a journal, which does not know its connection.
+    if Failure::is_on_thread() {
+        file.after_failure();
+    }
+    file.call_session(SQLITE_IOERR, |session, _| {
         if level == SQLITE_LOCK_NONE {
             session.end();
         } else {
@@ -196,7 +211,9 @@ unsafe extern "C" fn file_control(file: *mut sqlite3_file, operation: c_int, arg
     // SAFETY: SQLite passes an open file.
     let file = unsafe { File::of(file) };
     match operation {
-        SQLITE_FCNTL_COMMIT_PHASETWO => file.call_session(SQLITE_IOERR, |session, _| session.commit()),
+        SQLITE_FCNTL_COMMIT_PHASETWO => {
+            file.call_session(SQLITE_IOERR, |session, owner| session.commit(owner.is_deaf()))
+        }
         // The argument names the journal of a commit in several files.
         SQLITE_FCNTL_SYNC if !argument.is_null() => {
             file.call(SQLITE_IOERR, |_, _| Err(Failure::new(Cause::Refused, TWO_FILES)))

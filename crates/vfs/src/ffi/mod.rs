@@ -2,13 +2,14 @@
 //!
 //! It uses only functions of SQLite 3.14, because older versions of `libsqlite3-sys` declare no others.
 //!
-//! Reading order: `vfs` (names), `file` (open files), `owner` (the connection of a file), `rollback` (a repair for
-//! sqlx), `handle` (this crate's own connections).
+//! Reading order: `vfs` (names), `file` (open files), `owner` (the connection of a file), `trace` (its hook),
+//! `rollback` (a repair for sqlx), `handle` (this crate's own connections).
 
 mod file;
 mod handle;
 mod owner;
 mod rollback;
+mod trace;
 mod vfs;
 
 pub(crate) use handle::{Handle, SqliteError};

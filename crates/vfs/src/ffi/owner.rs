@@ -1,25 +1,20 @@
 //! The connection that a file belongs to. Its methods run within calls of that connection, so on the thread that has it.
 
-use std::ffi::{CStr, c_int};
+use std::ffi::CStr;
 use std::ptr;
 
 use libsqlite3_sys::*;
 
-use super::rollback;
+use super::{rollback, trace};
 use crate::session::Statement;
 
+#[derive(Default)]
 pub(super) struct Owner {
-    /// Null for a journal, and if SQLite does not tell it. Transactions are then slower, and as safe.
+    /// Null for a journal.
     connection: *const *mut sqlite3,
-    /// Among the drivers, only sqlx asks for a private cache by itself.
-    is_sqlx: bool,
 }
 
 impl Owner {
-    pub fn new(flags: c_int) -> Self {
-        Owner { connection: ptr::null(), is_sqlx: flags & SQLITE_OPEN_PRIVATECACHE != 0 }
-    }
-
     /// # Safety
     /// During each later call on the file, `connection` points to the connection that makes the call.
     pub unsafe fn connect(&mut self, connection: *const *mut sqlite3) {
@@ -38,13 +33,22 @@ impl Owner {
         }
     }
 
+    /// Whether the driver has taken a row of a write as its success, and may ignore the error of its commit.
+    pub fn is_deaf(&self) -> bool {
+        // SAFETY: the statement lives during this call. These functions only read fields.
+        self.running().any(|statement| unsafe {
+            sqlite3_data_count(statement) > 0
+                && sqlite3_stmt_readonly(statement) == 0
+                && sqlite3_get_autocommit(sqlite3_db_handle(statement)) != 0
+                && !trace::is_followed(statement)
+        })
+    }
+
     /// The running statement fails, and SQLite may end its transaction.
     pub fn watch_rollback(&self) {
-        if self.is_sqlx
-            && let Some(statement) = self.running().next()
-        {
-            // SAFETY: the connection of a running statement is open.
-            unsafe { rollback::watch(sqlite3_db_handle(statement)) }
+        if let Some(statement) = self.running().next() {
+            // SAFETY: the statement lives during this call.
+            rollback::watch(unsafe { sqlite3_db_handle(statement) });
         }
     }
 

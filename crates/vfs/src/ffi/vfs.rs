@@ -9,6 +9,7 @@ use std::time::Duration;
 use libsqlite3_sys::*;
 
 use super::file::{Content, File, TWO_FILES};
+use super::trace;
 use crate::address::{self, FOLDER, Reads};
 use crate::session::{Journal, Purpose, Session, defer_sleep};
 use crate::{Cause, Error, Failure};
@@ -24,7 +25,11 @@ macro_rules! system {
 /// Registers a VFS for each kind of reads. They stay for the life of the process, so no connection outlives its VFS.
 pub(crate) fn register() -> Result<(), Error> {
     static IS_REGISTERED: OnceLock<bool> = OnceLock::new();
-    let is_registered = *IS_REGISTERED.get_or_init(|| Reads::ALL.into_iter().all(register_one));
+    let is_registered = *IS_REGISTERED.get_or_init(|| {
+        // SAFETY: the function has the signature of an extension. Connections are safe without it too.
+        unsafe { sqlite3_auto_extension(Some(trace::on_open)) };
+        Reads::ALL.into_iter().all(register_one)
+    });
     is_registered.then_some(()).ok_or_else(|| Error::System("SQLite lacks its VFS \"unix\", or threads".to_owned()))
 }
 
@@ -48,7 +53,7 @@ fn register_one(reads: Reads) -> bool {
 
 /// # Safety
 /// `name` is null or a C string.
-unsafe fn is_ours(name: *const c_char) -> bool {
+pub(super) unsafe fn is_ours(name: *const c_char) -> bool {
     // SAFETY: see above.
     !name.is_null() && unsafe { CStr::from_ptr(name) }.to_bytes().starts_with(FOLDER.as_bytes())
 }
@@ -77,7 +82,7 @@ unsafe extern "C" fn open(
             opened.map_err(|failure| refuse(&path, failure))
         });
         match opened.unwrap_or(Err(SQLITE_CANTOPEN)) {
-            Ok(content) => File::place(file, content, flags),
+            Ok(content) => File::place(file, content),
             Err(code) => return code,
         }
         granted.as_mut().into_iter().for_each(|granted| *granted = flags);
@@ -87,9 +92,8 @@ unsafe extern "C" fn open(
 
 fn open_database(path: &str, vfs: &CStr, flags: c_int, is_set: impl Fn(&CStr) -> bool) -> Result<Content, Failure> {
     let site = address::find(path)?;
-    if is_set(c"immutable") || is_set(c"nolock") || flags & SQLITE_OPEN_SHAREDCACHE != 0 {
-        let reason =
-            "with immutable, nolock or cache=shared, SQLite misses the commits of other copies: leave them out";
+    if is_set(c"immutable") || is_set(c"nolock") {
+        let reason = "with immutable or nolock, SQLite misses the commits of other copies: leave them out";
         return Err(Failure::new(Cause::Refused, reason));
     }
     let purpose = match flags & SQLITE_OPEN_READONLY {
@@ -139,11 +143,11 @@ unsafe extern "C" fn full_pathname(_: *mut sqlite3_vfs, name: *const c_char, roo
         if !is_ours(name) {
             return system!(xFullPathname(name, room, full));
         }
-        let length = CStr::from_ptr(name).count_bytes() + 1;
-        if length > room as usize {
+        let unique = address::with_unique_end(&CStr::from_ptr(name).to_string_lossy()) + "\0";
+        if unique.len() > room as usize {
             return SQLITE_CANTOPEN;
         }
-        ptr::copy(name, full, length);
+        ptr::copy(unique.as_ptr().cast(), full, unique.len());
         SQLITE_OK
     }
 }

@@ -90,13 +90,16 @@ async fn acquire(site: &Site) -> Result<Guard, PageError> {
     let acquired = async {
         loop {
             match lock.acquire().await {
-                // Another copy is still starting.
-                Err(LockError::Refused(Refused::Unreadable { .. } | Refused::Overloaded)) => sleep(LOOK_EVERY).await,
+                // Other copies may still be starting.
+                Err(LockError::Refused(
+                    Refused::NoLeader { .. } | Refused::Unreadable { .. } | Refused::Overloaded,
+                )) => sleep(LOOK_EVERY).await,
                 result => return result.map_err(|error| format!("the migrations cannot begin: {error}")),
             }
         }
     };
-    let late = |_| Err("other copies still run their migrations: start this copy again later".to_owned());
+    let late =
+        |_| Err("the migrations cannot begin: there is no majority, or other copies still run theirs".to_owned());
     timeout(2 * TURN_MAX, acquired).await.unwrap_or_else(late).map_err(PageError::Unavailable)
 }
 

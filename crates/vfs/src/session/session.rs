@@ -18,6 +18,9 @@ use crate::{Cause, Failure};
 const WAIT_MIN: Duration = Duration::from_secs(5);
 /// A query that only announces a write goes on as a reader after this time.
 const WAIT_OF_A_QUERY: Duration = Duration::from_secs(2);
+/// A program ends if a migration fails, so these wait longer: for the write lock, and for a majority.
+const WAIT_OF_A_MIGRATION: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(50);
 /// An import may wait for that of another copy, and may hold it up, for this time.
 const IMPORT_MAX: Duration = Duration::from_secs(3_600);
 
@@ -99,7 +102,12 @@ impl Session {
             if intent == Intent::MayWrite && statement.sort == Sort::Query {
                 patience.deadline = first.since + WAIT_OF_A_QUERY;
             }
-            let begun = self.connection.begin(intent, patience, site.catch_up(reads)).await;
+            let begun = loop {
+                match self.connection.begin(intent, patience, site.catch_up(reads)).await {
+                    Err(PageError::Unavailable(_)) if migration.is_some() && may_wait(&site, first).await => {}
+                    begun => break begun,
+                }
+            };
             self.is_cache_outdated |= !begun.map_err(|error| self.refuse(first, error))?;
             self.transaction = Some(Transaction { first, writer: None, kind: None, migration });
             Ok(())
@@ -168,9 +176,18 @@ impl Session {
         self.connection.resize(bytes).map_err(Failure::of)
     }
 
-    pub fn commit(&mut self) -> Result<(), Failure> {
+    /// A *deaf* driver would not hear of a failure.
+    pub fn commit(&mut self, is_deaf: bool) -> Result<(), Failure> {
+        Failure::take_from_thread();
+        let _insists = is_deaf.then(|| self.site.insist());
         let kind = self.transaction()?.kind.take().ok_or_else(without_lock)?;
         block_on(self.connection.commit(kind)).map_err(Failure::of)
+    }
+
+    /// The commit of a deaf driver has failed, so its call will never return.
+    pub fn give_up(&mut self) {
+        self.end();
+        self.site.report_stuck();
     }
 
     /// Ends the writes. Reads may go on.
@@ -204,13 +221,12 @@ impl Session {
     }
 
     fn patience(&self, Attempt { since, granted, .. }: Attempt, is_migration: bool) -> Patience {
-        let least = match self.purpose {
-            Purpose::Import => IMPORT_MAX,
-            _ if is_migration => TURN_MAX,
-            _ => Duration::ZERO,
+        let (wait, hold) = match self.purpose {
+            Purpose::Import => (IMPORT_MAX, IMPORT_MAX),
+            _ if is_migration => (WAIT_OF_A_MIGRATION, TURN_MAX),
+            _ => (WAIT_MIN, Duration::ZERO),
         };
-        let wait = if self.purpose == Purpose::Import { IMPORT_MAX } else { granted.max(WAIT_MIN) };
-        Patience { since, deadline: since + wait, hold_max: self.site.options.hold_max.max(least) }
+        Patience { since, deadline: since + granted.max(wait), hold_max: self.site.options.hold_max.max(hold) }
     }
 
     fn refuse(&mut self, attempt: Attempt, error: PageError) -> Failure {
@@ -224,6 +240,12 @@ impl Session {
     fn transaction(&mut self) -> Result<&mut Transaction, Failure> {
         self.transaction.as_mut().ok_or_else(without_lock)
     }
+}
+
+/// Pauses before the next attempt of a migration. Returns false if there is none.
+async fn may_wait(site: &Site, attempt: Attempt) -> bool {
+    tokio::time::sleep(PAUSE).await;
+    site.now().since(attempt.since) < WAIT_OF_A_MIGRATION && !site.cluster().is_stopped()
 }
 
 fn without_lock() -> Failure {

@@ -3,37 +3,41 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use slimcluster::disk::{Batch, Bookmark, DiskError, DiskStateMachine, Image, disk_error};
 use slimcluster_pages::{Command, Folder, MAIN_FILE, Pages, StdFile, StdFolder, Store};
 
 pub(super) struct Machine {
-    pages: Arc<Pages>,
     store: Store,
+    /// The files had commands when they were opened. Empty ones may stand for a lost state.
+    has_found_state: Arc<AtomicBool>,
 }
 
 impl Machine {
     pub fn new(pages: Arc<Pages>) -> Self {
-        Machine { store: Store::new(Arc::clone(&pages)), pages }
+        Machine { store: Store::new(pages), has_found_state: Arc::default() }
     }
 }
 
 impl DiskStateMachine for Machine {
     type Command = Command;
     type Reply = ();
-    type Reader = Arc<Pages>;
+    type Reader = Arc<AtomicBool>;
 
     /// A node that has another kind of database under the same name then gets no command of this one, and gives none.
     fn engine(&self) -> String {
         "pages".to_owned()
     }
 
-    fn reader(&self) -> Arc<Pages> {
-        Arc::clone(&self.pages)
+    fn reader(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.has_found_state)
     }
 
     fn open(&mut self, folder: &Path) -> Result<Bookmark, DiskError> {
-        self.store.open(&(StdFolder::open(folder)? as Arc<dyn Folder>))
+        let bookmark = self.store.open(&(StdFolder::open(folder)? as Arc<dyn Folder>))?;
+        self.has_found_state.fetch_or(bookmark != Bookmark::default(), Ordering::Relaxed);
+        Ok(bookmark)
     }
 
     fn apply(&mut self, batch: &mut Batch<'_, Self>) -> Result<(), DiskError> {

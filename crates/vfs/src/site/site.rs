@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use slimcluster::disk::OnDisk;
+use slimcluster::disk::{DiskStateMachine as _, OnDisk};
 use slimcluster::{Cluster, ReadError};
 use slimcluster_pages::{Connection, Host as _, Instant, PageError, Pages, WriterId};
 use tokio::time::sleep;
@@ -24,6 +24,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// A copy without a majority may fail thousands of statements per second.
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
+const DEAF: &str = "the driver reads only the first row of a write with RETURNING, and ignores errors of its commit";
+const DEAF_REMEDY: &str = "Put such statements into a transaction, or fetch all their rows";
+
 pub(crate) struct Site {
     pub pages: Arc<Pages>,
     pub options: Options,
@@ -34,7 +37,11 @@ pub(crate) struct Site {
     pub(super) machine: OnDisk<Machine>,
     pub(super) signals: Arc<Signals>,
     path: String,
+    has_found_state: Arc<AtomicBool>,
     has_started: AtomicBool,
+    /// Each commit that must not be given up early has a clone.
+    insisting: Arc<()>,
+    has_insisted: AtomicBool,
     /// With the time at which its cause was last logged.
     last_failure: Mutex<Option<(Failure, Instant)>>,
 }
@@ -44,12 +51,14 @@ impl Site {
         let (background, signals) = (Background::start().await?, Signals::new());
         let own = WriterId(RandomState::new().hash_one(cluster.node_id().0));
         let pages = Pages::new(Arc::clone(&signals) as _, own, options.limits);
+        let machine = Machine::new(Arc::clone(&pages));
+        let has_found_state = machine.reader();
         let attached = {
-            let (cluster, name, machine) = (cluster.clone(), name.to_owned(), Machine::new(Arc::clone(&pages)));
+            let (cluster, name) = (cluster.clone(), name.to_owned());
             async move { cluster.replicate_on_disk(name, machine).await }
         };
         let machine = background.run(attached).await??.unowned();
-        let (migrations, upgrades, has_started, last_failure) = Default::default();
+        let (migrations, upgrades, has_started, insisting, has_insisted, last_failure) = Default::default();
         let site = address::register(name, |path| Site {
             pages,
             options,
@@ -59,7 +68,10 @@ impl Site {
             machine,
             signals,
             path,
+            has_found_state,
             has_started,
+            insisting,
+            has_insisted,
             last_failure,
         });
         site.background.runtime.spawn(tasks::run(Arc::clone(&site)));
@@ -113,7 +125,11 @@ impl Site {
             _ if self.is_enough(reads) => return Ok(()),
             Reads::Linearizable => self.machine.latest().await,
             Reads::Leased => self.machine.latest_leased().await,
-            Reads::Local => self.machine.local().await,
+            Reads::Local => match self.machine.local().await {
+                // A new node may have all commits before it counts as ready.
+                Err(ReadError::Behind) => self.machine.latest().await,
+                local => local,
+            },
         };
         caught_up
             .map(drop)
@@ -125,6 +141,25 @@ impl Site {
         self.background.block_on(self.started(reads));
         self.background.block_on(self.catch_up(reads)).map_err(Failure::of)?;
         Connection::reader(Arc::clone(&self.pages)).map_err(Failure::of)
+    }
+
+    /// Commands are tried for much longer as long as the result exists.
+    pub fn insist(&self) -> Arc<()> {
+        if !self.has_insisted.swap(true, Ordering::Relaxed) {
+            let (node, database) = (self.cluster().node_name(), self.name());
+            tracing::warn!(node, database, "{DEAF}. If such a commit ever fails, its call hangs. {DEAF_REMEDY}");
+        }
+        Arc::clone(&self.insisting)
+    }
+
+    pub(super) fn is_insisting(&self) -> bool {
+        Arc::strong_count(&self.insisting) > 1 && !self.cluster().is_stopped()
+    }
+
+    pub fn report_stuck(&self) {
+        let text =
+            format!("a connection to {:?} hangs after a failed commit, because {DEAF}. {DEAF_REMEDY}", self.name());
+        tracing::error!(node = self.cluster().node_name(), "{text}");
     }
 
     pub fn note(&self, failure: &Failure) {
@@ -147,7 +182,7 @@ impl Site {
     }
 
     fn is_enough(&self, reads: Reads) -> bool {
-        reads == Reads::Local && self.pages.has_state()
+        reads == Reads::Local && self.has_found_state.load(Ordering::Relaxed)
     }
 }
 

@@ -7,12 +7,15 @@ use slimcluster::SubmitError;
 use slimcluster::metrics::Table;
 use slimcluster_pages::{Command, Figures, Host, Instant, PageError};
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::Site;
 
 /// A command is tried again for this time, which covers several elections.
 const SUBMIT_FOR: Duration = Duration::from_secs(3);
+/// The same for a commit whose failure would leave a connection stuck. The node forgets a command after this time.
+const INSIST_FOR: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) struct Signals {
     began: std::time::Instant,
@@ -67,14 +70,23 @@ async fn send_commands(site: Arc<Site>) {
 
 /// After a success, the store has already told the writers.
 async fn submit(site: Arc<Site>, command: Command) {
-    let serial = command.serial;
-    let error = match site.machine.submit_within(SUBMIT_FOR, command).await {
+    let (began, attempt) = (site.now(), || site.machine.submit_within(SUBMIT_FOR, command.clone()));
+    let mut result = attempt().await;
+    while result.is_err() && site.is_insisting() && site.now().since(began) < INSIST_FOR {
+        sleep(PAUSE).await;
+        result = match result {
+            Err(SubmitError::Unknown { id }) => site.machine.resubmit(id).await,
+            Err(SubmitError::NotCommitted(_)) => attempt().await,
+            _ => break,
+        };
+    }
+    let error = match result {
         Ok(()) => return,
         Err(SubmitError::NotCommitted(refused)) => PageError::Unavailable(site.with_problems(refused)),
         Err(SubmitError::Unknown { .. }) => PageError::Unknown(site.with_problems("no majority has answered in time")),
         Err(error) => PageError::Unknown(error.to_string()),
     };
-    site.pages.on_failure(serial, &error);
+    site.pages.on_failure(command.serial, &error);
 }
 
 async fn run_checkpoints(site: Arc<Site>) {

@@ -1,7 +1,5 @@
 //! Each failed commit says whether it may have happened, and leaves its connection usable.
 
-use rusqlite::OpenFlags;
-
 use super::*;
 
 #[tokio::test]
@@ -39,12 +37,11 @@ async fn a_transaction_beyond_its_limit_changes_nothing() {
     assert_sound(&db);
 }
 
-/// These are the flags and the statements of sqlx 0.8.
+/// These are the statements of sqlx 0.8.
 #[tokio::test]
 async fn sqlx_can_roll_back_a_transaction_that_has_already_failed() {
     let copies = copies_with(1, Options::default().transaction_bytes_max(1 << 20), |_, node| node).await;
-    let flags = OpenFlags::default() | OpenFlags::SQLITE_OPEN_PRIVATE_CACHE;
-    let db = Connection::open_with_flags(copies[0].uri(), flags).unwrap();
+    let db = connect(&copies[0]);
     run(&db, &format!("{}; BEGIN; {}", fill(1), fill(1_200)));
     assert_eq!(cause(db.execute_batch("COMMIT")), Some(Cause::TooLarge));
     run(&db, "ROLLBACK");
@@ -74,4 +71,20 @@ async fn connections_outlive_their_node() {
     assert_eq!(cause(writer.execute_batch("DELETE FROM t")), Some(Cause::Unavailable));
     drop((writer, reader));
     wait_until(|| Connection::open(&uri).is_err());
+}
+
+/// `query_row` ignores the error of the commit, as `fetch_one` of sqlx and `get_result` of diesel do.
+#[tokio::test]
+async fn a_lost_write_with_returning_is_never_a_success() {
+    const WRITE: &str = "INSERT INTO t VALUES (randomblob(1200000)) RETURNING rowid";
+    let copies = copies_with(1, Options::default().transaction_bytes_max(1 << 20), |_, node| node).await;
+    let (db, deaf) = (connect(&copies[0]), connect(&copies[0]));
+    run(&db, "CREATE TABLE t (a)");
+    let all_rows: Result<Vec<i64>, _> = db.prepare(WRITE).unwrap().query_map((), |row| row.get(0)).unwrap().collect();
+    assert_eq!(cause(all_rows), Some(Cause::TooLarge));
+
+    let call = std::thread::spawn(move || one::<i64>(&deaf, WRITE));
+    std::thread::sleep(Duration::from_secs(3)); // PROBLEM
+    assert_eq!(one::<i64>(&db, "INSERT INTO t VALUES (1) RETURNING rowid"), 1);
+    assert!(!call.is_finished());
 }

@@ -77,7 +77,7 @@ fn count(connection: &Connection) -> i64 {
 
 #[track_caller]
 fn cause(result: rusqlite::Result<impl Debug>) -> Option<Cause> {
-    Cause::of_code(result.unwrap_err().sqlite_error().unwrap().extended_code)
+    Cause::of_code(result.unwrap_err().sqlite_error().unwrap().extended_code.into())
 }
 
 #[track_caller]

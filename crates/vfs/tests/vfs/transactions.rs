@@ -86,7 +86,7 @@ async fn a_writer_waits_for_five_seconds_or_its_busy_timeout() {
     run(&holder, "CREATE TABLE t (a); BEGIN IMMEDIATE");
     let patient = std::thread::spawn(move || run(&patient, "INSERT INTO t VALUES (1)"));
     wait_until(|| has_metric(copies.node(0), "waiting_writers", 1));
-    hasty.busy_handler(None).unwrap();
+    hasty.busy_timeout(Duration::ZERO).unwrap();
     let began = Instant::now();
     assert_eq!(cause(hasty.execute_batch("INSERT INTO t VALUES (2)")), Some(Cause::Busy));
     assert!(began.elapsed() >= Duration::from_secs(5));
@@ -105,7 +105,7 @@ async fn a_transaction_that_was_expected_to_write_blocks_nobody_if_it_only_reads
     run(&reader, "INSERT INTO t VALUES (1); COMMIT; BEGIN");
     assert_eq!(count(&reader), 1);
     assert!(has_metric(copies.node(0), "writing", 1));
-    writer.busy_handler(None).unwrap();
+    writer.busy_timeout(Duration::ZERO).unwrap();
     run(&writer, "INSERT INTO t VALUES (2)");
     assert_eq!(count(&reader), 1);
     run(&reader, "COMMIT");

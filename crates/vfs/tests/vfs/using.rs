@@ -74,7 +74,6 @@ async fn a_wrong_address_is_refused_with_its_reason_and_creates_no_file() {
         (format!("file:{}/shop?vfs=slimcluster", folder.path().display()), "no attached database"),
         (format!("{uri}&immutable=1"), "immutable"),
         (format!("{uri}&nolock=1"), "nolock"),
-        (format!("{uri}&cache=shared"), "cache=shared"),
     ] {
         assert_eq!(cause(Connection::open(&wrong)), Some(Cause::Refused), "{wrong}");
         assert!(Failure::take_from_thread().unwrap().to_string().contains(reason), "{wrong}");
@@ -83,6 +82,16 @@ async fn a_wrong_address_is_refused_with_its_reason_and_creates_no_file() {
     assert_eq!(folder.path().read_dir().unwrap().count(), 0);
     let exclusive = connect(&copies[0]).execute_batch("PRAGMA locking_mode = Exclusive").unwrap_err();
     assert!(exclusive.to_string().contains("other copies"), "{exclusive}");
+}
+
+#[tokio::test]
+async fn a_shared_cache_gives_no_connection_the_old_version_of_another() {
+    let copies = copies(1).await;
+    let [old, new] = [(); 2].map(|()| Connection::open(copies[0].uri() + "&cache=shared").unwrap());
+    run(&old, "CREATE TABLE t (a); BEGIN");
+    assert_eq!(count(&old), 0);
+    run(&connect(&copies[0]), &fill(1));
+    assert_eq!((count(&old), count(&new)), (0, 1));
 }
 
 #[tokio::test]
