@@ -74,7 +74,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("crates/core", &[]),
     ("crates/seal", &["slimcluster-core"]),
     ("crates/wal", &["slimcluster-core"]),
-    ("crates/sim", &["slimcluster-core", "slimcluster-seal", "slimcluster-wal"]),
+    ("crates/sim", &["slimcluster-core", "slimcluster-pages", "slimcluster-seal", "slimcluster-wal"]),
     ("crates/slimcluster", &["slimcluster-core", "slimcluster-seal", "slimcluster-wal", "slimcluster"]),
     ("crates/quic", &["slimcluster"]),
     ("crates/queue", &["slimcluster", "slimcluster-sim"]),

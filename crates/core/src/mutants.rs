@@ -279,6 +279,48 @@ mutants! {
     StateAheadOfLog = "state-ahead-of-log",
     /// State on disk: a transfer continues in the middle of another image.
     ImagesMixed = "images-mixed",
+    /// Pages: a connection keeps its cache whenever the change counter is equal, also after a lost commit.
+    CacheKept = "pages-cache-kept",
+    /// Pages: the ledger accepts a commit of the holder that does not follow the last one.
+    PredecessorIgnored = "pages-predecessor-ignored",
+    /// Pages: a reader sees the pending commits of its process.
+    PendingBlocksRead = "pages-pending-blocks-read",
+    /// Pages: a writer builds on a hidden commit that is still pending.
+    HiddenCommitSeen = "pages-hidden-commit-seen",
+    /// Pages: a transaction may write although another one has committed since it read.
+    OutdatedViewWritten = "pages-outdated-view-written",
+    /// Pages: the next writer builds on pending commits that have failed.
+    LostCommitsKept = "pages-lost-commits-kept",
+    /// Pages: a commit with an unknown outcome is reported as not committed.
+    UnknownIsNotCommitted = "pages-unknown-is-not-committed",
+    /// Pages: a commit without changes succeeds at once.
+    EmptyCommitSkipsLog = "pages-empty-commit-skips-log",
+    /// Pages: no process takes the token from a silent holder.
+    SilentHolderStays = "pages-silent-holder-stays",
+    /// Pages: a transaction keeps the write lock however long others wait.
+    SlowHolderStays = "pages-slow-holder-stays",
+    /// Pages: a commit lacks the new blocks that its transaction has not written.
+    HolesNotFilled = "pages-holes-not-filled",
+    /// Pages: a truncation within a block leaves the bytes after it.
+    CutBytesKept = "pages-cut-bytes-kept",
+    /// Pages: a checkpoint overwrites the main file before the manifest durably names the copy.
+    MainFileWrittenEarly = "pages-main-file-written-early",
+    /// Pages: a checkpoint ends without a sync of the main file.
+    MainFileNotSynced = "pages-main-file-not-synced",
+    /// Pages: the store reports a sync without syncing its journal.
+    JournalNotSynced = "pages-journal-not-synced",
+    /// Pages: staged blocks and the copy of a checkpoint are not synced.
+    BlocksNotSynced = "pages-blocks-not-synced",
+    /// Pages: an image lacks the staged blocks.
+    StagedBlocksNotExported = "pages-staged-blocks-not-exported",
+    /// Pages: a checkpoint overwrites blocks that older readers still need.
+    OldReadersNotSaved = "pages-old-readers-not-saved",
+    /// Pages: the checksum of a block is not verified when the block is read.
+    BlockNotVerified = "pages-block-not-verified",
+    /// Pages: a checkpoint deletes no files.
+    OldFilesKept = "pages-old-files-kept",
+    /// Pages: an orderly stop leaves the last commits out of the main file.
+    ClosedWithoutCheckpoint = "pages-closed-without-checkpoint",
     /// Shards: a shard counts although a process with another number of shards holds an older one.
     RivalShardsIgnored = "rival-shards-ignored",
     /// Schedules: a due time counts as done as soon as its run has begun.

@@ -192,6 +192,22 @@ situations! {
     AskedTwiceAtOnce: "the outcome of a command was requested twice at the same time",
     NoMajorityFormed: "the faults ended before a majority had formed a cluster",
 
+    // The page store.
+    TokenTaken: "a process took the write token from a silent holder",
+    PredecessorRefused: "the ledger refused a commit of the holder, because it did not follow the last one",
+    CommitsGrouped: "one command committed several transactions",
+    PendingCommitRead: "a writer read a pending commit",
+    UnknownCommitHappened: "a commit appeared after its caller was told that the outcome is unknown",
+    CounterRepeated: "a connection found its cached change counter in another version of the file",
+    SlowHolderRevoked: "a transaction lost the write lock, because it had held up others",
+    StagedBlocksCommitted: "a large transaction was committed from staged blocks",
+    StagedBlocksImported: "an image brought the staged blocks of an unfinished commit",
+    SavedBlockRead: "an old reader read a block that a checkpoint had saved for it",
+    OldReaderEnded: "a checkpoint ended an old reader, because too much had changed",
+    CheckpointAwaited: "commands waited for a checkpoint that was overdue",
+    CheckpointWithoutRoom: "a step of a checkpoint met a full disk",
+    CheckpointResumed: "a page store started with an unfinished checkpoint",
+
     // Gossip.
     MemberIsolated: "a SWIM member could reach no other member",
     MembersCrashedTogether: "several SWIM members crashed at the same time",

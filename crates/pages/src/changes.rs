@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::block::{Block, ZEROS, count_of};
+use crate::mutants::mutant;
 use crate::store::Spill;
 use crate::{BLOCK_BYTES, PageError, Pages};
 
@@ -90,7 +91,7 @@ impl Changes {
                 Blocks::Large(spill) => spill.contains(number),
             };
             if !is_written {
-                self.write(pages, number, &ZEROS)?;
+                mutant!(HolesNotFilled skips self.write(pages, number, &ZEROS)?);
             }
         }
         Ok(())

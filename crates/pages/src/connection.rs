@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::block::{self, BLOCK_BYTES, Block, FILE_BYTES_MAX, ZEROS};
 use crate::changes::Changes;
 use crate::command::CommitId;
+use crate::mutants::mutant;
 use crate::store::Pin;
 use crate::writers::{Claim, LockId, Patience, Tip};
 use crate::{PageError, Pages};
@@ -83,7 +84,7 @@ impl Connection {
         };
         let view = view.map_or_else(|| self.committed_view(), Ok)?;
         let id = self.view.insert(view).tip.id;
-        Ok(self.seen.replace(id) == Some(id))
+        Ok(self.seen.replace(id) == Some(id) || mutant!(CacheKept))
     }
 
     /// Allows writes. After an error, the transaction can still read.
@@ -135,7 +136,7 @@ impl Connection {
     pub fn resize(&mut self, bytes: u64) -> Result<(), PageError> {
         let used = (bytes % BLOCK_BYTES as u64) as usize;
         if used > 0 && bytes < self.bytes() {
-            self.write(bytes, &ZEROS[used..])?;
+            mutant!(CutBytesKept skips self.write(bytes, &ZEROS[used..])?);
         }
         self.change(bytes, |_, _, changes| {
             changes.resize(bytes);
@@ -177,7 +178,9 @@ impl Connection {
 
     fn committed_view(&self) -> Result<View, PageError> {
         let pin = self.pages.versions.pin()?;
-        Ok(View { tip: Tip::at(pin.head, pin.bytes), pin, committed: None })
+        let mut tip = Tip::at(pin.head, pin.bytes);
+        mutant!(PendingBlocksRead => tip = self.pages.writers(|writers, _| writers.latest()));
+        Ok(View { tip, pin, committed: None })
     }
 
     async fn acquire(&mut self, claim: Claim, patience: Patience) -> Result<View, PageError> {

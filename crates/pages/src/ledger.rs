@@ -1,9 +1,11 @@
 //! The replicated state apart from the blocks. It accepts or refuses each command, in the same way on every node.
 
 use serde::{Deserialize, Serialize};
+use slimcluster_core::situations::{Situation, sometimes, sometimes_if};
 
 use crate::block::{BLOCK_BYTES, FILE_BYTES_MAX, count_of};
 use crate::command::{Action, Command, Commit, CommitId, Content, Pass, WriterId};
+use crate::mutants::mutant;
 use crate::patch;
 
 /// Twice the nodes of the largest cluster. Beyond that, the oldest writer loses its place, and asks again if it lives.
@@ -75,10 +77,11 @@ impl Ledger {
     }
 
     fn take(&mut self, writer: WriterId, activity: u64) -> bool {
-        let (is_silent, holder) = (activity == self.activity, self.holder());
+        let is_silent = activity == self.activity;
         if is_silent {
-            self.queue.retain(|other| *other != writer && Some(*other) != holder);
-            self.queue.insert(0, writer);
+            sometimes(Situation::TokenTaken);
+            // Each dead waiter would cost another second. The living ones ask again.
+            self.queue = vec![writer];
         }
         is_silent
     }
@@ -97,7 +100,8 @@ impl Ledger {
     }
 
     fn commit(&mut self, writer: WriterId, commit: &Commit) -> bool {
-        if commit.after != self.head || !self.is_whole(commit) {
+        sometimes_if(commit.after != self.head, Situation::PredecessorRefused);
+        if (commit.after != self.head && !mutant!(PredecessorIgnored)) || !self.is_whole(commit) {
             return false;
         }
         (self.head, self.bytes, self.staged) = (commit.id, commit.bytes, None);
@@ -130,5 +134,105 @@ impl Ledger {
             let end = number.checked_add(1).filter(|_| number >= end)?;
             Some(Coverage { count: count + 1, added: added + u32::from(number >= count_of(self.bytes)), end })
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::block::{ZEROS, offset_of};
+
+    const HEAD: CommitId = CommitId(WriterId(1), 1);
+    const NEXT: CommitId = CommitId(WriterId(1), 2);
+
+    /// The file has two blocks. Writer 1 holds the token, and has staged the blocks 0 and 2. Writers 2 and 3 wait.
+    fn ledger() -> Ledger {
+        let queue = [1, 2, 3].map(WriterId).into();
+        let staged = Some((NEXT, Coverage { count: 2, added: 1, end: 3 }));
+        Ledger { head: HEAD, bytes: offset_of(2), is_imported: false, queue, activity: 7, staged }
+    }
+
+    fn after(writer: u64, action: Action) -> (bool, Ledger) {
+        let mut ledger = ledger();
+        (ledger.apply(&Command { writer: WriterId(writer), serial: 1, action }), ledger)
+    }
+
+    fn commit(count: u32, numbers: &[u32]) -> Commit {
+        let mut bytes = Vec::new();
+        numbers.iter().for_each(|number| patch::append(&mut bytes, *number, &ZEROS, &ZEROS));
+        let content = Content::Patch(bytes.into());
+        Commit { after: HEAD, id: NEXT, bytes: offset_of(count), content, is_import: false, pass: None }
+    }
+
+    #[test]
+    fn the_token_follows_the_queue() {
+        for (writer, action, is_accepted, queue, activity) in [
+            (1, Action::Ask, true, &[1, 2, 3][..], 8),
+            (2, Action::Ask, true, &[1, 2, 3], 7),
+            (4, Action::Ask, true, &[1, 2, 3, 4], 7),
+            (1, Action::Pass(Pass::Leave), true, &[2, 3], 8),
+            (1, Action::Pass(Pass::AskAgain), true, &[2, 3, 1], 8),
+            (2, Action::Pass(Pass::Leave), true, &[1, 3], 7),
+            (3, Action::Take { activity: 7 }, true, &[3], 8),
+            (3, Action::Take { activity: 6 }, false, &[1, 2, 3], 7),
+            (1, Action::Commit(Commit { pass: Some(Pass::Leave), ..commit(2, &[]) }), true, &[2, 3], 8),
+            (2, Action::Commit(commit(2, &[])), false, &[1, 2, 3], 7),
+        ] {
+            let (verdict, ledger) = after(writer, action.clone());
+            let writers: Vec<u64> = ledger.queue.iter().map(|writer| writer.0).collect();
+            assert_eq!((verdict, &writers[..], ledger.activity), (is_accepted, queue, activity), "{action:?}");
+            assert_eq!(ledger.staged.is_some(), queue[0] == 1, "{action:?}");
+        }
+    }
+
+    #[test]
+    fn a_full_queue_keeps_its_holder() {
+        let mut ledger = ledger();
+        (4..1_000).for_each(|writer| ledger.ask(WriterId(writer)));
+        assert_eq!((ledger.holder(), ledger.queue.len()), (Some(WriterId(1)), QUEUE_MAX));
+    }
+
+    #[test]
+    fn a_commit_must_be_whole_and_follow_the_head() {
+        let staged = |blocks, count| Commit { content: Content::Staged { count }, ..commit(blocks, &[]) };
+        for (case, commit, is_accepted) in [
+            ("a change", commit(2, &[1]), true),
+            ("growth", commit(4, &[0, 2, 3]), true),
+            ("truncation", commit(0, &[]), true),
+            ("staged blocks", staged(3, 2), true),
+            ("another predecessor", Commit { after: NEXT, ..commit(2, &[1]) }, false),
+            ("a hole", commit(4, &[3]), false),
+            ("a block beyond the end", commit(1, &[1]), false),
+            ("a block twice", commit(4, &[2, 2]), false),
+            ("falling numbers", commit(2, &[1, 0]), false),
+            ("the highest number", commit(3, &[u32::MAX]), false),
+            ("a size that wraps", Commit { bytes: 1 << 44, ..commit(0, &[]) }, false),
+            ("a cut patch", Commit { content: Content::Patch(vec![0; 9].into()), ..commit(2, &[]) }, false),
+            ("a missing chunk", staged(3, 3), false),
+            ("a hole after staged blocks", staged(4, 2), false),
+            ("the blocks of another commit", Commit { id: HEAD, ..staged(3, 2) }, false),
+        ] {
+            let refused = Ledger { activity: 8, ..ledger() };
+            let accepted = Ledger { head: NEXT, bytes: commit.bytes, staged: None, ..refused.clone() };
+            let expected = (is_accepted, if is_accepted { accepted } else { refused });
+            assert_eq!(after(1, Action::Commit(commit)), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_chunk_must_continue_the_staged_blocks_or_begin_anew() {
+        for (case, writer, id, before, number, bytes, is_accepted) in [
+            ("the next chunk", 1, NEXT, 2, 3, BLOCK_BYTES, true),
+            ("a new beginning", 1, HEAD, 0, 0, BLOCK_BYTES, true),
+            ("another writer", 2, NEXT, 2, 3, BLOCK_BYTES, false),
+            ("another commit", 1, HEAD, 2, 3, BLOCK_BYTES, false),
+            ("a gap", 1, NEXT, 3, 4, BLOCK_BYTES, false),
+            ("a block twice", 1, NEXT, 2, 2, BLOCK_BYTES, false),
+            ("a short block", 1, NEXT, 2, 3, BLOCK_BYTES - 1, false),
+        ] {
+            let chunk = Action::Stage { id, before, numbers: vec![number], blocks: vec![0; bytes].into() };
+            let (verdict, changed) = after(writer, chunk);
+            assert_eq!((verdict, changed.staged != ledger().staged), (is_accepted, is_accepted), "{case}");
+        }
     }
 }

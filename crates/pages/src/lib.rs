@@ -31,6 +31,7 @@ mod connection;
 mod error;
 mod ledger;
 mod limits;
+mod mutants;
 mod pages;
 mod patch;
 mod store;

@@ -8,6 +8,7 @@ use slimcluster_core::machine::disk::DiskError;
 
 use super::files::{BLOCKS, File, Folder, read_block};
 use crate::block::{Block, checksum, offset_of};
+use crate::mutants::mutant;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Entry {
@@ -68,7 +69,7 @@ impl GrowingFile {
     /// Appends blocks durably, and returns their listing.
     pub fn append(&mut self, numbers: &[u32], blocks: &[Block]) -> Result<Listing, DiskError> {
         self.file.write(offset_of(self.count), blocks.as_flattened())?;
-        self.file.sync()?;
+        mutant!(BlocksNotSynced skips self.file.sync()?);
         let entry = |(&number, block)| Entry { number, checksum: checksum(block) };
         let entries: Vec<Entry> = numbers.iter().zip(blocks).map(entry).collect();
         self.extend(entries.clone());

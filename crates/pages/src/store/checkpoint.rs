@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use slimcluster_core::machine::disk::DiskError;
+use slimcluster_core::situations::{Situation, sometimes};
 
 use super::block_file::GrowingFile;
 use super::files::number_of;
@@ -12,6 +13,7 @@ use super::version::{Layer, Version};
 use super::versions::OldReaders;
 use crate::answer::lock;
 use crate::block::{ZEROS, offset_of};
+use crate::mutants::mutant;
 use crate::{Limits, Pages};
 
 /// The store begins a checkpoint, and any thread takes its steps.
@@ -78,7 +80,8 @@ impl Checkpoints {
         let Some(checkpoint) = running else { return Ok(false) };
         let result = failure.clone().map_or_else(|| checkpoint.step(pages, manifest), Err);
         match &result {
-            Ok(true) | Err(DiskError::Full(_)) => {}
+            Ok(true) => {}
+            Err(DiskError::Full(_)) => sometimes(Situation::CheckpointWithoutRoom),
             Ok(false) => *running = None,
             Err(error) => *failure = Some(error.clone()),
         }
@@ -120,13 +123,13 @@ impl Checkpoint {
             },
             Phase::Copy { readers, numbers, done } if *done < numbers.len() => {
                 let part = &numbers[*done..numbers.len().min(*done + step_blocks)];
-                readers.save(part, old_blocks_max);
+                mutant!(OldReadersNotSaved skips readers.save(part, old_blocks_max));
                 copy(version, &part[..part.partition_point(|number| *number < version.count())])?;
                 *done += part.len();
             }
             Phase::Copy { readers, .. } => {
                 main.file.resize(version.position.ledger.bytes)?;
-                main.file.sync()?;
+                mutant!(MainFileNotSynced skips main.file.sync()?);
                 manifest.as_mut().map(Manifest::finish).transpose()?;
                 plan.update(&mut lock(&main.checksums));
                 readers.drop_layers();
@@ -157,7 +160,7 @@ impl Checkpoint {
 
     fn remove_old_files(&self) -> Result<(), DiskError> {
         let (folder, staged) = (&self.version.main.folder, self.plan.staged.as_ref().map(|staged| staged.file));
-        let is_old = |number: u64| number < self.plan.journal && Some(number) != staged;
+        let is_old = |number: u64| number < self.plan.journal && Some(number) != staged && !mutant!(OldFilesKept);
         folder
             .list()?
             .iter()
@@ -174,5 +177,6 @@ fn copy(version: &Version, numbers: &[u32]) -> Result<(), DiskError> {
         neighbours.iter().zip(&mut blocks).try_for_each(|(number, block)| version.read(*number, block))?;
         version.main.file.write(offset_of(neighbours[0]), blocks.as_flattened())?;
     }
+    mutant!(MainFileNotSynced => return Ok(()));
     version.main.file.sync()
 }

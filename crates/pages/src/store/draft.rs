@@ -1,6 +1,7 @@
 //! The next version, while the commands of a batch are applied to it.
 
 use slimcluster_core::machine::disk::{Bookmark, Digest, DiskError};
+use slimcluster_core::situations::{Situation, sometimes};
 
 use super::block_file::GrowingFile;
 use super::journal::{Batch, Effect};
@@ -51,6 +52,7 @@ impl<'a> Draft<'a> {
                 Effect::Patch { count, patch }
             }
             Action::Commit(Commit { content: Content::Staged { .. }, .. }) => {
+                sometimes(Situation::StagedBlocksCommitted);
                 self.version.commit_staged()?;
                 Effect::CommitStaged
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use slimcluster_core::machine::disk::DiskError;
 
 use crate::block::{Block, checksum, offset_of};
+use crate::mutants::mutant;
 
 pub const MAIN_FILE: &str = "database.sqlite";
 pub(super) const MANIFEST: &str = "manifest";
@@ -71,7 +72,7 @@ pub(super) fn number_of(name: &str) -> Option<u64> {
 /// Reads the block at this place of a file, and verifies it.
 pub(super) fn read_block(file: &dyn File, place: u32, expected: u32, block: &mut Block) -> Result<(), DiskError> {
     file.read(offset_of(place), block)?;
-    if checksum(block) != expected {
+    if checksum(block) != expected && !mutant!(BlockNotVerified) {
         return Err(DiskError::Damaged(format!("{} has wrong bytes at offset {}", file.name(), offset_of(place))));
     }
     Ok(())

@@ -8,6 +8,7 @@
 
 use serde::{Deserialize, Serialize};
 use slimcluster_core::machine::disk::{DiskError, Image};
+use slimcluster_core::situations::{Situation, sometimes};
 
 use super::block_file::{BlockFile, Entry, GrowingFile};
 use super::files::{File, Folder, JOURNAL, MANIFEST, number_of, read_block};
@@ -16,6 +17,7 @@ use super::records::{self, FORMAT, RecordReader};
 use super::version::{Position, Version};
 use super::versions::Pin;
 use crate::block::{Block, ZEROS, count_of, offset_of, read_bytes};
+use crate::mutants::mutant;
 use crate::{Limits, PageError};
 
 const MAGIC: [u8; 8] = *b"SLIMPAGE";
@@ -37,7 +39,7 @@ pub(super) struct Exported {
 
 impl Exported {
     pub fn new(version: &Version, pin: Pin) -> Result<Self, DiskError> {
-        let staged = version.staged.as_ref().map(GrowingFile::complete);
+        let staged = version.staged.as_ref().filter(|_| !mutant!(StagedBlocksNotExported)).map(GrowingFile::complete);
         let entries = staged.as_ref().map(|staged| staged.listing.entries.clone());
         let tail_at = offset_of(version.count()) + offset_of(entries.as_ref().map_or(0, Vec::len) as u32);
         let summary = Summary { position: version.position.clone(), checksums: version.checksums(), staged: entries };
@@ -93,6 +95,7 @@ impl Summary {
         let mut places = count_of(self.position.ledger.bytes)..;
         let mut plan = Plan { position: self.position, journal: 1, layers: Vec::new(), staged: None };
         if let Some(entries) = self.staged {
+            sometimes(Situation::StagedBlocksImported);
             let mut staged = GrowingFile::create(folder, 0)?;
             for part in entries.chunks(limits.step_blocks) {
                 let mut blocks = vec![ZEROS; part.len()];

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use serde::{Deserialize, Serialize};
 use slimcluster_core::machine::disk::DiskError;
+use slimcluster_core::situations::{Situation, sometimes_if};
 
 use super::block_file::{BlockFile, Entry, GrowingFile, Listing};
 use super::files::{Folder, JOURNAL, MAIN_FILE, MANIFEST, NEW_MANIFEST};
@@ -13,6 +14,7 @@ use super::journal;
 use super::records::{FORMAT, RecordReader, RecordWriter};
 use super::version::{Layer, MainFile, Position, Version, overlay};
 use crate::block::{BlockMap, count_of};
+use crate::mutants::mutant;
 
 /// The manifest is written anew when it has doubled, and has grown by at least this size.
 const GROWTH_BYTES_MIN: u64 = 64 << 10;
@@ -71,6 +73,7 @@ impl Manifest {
 
     pub fn begin(&mut self, folder: &dyn Folder, plan: &Plan) -> Result<(), DiskError> {
         folder.sync()?;
+        mutant!(MainFileWrittenEarly => return self.records.append(&Record::Begun(plan)));
         self.append(&Record::Begun(plan))
     }
 
@@ -100,6 +103,7 @@ pub(super) fn load(folder: &Arc<dyn Folder>) -> Result<Version, DiskError> {
         }
     }
 
+    sometimes_if(!plan.layers.is_empty(), Situation::CheckpointResumed);
     let file = folder.open(MAIN_FILE)?;
     if plan.layers.is_empty() && count_of(file.bytes()?) < count_of(plan.position.ledger.bytes) {
         return Err(DiskError::Damaged(format!("{} is too short", file.name())));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use slimcluster_core::machine::disk::{Bookmark, DiskError, Image};
+use slimcluster_core::situations::{Situation, sometimes_if};
 
 use super::draft::Draft;
 use super::files::{File, Folder, JOURNAL, MAIN_FILE, MANIFEST, number_of};
@@ -11,6 +12,7 @@ use super::manifest::{self, Manifest, Plan};
 use super::records::RecordWriter;
 use super::version::{Layer, Version};
 use crate::block::ZEROS;
+use crate::mutants::mutant;
 use crate::{PageError, Pages};
 
 /// Each read looks into all layers. Commands wait for the checkpoint while there are more.
@@ -21,6 +23,8 @@ const QUIET_UPKEEPS: u32 = 5;
 pub struct Store {
     pages: Arc<Pages>,
     open: Option<Open>,
+    /// The first checkpoint has met a full disk. The next attempt continues it: a new one would take more space.
+    opening: Option<Open>,
     /// The writers were told that the store cannot apply commands.
     has_trouble: bool,
 }
@@ -44,11 +48,14 @@ struct Running {
 
 impl Store {
     pub fn new(pages: Arc<Pages>) -> Self {
-        Store { pages, open: None, has_trouble: false }
+        Store { pages, open: None, opening: None, has_trouble: false }
     }
 
     pub fn open(&mut self, folder: &Arc<dyn Folder>) -> Result<Bookmark, DiskError> {
-        let open = Open::new(&self.pages, folder).inspect_err(|error| self.shut(error.clone().into()))?;
+        let open = self.try_open(folder).inspect_err(|error| match error {
+            DiskError::Full(_) => self.refuse(error.clone().into()),
+            _ => self.shut(error.clone().into()),
+        })?;
         self.pages.publish(&open.version, &[]);
         self.open = Some(open);
         self.with_open(|open, _| Bookmark::from_bytes(&open.version.position.bookmark))
@@ -76,7 +83,7 @@ impl Store {
     pub fn sync(&mut self) -> Result<(), DiskError> {
         self.with_open(|open, _| {
             open.running.as_ref().map(|running| running.journal.sync()).transpose()?;
-            open.journal.file.sync()?;
+            mutant!(JournalNotSynced skips open.journal.file.sync()?);
             open.version.main.folder.sync()
         })
     }
@@ -118,12 +125,21 @@ impl Store {
         let result = self.open.as_mut().map_or(Ok(()), |open| {
             open.finish_checkpoint(&self.pages)?;
             if open.journal.end > 0 {
-                open.begin_checkpoint(&self.pages)?;
+                mutant!(ClosedWithoutCheckpoint skips open.begin_checkpoint(&self.pages)?);
             }
             open.finish_checkpoint(&self.pages)
         });
         self.shut(stopped);
         result
+    }
+
+    fn try_open(&mut self, folder: &Arc<dyn Folder>) -> Result<Open, DiskError> {
+        let mut open = self.opening.take().map_or_else(|| Open::new(&self.pages, folder), Ok)?;
+        if let Err(error) = open.finish_checkpoint(&self.pages) {
+            self.opening = Some(open);
+            return Err(error);
+        }
+        Ok(open)
     }
 
     fn with_open<T>(&mut self, work: impl FnOnce(&mut Open, &Pages) -> Result<T, DiskError>) -> Result<T, DiskError> {
@@ -138,10 +154,15 @@ impl Store {
     }
 
     fn shut(&mut self, error: PageError) {
+        self.refuse(error);
+        self.pages.checkpoints.close();
+        (self.open, self.opening) = (None, None);
+    }
+
+    /// Ends all transactions. New ones get this error.
+    fn refuse(&mut self, error: PageError) {
         self.report(Some(error.clone()));
         self.pages.versions.close(error);
-        self.pages.checkpoints.close();
-        self.open = None;
     }
 
     fn report(&mut self, trouble: Option<PageError>) {
@@ -165,9 +186,7 @@ impl Open {
         let running = Some(Running { layers: version.layers.len(), journal: Arc::clone(&journal.file) });
         let (version, (quiet_upkeeps, next_to_verify, has_garbage)) = (Arc::new(version), Default::default());
         pages.checkpoints.begin(Arc::clone(&version), last_file);
-        let mut open = Open { version, journal, last_file, running, quiet_upkeeps, next_to_verify, has_garbage };
-        open.finish_checkpoint(pages)?;
-        Ok(open)
+        Ok(Open { version, journal, last_file, running, quiet_upkeeps, next_to_verify, has_garbage })
     }
 
     /// Takes the result of the running checkpoint, and begins the next one if it is due.
@@ -177,6 +196,7 @@ impl Open {
             if pages.checkpoints.is_running() && !pages.checkpoints.has_failed() && !is_overdue {
                 return Ok(());
             }
+            sometimes_if(is_overdue && pages.checkpoints.is_running(), Situation::CheckpointAwaited);
             self.finish_checkpoint(pages)?;
             pages.publish(&self.version, &[]);
         }

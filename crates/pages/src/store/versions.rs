@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, Weak};
 
 use slimcluster_core::machine::disk::DiskError;
+use slimcluster_core::situations::{Situation, sometimes};
 
 use super::{Spill, Version};
 use crate::PageError;
@@ -91,7 +92,10 @@ impl Pin {
         let reader = lock(&self.reader);
         let Pinned { version, saved } = reader.as_ref().map_err(|why| PageError::Expired(why))?;
         match saved.as_ref().map_or(Ok(false), |saved| saved.read(number, block)) {
-            Ok(true) => Ok(()),
+            Ok(true) => {
+                sometimes(Situation::SavedBlockRead);
+                Ok(())
+            }
             Ok(false) => Ok(version.read(number, block)?),
             Err(_) => Err(PageError::Expired("its temporary file is damaged")),
         }
@@ -115,7 +119,10 @@ impl OldReaders {
             let blocks_max = blocks_max.max(pinned.version.count() as usize);
             match pinned.save(numbers) {
                 Ok(count) if total + count <= blocks_max => total += count,
-                Ok(_) => *reader = Err("too much has changed since it began"),
+                Ok(_) => {
+                    sometimes(Situation::OldReaderEnded);
+                    *reader = Err("too much has changed since it began");
+                }
                 Err(_) => *reader = Err("the disk cannot hold it"),
             }
         }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use slimcluster_core::Instant;
+use slimcluster_core::situations::{Situation, sometimes_if};
 
 use super::Answers;
 use super::outgoing::{Group, Work};
@@ -11,6 +12,7 @@ use crate::answer::{Answer, Outcome};
 use crate::block::BlockMap;
 use crate::changes::{Blocks, Changes};
 use crate::command::CommitId;
+use crate::mutants::mutant;
 use crate::{Kind, PageError};
 
 /// No transaction begins while the pending ones fill this many commands.
@@ -129,6 +131,7 @@ impl Pending {
             Load::Nothing => {}
             Load::Chunk { count, end } => self.staged = (count, end),
             Load::Transactions(count) => {
+                sometimes_if(count > 1, Situation::CommitsGrouped);
                 self.base = self.transactions[count - 1].id;
                 self.finish(count, &Ok(()), answers);
                 self.commits += count as u64;
@@ -140,7 +143,7 @@ impl Pending {
     pub fn fail(&mut self, load: Load, error: &PageError, answers: &mut Answers) {
         self.failures += self.count() as u64;
         if let Load::Transactions(count) = load {
-            self.finish(count, &Err(error.clone()), answers);
+            mutant!(UnknownIsNotCommitted skips self.finish(count, &Err(error.clone()), answers));
         }
         self.finish(self.count(), &Err(error.for_unsent()), answers);
     }
@@ -164,6 +167,6 @@ impl Pending {
 
 impl Transaction {
     fn is_visible(&self) -> bool {
-        self.kind == Kind::Ordinary && matches!(self.changes.blocks, Blocks::Small(_))
+        (self.kind == Kind::Ordinary || mutant!(HiddenCommitSeen)) && matches!(self.changes.blocks, Blocks::Small(_))
     }
 }

@@ -7,6 +7,7 @@ use slimcluster_core::Instant;
 use crate::WriterId;
 use crate::command::{Action, Pass};
 use crate::ledger::Ledger;
+use crate::mutants::mutant;
 
 /// A holder begins transactions for this time, even if others wait.
 const SLICE: Duration = Duration::from_millis(10);
@@ -123,7 +124,7 @@ impl Token {
         }
         if !self.is_held() {
             let silence_max = if self.ledger.staged.is_some() { SILENCE_MAX_WHILE_STAGING } else { SILENCE_MAX };
-            let is_silent = now.since(self.silent_since) >= silence_max;
+            let is_silent = now.since(self.silent_since) >= silence_max && !mutant!(SilentHolderStays);
             return (is_silent && demand.has_waiters).then_some(Action::Take { activity: self.ledger.activity });
         }
         let needs_sign = if demand.is_writing {

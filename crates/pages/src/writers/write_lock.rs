@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use slimcluster_core::Instant;
+use slimcluster_core::situations::{Situation, sometimes};
 
 use super::Answers;
 use crate::PageError;
@@ -83,10 +84,11 @@ impl WriteLock {
         (id, answer)
     }
 
-    pub fn grant(&mut self, answers: &mut Answers) {
+    pub fn grant(&mut self, now: Instant, is_awaited_elsewhere: bool, answers: &mut Answers) {
         if let Some(Waiter { id, claim, patience, answer }) = self.waiters.pop_front() {
             let hold_max = if claim == Claim::Guess { GUESS_HOLD_MAX } else { patience.hold_max };
-            self.holder = Some(Holder { id, hold_max, awaited_since: None });
+            let awaited_since = (is_awaited_elsewhere || !self.waiters.is_empty()).then_some(now);
+            self.holder = Some(Holder { id, hold_max, awaited_since });
             answers.push((answer, Ok(())));
         }
     }
@@ -121,6 +123,7 @@ impl WriteLock {
         if let Some(Holder { hold_max, awaited_since, .. }) = self.holder.as_mut().filter(|_| is_awaited)
             && now.since(*awaited_since.get_or_insert(now)) >= *hold_max
         {
+            sometimes(Situation::SlowHolderRevoked);
             let why = PageError::TooSlow(*hold_max);
             self.revoke(why);
         }

@@ -14,6 +14,7 @@ use crate::answer::Answer;
 use crate::changes::Changes;
 use crate::command::{Action, CommitId};
 use crate::ledger::Ledger;
+use crate::mutants::mutant;
 use crate::{Figures, Kind, PageError, WriterId};
 
 /// A commit waits this long for the transactions behind it. A round costs as much work as several transactions.
@@ -60,7 +61,11 @@ impl Writers {
     }
 
     pub fn tip(&self, holder: LockId) -> Result<Tip, PageError> {
-        self.lock.check(holder).map(|()| self.pending.tip.clone())
+        self.lock.check(holder).map(|()| self.latest())
+    }
+
+    pub fn latest(&self) -> Tip {
+        self.pending.tip.clone()
     }
 
     pub fn confirm(&mut self, holder: LockId, patience: Patience) -> bool {
@@ -80,6 +85,7 @@ impl Writers {
         self.serial += 1;
         let is_unchanged = changes.count() == 0 && changes.bytes == self.pending.tip.bytes;
         let id = if is_unchanged { self.pending.tip.id } else { CommitId(self.token.own, self.serial) };
+        mutant!(EmptyCommitSkipsLog => if is_unchanged { return Ok((id, Answer::given(Ok(())))) });
         Ok((id, self.pending.push(now, id, changes, kind)))
     }
 
@@ -142,7 +148,9 @@ impl Writers {
         let Some(sent) = self.sent.take_if(|sent| sent.serial == serial) else { return };
         self.token.on_answer(now, None);
         self.paused_until = now + PAUSE_AFTER_FAILURE;
+        let kept = mutant!(LostCommitsKept).then(|| self.latest());
         self.discard(sent.load, error);
+        mutant!(LostCommitsKept => self.pending.tip = kept.unwrap_or_default());
         self.lock.refuse(&mut self.answers, |_| Some(error.for_unsent()));
     }
 
@@ -172,18 +180,20 @@ impl Writers {
         if self.is_busy() || !self.answers.is_empty() {
             self.token.on_needed(now);
         }
-        self.lock.revoke_if_slow(now, self.token.is_awaited());
+        mutant!(SlowHolderStays skips self.lock.revoke_if_slow(now, self.token.is_awaited()));
         let is_unanswered = self.sent.as_ref().is_some_and(|sent| now.since(sent.at) >= UNANSWERED_AFTER);
         self.lock.refuse(&mut self.answers, |waiter| match waiter.claim {
             _ if self.trouble.is_some() => self.trouble.clone(),
-            Claim::After(read) if read != self.pending.tip.id => Some(PageError::Outdated),
+            Claim::After(read) if read != self.pending.tip.id && !mutant!(OutdatedViewWritten) => {
+                Some(PageError::Outdated)
+            }
             _ if now < waiter.patience.deadline => None,
             _ if is_unanswered => Some(PageError::Unavailable("no majority has answered in time".to_owned())),
             _ => Some(PageError::Busy),
         });
         if self.can_grant(now) {
             self.token.on_transaction(now);
-            self.lock.grant(&mut self.answers);
+            self.lock.grant(now, self.token.is_awaited(), &mut self.answers);
         }
         std::mem::take(&mut self.answers)
     }

@@ -169,6 +169,7 @@ impl World {
         self.stats.changes = self.changes();
         self.records.searched.check()?;
         self.audit_on_disk()?;
+        self.audit_stores()?;
         self.workload.finish()
     }
 

@@ -94,6 +94,7 @@ impl World {
 
     pub(crate) fn on_submitted(&mut self, endpoint: Endpoint, request: RequestId, outcome: Outcome) -> Verdict {
         let on_disk = self.on_line_outcome(endpoint, request, &outcome);
+        let on_disk = on_disk.or_else(|| self.on_page_outcome(endpoint, request, &outcome));
         if let Some(verdict) = on_disk.or_else(|| self.on_answer(endpoint, request, &outcome)) {
             return verdict;
         }

@@ -15,6 +15,7 @@ use super::knobs::knobs;
 use crate::faults::breakage::Breakage;
 use crate::faults::budget::Budget;
 use crate::faults::one_fault::FaultClass;
+use crate::load::pages::PageParameters;
 use crate::special::gossip::act::Act;
 use crate::special::mishaps::mishap::Mishap;
 use crate::world::clock::SECOND;
@@ -53,6 +54,8 @@ pub enum Profile {
     Gossip,
     /// One mishap of operation, such as lost disks, and the way back from it.
     Mishaps,
+    /// A world with faults under load, whose machine on disk is the page store.
+    Pages,
 }
 
 impl Profile {
@@ -66,6 +69,8 @@ impl Profile {
         // These two have no phase of faults under load. With a larger share, a run would miss the medians of rule 43.
         (Profile::Gossip, "gossip", 4),
         (Profile::Mishaps, "mishaps", 4),
+        // `Plan::draw` gives the page store to worlds that were drawn with other profiles.
+        (Profile::Pages, "pages", 0),
     ];
 
     pub fn draw(rng: &mut Random) -> Self {
@@ -191,6 +196,8 @@ knobs! {
         backlog_bytes_max: usize = 64 << 20,
         /// The size of a piece of its image.
         piece_bytes: usize = 4_096,
+        /// The page store, if it is this machine.
+        pages: PageParameters = PageParameters::CALM,
         /// There is no failure detector: the members are a fixed list of addresses.
         static_members: bool = false,
         /// The maximum time for which a node stays down.
@@ -224,7 +231,7 @@ impl Parameters {
     pub fn draw(rng: &mut Random, profile: Profile) -> Self {
         match profile {
             Profile::Formation => Parameters::draw_formation(rng),
-            Profile::General => {
+            Profile::General | Profile::Pages => {
                 let parameters = Parameters::draw_general(rng);
                 // The operator may change the number of voters only where no disk is destroyed at the same time.
                 let destroyed_max = if rng.chance(1, 2) { parameters.destroyed_max } else { 0 };
@@ -254,6 +261,17 @@ impl Parameters {
         }
         let (backlog_bytes_max, piece_bytes) = (small(rng, 1_024, 16 * 1024, 64 << 20), log_uniform(rng, 256, 8_192));
         Parameters { has_disk_machine, backlog_bytes_max, piece_bytes: piece_bytes as usize, ..self }
+    }
+
+    /// Makes the page store the machine on disk.
+    pub fn with_pages(self, rng: &mut Random) -> Self {
+        let backlog_bytes_max = small(rng, 16 * 1024, 256 * 1024, 64 << 20);
+        let (piece_bytes, pages) = (log_uniform(rng, 2_048, 32_768) as usize, PageParameters::draw(rng));
+        Parameters { has_disk_machine: true, backlog_bytes_max, piece_bytes, pages, ..self }
+    }
+
+    pub fn has_pages(&self) -> bool {
+        self.has_disk_machine && self.pages.connections > 0
     }
 
     pub fn founders(&self) -> usize {
@@ -287,6 +305,7 @@ impl Parameters {
             (self.members > MEMBERS_MAX, format!("{} members, {MEMBERS_MAX} is the most", self.members)),
             (self.acts.len() > ACTS_MAX, format!("{} acts, {ACTS_MAX} is the most", self.acts.len())),
             (self.piece_bytes == 0 || self.backlog_bytes_max < 4, "no room for a machine on disk".to_owned()),
+            (!self.pages.is_possible(), format!("no page store can have {:?}", self.pages)),
             (self.keys == 0, "no registers".to_owned()),
             (self.faults_for > 3_600 * SECOND, format!("faults for {} us, an hour is the most", self.faults_for)),
         ];
@@ -485,7 +504,7 @@ pub fn draw_class(rng: &mut Random, class: FaultClass, profile: Profile, odds: u
         _ if class == FaultClass::PoisonCommand => rng.chance(1, 6),
         // These profiles are about destructive faults, so each of these classes is on in half of the worlds.
         Profile::Damage | Profile::Ruin if class.destroys() => rng.chance(1, 2),
-        Profile::General | Profile::Formation | Profile::Damage | Profile::Ruin => rng.chance(1, odds),
+        Profile::General | Profile::Formation | Profile::Damage | Profile::Ruin | Profile::Pages => rng.chance(1, odds),
     }
 }
 

@@ -110,6 +110,7 @@ impl World {
                     return Err(Violation::of("deadlines come", "one is still to come after a minute"));
                 }
                 self.check_no_problem_is_left()?;
+                self.check_stores_at_rest()?;
                 self.was_quiet = true;
                 self.enter(Phase::Settling);
                 self.after(LOOK, Event::Phase);

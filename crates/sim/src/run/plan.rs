@@ -54,11 +54,25 @@ struct Text {
 
 impl Plan {
     /// Draws the plan of a seed. A given `profile` (a family of worlds) replaces the one that the seed would draw.
+    ///
+    /// The page store goes to a quarter of the worlds under load that have no other machine on disk. With a given
+    /// profile, only [`Profile::Pages`] has it.
     pub fn draw(seed: u64, profile: Option<Profile>) -> Self {
         let mut rng = stream(seed, Concern::Parameters, 0);
         let drawn = Profile::draw(&mut rng);
-        let profile = profile.unwrap_or(drawn);
-        let parameters = Parameters::draw(&mut rng, profile).with_disk_machine(&mut stream(seed, Concern::OnDisk, 0));
+        let (given, has_load) = (profile, !matches!(drawn, Profile::Gossip | Profile::Mishaps));
+        let profile = match given {
+            Some(Profile::Pages) if !has_load => Profile::General,
+            Some(Profile::Pages) | None => drawn,
+            Some(other) => other,
+        };
+        let mut parameters =
+            Parameters::draw(&mut rng, profile).with_disk_machine(&mut stream(seed, Concern::OnDisk, 0));
+        let mut of_pages = stream(seed, Concern::Pages, 0);
+        let draws_pages = of_pages.chance(1, 4) && has_load && !parameters.has_disk_machine;
+        if given.map_or(draws_pages, |given| given == Profile::Pages) {
+            parameters = parameters.with_pages(&mut of_pages);
+        }
         let odds = draw_odds(&mut rng);
         let mut faults = Vec::new();
         for (number, (class, _, low, high)) in FaultClass::ALL.iter().enumerate() {
@@ -175,6 +189,8 @@ pub enum Concern {
     Strangers,
     /// Number 0: the parameters of a machine on disk. Others: its processes.
     OnDisk,
+    /// The parameters of a page store.
+    Pages,
 }
 
 /// Returns the random generator of one purpose. The generators are independent, so a plan that is made smaller keeps

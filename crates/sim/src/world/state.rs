@@ -2,7 +2,9 @@
 //!
 //! The methods here create a world and plan events. All other files build on them.
 
+use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::rc::Rc;
 
 use slimcluster_core::node::io::Input;
 use slimcluster_core::random::Random;
@@ -23,6 +25,7 @@ use crate::faults::strangers::Strangers;
 use crate::faults::trouble::Trouble;
 use crate::load::coordination::Records;
 use crate::load::on_disk::History;
+use crate::load::pages::Model;
 use crate::load::workload::{Build, Client, Workload};
 use crate::run::options::RunOptions;
 use crate::run::parameters::Parameters;
@@ -108,6 +111,7 @@ pub struct World {
     pub(crate) records: Records,
     /// The observations of the machines on disk.
     pub(crate) notebook: History,
+    pub(crate) page_model: Rc<RefCell<Model>>,
     /// Whether the state machines had a deadline then.
     pub(crate) had_deadline: bool,
     /// For each place: whether it has served a write and a read in this phase.
@@ -201,6 +205,7 @@ impl World {
             changes_before: 0,
             records: Records::default(),
             notebook: History::default(),
+            page_model: Rc::default(),
             had_deadline: false,
             next_media_check: 0,
             ends_before: u64::MAX,

@@ -59,6 +59,13 @@ fn a_world_of_swim_alone_gives_the_same_trace_twice() {
 }
 
 #[test]
+fn a_world_with_the_page_store_gives_the_same_trace_twice() {
+    let options = RunOptions { profile: Some(Profile::Pages), ..RunOptions::default() };
+    let run = || run_seed(8, options).unwrap_or_else(|failure| panic!("{failure}"));
+    assert_eq!(run(), run());
+}
+
+#[test]
 fn text_does_not_change_what_happens() {
     use slimcluster_sim::Detail;
     let run = |detail| run_seed(5, RunOptions::default().with_detail(detail)).map(|report| report.hash);

@@ -7,7 +7,9 @@ use slimcluster_core::node::io::{Input, Outcome, RequestId};
 use slimcluster_core::storage::Reply;
 use slimcluster_core::{Index, LogId};
 
-use super::notebook::Line;
+use super::copy::Users;
+use super::notebook::{Line, Seen};
+use super::watched::Shared;
 use crate::checkers::{Verdict, Violation};
 use crate::world::World;
 use crate::world::clock::MILLISECOND;
@@ -15,7 +17,7 @@ use crate::world::network::Endpoint;
 use crate::world::phase::Phase;
 
 /// The requests of these callers have numbers from here on. Those of the load are lower, those of coordination higher.
-const REQUESTS: u64 = 1 << 61;
+pub const REQUESTS: u64 = 1 << 61;
 /// The longest pause between two operations of a process.
 const THINK_MAX: u64 = 300 * MILLISECOND;
 /// A process begins no operation while this many have no outcome.
@@ -23,6 +25,7 @@ const ASKED_MAX: usize = 8;
 
 #[derive(Default)]
 pub(super) struct Callers {
+    pub seen: Shared<Seen>,
     last_request: u64,
     /// The operations that wait for the node, each with the time of its beginning.
     asked: BTreeMap<u64, (u64, Question)>,
@@ -49,20 +52,28 @@ enum Wait {
 impl World {
     /// Lets a process use its machine as long as there is load, and look after images and bookmarks until the end.
     pub(crate) fn use_disk_machine(&mut self, endpoint: Endpoint) {
-        // The clients of the load pause at the same times.
-        let has_load = match self.phase {
-            Phase::Majority => self.cut_from_leader.is_empty() && self.is_core[endpoint.place],
-            phase => matches!(phase, Phase::Faults | Phase::Healed),
-        };
+        let has_load = self.has_load_on_disk(endpoint);
         let Some(copy) = self.copy(endpoint) else { return };
-        let has_room = copy.callers.asked.len() < ASKED_MAX && !copy.backlog.is_crowded();
+        let has_room =
+            copy.callers().is_some_and(|callers| callers.asked.len() < ASKED_MAX) && !copy.backlog.is_crowded();
         let (pause, is_read, count) = (copy.rng.below(THINK_MAX), copy.rng.chance(1, 4), 1 + copy.rng.below(2));
         if has_load && has_room {
             (0..count).for_each(|_| self.begin_on_disk(endpoint, is_read));
         }
         self.maybe_fetch(endpoint);
         self.send_bookmark(endpoint);
-        self.later(pause, move |world| world.use_disk_machine(endpoint));
+        self.try_later(pause, move |world| {
+            world.use_disk_machine(endpoint);
+            world.run_program(endpoint)
+        });
+    }
+
+    /// The clients of the load pause at the same times.
+    pub(crate) fn has_load_on_disk(&self, endpoint: Endpoint) -> bool {
+        match self.phase {
+            Phase::Majority => self.cut_from_leader.is_empty() && self.is_core[endpoint.place],
+            phase => matches!(phase, Phase::Faults | Phase::Healed),
+        }
     }
 
     fn begin_on_disk(&mut self, endpoint: Endpoint, is_read: bool) {
@@ -71,10 +82,10 @@ impl World {
         let floor = (self.notebook.floor, self.notebook.acknowledged_through);
         let process = self.process(endpoint).filter(|process| !process.stopped);
         let Some(copy) = process.and_then(|process| process.on_disk.as_mut()) else { return };
-        let Some(commands) = copy.command(id) else { return };
-        copy.callers.last_request += 1;
-        let request = RequestId(REQUESTS | copy.callers.last_request);
-        copy.callers.asked.insert(request.0, (now, if is_read { Question::Read(floor) } else { Question::Line(id) }));
+        let Some((commands, callers)) = copy.command(id).zip(copy.callers()) else { return };
+        callers.last_request += 1;
+        let request = RequestId(REQUESTS | callers.last_request);
+        callers.asked.insert(request.0, (now, if is_read { Question::Read(floor) } else { Question::Line(id) }));
         let by_lease = self.parameters.is_by_lease(request);
         let input = if is_read { Input::Read { request, by_lease } } else { Input::Submit { request, commands } };
         self.deliver(endpoint, input);
@@ -82,7 +93,7 @@ impl World {
 
     /// Returns `None` if the request belongs to other callers.
     pub(crate) fn on_line_outcome(&mut self, at: Endpoint, request: RequestId, outcome: &Outcome) -> Option<Verdict> {
-        let callers = &mut self.copy(at)?.callers;
+        let callers = self.copy(at)?.callers()?;
         let (began, Question::Line(id)) = callers.asked.remove(&request.0)? else { return None };
         Some(match outcome {
             Outcome::Committed { index, reply, .. } if is_deferred(reply) => {
@@ -100,14 +111,17 @@ impl World {
     /// The host has reached the index of a read. Returns `None` if the request belongs to other callers.
     pub(crate) fn read_on_disk(&mut self, endpoint: Endpoint, request: RequestId) -> Option<Verdict> {
         let copy = self.copy(endpoint)?;
-        let (began, Question::Read(floor)) = copy.callers.asked.remove(&request.0)? else { return None };
-        copy.callers.waiting.push((began, Wait::Read(floor, copy.backlog.last())));
+        let last = copy.backlog.last();
+        let Some(callers) = copy.callers() else { return self.on_round(endpoint, request, true).map(Ok) };
+        let (began, Question::Read(floor)) = callers.asked.remove(&request.0)? else { return None };
+        callers.waiting.push((began, Wait::Read(floor, last)));
         Some(self.answer_on_disk(endpoint, Vec::new()))
     }
 
     pub(crate) fn give_up_read_on_disk(&mut self, endpoint: Endpoint, request: RequestId) {
-        if let Some(copy) = self.copy(endpoint) {
-            copy.callers.asked.remove(&request.0);
+        self.on_round(endpoint, request, false);
+        if let Some(callers) = self.copy(endpoint).and_then(|copy| copy.callers()) {
+            callers.asked.remove(&request.0);
         }
     }
 
@@ -115,7 +129,7 @@ impl World {
     pub(super) fn answer_on_disk(&mut self, endpoint: Endpoint, answers: Vec<Answer>) -> Verdict {
         let process = self.places[endpoint.place].process.as_mut();
         let Some(copy) = process.and_then(|process| process.on_disk.as_mut()) else { return Ok(()) };
-        let callers = &mut copy.callers;
+        let Users::Notebook(callers) = &mut copy.users else { return Ok(()) };
         callers.answers.extend(answers.into_iter().map(|Answer { index, reply }| (index, reply)));
         let Some(bookmark) = copy.replica.readable() else { return Ok(()) };
         let is_reached = |(_, wait): &mut (u64, Wait)| match wait {
@@ -129,12 +143,12 @@ impl World {
                 // A snapshot from the leader brings outcomes whose commands never reach the replica.
                 Wait::Line(line) => {
                     let reply = callers.answers.remove(&line.index).flatten();
-                    if reply.is_none() && !copy.seen.lock().has_skipped(line) {
+                    if reply.is_none() && !callers.seen.lock().has_skipped(line) {
                         return Err(Violation::of("true replies", format!("{line:?} was applied without an answer")));
                     }
                     self.notebook.on_answer(line, reply.as_deref())?;
                 }
-                Wait::Read(floor, _) => self.notebook.on_read(floor, &copy.seen.lock().lines)?,
+                Wait::Read(floor, _) => self.notebook.on_read(floor, &callers.seen.lock().lines)?,
             }
         }
         Ok(())
@@ -144,9 +158,13 @@ impl World {
     pub(crate) fn ask_on_disk(&mut self) {
         for place in 0..self.parameters.nodes {
             let Some(process) = &self.places[place].process else { continue };
-            let Some(Callers { asked, waiting, served, .. }) = process.on_disk.as_ref().map(|copy| &copy.callers)
-            else {
-                continue;
+            let Callers { asked, waiting, served, .. } = match process.on_disk.as_ref().map(|copy| &copy.users) {
+                Some(Users::Notebook(callers)) => callers,
+                Some(Users::Pages(program)) => {
+                    program.ask(self.phase_began);
+                    continue;
+                }
+                None => continue,
             };
             let unserved = served.iter().position(|began| *began < Some(self.phase_began));
             if let Some(kind) = unserved.filter(|_| asked.is_empty() && waiting.is_empty()) {
@@ -160,11 +178,15 @@ impl World {
         let mut first = None;
         self.places.iter().flat_map(|place| &place.process).find_map(|process| {
             let (name, copy) = (process.endpoint.place + 1, process.on_disk.as_ref()?);
-            let (Callers { asked, waiting, served, .. }, bookmark) = (&copy.callers, copy.replica.readable());
+            let (is_busy, served) = match &copy.users {
+                Users::Notebook(callers) => (!callers.asked.is_empty() || !callers.waiting.is_empty(), callers.served),
+                Users::Pages(program) => (program.is_busy(), program.served()),
+            };
+            let bookmark = copy.replica.readable();
             if !copy.is_current() || *first.get_or_insert(bookmark) != bookmark {
                 let (trouble, wanted) = (copy.replica.trouble(), copy.backlog.wanted());
                 Some(format!("n{name} has {bookmark:?} on disk, others {first:?}; {trouble:?}, it wants {wanted:?}"))
-            } else if !asked.is_empty() || !waiting.is_empty() {
+            } else if is_busy {
                 Some(format!("n{name} owes an answer of its machine on disk"))
             } else {
                 let is_unserved = served.iter().any(|began| *began < Some(self.phase_began));
@@ -176,6 +198,9 @@ impl World {
     pub(crate) fn audit_on_disk(&self) -> Verdict {
         let processes = self.places.iter().flat_map(|place| &place.process);
         let mut copies = processes.filter_map(|process| Some((process.endpoint.place, process.on_disk.as_ref()?)));
-        copies.try_for_each(|(place, copy)| self.notebook.audit(place, &copy.seen.lock().lines))
+        copies.try_for_each(|(place, copy)| match &copy.users {
+            Users::Notebook(callers) => self.notebook.audit(place, &callers.seen.lock().lines),
+            Users::Pages(_) => Ok(()),
+        })
     }
 }

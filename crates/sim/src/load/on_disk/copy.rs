@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use slimcluster_core::machine::disk::{Backlog, CODEC_DISK, Comparison, Deferred, Fetch, Replica, Trouble};
+use slimcluster_core::machine::disk::{
+    Backlog, CODEC_DISK, Comparison, Deferred, DiskMachine, Fetch, Replica, Trouble,
+};
 use slimcluster_core::machine::{Applied, Host, ReadableCommands};
 use slimcluster_core::node::io::{CommandKind, Commands};
 use slimcluster_core::random::Random;
@@ -11,9 +13,11 @@ use slimcluster_core::{Index, MachineId};
 
 use super::callers::Callers;
 use super::file::IncomingFile;
-use super::notebook::{Notebook, Shared};
+use super::notebook::Notebook;
+use super::watched::{Calls, Shared, Watched};
+use crate::load::pages::Program;
 use crate::run::parameters::Parameters;
-use crate::world::disk::SimDisk;
+use crate::world::disk::{Mounted, SimDisk};
 
 /// The name of the machine.
 const NOTEBOOK: &str = "notebook";
@@ -27,7 +31,7 @@ pub struct DiskCopy {
     /// The apply thread must ask the host for snapshots that have waited.
     pub concerns_host: bool,
     pub(super) comparison: Comparison,
-    pub(super) seen: Shared,
+    pub(super) calls: Shared<Calls>,
     pub(super) rng: Random,
     pub(super) is_woken: Arc<AtomicBool>,
     /// The next step of the replica, in virtual time.
@@ -37,34 +41,54 @@ pub struct DiskCopy {
     pub(super) is_fetching: bool,
     /// The last command of the image that arrives, or that has arrived and is not opened yet.
     pub(super) fetched: Option<Index>,
-    pub(super) callers: Callers,
+    pub(super) users: Users,
     machine: Option<MachineId>,
 }
 
+/// The callers of the machine.
+pub(super) enum Users {
+    Notebook(Callers),
+    Pages(Box<Program>),
+}
+
 impl DiskCopy {
-    /// Registers the machine with the host.
+    /// Registers a notebook with the host.
     pub fn new(host: &mut Host, disk: &SimDisk, parameters: &Parameters, mut rng: Random) -> Result<Self, String> {
-        let (disk, seen, is_woken) = (disk.mount(), Shared::default(), Arc::new(AtomicBool::new(true)));
+        let (disk, callers) = (disk.mount_resizable(), Callers::default());
+        let notebook = Notebook::new(Arc::clone(&disk), callers.seen.share(), rng.fork(0));
+        DiskCopy::register(host, disk, parameters, rng, Box::new(notebook), Users::Notebook(callers))
+    }
+
+    pub(super) fn register(
+        host: &mut Host,
+        disk: Arc<Mounted>,
+        parameters: &Parameters,
+        mut rng: Random,
+        machine: Box<dyn DiskMachine>,
+        users: Users,
+    ) -> Result<Self, String> {
+        let (calls, is_woken) = (Shared::default(), Arc::new(AtomicBool::new(true)));
         let flag = Arc::clone(&is_woken);
         let wake = Box::new(move || flag.store(true, Ordering::Relaxed));
         let backlog = Arc::new(Backlog::new(parameters.backlog_bytes_max, wake));
         let deferred = Deferred::new(Arc::clone(&backlog), ReadableCommands::of::<u64>(1), "pencil");
         host.register(NOTEBOOK, Box::new(deferred)).map_err(|error| error.to_string())?;
-        let notebook = Notebook::new(Arc::clone(&disk), seen.clone(), rng.fork(0));
+        let machine = Watched { machine, calls: calls.share() };
+        let incoming = IncomingFile { disk, is_cut: matches!(users, Users::Pages(_)) };
         Ok(DiskCopy {
-            replica: Replica::new(Box::new(notebook), Arc::clone(&backlog), Arc::default(), rng.next()),
-            fetch: Fetch::new(Arc::clone(&backlog), Box::new(IncomingFile(disk)), parameters.piece_bytes),
+            replica: Replica::new(Box::new(machine), Arc::clone(&backlog), Arc::default(), rng.next()),
+            fetch: Fetch::new(Arc::clone(&backlog), Box::new(incoming), parameters.piece_bytes),
             backlog,
             concerns_host: false,
             comparison: Comparison::default(),
-            seen,
+            calls,
             rng,
             is_woken,
             step_at: None,
             busy_until: 0,
             is_fetching: false,
             fetched: None,
-            callers: Callers::default(),
+            users,
             machine: None,
         })
     }
@@ -75,8 +99,12 @@ impl DiskCopy {
 
     /// The command that adds the line `id`. `None` until the log names the machine.
     pub fn command(&self, id: u64) -> Option<Commands> {
+        self.commands(&[&[NUMBER][..], &id.to_be_bytes()].concat())
+    }
+
+    pub fn commands(&self, bytes: &[u8]) -> Option<Commands> {
         let kind = CommandKind { machine: self.machine?, codec: CODEC_DISK, version: 1 };
-        Some(Commands::one(kind, &[&[NUMBER][..], &id.to_be_bytes()].concat()))
+        Some(Commands::one(kind, bytes))
     }
 
     /// Whether the state may be read, and has all commands that the host has passed on.
@@ -89,6 +117,15 @@ impl DiskCopy {
     }
 
     pub fn ids(&self) -> Vec<u64> {
-        self.seen.lock().lines.iter().map(|line| line.id).collect()
+        let Users::Notebook(callers) = &self.users else { return Vec::new() };
+        callers.seen.lock().lines.iter().map(|line| line.id).collect()
+    }
+
+    pub fn program(&mut self) -> Option<&mut Program> {
+        if let Users::Pages(program) = &mut self.users { Some(program) } else { None }
+    }
+
+    pub(super) fn callers(&mut self) -> Option<&mut Callers> {
+        if let Users::Notebook(callers) = &mut self.users { Some(callers) } else { None }
     }
 }

@@ -1,24 +1,26 @@
-//! The files of the notebook on a simulated disk. Each error of the disk becomes the error that the replica expects.
+//! The files of a machine on a simulated disk. Each error of the disk becomes the error that the replica expects.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use slimcluster_core::machine::disk::{DiskError, Incoming};
-use slimcluster_wal::{Disk, DiskFile};
+use slimcluster_wal::{Disk as _, DiskFile as _};
+
+use crate::world::disk::{Mounted, OpenFile};
 
 pub(super) const STATE: &str = "state";
-pub(super) const INCOMING: &str = "incoming";
-/// The simulated disk cannot shorten a file. These bytes end it instead, because no frame begins with them.
+pub const INCOMING: &str = "incoming";
+/// These bytes end the file of a notebook, because no frame begins with them.
 const END: [u8; 16] = [0; 16];
 
 #[derive(Clone)]
-pub(super) struct File(Arc<dyn DiskFile>);
+pub struct File(pub Arc<OpenFile>);
 
 impl File {
     /// Opens or creates a file. After a failed sync, the cache may hold bytes that the medium lacks, so it is dropped.
-    pub fn open(disk: &dyn Disk, name: &str) -> Result<Self, DiskError> {
-        let file = match disk.open(name) {
-            Err(error) if error.kind() == ErrorKind::NotFound => disk.create(name),
+    pub fn open(disk: &Mounted, name: &str) -> Result<Self, DiskError> {
+        let file = match disk.open_file(name) {
+            Err(error) if error.kind() == ErrorKind::NotFound => disk.create_file(name),
             opened => opened,
         };
         let file = File(file.map_err(full_or_failed)?);
@@ -30,9 +32,17 @@ impl File {
         self.0.drop_cache().map_err(full_or_failed)
     }
 
+    pub fn bytes(&self) -> Result<u64, DiskError> {
+        self.0.len().map_err(full_or_failed)
+    }
+
+    pub fn resize(&self, bytes: u64) -> Result<(), DiskError> {
+        self.0.resize(bytes as usize).map_err(full_or_failed)
+    }
+
     /// Returns fewer bytes at the end of the file.
     pub fn read(&self, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
-        let rest = self.0.len().map_err(full_or_failed)?.saturating_sub(offset);
+        let rest = self.bytes()?.saturating_sub(offset);
         let (mut bytes, mut done) = (vec![0; length.min(rest as usize)], 0);
         while done < bytes.len() {
             match self.0.read_at(&mut bytes[done..], offset + done as u64) {
@@ -61,7 +71,7 @@ impl File {
     }
 }
 
-pub(super) fn full_or_failed(error: io::Error) -> DiskError {
+pub fn full_or_failed(error: io::Error) -> DiskError {
     // Only the lack of a file descriptor has a number.
     if error.kind() == ErrorKind::StorageFull || error.raw_os_error().is_some() {
         DiskError::Full(error.to_string())
@@ -71,24 +81,28 @@ pub(super) fn full_or_failed(error: io::Error) -> DiskError {
 }
 
 /// Each call opens the file anew, because an import renames it.
-pub(super) struct IncomingFile(pub Arc<dyn Disk>);
+pub(super) struct IncomingFile {
+    pub disk: Arc<Mounted>,
+    /// The image ends with the file, and not with [`END`].
+    pub is_cut: bool,
+}
 
 impl Incoming for IncomingFile {
     fn read(&mut self, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
-        let read = File::open(&*self.0, INCOMING)?.read(offset, length);
+        let read = File::open(&self.disk, INCOMING)?.read(offset, length);
         if read.is_err() {
-            self.0.remove(INCOMING).map_err(full_or_failed)?;
+            self.disk.remove(INCOMING).map_err(full_or_failed)?;
         }
         read
     }
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        File::open(&*self.0, INCOMING)?.write(offset, bytes)
+        File::open(&self.disk, INCOMING)?.write(offset, bytes)
     }
 
     fn finish(&mut self, bytes: u64) -> Result<(), DiskError> {
-        let file = File::open(&*self.0, INCOMING)?;
-        file.write(bytes, &END)?;
+        let file = File::open(&self.disk, INCOMING)?;
+        if self.is_cut { file.resize(bytes) } else { file.write(bytes, &END) }?;
         file.sync()
     }
 }

@@ -3,16 +3,18 @@
 //! The file has one frame per batch: length, checksum, bookmark and lines. A checksum covers all frames so far. So a
 //! power loss takes a suffix of the batches. Nodes cut their batches differently, so their files differ.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use slimcluster_core::Index;
 use slimcluster_core::machine::disk::{Bookmark, DiskError, DiskMachine, Image, RawBatch};
 use slimcluster_core::random::Random;
 use slimcluster_core::storage::Reply;
-use slimcluster_core::{Index, Term};
-use slimcluster_wal::Disk;
+use slimcluster_wal::Disk as _;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::file::{File, INCOMING, STATE, full_or_failed};
+use super::watched::Shared;
+use crate::world::disk::Mounted;
 
 const BOOKMARK_BYTES: usize = 24;
 
@@ -28,9 +30,6 @@ pub(super) struct Seen {
     pub lines: Vec<Line>,
     /// The number of lines that the history has checked.
     pub checked: usize,
-    /// The last command of the last batch, until it is checked.
-    pub applied: Option<(Term, Index)>,
-    pub has_imported: bool,
     /// The last command of the state when it was opened.
     opened_at: Index,
 }
@@ -42,18 +41,9 @@ impl Seen {
     }
 }
 
-#[derive(Clone, Default)]
-pub(super) struct Shared(Arc<Mutex<Seen>>);
-
-impl Shared {
-    pub fn lock(&self) -> MutexGuard<'_, Seen> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 pub(super) struct Notebook {
-    disk: Arc<dyn Disk>,
-    seen: Shared,
+    disk: Arc<Mounted>,
+    seen: Shared<Seen>,
     rng: Random,
     /// `None` until the machine is open.
     pages: Option<Pages>,
@@ -68,7 +58,7 @@ struct Pages {
 }
 
 impl Notebook {
-    pub fn new(disk: Arc<dyn Disk>, seen: Shared, rng: Random) -> Self {
+    pub fn new(disk: Arc<Mounted>, seen: Shared<Seen>, rng: Random) -> Self {
         Notebook { disk, seen, rng, pages: None }
     }
 
@@ -79,7 +69,7 @@ impl Notebook {
 
 impl DiskMachine for Notebook {
     fn open(&mut self) -> Result<Bookmark, DiskError> {
-        let file = File::open(&*self.disk, STATE)?;
+        let file = File::open(&self.disk, STATE)?;
         self.disk.sync_directory().map_err(full_or_failed)?;
         let mut bytes = file.read(0, usize::MAX)?;
         let (mut end, mut checksum, mut bookmark, mut lines) = (0, 0, Bookmark::default(), Vec::new());
@@ -118,9 +108,7 @@ impl DiskMachine for Notebook {
         pages.file.write(pages.bytes.len() as u64, &frame)?;
         pages.bytes.extend(frame);
         pages.checksum = checksum;
-        let (mut seen, last) = (self.seen.lock(), batch.bookmark().last());
-        seen.lines.extend(lines);
-        seen.applied = Some((last.term, last.index));
+        self.seen.lock().lines.extend(lines);
         Ok(())
     }
 
@@ -135,7 +123,6 @@ impl DiskMachine for Notebook {
     fn import(&mut self) -> Result<(), DiskError> {
         self.disk.rename(INCOMING, STATE).map_err(full_or_failed)?;
         self.pages = None;
-        self.seen.lock().has_imported = true;
         Ok(())
     }
 

@@ -1,15 +1,18 @@
 //! The thread of the replica. As in production, it takes a step when its backlog wakes it, or when its time has come.
 
+use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use slimcluster_core::machine::Host;
 use slimcluster_core::machine::disk::Trouble;
 use slimcluster_core::node::io::Input;
-use slimcluster_core::{Index, Instant, LogId};
+use slimcluster_core::{Index, Instant};
 
-use super::copy::DiskCopy;
+use super::copy::{DiskCopy, Users};
 use crate::checkers::{Verdict, Violation};
 use crate::faults::states::Harm;
+use crate::load::pages::Program;
 use crate::run::plan::{Concern, stream};
 use crate::world::clock::SECOND;
 use crate::world::network::Endpoint;
@@ -17,12 +20,20 @@ use crate::world::{Place, World};
 
 /// A step makes about this many disk calls. A crash during a step comes before one of them.
 const CALLS_OF_A_STEP: u64 = 4;
+/// The same for a page store that opens, imports or finishes a checkpoint.
+const CALLS_OF_A_LONG_STEP: u64 = 64;
 
 impl World {
     /// `None` in a world without a machine on disk.
     pub(crate) fn new_copy(&self, endpoint: Endpoint, host: &mut Host) -> Result<Option<DiskCopy>, String> {
-        let rng = stream(self.seed, Concern::OnDisk, (endpoint.place as u64) << 32 | endpoint.start);
+        let mut rng = stream(self.seed, Concern::OnDisk, (endpoint.place as u64) << 32 | endpoint.start);
         let disk = &self.places[endpoint.place].state_disk;
+        if self.parameters.has_pages() {
+            let disk = disk.mount_resizable();
+            let program = Program::new(Arc::clone(&disk), Rc::clone(&self.page_model), &self.parameters, rng.fork(0));
+            let (machine, users) = (program.machine(), Users::Pages(Box::new(program)));
+            return DiskCopy::register(host, disk, &self.parameters, rng, machine, users).map(Some);
+        }
         self.parameters.has_disk_machine.then(|| DiskCopy::new(host, disk, &self.parameters, rng)).transpose()
     }
 
@@ -66,6 +77,8 @@ impl World {
 
     fn step_replica(&mut self, endpoint: Endpoint, at: u64) -> Verdict {
         let (now, time) = (self.now, self.time_on_disk(endpoint));
+        // This sets the clock of a page store.
+        self.program(endpoint);
         let (low, span) = self.parameters.write_latency;
         let is_slow = self.places[endpoint.place].trouble.slow_replica_until > now;
         let Some(process) = self.process(endpoint) else { return Ok(()) };
@@ -94,6 +107,7 @@ impl World {
             self.start_applying(endpoint);
         }
         self.plan_replica(endpoint, now);
+        self.on_store_step(endpoint)?;
         self.answer_on_disk(endpoint, step.answers)
     }
 
@@ -110,7 +124,13 @@ impl World {
     pub(crate) fn crash_replica(&mut self, endpoint: Endpoint) {
         let (time, disk) = (self.time_on_disk(endpoint), self.places[endpoint.place].state_disk.clone());
         let Some(copy) = self.copy(endpoint) else { return };
-        disk.crash_after(copy.rng.below(CALLS_OF_A_STEP));
+        let calls = if copy.program().is_some() { CALLS_OF_A_LONG_STEP } else { CALLS_OF_A_STEP };
+        disk.crash_after(copy.rng.below(calls));
+        if let Some(program) = copy.program() {
+            program.hurry_checkpoint();
+            // An import and the open after it are two steps.
+            copy.replica.step(time);
+        }
         copy.replica.step(time);
     }
 
@@ -119,17 +139,19 @@ impl World {
             return Ok(());
         };
         let Some(copy) = &mut process.on_disk else { return Ok(()) };
-        let (name, readable, mut seen) = (endpoint.place + 1, copy.replica.readable(), copy.seen.lock());
-        self.notebook.on_lines(endpoint.place, &mut seen)?;
+        let (name, readable, mut calls) = (endpoint.place + 1, copy.replica.readable(), copy.calls.lock());
+        if let Users::Notebook(callers) = &copy.users {
+            self.notebook.on_lines(endpoint.place, &mut callers.seen.lock())?;
+        }
         let durable = self.checkers.stores[endpoint.place].durable_log().last().0;
-        if let Some(applied) = seen.applied.take().map(|(term, index)| LogId::new(term, index))
+        if let Some(applied) = calls.applied.take()
             && (applied > durable || applied.index > durable.index)
         {
             let detail = format!("n{name} has applied {applied}, and its log is durable through {durable}");
             return Err(Violation::of("no state ahead of the log", detail));
         }
         let Some(bookmark) = readable else { return Ok(()) };
-        if std::mem::take(&mut seen.has_imported) {
+        if std::mem::take(&mut calls.has_imported) {
             let image = copy.fetched.take().unwrap_or_default();
             if bookmark.index() < image && harm.is_none() {
                 let detail = format!("n{name} has fetched an image with entry {image}, and opens {bookmark:?}");

@@ -61,6 +61,9 @@ impl World {
         self.trace.event(now, [51, endpoint.place as u64, peer as u64], || {
             format!("n{} fetches: {fetched:?}, next from n{}", endpoint.place + 1, peer + 1)
         });
+        if fetched == Some(Ok(Fetched::Whole)) {
+            self.maybe_crash_program(endpoint, 10_000);
+        }
         self.later(pause, move |world| world.ask_for_piece(endpoint, peer, asks));
     }
 

@@ -49,6 +49,12 @@ fn grow(file: &mut Arc<Vec<u8>>, length: usize) {
     }
 }
 
+fn shorten(file: &mut Arc<Vec<u8>>, length: usize) {
+    if file.len() > length {
+        *file = Arc::new(file[..length].to_vec());
+    }
+}
+
 /// Writes `bytes` at `offset`, and makes the file longer if necessary.
 fn put(file: &mut Arc<Vec<u8>>, bytes: &[u8], offset: usize) {
     grow(file, offset);
@@ -81,6 +87,14 @@ impl Content {
                 intended[from - start..to - start].copy_from_slice(&bytes[from - offset..to - offset]);
             }
         }
+    }
+
+    pub fn resize(&mut self, length: usize) {
+        if length > self.cache.len() {
+            self.write(&vec![0; length - self.cache.len()], self.cache.len());
+        }
+        shorten(&mut self.cache, length);
+        self.dirty.retain(|sector| sector * SECTOR_BYTES < length);
     }
 
     fn mark_dirty(&mut self, sectors: Range<usize>) {
@@ -121,7 +135,12 @@ impl Content {
             }
         }
         // The length is metadata. It becomes durable even if an earlier failed sync lost some of the data.
+        self.persist_length();
+    }
+
+    fn persist_length(&mut self) {
         grow(&mut self.medium, self.cache.len());
+        shorten(&mut self.medium, self.cache.len());
     }
 
     /// A failed sync marks every page clean, although only some reach the medium.
@@ -154,8 +173,8 @@ impl Content {
                 self.persist(sector, bytes);
             }
         }
-        if self.medium.len() < self.cache.len() && rng.chance(kept, MILLION) {
-            grow(&mut self.medium, self.cache.len());
+        if self.medium.len() != self.cache.len() && rng.chance(kept, MILLION) {
+            self.persist_length();
         }
         self.lost.clear();
         self.unreadable.values_mut().for_each(|is_cached| *is_cached = false);

@@ -81,6 +81,11 @@ impl SimDisk {
 
     /// Mounts the disk for a new process. Handles of earlier processes fail from now on.
     pub fn mount(&self) -> Arc<dyn Disk> {
+        self.mount_resizable()
+    }
+
+    /// The same, with the calls that a log does not need.
+    pub fn mount_resizable(&self) -> Arc<Mounted> {
         let mut state = self.state();
         state.mount += 1;
         (state.dead, state.failed, state.crash_after) = (false, false, None);
@@ -255,11 +260,10 @@ impl State {
         Ok((content, &mut self.rng))
     }
 
-    pub fn create(&mut self, name: &str) -> FileId {
+    pub fn create(&mut self) -> FileId {
         let id = FileId(self.next_file);
         self.next_file += 1;
         self.files.insert(id, Content::default());
-        self.names.add(name, id);
         id
     }
 
@@ -313,7 +317,7 @@ impl State {
         let growth = (offset + len).saturating_sub(old) as u64;
         let granted = growth.min(*space);
         *space -= granted;
-        let len = len - (growth - granted) as usize;
+        let len = len.saturating_sub((growth - granted) as usize);
         if growth > granted {
             self.injected.count("no-space");
         }

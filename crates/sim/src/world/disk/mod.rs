@@ -21,3 +21,4 @@ mod names;
 mod tests;
 
 pub use hardware::{DiskFaults, SimDisk, Stray};
+pub use mounted::{Mounted, OpenFile};

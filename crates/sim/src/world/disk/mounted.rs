@@ -7,12 +7,40 @@ use slimcluster_wal::{Disk, DiskFile};
 
 use super::hardware::{DiskFaults, FileId, MILLION, State, Survival, lock};
 
-pub(super) struct Mounted {
-    pub state: Arc<Mutex<State>>,
-    pub mount: u64,
+pub struct Mounted {
+    pub(super) state: Arc<Mutex<State>>,
+    pub(super) mount: u64,
 }
 
 impl Mounted {
+    pub fn open_file(&self, name: &str) -> io::Result<Arc<OpenFile>> {
+        let id = self.call(|state| {
+            state.take_descriptor()?;
+            state.names.find(name)
+        })?;
+        Ok(self.file(id))
+    }
+
+    pub fn create_file(&self, name: &str) -> io::Result<Arc<OpenFile>> {
+        let id = self.call(|state| {
+            state.take_descriptor()?;
+            if state.names.find(name).is_ok() {
+                return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{name} exists")));
+            }
+            if state.space == Some(0) {
+                return Err(no_space());
+            }
+            let id = state.create();
+            state.names.add(name, id);
+            Ok(id)
+        })?;
+        Ok(self.file(id))
+    }
+
+    pub fn create_unnamed(&self) -> io::Result<Arc<OpenFile>> {
+        Ok(self.file(self.call(|state| state.take_descriptor().map(|()| state.create()))?))
+    }
+
     /// Executes a call. Fails if the process is dead, or dies during this call.
     fn call<T>(&self, call: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let mut state = lock(&self.state);
@@ -22,7 +50,7 @@ impl Mounted {
         }
     }
 
-    fn file(&self, id: FileId) -> Arc<dyn DiskFile> {
+    fn file(&self, id: FileId) -> Arc<OpenFile> {
         Arc::new(OpenFile { mounted: Mounted { state: self.state.clone(), mount: self.mount }, id })
     }
 }
@@ -41,25 +69,11 @@ impl Disk for Mounted {
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let id = self.call(|state| {
-            state.take_descriptor()?;
-            state.names.find(name)
-        })?;
-        Ok(self.file(id))
+        Ok(self.open_file(name)?)
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let id = self.call(|state| {
-            state.take_descriptor()?;
-            if state.names.find(name).is_ok() {
-                return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{name} exists")));
-            }
-            if state.space == Some(0) {
-                return Err(no_space());
-            }
-            Ok(state.create(name))
-        })?;
-        Ok(self.file(id))
+        Ok(self.create_file(name)?)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -93,12 +107,23 @@ impl Disk for Mounted {
     }
 }
 
-struct OpenFile {
+pub struct OpenFile {
     mounted: Mounted,
     id: FileId,
 }
 
 impl OpenFile {
+    /// The new length is durable only after a sync. Growth takes no space, as in a sparse file.
+    pub fn resize(&self, len: usize) -> io::Result<()> {
+        self.mounted.call(|state| {
+            let (content, _) = state.file(self.id)?;
+            let freed = content.cache.len().saturating_sub(len);
+            content.resize(len);
+            state.space = state.space.map(|space| space + freed as u64);
+            Ok(())
+        })
+    }
+
     /// Returns how many of `len` bytes a read or write moves.
     fn moved(&self, len: usize) -> io::Result<usize> {
         let mut state = lock(&self.mounted.state);

@@ -232,7 +232,7 @@ impl World {
     }
 
     /// Crashes the process after `delay`, unless its faults have ended in the meantime.
-    fn crash_after(&mut self, delay: u64, endpoint: Endpoint, power_loss: bool) {
+    pub(crate) fn crash_after(&mut self, delay: u64, endpoint: Endpoint, power_loss: bool) {
         self.try_later(delay, move |world| {
             let dies = world.phase == Phase::Faults || world.places[endpoint.place].trouble.crash_loop > 0;
             if dies && world.process(endpoint).is_some() { world.restart(endpoint.place, power_loss) } else { Ok(()) }

@@ -75,7 +75,8 @@ impl World {
         match self.process(endpoint).filter(|process| process.is_stopping && process.stopped && !stands_still) {
             Some(process) => {
                 process.take_jobs();
-                self.finish_writing(endpoint)
+                self.finish_writing(endpoint)?;
+                self.close_store(endpoint)
             }
             None => Ok(()),
         }
