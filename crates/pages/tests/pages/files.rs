@@ -101,6 +101,15 @@ fn a_wrong_bit_in_any_file_is_noticed_or_harmless() {
     }
 }
 
+#[cfg(feature = "mutants")]
+#[test]
+#[should_panic(expected = "wrong bytes after")]
+fn a_wrong_bit_shows_the_mutant_that_verifies_no_block() {
+    use slimcluster_core::mutants::{Mutant, plant};
+    let _planted = plant(Some(Mutant::BlockNotVerified));
+    a_wrong_bit_in_any_file_is_noticed_or_harmless();
+}
+
 #[test]
 fn a_torn_journal_gives_an_earlier_version() {
     let specimen = Specimen::new();

@@ -36,6 +36,8 @@ pub fn home(mutant: Mutant) -> Home {
             Home::Test("cargo test -p slimcluster-core --features mutants --test protocols -- mutant")
         }
         _ if mutant.name().starts_with("swim-") => Home::Worlds(Profile::Gossip),
+        // Few worlds damage a block that is read before it is written again.
+        Mutant::BlockNotVerified => Home::Test("cargo test -p slimcluster-pages --features mutants -- mutant"),
         _ if mutant.name().starts_with("pages-") => Home::Worlds(Profile::Pages),
         Mutant::GapUnreported | Mutant::MessageRepeated => Home::Worlds(Profile::Gossip),
         // These mutants show only if a log contains a command twice, and only a log made by hand does.
