@@ -108,7 +108,8 @@ enum Command {
     },
     /// Takes one state machine on disk out of a backup. For a database, the result is a file that `sqlite3` opens.
     Extract {
-        /// The file that `slimcluster backup` has written.
+        /// The file that `slimcluster backup` has written. For a database of slimcluster-vfs, this may also be the data
+        /// directory of a stopped node, which stays unchanged.
         #[arg(value_parser = values::path())]
         backup: PathBuf,
         /// The name of the database or state machine.

@@ -44,5 +44,5 @@ pub use error::PageError;
 pub use limits::Limits;
 pub use pages::{Figures, Host, Pages};
 pub use slimcluster_core::Instant;
-pub use store::{Draft, File, Folder, MAIN_FILE, StdFile, StdFolder, Store, bytes_in_image};
+pub use store::{Draft, File, Folder, MAIN_FILE, PlainCopy, StdFile, StdFolder, StoppedStore, Store, bytes_in_image};
 pub use writers::Patience;

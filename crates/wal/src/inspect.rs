@@ -68,10 +68,17 @@ pub fn inspect(disk: Arc<dyn Disk>, visit: &mut dyn FnMut(Seen<'_>)) -> Result<I
 
 /// Like [`inspect`], for the store that a node would use. During a repair, that is the one beside the damaged store.
 pub fn inspect_usable(disk: Arc<dyn Disk>) -> Result<Inspection, WalError> {
+    in_usable_store(disk, |store| inspect_store(store, &mut |_| {}))
+}
+
+pub(crate) fn in_usable_store<T>(
+    disk: Arc<dyn Disk>,
+    read: fn(&Directory) -> Result<T, WalError>,
+) -> Result<T, WalError> {
     let Stores { in_use, next, .. } = Stores::lock(disk)?;
     let mut result = Err(WalError::NoStore { directory: next.path() });
     for store in &in_use {
-        result = inspect_store(store, &mut |_| {});
+        result = read(store);
         if !matches!(result, Err(WalError::Damaged(_))) {
             break;
         }
@@ -79,13 +86,18 @@ pub fn inspect_usable(disk: Arc<dyn Disk>) -> Result<Inspection, WalError> {
     result
 }
 
-fn inspect_store(directory: &Directory, visit: &mut dyn FnMut(Seen<'_>)) -> Result<Inspection, WalError> {
+pub(crate) fn files_of_store(directory: &Directory) -> Result<Vec<String>, WalError> {
     let names = directory.list()?;
     let is_ours =
         |name: &String| segment::number(name).is_some() || [identity::NAME, hard_state::NAME].contains(&name.as_str());
     if !names.iter().any(is_ours) {
         return Err(WalError::NoStore { directory: directory.path() });
     }
+    Ok(names)
+}
+
+fn inspect_store(directory: &Directory, visit: &mut dyn FnMut(Seen<'_>)) -> Result<Inspection, WalError> {
+    let names = files_of_store(directory)?;
     let mut ends: Vec<(u64, u64)> = Vec::new();
     let found = recovery::find(directory, &names, 0, &mut |seen| {
         if let Seen::Record { segment, offset, bytes, .. } = seen {

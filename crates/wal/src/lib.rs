@@ -53,6 +53,7 @@ mod wal;
 
 pub mod backup;
 mod force_new_cluster;
+mod history;
 mod inspect;
 mod recovery;
 mod replay;
@@ -62,6 +63,7 @@ mod states;
 pub use disk::{Disk, DiskFile};
 pub use error::{Damage, WalError};
 pub use force_new_cluster::{RecoverError, give_up, make_only_voter, recover};
+pub use history::History;
 pub use inspect::{Inspection, Seen, SegmentSummary, inspect, inspect_usable};
 pub use label::Labeller;
 pub use machine_files::{FolderLock, MachineFiles, disk_error};

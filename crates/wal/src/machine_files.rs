@@ -97,7 +97,8 @@ impl MachineFiles {
         self.own.with_extension("incoming")
     }
 
-    pub(crate) fn image(&self) -> PathBuf {
+    /// The file to import, which may not exist.
+    pub fn image(&self) -> PathBuf {
         self.own.with_extension("import")
     }
 

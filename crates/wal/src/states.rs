@@ -17,8 +17,11 @@ use crate::{MachineFiles, disk_error, snapshots, stores};
 pub struct StateOnDisk {
     pub name: String,
     pub agreement: Agreement,
-    files: MachineFiles,
+    pub files: MachineFiles,
     label: Label,
+    /// The last command that the snapshot covers.
+    needed: LogId,
+    log: LogSummary,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +86,7 @@ pub(crate) fn examine(directory: &Directory, names: &[String], found: &Contents)
             None => Agreement::Unlabelled,
             Some(flaw) => Agreement::Flawed(flaw),
         };
-        states.push(StateOnDisk { name, agreement, files, label: label.unwrap_or_default() });
+        states.push(StateOnDisk { name, agreement, files, label: label.unwrap_or_default(), needed, log: log.clone() });
     }
     Ok(states)
 }
@@ -113,10 +116,8 @@ fn flaw(
         Some(Flaw::Damaged(reason.clone()))
     } else if is_about_other_files {
         Some(Flaw::InTransfer)
-    } else if last < needed {
-        Some(Flaw::Behind { last: last.index, needed: needed.index })
-    } else if last > log.base() && log.term_at(last.index) != Some(last.term) {
-        Some(Flaw::Ahead(last.index))
+    } else if let Some(flaw) = flaw_of_position(last, needed, log) {
+        Some(flaw)
     } else {
         // A machine may replace its files by others, as a compaction does.
         let has_new_file = present.iter().any(|(name, bytes)| *bytes > 0 && !label.files.contains(name));
@@ -125,7 +126,28 @@ fn flaw(
     })
 }
 
+fn flaw_of_position(last: LogId, needed: LogId, log: &LogSummary) -> Option<Flaw> {
+    if last < needed {
+        return Some(Flaw::Behind { last: last.index, needed: needed.index });
+    }
+    (last > log.base() && log.term_at(last.index) != Some(last.term)).then_some(Flaw::Ahead(last.index))
+}
+
 impl StateOnDisk {
+    /// Judges the state again, for a caller that can read its files. `found` is their last command, or their damage.
+    pub fn judge_by_files(&mut self, found: Result<LogId, String>) {
+        // Sound files do not disprove the label, because the node may have found that they differ from other replicas.
+        let flaw = match self.label.damage.clone().map_or(found, Err) {
+            Ok(last) => flaw_of_position(last, self.needed, &self.log),
+            Err(reason) => Some(Flaw::Damaged(reason)),
+        };
+        self.agreement = match flaw {
+            None => Agreement::Agrees,
+            Some(_) if self.needed == LogId::default() => Agreement::Rebuildable,
+            Some(flaw) => Agreement::Flawed(flaw),
+        };
+    }
+
     /// Prepares the state for a log that ends with `last`, and continues in `term`.
     pub(crate) fn prepare(&self, last: LogId, term: Term) -> Result<(), DiskError> {
         let prepared = if self.agreement == Agreement::Rebuildable {

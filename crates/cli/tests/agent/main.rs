@@ -3,6 +3,7 @@
 mod commands;
 mod contract;
 mod damage;
+mod databases;
 mod edge;
 mod etcd;
 mod health;

@@ -275,7 +275,7 @@ async fn problem(cluster: &Cluster, text: &str) {
     until(text, || format!("{:?}", cluster.status().problems).contains(text)).await;
 }
 
-async fn until(what: &str, holds: impl Fn() -> bool) {
+pub async fn until(what: &str, holds: impl Fn() -> bool) {
     let wait = async {
         while !holds() {
             tokio::time::sleep(LOOK_INTERVAL).await;

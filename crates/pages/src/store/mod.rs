@@ -18,7 +18,7 @@
 //! 4. A start appends to no old journal or manifest. Their ends may be torn, or only in the cache.
 //!
 //! Reading order: `files`, `version`, `block_file`, `versions` (the readers), `spill`, `store`, `draft`, `journal`,
-//! `checkpoint`, `manifest`, `records`, `image`, `std_files`.
+//! `checkpoint`, `manifest`, `records`, `image`, `std_files`. Only tools use `stopped` and `plain_copy`.
 
 mod block_file;
 mod checkpoint;
@@ -27,9 +27,11 @@ mod files;
 mod image;
 mod journal;
 mod manifest;
+mod plain_copy;
 mod records;
 mod spill;
 mod std_files;
+mod stopped;
 #[allow(clippy::module_inception)]
 mod store;
 mod version;
@@ -39,8 +41,10 @@ pub(crate) use checkpoint::Checkpoints;
 pub use draft::Draft;
 pub use files::{File, Folder, MAIN_FILE};
 pub use image::bytes_in_image;
+pub use plain_copy::PlainCopy;
 pub(crate) use spill::Spill;
 pub use std_files::{StdFile, StdFolder};
+pub use stopped::StoppedStore;
 pub use store::Store;
 pub(crate) use version::Version;
 pub(crate) use versions::{Pin, Versions};

@@ -1,30 +1,18 @@
-//! `slimcluster recover`, `backup`, `restore` and `extract`: a cluster continues from one surviving store or a file.
+//! `slimcluster recover`: compares the surviving stores, and makes the best one the only voter.
 
-use std::cell::Cell;
-use std::fmt::Display;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use rand::TryRng as _;
-use rand::rngs::SysRng;
+use slimcluster_core::machine::disk::DiskError;
 use slimcluster_core::raft::Configuration;
 use slimcluster_core::storage::{Identity, Phase};
-use slimcluster_core::types::StoreId;
-use slimcluster_core::{ClusterUuid, LogId, NodeId, WallTime};
-use slimcluster_wal::backup::{Backup, Progress};
+use slimcluster_core::{ClusterUuid, LogId, NodeId};
+use slimcluster_pages::StoppedStore;
 use slimcluster_wal::{
-    Agreement, Disk, FreshIds, Inspection, Options, StateOnDisk, StdDisk, Wal, WalError, give_up, inspect_usable,
+    Agreement, Disk, Inspection, Options, StateOnDisk, StdDisk, Wal, WalError, give_up, inspect_usable,
 };
-use tempfile::NamedTempFile;
 
-use crate::node::{Failure, Node};
-
-/// A scheduled backup must not hang forever.
-const BACKED_UP_WITHIN: Duration = Duration::from_secs(3_600);
-const SHOW_EVERY: Duration = Duration::from_secs(2);
-const STEP_BYTES: u64 = 4 << 20;
+use super::{cannot, continue_alone, fresh_ids, said};
 
 /// A sound store of a node. Its directory stays locked.
 struct Survivor {
@@ -115,12 +103,25 @@ fn examine(directory: &Path, is_dry_run: bool) -> Result<(Option<Survivor>, Stri
         return Ok((None, "a new node without data".to_owned()));
     };
     let (last, configuration) = (log.last(), log.configuration_at(log.last().index).clone());
-    let survivor = Survivor { disk, identity, uuid, last, configuration, states: states? };
+    let mut states = states?;
+    states.iter_mut().try_for_each(verify_database)?;
+    let survivor = Survivor { disk, identity, uuid, last, configuration, states };
     let (name, cluster) = (survivor.name().unwrap_or("a new node"), &survivor.identity.cluster_id);
     let (LogId { index, term }, voters) = (last, survivor.voters(|_| true));
     let holds = format!("{name} of {cluster:?}, with the entries up to {index} (term {term}); the voters are {voters}");
     let states: String = survivor.states.iter().map(describe).collect();
     Ok((Some(survivor), holds + &states))
+}
+
+/// Judges a database of slimcluster-vfs by its files. Only the label tells anything about other machines.
+fn verify_database(state: &mut StateOnDisk) -> Result<(), String> {
+    match StoppedStore::open(&state.files, &std::env::temp_dir()) {
+        Ok(None) => {}
+        Ok(Some(store)) => state.judge_by_files(Ok(store.last)),
+        Err(DiskError::Damaged(reason)) => state.judge_by_files(Err(reason)),
+        Err(error) => return Err(format!("cannot verify the database {:?}: {error}", state.name)),
+    }
+    Ok(())
 }
 
 fn describe(state: &StateOnDisk) -> String {
@@ -155,97 +156,4 @@ impl Survivor {
         names.sort_unstable();
         names.join(", ")
     }
-}
-
-pub fn backup(node: &Node, file: &Path) -> Result<String, Failure> {
-    let unwritten = |error| cannot("write", file, error);
-    let folder = folder_of(file);
-    let mut new = NamedTempFile::new_in(folder).map_err(unwritten)?;
-    let body = node.stream("/admin/backup", "application/octet-stream", Some(BACKED_UP_WITHIN))?;
-    let (total, show) = (body.content_length().unwrap_or(0), progress("received"));
-    let (mut body, mut bytes) = (body.into_reader(), 0);
-    loop {
-        let copied = std::io::copy(&mut body.by_ref().take(STEP_BYTES), &mut new);
-        match copied.map_err(|error| cannot("complete", file, error))? {
-            0 => break,
-            more => bytes += more,
-        }
-        show(bytes, total);
-    }
-    new.as_file().sync_all().map_err(unwritten)?;
-    let head = Backup::open_with(new.path(), progress("verified")).map_err(said)?.head;
-    new.persist(file).map_err(|error| unwritten(error.error))?;
-    std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(unwritten)?;
-    let (file, index) = (file.display(), head.baseline.last.index);
-    Ok(format!("{file} holds the state of {:?} after entry {index}, in {bytes} bytes\n", head.cluster_id))
-}
-
-pub fn restore(file: &Path, directory: &Path) -> Result<String, String> {
-    let backup = Backup::open_with(file, progress("read")).map_err(said)?;
-    let disk = StdDisk::open(directory).map_err(|error| cannot("open", directory, error))?;
-    let wal = backup.restore(Arc::new(disk), fresh_ids()?).map_err(said)?;
-    let (directory, index) = (directory.display().to_string(), backup.head.baseline.last.index);
-    let next_steps = continue_alone(wal, &[], &backup.head.name, &directory)?;
-    Ok(format!("{directory} holds the state of {:?} after entry {index}.\n{next_steps}", backup.head.cluster_id))
-}
-
-pub fn extract(backup: &Path, machine: &str, file: &Path) -> Result<String, String> {
-    let path = backup.display();
-    let backup = Backup::open_with(backup, progress("read")).map_err(said)?;
-    let names = backup.machines_on_disk();
-    if !names.contains(&machine) {
-        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-        return Err(format!("{path} has no state machine on disk that is named {machine:?}; it has {names}"));
-    }
-    let unwritten = |error| cannot("write", file, error);
-    let mut new = NamedTempFile::new_in(folder_of(file)).map_err(unwritten)?;
-    backup.extract(machine, &mut new).map_err(said)?;
-    new.as_file().sync_all().map_err(unwritten)?;
-    // Files beside an existing database, such as its WAL, would spoil the new one.
-    new.persist_noclobber(file).map_err(|error| unwritten(error.error))?;
-    Ok(format!("{} holds the state of {machine:?} after entry {}\n", file.display(), backup.head.baseline.last.index))
-}
-
-fn folder_of(file: &Path) -> &Path {
-    file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
-}
-
-/// Says on standard error how far long work has come.
-fn progress(verb: &'static str) -> Progress {
-    let shown = Cell::new(Instant::now());
-    Box::new(move |bytes, of| {
-        if shown.get().elapsed() >= SHOW_EVERY {
-            shown.set(Instant::now());
-            eprintln!("{verb} {} of {} MiB", bytes >> 20, of.max(bytes) >> 20);
-        }
-    })
-}
-
-/// Makes the store the only voter. Returns the next steps of the operator.
-fn continue_alone(mut wal: Wal, states: &[StateOnDisk], name: &str, directory: &str) -> Result<String, String> {
-    let now = WallTime(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let uuid = slimcluster_wal::recover(&mut wal, states, NodeId(random()?), name, now).map_err(said)?;
-    Ok(format!(
-        "{directory} is now the only voter of the cluster {uuid}.\n\
-         Start a node with it first, then the others with empty directories. They join by themselves.\n\
-         Each node of the former cluster stops when it meets this one, even if that cluster still works.\n"
-    ))
-}
-
-fn fresh_ids() -> Result<FreshIds, String> {
-    Ok(FreshIds { node: NodeId(random()?), store: StoreId(random()?) })
-}
-
-fn random() -> Result<u128, String> {
-    let mut bytes = [0; 16];
-    SysRng.try_fill_bytes(&mut bytes).map_err(|error| format!("the system gives no random numbers: {error}"))?;
-    Ok(u128::from_le_bytes(bytes))
-}
-
-fn cannot(verb: &str, path: &Path, error: std::io::Error) -> String {
-    format!("cannot {verb} {}: {error}", path.display())
-}
-
-fn said(error: impl Display) -> String {
-    error.to_string()
 }

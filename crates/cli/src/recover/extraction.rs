@@ -1,0 +1,115 @@
+//! `slimcluster extract`: one state on disk becomes an ordinary file.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use slimcluster_core::Index;
+use slimcluster_core::machine::disk::DiskError;
+use slimcluster_core::machine::{Codec as _, MessagePack};
+use slimcluster_pages::{MAIN_FILE, PlainCopy, StdFile, StdFolder, StoppedStore, bytes_in_image};
+use slimcluster_wal::backup::Backup;
+use slimcluster_wal::{Agreement, Flaw, History, StateOnDisk, StdDisk, WalError};
+use tempfile::NamedTempFile;
+
+use super::replay::for_each_command;
+use super::{cannot, folder_of, progress, said};
+
+const OTHER_SOURCE: &str = "Name the directory of another node, or a backup";
+
+/// `source` is a backup or a data directory.
+pub fn extract(source: &Path, machine: &str, file: &Path) -> Result<String, String> {
+    let unwritten = |error| cannot("write", file, error);
+    let mut new = NamedTempFile::new_in(folder_of(file)).map_err(unwritten)?;
+    let (last, note) = if source.is_dir() {
+        let note = "Other nodes may have later entries, and the last ones here may not have been committed.\n";
+        (from_directory(source, machine, new.path())?, note)
+    } else {
+        (from_backup(source, machine, &mut new)?, "")
+    };
+    // Files beside an existing database, such as its WAL, would spoil the new one.
+    new.persist_noclobber(file).map_err(|error| unwritten(error.error))?;
+    fs::File::open(folder_of(file)).and_then(|folder| folder.sync_all()).map_err(unwritten)?;
+    Ok(format!("{} holds the state of {machine:?} after entry {last}\n{note}", file.display()))
+}
+
+fn from_backup(path: &Path, machine: &str, new: &mut NamedTempFile) -> Result<Index, String> {
+    let backup = Backup::open_with(path, progress("read")).map_err(said)?;
+    position_of(machine, &backup.machines_on_disk(), path)?;
+    backup.extract(machine, &mut *new).map_err(said)?;
+    let unwritten = |error| cannot("write", new.path(), error);
+    if let Some(bytes) = StdFile::open(new.path()).and_then(|image| bytes_in_image(&image)).map_err(said)? {
+        new.as_file().set_len(bytes).map_err(unwritten)?;
+    }
+    new.as_file().sync_all().map_err(unwritten)?;
+    Ok(backup.head.baseline.last.index)
+}
+
+/// Replaces the file `new` by the database, with the commands that only the log has.
+fn from_directory(directory: &Path, machine: &str, new: &Path) -> Result<Index, String> {
+    let unwritten = |error| cannot("write", new, error);
+    let history = open(directory)?;
+    let states = history.states.as_ref()?;
+    let names: Vec<&str> = states.iter().map(|state| state.name.as_str()).collect();
+    let state = states[position_of(machine, &names, directory)?].clone();
+    let private = Permissions::from_mode(0o700);
+    let scratch = tempfile::Builder::new().permissions(private).tempdir_in(folder_of(new)).map_err(unwritten)?;
+    let (store, is_ahead) = beginning(state, history.last, scratch.path())?;
+    let mut copy = PlainCopy::new(StdFolder::open(scratch.path()).map_err(said)?, store.as_ref()).map_err(said)?;
+    let stored = store.map_or(Index(0), |store| store.last.index);
+    if !is_ahead {
+        let apply = |bytes: &[u8]| copy.apply(MessagePack.decode(bytes).map_err(said)?).map_err(said);
+        for_each_command(&history, machine, stored, apply)?;
+    }
+    copy.finish().map_err(said)?;
+    let finished = scratch.path().join(MAIN_FILE);
+    fs::set_permissions(&finished, Permissions::from_mode(0o600)).map_err(unwritten)?;
+    fs::rename(finished, new).map_err(unwritten)?;
+    Ok(if is_ahead { stored } else { history.last })
+}
+
+fn open(directory: &Path) -> Result<History, String> {
+    let disk = StdDisk::open_read_only(directory).map_err(|error| cannot("open", directory, error))?;
+    History::open(Arc::new(disk)).map_err(|error| match error {
+        WalError::InUse { directory } => {
+            format!("{directory} is in use by a node: stop it, or run `slimcluster backup` and extract from that file")
+        }
+        WalError::Damaged(damage) => format!("the log is not usable, because {damage}. {OTHER_SOURCE}"),
+        error => said(error),
+    })
+}
+
+/// The store to copy, and whether it is ahead of the log with this `end`. Without a store, the log has all commands.
+fn beginning(mut state: StateOnDisk, end: Index, scratch: &Path) -> Result<(Option<StoppedStore>, bool), String> {
+    let name = state.name.clone();
+    let found = match StoppedStore::open(&state.files, scratch) {
+        Ok(Some(store)) => Ok(store),
+        Err(DiskError::Damaged(reason)) => Err(reason),
+        Err(error) => return Err(said(error)),
+        Ok(None) => {
+            return Err(format!(
+                "{name:?} is no database of slimcluster-vfs, or its files are lost: start the cluster, run \
+                 `slimcluster backup`, and extract from that file"
+            ));
+        }
+    };
+    state.judge_by_files(found.as_ref().map(|store| store.last).map_err(String::clone));
+    match state.agreement {
+        Agreement::Agrees | Agreement::Unlabelled => Ok((Some(found?), false)),
+        // The image of another node has only committed commands.
+        Agreement::Flawed(Flaw::Ahead(_)) => Ok((Some(found?), true)),
+        Agreement::Rebuildable => match found {
+            Ok(store) if store.last.index > end => Ok((Some(store), true)),
+            _ => Ok((None, false)),
+        },
+        Agreement::Flawed(flaw) => Err(format!("the state of {name:?} on disk {flaw}. {OTHER_SOURCE}")),
+    }
+}
+
+fn position_of(machine: &str, names: &[&str], source: &Path) -> Result<usize, String> {
+    names.iter().position(|name| *name == machine).ok_or_else(|| {
+        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        format!("{} has no state machine on disk that is named {machine:?}; it has {names}", source.display())
+    })
+}

@@ -1,0 +1,68 @@
+//! `slimcluster recover`, `backup`, `restore` and `extract`: the data continues from one surviving store or a file.
+
+mod backups;
+mod extraction;
+mod replay;
+mod survivors;
+
+use std::cell::Cell;
+use std::fmt::Display;
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use rand::TryRng as _;
+use rand::rngs::SysRng;
+use slimcluster_core::types::StoreId;
+use slimcluster_core::{NodeId, WallTime};
+use slimcluster_wal::backup::Progress;
+use slimcluster_wal::{FreshIds, StateOnDisk, Wal};
+
+pub use backups::{backup, restore};
+pub use extraction::extract;
+pub use survivors::recover;
+
+const SHOW_EVERY: Duration = Duration::from_secs(2);
+
+fn folder_of(file: &Path) -> &Path {
+    file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
+}
+
+/// Says on standard error how far long work has come.
+fn progress(verb: &'static str) -> Progress {
+    let shown = Cell::new(Instant::now());
+    Box::new(move |bytes, of| {
+        if shown.get().elapsed() >= SHOW_EVERY {
+            shown.set(Instant::now());
+            eprintln!("{verb} {} of {} MiB", bytes >> 20, of.max(bytes) >> 20);
+        }
+    })
+}
+
+/// Makes the store the only voter. Returns the next steps of the operator.
+fn continue_alone(mut wal: Wal, states: &[StateOnDisk], name: &str, directory: &str) -> Result<String, String> {
+    let now = WallTime(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let uuid = slimcluster_wal::recover(&mut wal, states, NodeId(random()?), name, now).map_err(said)?;
+    Ok(format!(
+        "{directory} is now the only voter of the cluster {uuid}.\n\
+         Start a node with it first, then the others with empty directories. They join by themselves.\n\
+         Each node of the former cluster stops when it meets this one, even if that cluster still works.\n"
+    ))
+}
+
+fn fresh_ids() -> Result<FreshIds, String> {
+    Ok(FreshIds { node: NodeId(random()?), store: StoreId(random()?) })
+}
+
+fn random() -> Result<u128, String> {
+    let mut bytes = [0; 16];
+    SysRng.try_fill_bytes(&mut bytes).map_err(|error| format!("the system gives no random numbers: {error}"))?;
+    Ok(u128::from_le_bytes(bytes))
+}
+
+fn cannot(verb: &str, path: &Path, error: std::io::Error) -> String {
+    format!("cannot {verb} {}: {error}", path.display())
+}
+
+fn said(error: impl Display) -> String {
+    error.to_string()
+}

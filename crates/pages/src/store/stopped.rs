@@ -1,0 +1,117 @@
+//! The store of a stopped node, as the command-line tool reads it. Its files are never changed.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use slimcluster_core::LogId;
+use slimcluster_core::machine::disk::{Bookmark, DiskError};
+use slimcluster_wal::{MachineFiles, disk_error};
+
+use super::files::{File, Folder, JOURNAL, MAIN_FILE, MANIFEST};
+use super::image::Summary;
+use super::records::RecordReader;
+use super::version::Version;
+use super::{StdFile, StdFolder, manifest};
+use crate::Limits;
+use crate::block::ZEROS;
+
+/// The state with which the node would start. All its blocks are verified.
+pub struct StoppedStore {
+    pub(super) version: Version,
+    /// The last command that the state includes.
+    pub last: LogId,
+}
+
+impl StoppedStore {
+    /// Returns `None` for the files of another kind of machine. An image that waits for its import needs temporary
+    /// files in the folder `scratch`.
+    pub fn open(files: &MachineFiles, scratch: &Path) -> Result<Option<Self>, DiskError> {
+        let (folder, image) = (files.folder(), files.image());
+        let version = if image.exists() {
+            match load_image(&image, scratch)? {
+                Some(version) => version,
+                None if is_store(folder)? => return Err(DiskError::Damaged(format!("{} is torn", image.display()))),
+                None => return Ok(None),
+            }
+        } else if is_store(folder)? {
+            load(folder, folder.join(MAIN_FILE))?
+        } else {
+            return Ok(None);
+        };
+        verify(&version)?;
+        Ok(Some(StoppedStore { last: Bookmark::from_bytes(&version.position.bookmark)?.last(), version }))
+    }
+}
+
+/// There are two signs, so that a store is still recognized after the loss of any one file.
+fn is_store(folder: &Path) -> Result<bool, DiskError> {
+    let has_journal = || Ok(StdFolder::open(folder)?.list()?.iter().any(|name| JOURNAL.number(name).is_some()));
+    let manifest = folder.join(MANIFEST);
+    if manifest.is_file() && matches!(RecordReader::new(&StdFile::open(&manifest)?, 0)?.next::<u32>(), Ok(Some(_))) {
+        return Ok(true);
+    }
+    if folder.join(MAIN_FILE).exists() { has_journal() } else { Ok(false) }
+}
+
+fn load_image(path: &Path, scratch: &Path) -> Result<Option<Version>, DiskError> {
+    let image = StdFile::open(path)?;
+    let Some(summary) = Summary::read(&image)? else { return Ok(None) };
+    // The version keeps its files open, so it outlives this folder.
+    let folder = tempfile::tempdir_in(scratch).map_err(|error| disk_error(scratch, &error))?;
+    summary.unpack(&image, &*StdFolder::open(folder.path())?, &Limits::default())?;
+    load(folder.path(), path.to_owned()).map(Some)
+}
+
+fn load(folder: &Path, main: PathBuf) -> Result<Version, DiskError> {
+    manifest::load(&(Arc::new(ReadOnly { path: folder.to_owned(), main }) as Arc<dyn Folder>))
+}
+
+fn verify(version: &Version) -> Result<(), DiskError> {
+    let mut block = ZEROS;
+    (0..version.count()).try_for_each(|number| version.read(number, &mut block))?;
+    let Some(staged) = version.staged.as_ref().map(|staged| staged.complete()) else { return Ok(()) };
+    (0..staged.listing.entries.len()).try_for_each(|place| staged.read(place, &mut block))
+}
+
+/// A folder that needs no permission to write. Its main file may lie elsewhere.
+struct ReadOnly {
+    path: PathBuf,
+    main: PathBuf,
+}
+
+impl ReadOnly {
+    fn refuse<T>(&self) -> Result<T, DiskError> {
+        Err(DiskError::Failed(format!("{} is open only for reading", self.path.display())))
+    }
+}
+
+impl Folder for ReadOnly {
+    fn list(&self) -> Result<Vec<String>, DiskError> {
+        StdFolder::open(&self.path)?.list()
+    }
+
+    fn open(&self, name: &str) -> Result<Arc<dyn File>, DiskError> {
+        let path = if name == MAIN_FILE { self.main.clone() } else { self.path.join(name) };
+        Ok(Arc::new(StdFile::open(&path)?))
+    }
+
+    fn create(&self, _: &str) -> Result<Arc<dyn File>, DiskError> {
+        self.refuse()
+    }
+
+    fn scratch(&self) -> Result<Arc<dyn File>, DiskError> {
+        self.refuse()
+    }
+
+    fn rename(&self, _: &str, _: &str) -> Result<(), DiskError> {
+        self.refuse()
+    }
+
+    fn remove(&self, _: &str) -> Result<(), DiskError> {
+        self.refuse()
+    }
+
+    fn sync(&self) -> Result<(), DiskError> {
+        self.refuse()
+    }
+}

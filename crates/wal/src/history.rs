@@ -1,0 +1,50 @@
+//! The snapshot and the entries of a stopped node, for a tool that applies them. Nothing is changed.
+
+use std::sync::Arc;
+
+use slimcluster_core::Index;
+use slimcluster_core::storage::Baseline;
+
+use crate::device::Directory;
+use crate::inspect::{files_of_store, in_usable_store};
+use crate::reader::{Live, Shared};
+use crate::snapshots::Newest;
+use crate::{Disk, Snapshots, StateOnDisk, WalError, WalReader, recovery, states};
+
+/// The directory stays locked until this value is dropped.
+pub struct History {
+    /// The newest snapshot, or else the founding.
+    pub baseline: Baseline,
+    /// The end of the log. A store does not know whether its last entries are committed.
+    pub last: Index,
+    pub snapshots: Snapshots,
+    pub reader: WalReader,
+    /// The states of the machines on disk, or why they cannot be examined.
+    pub states: Result<Vec<StateOnDisk>, String>,
+    _directory: Directory,
+}
+
+impl History {
+    /// Verifies the store that a node would use. Fails like [`inspect_usable`](crate::inspect_usable).
+    pub fn open(disk: Arc<dyn Disk>) -> Result<History, WalError> {
+        in_usable_store(disk, History::of)
+    }
+
+    fn of(directory: &Directory) -> Result<History, WalError> {
+        let names = files_of_store(directory)?;
+        let found = recovery::find(directory, &names, 0, &mut |_| {})?;
+        let (store, states) = (found.identity.identity.store, states::examine(directory, &names, &found));
+        let baseline = found.snapshots.last().map_or(found.replay.log.baseline(), |kept| &kept.baseline).clone();
+        let last = if found.begins_anew { baseline.last } else { found.replay.log.last() };
+        let files = found.segments.iter().map(|segment| (segment.number, segment.file.clone())).collect();
+        let shared = Shared { live: Live { index: found.replay.index, files }.into(), ..Shared::default() };
+        Ok(History {
+            baseline,
+            last: last.index,
+            snapshots: Snapshots::new(directory, store, Newest::default()),
+            reader: WalReader::new(store, Arc::new(shared)),
+            states,
+            _directory: directory.clone(),
+        })
+    }
+}
