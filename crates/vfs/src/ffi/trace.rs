@@ -13,18 +13,27 @@ use libsqlite3_sys::*;
 use super::rollback;
 use super::vfs::is_ours;
 
-// `SQLITE_TRACE_STMT` and `SQLITE_TRACE_PROFILE`, whose type differs between the versions of `libsqlite3-sys`.
+// `SQLITE_TRACE_STMT`, `_PROFILE` and `_ROW`, whose type differs between the versions of `libsqlite3-sys`.
 const BEGINS: c_uint = 1;
 /// This event follows a commit in `sqlite3_step`, and precedes one in `sqlite3_reset`.
 const ENDS: c_uint = 2;
+/// After a change of the schema, a statement ends and runs again without `BEGINS`. Only this event shows that.
+const HAS_ROW: c_uint = 4;
+/// A thread may use other connections between two rows. A write beyond this depth counts as not followed.
+const FOLLOWED_MAX: usize = 4;
 
 thread_local! {
-    /// The write whose rows the driver still reads.
-    static FOLLOWED: Cell<*mut sqlite3_stmt> = const { Cell::new(ptr::null_mut()) };
+    /// The writes whose rows the driver still reads. Free places are null.
+    static FOLLOWED: [Cell<*mut sqlite3_stmt>; FOLLOWED_MAX] =
+        const { [const { Cell::new(ptr::null_mut()) }; FOLLOWED_MAX] };
 }
 
 pub(super) fn is_followed(statement: *mut sqlite3_stmt) -> bool {
-    FOLLOWED.get() == statement
+    FOLLOWED.with(|places| places.iter().any(|place| place.get() == statement))
+}
+
+fn replace_followed(old: *mut sqlite3_stmt, new: *mut sqlite3_stmt) {
+    FOLLOWED.with(|places| places.iter().find(|place| place.get() == old).map(|place| place.set(new)));
 }
 
 /// SQLite calls this for each new connection of the process. The type of the message differs between the versions.
@@ -36,7 +45,7 @@ pub(super) unsafe extern "C" fn on_open<M>(
     // SAFETY: the connection is open, and its name is null or a C string.
     unsafe {
         if is_ours(sqlite3_db_filename(connection, c"main".as_ptr())) {
-            sqlite3_trace_v2(connection, BEGINS | ENDS, Some(hook), connection.cast());
+            sqlite3_trace_v2(connection, BEGINS | ENDS | HAS_ROW, Some(hook), connection.cast());
         }
     }
     SQLITE_OK
@@ -44,16 +53,15 @@ pub(super) unsafe extern "C" fn on_open<M>(
 
 unsafe extern "C" fn hook(event: c_uint, connection: *mut c_void, statement: *mut c_void, sql: *mut c_void) -> c_int {
     let (connection, statement) = (connection.cast(), statement.cast());
-    if event == ENDS {
-        FOLLOWED.with(|followed| followed.update(|it| if it == statement { ptr::null_mut() } else { it }));
-        return 0;
-    }
-    // SAFETY: SQLite passes a statement that is about to run, and its text.
+    // SAFETY: SQLite passes a statement of this connection, and with `BEGINS` its text.
     unsafe {
-        if sqlite3_stmt_readonly(statement) == 0 && sqlite3_column_count(statement) > 0 {
-            FOLLOWED.set(statement);
+        let is_write_with_rows = || sqlite3_stmt_readonly(statement) == 0 && sqlite3_column_count(statement) > 0;
+        match event {
+            BEGINS => rollback::prepare(connection, sql.cast()),
+            HAS_ROW if is_write_with_rows() && !is_followed(statement) => replace_followed(ptr::null_mut(), statement),
+            ENDS => replace_followed(statement, ptr::null_mut()),
+            _ => {}
         }
-        rollback::prepare(connection, sql.cast());
     }
     0
 }

@@ -59,7 +59,11 @@ impl Migrations {
             lock(state).ends = Some(site.now() + REST);
             site.background.runtime.spawn(release_at_rest(Arc::clone(site), guard));
         }
-        lock(state).known.push(first.hash);
+        // A whole pool may have waited with the same statement.
+        let mut state = lock(state);
+        if is_new(&state) {
+            state.known.push(first.hash);
+        }
         Ok(())
     }
 

@@ -36,6 +36,8 @@ impl Statement {
         let names = |word: &&str| head.windows(word.len()).any(|it| it.eq_ignore_ascii_case(word.as_bytes()));
         let sort = match is_read_only {
             true => Sort::Query,
+            // It writes only its target, whose name is new each time, so no forecast could learn that.
+            false if begins(&"vacuum") && names(&"into") => Sort::Query,
             false if ["insert", "update", "delete", "replace", "with", "begin"].iter().any(begins) => Sort::Change,
             false => Sort::Other,
         };
