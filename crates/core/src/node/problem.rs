@@ -98,6 +98,8 @@ kinds! {
         "Make the commands deterministic. Then stop the node that is wrong, delete its data, and start it again";
     /// A node of another cluster with the same cluster id and key speaks to this node.
     OtherCluster = "other_cluster", false, "Correct the seeds, and give each cluster its own name and key";
+    /// A caller of a state machine on disk will wait forever.
+    NeedsRestart = "needs_restart", false, "Start the process again";
 }
 
 impl Problem {

@@ -14,7 +14,7 @@ use super::{Bookmark, DiskStateMachine};
 use crate::driver::{DiskThread, Standing};
 use crate::replicated::{Attachment, Patience, checked_version};
 use crate::time::until;
-use crate::{Cluster, CommandId, Found, Hold, Index, ReadError, Refused, SubmitError};
+use crate::{Cluster, CommandId, Found, Hold, Index, Problem, ProblemKind, ReadError, Refused, SubmitError};
 
 /// A state on disk that all nodes share. Clones are cheap, and every method works on every node, leader or not.
 pub struct OnDisk<M: DiskStateMachine> {
@@ -189,6 +189,12 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// Tells the node that a reader has found its files damaged. The node then fetches the state from another one.
     pub fn report_damage(&self, reason: impl Into<String>) {
         self.thread.backlog.report_damage(reason.into());
+    }
+
+    /// Tells the node that a caller will wait forever. The node goes on, but has the problem
+    /// [`NeedsRestart`](ProblemKind::NeedsRestart) from now on, and `/livez` answers 503.
+    pub fn report_stuck(&self, reason: impl Into<String>) {
+        self.thread.news().stuck = Some(Problem::new(ProblemKind::NeedsRestart, reason));
     }
 
     pub(super) async fn catch_up(&self, by_lease: bool) -> Result<Bookmark, ReadError> {

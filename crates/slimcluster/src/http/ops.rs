@@ -37,12 +37,12 @@ impl Cluster {
 
     /// The health checks:
     ///
-    /// * `GET /livez`: 200 while the process answers.
+    /// * `GET /livez`: 200 while the process answers, unless it [needs a restart](crate::ProblemKind::NeedsRestart).
     /// * `GET /readyz`: 200 if this node can take requests, otherwise 503 with [the reason](Cluster::why_not_ready).
     pub fn health_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
-        let cluster = self.clone();
+        let (cluster, living) = (self.clone(), self.clone());
         Router::new()
-            .route("/livez", get(|| async { "ok\n" }))
+            .route("/livez", get(move || async move { livez(&living) }))
             .route("/readyz", get(move || async move { readyz(&cluster) }))
     }
 
@@ -81,8 +81,17 @@ async fn command(cluster: &Cluster, id: &str) -> Response {
     }
 }
 
+fn livez(cluster: &Cluster) -> Response {
+    let problems = cluster.status().problems;
+    ok_unless(problems.iter().find(|problem| problem.kind == crate::ProblemKind::NeedsRestart).map(ToString::to_string))
+}
+
 fn readyz(cluster: &Cluster) -> Response {
-    match cluster.why_not_ready() {
+    ok_unless(cluster.why_not_ready())
+}
+
+fn ok_unless(reason: Option<String>) -> Response {
+    match reason {
         None => "ok\n".into_response(),
         Some(reason) => answers::text(StatusCode::SERVICE_UNAVAILABLE, reason),
     }

@@ -161,7 +161,7 @@ impl DiskThread {
             _ => None,
         };
         let problem = text.map(|text| Problem::new(ProblemKind::StateOnDisk, text));
-        (problem.into_iter().chain(news.difference.clone()).collect(), news.receiving)
+        ([problem, news.difference.clone(), news.stuck.clone()].into_iter().flatten().collect(), news.receiving)
     }
 
     pub(super) fn stop(&self) {

@@ -41,6 +41,7 @@ pub(crate) struct News {
     /// Why the transfer of an image does not go on.
     pub hindrance: Option<String>,
     pub difference: Option<Problem>,
+    pub stuck: Option<Problem>,
 }
 
 impl Disks {
