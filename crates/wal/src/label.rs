@@ -27,7 +27,7 @@ pub(crate) struct Label {
     pub is_image: bool,
     #[prost(string, optional, tag = "3")]
     pub damage: Option<String>,
-    /// The files of the state that are not empty.
+    /// The files of the state that are neither empty nor passing.
     #[prost(string, repeated, tag = "4")]
     pub files: Vec<String>,
     /// One item for each recovery since the state was last opened.
@@ -114,7 +114,8 @@ impl Labeller {
         let Some(last) = self.open_at.map(Position::from) else { return Ok(()) };
         let folder = self.files.folder();
         let found = files_in(folder).map_err(|error| disk_error(folder, &error))?;
-        let mut files: Vec<_> = found.into_iter().filter(|(_, bytes)| *bytes > 0).map(|(name, _)| name).collect();
+        let is_lasting = |(name, bytes): &(String, u64)| *bytes > 0 && !is_passing(name);
+        let mut files: Vec<_> = found.into_iter().filter(is_lasting).map(|(name, _)| name).collect();
         if files.len() > FILES_MAX {
             files.clear();
         }
@@ -157,6 +158,11 @@ impl Drop for Labeller {
             let _ = self.write();
         }
     }
+}
+
+/// A machine deletes numbered and temporary files at any time, so their absence proves nothing.
+fn is_passing(name: &str) -> bool {
+    name.contains(|letter: char| letter.is_ascii_digit()) || name.ends_with(".new") || name.contains(".tmp")
 }
 
 /// The relative path and the size of each file below `folder`, sorted. A missing folder has none.
