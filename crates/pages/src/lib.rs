@@ -1,7 +1,7 @@
 //! One file that all nodes share, with transactions. `slimcluster-vfs` puts SQLite on top of it.
 //!
-//! A transaction runs once, on one node. The log carries the bytes that it has changed. The file is cut into *blocks* of
-//! 4 KiB, whatever the page size of the database is.
+//! A transaction runs once, on one node. The log carries the bytes that it has changed. The file is cut into *blocks*
+//! of 4 KiB, whatever the page size of the database is.
 //!
 //! ```text
 //! Connection ─► write lock ─► pending commits ─► Command ─► the log ─► Store, on every node

@@ -83,11 +83,6 @@ impl Pages {
         lock(&self.writers).trouble.clone()
     }
 
-    /// Whether the store is open, and has applied any command. An empty store may be one whose files were lost.
-    pub fn has_state(&self) -> bool {
-        self.versions.current().is_ok_and(|version| version.position.batches > 0)
-    }
-
     /// Whether a commit of [`Kind::Import`](crate::Kind::Import) has happened.
     pub fn is_imported(&self) -> bool {
         self.versions.current().is_ok_and(|version| version.position.ledger.is_imported)

@@ -1,6 +1,7 @@
 //! The root of the files. Its records are the format, the checksums of the main file, and then two for each checkpoint.
 //!
-//! A damaged record looks like a torn one. But the records before it name files that are deleted, which shows the damage.
+//! A damaged record looks like a torn one. But the records before it name files that are deleted, which shows the
+//! damage.
 
 use std::sync::{Arc, Mutex, OnceLock};
 

@@ -18,8 +18,10 @@ const TRUSTED_FOR: Duration = Duration::from_millis(500);
 /// An unused token is given up, so that the next writer gets it in one round, even if this process dies.
 const IDLE_MAX: Duration = Duration::from_millis(400);
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// A large commit keeps the disks busy, and is expensive to repeat.
-const SILENCE_MAX_WHILE_STAGING: Duration = Duration::from_secs(5);
+/// The last part of that time, in which the log is known to work. It grows if rounds are slow.
+const LAST_CHANCE: Duration = Duration::from_millis(300);
+/// A large commit keeps the disks busy, and is expensive to repeat. Waiting writers give up after 5 s.
+const SILENCE_MAX_WHILE_STAGING: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(super) struct Token {
@@ -123,9 +125,7 @@ impl Token {
             return Some(Action::Pass(Pass::Leave));
         }
         if !self.is_held() {
-            let silence_max = if self.ledger.staged.is_some() { SILENCE_MAX_WHILE_STAGING } else { SILENCE_MAX };
-            let is_silent = now.since(self.silent_since) >= silence_max && !mutant!(SilentHolderStays);
-            return (is_silent && demand.has_waiters).then_some(Action::Take { activity: self.ledger.activity });
+            return self.against_silence(now).filter(|_| demand.has_waiters && !mutant!(SilentHolderStays));
         }
         let needs_sign = if demand.is_writing {
             self.is_awaited() && !self.has_sent_within(now, SIGN_EVERY)
@@ -133,6 +133,18 @@ impl Token {
             demand.has_waiters && !self.is_usable(now)
         };
         self.pass(now, demand).map(Action::Pass).or(needs_sign.then_some(Action::Ask))
+    }
+
+    /// Every holder is silent during an election. So a waiter first shows by a command that the log works.
+    fn against_silence(&self, now: Instant) -> Option<Action> {
+        let silence_max = if self.ledger.staged.is_some() { SILENCE_MAX_WHILE_STAGING } else { SILENCE_MAX };
+        let suspected = self.silent_since + (silence_max - LAST_CHANCE);
+        if self.confirmed < Some(suspected) {
+            return (now >= suspected).then_some(Action::Ask);
+        }
+        let round = self.answered.since(self.confirmed?);
+        let is_silent = now.since(self.answered) >= LAST_CHANCE + 2 * round;
+        is_silent.then_some(Action::Take { activity: self.ledger.activity })
     }
 
     fn pass(&self, now: Instant, demand: Demand) -> Option<Pass> {

@@ -53,6 +53,8 @@ pub(super) struct WriteLock {
 struct Holder {
     id: LockId,
     hold_max: Duration,
+    /// How long others have waited in all, up to `awaited_since`. That is `None` while nobody waits.
+    awaited_for: Duration,
     awaited_since: Option<Instant>,
 }
 
@@ -88,7 +90,7 @@ impl WriteLock {
         if let Some(Waiter { id, claim, patience, answer }) = self.waiters.pop_front() {
             let hold_max = if claim == Claim::Guess { GUESS_HOLD_MAX } else { patience.hold_max };
             let awaited_since = (is_awaited_elsewhere || !self.waiters.is_empty()).then_some(now);
-            self.holder = Some(Holder { id, hold_max, awaited_since });
+            self.holder = Some(Holder { id, hold_max, awaited_for: Duration::ZERO, awaited_since });
             answers.push((answer, Ok(())));
         }
     }
@@ -120,9 +122,9 @@ impl WriteLock {
     /// Takes the lock from a holder that has held up others for too long.
     pub fn revoke_if_slow(&mut self, now: Instant, is_awaited_elsewhere: bool) {
         let is_awaited = is_awaited_elsewhere || !self.waiters.is_empty();
-        if let Some(Holder { hold_max, awaited_since, .. }) = self.holder.as_mut().filter(|_| is_awaited)
-            && now.since(*awaited_since.get_or_insert(now)) >= *hold_max
-        {
+        let Some(Holder { hold_max, awaited_for, awaited_since, .. }) = &mut self.holder else { return };
+        *awaited_for += now.since(std::mem::replace(awaited_since, is_awaited.then_some(now)).unwrap_or(now));
+        if is_awaited && awaited_for >= hold_max {
             sometimes(Situation::SlowHolderRevoked);
             let why = PageError::TooSlow(*hold_max);
             self.revoke(why);

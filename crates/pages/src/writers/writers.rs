@@ -19,6 +19,10 @@ use crate::{Figures, Kind, PageError, WriterId};
 
 /// A commit waits this long for the transactions behind it. A round costs as much work as several transactions.
 const GATHER_MAX: Duration = Duration::from_millis(2);
+/// Callers that were answered together often come back together, within this time.
+const RETURN_MAX: Duration = Duration::from_millis(1);
+/// This many commits go at once, so that the next transactions run during their round.
+const GATHER_COUNT: usize = 24;
 /// The precision of all other deadlines.
 const TICK: Duration = Duration::from_millis(25);
 /// A failure may come at once, so the next command waits.
@@ -36,6 +40,8 @@ pub(crate) struct Writers {
     /// The store cannot apply commands.
     pub trouble: Option<PageError>,
     paused_until: Instant,
+    /// When the last commits ended, and how many of their callers have not asked for the lock again.
+    expected: (Instant, usize),
     sender_wakes_at: Option<Instant>,
     answers: Answers,
 }
@@ -57,6 +63,7 @@ pub(crate) struct Verdict {
 /// The calls of connections.
 impl Writers {
     pub fn request(&mut self, claim: Claim, patience: Patience) -> (LockId, Answer) {
+        self.expected.1 = self.expected.1.saturating_sub(1);
         self.lock.request(claim, patience)
     }
 
@@ -101,8 +108,8 @@ impl Writers {
 impl Writers {
     pub fn new(own: WriterId, command_blocks_max: usize) -> Self {
         let (token, pending) = (Token::new(own), Pending::new(command_blocks_max));
-        let (lock, sent, serial, trouble, paused_until, sender_wakes_at, answers) = Default::default();
-        Writers { lock, token, pending, sent, serial, trouble, paused_until, sender_wakes_at, answers }
+        let (lock, sent, serial, trouble, paused_until, expected, sender_wakes_at, answers) = Default::default();
+        Writers { lock, token, pending, sent, serial, trouble, paused_until, expected, sender_wakes_at, answers }
     }
 
     pub fn send(&mut self, now: Instant) -> Option<Outgoing> {
@@ -131,6 +138,9 @@ impl Writers {
             self.token.on_answer(now, Some(sent.at));
             if verdict.is_accepted {
                 self.pending.on_accepted(sent.load, &mut self.answers);
+                if let Load::Transactions(count) = sent.load {
+                    self.expected = (now, count);
+                }
             } else if !matches!(sent.load, Load::Nothing) {
                 self.discard(sent.load, &PageError::Displaced);
             }
@@ -233,14 +243,27 @@ impl Writers {
         if self.sent.is_some() || self.trouble.is_some() || now < self.paused_until {
             return false;
         }
-        match self.pending.oldest() {
-            Some(queued) => !self.lock.is_held() || now.since(queued) >= GATHER_MAX,
+        match self.gathered_at(now) {
+            Some(gathered) => now >= gathered,
             None => self.token.next_action(now, self.demand()).is_some(),
         }
     }
 
+    /// When the pending commits should go to the log.
+    fn gathered_at(&self, now: Instant) -> Option<Instant> {
+        let (queued, (answered, callers)) = (self.pending.oldest()?, self.expected);
+        let is_small = self.pending.count() < GATHER_COUNT;
+        Some(if is_small && self.lock.is_held() {
+            queued.max(answered) + GATHER_MAX
+        } else if is_small && callers > 0 && self.lock.waiting() == 0 && self.token.is_usable(now) {
+            answered + RETURN_MAX
+        } else {
+            queued
+        })
+    }
+
     fn timeout(&self, now: Instant) -> Option<Instant> {
-        let gathered = self.pending.oldest().map(|queued| queued + GATHER_MAX);
+        let gathered = self.gathered_at(now);
         let tick = (self.is_busy() || self.token.is_in_queue()).then_some(now + TICK);
         gathered.filter(|gathered| self.sent.is_none() && now < *gathered).or(tick)
     }
