@@ -54,7 +54,7 @@ pub(crate) fn with_unique_end(path: &str) -> String {
 pub(crate) fn find(path: &str) -> Result<Arc<Site>, Failure> {
     let path = path.split_once('~').map_or(path, |(path, _)| path);
     let stopped = || Failure::new(Cause::Unavailable, format!("the node of {path:?} has stopped"));
-    let remedy = "call slimcluster_vfs::attach first, and use its url() or uri()";
+    let remedy = "after slimcluster_vfs::attach, give url() to sqlx and sea-orm, and uri() to diesel and rusqlite";
     let unknown = || Failure::new(Cause::Refused, format!("{path:?} is no attached database: {remedy}"));
     lock(&SITES).get(path).ok_or_else(unknown)?.upgrade().ok_or_else(stopped)
 }

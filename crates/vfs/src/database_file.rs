@@ -43,7 +43,7 @@ impl DatabaseFile {
         format!("sqlite://{}", self.site.address(self.reads))
     }
 
-    /// The address for diesel, rusqlite and `ATTACH`. It works only in this process.
+    /// The address for diesel and rusqlite. It works only in this process.
     pub fn uri(&self) -> String {
         format!("file:{}", self.site.address(self.reads))
     }
@@ -66,7 +66,8 @@ impl DatabaseFile {
     /// in its `-wal`. The file stays as it is.
     ///
     /// Returns false if any copy has already imported a file. The path is then ignored. So all copies may make this
-    /// call, at every start.
+    /// call, at every start. A copy that lacks the file waits for the import of another one, if that begins within 30
+    /// s.
     ///
     /// # Errors
     /// The file is no sound database, the database has other data, or the transaction has failed.

@@ -5,10 +5,12 @@ use std::fmt::Display;
 use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use libsqlite3_sys::{
     SQLITE_CANTOPEN, SQLITE_ERROR, SQLITE_OPEN_READONLY, SQLITE_OPEN_READWRITE, SQLITE_OPEN_URI, SQLITE_READONLY,
 };
+use slimcluster::Lock;
 use tempfile::NamedTempFile;
 
 use crate::address::Reads;
@@ -19,6 +21,8 @@ use crate::{Error, Failure};
 const MAGIC: &[u8] = b"SQLite format 3\0";
 /// The files beside a database that belong to its content.
 const COMPANIONS: [&str; 2] = ["-wal", "-journal"];
+const OTHERS_BEGIN_WITHIN: Duration = Duration::from_secs(30);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// An export syncs after each part, so that a sync of the log never waits behind much data.
 const PART_BYTES: usize = 4 << 20;
 
@@ -26,14 +30,39 @@ pub(crate) fn import(site: &Site, path: &Path) -> Result<bool, Error> {
     if !needs_import(site)? {
         return Ok(false);
     }
+    if !path.exists() && site.cluster().members().len() > 1 && arrives_from_elsewhere(site, path)? {
+        return Ok(false);
+    }
+    // The lock only saves work, and tells the others to wait. The transaction checks again that the database is empty.
+    let _importing = site.background.block_on(import_lock(site).acquire());
+    if !needs_import(site)? {
+        return Ok(false);
+    }
     match copy_in(site, path) {
         Ok(()) => Ok(true),
-        // Another copy may have been faster.
         Err(error) => match needs_import(site) {
             Ok(true) | Err(Error::Failed(_)) => Err(error),
             other => other,
         },
     }
+}
+
+fn import_lock(site: &Site) -> Lock {
+    site.cluster().lock(format!("slimcluster/import/{}", site.name()))
+}
+
+/// Often only one copy has the file. It needs the others for a majority, so they must not end with an error.
+fn arrives_from_elsewhere(site: &Site, path: &Path) -> Result<bool, Error> {
+    let node = site.cluster().node_name();
+    tracing::info!(node, "{} does not exist here, so this copy waits for the import of another one", path.display());
+    let (lock, mut seen) = (import_lock(site), site.now());
+    while site.now().since(seen) < OTHERS_BEGIN_WITHIN && !site.pages.is_imported() {
+        if site.background.block_on(lock.holders()).is_ok_and(|holders| !holders.is_empty()) {
+            seen = site.now();
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+    Ok(!needs_import(site)?)
 }
 
 fn needs_import(site: &Site) -> Result<bool, Error> {
@@ -52,9 +81,7 @@ fn copy_in(site: &Site, path: &Path) -> Result<(), Error> {
     let real = fs::canonicalize(path).map_err(at(path))?;
     fs::File::open(&real).and_then(|file| file.take(MAGIC.len() as u64).read_to_end(&mut start)).map_err(at(path))?;
     if start != MAGIC {
-        return Err(at(path)(
-            "this is no SQLite database; if it is a dump, load it with `sqlite3 new.db < dump` first",
-        ));
+        return Err(at(path)("this is no SQLite database: name the main file, not a `-wal`, a dump or an archive"));
     }
     let spare;
     let source = match open_checked(&real, SQLITE_OPEN_READONLY) {
@@ -78,10 +105,21 @@ fn open_checked(path: &Path, flags: i32) -> Result<Handle, SqliteError> {
     let source = Handle::open(path, flags)?;
     source.run(c"PRAGMA busy_timeout = 30000; PRAGMA ignore_check_constraints = ON")?;
     source.run(c"BEGIN; SELECT count(*) FROM sqlite_master")?;
+    // SQLite reads the missing end of a page as zeros.
+    let page_bytes = source.run(c"PRAGMA page_size")?.parse().unwrap_or(1);
+    if path.metadata().is_ok_and(|file| !file.len().is_multiple_of(page_bytes)) {
+        return Err(SqliteError::damage("it ends within a page"));
+    }
+    source.accept_any_collation();
     match source.run(c"PRAGMA quick_check(1)") {
-        Ok(verdict) if verdict != "ok" => Err(SqliteError::damage(&verdict)),
-        // The schema may need a collation or a function that only the program's own connections have.
-        Ok(_) | Err(SqliteError { code: SQLITE_ERROR, .. }) => Ok(source),
+        // Other findings concern rows, with which the program has lived so far.
+        Ok(verdict) if verdict.starts_with("*** in database") => Err(SqliteError::damage(&verdict)),
+        Ok(_) => Ok(source),
+        // The schema needs a function or a module that only the program's own connections have.
+        Err(error @ SqliteError { code: SQLITE_ERROR, .. }) => {
+            tracing::warn!("{} cannot be checked, so run `PRAGMA integrity_check` yourself: {error}", path.display());
+            Ok(source)
+        }
         Err(error) => Err(error),
     }
 }
@@ -98,10 +136,10 @@ pub(crate) fn export(site: &Site, reads: Reads, path: &Path) -> Result<(), Error
     // SQLite would apply an old companion to the new file.
     let mut taken = [""].into_iter().chain(COMPANIONS).map(|suffix| with_suffix(path, suffix));
     if let Some(taken) = taken.find(|path| path.exists()) {
-        return Err(at(&taken)("the file exists: delete it, or export under another name"));
+        return Err(at(&taken)("the file exists, and may hold data: export under another name"));
     }
     let folder = path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
-    let mut new = NamedTempFile::new_in(folder).map_err(at(path))?;
+    let mut new = NamedTempFile::new_in(folder).map_err(|error| at(folder)(error.kind()))?;
     let (snapshot, mut part) = (site.snapshot(reads)?, vec![0; PART_BYTES]);
     for offset in (0..snapshot.bytes()).step_by(PART_BYTES) {
         let length = snapshot.read(offset, &mut part).map_err(Failure::of)?;

@@ -1,8 +1,9 @@
 //! `slimcluster extract`: one state on disk becomes an ordinary file.
 
+use std::ffi::OsString;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use slimcluster_core::Index;
@@ -21,6 +22,13 @@ const OTHER_SOURCE: &str = "Name the directory of another node, or a backup";
 /// `source` is a backup or a data directory.
 pub fn extract(source: &Path, machine: &str, file: &Path) -> Result<String, String> {
     let unwritten = |error| cannot("write", file, error);
+    // SQLite would apply these files of an earlier database to the new one.
+    for suffix in ["-wal", "-journal"] {
+        let other = PathBuf::from(OsString::from_iter([file.as_os_str(), suffix.as_ref()]));
+        if other.metadata().is_ok_and(|other| other.len() > 0) {
+            return Err(format!("{} exists, and would spoil the new file: choose another name", other.display()));
+        }
+    }
     let mut new = NamedTempFile::new_in(folder_of(file)).map_err(unwritten)?;
     let (last, note) = if source.is_dir() {
         let note = "Other nodes may have later entries, and the last ones here may not have been committed.\n";
@@ -28,7 +36,6 @@ pub fn extract(source: &Path, machine: &str, file: &Path) -> Result<String, Stri
     } else {
         (from_backup(source, machine, &mut new)?, "")
     };
-    // Files beside an existing database, such as its WAL, would spoil the new one.
     new.persist_noclobber(file).map_err(|error| unwritten(error.error))?;
     fs::File::open(folder_of(file)).and_then(|folder| folder.sync_all()).map_err(unwritten)?;
     Ok(format!("{} holds the state of {machine:?} after entry {last}\n{note}", file.display()))

@@ -174,7 +174,9 @@ async fn the_log_completes_a_cut_journal() {
         assert!(Files::of(&shop.path("copy")) == before);
     }
 
+    fs::write(shop.path("old-wal"), "frames").unwrap();
     for (line, reason) in [
+        ("extract backup shop old", "old-wal exists"),
         ("extract 0 shop file", "in use by a node: stop it, or run `slimcluster backup`"),
         ("extract copy notes file", "no database of slimcluster-vfs"),
         ("extract copy shoe file", "it has notes, shop"),
@@ -183,7 +185,7 @@ async fn the_log_completes_a_cut_journal() {
         let said = shop.cli(line).unwrap_err();
         assert!(said.contains(reason), "{said}");
     }
-    assert_eq!(named(shop.folder.path(), "").len(), 3);
+    assert_eq!(named(shop.folder.path(), "").len(), 4);
     shop.cli("extract backup notes file").unwrap();
     assert!(fs::read_to_string(shop.path("file")).unwrap().contains("before the snapshot"));
 }

@@ -13,6 +13,7 @@ use crate::{Cause, Failure};
 /// SQLite ignores errors in the last step of such a commit, and that step is the whole commit here.
 pub(super) const TWO_FILES: &str =
     "one transaction cannot write a shared database and another file: use a plain BEGIN, and commit each file alone";
+const ATTACHED: &str = "a local database cannot attach a shared one: open the shared one, and attach the local one";
 const EXCLUSIVE: &CStr =
     c"locking_mode=EXCLUSIVE cannot work, because other copies use this database too: remove the pragma";
 /// `SQLITE_FCNTL_PDB` of SQLite 3.15, which tells a file its connection.
@@ -80,6 +81,7 @@ impl File {
             Content::Database(session) => &session.site,
             Content::Journal(journal) => &journal.site,
         };
+        let failure = catch_unwind(AssertUnwindSafe(|| site.explain(failure.clone()))).unwrap_or(failure);
         // This runs the program's own logger.
         let _ = catch_unwind(AssertUnwindSafe(|| site.note(&failure)));
         let code = failure.code(primary);
@@ -169,11 +171,14 @@ unsafe extern "C" fn file_size(file: *mut sqlite3_file, bytes: *mut i64) -> c_in
     SQLITE_OK
 }
 
-/// A failure here leaves an open transaction as it is.
+/// A failure here leaves an open transaction as it is, except for a full disk.
 unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
     // SAFETY: SQLite passes an open file.
     unsafe { File::of(file) }.call_session(SQLITE_CANTOPEN, |session, owner| {
         if !session.is_reading() {
+            if owner.is_local() {
+                return Err(Failure::new(Cause::Refused, ATTACHED));
+            }
             session.begin(owner.running_statement().unwrap_or_default())?;
         }
         if level >= SQLITE_LOCK_RESERVED && !session.is_writing() {
@@ -186,8 +191,8 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
 unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
     // SAFETY: SQLite passes an open file.
     let file = unsafe { File::of(file) };
-    // The failure may have been one of a journal, which does not know its connection.
-    if Failure::is_on_thread() {
+    // The failure may have been one of a journal, which does not know its connection. Only a writer has a journal.
+    if matches!(&file.content, Content::Database(session) if session.is_writing()) && Failure::is_on_thread() {
         file.after_failure();
     }
     file.call_session(SQLITE_IOERR, |session, _| {

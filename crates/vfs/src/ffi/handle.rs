@@ -41,6 +41,12 @@ impl Handle {
         self.check(code).map(|()| last)
     }
 
+    /// Lets a check of the structure run without the program's collations. All their values count as equal.
+    pub fn accept_any_collation(&self) {
+        // SAFETY: the connection is open.
+        unsafe { sqlite3_collation_needed(self.0, ptr::null_mut(), Some(add_collation)) };
+    }
+
     /// Replaces the database of `target` by this one, in one transaction.
     pub fn copy_to(&self, target: &Handle) -> Result<(), SqliteError> {
         // SAFETY: both connections are open, and the backup ends here.
@@ -68,6 +74,14 @@ impl Drop for Handle {
         // SAFETY: the connection is null or open, and has no statements.
         unsafe { sqlite3_close(self.0) };
     }
+}
+
+unsafe extern "C" fn add_collation(_: *mut c_void, connection: *mut sqlite3, encoding: c_int, name: *const c_char) {
+    extern "C" fn is_equal(_: *mut c_void, _: c_int, _: *const c_void, _: c_int, _: *const c_void) -> c_int {
+        0
+    }
+    // SAFETY: SQLite passes an open connection, and a C string.
+    unsafe { sqlite3_create_collation_v2(connection, name, encoding, ptr::null_mut(), Some(is_equal), None) };
 }
 
 unsafe extern "C" fn keep(last: *mut c_void, _: c_int, values: *mut *mut c_char, _: *mut *mut c_char) -> c_int {

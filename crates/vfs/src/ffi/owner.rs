@@ -1,10 +1,12 @@
-//! The connection that a file belongs to. Its methods run within calls of that connection, so on the thread that has it.
+//! The connection that a file belongs to. Its methods run within calls of that connection, so on the thread that has
+//! it.
 
 use std::ffi::CStr;
 use std::ptr;
 
 use libsqlite3_sys::*;
 
+use super::vfs::is_ours;
 use super::{rollback, trace};
 use crate::session::Statement;
 
@@ -31,6 +33,12 @@ impl Owner {
             let is_in_transaction = sqlite3_get_autocommit(sqlite3_db_handle(statement)) == 0;
             Some(Statement::new(sql.to_bytes(), sqlite3_stmt_readonly(statement) != 0, is_in_transaction))
         }
+    }
+
+    /// Whether the connection was opened on a local file. It has no hook, and its pragmas go to that file.
+    pub fn is_local(&self) -> bool {
+        // SAFETY: see `connect`. The name is null or a C string.
+        unsafe { self.connection.as_ref().is_some_and(|it| !is_ours(sqlite3_db_filename(*it, c"main".as_ptr()))) }
     }
 
     /// Whether the driver has taken a row of a write as its success, and may ignore the error of its commit.

@@ -2,7 +2,8 @@
 //!
 //! Before 0.9.1, sqlx counts a transaction as open until its `ROLLBACK` succeeds. The connection goes back to the pool,
 //! and turns later transactions into savepoints. After one of these is rolled back, all "commits" stay uncommitted.
-//! A local file hardly ever fails a commit, but a cluster does. So the trace hook gives the `ROLLBACK` a transaction to end.
+//! A local file hardly ever fails a commit, but a cluster does. So the trace hook gives the `ROLLBACK` a transaction to
+//! end.
 
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char};

@@ -1,8 +1,8 @@
 //! The trace hook of each connection to a shared database. A program may replace it by its own.
 //!
-//! It tells whether a driver will see the result of a commit. Outside a transaction, `INSERT .. RETURNING` commits after
-//! its last row. But `fetch_one`, `query_row` and `get_result` take the first row, reset the statement, and ignore the
-//! error of that reset.
+//! It tells whether a driver will see the result of a commit. Outside a transaction, `INSERT .. RETURNING` commits
+//! after its last row. But `fetch_one`, `query_row` and `get_result` take the first row, reset the statement, and
+//! ignore the error of that reset.
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_uint, c_void};

@@ -65,8 +65,8 @@ unsafe extern "C" fn open(
     flags: c_int,
     granted: *mut c_int,
 ) -> c_int {
-    // SAFETY: SQLite passes one of our VFSs, `szOsFile` bytes for the file, and null or a C string as the name. The name
-    // of a main database is followed by its parameters.
+    // SAFETY: SQLite passes one of our VFSs, `szOsFile` bytes for the file, and null or a C string as the name. The
+    // name of a main database is followed by its parameters.
     unsafe {
         let is_main = flags & SQLITE_OPEN_MAIN_DB != 0 && !name.is_null();
         // A mistyped address must not become a local file.

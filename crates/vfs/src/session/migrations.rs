@@ -1,7 +1,8 @@
 //! Lets copies that start together run their migrations one after the other.
 //!
-//! The drivers take no lock for that with SQLite: all copies would find a migration missing, and all but one would fail.
-//! So the first statement about migrations takes a lock of the cluster. The *turn* ends when they have come to rest.
+//! The drivers take no lock for that with SQLite: all copies would find a migration missing, and all but one would
+//! fail. So the first statement about migrations takes a lock of the cluster. The *turn* ends when they have come to
+//! rest.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -78,12 +79,18 @@ impl Migrations {
     }
 }
 
+impl Step {
+    /// A long wait or a long write may belong to a migration. A long read does not count, since a service has many.
+    pub fn count_time(&mut self) {
+        self.is_progress |= self.site.now().since(self.began) >= REST / 2;
+    }
+}
+
 impl Drop for Step {
     fn drop(&mut self) {
         let (mut state, now) = (lock(&self.site.migrations.state), self.site.now());
         state.transactions -= 1;
-        // A long transaction may have been a migration of data.
-        if self.is_progress || now.since(self.began) >= REST / 2 {
+        if self.is_progress {
             state.ends = state.ends.map(|_| now + REST);
         }
     }

@@ -1,6 +1,7 @@
 //! Turns the sleeps of SQLite's busy handler into time in the queue of the write lock.
 //!
-//! A VFS is not told the `busy_timeout`. But after `BUSY`, SQLite sleeps on the same thread exactly if it will try again.
+//! A VFS is not told the `busy_timeout`. But after `BUSY`, SQLite sleeps on the same thread exactly if it will try
+//! again.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -17,7 +17,7 @@ use crate::{Cause, Failure};
 /// A writer waits this long even without a `busy_timeout`, which diesel does not set. The token takes time to arrive.
 const WAIT_MIN: Duration = Duration::from_secs(5);
 /// A query that only announces a write goes on as a reader after this time.
-const WAIT_OF_A_QUERY: Duration = Duration::from_secs(2);
+const WAIT_OF_A_QUERY: Duration = Duration::from_secs(1);
 /// A program ends if a migration fails, so these wait longer: for the write lock, and for a majority.
 const WAIT_OF_A_MIGRATION: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
@@ -49,6 +49,8 @@ pub(crate) struct Session {
     /// The last statement that got `BUSY`.
     refused: Option<Attempt>,
     is_cache_outdated: bool,
+    /// The header that SQLite has last read or written.
+    header: Option<[u8; HEADER_BYTES]>,
 }
 
 struct Transaction {
@@ -71,8 +73,8 @@ struct Attempt {
 impl Session {
     pub fn new(site: Arc<Site>, reads: Reads, purpose: Purpose) -> Self {
         let connection = Connection::new(Arc::clone(&site.pages));
-        let (forecast, transaction, refused, is_cache_outdated) = Default::default();
-        Session { site, reads, purpose, connection, forecast, transaction, refused, is_cache_outdated }
+        let (forecast, transaction, refused, is_cache_outdated, header) = Default::default();
+        Session { site, reads, purpose, connection, forecast, transaction, refused, is_cache_outdated, header }
     }
 
     pub fn is_reading(&self) -> bool {
@@ -97,7 +99,7 @@ impl Session {
                 Migrations::take_turn(&site, statement).await.map_err(Failure::of)?;
             }
             let first = retried.unwrap_or_else(|| self.attempt(statement));
-            let migration = Migrations::step(&site, statement);
+            let mut migration = Migrations::step(&site, statement);
             let mut patience = self.patience(first, migration.is_some());
             if intent == Intent::MayWrite && statement.sort == Sort::Query {
                 patience.deadline = first.since + WAIT_OF_A_QUERY;
@@ -109,6 +111,7 @@ impl Session {
                 }
             };
             self.is_cache_outdated |= !begun.map_err(|error| self.refuse(first, error))?;
+            migration.iter_mut().for_each(Step::count_time);
             self.transaction = Some(Transaction { first, writer: None, kind: None, migration });
             Ok(())
         })
@@ -142,21 +145,24 @@ impl Session {
             let reader = Connection::reader(Arc::clone(&self.site.pages));
             return Ok(reader.and_then(|reader| reader.read(offset, buffer)).unwrap_or(0));
         }
-        let checks_cache = (offset, buffer.len()) == (CHANGE_COUNTERS.start as u64, CHANGE_COUNTERS.len());
-        if checks_cache && std::mem::take(&mut self.is_cache_outdated) {
-            // No database has these counters, so SQLite drops its cache.
-            buffer.fill(0xfe);
+        if (offset, buffer.len()) == (CHANGE_COUNTERS.start as u64, CHANGE_COUNTERS.len()) {
+            self.header.take_if(|_| std::mem::take(&mut self.is_cache_outdated));
+            // No database has the counters of this filler, so SQLite drops its cache.
+            buffer.copy_from_slice(&self.header.unwrap_or([0xfe; HEADER_BYTES])[CHANGE_COUNTERS]);
             return Ok(buffer.len());
         }
-        self.connection.read(offset, buffer).map_err(Failure::of)
+        let length = self.connection.read(offset, buffer).map_err(Failure::of)?;
+        if offset == 0 {
+            self.header = buffer.first_chunk().copied();
+        }
+        Ok(length)
     }
 
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
         let Some(new) = bytes.first_chunk::<HEADER_BYTES>().filter(|_| offset == 0) else {
             return self.connection.write(offset, bytes).map_err(Failure::of);
         };
-        let mut old = [0; HEADER_BYTES];
-        self.read(0, &mut old)?;
+        let old = self.header.replace(*new).unwrap_or([0; HEADER_BYTES]);
         // Connections cache a schema by its cookie. If the commit were lost, the next schema would get the same one.
         if [PAGE_SIZE, SCHEMA_COOKIE].into_iter().any(|field| old[field.clone()] != new[field]) {
             let Transaction { kind, migration, .. } = self.transaction()?;
@@ -194,6 +200,7 @@ impl Session {
     pub fn stop_writing(&mut self) {
         if let Some(transaction) = self.transaction.as_mut().filter(|transaction| transaction.writer.is_some()) {
             transaction.kind = None;
+            transaction.migration.iter_mut().for_each(Step::count_time);
             block_on(self.connection.roll_back());
         }
     }

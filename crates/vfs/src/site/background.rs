@@ -1,5 +1,6 @@
 //! The runtime of one database, on a thread of its own. It ends when this value is dropped.
 
+use std::panic::resume_unwind;
 use std::pin::pin;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
@@ -42,7 +43,12 @@ impl Background {
 
     /// Like [`block_on`], for work that uses tokio. Unlike tokio's own function, this one may be called within a task,
     /// where a synchronous driver often is.
-    pub fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+    pub fn block_on<T: Send>(&self, work: impl Future<Output = T> + Send) -> T {
+        // The destructor of a thread-local value may run SQL. Tokio would then panic on this thread.
+        if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
+            let done = thread::scope(|threads| threads.spawn(|| self.runtime.block_on(work)).join());
+            return done.unwrap_or_else(|panic| resume_unwind(panic));
+        }
         let _timers = self.runtime.enter();
         // The budget of the surrounding task would never be filled again.
         block_on(unconstrained(work))
@@ -51,7 +57,9 @@ impl Background {
 
 /// Runs `work` on the caller's thread.
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
-    let signal = Arc::new(Signal::default());
+    thread_local!(static SIGNAL: Arc<Signal> = Arc::default());
+    // A connection may close while its thread ends.
+    let signal = SIGNAL.try_with(Arc::clone).unwrap_or_default();
     let (mut work, waker) = (pin!(work), Waker::from(Arc::clone(&signal)));
     loop {
         if let Poll::Ready(done) = work.as_mut().poll(&mut Context::from_waker(&waker)) {

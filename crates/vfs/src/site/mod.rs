@@ -1,7 +1,7 @@
 //! One database on one node: it connects `slimcluster-pages` to the log, the clock and the disk.
 //!
-//! A driver blocks its thread during a commit, and that may be the only thread of the program. So no work of a site runs
-//! on the program's runtime.
+//! A driver blocks its thread during a commit, and that may be the only thread of the program. So no work of a site
+//! runs on the program's runtime.
 //!
 //! Reading order: `site`, `machine`, `tasks` (the way to the log, and the checkpoints), `background` (their thread).
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use slimcluster::disk::{DiskStateMachine as _, OnDisk};
-use slimcluster::{Cluster, ReadError};
+use slimcluster::{Cluster, ProblemKind, ReadError};
 use slimcluster_pages::{Connection, Host as _, Instant, PageError, Pages, WriterId};
 use tokio::time::sleep;
 
@@ -160,6 +160,16 @@ impl Site {
         let text =
             format!("a connection to {:?} hangs after a failed commit, because {DEAF}. {DEAF_REMEDY}", self.name());
         tracing::error!(node = self.cluster().node_name(), "{text}");
+        self.machine.report_stuck(text);
+    }
+
+    /// A log without space only refuses commands, or leaves them unanswered. The node knows the cause.
+    pub fn explain(&self, failure: Failure) -> Failure {
+        if failure.cause() != Cause::Unavailable {
+            return failure;
+        }
+        let full = self.cluster().status().problems.into_iter().find(|it| it.kind == ProblemKind::StorageFull);
+        full.map_or(failure, |problem| Failure::new(Cause::DiskFull, problem.text))
     }
 
     pub fn note(&self, failure: &Failure) {

@@ -1,5 +1,10 @@
 //! Each failed commit says whether it may have happened, and leaves its connection usable.
 
+use axum::body::Body;
+use axum::http::Request;
+use slimcluster::ProblemKind;
+use tower::ServiceExt as _;
+
 use super::*;
 
 #[tokio::test]
@@ -84,7 +89,10 @@ async fn a_lost_write_with_returning_is_never_a_success() {
     assert_eq!(cause(all_rows), Some(Cause::TooLarge));
 
     let call = std::thread::spawn(move || one::<i64>(&deaf, WRITE));
-    std::thread::sleep(Duration::from_secs(3)); // PROBLEM
+    let is_reported = || copies.node(0).status().problems.iter().any(|it| it.kind == ProblemKind::NeedsRestart);
+    wait_until(|| is_reported() || call.is_finished());
     assert_eq!(one::<i64>(&db, "INSERT INTO t VALUES (1) RETURNING rowid"), 1);
     assert!(!call.is_finished());
+    let livez = Request::get("/livez").body(Body::empty()).unwrap();
+    assert_eq!(copies.node(0).health_router::<()>().oneshot(livez).await.unwrap().status(), 503);
 }

@@ -18,7 +18,7 @@ async fn three_copies_import_one_file_with_its_wal_once() {
     fs::copy(living.with_extension("db-wal"), file.with_extension("db-wal")).unwrap();
     let before = fs::read(&file).unwrap();
 
-    let (a, b, c) = tokio::join!(copies[0].import(&file), copies[1].import(&file), copies[2].import(&file));
+    let (a, b, c) = tokio::join!(copies[0].import(&file), copies[1].import(&file), copies[2].import("gone.db"));
     assert_eq!([a, b, c].into_iter().filter(|it| *it.as_ref().unwrap()).count(), 1);
     assert!(fs::read(&file).unwrap() == before);
     run(&connect(&copies[1]), "INSERT INTO t VALUES (1)");
@@ -48,12 +48,16 @@ async fn an_import_takes_no_wrong_file_and_overwrites_nothing() {
     let (copies, folder) = (copies(1).await, tempfile::tempdir().unwrap());
     let [sound, wrong] = ["sound.db", "wrong.db"].map(|name| folder.path().join(name));
     run(&Connection::open(&sound).unwrap(), &fill(100));
+    let collation = "CREATE INDEX i ON t (a COLLATE nocase); PRAGMA writable_schema = ON;
+                     UPDATE sqlite_master SET sql = replace(sql, 'nocase', 'of_the_program')";
+    run(&Connection::open(&sound).unwrap(), collation);
     let bytes = fs::read(&sound).unwrap();
     assert!(copies[0].import(&wrong).await.unwrap_err().to_string().contains("No such file"));
     for (content, reason) in [
         (&b""[..], "no SQLite database"),
         (b"CREATE TABLE t (a);\n", "no SQLite database"),
-        (&bytes[..50_000], "damaged"),
+        (&bytes[..40_960], "damaged"),
+        (&bytes[..bytes.len() - 100], "within a page"),
         (&[&bytes[..40_960], &[7; 4_096], &bytes[45_056..]].concat(), "damaged"),
     ] {
         fs::write(&wrong, content).unwrap();
@@ -63,6 +67,7 @@ async fn an_import_takes_no_wrong_file_and_overwrites_nothing() {
     run(&connect(&copies[0]), &fill(1));
     assert!(matches!(copies[0].import(&sound).await, Err(Error::NotEmpty)));
     assert_eq!(count(&connect(&copies[0])), 1);
+    assert!(slimcluster_vfs::attach(copies.node(0), "new").await.unwrap().import(&sound).await.unwrap());
 }
 
 #[tokio::test]

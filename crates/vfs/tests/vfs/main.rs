@@ -5,6 +5,7 @@
 mod archive;
 mod failures;
 mod files;
+mod hazards;
 mod random;
 mod replicas;
 mod transactions;

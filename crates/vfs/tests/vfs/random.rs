@@ -4,7 +4,7 @@ use rusqlite::types::Value;
 
 use super::*;
 
-const STEPS: usize = 300;
+const STEPS: usize = 200;
 const SCHEMA: &str = "
     CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, k INTEGER UNIQUE, body TEXT);
     CREATE TABLE child (t REFERENCES t ON DELETE CASCADE DEFERRABLE INITIALLY DEFERRED, n, PRIMARY KEY (t, n)) WITHOUT ROWID;

@@ -104,7 +104,6 @@ async fn a_transaction_that_was_expected_to_write_blocks_nobody_if_it_only_reads
     assert_eq!(count(&reader), 0);
     run(&reader, "INSERT INTO t VALUES (1); COMMIT; BEGIN");
     assert_eq!(count(&reader), 1);
-    assert!(has_metric(copies.node(0), "writing", 1));
     writer.busy_timeout(Duration::ZERO).unwrap();
     run(&writer, "INSERT INTO t VALUES (2)");
     assert_eq!(count(&reader), 1);

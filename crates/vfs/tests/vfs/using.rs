@@ -56,13 +56,11 @@ async fn other_files_stay_local_and_cannot_share_a_commit() {
     run(&db, &format!("{}; VACUUM INTO '{1}'; ATTACH '{1}' AS other", fill(2), path.display()));
     run(&db, "INSERT INTO other.t SELECT * FROM main.t");
     let local = Connection::open(&path).unwrap();
-    run(&local, &format!("ATTACH '{}' AS other", copies[0].uri()));
-    for connection in [&db, &local] {
-        let both = connection.execute_batch("BEGIN; DELETE FROM main.t; DELETE FROM other.t; COMMIT");
-        assert_eq!(cause(both), Some(Cause::Refused));
-        assert!(Failure::take_from_thread().unwrap().to_string().contains("another file"));
-        assert_eq!((count(&db), count(&local)), (2, 4));
-    }
+    let both = db.execute_batch("BEGIN; DELETE FROM main.t; DELETE FROM other.t; COMMIT");
+    assert_eq!(cause(both), Some(Cause::Refused));
+    assert!(Failure::take_from_thread().unwrap().to_string().contains("another file"));
+    assert_eq!((count(&db), count(&local)), (2, 4));
+    assert_eq!(cause(local.execute("ATTACH ? AS other", [copies[0].uri()])), Some(Cause::Refused));
 }
 
 #[tokio::test]
