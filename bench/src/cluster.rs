@@ -17,6 +17,7 @@ use crate::etcd::agent;
 use crate::etcd::client::Etcd;
 use crate::load::{self, Figures, Work};
 use crate::node::{self, Layout, Order};
+use crate::servers::empty_folder;
 
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -226,14 +227,6 @@ fn processor_time_of(process: u32) -> Result<Duration> {
     let (_, after_name) = stat.rsplit_once(") ").ok_or("the system does not describe a process")?;
     // These are the fields `utime` and `stime`.
     after_name.split(' ').skip(11).take(2).map(|ticks| Ok(Duration::from_millis(10 * ticks.parse::<u64>()?))).sum()
-}
-
-/// The folder for the data of one round. It is beside the program, because temporary folders are often in memory.
-pub fn empty_folder() -> Result<PathBuf> {
-    let folder = std::env::current_exe()?.with_file_name("bench-data");
-    drop(fs::remove_dir_all(&folder));
-    fs::create_dir_all(&folder)?;
-    Ok(folder)
 }
 
 /// Connections for as many clients.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use slimcluster::prelude::*;
 use tokio::sync::Notify;
 
-use crate::compare::median;
+use crate::table::median;
 
 const REPEATS: usize = 2_000;
 const WATCHERS: usize = 10_000;

@@ -16,10 +16,13 @@ mod node;
 mod openraft_node;
 mod queue;
 mod rolling;
+mod servers;
 mod shards;
 mod slim;
 mod sql;
+mod standby;
 mod swap;
+mod table;
 mod transfer;
 mod watching;
 

@@ -8,7 +8,7 @@ use slimcluster::prelude::*;
 use slimcluster::testing::TestCluster;
 use tokio::time::sleep;
 
-use crate::compare::median;
+use crate::table::median;
 
 const SHARDS: u32 = 1_024;
 const KEYS: usize = 1_000_000;

@@ -9,7 +9,7 @@ use slimcluster::prelude::*;
 use slimcluster::testing::TestCluster;
 use tokio::task::JoinSet;
 
-use crate::compare::median;
+use crate::table::median;
 
 const REPEATS: usize = 3_000;
 const SUBSCRIBERS: usize = 10_000;

@@ -8,9 +8,10 @@ use tokio::time::{interval, sleep, timeout};
 use super::client::Etcd;
 use super::{Plan, VALUE};
 use crate::cluster::{Cluster, Result};
-use crate::compare::{Row, await_read};
+use crate::compare::await_read;
 use crate::load::{Client as _, Put};
 use crate::node::client_address;
+use crate::table::Row;
 
 /// Attempts overlap, because etcd holds a put for 7 s after it has sent it to a dead leader.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(10);

@@ -2,7 +2,7 @@
 
 use super::Part;
 use crate::System::{self, Agent, Etcd};
-use crate::compare::Table;
+use crate::table::Table;
 
 pub const HEADINGS: &str =
     "| figure | agent | compared with | ratio | goal | met |\n| --- | --: | --: | --: | --- | --- |";

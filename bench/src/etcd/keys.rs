@@ -10,9 +10,10 @@ use super::client::Etcd;
 use super::messages::{PutRequest, RangeRequest};
 use super::{Plan, VALUE};
 use crate::cluster::{Cluster, Result};
-use crate::compare::{Row, await_read, median, percentile};
+use crate::compare::await_read;
 use crate::load::{Client as _, Put};
 use crate::node::client_address;
+use crate::table::{Row, median, percentile};
 
 const PREFIX: &str = "/registry/pods/";
 const PREFIX_END: &str = "/registry/pods0";

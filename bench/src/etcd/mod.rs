@@ -19,8 +19,9 @@ use clap::{ValueEnum, value_parser};
 
 use crate::System;
 use crate::cluster::{Cluster, Result};
-use crate::compare::{Table, turns};
+use crate::compare::turns;
 use crate::load::Work;
+use crate::table::Table;
 
 /// The same value as that of [`Work::USUAL`].
 const VALUE: Bytes = Bytes::from_static(&[b'x'; 256]);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{Plan, keys};
 use crate::cluster::{Cluster, Result, own_processor_time};
-use crate::compare::Row;
 use crate::load::{KEYS, Work};
+use crate::table::Row;
 
 pub async fn measure(plan: &Plan, cluster: &mut Cluster, work: Work) -> Result<Vec<(usize, Row)>> {
     keys::fill(cluster, 0..KEYS, |key| key.to_string()).await?;

@@ -9,9 +9,9 @@ use tokio::time::{sleep, timeout};
 use super::client::{Etcd, Watch};
 use super::{Plan, VALUE};
 use crate::cluster::{Cluster, ETCD_CONNECTIONS, Result};
-use crate::compare::{Row, percentile};
 use crate::load::{Client as _, Put, WARM_UP};
 use crate::node::client_address;
+use crate::table::{Row, percentile};
 
 const WATCHERS: usize = 1_000;
 /// The cluster comes to rest between two puts.

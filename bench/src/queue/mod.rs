@@ -16,10 +16,10 @@ use tokio::task::JoinSet;
 
 use crate::System;
 use crate::cluster::{Cluster, Result};
-use crate::compare::{Row, Table};
 use crate::growth::{self, COMMANDS_PER_GIB};
 use crate::load::Work;
 use crate::node;
+use crate::table::{Row, Table};
 use flow::{Flow, Rate};
 use inside::Order;
 use outside::{Broker, WORKERS};
@@ -136,7 +136,7 @@ async fn outside(plan: &Plan) -> Result<()> {
         let installed = match product {
             Product::Agent => Ok(()),
             Product::Rabbitmq => rabbitmq::check_installed(),
-            Product::Postgresql => postgresql::programs().map(drop),
+            Product::Postgresql => crate::standby::programs().map(drop),
         };
         installed.inspect_err(|missing| eprintln!("{missing}, so it is left out")).is_ok()
     });

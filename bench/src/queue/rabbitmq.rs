@@ -18,10 +18,11 @@ use amqprs::{Ack, BasicProperties, Cancel, CloseChannel, FieldTable, Nack, Retur
 use tokio::sync::oneshot;
 
 use super::flow::Flow;
-use super::outside::{BATCH, Broker, Failure, Servers, write_secret};
+use super::outside::{BATCH, Broker, Failure};
 use crate::cluster::Result;
 use crate::load::{Client, Put};
 use crate::node::{client_address, peer_address};
+use crate::servers::{Servers, write_secret};
 
 /// The script in `/usr/sbin` would change to the user and the folders of the system's service.
 const SERVER: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";

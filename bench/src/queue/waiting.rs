@@ -9,9 +9,9 @@ use super::inside::{Keys, Order, PAYLOAD_BYTES};
 use super::{Plan, order, working_cluster};
 use crate::System;
 use crate::cluster::{Cluster, Result, status, until};
-use crate::compare::{Table, median, percentile};
 use crate::load::Work;
 use crate::node;
+use crate::table::{Table, median, percentile};
 
 const MILLION: u32 = 1_000_000;
 /// Each process renews its locks every 1.5 s.

@@ -15,9 +15,9 @@ use tokio::task::{JoinHandle, JoinSet};
 use super::QUERIED_ROWS;
 use super::schema::{BODY, CREATE, INSERT, SELECT};
 use crate::cluster::Result;
-use crate::compare::percentile;
 use crate::load::{self, Client, Put, Work};
 use crate::node::{self, Node};
+use crate::table::percentile;
 
 /// `Fill` sends this many rows in one statement, each as a parameter. So all data passes through the log.
 pub const ROWS_PER_STATEMENT: u32 = 250;

@@ -10,7 +10,7 @@ use super::schema::BODY_BYTES;
 use super::{Plan, files, order};
 use crate::System;
 use crate::cluster::{Cluster, Receiving, Result, is_ready, status, until};
-use crate::compare::{Row, Table};
+use crate::table::{Row, Table};
 
 const VOTER: u16 = 1;
 /// The benchmark looks at the files after each such step of the fill. It is about 16 MiB.

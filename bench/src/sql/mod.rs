@@ -11,9 +11,9 @@ use serde::de::DeserializeOwned;
 
 use crate::System;
 use crate::cluster::{Cluster, Result, hiqlite_program};
-use crate::compare::{Row, Table};
 use crate::load::{Figures, Work};
 use crate::node;
+use crate::table::{Row, Table};
 use bare::Rate;
 use inside::Order;
 

@@ -1,0 +1,159 @@
+//! Three copies of the service with their database, started for one round.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+
+use crate::load::{CREATE_EVENTS, Work};
+use crate::node::{OTHER_DATABASE, Order, State};
+use crate::servers::{Servers, empty_folder};
+use crate::standby;
+
+pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+const POSTGRESQL_PORTS: [u16; 2] = [23_741, 23_742];
+const POSTGRESQL_SETTINGS: &str = "
+max_connections = 300
+plan_cache_mode = force_generic_plan
+";
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum System {
+    /// slimcluster-vfs, with the clients on the leader. It also stands for the clients on all three copies.
+    Leader,
+    /// slimcluster-vfs, with the clients on a follower.
+    Follower,
+    /// PostgreSQL with a synchronous standby, over TCP.
+    Postgresql,
+    /// A plain SQLite file in WAL mode, with synchronous=FULL.
+    File,
+}
+
+impl System {
+    pub fn name(self) -> &'static str {
+        match self {
+            System::Leader => "leader",
+            System::Follower => "follower",
+            System::Postgresql => "postgresql",
+            System::File => "file",
+        }
+    }
+}
+
+/// Dropping this value ends all processes and removes their files.
+pub struct Cluster {
+    /// The first copy has the role that the [`System`] names.
+    pub copies: Vec<Process>,
+    /// The term at the start, if the copies are nodes.
+    term: Option<u64>,
+    folder: PathBuf,
+    postgresql: Option<Servers>,
+}
+
+impl Cluster {
+    /// Each copy then has one connection, and the table `events` exists.
+    pub async fn start(system: System) -> Result<Cluster> {
+        let mut cluster = Cluster { copies: Vec::new(), term: None, folder: empty_folder()?, postgresql: None };
+        let url = match system {
+            System::Leader | System::Follower => None,
+            System::File => Some(format!("sqlite:{}", cluster.folder.join("plain.db").display())),
+            System::Postgresql => {
+                let servers = cluster.postgresql.insert(standby::start(POSTGRESQL_PORTS, POSTGRESQL_SETTINGS).await?);
+                Some(format!("postgres://bench:{}@127.0.0.1:{}/postgres", servers.secret, POSTGRESQL_PORTS[0]))
+            }
+        };
+        for number in 0..3 {
+            cluster.copies.push(Process::start(number, &cluster.folder, url.as_deref())?);
+        }
+        if url.is_none() {
+            let leader = cluster.find_leader().await?;
+            cluster.copies.rotate_left(leader + usize::from(system == System::Follower));
+        }
+        for copy in &mut cluster.copies {
+            copy.order::<()>(&Order::Connect { count: 1, work: Work::Insert })?;
+        }
+        cluster.copies[0].order::<()>(&Order::Execute(CREATE_EVENTS.to_owned()))?;
+        Ok(cluster)
+    }
+
+    async fn find_leader(&mut self) -> Result<usize> {
+        for _ in 0..600 {
+            let states: Vec<State> = self.order(3, &Order::Describe)?;
+            if let Some(leader) = states.iter().position(|state| state.is_leader)
+                && states.iter().all(|state| state.is_healthy)
+            {
+                self.term = Some(states[leader].term);
+                return Ok(leader);
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Err("the cluster is not healthy after 30 s".into())
+    }
+
+    /// The first `copies` copies carry out the order at the same time.
+    pub fn order<A: DeserializeOwned>(&mut self, copies: usize, order: &Order) -> Result<Vec<A>> {
+        self.copies[..copies].iter_mut().try_for_each(|copy| copy.send(order))?;
+        self.copies[..copies].iter_mut().map(Process::answer).collect()
+    }
+
+    /// The terms that have begun since the start.
+    pub fn new_terms(&mut self) -> Result<u64> {
+        let Some(first) = self.term else { return Ok(0) };
+        Ok(self.order::<State>(3, &Order::Describe)?.iter().map(|state| state.term).fold(first, u64::max) - first)
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.copies.clear();
+        self.postgresql = None;
+        drop(fs::remove_dir_all(&self.folder));
+    }
+}
+
+/// Dropping this value kills the process with SIGKILL.
+pub struct Process {
+    child: Child,
+    orders: ChildStdin,
+    answers: BufReader<ChildStdout>,
+}
+
+impl Process {
+    fn start(number: u16, folder: &Path, other_database: Option<&str>) -> Result<Process> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["--node", &number.to_string(), "--data"]).arg(folder.join(number.to_string()));
+        command.env_remove(OTHER_DATABASE).envs(other_database.map(|url| (OTHER_DATABASE, url)));
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let orders = child.stdin.take().expect("the input is piped");
+        let answers = BufReader::new(child.stdout.take().expect("the output is piped"));
+        Ok(Process { child, orders, answers })
+    }
+
+    pub fn order<A: DeserializeOwned>(&mut self, order: &Order) -> Result<A> {
+        self.send(order)?;
+        self.answer()
+    }
+
+    pub fn send(&mut self, order: &Order) -> Result<()> {
+        Ok(self.orders.write_all((serde_json::to_string(order)? + "\n").as_bytes())?)
+    }
+
+    fn answer<A: DeserializeOwned>(&mut self) -> Result<A> {
+        let mut answer = String::new();
+        if self.answers.read_line(&mut answer)? == 0 {
+            return Err(format!("a copy has ended: {}", self.child.wait()?).into());
+        }
+        Ok(serde_json::from_str(&answer)?)
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        drop(self.child.kill());
+        drop(self.child.wait());
+    }
+}

@@ -1,0 +1,152 @@
+//! The tables and the clients, which are the same for all systems.
+//!
+//! Each client has its own connection, and each transaction is one prepared statement. A pool or a `BEGIN` would cost
+//! PostgreSQL further round trips.
+
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection, SqliteConnection};
+use tokio::task::JoinSet;
+
+use crate::cluster::Result;
+
+pub const BODY_BYTES: usize = 256;
+const ITEMS: i32 = 100_000;
+
+/// `events` has no primary key, because that would be a third index only in PostgreSQL. SQLite accepts any type name.
+pub const CREATE_EVENTS: &str = "
+    CREATE TABLE events (created BIGINT NOT NULL, token BIGINT NOT NULL, body BYTEA NOT NULL);
+    CREATE INDEX events_by_created ON events (created);
+    CREATE INDEX events_by_token ON events (token)";
+const INSERT: &str = "INSERT INTO events VALUES ($1, $2, $3)";
+const SELECT: &str = "SELECT body FROM items WHERE id = $1";
+
+pub fn create_items() -> String {
+    format!(
+        "CREATE TABLE items (id INTEGER PRIMARY KEY, body TEXT NOT NULL);
+         WITH RECURSIVE ids (id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM ids WHERE id < {ITEMS})
+         INSERT INTO items SELECT id, '{}' FROM ids;
+         ANALYZE items",
+        "x".repeat(BODY_BYTES)
+    )
+}
+
+/// One transaction that inserts the events after `first` up to `last`. It runs only on SQLite.
+pub fn insert_events(first: u64, last: u64) -> String {
+    format!(
+        "WITH RECURSIVE ids (id) AS (SELECT {first} + 1 UNION ALL SELECT id + 1 FROM ids WHERE id < {last})
+         INSERT INTO events SELECT id, random(), randomblob({BODY_BYTES}) FROM ids"
+    )
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Work {
+    Insert,
+    Query,
+    LocalQuery,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Samples {
+    /// The latency of each operation that has succeeded.
+    pub nanos: Vec<u64>,
+    pub errors: u64,
+    pub last_error: Option<String>,
+    /// The time until the last answer.
+    pub time: Duration,
+}
+
+impl Samples {
+    /// Adds the samples of a client that has run at the same time.
+    pub fn merge(mut self, other: Samples) -> Samples {
+        self.nanos.extend(other.nanos);
+        Samples {
+            nanos: self.nanos,
+            errors: self.errors + other.errors,
+            last_error: other.last_error.or(self.last_error),
+            time: self.time.max(other.time),
+        }
+    }
+}
+
+pub enum Client {
+    Sqlite(SqliteConnection),
+    Postgresql(PgConnection),
+}
+
+/// Compiles the same expression for both drivers. `sqlx::Any` would add its own costs.
+macro_rules! on_either {
+    ($client:expr, $connection:ident => $call:expr) => {
+        match $client {
+            Client::Sqlite($connection) => $call,
+            Client::Postgresql($connection) => $call,
+        }
+    };
+}
+
+impl Client {
+    pub async fn connect(url: &str) -> Result<Client> {
+        if url.starts_with("postgres:") {
+            return Ok(Client::Postgresql(PgConnection::connect(url).await?));
+        }
+        let options = url.parse::<SqliteConnectOptions>()?.create_if_missing(true);
+        let options = options.journal_mode(SqliteJournalMode::Wal).synchronous(SqliteSynchronous::Full);
+        Ok(Client::Sqlite(SqliteConnection::connect_with(&options).await?))
+    }
+
+    pub async fn execute(&mut self, sql: String) -> sqlx::Result<()> {
+        on_either!(self, connection => sqlx::raw_sql(AssertSqlSafe(sql)).execute(connection).await.map(drop))
+    }
+
+    pub async fn count_events(&mut self) -> sqlx::Result<i64> {
+        on_either!(self, connection => sqlx::query_scalar("SELECT count(*) FROM events").fetch_one(connection).await)
+    }
+
+    pub async fn close(self) -> sqlx::Result<()> {
+        on_either!(self, connection => connection.close().await)
+    }
+
+    async fn insert(&mut self) -> sqlx::Result<()> {
+        let created = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64;
+        let (token, mut body) = (fastrand::i64(..), [0; BODY_BYTES]);
+        fastrand::Rng::new().fill(&mut body);
+        on_either!(self, connection => {
+            sqlx::query(INSERT).bind(created).bind(token).bind(&body[..]).execute(connection).await.map(drop)
+        })
+    }
+
+    async fn query(&mut self) -> sqlx::Result<String> {
+        let id = fastrand::i32(1..=ITEMS);
+        on_either!(self, connection => sqlx::query_scalar(SELECT).bind(id).fetch_one(connection).await)
+    }
+
+    async fn repeat(mut self, work: Work, began: Instant, time: Duration) -> (Client, Samples) {
+        let mut samples = Samples::default();
+        loop {
+            let sent = Instant::now();
+            let outcome = if work == Work::Insert { self.insert().await } else { self.query().await.map(drop) };
+            match outcome {
+                Ok(()) => samples.nanos.push(sent.elapsed().as_nanos() as u64),
+                Err(error) => {
+                    samples.errors += 1;
+                    samples.last_error = Some(error.to_string());
+                }
+            }
+            samples.time = began.elapsed();
+            if samples.time >= time {
+                return (self, samples);
+            }
+        }
+    }
+}
+
+/// Each client repeats its operation until `time` is over, and runs it at least once.
+pub async fn run(clients: &mut Vec<Client>, work: Work, time: Duration) -> Samples {
+    let began = Instant::now();
+    let tasks: JoinSet<_> = clients.drain(..).map(|client| client.repeat(work, began, time)).collect();
+    let samples: Vec<Samples>;
+    (*clients, samples) = tasks.join_all().await.into_iter().unzip();
+    samples.into_iter().fold(Samples::default(), Samples::merge)
+}

@@ -1,0 +1,117 @@
+//! Measures `slimcluster-vfs` through sqlx, beside PostgreSQL with a synchronous standby and a plain SQLite file.
+//!
+//! ```sh
+//! cargo run --release --manifest-path bench/vfs/Cargo.toml                 # all rows
+//! cargo run --release --manifest-path bench/vfs/Cargo.toml -- commits --only leader --connections 10
+//! ```
+
+mod cluster;
+mod costs;
+mod goals;
+mod load;
+mod node;
+mod rows;
+#[path = "../../src/servers.rs"]
+mod servers;
+#[path = "../../src/standby.rs"]
+mod standby;
+#[path = "../../src/table.rs"]
+#[expect(dead_code, reason = "the main benchmark needs more of it")]
+mod table;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::builder::RangedU64ValueParser;
+use clap::{Parser, ValueEnum, value_parser};
+
+use cluster::{Result, System};
+use goals::Goals;
+
+/// Measures slimcluster-vfs through sqlx. Each round starts its systems anew.
+#[derive(Parser)]
+struct Plan {
+    /// The default is all rows.
+    rows: Vec<Case>,
+    /// Leaves out all other systems.
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<System>,
+    /// The connections of the rows `commits` and `queries`.
+    #[arg(long, value_delimiter = ',', default_value = "1,10,64")]
+    #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=256))]
+    connections: Vec<usize>,
+    /// The row `large` always has one round.
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
+    rounds: u64,
+    /// How long each measurement takes.
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
+    seconds: u64,
+    /// The data of the row `large`, including its large transaction.
+    #[arg(long, default_value_t = 5_120)]
+    mib: u32,
+    /// The large transaction of the row `large`.
+    #[arg(long, default_value_t = 1_024, value_parser = value_parser!(u32).range(1..))]
+    transaction_mib: u32,
+    #[arg(long, hide = true, requires = "data")]
+    node: Option<u16>,
+    #[arg(long, hide = true)]
+    data: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Case {
+    /// Commits on one copy.
+    Commits,
+    /// Commits with 10 connections on each of three copies.
+    Spread,
+    /// One client that takes the three copies in turn.
+    Turns,
+    /// Local and linearizable queries by key.
+    Queries,
+    /// The time from SIGKILL of the writing copy to the next commit.
+    Kill,
+    /// Memory, locks and elections with a large database and a large transaction.
+    Large,
+}
+
+impl Plan {
+    fn wants(&self, system: System) -> bool {
+        self.only.is_empty() || self.only.contains(&system)
+    }
+
+    /// The systems alternate, so that a slow minute of the machine affects all of them.
+    fn turns(&self, systems: &[System]) -> Vec<System> {
+        (0..self.rounds).flat_map(|_| systems).copied().filter(|system| self.wants(*system)).collect()
+    }
+}
+
+#[tokio::main]
+async fn run(plan: &Plan) -> Result<()> {
+    if let (Some(number), Some(data)) = (plan.node, &plan.data) {
+        return node::run(number, data).await;
+    }
+    let cases = if plan.rows.is_empty() { Case::value_variants() } else { &plan.rows };
+    if cases.contains(&Case::Large) && plan.transaction_mib > plan.mib {
+        return Err("--transaction-mib must not exceed --mib".into());
+    }
+    let mut goals = Goals::default();
+    for case in cases {
+        println!("\n## {}\n", format!("{case:?}").to_lowercase());
+        match case {
+            Case::Commits => rows::commits(plan, &mut goals).await?,
+            Case::Spread => rows::spread(plan, &mut goals).await?,
+            Case::Turns => rows::turns(plan, &mut goals).await?,
+            Case::Queries => rows::queries(plan, &mut goals).await?,
+            Case::Kill => rows::kill(plan, &mut goals).await?,
+            Case::Large => rows::large(plan, &mut goals).await?,
+        }
+    }
+    goals.print();
+    Ok(())
+}
+
+fn main() -> ExitCode {
+    let Err(error) = run(&Plan::parse()) else { return ExitCode::SUCCESS };
+    eprintln!("{error}");
+    ExitCode::FAILURE
+}

@@ -1,0 +1,103 @@
+//! One copy of the measured service. It reads orders as lines of JSON, and answers each with a line.
+
+use std::path::Path;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use slimcluster::{Cluster, IpTransport, Raft, Wal};
+
+use crate::cluster::Result;
+use crate::costs;
+use crate::load::{self, Client, Work};
+
+/// With this variable, the copy uses the database at that URL and starts no node.
+pub const OTHER_DATABASE: &str = "BENCH_DATABASE_URL";
+const FIRST_PORT: u16 = 23_731;
+
+#[derive(Serialize, Deserialize)]
+pub enum Order {
+    /// Replaces the connections.
+    Connect {
+        count: usize,
+        work: Work,
+    },
+    /// The answer is the [`load::Samples`].
+    Run {
+        work: Work,
+        time: Duration,
+    },
+    Execute(String),
+    CountEvents,
+    HoldLock,
+    /// The answer is the [`State`].
+    Describe,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct State {
+    pub is_healthy: bool,
+    pub is_leader: bool,
+    pub term: u64,
+    pub holds_lock: bool,
+    pub memory_mib_max: f64,
+}
+
+/// Ends with its standard input, so it never outlives the benchmark.
+pub async fn run(number: u16, data: &Path) -> Result<()> {
+    let (node, url, local_url) = match std::env::var(OTHER_DATABASE) {
+        Ok(url) => (None, url.clone(), url),
+        Err(_) => {
+            let cluster = start(number, data).await?;
+            let db = slimcluster_vfs::attach(&cluster, "bench").await?;
+            let (url, local_url) = (db.url(), db.local().url());
+            (Some((cluster, db)), url, local_url)
+        }
+    };
+    let cluster = node.as_ref().map(|(cluster, _)| cluster).ok_or("this copy has no node");
+    let (mut clients, mut guard) = (Vec::<Client>::new(), None);
+    // This blocks only the main thread, which runs no task.
+    for line in std::io::stdin().lines() {
+        let first = clients.first_mut().ok_or("this copy has no connection");
+        let answer = match serde_json::from_str(&line?)? {
+            Order::Connect { count, work } => {
+                for client in clients.drain(..) {
+                    client.close().await?;
+                }
+                for _ in 0..count {
+                    clients.push(Client::connect(if work == Work::LocalQuery { &local_url } else { &url }).await?);
+                }
+                json!(())
+            }
+            Order::Run { work, time } => json!(load::run(&mut clients, work, time).await),
+            Order::Execute(sql) => json!(first?.execute(sql).await?),
+            Order::CountEvents => json!(first?.count_events().await?),
+            Order::HoldLock => {
+                guard = Some(cluster?.lock(format!("lock-{number}")).acquire().await?);
+                json!(())
+            }
+            Order::Describe => {
+                let status = cluster?.status();
+                json!(State {
+                    is_healthy: status.ready && status.tolerates == Some(1),
+                    is_leader: cluster?.is_leader(),
+                    term: status.term.0,
+                    holds_lock: guard.as_ref().is_some_and(|guard| guard.is_held()),
+                    memory_mib_max: costs::memory_mib_max()?,
+                })
+            }
+        };
+        println!("{}", serde_json::to_string(&answer)?);
+    }
+    Ok(())
+}
+
+async fn start(number: u16, data: &Path) -> Result<Cluster> {
+    let builder = Cluster::builder("bench")
+        .node_name(format!("n{number}"))
+        .seeds((0..3).map(|number| format!("127.0.0.1:{}", FIRST_PORT + number)))
+        .consensus(Raft::nodes(3))
+        .transport(IpTransport::port(FIRST_PORT + number).bind("127.0.0.1"))
+        .storage(Wal::at(data));
+    Ok(builder.start().await?)
+}

@@ -1,0 +1,214 @@
+//! One function for each row of the goals.
+
+use std::time::{Duration, Instant};
+
+use crate::cluster::System::{self, File, Follower, Leader, Postgresql};
+use crate::cluster::{Cluster, Result};
+use crate::goals::Goals;
+use crate::load::{self, BODY_BYTES, Samples, Work};
+use crate::node::{Order, State};
+use crate::table::{Row, Table, percentile};
+use crate::{Plan, costs};
+
+const ALL: [System; 4] = [Leader, Follower, Postgresql, File];
+const OURS: [System; 2] = [Leader, Follower];
+const HEADINGS: [&str; 2] = ["connections", "system"];
+const WARM_UP: Duration = Duration::from_millis(500);
+const ONE_COMMIT: Order = Order::Run { work: Work::Insert, time: Duration::ZERO };
+/// The row `kill` fails after this time without a commit.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The size of the transactions that fill the large database. Each rewrites most of the random index.
+const FILL_MIB: u32 = 512;
+
+pub async fn commits(plan: &Plan, goals: &mut Goals) -> Result<()> {
+    let mut table = Table::new(HEADINGS);
+    for system in plan.turns(&ALL) {
+        let mut cluster = Cluster::start(system).await?;
+        for &count in &plan.connections {
+            table.add(count, system.name(), under_load(plan, &mut cluster, 1, count, Work::Insert)?);
+        }
+    }
+    table.print_medians();
+    for (count, goal) in [(1, 1.0), (10, 1.5), (64, 1.5)] {
+        for own in OURS.map(System::name) {
+            let name = format!("commits, {count} on the {own} / PostgreSQL");
+            goals.at_least(goal, &name, ratio(&table, count, own, Postgresql.name()));
+        }
+    }
+    Ok(())
+}
+
+pub async fn spread(plan: &Plan, goals: &mut Goals) -> Result<()> {
+    let (mut table, own) = (Table::new(HEADINGS), "three copies");
+    for system in plan.turns(&[Leader, Postgresql, File]) {
+        let mut cluster = Cluster::start(system).await?;
+        table.add(1, system.name(), under_load(plan, &mut cluster, 1, 1, Work::Insert)?);
+        let name = if system == Leader { own } else { system.name() };
+        table.add(30, name, under_load(plan, &mut cluster, 3, 10, Work::Insert)?);
+    }
+    table.print_medians();
+    goals.at_least(1.0, "commits, 10 on each copy / PostgreSQL", ratio(&table, 30, own, Postgresql.name()));
+    let latencies = table.median(30, own, "p99_ms").zip(table.median(1, Leader.name(), "p50_ms"));
+    goals.at_most(100.0, "their p99 / one commit on the leader", latencies.map(|(p99, one)| p99 / one));
+    Ok(())
+}
+
+/// Each commit is an order through a pipe, also for the rate on one copy.
+pub async fn turns(plan: &Plan, goals: &mut Goals) -> Result<()> {
+    let (mut table, in_turn) = (Table::new(HEADINGS), "in turn");
+    for system in plan.turns(&OURS) {
+        let mut cluster = Cluster::start(system).await?;
+        for (copies, name) in [(1, system.name()), (3, in_turn)] {
+            let row = measure(plan, &mut cluster, |cluster, time| {
+                let (began, mut samples) = (Instant::now(), Samples::default());
+                for copy in (0..copies).cycle().take_while(|_| began.elapsed() < time) {
+                    samples = samples.merge(cluster.copies[copy].order(&ONE_COMMIT)?);
+                }
+                Ok(Samples { time: began.elapsed(), ..samples })
+            })?;
+            table.add(1, name, row);
+        }
+    }
+    table.print_medians();
+    for own in OURS.map(System::name) {
+        goals.at_least(1.0 / 3.0, &format!("commits in turn / on the {own}"), ratio(&table, 1, in_turn, own));
+    }
+    Ok(())
+}
+
+pub async fn queries(plan: &Plan, goals: &mut Goals) -> Result<()> {
+    let mut table = Table::new(HEADINGS);
+    let local = |system| if system == Leader { "leader, local" } else { "follower, local" };
+    for system in plan.turns(&ALL) {
+        let mut cluster = Cluster::start(system).await?;
+        cluster.order::<()>(1, &Order::Execute(load::create_items()))?;
+        for &count in &plan.connections {
+            table.add(count, system.name(), under_load(plan, &mut cluster, 1, count, Work::Query)?);
+            if OURS.contains(&system) {
+                table.add(count, local(system), under_load(plan, &mut cluster, 1, count, Work::LocalQuery)?);
+            }
+        }
+    }
+    table.print_medians();
+    for system in OURS {
+        let own = system.name();
+        for &count in &plan.connections {
+            let name = format!("local queries, {count} on the {own} / plain file");
+            goals.at_least(0.8, &name, ratio(&table, count, local(system), File.name()));
+        }
+        let name = format!("linearizable queries, 64 on the {own} / PostgreSQL");
+        goals.at_least(2.0, &name, ratio(&table, 64, own, Postgresql.name()));
+    }
+    Ok(())
+}
+
+/// The other copy asks only after the kill, so the killed one certainly has the write token.
+pub async fn kill(plan: &Plan, goals: &mut Goals) -> Result<()> {
+    let mut table = Table::new(["connections", "killed"]);
+    for system in plan.turns(&OURS) {
+        let mut cluster = Cluster::start(system).await?;
+        let mut writer = cluster.copies.remove(0);
+        writer.send(&Order::Run { work: Work::Insert, time: PATIENCE })?;
+        // The random part moves the kill against the timers of the nodes.
+        tokio::time::sleep(WARM_UP.mul_f64(1.0 + 2.0 * fastrand::f64())).await;
+        let (began, mut errors) = (Instant::now(), 0.0);
+        drop(writer);
+        while let Some(error) = cluster.copies[0].order::<Samples>(&ONE_COMMIT)?.last_error {
+            if began.elapsed() > PATIENCE {
+                return Err(format!("no commit within {PATIENCE:?} of the kill: {error}").into());
+            }
+            errors += 1.0;
+        }
+        table.add(1, system.name(), vec![("seconds", began.elapsed().as_secs_f64()), ("errors", errors)]);
+    }
+    table.print_medians();
+    for own in OURS.map(System::name) {
+        let name = format!("seconds from SIGKILL of the writing {own} to a commit");
+        goals.at_most(2.0, &name, table.median(1, own, "seconds"));
+    }
+    Ok(())
+}
+
+/// Each node holds a lock all the time. Memory, lost locks and terms count from the start of the nodes.
+pub async fn large(plan: &Plan, goals: &mut Goals) -> Result<()> {
+    let mut table = Table::new(["data_mib", "writer"]);
+    let filled_mib = plan.mib - plan.transaction_mib;
+    for system in OURS.into_iter().filter(|system| plan.wants(*system)) {
+        let (mut cluster, own) = (Cluster::start(system).await?, system.name());
+        cluster.order::<()>(3, &Order::HoldLock)?;
+        table.add(filled_mib as usize, own, grow(&mut cluster, 0, filled_mib, FILL_MIB)?);
+        table.add(plan.mib as usize, own, grow(&mut cluster, filled_mib, plan.mib, plan.transaction_mib)?);
+        let name = format!("{} MiB, {} in one transaction, on the {own}", plan.mib, plan.transaction_mib);
+        for (column, goal) in [("rss_mib_max", 256.0), ("lost_locks", 0.0), ("new_terms", 0.0)] {
+            let figure = table.median(plan.mib as usize, own, column);
+            goals.at_most(goal, &format!("{name}: {}", column.replace('_', " ")), figure);
+        }
+    }
+    table.print_medians();
+    Ok(())
+}
+
+/// Only the bodies count as data.
+fn grow(cluster: &mut Cluster, from_mib: u32, to_mib: u32, transaction_mib: u32) -> Result<Row> {
+    let rows = |mib: u32| (u64::from(mib) << 20) / BODY_BYTES as u64;
+    let (began, before) = (Instant::now(), costs::processor_time()?);
+    for mib in (from_mib..to_mib).step_by(transaction_mib as usize) {
+        let sql = load::insert_events(rows(mib), rows(to_mib.min(mib + transaction_mib)));
+        cluster.order::<()>(1, &Order::Execute(sql))?;
+    }
+    let seconds = began.elapsed().as_secs_f64();
+    // The count also waits until each node has applied the last transaction.
+    let counts: Vec<u64> = cluster.order(3, &Order::CountEvents)?;
+    if counts != [rows(to_mib); 3] {
+        return Err(format!("the copies have {counts:?} rows instead of {}", rows(to_mib)).into());
+    }
+    let states: Vec<State> = cluster.order(3, &Order::Describe)?;
+    let memory = states.iter().map(|state| state.memory_mib_max);
+    let mut row = vec![
+        ("transaction_mib", transaction_mib.into()),
+        ("seconds", seconds),
+        ("cpu_seconds", costs::processor_time()?.saturating_sub(before).as_secs_f64()),
+        ("lost_locks", states.iter().filter(|state| !state.holds_lock).count() as f64),
+        ("new_terms", cluster.new_terms()? as f64),
+        ("rss_mib_max", memory.clone().fold(0.0, f64::max)),
+    ];
+    row.extend(["rss_mib_writer", "rss_mib_second", "rss_mib_third"].into_iter().zip(memory));
+    Ok(row)
+}
+
+/// Measures `count` connections on each of the first `copies` copies.
+fn under_load(plan: &Plan, cluster: &mut Cluster, copies: usize, count: usize, work: Work) -> Result<Row> {
+    cluster.order::<()>(copies, &Order::Connect { count, work })?;
+    measure(plan, cluster, |cluster, time| {
+        Ok(cluster.order(copies, &Order::Run { work, time })?.into_iter().fold(Samples::default(), Samples::merge))
+    })
+}
+
+fn measure(plan: &Plan, cluster: &mut Cluster, run: impl Fn(&mut Cluster, Duration) -> Result<Samples>) -> Result<Row> {
+    run(cluster, WARM_UP)?;
+    let before = costs::processor_time()?;
+    let Samples { nanos, errors, last_error, time } = run(cluster, Duration::from_secs(plan.seconds))?;
+    let used = costs::processor_time()?.saturating_sub(before);
+    if let Some(error) = last_error {
+        eprintln!("{errors} operations have failed, the last one with: {error}");
+    }
+    if nanos.is_empty() {
+        return Err("no operation has succeeded".into());
+    }
+    if cluster.new_terms()? > 0 {
+        eprintln!("an election has happened, so the next line may name the wrong role");
+    }
+    let latency_ms = |percent| percentile(nanos.iter().map(|&nanos| nanos as f64 / 1e6).collect(), percent);
+    Ok(vec![
+        ("per_second", nanos.len() as f64 / time.as_secs_f64()),
+        ("p50_ms", latency_ms(50)),
+        ("p99_ms", latency_ms(99)),
+        ("max_ms", latency_ms(100)),
+        ("cpu_us_per_operation", used.as_secs_f64() * 1e6 / nanos.len() as f64),
+        ("errors", errors as f64),
+    ])
+}
+
+fn ratio<'a>(table: &Table<&'a str>, connections: usize, own: &'a str, other: &'a str) -> Option<f64> {
+    Some(table.median(connections, own, "per_second")? / table.median(connections, other, "per_second")?)
+}
