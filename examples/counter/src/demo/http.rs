@@ -38,13 +38,20 @@ impl Client {
         Client { addr, timeout, connection: None }
     }
 
-    /// Sends a request without a body. After an error the next call opens a new connection.
+    /// Sends a request without a body.
     pub fn call(&mut self, method: &str, path: &str) -> Result<Answer, Failure> {
+        self.send(method, path, "")
+    }
+
+    /// After an error the next request opens a new connection.
+    pub fn send(&mut self, method: &str, path: &str, body: &str) -> Result<Answer, Failure> {
+        let (host, length) = (self.addr, body.len());
+        let request = format!("{method} {path} HTTP/1.1\r\nhost: {host}\r\ncontent-length: {length}\r\n\r\n{body}");
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.connect().map_err(Failure::NotSent)?,
         };
-        let answer = exchange(&mut connection, method, path, self.addr).map_err(Failure::NoAnswer)?;
+        let answer = exchange(&mut connection, &request).map_err(Failure::NoAnswer)?;
         self.connection = Some(connection);
         Ok(answer)
     }
@@ -58,8 +65,7 @@ impl Client {
     }
 }
 
-fn exchange(stream: &mut BufReader<TcpStream>, method: &str, path: &str, host: SocketAddr) -> io::Result<Answer> {
-    let request = format!("{method} {path} HTTP/1.1\r\nhost: {host}\r\ncontent-length: 0\r\n\r\n");
+fn exchange(stream: &mut BufReader<TcpStream>, request: &str) -> io::Result<Answer> {
     stream.get_mut().write_all(request.as_bytes())?;
     let status = line(stream)?;
     let status = status.split(' ').nth(1).and_then(|status| status.parse().ok()).ok_or_else(|| no_http(&status))?;

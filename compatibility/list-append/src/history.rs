@@ -1,0 +1,52 @@
+//! Transactions, as their clients have seen them.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The name of a list.
+pub type Key = u32;
+/// The clients append each element at most once, so it identifies its transaction.
+pub type Element = u32;
+
+#[derive(Debug)]
+pub struct Transaction {
+    pub node: usize,
+    pub begin: Begin,
+    pub steps: Vec<Step>,
+    pub outcome: Outcome,
+    /// From before the request until after the answer, on one clock for all clients.
+    pub time: Range<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Begin {
+    Plain,
+    Immediate,
+    /// One statement without `BEGIN`.
+    Single,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Step {
+    Append(Key, Element),
+    /// The list is empty in a request, and only counts if the transaction has committed.
+    Read(Key, Vec<Element>),
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Outcome {
+    Committed,
+    NotCommitted(String),
+    /// The transaction may commit, even after the end of its time.
+    Unknown(String),
+    /// An error that no fault may cause, such as a damaged database. The checker treats it as unknown.
+    Unexpected(String),
+}
+
+impl Transaction {
+    pub fn writes(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Append(..)))
+    }
+}
