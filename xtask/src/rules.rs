@@ -74,11 +74,13 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("crates/core", &[]),
     ("crates/seal", &["slimcluster-core"]),
     ("crates/wal", &["slimcluster-core"]),
+    ("crates/pages", &["slimcluster-core", "slimcluster-wal"]),
     ("crates/sim", &["slimcluster-core", "slimcluster-pages", "slimcluster-seal", "slimcluster-wal"]),
     ("crates/slimcluster", &["slimcluster-core", "slimcluster-seal", "slimcluster-wal", "slimcluster"]),
     ("crates/quic", &["slimcluster"]),
     ("crates/queue", &["slimcluster", "slimcluster-sim"]),
     ("crates/sqlite", &["slimcluster"]),
+    ("crates/vfs", &["slimcluster", "slimcluster-pages"]),
     ("crates/etcd", &["slimcluster", "slimcluster-sim"]),
     ("crates/options", &["slimcluster", "slimcluster-quic"]),
     ("examples/counter", &["slimcluster", "slimcluster-options"]),
@@ -196,8 +198,9 @@ fn sizes(tree: &Tree) -> Vec<String> {
 
 fn names(tree: &Tree) -> Vec<String> {
     let mut found = Vec::new();
-    // This package contains the forbidden names.
-    for (path, text) in rust(tree).filter(|(path, _)| !path.starts_with("xtask/")) {
+    // This package lists the forbidden names, and the other folder must name the types of diesel and sea-orm.
+    let is_exempt = |path: &str| path.starts_with("xtask/") || path.starts_with("compatibility/sqlite-programs/");
+    for (path, text) in rust(tree).filter(|(path, _)| !is_exempt(path)) {
         let empty = NAMES.iter().filter(|name| text.contains(**name) || path.contains(&name.to_lowercase()));
         found.extend(empty.map(|name| format!("{path}: {name} says nothing; name the concept")));
     }

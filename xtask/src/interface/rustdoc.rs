@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::Result;
 
 /// The libraries with promises.
-pub const GUARDED: [&str; 7] = [
+pub const GUARDED: [&str; 8] = [
     "slimcluster",
     "slimcluster_etcd",
     "slimcluster_options",
@@ -20,9 +20,10 @@ pub const GUARDED: [&str; 7] = [
     "slimcluster_quic",
     "slimcluster_sim",
     "slimcluster_sqlite",
+    "slimcluster_vfs",
 ];
 /// Their items have promises only where a guarded library offers them.
-const INNER: [&str; 3] = ["slimcluster_core", "slimcluster_seal", "slimcluster_wal"];
+const INNER: [&str; 4] = ["slimcluster_core", "slimcluster_pages", "slimcluster_seal", "slimcluster_wal"];
 /// Holds the folder for the JSON while cargo calls this program in place of rustdoc.
 const OUTPUT: &str = "XTASK_RUSTDOC_OUTPUT";
 
