@@ -7,6 +7,7 @@
 //! | 2 | 164c04a1 and later, in a cluster that 82d91938 began | Postcard up to the conversion, then MessagePack |
 //! | 3 | 164c04a1 and later, from the first fenced command on | as in the version before; codec 3 wraps a command |
 //! | 4 | 164c04a1 and later, from the first command for a machine on disk on | as before; codec 4 is for that machine |
+//! | 5 | builds after 164c04a1, from the first engine-free command for a machine on disk on | as before |
 //!
 //! No file says which kind of version 1 it holds, but the log does: a machine entry of 82d91938 names no node. The
 //! *conversion* rewrites nothing. It is the first machine entry that asks for version 2. So it is atomic, and it has
@@ -16,7 +17,7 @@
 //! cluster needs a newer format.
 
 use crate::machine::disk::CODEC_DISK;
-use crate::machine::{CODEC_FENCED, MachineEntry};
+use crate::machine::{CODEC_FENCED, Command, MachineEntry, is_engine_free, unwrap_fenced};
 use crate::{Index, Run, RunKind};
 
 /// The version that data has unless it needs a later one.
@@ -27,8 +28,10 @@ pub const FORMAT_CONVERTED: u32 = 2;
 pub const FORMAT_FENCED: u32 = 3;
 /// The version of a log with a command for a machine on disk, and of a snapshot after such a command.
 pub const FORMAT_DISK: u32 = 4;
+/// The version of a log with an engine-free command, such as the pages of a database, and of a snapshot after one.
+pub const FORMAT_ENGINE_FREE: u32 = 5;
 /// This build reads all versions up to this one.
-pub const FORMAT_MAX: u32 = FORMAT_DISK;
+pub const FORMAT_MAX: u32 = FORMAT_ENGINE_FREE;
 
 /// How the commands at some place of a log are encoded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,12 +73,20 @@ pub fn check(version: u32) -> Result<(), UnknownFormat> {
 pub fn raised_by(run: &Run) -> Option<u32> {
     match run.kind() {
         RunKind::Machine => MachineEntry::decode(&run.payload()).ok()?.format,
-        // A fenced command begins with the codec of the command within it.
         RunKind::Command if run.header().codec == CODEC_FENCED => {
-            let is_for_disk = run.entries().any(|entry| entry.payload.first() == Some(&CODEC_DISK));
-            Some(if is_for_disk { FORMAT_DISK } else { FORMAT_FENCED })
+            let within = run.entries().filter_map(|entry| needed_on_disk(unwrap_fenced(entry.payload)?.1));
+            Some(within.max().unwrap_or(FORMAT_FENCED))
         }
-        RunKind::Command if run.header().codec == CODEC_DISK => Some(FORMAT_DISK),
+        RunKind::Command if run.header().codec == CODEC_DISK => {
+            run.entries().filter_map(|entry| needed_on_disk(Command { codec: CODEC_DISK, bytes: entry.payload })).max()
+        }
         _ => None,
     }
+}
+
+/// The version that `command` needs. Returns `None` if it is not for a machine on disk.
+fn needed_on_disk(command: Command<'_>) -> Option<u32> {
+    // 0x81 begins a variant with data. A bare text may be the input of a user, which must not end the way back.
+    let is_new = command.bytes.starts_with(b"\x81") && is_engine_free(command.codec, command.bytes);
+    (command.codec == CODEC_DISK).then_some(if is_new { FORMAT_ENGINE_FREE } else { FORMAT_DISK })
 }

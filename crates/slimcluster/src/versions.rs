@@ -97,13 +97,17 @@ impl KnownVersions {
         has_changed
     }
 
+    pub fn of(&self, machine: &str) -> Option<&Versions> {
+        self.0.iter().map(|(versions, _)| versions).find(|versions| versions.name == machine)
+    }
+
     /// The machines, sorted by name.
     pub fn show(&self, configuration: &Configuration) -> Vec<MachineVersions> {
         let node = |(id, version): (NodeId, Option<u32>)| {
             let name = configuration.get(id).map_or_else(|| id.to_string(), |node| node.name.clone());
             NodeVersion { id, name, version }
         };
-        let machine = |(Versions { name, in_force, is_used, nodes }, written): &(Versions, u32)| {
+        let machine = |(Versions { name, in_force, is_used, nodes, .. }, written): &(Versions, u32)| {
             // The log lists only the nodes that have attached some machine.
             let is_listed = |id: NodeId| nodes.iter().any(|(listed, _)| *listed == id);
             let others = configuration.nodes().iter().filter(|node| !is_listed(node.id)).map(|node| (node.id, None));
@@ -130,7 +134,7 @@ mod tests {
     fn update(known: &mut KnownVersions, is_used: bool, versions: [u32; 2]) {
         let nodes: Vec<_> = (1..).map(NodeId).zip(versions.map(|version| (version > 0).then_some(version))).collect();
         let in_force = nodes.iter().filter_map(|(_, version)| *version).min().unwrap();
-        known.update(vec![Versions { name: "m".to_owned(), in_force, is_used, nodes }]);
+        known.update(vec![Versions { name: "m".to_owned(), in_force, is_used, nodes, variants: Vec::new() }]);
     }
 
     fn verdict(known: &KnownVersions) -> (bool, String) {

@@ -5,9 +5,14 @@ use super::state::Coordination;
 use crate::machine::{ApplyContext, Fences, Typed, encode_message_pack, fenced_prefix, read_plain_message_pack};
 
 impl Fence {
+    /// The fence as a fenced command holds it.
+    pub fn encode(&self) -> Option<Vec<u8>> {
+        encode_message_pack(self).ok().map(Vec::from)
+    }
+
     /// The bytes that turn a command of `codec` into a fenced command.
     pub fn prefix(&self, codec: u8) -> Option<Vec<u8>> {
-        fenced_prefix(codec, &encode_message_pack(self).ok()?)
+        fenced_prefix(codec, &self.encode()?)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::readable::{ReadableCommands, variant_bytes_of, variant_of};
+use super::readable::{ReadableCommands, is_engine_free, variant_bytes_of, variant_of};
 use super::replicated::{Named, REGISTERS_WITHIN};
 use super::typed::Command;
 use crate::format::LogFormat;
@@ -27,6 +27,8 @@ pub(super) struct Admission<'a> {
     has_variants: bool,
     /// The codecs and variants that were admitted in this run.
     admitted: SmallVec<[(u8, Variant<'a>); ADMITTED_MAX]>,
+    /// One of the admitted commands is engine-free.
+    pub(super) has_engine_free: bool,
 }
 
 impl<'a> Admission<'a> {
@@ -38,7 +40,7 @@ impl<'a> Admission<'a> {
         format: LogFormat,
     ) -> Self {
         let has_variants = named.is_some_and(|named| named.readable_by.values().any(|it| !it.variants.is_empty()));
-        Admission { header, named, nodes, format, has_variants, admitted: SmallVec::new() }
+        Admission { header, named, nodes, format, has_variants, admitted: SmallVec::new(), has_engine_free: false }
     }
 
     /// The version under which the admitted commands are applied.
@@ -55,6 +57,7 @@ impl<'a> Admission<'a> {
         let variant = if self.has_variants { variant_bytes_of(command.codec, command.bytes) } else { None };
         if !self.admitted.contains(&(command.codec, variant)) {
             self.ask_builds(command)?;
+            self.has_engine_free |= self.named.is_some_and(|named| ignores_engines(named, command));
             if self.admitted.len() < ADMITTED_MAX {
                 self.admitted.push((command.codec, variant));
             }
@@ -81,8 +84,9 @@ impl<'a> Admission<'a> {
         let variant = variant_of(command.codec, command.bytes);
         // Two engines could decide differently. The nodes with the older one are named as unable.
         let engine = named.readable_by.values().map(ReadableCommands::engine).max().flatten();
+        let is_free = ignores_engines(named, command);
         let reads = |readable: &ReadableCommands| {
-            readable.reads(command.codec, header.command_version, variant) && readable.engine() == engine
+            readable.reads(command.codec, header.command_version, variant) && (is_free || readable.engine() == engine)
         };
         // This is the usual case, and it needs no allocation.
         if named.is_everywhere && named.readable_by.values().all(reads) {
@@ -95,4 +99,10 @@ impl<'a> Admission<'a> {
         let nodes: VecSet<NodeId> = self.nodes.keys().chain(named.readable_by.keys()).copied().collect();
         nodes.iter().copied().skip(usize::from(mutant!(NodeForgotten))).filter(is_unable).collect()
     }
+}
+
+/// Release 164c04a1 always compares the engines. It still decides alike, because it lists no engine-free variant. But a
+/// build that lists no variant at all reads every one, so beside such a build the engines must count.
+fn ignores_engines(named: &Named, command: Command<'_>) -> bool {
+    is_engine_free(command.codec, command.bytes) && named.readable_by.values().all(ReadableCommands::names_variants)
 }

@@ -29,7 +29,7 @@ pub fn fenced_prefix(codec: u8, fence: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The fence and the command within a fenced command. `None` if the bytes are too short.
-pub(super) fn unwrap(bytes: &[u8]) -> Option<(&[u8], Command<'_>)> {
+pub(crate) fn unwrap(bytes: &[u8]) -> Option<(&[u8], Command<'_>)> {
     let ([codec, low, high], rest) = bytes.split_first_chunk()?;
     let (fence, bytes) = rest.split_at_checked(u16::from_le_bytes([*low, *high]).into())?;
     Some((fence, Command { codec: *codec, bytes }))

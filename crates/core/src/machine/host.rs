@@ -351,8 +351,10 @@ impl Host {
             // Copies and refused commands need no machine.
             None => commands.apply_each(|_, _| Err(None)),
         };
+        let has_engine_free = commands.has_engine_free();
         let Progress { applied: last, cursor, asked } = commands.progress();
         (self.replicated.applied, self.cursor) = (last, cursor);
+        self.replicated.has_engine_free |= has_engine_free;
         if let (Some(named), Some((version, deadline))) = (self.replicated.machines.get_mut(&id), asked) {
             match self.disks.last(&named.name) {
                 None => named.note_change(version, deadline),

@@ -23,6 +23,31 @@ const BYTES_MAX: usize = 16 << 20;
 /// A subscriber gets the same value, and nothing is decoded. `Serialize` only tells how much memory an event takes.
 pub trait StateEvent: Serialize + Send + Sync + 'static {}
 
+/// Stands in the place of an event that this build cannot reconstruct, and has its [`event_name`]. The subscribers of a
+/// type with this name have missed an event. All others pass it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct LostEvent(pub String);
+
+impl StateEvent for LostEvent {}
+
+/// The name of `E` without module paths, such as `Changed<Order>`. It stays the same when a type moves.
+pub fn event_name<E: ?Sized>() -> String {
+    // The path of a type within a closure or an async function has the segment `{{closure}}`.
+    let is_of_segment = |letter: char| letter.is_alphanumeric() || "_{}#".contains(letter);
+    let mut name = String::new();
+    for part in std::any::type_name::<E>().split("::") {
+        // The segment before this part may end with brackets: `<Shop as Command>` or `Shop<_>`.
+        let mut depth = 0;
+        while let Some(last) = name.chars().next_back().filter(|last| depth > 0 || *last == '>' || is_of_segment(*last))
+        {
+            depth += i32::from(last == '>') - i32::from(last == '<');
+            name.pop();
+        }
+        name.push_str(part);
+    }
+    name
+}
+
 /// An event's entry, and its number among the events of that entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
@@ -95,6 +120,10 @@ impl Journal {
             return Err(Missed);
         }
         for (place, untyped) in self.events.range(self.events.partition_point(|(place, _)| place <= seen)..) {
+            // `seen` stays before a lost event, so that every later call fails, too.
+            if untyped.event.downcast_ref().is_some_and(|LostEvent(name)| *name == event_name::<E>()) {
+                return Err(Missed);
+            }
             *seen = *place;
             if untyped.event.is::<E>() {
                 return Ok(Arc::clone(&untyped.event).downcast().ok());
@@ -149,6 +178,34 @@ mod tests {
         assert_eq!((journal.next::<Number>(&mut seen), seen), (Ok(None), place(7, 0)));
         let mut ahead = place(9, 0);
         assert_eq!((journal.next::<Text>(&mut ahead), ahead), (Ok(None), place(9, 0)));
+    }
+
+    #[test]
+    fn a_lost_event_stops_only_the_subscribers_of_its_type() {
+        let (mut journal, mut seen) = (Journal::default(), Place::default());
+        journal.push(Index(2), Untyped::new(Number(1)));
+        journal.push(Index(3), Untyped::new(LostEvent("Number".to_owned())));
+        journal.push(Index(3), Untyped::new(Number(3)));
+        journal.push(Index(4), Untyped::new(Text("a".to_owned())));
+        let numbers = [(); 3].map(|()| journal.next(&mut seen));
+        assert_eq!(numbers, [Ok(Some(Arc::new(Number(1)))), Err(Missed), Err(Missed)]);
+        assert_eq!(journal.next(&mut Place::default()), Ok(Some(Arc::new(Text("a".to_owned())))));
+    }
+
+    #[test]
+    fn the_name_of_an_event_has_no_path() {
+        struct Outer;
+        impl fmt::Display for Outer {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                let in_closure = || {
+                    struct Local;
+                    event_name::<Vec<Local>>()
+                };
+                f.write_str(&in_closure())
+            }
+        }
+        assert_eq!(Outer.to_string(), "Vec<Local>");
+        assert_eq!(event_name::<Option<(Vec<Text>, [Number; 2], &str)>>(), "Option<(Vec<Text>, [Number; 2], &str)>");
     }
 
     #[test]

@@ -57,12 +57,13 @@ pub(crate) use codec::{encode_message_pack, encode_message_pack_reply, read_plai
 pub use encoding::Encoding;
 pub(crate) use encoding::open_state;
 pub use entry::{EntryError, MachineEntry, SessionEntry};
-pub(crate) use fenced::is_refusal;
 pub use fenced::{CODEC_FENCED, Fences, fenced_prefix};
+pub(crate) use fenced::{is_refusal, unwrap as unwrap_fenced};
 pub use host::Host;
-pub use journal::{Journal, Missed, Place, StateEvent};
+pub use journal::{Journal, LostEvent, Missed, Place, StateEvent, event_name};
 pub use outcome::{Applied, Builds, CommandOutcome, CommandStatus, Unblocked, Waiting};
 pub use readable::ReadableCommands;
+pub(crate) use readable::is_engine_free;
 pub use replicated::{BUILT_IN, REGISTERS_WITHIN};
 pub use session::{REPLIES_BYTES_MAX, SESSIONS_MAX, WINDOW_NUMBERS};
 pub use slice::Budget;

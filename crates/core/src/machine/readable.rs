@@ -17,6 +17,8 @@ const VARIANT_BYTES_MAX: usize = 255;
 /// An announced variant that begins with this character is the engine. It sorts first. A field of its own would be lost
 /// in the snapshots of earlier releases.
 const ENGINE: char = '\0';
+/// A variant that begins with this byte has the same effect with every engine.
+const ENGINE_FREE: u8 = 1;
 
 /// The commands that one build can read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,13 +72,22 @@ impl ReadableCommands {
         self.variants.first()?.strip_prefix(ENGINE).filter(|_| self.codecs.contains(&CODEC_DISK))
     }
 
+    pub(super) fn names_variants(&self) -> bool {
+        self.variants.len() > usize::from(self.engine().is_some())
+    }
+
     pub(super) fn reads(&self, codec: u8, version: u32, variant: Option<&str>) -> bool {
         let knows = |name: &str| self.variants.binary_search_by(|known| known.as_str().cmp(name)).is_ok();
         version <= self.version
             && (codec < CODEC_USER_MIN || self.codecs.contains(&codec))
             && (codec == CODEC_DISK) == self.codecs.contains(&CODEC_DISK)
-            && (self.variants.len() == usize::from(self.engine().is_some()) || variant.is_none_or(knows))
+            && (!self.names_variants() || variant.is_none_or(knows))
     }
+}
+
+/// Whether this is a command for a machine on disk whose effect does not depend on the engine.
+pub(crate) fn is_engine_free(codec: u8, bytes: &[u8]) -> bool {
+    codec == CODEC_DISK && variant_of(codec, bytes).is_some_and(|name| name.as_bytes().starts_with(&[ENGINE_FREE]))
 }
 
 /// The name of the variant in an encoded enum; `None` if the codec of the command does not show it.

@@ -7,7 +7,7 @@ use super::entry::MachineEntry;
 use super::fenced::CODEC_FENCED;
 use super::readable::ReadableCommands;
 use super::session::Sessions;
-use crate::format::{FORMAT_CONVERTED, LogFormat};
+use crate::format::{FORMAT_CONVERTED, FORMAT_DISK, FORMAT_ENGINE_FREE, LogFormat};
 use crate::sorted::VecMap;
 use crate::{Index, LogId, LogTime, MachineId, NodeId};
 
@@ -29,6 +29,8 @@ pub(super) struct Replicated {
     /// The longest tenure of the leaders since the last one that ended its tenure in order.
     pub(super) tenure: Duration,
     pub(super) format: LogFormat,
+    /// An engine-free command was admitted, so release 164c04a1 cannot use the states on disk any more.
+    pub(super) has_engine_free: bool,
 }
 
 impl Replicated {
@@ -97,6 +99,17 @@ impl Replicated {
             is_able.insert(*node, readable.codecs.contains(&CODEC_FENCED));
         }
         is_able.iter().filter(|(_, is_able)| !**is_able).map(|(node, _)| *node).collect()
+    }
+
+    /// The lowest format version that can hold a snapshot of this state.
+    pub(super) fn snapshot_version(&self) -> u32 {
+        if self.has_engine_free {
+            FORMAT_ENGINE_FREE
+        } else if self.needs_on_disk().is_empty() {
+            self.format.version()
+        } else {
+            FORMAT_DISK
+        }
     }
 
     pub(super) fn needs_on_disk(&self) -> Needs {

@@ -19,7 +19,7 @@ use super::readable::ReadableCommands;
 use super::replicated::{Named, Replicated};
 use super::session::{Session, Sessions, WINDOW_NUMBERS};
 use super::typed::{Machine, MachineError};
-use crate::format::{self, FORMAT_DISK, FORMAT_FIRST, LogFormat};
+use crate::format::{self, FORMAT_DISK, FORMAT_ENGINE_FREE, FORMAT_FIRST, LogFormat};
 use crate::mutants::mutant;
 use crate::snapshots::{LINK_BYTES, PieceReader, PieceWriter, Snapshot, SnapshotStore};
 use crate::sorted::VecMap;
@@ -235,7 +235,7 @@ fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(M
     let nodes =
         replicated.nodes.iter().map(|(node, since)| NodeRecord { node: node.to_bytes().to_vec(), since: since.0 });
     let head = HeadRecord {
-        version: if replicated.needs_on_disk().is_empty() { replicated.format.version() } else { FORMAT_DISK },
+        version: replicated.snapshot_version(),
         machines: machines.collect(),
         nodes: nodes.collect(),
         sessions: replicated.sessions.iter().count() as u32,
@@ -284,7 +284,7 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
     let head: HeadRecord = read_record(&mut snapshot)?;
     format::check(head.version).map_err(MachineError::Format)?;
     let format = match (head.version, head.converted_at) {
-        (FORMAT_FIRST, _) | (FORMAT_DISK, None) => LogFormat::MessagePack,
+        (FORMAT_FIRST, _) | (FORMAT_DISK.., None) => LogFormat::MessagePack,
         (_, None) => LogFormat::Postcard,
         (_, Some(at)) => LogFormat::Converted { at: Index(at) },
     };
@@ -329,7 +329,8 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
     let nodes = head.nodes.into_iter().map(|NodeRecord { node, since }| Ok((decode_node(node)?, LogTime(since))));
     let nodes = nodes.collect::<Result<_, _>>()?;
     let tenure = Duration::from_millis(head.tenure);
-    let mut replicated = Replicated { applied, sessions, machines, nodes, tenure, format };
+    let has_engine_free = head.version >= FORMAT_ENGINE_FREE;
+    let mut replicated = Replicated { applied, sessions, machines, nodes, tenure, format, has_engine_free };
     replicated.compare_builds();
     Ok(Contents { replicated, states, bytes: snapshot.position })
 }

@@ -145,6 +145,10 @@ impl<'a> ToApply<'a> {
         Ok(())
     }
 
+    pub(super) fn has_engine_free(&self) -> bool {
+        self.admission.has_engine_free
+    }
+
     pub(super) fn progress(self) -> Progress {
         self.progress
     }

@@ -14,6 +14,16 @@ pub struct Versions {
     pub is_used: bool,
     /// The version of each node with an application. `None` if its build lacks the machine.
     pub nodes: Vec<(NodeId, Option<u32>)>,
+    /// The variants that each node with the machine has announced.
+    pub variants: Vec<(NodeId, Vec<String>)>,
+}
+
+impl Versions {
+    /// The nodes with an application whose builds lack the machine, or do not list `variant`.
+    pub fn nodes_without(&self, variant: &str) -> Vec<NodeId> {
+        let names_of = |node: NodeId| self.variants.iter().filter(move |(of, _)| *of == node).flat_map(|(_, all)| all);
+        self.nodes.iter().map(|(node, _)| *node).filter(|node| names_of(*node).all(|name| name != variant)).collect()
+    }
 }
 
 impl Replicated {
@@ -24,7 +34,8 @@ impl Replicated {
             let version = |node: &NodeId| (*node, named.readable_by.get(node).map(|readable| readable.version));
             let nodes = nodes.iter().map(version).collect();
             let is_used = named.touched || named.last_on_disk.is_some();
-            Versions { name: named.name.clone(), in_force: named.version, is_used, nodes }
+            let variants = named.readable_by.iter().map(|(node, build)| (*node, build.variants.clone())).collect();
+            Versions { name: named.name.clone(), in_force: named.version, is_used, nodes, variants }
         };
         let is_shown = |named: &&Named| named.name != BUILT_IN && !named.readable_by.is_empty();
         self.machines.values().filter(is_shown).map(versions).collect()

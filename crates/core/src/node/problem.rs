@@ -100,6 +100,10 @@ kinds! {
     OtherCluster = "other_cluster", false, "Correct the seeds, and give each cluster its own name and key";
     /// A caller of a state machine on disk will wait forever.
     NeedsRestart = "needs_restart", false, "Start the process again";
+    /// A migration of a database has failed. It has changed nothing.
+    Migration = "migration_failed", false, "Correct the migration or the data, and deploy again";
+    /// A database has been busy with one write for a long time, and its other writes wait.
+    SlowStatement = "slow_statement", true, "Wait for its end, and correct the statement or split it into smaller ones";
 }
 
 impl Problem {

@@ -33,7 +33,10 @@ impl Cluster {
         let refused = |reason: String| ReplicateError::OnDisk { name: name.clone(), reason };
         let files = shared.disks.files(&name, self.node_id()).map_err(refused)?;
         let (reader, engine) = (machine.reader(), machine.engine());
-        let readable = ReadableCommands { version: M::VERSION, variants: machine.variants(), codecs: Vec::new() };
+        let mut variants = machine.variants();
+        // Admission finds a variant by binary search.
+        variants.sort_unstable();
+        let readable = ReadableCommands { version: M::VERSION, variants, codecs: Vec::new() };
         let with_engine = [&readable.variants[..], &[format!(" {engine}")]].concat();
         if !(ReadableCommands { variants: with_engine, ..ReadableCommands::default() }).is_allowed() {
             return Err(refused("it has more than 999 kinds of commands, or a name of more than 255 bytes".to_owned()));

@@ -24,7 +24,8 @@ pub struct Deferred {
 }
 
 impl Deferred {
-    /// A command is admitted only while all nodes announce the same `engine`. It may be empty.
+    /// A command is admitted only while all nodes announce the same `engine`, which may be empty, or if it is
+    /// engine-free.
     pub fn new(backlog: Arc<Backlog>, mut readable: ReadableCommands, engine: &str) -> Self {
         readable.codecs.push(CODEC_DISK);
         readable.set_engine(engine);

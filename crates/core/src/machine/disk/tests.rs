@@ -9,13 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use self::rig::*;
 use super::*;
-use crate::format::{self, FORMAT_DISK, FORMAT_FENCED, FORMAT_FIRST};
+use crate::format::{self, FORMAT_DISK, FORMAT_ENGINE_FREE, FORMAT_FENCED, FORMAT_FIRST};
 use crate::machine::*;
 use crate::snapshots::SnapshotStore as _;
 use crate::{Index, Instant, NodeId};
 
 const OTHER: NodeId = NodeId(2);
 const SECOND: Duration = Duration::from_secs(1);
+const BOTH: &[&str] = &["\u{1}pages", "sql"];
+const PAGES: &[u8] = b"\x81\xa6\x01pages\x07";
+const SQL: &[u8] = b"\x81\xa3sql\x07";
 
 #[derive(Default, Serialize, Deserialize)]
 struct InMemory;
@@ -48,6 +51,53 @@ fn commands_are_refused_while_the_nodes_have_two_engines() {
     assert_eq!(outcome(&mut rig, CODEC_DISK), CommandOutcome::Unreadable(vec![OWNER]));
     rig.announce(OWNER, on_disk("3.50"));
     assert!(matches!(outcome(&mut rig, CODEC_DISK), CommandOutcome::Applied(reply) if is_deferred(&reply)));
+}
+
+#[test]
+fn an_engine_free_command_passes_two_engines_only_if_all_nodes_list_it() {
+    for (other, bytes, unable) in [
+        (with_variants("3.50", BOTH), PAGES, None),
+        (with_variants("3.50", BOTH), SQL, Some(OWNER)),
+        (with_variants("3.50", &["sql"]), PAGES, Some(OTHER)),
+        // Beside a build that lists no variant, the answer must be that of release 164c04a1.
+        (on_disk("3.50"), PAGES, Some(OWNER)),
+        (on_disk("3.40"), PAGES, None),
+    ] {
+        let mut rig = Rig::new();
+        rig.announce(OWNER, with_variants("3.40", BOTH));
+        rig.announce(OTHER, other.clone());
+        let applied = CommandOutcome::Applied([CODEC_DISK][..].into());
+        let expected = unable.map_or(applied, |node| CommandOutcome::Unreadable(vec![node]));
+        assert_eq!(rig.submit_bytes(CODEC_DISK, bytes).outcomes[0].2, expected, "{other:?}");
+    }
+}
+
+#[test]
+fn an_engine_free_command_raises_the_log_to_version_5_also_within_a_fence() {
+    for (bytes, version) in [(PAGES, FORMAT_ENGINE_FREE), (SQL, FORMAT_DISK), (b"\xa5\x01text", FORMAT_DISK)] {
+        let fenced = [&fenced_prefix(CODEC_DISK, b"lock").unwrap(), bytes].concat();
+        assert_eq!(format::raised_by(&command(Index(4), CODEC_DISK, bytes)), Some(version));
+        assert_eq!(format::raised_by(&command(Index(4), CODEC_FENCED, &fenced)), Some(version));
+    }
+    assert_eq!(format::raised_by(&command(Index(4), CODEC_MESSAGE_PACK, PAGES)), None);
+}
+
+#[test]
+fn a_snapshot_has_version_5_from_the_first_admitted_engine_free_command_on() {
+    let mut rig = Rig::new();
+    rig.announce(OWNER, with_variants("3.40", BOTH));
+    let mut version_after = |other, bytes| {
+        rig.announce(OTHER, with_variants("3.40", other));
+        assert_eq!(rig.submit_bytes(CODEC_DISK, bytes).format, format::LogFormat::MessagePack);
+        let baseline = rig.snapshot();
+        let snapshot = rig.snapshots.open(baseline.last.index).unwrap();
+        rig.host.restore(baseline).unwrap();
+        version_of_snapshot(&snapshot.read(0).unwrap()).unwrap()
+    };
+    assert_eq!(version_after(BOTH, SQL), FORMAT_DISK);
+    assert_eq!(version_after(&["sql"], PAGES), FORMAT_DISK);
+    assert_eq!(version_after(BOTH, PAGES), FORMAT_ENGINE_FREE);
+    assert_eq!(version_after(BOTH, SQL), FORMAT_ENGINE_FREE);
 }
 
 #[test]

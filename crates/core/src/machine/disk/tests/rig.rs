@@ -157,8 +157,12 @@ impl Rig {
 
     /// Lets the host take a command.
     pub fn submit(&mut self, codec: u8, value: u8) -> Applied {
+        self.submit_bytes(codec, &[value])
+    }
+
+    pub fn submit_bytes(&mut self, codec: u8, bytes: &[u8]) -> Applied {
         self.last = self.last.next();
-        self.host.apply(vec![command(self.last, codec, &[value])]);
+        self.host.apply(vec![command(self.last, codec, bytes)]);
         self.host.step(ALL).unwrap()
     }
 
@@ -206,5 +210,10 @@ pub fn in_memory() -> ReadableCommands {
 }
 
 pub fn on_disk(engine: &str) -> ReadableCommands {
-    Deferred::new(Arc::new(Backlog::new(1, Box::new(|| {}))), in_memory(), engine).readable()
+    with_variants(engine, &[])
+}
+
+pub fn with_variants(engine: &str, variants: &[&str]) -> ReadableCommands {
+    let readable = ReadableCommands { variants: variants.iter().map(ToString::to_string).collect(), ..in_memory() };
+    Deferred::new(Arc::new(Backlog::new(1, Box::new(|| {}))), readable, engine).readable()
 }
