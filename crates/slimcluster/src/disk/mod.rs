@@ -7,13 +7,14 @@
 //! Each machine has a thread of its own. So a slow command delays neither locks nor other machines.
 
 // Reading order: `machine` (the trait), `batch`, `erased` (the machine as the core sees it), `attach`, `handle`,
-// `subscriber`, `transfer` and `comparison` (the tasks that talk to peers).
+// `subscriber`, `transfer` and `comparison` (the tasks that talk to peers), `pace`.
 mod attach;
 mod batch;
 mod comparison;
 mod erased;
 mod handle;
 mod machine;
+mod pace;
 mod subscriber;
 mod transfer;
 
@@ -23,5 +24,7 @@ pub(crate) use erased::{Erased, encode};
 pub use handle::OnDisk;
 pub use machine::DiskStateMachine;
 pub use slimcluster_core::machine::disk::{Bookmark, Digest, DiskError, Image};
+#[doc(hidden)]
+pub use slimcluster_core::machine::{LostEvent, event_name};
 pub use slimcluster_wal::disk_error;
 pub use subscriber::DiskSubscriber;

@@ -1,7 +1,8 @@
 //! Carries the pieces of an image between two nodes, as requests on a topic. The core decides what they hold.
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use prost::Message as _;
@@ -11,9 +12,10 @@ use slimcluster_wal::MachineFiles;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use super::pace::Pace;
 use crate::driver::DiskThread;
 use crate::spawn::boxed;
-use crate::{Cluster, MessageError, NodeId, Receiving};
+use crate::{Cluster, Index, MessageError, NodeId, Receiving};
 
 const PIECE_WITHIN: Duration = Duration::from_secs(5);
 /// A peer needs a moment to make an image. After this time without one, the next peer is asked.
@@ -51,10 +53,22 @@ pub(super) fn start(
 ) -> Result<(), MessageError> {
     let (topic, clock) = (format!("slimcluster/image/{name}"), cluster.shared().pulse.clock);
     let backlog = Arc::clone(&thread.backlog);
-    cluster.answer(&topic, move |_, bytes| {
-        let backlog = Arc::clone(&backlog);
+    // The node owns the handler, so the handler must not own the node.
+    let (shared, pace) = (Arc::downgrade(cluster.shared()), Arc::new(Mutex::new(Pace::default())));
+    cluster.answer(&topic, move |peer, bytes| {
+        let (backlog, pace) = (Arc::clone(&backlog), Arc::clone(&pace));
+        let commit = Index(shared.upgrade().map_or(0, |shared| shared.commit_index.load(Ordering::Relaxed)));
         let serve = move || Some(backlog.serve(clock.now(), &PieceRequest::decode(bytes).ok()?).encode_to_vec());
-        async { spawn_blocking(serve).await.ok().flatten().unwrap_or_default() }
+        async move {
+            let response = spawn_blocking(serve).await.ok().flatten().unwrap_or_default();
+            let pace = || pace.lock().unwrap_or_else(PoisonError::into_inner);
+            let pause = pace().pause(Instant::now(), peer, commit);
+            if let Some(pause) = pause {
+                sleep(pause).await;
+                pace().resume(Instant::now(), peer);
+            }
+            response
+        }
     })?;
     let receiver =
         Receiver { cluster: cluster.unowned(), name: name.to_owned(), topic, thread: Arc::clone(thread), files };
