@@ -14,7 +14,7 @@ use super::{Bookmark, DiskStateMachine};
 use crate::driver::{DiskThread, Standing};
 use crate::replicated::{Attachment, Patience, checked_version};
 use crate::time::until;
-use crate::{Cluster, CommandId, Found, Hold, Index, Problem, ProblemKind, ReadError, Refused, SubmitError};
+use crate::{Cluster, CommandId, Found, Hold, Index, Problem, ProblemKind, ReadError, Refused, SubmitError, WallTime};
 
 /// A state on disk that all nodes share. Clones are cheap, and every method works on every node, leader or not.
 pub struct OnDisk<M: DiskStateMachine> {
@@ -194,7 +194,55 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// Tells the node that a caller will wait forever. The node goes on, but has the problem
     /// [`NeedsRestart`](ProblemKind::NeedsRestart) from now on, and `/livez` answers 503.
     pub fn report_stuck(&self, reason: impl Into<String>) {
-        self.thread.news().stuck = Some(Problem::new(ProblemKind::NeedsRestart, reason));
+        self.report_problem(ProblemKind::NeedsRestart, Some(reason.into()));
+    }
+
+    /// Sets a problem in the status of this node, or clears it with `None`. Each machine has at most one problem of each
+    /// kind. The text should name the machine.
+    pub fn report_problem(&self, kind: ProblemKind, text: Option<String>) {
+        let reported = &mut self.thread.news().reported;
+        reported.retain(|problem| problem.kind != kind);
+        reported.extend(text.map(|text| Problem::new(kind, text)));
+        reported.sort_by_key(|problem| problem.kind);
+    }
+
+    /// The sorted names of the nodes whose builds lack this machine, or do not list `variant` in
+    /// [`DiskStateMachine::variants`]. A node counts from its first state machine on, until it is removed. This node is
+    /// in the list until the log has its build.
+    ///
+    /// The call asks no other node. Its answer is current once [`OnDisk::latest`] has returned.
+    pub fn nodes_without(&self, variant: &str) -> Vec<String> {
+        let (shared, own) = (self.cluster().shared(), self.cluster().node_id());
+        // Until then, the log may describe an earlier process of this node.
+        let is_announced = shared.machines.borrow().contains_key(self.name());
+        let mut nodes = shared.nodes_without(self.name(), variant);
+        nodes.retain(|node| is_announced || *node != own);
+        let mut names = shared.names_of(&nodes);
+        names.extend((!is_announced).then(|| self.cluster().node_name().to_owned()));
+        names.sort_unstable();
+        names
+    }
+
+    /// The encoded fence that this handle would send now, or `None` if it has no hold.
+    ///
+    /// # Errors
+    /// [`Refused::Lost`] if the hold has ended.
+    #[doc(hidden)]
+    pub fn fence(&self) -> Result<Option<Vec<u8>>, Refused> {
+        let Some(hold) = &self.attachment.hold else { return Ok(None) };
+        let fence = hold.fence_in(self.cluster()).ok_or(Refused::Lost)?;
+        fence.encode().map(Some).ok_or_else(|| Refused::Codec("its fence cannot be encoded".to_owned()))
+    }
+
+    #[doc(hidden)]
+    pub fn request_timeout(&self) -> Duration {
+        self.cluster().shared().settings.request_timeout
+    }
+
+    /// The wall clock of this node. A test cluster can advance it.
+    #[doc(hidden)]
+    pub fn now(&self) -> WallTime {
+        self.cluster().shared().settings.time.wall()
     }
 
     pub(super) async fn catch_up(&self, by_lease: bool) -> Result<Bookmark, ReadError> {

@@ -187,6 +187,12 @@ impl Shared {
         }
     }
 
+    /// The nodes whose builds lack `machine` or its `variant`, as the applied log states them.
+    pub fn nodes_without(&self, machine: &str, variant: &str) -> Vec<NodeId> {
+        let known = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+        known.of(machine).map(|versions| versions.nodes_without(variant)).unwrap_or_default()
+    }
+
     /// Whether this node has a reason to think that it misses commands.
     pub fn may_be_outdated(&self) -> bool {
         let status = &self.view.load().status;

@@ -24,6 +24,8 @@ mod many_commands;
 mod memory_network;
 mod messages;
 #[cfg(feature = "http")]
+mod on_disk;
+#[cfg(feature = "http")]
 mod own_server;
 #[cfg(feature = "http")]
 mod rate_limits;

@@ -161,7 +161,7 @@ impl DiskThread {
             _ => None,
         };
         let problem = text.map(|text| Problem::new(ProblemKind::StateOnDisk, text));
-        ([problem, news.difference.clone(), news.stuck.clone()].into_iter().flatten().collect(), news.receiving)
+        (problem.iter().chain(&news.difference).chain(&news.reported).cloned().collect(), news.receiving)
     }
 
     pub(super) fn stop(&self) {

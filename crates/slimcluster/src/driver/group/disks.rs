@@ -41,7 +41,8 @@ pub(crate) struct News {
     /// Why the transfer of an image does not go on.
     pub hindrance: Option<String>,
     pub difference: Option<Problem>,
-    pub stuck: Option<Problem>,
+    /// The problems that the machine has reported through its handle, at most one of each kind.
+    pub reported: Vec<Problem>,
 }
 
 impl Disks {

@@ -3,7 +3,8 @@
 //! An archive holds the directories of three nodes that were killed, and the state as the old build saw it. Archives
 //! never change. `compatibility/write-archive` adds one, with the program in `writer.rs`.
 
-mod notes;
+pub mod memos;
+pub mod notes;
 mod services;
 mod shop;
 
@@ -23,6 +24,7 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 
 use crate::common::within;
+use memos::Memos;
 use notes::Notes;
 use shop::Shop;
 
@@ -34,6 +36,7 @@ struct Archive {
     directory: TempDir,
     /// The machines on disk of the nodes that were started, the latest one last.
     notes: Mutex<Vec<OnDisk<Notes>>>,
+    memos: Mutex<Vec<OnDisk<Memos>>>,
 }
 
 impl Archive {
@@ -46,7 +49,7 @@ impl Archive {
         let directory = TempDir::new().unwrap();
         assert!(Command::new("tar").arg("-xzf").arg(file).arg("-C").arg(directory.path()).status().unwrap().success());
         let name = file.file_name().unwrap().to_str().unwrap().trim_end_matches(".tar.gz").to_owned();
-        Archive { name, directory, notes: Mutex::default() }
+        Archive { name, directory, notes: Mutex::default(), memos: Mutex::default() }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -81,6 +84,10 @@ impl Archive {
             let notes = cluster.replicate_on_disk("notes", Notes::default()).await.unwrap();
             self.notes.lock().unwrap().push(notes);
         }
+        for (cluster, _) in nodes.iter().filter(|_| self.path("memos.json").exists()) {
+            let memos = cluster.replicate_on_disk("memos", Memos::default()).await.unwrap();
+            self.memos.lock().unwrap().push(memos);
+        }
         nodes
     }
 
@@ -92,6 +99,11 @@ impl Archive {
             let is_own = |notes: &&OnDisk<Notes>| notes.cluster().node_name() == cluster.node_name();
             let notes = self.notes.lock().unwrap().iter().rfind(is_own).unwrap().clone();
             assert_eq!(serde_json::to_value(&**notes.latest().await.unwrap()).unwrap(), expected, "{place}");
+        }
+        if let Some(expected) = self.expected("memos.json") {
+            let is_own = |memos: &&OnDisk<Memos>| memos.cluster().node_name() == cluster.node_name();
+            let memos = self.memos.lock().unwrap().iter().rfind(is_own).unwrap().clone();
+            assert_eq!(serde_json::to_value(&**memos.latest().await.unwrap()).unwrap(), expected, "{place}");
         }
         let Some(expected) = self.expected("services.json") else { return };
         assert_eq!(services::state(cluster).await, expected, "{place}");
@@ -209,6 +221,7 @@ async fn every_backup_is_restored_whole_with_its_locks_and_schedules() {
             let notes = archive.notes.lock().unwrap().last().unwrap().clone();
             assert_eq!(serde_json::to_value(&**notes.latest().await.unwrap()).unwrap(), expected);
             kill(joined).await;
+            assert_eq!(archive.version("n2"), version, "{}: the snapshot brings its version", archive.name);
         }
         kill(nodes).await;
     })

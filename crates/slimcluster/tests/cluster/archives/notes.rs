@@ -2,21 +2,32 @@
 //! change.
 
 use std::fs;
+use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use slimcluster::disk::{Batch, Bookmark, DiskError, DiskStateMachine, Image, disk_error};
 
-#[derive(Default)]
-pub struct Notes {
+pub type Notes = NotesOf<String>;
+
+pub struct NotesOf<C> {
     texts: Arc<RwLock<Vec<String>>>,
     file: PathBuf,
     /// The file as it was last written.
     bytes: Vec<u8>,
+    commands: PhantomData<C>,
 }
 
-impl DiskStateMachine for Notes {
-    type Command = String;
+impl<C> Default for NotesOf<C> {
+    fn default() -> Self {
+        NotesOf { texts: Arc::default(), file: PathBuf::new(), bytes: Vec::new(), commands: PhantomData }
+    }
+}
+
+impl<C: Into<String> + Serialize + DeserializeOwned + Send + 'static> DiskStateMachine for NotesOf<C> {
+    type Command = C;
     type Reply = usize;
     type Reader = Arc<RwLock<Vec<String>>>;
 
@@ -38,7 +49,8 @@ impl DiskStateMachine for Notes {
 
     fn apply(&mut self, batch: &mut Batch<'_, Self>) -> Result<(), DiskError> {
         let mut texts = self.texts.read().unwrap().clone();
-        while batch.apply_next(|_, text, digest| {
+        while batch.apply_next(|_, command, digest| {
+            let text: String = command.into();
             digest.add(text.as_bytes());
             texts.push(text);
             Ok::<_, DiskError>(texts.len())
@@ -60,7 +72,7 @@ impl DiskStateMachine for Notes {
     }
 }
 
-impl Notes {
+impl<C> NotesOf<C> {
     fn store(&mut self, bookmark: Bookmark, texts: Vec<String>) -> Result<(), DiskError> {
         let (bytes, new) =
             (serde_json::to_vec(&(bookmark.to_bytes(), &texts)).unwrap(), self.file.with_extension("new"));

@@ -1,7 +1,9 @@
 //! The program that writes the contents of an archive. `compatibility/write-archive` builds it as an example of a
 //! release. It continues the data that it finds, and ends like a process that is killed.
-#![allow(unexpected_cfgs, reason = "the script sets `machines_only`, `unfenced` and `in_memory` for earlier releases")]
+#![allow(unexpected_cfgs, reason = "the script sets a flag for each feature that an earlier release lacks")]
 
+#[cfg(not(one_engine))]
+mod memos;
 #[cfg(not(in_memory))]
 mod notes;
 #[cfg(not(machines_only))]
@@ -50,6 +52,18 @@ async fn main() {
             notes.submit_within(std::time::Duration::from_secs(30), text.to_owned()).await.unwrap();
         }
         save("notes.json", &serde_json::to_vec(&**all[0].latest().await.unwrap()).unwrap());
+    }
+    #[cfg(not(one_engine))]
+    {
+        let mut all = Vec::new();
+        for (cluster, _) in &nodes {
+            all.push(cluster.replicate_on_disk("memos", memos::Memos::default()).await.unwrap());
+        }
+        for memos in &all {
+            let memo = memos::Memo::Add(memos.cluster().node_name().to_owned());
+            memos.submit_within(std::time::Duration::from_secs(30), memo).await.unwrap();
+        }
+        save("memos.json", &serde_json::to_vec(&**all[0].latest().await.unwrap()).unwrap());
     }
     shop::trade(&nodes).await;
     save("shop.json", shop::state(&nodes[0].1).await.to_string().as_bytes());

@@ -1,0 +1,73 @@
+//! The handle of a state machine on disk: the builds of the nodes, problems, fences and the time.
+
+use std::time::Duration;
+
+use slimcluster::disk::OnDisk;
+use slimcluster::testing::TestCluster;
+use slimcluster::{Cluster, ProblemKind, Refused};
+
+use crate::archives::memos::Memos;
+use crate::archives::notes::Notes;
+use crate::common::{LONG, within};
+
+const ADD: &str = "\u{1}add";
+
+async fn start(count: usize) -> TestCluster<OnDisk<Notes>> {
+    let attach = |node: Cluster| async move { Ok(node.replicate_on_disk("notes", Notes::default()).await?) };
+    let nodes = TestCluster::start_with(count, |_, node| node.request_timeout(LONG), attach).await.unwrap();
+    for notes in nodes.iter() {
+        notes.latest().await.unwrap();
+    }
+    nodes
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_lacks_a_variant_until_the_log_says_that_it_has_it() {
+    let mut nodes = start(3).await;
+    let names: Vec<String> = nodes.nodes().map(|node| node.node_name().to_owned()).collect();
+    nodes.cut(0).unwrap();
+    let memos = nodes.node(0).replicate_on_disk("memos", Memos::default()).await.unwrap();
+    assert_eq!(memos.nodes_without(ADD), names[..1]);
+    nodes.heal();
+    memos.latest().await.unwrap();
+    assert_eq!(memos.nodes_without(ADD), names[1..]);
+
+    nodes.node(1).replicate_on_disk("memos", Memos::default()).await.unwrap().latest().await.unwrap();
+    nodes.node(2).replicate_on_disk("memos", Notes::default()).await.unwrap().latest().await.unwrap();
+    memos.latest().await.unwrap();
+    assert_eq!(memos.nodes_without(ADD), names[2..]);
+    assert_eq!(memos.nodes_without("other"), names);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_machine_has_one_problem_of_each_kind_and_its_node_stays_ready() {
+    let nodes = start(1).await;
+    for (kind, text, expected) in [
+        (ProblemKind::SlowStatement, Some("slow"), &["slow"][..]),
+        (ProblemKind::Migration, Some("first"), &["first", "slow"]),
+        (ProblemKind::Migration, Some("second"), &["second", "slow"]),
+        (ProblemKind::SlowStatement, None, &["second"]),
+        (ProblemKind::Migration, None, &[]),
+    ] {
+        nodes[0].report_problem(kind, text.map(str::to_owned));
+        let mut watch = nodes.node(0).watch_status();
+        let shown = watch.wait_for(|status| status.problems.iter().map(|problem| &problem.text).eq(expected));
+        within("the problems", shown).await.unwrap();
+        assert_eq!(nodes.node(0).why_not_ready(), None);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handle_has_the_fence_of_its_hold_and_the_time_of_its_node() {
+    let mut nodes = start(1).await;
+    assert_eq!((nodes[0].fence(), nodes[0].request_timeout()), (Ok(None), LONG));
+    let guard = nodes.node(0).lock("x").acquire().await.unwrap();
+    let fenced = nodes[0].fenced(&guard);
+    assert!(matches!(fenced.fence(), Ok(Some(_))));
+    guard.release().await.unwrap();
+    assert_eq!(fenced.fence(), Err(Refused::Lost));
+
+    let (before, day) = (fenced.now(), Duration::from_secs(86_400));
+    nodes.advance(day).await.unwrap();
+    assert!(fenced.now() >= before + day);
+}
