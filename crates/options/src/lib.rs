@@ -224,7 +224,9 @@ fn failed(error: slimcluster::Error) -> ExitCode {
     eprintln!("{error}");
     match error {
         // An I/O error means that the HTTP server did not start, for example because its address is in use.
-        slimcluster::Error::Start(_) | slimcluster::Error::Io(_) => ExitCode::from(REFUSED),
+        slimcluster::Error::Start(_) | slimcluster::Error::Io(_) | slimcluster::Error::Extension(_) => {
+            ExitCode::from(REFUSED)
+        }
         _ => ExitCode::FAILURE,
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 
-use slimcluster::{ReadError, ReplicateError, SubmitError};
+use slimcluster::{ExtensionError, ReadError, ReplicateError, SubmitError};
 
 use crate::limits::{ALL_BYTES_MAX, QUEUES_MAX};
 
@@ -66,14 +66,19 @@ impl QueueError {
     }
 }
 
-/// The errors that only queues have become [`slimcluster::Error::Io`].
+/// The result has the same HTTP response. [`slimcluster::Error::downcast_ref`] returns the errors that only queues have.
 impl From<QueueError> for slimcluster::Error {
     fn from(error: QueueError) -> Self {
         match error {
             QueueError::Replicate(error) => error.into(),
             QueueError::Submit(error) => error.into(),
             QueueError::Read(error) => error.into(),
-            error => std::io::Error::other(error).into(),
+            QueueError::Option { .. } | QueueError::Payload(_) => ExtensionError::not_applied(400, error).into(),
+            QueueError::TooLarge { .. } => ExtensionError::not_applied(413, error).into(),
+            QueueError::Full { .. } | QueueError::AllFull | QueueError::TooManyQueues => {
+                ExtensionError::not_applied(429, error).into()
+            }
+            QueueError::NoReply => ExtensionError::unknown(500, error).into(),
         }
     }
 }

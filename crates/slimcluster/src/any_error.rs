@@ -5,6 +5,7 @@ use std::fmt;
 use slimcluster_core::swim::TagError;
 
 use crate::error::{ChangeError, LeaveError, ReadError, ReplicateError, StartError, SubmitError, TransferError};
+use crate::extension_error::ExtensionError;
 use crate::replicated::EventError;
 use crate::services::{LockError, Lost, MessageError, RateError, ShardError, TaskError, WriteError};
 
@@ -69,6 +70,20 @@ pub enum Error {
     /// This node owns no shards of a name.
     #[error(transparent)]
     Shard(#[from] ShardError),
+    /// An error of a queue or a database. [`Error::downcast_ref`] returns it.
+    #[error(transparent)]
+    Extension(#[from] ExtensionError),
+}
+
+impl Error {
+    /// The original of an [`Error::Extension`], if it has the type `E`: `QueueError`, `slimcluster_sqlite::Error` or
+    /// `slimcluster_vfs::Error`.
+    pub fn downcast_ref<E: std::error::Error + 'static>(&self) -> Option<&E> {
+        match self {
+            Error::Extension(error) => error.original.downcast_ref(),
+            _ => None,
+        }
+    }
 }
 
 impl fmt::Debug for Error {

@@ -60,6 +60,7 @@ mod descriptors;
 mod driver;
 mod error;
 mod excerpt;
+mod extension_error;
 #[cfg(feature = "http")]
 mod operations;
 mod own_server;
@@ -101,6 +102,7 @@ pub use error::{
     BoxError, ChangeError, LeaveError, ReadError, Refused, ReplicateError, StartError, SubmitError, TransferError,
 };
 pub use events::{Event, EventKind, Events};
+pub use extension_error::ExtensionError;
 pub use replicated::{Emitted, EventError, EventPosition, Found, Replicated, Subscriber};
 pub use serialization::{Json, Protobuf, Serialization};
 pub use services::{

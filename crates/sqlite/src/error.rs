@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use slimcluster::{ReadError, ReplicateError, SubmitError};
+use slimcluster::{ExtensionError, ReadError, ReplicateError, SubmitError};
 
 /// The result of a call of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -53,16 +53,35 @@ impl fmt::Debug for Error {
     }
 }
 
-/// Lets `?` work in a function that returns [`slimcluster::Result`]. An HTTP handler should return this crate's error
-/// instead, because an error of SQL would become a 500.
+/// The result has the same HTTP response. [`slimcluster::Error::downcast_ref`] returns the errors that only SQL has.
 impl From<Error> for slimcluster::Error {
     fn from(error: Error) -> Self {
         match error {
+            // The lost reply may have been an error of SQL, so "applied" would promise too much.
+            Error::Submit(SubmitError::Reply(ref reason)) => {
+                let text = format!("the outcome is unknown, because the reply is missing: {reason}");
+                ExtensionError::unknown(504, error).with_text(text).into()
+            }
             Error::Submit(error) => error.into(),
             Error::Read(error) => error.into(),
             Error::Attach(error) => error.into(),
-            error => std::io::Error::other(error).into(),
+            // The rows that do not fit may be those that a committed write has returned.
+            Error::Sql(SqlError { kind: SqlErrorKind::Mismatch, .. }) | Error::File { .. } => {
+                ExtensionError::internal(error).into()
+            }
+            Error::Sql(SqlError { kind: SqlErrorKind::Panic, .. }) | Error::Migration { .. } => {
+                ExtensionError::not_applied(500, error).into()
+            }
+            Error::Sql(_) => ExtensionError::not_applied(400, error).into(),
+            Error::Unavailable(_) => ExtensionError::not_applied(503, error).into(),
         }
+    }
+}
+
+/// Like [`Error::Sql`].
+impl From<SqlError> for slimcluster::Error {
+    fn from(error: SqlError) -> Self {
+        Error::Sql(error).into()
     }
 }
 
@@ -95,6 +114,8 @@ pub enum SqlErrorKind {
     Mismatch,
     /// A [`Command`](crate::Command) has refused with [`SqlError::refusal`].
     Refusal,
+    /// A [`Command`](crate::Command) has panicked. Nothing changed.
+    Panic,
 }
 
 impl SqlError {
@@ -128,24 +149,6 @@ impl serde::de::Error for SqlError {
 #[cfg(feature = "http")]
 impl axum::response::IntoResponse for Error {
     fn into_response(self) -> axum::response::Response {
-        use axum::http::StatusCode;
-        let text = format!("{self}\n");
-        let not_applied = ("slimcluster-outcome", "not-applied");
-        match self {
-            // The lost reply may have been an error of SQL, so "applied" would promise too much.
-            Error::Submit(SubmitError::Reply(reason)) => {
-                let text = format!("the outcome is unknown, because the reply is missing: {reason}\n");
-                (StatusCode::GATEWAY_TIMEOUT, [("slimcluster-outcome", "unknown")], text).into_response()
-            }
-            Error::Submit(error) => error.into_response(),
-            Error::Read(error) => error.into_response(),
-            Error::Sql(error) if error.kind != SqlErrorKind::Mismatch => {
-                (StatusCode::BAD_REQUEST, [not_applied], text).into_response()
-            }
-            Error::Unavailable(_) => {
-                (StatusCode::SERVICE_UNAVAILABLE, [not_applied, ("retry-after", "1")], text).into_response()
-            }
-            _ => (StatusCode::INTERNAL_SERVER_ERROR, text).into_response(),
-        }
+        slimcluster::Error::from(self).into_response()
     }
 }

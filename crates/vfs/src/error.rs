@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use slimcluster::ReplicateError;
+use slimcluster::{ExtensionError, ReplicateError};
 
-use crate::Failure;
+use crate::{Cause, Failure};
 
 /// Why a database was not attached, imported or exported.
 #[derive(Debug, thiserror::Error)]
@@ -36,11 +36,34 @@ pub enum Error {
     Failed(#[from] Failure),
 }
 
+/// [`slimcluster::Error::downcast_ref`] returns the errors that only this crate has.
 impl From<Error> for slimcluster::Error {
     fn from(error: Error) -> Self {
-        match error {
-            Error::Attach(error) => error.into(),
-            error => std::io::Error::other(error).into(),
-        }
+        let status = match error {
+            Error::Attach(error) => return error.into(),
+            Error::Setting(_) | Error::System(_) | Error::File { .. } => 500,
+            Error::NotEmpty => 409,
+            Error::Failed(ref failure) => match failure.cause() {
+                Cause::Unknown => return ExtensionError::unknown(504, error).into(),
+                Cause::Busy | Cause::Unavailable | Cause::Interrupted | Cause::TooSlow | Cause::DiskFull => 503,
+                Cause::TooLarge => 413,
+                Cause::Refused => 500,
+            },
+        };
+        ExtensionError::not_applied(status, error).into()
+    }
+}
+
+/// Like [`Error::Failed`].
+impl From<Failure> for slimcluster::Error {
+    fn from(failure: Failure) -> Self {
+        Error::Failed(failure).into()
+    }
+}
+
+/// Like [`Error::Failed`], for a handler that has only the code of its driver.
+impl From<Cause> for slimcluster::Error {
+    fn from(cause: Cause) -> Self {
+        Failure::new(cause, cause).into()
     }
 }

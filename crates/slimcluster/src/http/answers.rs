@@ -17,7 +17,10 @@ const ENDS_KEPT: usize = 400;
 
 /// 503: the request was certainly not applied. `sentence` must say so.
 pub(super) fn not_applied(sentence: impl Display) -> Response {
-    let mut response = refused(StatusCode::SERVICE_UNAVAILABLE, sentence);
+    with_retry_after(refused(StatusCode::SERVICE_UNAVAILABLE, sentence))
+}
+
+pub(super) fn with_retry_after(mut response: Response) -> Response {
     response.headers_mut().insert(header::RETRY_AFTER, RETRY_AFTER.clone());
     response
 }

@@ -1,23 +1,22 @@
 //! The errors of this crate as HTTP responses. A 503 with `slimcluster-outcome: not-applied` means that nothing was
 //! applied.
 
+use std::fmt::Display;
+
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 
 use super::answers;
 use crate::{
-    Error, EventError, MessageError, ReadError, Refused, ShardError, SubmitError, TransferError, Unanswered, WriteError,
+    Error, EventError, ExtensionError, LockError, MessageError, RateError, ReadError, Refused, ShardError, SubmitError,
+    TransferError, Unanswered, WriteError,
 };
 
 /// 503: not applied, try again. 504: perhaps applied. 413: too large. 500: trying again does not help.
 impl IntoResponse for SubmitError {
     fn into_response(self) -> Response {
         match &self {
-            SubmitError::NotCommitted(Refused::TooLarge { .. }) => {
-                answers::refused(StatusCode::PAYLOAD_TOO_LARGE, &self)
-            }
-            SubmitError::NotCommitted(Refused::Codec(_)) => answers::refused(StatusCode::INTERNAL_SERVER_ERROR, &self),
-            SubmitError::NotCommitted(_) => answers::not_applied(&self),
+            SubmitError::NotCommitted(reason) => refusal(reason, &self),
             // The text of this error recommends `resubmit`, which an HTTP client cannot call.
             SubmitError::Unknown { id } => answers::unknown_command(*id, "the outcome is unknown"),
             SubmitError::Halted { id, .. } | SubmitError::Forgotten { id } => answers::unknown_command(*id, &self),
@@ -28,6 +27,52 @@ impl IntoResponse for SubmitError {
                 answers::with_outcome(answers::text(StatusCode::INTERNAL_SERVER_ERROR, &self), "applied")
             }
         }
+    }
+}
+
+/// A reason has the same status within every error.
+fn refusal(reason: &Refused, sentence: impl Display) -> Response {
+    match reason {
+        Refused::TooLarge { .. } => answers::refused(StatusCode::PAYLOAD_TOO_LARGE, sentence),
+        Refused::Codec(_) => answers::refused(StatusCode::INTERNAL_SERVER_ERROR, sentence),
+        _ => answers::not_applied(sentence),
+    }
+}
+
+/// 503: try again. 500: trying again does not help.
+impl IntoResponse for LockError {
+    fn into_response(self) -> Response {
+        match &self {
+            LockError::NoConsensus | LockError::Name { .. } | LockError::NoPermits { .. } => {
+                answers::refused(StatusCode::INTERNAL_SERVER_ERROR, self)
+            }
+            LockError::TooMany => answers::not_applied(self),
+            LockError::Refused(reason) => refusal(reason, &self),
+        }
+    }
+}
+
+/// 503: try again. 500: trying again does not help.
+impl IntoResponse for RateError {
+    fn into_response(self) -> Response {
+        match &self {
+            RateError::Invalid { .. } => answers::refused(StatusCode::INTERNAL_SERVER_ERROR, self),
+            RateError::TooMany | RateError::TimedOut => answers::not_applied(self),
+            RateError::Refused(reason) => refusal(reason, &self),
+        }
+    }
+}
+
+/// The response of the original error.
+impl IntoResponse for ExtensionError {
+    fn into_response(self) -> Response {
+        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let mut response = (status, format!("{self}\n")).into_response();
+        if let Some(outcome) = self.outcome {
+            response = answers::with_outcome(response, outcome);
+        }
+        let is_temporary = matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
+        if is_temporary { answers::with_retry_after(response) } else { response }
     }
 }
 
@@ -91,11 +136,15 @@ impl IntoResponse for Error {
             Error::Write(error @ WriteError::Conflict { .. }) => answers::text(StatusCode::CONFLICT, error),
             Error::Write(error @ WriteError::Invalid { .. }) => answers::text(StatusCode::BAD_REQUEST, error),
             Error::Event(error) => error.into_response(),
-            error @ (Error::Shard(ShardError::OtherCount { .. } | ShardError::ShuttingDown)
-            | Error::Write(_)
-            | Error::Lock(_)
-            | Error::Rate(_)
-            | Error::Lost(_)) => answers::not_applied(error),
+            Error::Change(error) => error.into_response(),
+            Error::Lock(error) => error.into_response(),
+            Error::Rate(error) => error.into_response(),
+            Error::Extension(error) => error.into_response(),
+            // The work under the hold may be partly done.
+            Error::Lost(error) => answers::with_outcome(answers::not_applied(error), "unknown"),
+            error @ (Error::Shard(ShardError::OtherCount { .. } | ShardError::ShuttingDown) | Error::Write(_)) => {
+                answers::not_applied(error)
+            }
             error => answers::text(StatusCode::INTERNAL_SERVER_ERROR, error),
         }
     }

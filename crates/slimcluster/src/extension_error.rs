@@ -1,0 +1,54 @@
+//! The errors of the crates that build on this one, which this crate cannot name.
+
+use std::error::Error;
+use std::fmt;
+
+use crate::BoxError;
+
+/// An error of a queue or a database. It keeps its text and its HTTP response, and
+/// [`Error::downcast_ref`](crate::Error::downcast_ref) returns the original.
+#[derive(Debug)]
+#[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only a response needs the status and the outcome"))]
+pub struct ExtensionError {
+    pub(crate) original: BoxError,
+    pub(crate) status: u16,
+    /// The value of the header `slimcluster-outcome`.
+    pub(crate) outcome: Option<&'static str>,
+    text: String,
+}
+
+#[doc(hidden)]
+impl ExtensionError {
+    /// The operation has changed nothing, and never will.
+    pub fn not_applied(status: u16, original: impl Into<BoxError>) -> Self {
+        ExtensionError { status, outcome: Some("not-applied"), ..ExtensionError::internal(original) }
+    }
+
+    /// The operation may have been applied, or may still be.
+    pub fn unknown(status: u16, original: impl Into<BoxError>) -> Self {
+        ExtensionError { status, outcome: Some("unknown"), ..ExtensionError::internal(original) }
+    }
+
+    /// A 500 that says nothing about the outcome.
+    pub fn internal(original: impl Into<BoxError>) -> Self {
+        let original = original.into();
+        ExtensionError { text: original.to_string(), original, status: 500, outcome: None }
+    }
+
+    #[must_use]
+    pub fn with_text(self, text: String) -> Self {
+        ExtensionError { text, ..self }
+    }
+}
+
+impl fmt::Display for ExtensionError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl Error for ExtensionError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        self.original.source()
+    }
+}
