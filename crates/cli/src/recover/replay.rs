@@ -1,14 +1,17 @@
 //! Finds the commands that a stopped node would give to one machine on disk, if its whole log were committed.
 //!
-//! A log also holds duplicates and refused commands. So it runs through a [`Host`], with a stand-in for each machine.
+//! A log also holds duplicates and refused commands. So it runs through a [`Host`], with a stand-in for each machine
+//! of the application. The built-in machine is real, because its locks decide about fenced commands.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 
+use slimcluster_core::coordination::Coordination;
 use slimcluster_core::machine::disk::Backlog;
 use slimcluster_core::machine::{
-    ApplyContext, Budget, Command, EncodedState, Host, Machine, MachineError, ReadableCommands, Waiting,
+    ApplyContext, BUILT_IN, Budget, Command, EncodedState, Host, Machine, MachineError, ReadableCommands, Typed,
+    Waiting,
 };
 use slimcluster_core::storage::Reply;
 use slimcluster_core::{Generation, GroupId, Index, NodeId};
@@ -19,7 +22,7 @@ use super::said;
 /// Limits the entries and the commands in memory.
 const FETCH_BYTES: usize = 4 << 20;
 
-/// Calls `apply` for each command after the entry `after`. The machine must not use fences, because no lock is known.
+/// Calls `apply` for each command after the entry `after`.
 pub(super) fn for_each_command(
     history: &History,
     machine: &str,
@@ -28,6 +31,9 @@ pub(super) fn for_each_command(
 ) -> Result<(), String> {
     let (sender, commands) = channel();
     let mut host = Host::new(NodeId(0), Generation(0), Arc::new(history.snapshots.clone()), u64::MAX);
+    let built_in = Typed::<Coordination>::new();
+    host.judge_fences_by(Box::new(built_in.clone()));
+    host.register(BUILT_IN, Box::new(built_in)).map_err(said)?;
     host.restore(history.baseline.clone()).map_err(said)?;
     host.register(machine, Box::new(StandIn(Some(sender)))).map_err(said)?;
     while host.applied() < history.last {

@@ -14,6 +14,7 @@ use slimcluster::disk::OnDisk;
 use slimcluster::testing::TestCluster;
 use slimcluster::{Cluster, ClusterBuilder, Raft};
 use slimcluster_core::machine::disk::CODEC_DISK;
+use slimcluster_core::machine::{CODEC_FENCED, fenced_prefix};
 use slimcluster_core::storage::Write;
 use slimcluster_core::types::StoreId;
 use slimcluster_core::{Block, GroupId, NodeId, Run, RunHeader, SessionId, WriteSeq};
@@ -51,6 +52,30 @@ async fn a_backup_beside_a_writer_has_each_acknowledged_row() {
     shop.cli("restore backup 0").unwrap();
     assert_eq!(shop.extract("0"), saved);
     shop.assert_continues(saved).await;
+}
+
+/// The fenced commands cannot be decoded, so `extract` fails exactly if it applies one.
+#[tokio::test(flavor = "multi_thread")]
+async fn extract_applies_a_fenced_command_only_while_its_lock_is_held() {
+    let mut shop = Shop::start(1).await;
+    let lock = async |name| {
+        let guard = shop.nodes.node(0).lock(name).acquire().await.unwrap();
+        let fence = shop.nodes[0].1.fenced(&guard).fence().unwrap().unwrap();
+        (guard, [fenced_prefix(CODEC_DISK, &fence).unwrap(), b"?".to_vec()].concat())
+    };
+    let ((released, too_late), (_held, in_time)) = (lock("a").await, lock("b").await);
+    // The snapshot has both locks, and only the log has the release.
+    shop.back_up(0).await;
+    released.release().await.unwrap();
+    insert(&shop.connect(0), 3).unwrap();
+    shop.stop(0).await;
+
+    let later = |by| move |last: Block| Block { first_number: last.first_number + by, ..last };
+    append(&shop.path("0"), later(100), CODEC_FENCED, &too_late);
+    assert_eq!(shop.extract("0"), 3);
+    let index = append(&shop.path("0"), later(101), CODEC_FENCED, &in_time);
+    let said = shop.cli("extract 0 shop extracted").unwrap_err();
+    assert!(said.contains(&format!("entry {index} cannot be applied")), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -393,12 +418,16 @@ fn flip_a_bit(state: &Path) {
 
 /// Appends a command that cannot be decoded, and returns its index. `id` gets the id of the last command on disk.
 fn append_nonsense(directory: &Path, id: fn(Block) -> Block) -> u64 {
+    append(directory, id, CODEC_DISK, b"?")
+}
+
+fn append(directory: &Path, id: impl Fn(Block) -> Block, codec: u8, command: &[u8]) -> u64 {
     let (disk, unused) = (StdDisk::open(directory).unwrap(), FreshIds { node: NodeId(1), store: StoreId(1) });
     let (mut wal, found) = Wal::open(Arc::new(disk), Options::default(), "test", unused).unwrap();
     let last = found.tail.iter().rfind(|run| run.header().codec == CODEC_DISK).unwrap();
     let (first, chain, log_time) = (found.log.last().index.next(), found.log.chain(), found.log.log_time());
-    let header = RunHeader { first, chain, log_time, ..*last.header() };
-    let runs = vec![Run::commands(header, vec![id(Block { count: 1, ..last.blocks()[0] })], [&b"?"[..]]).unwrap()];
+    let header = RunHeader { first, chain, log_time, codec, ..*last.header() };
+    let runs = vec![Run::commands(header, vec![id(Block { count: 1, ..last.blocks()[0] })], [command]).unwrap()];
     let (seq, group) = (WriteSeq(1), GroupId::DEFAULT);
     wal.write(&[Write { seq, group, identity: None, hard_state: None, begins_after: None, runs }]).unwrap();
     first.0
