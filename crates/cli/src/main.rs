@@ -5,9 +5,10 @@
 //! live), [`keys`] (keys and locks), [`queues`], [`log`] (a data directory), [`key`] (the cluster's key and tokens),
 //! [`agent`] (a node with the HTTP API), [`etcd`] (its port for clients of etcd), [`dev`] (several copies of a
 //! program), [`kubernetes`] (manifests), [`doctor`] (checks of a machine), [`recover`] (a lost quorum, and backups),
-//! [`values`] (parsers of options).
+//! [`convert`] (an old database), [`values`] (parsers of options).
 
 mod agent;
+mod convert;
 mod deployment;
 mod dev;
 mod doctor;
@@ -203,6 +204,15 @@ enum Question {
     Drain(Whom),
     /// Lets a node save its state now.
     Snapshot(Whom),
+    /// Moves a database of release 164c04a1 to the present engine. There is no way back.
+    ///
+    /// Upgrade all nodes first. The command waits until the conversion is done, and it is safe to run it again.
+    Convert {
+        /// The name of the database.
+        database: String,
+        #[command(flatten)]
+        asked: Asked,
+    },
 }
 
 #[derive(Args)]
@@ -340,6 +350,10 @@ fn ask(question: Question) -> Result<ExitCode, Failure> {
         }
         Question::Transfer { name, asked } => {
             change(&asked, &format!("/admin/transfer?to={}", encode(&name)), "leader", &format!("{name} leads"))
+        }
+        Question::Convert { database, asked } => {
+            let body = convert::until_done(&asked.node, &database)?;
+            Ok(if asked.json { text::line(&body) } else { format!("{database} runs on the present engine\n").into() })
         }
         Question::Drain(Whom { name, asked }) => {
             change(&asked, &about("/admin/drain", name), "drained", "the node is drained: restart it to use it again")

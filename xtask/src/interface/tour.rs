@@ -71,6 +71,7 @@ fn agent(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {
         ("POST /admin/voters?target=1", ""),
         ("POST /admin/voters?name=n1", ""),
         ("POST /admin/remove?name=nobody", ""),
+        ("POST /admin/convert?name=nothing", ""),
         ("POST /admin/snapshot?name=n1", ""),
     ] {
         session.request(&node, request, body)?;

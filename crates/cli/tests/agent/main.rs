@@ -2,9 +2,11 @@
 
 mod commands;
 mod contract;
+mod conversion;
 mod damage;
 mod databases;
 mod edge;
+mod errors;
 mod etcd;
 mod health;
 mod histories;

@@ -21,7 +21,7 @@ use super::client::{SendError, ask};
 use super::headers::strip_hop_by_hop;
 use super::ops_port::OnOpsPort;
 use crate::excerpt::Excerpt;
-use crate::{ChangeError, Cluster, Error, ProblemKind};
+use crate::{ChangeError, Cluster, Error, MessageError, ProblemKind, Unanswered};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -52,6 +52,8 @@ impl Cluster {
     /// * `POST /admin/remove?name=NAME`: like [`Cluster::remove`]. 200, or 409 with the reason.
     /// * `POST /admin/transfer?to=NAME`: like [`Cluster::transfer_leadership`]. 200, 409, 503 or 504.
     /// * `POST /admin/run?name=NAME`: the leader runs that [schedule](Cluster::schedule) now. 200, 409, 503 or 504.
+    /// * `POST /admin/convert?name=DATABASE`: moves a database of release 164c04a1 to the present engine, with no way
+    ///   back. 200 when that is done, 202 while it runs, 409, 503 or 504. It is safe to ask again.
     /// * `GET /admin/backup`: a file for `slimcluster restore`, with every write that was acknowledged before.
     /// * `POST /admin/drain?name=NAME`: like [`Cluster::drain`] on that node. 200, or 409 with the reason.
     /// * `POST /admin/snapshot?name=NAME`: that node saves its state now. 200 with the log position and the size, or
@@ -65,7 +67,7 @@ impl Cluster {
     /// from the key of the cluster. Over plain HTTP, everybody on the way can read it. Without a key, only clients on
     /// this host get an answer. A proxy on this host must not pass these paths on, unless it sets `x-forwarded-for`.
     pub fn admin_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
-        let [resized, removed, moved, drained, saved, copied, scheduled] = [(); 7].map(|()| self.clone());
+        let [resized, removed, moved, drained, saved, copied, scheduled, converted] = [(); 8].map(|()| self.clone());
         let resize = |Query(pairs): Query<Vec<(String, String)>>| async move { voters(&resized, &pairs).await };
         let remove = |Query(Name { name }): Query<Name>| async move {
             removed.remove(&name).await.map(|()| Json(json!({ "removed": name })))
@@ -81,6 +83,7 @@ impl Cluster {
             .route_layer(from_fn(move |request, next| pass_on(this.clone(), request, next)))
             .route("/admin/voters", post(resize))
             .route("/admin/run", post(|Query(Name { name })| async move { run(&scheduled, &name).await }))
+            .route("/admin/convert", post(|Query(Name { name })| async move { convert(&converted, &name).await }))
             .route("/admin/backup", get(|| backup(copied)))
             .route("/admin/transfer", post(transfer))
             .route("/admin/remove", post(remove));
@@ -158,6 +161,28 @@ async fn run(cluster: &Cluster, name: &str) -> Response {
     cluster.request_run(name).await.map(|_| Json(json!({ "requested": name }))).map_err(Error::from).into_response()
 }
 
+/// Asks a database to convert itself. `slimcluster-sqlite` builds on this crate, so it answers on a topic.
+async fn convert(cluster: &Cluster, name: &str) -> Response {
+    let topic = format!("slimcluster/convert/{name}");
+    let answer = match cluster.request(cluster.node_id(), &topic, "ask", CONVERSION_ANSWERS_WITHIN).await {
+        Ok(answer) => answer,
+        Err(MessageError::Topic { .. } | MessageError::Unanswered { reason: Unanswered::NoHandler, .. }) => {
+            let text = format_args!("{} is no database of slimcluster-sqlite on this node", Excerpt(name));
+            return answers::refused(StatusCode::CONFLICT, text);
+        }
+        Err(error) => return error.into_response(),
+    };
+    let answer = String::from_utf8_lossy(&answer);
+    match answer.split_once(": ") {
+        None if answer == "done" => Json(json!({ "converted": name })).into_response(),
+        Some(("running", text)) => answers::text(StatusCode::ACCEPTED, text),
+        Some(("refused", text)) => answers::refused(StatusCode::CONFLICT, text),
+        // The command that begins the conversion may be in the log, so the answer has no `not-applied`.
+        Some(("unavailable", text)) => answers::with_retry_after(answers::text(StatusCode::SERVICE_UNAVAILABLE, text)),
+        _ => answers::text(StatusCode::INTERNAL_SERVER_ERROR, format_args!("the database answers {answer:?}")),
+    }
+}
+
 /// Saves the state, and waits for the end for a while.
 async fn save(cluster: &Cluster) -> Response {
     let wanted = cluster.status().applied_index;
@@ -192,5 +217,7 @@ impl IntoResponse for ChangeError {
 
 /// Draining a node takes longest.
 const PASSED_ON_MAX: Duration = Duration::from_secs(25);
+/// Less than the 30 s for which the command `slimcluster` waits.
+const CONVERSION_ANSWERS_WITHIN: Duration = Duration::from_secs(20);
 /// While the state is saved.
 const LOOK_EVERY: Duration = Duration::from_millis(20);

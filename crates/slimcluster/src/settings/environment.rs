@@ -197,7 +197,8 @@ pub(super) const BUILD: &str = "SLIMCLUSTER_BUILD";
 pub(super) const REQUIRE_TOKEN: &str = "SLIMCLUSTER_REQUIRE_TOKEN";
 /// The variables of nodes and of the command `slimcluster`, without their prefix.
 const KNOWN: &str = "ADVERTISE BIND BUILD CLUSTER DATA EPHEMERAL HTTP JOIN KEY KEY_FILE LEASES MULTICAST NAME NODES \
-                     NO_VOTE PORT REPLACE_AFTER REQUIRE_TOKEN SEEDS SERIALIZATION SNAPSHOT_BYTES TOKEN TRANSPORT URL";
+                     NO_VOTE PORT REPLACE_AFTER REQUIRE_TOKEN SEEDS SERIALIZATION SNAPSHOT_BYTES SQL_SKIP TOKEN \
+                     TRANSPORT URL";
 const BIND: &str = "127.0.0.1";
 /// The default port of multicast announcements, shared by all nodes of a host.
 const MULTICAST_PORT: u16 = 60_000;

@@ -1,0 +1,39 @@
+//! `slimcluster convert`: asks a node to convert a database, until that is done.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::node::{Failure, Node, encode};
+use crate::text::printable;
+
+const ASK_EVERY: Duration = Duration::from_millis(500);
+/// An election or a restart takes less time. A script must not hang on a cluster without a majority.
+const UNAVAILABLE_MAX: Duration = Duration::from_secs(60);
+
+/// Shows the progress on the standard error. Returns the confirmation of the node.
+pub fn until_done(node: &Node, database: &str) -> Result<Value, Failure> {
+    let path = format!("/admin/convert?name={}", encode(database));
+    let (mut shown, mut available_at, mut may_run) = (String::new(), Instant::now(), false);
+    loop {
+        let unfinished = move |Failure { reason, is_unknown }| Failure { reason, is_unknown: is_unknown || may_run };
+        let answer = node.send("POST", &path, b"").map_err(unfinished)?;
+        match answer.status {
+            202 => available_at = Instant::now(),
+            503 | 504 if available_at.elapsed() < UNAVAILABLE_MAX => {}
+            503 | 504 => return Err(unfinished(node.refused(&answer, &path))),
+            404 => {
+                let remedy = "upgrade it, and let its program merge cluster.admin_router() into its router";
+                return Err(format!("{} does not serve this: {remedy}", node.url()).into());
+            }
+            _ => return node.confirmed(&answer, &path, "converted"),
+        }
+        may_run = true;
+        if shown != answer.text() {
+            shown = answer.text();
+            eprintln!("{}", printable(&shown));
+        }
+        sleep(ASK_EVERY);
+    }
+}
