@@ -39,6 +39,18 @@ impl DatabaseBuilder {
         self
     }
 
+    pub(crate) fn numbered(self, number: u64, sql: String) -> Self {
+        match u32::try_from(number) {
+            Ok(number) => self.migration(number, sql),
+            Err(_) => self.refuse(format!("the migration {number} has a number above {}: use a smaller one", u32::MAX)),
+        }
+    }
+
+    pub(crate) fn refuse(mut self, mistake: String) -> Self {
+        self.mistake.get_or_insert(mistake);
+        self
+    }
+
     /// Lets this build send and apply the command `C`.
     pub fn command<C: Command>(mut self) -> Self {
         if self.handlers.insert(C::NAME, Handler::of::<C>()).is_some_and(|other| other.type_id != TypeId::of::<C>()) {

@@ -4,6 +4,7 @@ use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Error as _, IntoDeserializer, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, forward_to_deserialize_any};
 
+use crate::foreign::Form;
 use crate::{SqlError, Value};
 
 /// The result of a query, or of a statement with `RETURNING`.
@@ -23,10 +24,20 @@ impl Rows {
     /// only column. Within a row, `NULL` fits an `Option`, 0 and 1 fit a `bool`, a text fits an enum by the name of its
     /// variant, and JSON text fits a struct, a map or a list.
     ///
+    /// With the features `chrono`, `jiff` and `time`, their types take the texts of SQLite, sqlx, rusqlite and diesel.
+    /// A text without an offset is in UTC. A date with a time also takes seconds since 1970, and a Julian day. Inside
+    /// JSON, `#[serde(flatten)]` or an untagged enum, a type takes only its own spelling.
+    ///
     /// # Errors
     /// A row does not fit `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<Vec<T>, SqlError> {
-        self.rows.iter().map(|values| T::deserialize(Row { columns: &self.columns, values })).collect()
+        let decode = |values, respells| T::deserialize(Row { columns: &self.columns, values, respells });
+        // The values as they are come first. So a feature changes no row that fits without it, as old logs require.
+        let rows = self.rows.iter().map(|values| match decode(values, false) {
+            Err(_) if Form::any_exists() => decode(values, true),
+            decoded => decoded,
+        });
+        rows.collect()
     }
 
     /// Like [`Rows::decode`], for no row or one.
@@ -53,11 +64,13 @@ impl Rows {
 struct Row<'a> {
     columns: &'a [String],
     values: &'a [Value],
+    /// Whether a type with a [`Form`] gets its value in that form.
+    respells: bool,
 }
 
 impl<'a> Row<'a> {
     fn cells(self) -> impl Iterator<Item = Cell<'a>> {
-        self.columns.iter().zip(self.values).map(|(column, value)| Cell { column, value })
+        self.columns.iter().zip(self.values).map(move |(column, value)| Cell { column, value, respells: self.respells })
     }
 
     fn only(self) -> Result<Cell<'a>, SqlError> {
@@ -99,6 +112,10 @@ impl<'de> Deserializer<'de> for Row<'_> {
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, SqlError> {
+        // The types of `time` ask for a tuple.
+        if self.respells && Form::of_visitor::<V>().is_some() {
+            return self.only()?.nested(visitor);
+        }
         SeqDeserializer::new(self.cells()).deserialize_any(visitor)
     }
 
@@ -133,6 +150,7 @@ impl<'de> Deserializer<'de> for Row<'_> {
 struct Cell<'a> {
     column: &'a str,
     value: &'a Value,
+    respells: bool,
 }
 
 impl Cell<'_> {
@@ -140,8 +158,19 @@ impl Cell<'_> {
         result.map_err(|error| error.within(format_args!("column {:?}", self.column)))
     }
 
+    fn form<V>(self) -> Option<Form> {
+        self.respells.then(Form::of_visitor::<V>).flatten()
+    }
+
+    fn unchanged(self) -> Self {
+        Cell { respells: false, ..self }
+    }
+
     /// Reads a list or a map: from JSON text, or from the bytes of a blob.
     fn nested<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SqlError> {
+        if let Some(form) = self.form::<V>() {
+            return self.named(form.visit(self.value, visitor, |visitor| self.unchanged().nested(visitor)));
+        }
         match self.value {
             Value::Text(text) => {
                 let json = serde_json::from_str::<serde_json::Value>(text);
@@ -157,6 +186,9 @@ impl<'de> Deserializer<'de> for Cell<'_> {
     type Error = SqlError;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SqlError> {
+        if let Some(form) = self.form::<V>() {
+            return self.named(form.visit(self.value, visitor, |visitor| self.unchanged().deserialize_any(visitor)));
+        }
         self.named(match self.value {
             Value::Null => visitor.visit_unit().map_err(|_: SqlError| SqlError::custom("it is NULL: use an Option")),
             Value::Integer(number) => visitor.visit_i64(*number),

@@ -54,6 +54,12 @@ impl Value {
 }
 
 /// A Rust value that can be the parameter of a statement.
+///
+/// The features `chrono`, `jiff` and `time` add the dates and times of these crates. They are written like
+/// `CURRENT_TIMESTAMP`, with a fraction if they have one: `2024-12-31 23:59:00.250`. An instant is written in UTC and
+/// loses its offset, so that the texts sort by time.
+///
+/// The feature `uuid` adds `Uuid` as a blob of 16 bytes. Pass `id.hyphenated()` for a column that has texts.
 pub trait Param {
     /// The value for SQLite.
     ///
@@ -72,6 +78,9 @@ macro_rules! params_of_one_value {
         }
     )*};
 }
+
+#[cfg(any(feature = "chrono", feature = "jiff", feature = "time", feature = "uuid"))]
+pub(crate) use params_of_one_value;
 
 macro_rules! params_of_integers {
     ($($type:ty)*) => {

@@ -2,7 +2,10 @@
 
 mod archive;
 mod files;
+mod migration_files;
 mod replicas;
+#[cfg(all(feature = "chrono", feature = "jiff", feature = "time", feature = "uuid"))]
+mod types;
 mod using;
 
 use std::path::Path;

@@ -1,0 +1,274 @@
+//! The types of chrono, jiff, time and uuid as parameters and columns.
+//!
+//! Each of these types takes only its own spelling from serde, and asks for it just as a `String` does. So a column
+//! recognises the type by its visitor, and spells the value anew for that visitor alone.
+
+#![cfg_attr(not(all(feature = "time", feature = "uuid")), allow(unused, reason = "each feature uses a part"))]
+
+use std::any::type_name;
+use std::sync::LazyLock;
+
+use serde::de::value::SeqDeserializer;
+use serde::de::{DeserializeOwned, Error as _, Visitor};
+use serde::{Deserializer, forward_to_deserialize_any};
+
+use crate::dates::Moment;
+use crate::{SqlError, Value};
+
+/// The form in which a type takes its value.
+#[derive(Clone, Copy)]
+pub(crate) enum Form {
+    Text(Part),
+    /// The crate `time` takes a list of numbers with any of its features, and a text only with some.
+    Numbers(Part),
+    Uuid,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Part {
+    Date,
+    Time,
+    /// Date and time as they are written. An offset is ignored, as in sqlx and diesel.
+    Local,
+    Utc,
+    WithOffset,
+}
+
+impl Form {
+    /// Whether a feature has switched on any type.
+    pub fn any_exists() -> bool {
+        !VISITORS.is_empty()
+    }
+
+    pub fn of_visitor<V>() -> Option<Form> {
+        let name = type_name::<V>();
+        // `time::serde::rfc3339` and `iso8601` exist only with features that this crate does not require.
+        if cfg!(feature = "time")
+            && name.starts_with("time::")
+            && (name.contains("Rfc3339") || name.contains("Iso8601"))
+        {
+            return Some(Form::Text(Part::WithOffset));
+        }
+        VISITORS.iter().find(|(known, _)| known == name).map(|(_, form)| *form)
+    }
+
+    /// Gives `value` to the visitor in this form. `unchanged` handles the spellings that only the type itself may know.
+    pub fn visit<'de, V: Visitor<'de>>(
+        self,
+        value: &Value,
+        visitor: V,
+        unchanged: impl FnOnce(V) -> Result<V::Value, SqlError>,
+    ) -> Result<V::Value, SqlError> {
+        let visited = match (self, self.part().and_then(|part| part.read(value))) {
+            (Form::Text(part), Some(moment)) => visitor.visit_str(&part.text(moment)),
+            (Form::Numbers(part), Some(moment)) => visitor.visit_seq(SeqDeserializer::new(part.numbers(moment))),
+            _ => unchanged(visitor),
+        };
+        visited.map_err(|_| self.mismatch(value))
+    }
+
+    fn part(self) -> Option<Part> {
+        match self {
+            Form::Text(part) | Form::Numbers(part) => Some(part),
+            Form::Uuid => None,
+        }
+    }
+
+    fn mismatch(self, value: &Value) -> SqlError {
+        let shown = match value {
+            Value::Null => return SqlError::custom("it is NULL: use an Option"),
+            Value::Integer(number) => number.to_string(),
+            Value::Real(number) => format!("{number:?}"),
+            Value::Text(text) => format!("{:?}", format!("{text:.80}")),
+            Value::Blob(bytes) => format!("a blob of {} bytes", bytes.len()),
+        };
+        let remedy = match (self.part(), value) {
+            (None, _) => "is not a UUID: store a blob of 16 bytes, or a text with 32 hexadecimal digits",
+            (_, Value::Integer(_) | Value::Real(_)) => {
+                "has no clear unit of time: convert it in SQL, such as with datetime(millis / 1000, 'unixepoch')"
+            }
+            (Some(Part::Date), _) => "is not a date: store it like 2024-12-31",
+            (Some(Part::Time), _) => "is not a time: store it like 23:59:00",
+            _ => "is not a date and time that this type can hold: store it like 2024-12-31 23:59:00",
+        };
+        SqlError::custom(format_args!("{shown} {remedy}"))
+    }
+}
+
+impl Part {
+    fn read(self, value: &Value) -> Option<Moment> {
+        match (self, value) {
+            (Part::Date, Value::Text(text)) => Moment::parse(text),
+            (Part::Time, Value::Text(text)) => Moment::parse_time(text),
+            // A number such as 20241231 or 2359 does not count seconds.
+            (Part::Date | Part::Time, _) => None,
+            (Part::Local | Part::WithOffset, _) => Moment::read(value),
+            (Part::Utc, _) => Moment::read(value)?.in_utc(),
+        }
+    }
+
+    fn text(self, moment: Moment) -> String {
+        match self {
+            Part::Date => moment.local.date().to_string(),
+            Part::Time => moment.local.time().to_string(),
+            Part::Local => moment.local.to_string(),
+            Part::Utc | Part::WithOffset => moment.rfc_3339(),
+        }
+    }
+
+    fn numbers(self, Moment { local, offset }: Moment) -> impl Iterator<Item = i32> {
+        let date = [local.year().into(), local.day_of_year().into()];
+        let time = [local.hour().into(), local.minute().into(), local.second().into(), local.subsec_nanosecond()];
+        let offset = [offset.seconds() / 3_600, offset.seconds() / 60 % 60, offset.seconds() % 60];
+        let parts: &[&[i32]] = match self {
+            Part::Date => &[&date],
+            Part::Time => &[&time],
+            Part::Local | Part::Utc => &[&date, &time],
+            Part::WithOffset => &[&date, &time, &offset],
+        };
+        parts.concat().into_iter()
+    }
+}
+
+static VISITORS: LazyLock<Vec<(String, Form)>> = LazyLock::new(|| {
+    let mut all = Vec::new();
+    #[cfg(feature = "chrono")]
+    all.extend([
+        (visitor_of::<chrono::NaiveDate>(), Form::Text(Part::Date)),
+        (visitor_of::<chrono::NaiveTime>(), Form::Text(Part::Time)),
+        (visitor_of::<chrono::NaiveDateTime>(), Form::Text(Part::Local)),
+        // All time zones have the same visitor.
+        (visitor_of::<chrono::DateTime<chrono::Utc>>(), Form::Text(Part::WithOffset)),
+    ]);
+    #[cfg(feature = "jiff")]
+    all.extend([
+        (visitor_of::<jiff::civil::Date>(), Form::Text(Part::Date)),
+        (visitor_of::<jiff::civil::Time>(), Form::Text(Part::Time)),
+        (visitor_of::<jiff::civil::DateTime>(), Form::Text(Part::Local)),
+        (visitor_of::<jiff::Timestamp>(), Form::Text(Part::Utc)),
+    ]);
+    #[cfg(feature = "time")]
+    all.extend([
+        (visitor_of::<time::Date>(), Form::Numbers(Part::Date)),
+        (visitor_of::<time::Time>(), Form::Numbers(Part::Time)),
+        (visitor_of::<time::PrimitiveDateTime>(), Form::Numbers(Part::Local)),
+        (visitor_of::<time::UtcDateTime>(), Form::Numbers(Part::Utc)),
+        (visitor_of::<time::OffsetDateTime>(), Form::Numbers(Part::WithOffset)),
+    ]);
+    #[cfg(feature = "uuid")]
+    all.extend([(visitor_of::<uuid::Uuid>(), Form::Uuid)]);
+    all
+});
+
+/// The visitors are private, and their names may change with each version. So this function asks the type.
+fn visitor_of<T: DeserializeOwned>() -> String {
+    T::deserialize(Probe).err().map(|error| error.message).unwrap_or_default()
+}
+
+/// Fails with the name of the visitor.
+struct Probe;
+
+impl<'de> Deserializer<'de> for Probe {
+    type Error = SqlError;
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, SqlError> {
+        Err(SqlError::custom(type_name::<V>()))
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct
+        newtype_struct seq tuple tuple_struct map struct enum identifier ignored_any
+    }
+}
+
+#[cfg(feature = "chrono")]
+mod chrono_params {
+    use chrono::{DateTime, Datelike as _, NaiveDate, NaiveDateTime, NaiveTime, TimeZone, Timelike as _};
+
+    use crate::dates::{date_text, time_text};
+    use crate::value::params_of_one_value;
+    use crate::{Param, SqlError, Value};
+
+    params_of_one_value! {
+        NaiveDate: value => Value::Text(date(*value)?),
+        NaiveTime: value => Value::Text(time(*value)),
+        NaiveDateTime: value => Value::Text(format!("{} {}", date(value.date())?, time(value.time()))),
+    }
+
+    impl<Zone: TimeZone> Param for DateTime<Zone> {
+        fn to_value(&self) -> Result<Value, SqlError> {
+            self.naive_utc().to_value()
+        }
+    }
+
+    fn date(date: NaiveDate) -> Result<String, SqlError> {
+        date_text(date.year(), date.month(), date.day())
+    }
+
+    fn time(time: NaiveTime) -> String {
+        time_text([time.hour(), time.minute(), time.second()], time.nanosecond())
+    }
+}
+
+#[cfg(feature = "jiff")]
+mod jiff_params {
+    use jiff::Timestamp;
+    use jiff::civil::{Date, DateTime, Time};
+    use jiff::tz::Offset;
+
+    use crate::dates::{date_text, time_text};
+    use crate::value::params_of_one_value;
+    use crate::{Param, SqlError, Value};
+
+    params_of_one_value! {
+        Date: value => Value::Text(date(*value)?),
+        Time: value => Value::Text(time(*value)),
+        DateTime: value => Value::Text(format!("{} {}", date(value.date())?, time(value.time()))),
+        Timestamp: value => Offset::UTC.to_datetime(*value).to_value()?,
+    }
+
+    fn date(date: Date) -> Result<String, SqlError> {
+        date_text(date.year().into(), date.month(), date.day())
+    }
+
+    fn time(time: Time) -> String {
+        time_text([time.hour(), time.minute(), time.second()], time.subsec_nanosecond())
+    }
+}
+
+#[cfg(feature = "time")]
+mod time_params {
+    use time::{Date, OffsetDateTime, PrimitiveDateTime, Time, UtcDateTime};
+
+    use crate::dates::{date_text, out_of_range, time_text};
+    use crate::value::params_of_one_value;
+    use crate::{Param, SqlError, Value};
+
+    params_of_one_value! {
+        Date: value => Value::Text(date(*value)?),
+        Time: value => Value::Text(time(*value)),
+        PrimitiveDateTime: value => Value::Text(format!("{} {}", date(value.date())?, time(value.time()))),
+        UtcDateTime: value => value.date().with_time(value.time()).to_value()?,
+        OffsetDateTime: value => value.checked_to_utc().ok_or_else(|| out_of_range(value))?.to_value()?,
+    }
+
+    fn date(date: Date) -> Result<String, SqlError> {
+        date_text(date.year(), u8::from(date.month()), date.day())
+    }
+
+    fn time(time: Time) -> String {
+        time_text([time.hour(), time.minute(), time.second()], time.nanosecond())
+    }
+}
+
+#[cfg(feature = "uuid")]
+mod uuid_params {
+    use crate::value::params_of_one_value;
+    use crate::{Param, SqlError, Value};
+
+    params_of_one_value! {
+        uuid::Uuid: id => Value::Blob(id.as_bytes().to_vec()),
+        uuid::fmt::Hyphenated: id => Value::Text(id.to_string()),
+        uuid::fmt::Simple: id => Value::Text(id.to_string()),
+    }
+}
