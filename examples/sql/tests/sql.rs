@@ -125,6 +125,12 @@ fn every_node_keeps_the_contract() {
         assert_eq!(ok(execute(other, json!([{ "sql": "DELETE FROM t" }])))["results"][0]["changes"], 1);
     }
 
+    // The default parser of serde_json changes some of these numbers, so the test compares texts.
+    let floats: Vec<f64> = (1..100).map(|step| f64::from(step).sin() * 180.0).collect();
+    let echo = json!({ "sql": format!("SELECT {}", vec!["?"; floats.len()].join(",")), "params": floats });
+    let (_, answer) = execute(all[0], json!([echo]));
+    assert!(answer.contains(&json!(floats).to_string()), "{answer}");
+
     // The limit is that of a command, although JSON makes this text six times as long.
     let text =
         |bytes| format!(r#"{{"statements":[{{"sql":"SELECT length(?)","params":["{}"]}}]}}"#, r"\u0001".repeat(bytes));
