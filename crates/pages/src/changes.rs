@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::block::{Block, ZEROS, count_of};
 use crate::mutants::mutant;
 use crate::store::Spill;
-use crate::{BLOCK_BYTES, PageError, Pages};
+use crate::{BLOCK_BYTES, Mark, PageError, Pages};
 
 #[derive(Default)]
 pub(crate) struct Changes {
@@ -15,6 +15,7 @@ pub(crate) struct Changes {
     /// The transaction has cut off or added the blocks from here on. They are zeros unless it has written them.
     kept: u32,
     pub blocks: Blocks,
+    pub mark: Option<Mark>,
 }
 
 pub(crate) enum Blocks {
@@ -30,7 +31,7 @@ impl Default for Blocks {
 
 impl Changes {
     pub fn new(bytes: u64) -> Self {
-        Changes { bytes, kept: count_of(bytes), blocks: Blocks::default() }
+        Changes { bytes, kept: count_of(bytes), ..Changes::default() }
     }
 
     pub fn count(&self) -> usize {
@@ -60,13 +61,21 @@ impl Changes {
 
     pub fn write(&mut self, pages: &Pages, number: u32, block: &Block) -> Result<(), PageError> {
         match &mut self.blocks {
-            Blocks::Small(blocks) => drop(blocks.insert(number, Arc::new(*block))),
+            Blocks::Small(blocks) => match blocks.get_mut(&number).and_then(Arc::get_mut) {
+                Some(written) => *written = *block,
+                None => drop(blocks.insert(number, Arc::new(*block))),
+            },
             Blocks::Large(spill) => spill.write(number, block)?,
         }
         if (self.count() * BLOCK_BYTES) as u64 > pages.limits.transaction_bytes_max {
             return Err(PageError::TooLarge(pages.limits.transaction_bytes_max));
         }
-        if matches!(self.blocks, Blocks::Small(_)) && self.count() > pages.limits.command_blocks_max {
+        self.leave_room(pages, 0)
+    }
+
+    /// Moves the blocks to disk, unless they fit into one command with this many more.
+    pub fn leave_room(&mut self, pages: &Pages, blocks: usize) -> Result<(), PageError> {
+        if matches!(self.blocks, Blocks::Small(_)) && self.count() + blocks > pages.limits.command_blocks_max {
             let mut spill = Spill::new(pages.scratch_file()?);
             self.in_memory().try_for_each(|(number, block)| spill.write(*number, block))?;
             self.blocks = Blocks::Large(spill);

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use slimcluster_core::machine::disk::Bookmark;
+
 use crate::block::{self, BLOCK_BYTES, Block, FILE_BYTES_MAX, ZEROS};
 use crate::changes::Changes;
 use crate::command::CommitId;
@@ -31,6 +33,16 @@ pub enum Kind {
     Hidden,
     /// A hidden commit that copies an existing file.
     Import,
+}
+
+/// Gives a transaction a command of its own, to which the host can add a note or a fence.
+#[derive(Clone, Copy, Debug)]
+pub struct Mark {
+    /// The host finds this number in [`Command::mark`](crate::Command::mark).
+    pub number: u64,
+    pub note_bytes: usize,
+    /// How many callers share the transaction.
+    pub callers: usize,
 }
 
 pub struct Connection {
@@ -106,6 +118,21 @@ impl Connection {
         }
     }
 
+    /// The place in the log of the committed version that the transaction reads.
+    pub fn bookmark(&self) -> Result<Bookmark, PageError> {
+        self.view()?.pin.bookmark()
+    }
+
+    /// The version that the transaction builds on, or that it has committed.
+    pub fn version(&self) -> Option<CommitId> {
+        self.view.as_ref().map(|view| view.tip.id)
+    }
+
+    /// How many blocks the transaction has written.
+    pub fn written(&self) -> usize {
+        self.changes.iter().flatten().map(Changes::count).sum()
+    }
+
     /// Returns how many bytes lie within the file. The rest of `buffer` gets zeros.
     pub fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<usize, PageError> {
         let length = self.bytes().saturating_sub(offset).min(buffer.len() as u64) as usize;
@@ -141,6 +168,15 @@ impl Connection {
         self.change(bytes, |_, _, changes| {
             changes.resize(bytes);
             Ok(())
+        })
+    }
+
+    /// Call this right before the commit, which is then hidden.
+    pub fn mark(&mut self, mark: Mark) -> Result<(), PageError> {
+        self.change(0, |pages, _, changes| {
+            changes.mark = Some(mark);
+            changes.fill_holes(pages)?;
+            changes.leave_room(pages, mark.note_bytes / BLOCK_BYTES)
         })
     }
 
@@ -190,7 +226,8 @@ impl Connection {
         view.map(|(pin, tip)| View { pin, tip, committed: None }).inspect_err(|_| self.release())
     }
 
-    fn release(&mut self) {
+    /// Gives up the write lock at once. The commit then fails.
+    pub fn release(&mut self) {
         if let Some(lock) = self.lock.take() {
             self.pages.writers(|writers, _| writers.release(lock));
         }

@@ -154,7 +154,7 @@ mod tests {
 
     fn after(writer: u64, action: Action) -> (bool, Ledger) {
         let mut ledger = ledger();
-        (ledger.apply(&Command { writer: WriterId(writer), serial: 1, action }), ledger)
+        (ledger.apply(&Command::new(WriterId(writer), 1, action)), ledger)
     }
 
     fn commit(count: u32, numbers: &[u32]) -> Commit {

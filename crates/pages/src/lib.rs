@@ -38,11 +38,14 @@ mod store;
 mod writers;
 
 pub use block::BLOCK_BYTES;
-pub use command::{Command, WriterId};
-pub use connection::{Connection, Intent, Kind};
+pub use command::{Command, CommitId, Entry, VARIANT, WriterId};
+pub use connection::{Connection, Intent, Kind, Mark};
 pub use error::PageError;
 pub use limits::Limits;
 pub use pages::{Figures, Host, Pages};
 pub use slimcluster_core::Instant;
-pub use store::{Draft, File, Folder, MAIN_FILE, PlainCopy, StdFile, StdFolder, StoppedStore, Store, bytes_in_image};
+pub use store::{
+    CONVERTED_FILE, Draft, File, Folder, MAIN_FILE, MANIFEST, PlainCopy, StdFile, StdFolder, StoppedStore, Store,
+    bytes_in_image,
+};
 pub use writers::Patience;

@@ -54,6 +54,7 @@ impl Pages {
     }
 
     /// The host has given up a command. The error must be [`PageError::Unknown`] if the log may have it.
+    /// [`PageError::Displaced`] concerns this command alone, such as a lost fence. Other errors end all waits.
     pub fn on_failure(&self, serial: u64, error: &PageError) {
         self.writers(|writers, now| writers.on_failure(now, serial, error));
     }

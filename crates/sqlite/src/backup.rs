@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
 
-use crate::engine::{Fault, PAGE_BYTES, Reader};
-use crate::queries::error_of;
+use crate::readers::View;
+use crate::sql::{Fault, limits};
 use crate::{Database, Error, Result};
 
 /// The backup reports its progress, and notices a stop of the node, after this many pages: 4 MiB.
@@ -33,9 +33,9 @@ impl Database {
     /// The file cannot be written, or this node cannot read now.
     pub async fn backup(&self, path: impl AsRef<Path>, progress: impl FnMut(Progress) + Send + 'static) -> Result<()> {
         let path = path.as_ref().to_owned();
-        let run = move |reader: &mut Reader| {
+        let run = move |view: &View<'_>| {
             let unfinished = beside(&path, ".unfinished");
-            let result = copy(reader, &unfinished, progress).and_then(|()| Ok(finish(&unfinished, &path)?));
+            let result = copy(view.connection, &unfinished, progress).and_then(|()| Ok(finish(&unfinished, &path)?));
             // After a success, the file is gone already.
             let _ = fs::remove_file(&unfinished);
             match result {
@@ -44,8 +44,9 @@ impl Database {
                 Err(Stop::Target(reason)) => Ok(Err(Error::File { path, reason })),
             }
         };
-        let to_error = |fault| error_of(&self.machine, fault);
-        self.pool().await?.run_long(run).map_err(to_error)?.await.map_err(to_error)?
+        self.catch_up().await?;
+        let copied = self.engine.begin_long_read(self.query_time_max(), run).await?.await;
+        copied.map_err(|fault| self.engine.error_of(fault))?
     }
 }
 
@@ -67,26 +68,28 @@ impl From<std::io::Error> for Stop {
 }
 
 /// Copies pages, because `VACUUM INTO` may give rows other rowids.
-fn copy(reader: &mut Reader, path: &Path, mut progress: impl FnMut(Progress)) -> Result<(), Stop> {
+fn copy(source: &Connection, path: &Path, mut progress: impl FnMut(Progress)) -> Result<(), Stop> {
     File::create(path)?;
     let mut target = Connection::open(path)?;
     target.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
-    reader.begin().map_err(Stop::Source)?;
-    let backup = Backup::new(reader.connection(), &mut target)?;
+    // The first read of a connection finds the page size.
+    source.prepare("SELECT 1 FROM sqlite_schema")?.exists([])?;
+    let page_bytes: u32 = source.query_row("PRAGMA page_size", [], |row| row.get(0))?;
+    let backup = Backup::new(source, &mut target)?;
     loop {
         let step = backup.step(PAGES_PER_STEP)?;
         let pages = backup.progress();
-        let bytes = |pages: i32| u64::try_from(pages).unwrap_or(0) * PAGE_BYTES as u64;
+        let bytes = |pages: i32| u64::try_from(pages).unwrap_or(0) * u64::from(page_bytes);
         progress(Progress { done: bytes(pages.pagecount - pages.remaining), total: bytes(pages.pagecount) });
         match step {
             StepResult::Done => break,
-            StepResult::More => reader.check_wanted().map_err(Stop::Source)?,
+            StepResult::More => limits::renew().map_err(Stop::Source)?,
             _ => return Err(Stop::Target("another backup writes this file".to_owned())),
         }
     }
     drop(backup);
     drop(target);
-    // The copy has the header of a database with a WAL. This makes it one file again.
+    // Before the conversion, the header names a WAL. This makes it one file again.
     Ok(Connection::open(path)?.execute_batch("PRAGMA journal_mode = DELETE")?)
 }
 

@@ -1,21 +1,25 @@
 //! Describes a database, and attaches it to a node.
 
 use std::any::TypeId;
-use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
-use slimcluster::{Cluster, ReplicateError};
+use serde::de::DeserializeOwned;
+use slimcluster::disk::event_name;
+use slimcluster::{Cluster, ReplicateError, StateEvent};
 
-use crate::engine::{Handler, Machine};
+use crate::build::{Build, Handler, SKIP_VARIABLE, skipped_entries};
+use crate::conversion::Conversion;
+use crate::engine::Engine;
 use crate::migrations::Migrations;
-use crate::{Command, Database, Result};
+use crate::writer::Terms;
+use crate::{Command, Database, Result, events, health};
 
 /// The migrations and the commands of one build. [`Database::builder`] creates it.
 #[must_use]
 pub struct DatabaseBuilder {
     name: String,
-    migrations: BTreeMap<u32, String>,
-    handlers: BTreeMap<&'static str, Handler>,
+    build: Build,
     /// The first mistake in the description.
     mistake: Option<String>,
 }
@@ -24,7 +28,7 @@ impl Database {
     /// Describes a database. All nodes that use the same name share it. A name has 1 to 40 of the characters `a-z`,
     /// `0-9`, `-` and `_`.
     pub fn builder(name: impl Into<String>) -> DatabaseBuilder {
-        DatabaseBuilder { name: name.into(), migrations: BTreeMap::new(), handlers: BTreeMap::new(), mistake: None }
+        DatabaseBuilder { name: name.into(), build: Build::default(), mistake: None }
     }
 }
 
@@ -32,34 +36,35 @@ impl DatabaseBuilder {
     /// Adds a migration: one or more statements that run once, as one transaction, in the order of their numbers.
     ///
     /// A migration runs when the last node has a build with it. Never change one that has run; add another one.
-    pub fn migration(mut self, number: u32, sql: impl Into<String>) -> Self {
-        if self.migrations.insert(number, sql.into()).is_some() {
-            self.mistake.get_or_insert(format!("two migrations have the number {number}: give each its own"));
-        }
-        self
+    pub fn migration(self, number: u32, sql: impl Into<String>) -> Self {
+        self.numbered(number.into(), sql.into())
     }
 
-    pub(crate) fn numbered(self, number: u64, sql: String) -> Self {
-        match u32::try_from(number) {
-            Ok(number) => self.migration(number, sql),
-            Err(_) => self.refuse(format!("the migration {number} has a number above {}: use a smaller one", u32::MAX)),
-        }
-    }
-
-    pub(crate) fn refuse(mut self, mistake: String) -> Self {
-        self.mistake.get_or_insert(mistake);
-        self
-    }
-
-    /// Lets this build send and apply the command `C`.
+    /// Lets this build run the command `C`.
     pub fn command<C: Command>(mut self) -> Self {
-        if self.handlers.insert(C::NAME, Handler::of::<C>()).is_some_and(|other| other.type_id != TypeId::of::<C>()) {
-            self.mistake.get_or_insert(format!("two commands have the NAME {:?}: give each its own", C::NAME));
-        }
         if !(1..=999).contains(&C::VERSION) {
-            self.mistake.get_or_insert(format!("the command {:?} has VERSION {}: use 1 to 999", C::NAME, C::VERSION));
+            return self.refuse(format!("the command {:?} has VERSION {}: use 1 to 999", C::NAME, C::VERSION));
         }
-        self
+        match self.build.commands.insert(C::NAME, Handler::of::<C>()) {
+            Some(other) if other.type_id != TypeId::of::<C>() => {
+                self.refuse(format!("two commands have the NAME {:?}: give each its own", C::NAME))
+            }
+            _ => self,
+        }
+    }
+
+    /// Lets the [events](crate::Transaction::emit) of the type `E` travel to the other nodes as data. The name of the
+    /// type identifies them, without its module.
+    ///
+    /// Without this, every node makes such an event by running the command's code again, with the recorded results of
+    /// its SQL. That code must then be deterministic.
+    pub fn event<E: StateEvent + DeserializeOwned>(mut self) -> Self {
+        match self.build.events.insert(event_name::<E>(), (TypeId::of::<E>(), events::decode::<E>)) {
+            Some((other, _)) if other != TypeId::of::<E>() => {
+                self.refuse(format!("two types of events have the name {}: rename one", event_name::<E>()))
+            }
+            _ => self,
+        }
     }
 
     /// Attaches the database. Do that soon after the start of the node.
@@ -69,22 +74,36 @@ impl DatabaseBuilder {
     /// # Errors
     /// The name is invalid or in use, two migrations or commands are alike, or the node has no consensus.
     pub async fn attach(self, cluster: &Cluster) -> Result<Database> {
-        let DatabaseBuilder { name, migrations, handlers, mistake } = self;
-        if let Some(reason) = mistake {
-            return Err(ReplicateError::OnDisk { name, reason }.into());
+        let DatabaseBuilder { name, mut build, mistake } = self;
+        let refused = |reason: String| ReplicateError::OnDisk { name: name.clone(), reason };
+        mistake.map_or(Ok(()), |mistake| Err(refused(mistake)))?;
+        let skipped = std::env::var_os(SKIP_VARIABLE).unwrap_or_default();
+        build.skipped = skipped_entries(&skipped.to_string_lossy(), &name).map_err(refused)?;
+        let (engine, machine) = Engine::attach(cluster, name.clone(), build).await?;
+        let conversion = Conversion::start(&engine).map_err(|error| refused(error.to_string()))?;
+        engine.spawn(health::watch(Arc::clone(&engine)));
+        engine.spawn(health::watch_progress(Arc::clone(&engine)));
+        let migrations = Migrations::start(&engine);
+        Ok(Database { machine, engine, migrations, conversion, is_local: false, terms: Terms::default() })
+    }
+
+    pub(crate) fn numbered(mut self, number: u64, sql: String) -> Self {
+        match self.build.migrations.insert(number, sql) {
+            Some(_) => self.refuse(format!("two migrations have the number {number}: give each its own")),
+            None => self,
         }
-        let commands = handlers.values().map(|handler| handler.type_id).collect();
-        let machine =
-            cluster.replicate_on_disk(name, Machine::new(handlers, migrations.keys().copied().collect())).await?;
-        let migrations = Migrations::start(machine.unowned(), migrations);
-        Ok(Database { machine, migrations, commands, is_local: false, patience: None })
+    }
+
+    pub(crate) fn refuse(mut self, mistake: String) -> Self {
+        self.mistake.get_or_insert(mistake);
+        self
     }
 }
 
 impl fmt::Debug for DatabaseBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut fields = f.debug_struct("DatabaseBuilder");
-        fields.field("name", &self.name).field("migrations", &self.migrations.keys());
-        fields.field("commands", &self.handlers.keys()).finish()
+        fields.field("name", &self.name).field("migrations", &self.build.migrations.keys());
+        fields.field("commands", &self.build.commands.keys()).finish()
     }
 }

@@ -4,22 +4,25 @@ use std::fmt;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use slimcluster::{ApplyContext, Index, StateEvent, WallTime};
+use slimcluster::{Index, StateEvent, WallTime};
 
-use crate::engine::Work;
-use crate::{Executed, Params, SqlError};
+use crate::events::Event;
+use crate::{Executed, Params, SqlError, Value};
 
-/// A command whose code runs on every node, in one transaction. Name it in
-/// [`DatabaseBuilder::command`](crate::DatabaseBuilder::command), and send it with
+/// Code that runs as one transaction, in the process that submits it. Name it in
+/// [`DatabaseBuilder::command`](crate::DatabaseBuilder::command), and run it with
 /// [`Database::submit`](crate::Database::submit).
 ///
-/// `apply` must be deterministic: it may use only the command and the transaction. A panic halts every node.
+/// A panic fails that call alone. `apply` runs again if its commit was lost, so it should change only the database.
+///
+/// Until a database of release 164c04a1 is [converted](crate::Database::convert), `apply` runs on every node. It must
+/// then be deterministic, and a panic halts every node.
 pub trait Command: Serialize + DeserializeOwned + Send + 'static {
     /// The name in the log. It must never change.
     const NAME: &'static str;
 
-    /// Raise it when the command gets a field, or `apply` changes. A node refuses to send the new version until all
-    /// nodes have it. Commands of older versions may still come; see [`Transaction::version`].
+    /// Raise it with each change of the command while the database is not converted. The new version is then refused
+    /// until all nodes have it; see [`Transaction::version`].
     const VERSION: u32 = 1;
 
     /// The result for the caller of `submit`.
@@ -38,13 +41,23 @@ pub trait Command: Serialize + DeserializeOwned + Send + 'static {
 /// A command may handle the error of a statement and go on. After a limit, or after `OR ROLLBACK`, the command fails
 /// whatever it returns.
 pub struct Transaction<'a> {
-    pub(crate) work: Work<'a>,
-    pub(crate) cx: &'a ApplyContext,
-    pub(crate) version: u32,
-    pub(crate) events: Vec<Box<Emit>>,
+    backend: &'a mut dyn Backend,
+    version: u32,
+    now: WallTime,
+    pub(crate) events: Vec<Box<dyn Event>>,
 }
 
-type Emit = dyn FnOnce(&ApplyContext);
+/// Runs the statements of a [`Transaction`].
+pub(crate) trait Backend {
+    fn execute(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError>;
+    fn index(&self) -> Index;
+}
+
+impl<'a> Transaction<'a> {
+    pub(crate) fn new(backend: &'a mut dyn Backend, version: u32, now: WallTime) -> Self {
+        Transaction { backend, version, now, events: Vec::new() }
+    }
+}
 
 impl Transaction<'_> {
     /// Runs one statement.
@@ -52,7 +65,7 @@ impl Transaction<'_> {
     /// # Errors
     /// The database has refused it.
     pub fn execute(&mut self, sql: &str, params: impl Params) -> Result<Executed, SqlError> {
-        self.work.execute(sql, &params.to_values()?)
+        self.backend.execute(sql, &params.to_values()?)
     }
 
     /// Returns all rows of one statement.
@@ -84,8 +97,9 @@ impl Transaction<'_> {
     }
 
     /// Gives `event` to the [subscribers](crate::Database::subscribe) on every node, if the command succeeds.
+    /// Name its type in [`DatabaseBuilder::event`](crate::DatabaseBuilder::event).
     pub fn emit<E: StateEvent>(&mut self, event: E) {
-        self.events.push(Box::new(move |cx| cx.emit(event)));
+        self.events.push(Box::new(event));
     }
 
     /// The [`Command::VERSION`] of the node that has sent the command.
@@ -93,19 +107,19 @@ impl Transaction<'_> {
         self.version
     }
 
-    /// The position of the command in the log. It is unique and rising.
+    /// A number that is unique and rising among the committed commands of this database.
     pub fn index(&self) -> Index {
-        self.cx.index()
+        self.backend.index()
     }
 
-    /// The leader's clock when it took the command. `'now'` in SQL is the same time.
+    /// The time at which the command began. `'now'` in SQL is the same time.
     pub fn now(&self) -> WallTime {
-        self.cx.wall_time()
+        self.now
     }
 }
 
 impl fmt::Debug for Transaction<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Transaction").field("index", &self.index()).finish_non_exhaustive()
+        f.debug_struct("Transaction").field("now", &self.now).finish_non_exhaustive()
     }
 }

@@ -7,10 +7,17 @@ use std::time::Duration;
 
 use slimcluster::disk::OnDisk;
 use slimcluster::{Cluster, Codec as _, Hold, MessagePack, Refused, SubmitError};
+use slimcluster_vfs::DatabaseFile;
 
-use crate::engine::{Body, Done, Machine, Write};
+use crate::conversion::Conversion;
+use crate::engine::Engine;
+use crate::machine::{Body, Done, Machine};
 use crate::migrations::Migrations;
-use crate::{Command, Executed, Params, Result, SqlError, Statement};
+use crate::writer::Terms;
+use crate::{Command, Executed, Params, Result, SqlError, SqlErrorKind, Statement};
+
+/// A program ends if it gets no file. So that call waits while people start the other copies.
+const FILE_WAIT_MIN: Duration = Duration::from_secs(300);
 
 /// A database that all nodes share. Clones are cheap, and every method works on every node, leader or not.
 ///
@@ -18,11 +25,13 @@ use crate::{Command, Executed, Params, Result, SqlError, Statement};
 /// [`Database::local`].
 #[derive(Clone)]
 pub struct Database {
+    /// Keeps the node running.
     pub(crate) machine: OnDisk<Machine>,
     pub(crate) migrations: Migrations,
-    pub(crate) commands: Arc<[TypeId]>,
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) conversion: Arc<Conversion>,
     pub(crate) is_local: bool,
-    pub(crate) patience: Option<Duration>,
+    pub(crate) terms: Terms,
 }
 
 impl Database {
@@ -54,18 +63,46 @@ impl Database {
 
     /// Returns a handle whose writes do not give up before `time` has passed, like
     /// [`Replicated::submit_within`](slimcluster::Replicated::submit_within). Each is still applied at most once.
+    ///
+    /// Its SQL may also run for `time`, if that is more than the usual 10 s of a write or 30 s of a query.
     #[must_use]
     pub fn within(&self, time: Duration) -> Database {
-        Database { patience: Some(time), ..self.clone() }
+        Database { terms: Terms { patience: time, ..self.terms.clone() }, ..self.clone() }
     }
 
     /// Returns a handle whose writes are applied only while `hold` lasts, like those of [`Hold::submit`].
     #[must_use]
     pub fn fenced(&self, hold: &Hold) -> Database {
-        Database { machine: self.machine.fenced(hold), ..self.clone() }
+        Database { terms: Terms { hold: Some(hold.clone()), ..self.terms }, ..self.clone() }
     }
 
-    /// Runs one statement on every node.
+    /// Returns the same database for sqlx, diesel, sea-orm or rusqlite. At the first start, this waits until the cluster
+    /// has formed and the migrations have run, for up to five minutes.
+    ///
+    /// # Errors
+    /// The database is not [converted](Database::convert), or the cluster has not formed.
+    pub async fn file(&self) -> Result<DatabaseFile> {
+        let wait = self.terms.patience.max(FILE_WAIT_MIN);
+        self.migrations.settled_within(wait).await?;
+        if !self.engine.has_pages(wait).await? {
+            let reason = format!("a driver needs the database converted: run `slimcluster convert {}`", self.name());
+            return Err(SqlError::new(SqlErrorKind::NotAllowed, reason).into());
+        }
+        Ok(self.engine.attached.for_drivers(self.cluster()))
+    }
+
+    /// Converts a database of release 164c04a1 to the present engine, and waits for the end. Other calls go on
+    /// meanwhile. **No node can go back to that release afterwards.** Any other database stays as it is.
+    ///
+    /// Without this call, the conversion begins when all nodes have run a newer build for a day.
+    ///
+    /// # Errors
+    /// A node has the old build, does not answer, or lacks the space for a copy of the database.
+    pub async fn convert(&self) -> Result<()> {
+        self.conversion.finish().await
+    }
+
+    /// Runs one statement. Dropping the future ends it, but it may have been applied by then.
     ///
     /// # Errors
     /// After [`Error::Sql`](crate::Error::Sql), nothing has changed. [`Error::Submit`](crate::Error::Submit) says
@@ -85,16 +122,16 @@ impl Database {
         }
     }
 
-    /// Runs a typed command on every node, as one transaction.
+    /// Runs a typed command as one transaction.
     ///
     /// # Errors
     /// Like [`Database::execute`]. The error of [`Command::apply`] is an [`Error::Sql`](crate::Error::Sql).
     pub async fn submit<C: Command>(&self, command: C) -> Result<C::Reply> {
-        if !self.commands.contains(&TypeId::of::<C>()) {
+        if self.engine.local.build.commands.get(C::NAME).is_none_or(|handler| handler.type_id != TypeId::of::<C>()) {
             let reason = format!("the command {:?} is unknown: name it in DatabaseBuilder::command", C::NAME);
             return Err(SubmitError::from(Refused::Codec(reason)).into());
         }
-        // In the log, a command that cannot be decoded would halt every node.
+        // In the log of statements, a command that cannot be decoded would halt every node.
         let bytes = MessagePack.encode(&command).and_then(|bytes| MessagePack.decode(&bytes).map(|_: C| bytes));
         let bytes = bytes.map_err(|error| SubmitError::from(Refused::Codec(error.to_string())))?;
         match self.write(Body::Typed { name: C::NAME.to_owned(), version: C::VERSION, bytes }).await? {
@@ -105,11 +142,7 @@ impl Database {
 
     pub(crate) async fn write(&self, body: Body) -> Result<Done> {
         self.migrations.settled().await?;
-        let reply: Result<Done, SqlError> = match self.patience {
-            Some(time) => Box::pin(self.machine.submit_within(time, Write::new(body))).await?,
-            None => self.machine.submit(Write::new(body)).await?,
-        };
-        reply.map_err(|error| self.migrations.explain(error.into()))
+        self.engine.write(body, &self.terms).await.map_err(|error| self.migrations.explain(error))
     }
 }
 

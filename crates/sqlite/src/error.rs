@@ -1,4 +1,4 @@
-//! The errors: those of SQL, which are the same on every node, and those of one node or of the cluster.
+//! The errors: those of SQL, and those of one node or of the cluster.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -26,9 +26,9 @@ pub enum Error {
     #[error(transparent)]
     Attach(#[from] ReplicateError),
     /// A migration has failed, or differs from the one that the database has applied. It changed nothing.
-    #[error("migration {number} is refused: {error}")]
+    #[error("{}", refusal_of_migration(*number, error))]
     Migration {
-        /// The number of the migration.
+        /// The number of the migration. It is `u32::MAX` for a larger one, which the reason then names.
         number: u32,
         /// The reason.
         error: SqlError,
@@ -44,6 +44,22 @@ pub enum Error {
         /// The reason, in plain words.
         reason: String,
     },
+}
+
+impl Error {
+    pub(crate) fn of_migration(number: u64, error: SqlError) -> Self {
+        match u32::try_from(number) {
+            Ok(number) if number < u32::MAX => Error::Migration { number, error },
+            _ => Error::Migration {
+                number: u32::MAX,
+                error: error.within(format_args!("migration {number} is refused")),
+            },
+        }
+    }
+}
+
+fn refusal_of_migration(number: u32, error: &SqlError) -> String {
+    if number == u32::MAX { error.to_string() } else { format!("migration {number} is refused: {error}") }
 }
 
 /// Shows the message, so that a `main` that returns the error is readable.
@@ -106,9 +122,9 @@ pub enum SqlErrorKind {
     Duplicate,
     /// Another constraint is violated, or a trigger has raised an error.
     Constraint,
-    /// The SQL could give different results on two nodes, or would take control of the connection.
+    /// The SQL would take control of the connection, or the database is not ready for the call.
     NotAllowed,
-    /// The SQL has taken too many steps, or its result or its changes are too large.
+    /// The SQL has taken too much time or memory, or its result or its changes are too large.
     Limit,
     /// The rows do not fit the Rust type, or their number is wrong.
     Mismatch,

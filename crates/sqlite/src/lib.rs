@@ -1,5 +1,5 @@
-//! SQLite on every copy of a service. All copies apply the same writes in the same order, and each answers queries from
-//! its own file.
+//! SQLite on every copy of a service. A write runs on one copy, and all others get the bytes that it has changed. Each
+//! copy answers queries from its own file.
 //!
 //! ```no_run
 //! use slimcluster_sqlite::Database;
@@ -29,21 +29,32 @@
 mod guide {}
 
 mod backup;
+mod build;
 mod builder;
 mod command;
+mod conversion;
 mod database;
 mod dates;
 mod engine;
 mod error;
+mod events;
 mod foreign;
+mod health;
 mod import;
+mod machine;
 mod migration_files;
 mod migrations;
 mod queries;
+mod readers;
 mod rows;
+mod sql;
 mod statement;
+mod statements;
 mod stream;
 mod value;
+mod writer;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use backup::Progress;
 pub use builder::DatabaseBuilder;
@@ -54,3 +65,8 @@ pub use rows::Rows;
 pub use statement::{Executed, Statement};
 pub use stream::RowStream;
 pub use value::{Param, Params, Value};
+
+/// No code of the user runs under a lock of this crate.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,22 +1,26 @@
 //! Applies the migrations of this build that the database lacks. Every node tries, and the first one succeeds.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use slimcluster::disk::OnDisk;
-use slimcluster::{Refused, SubmitError};
+use slimcluster::{ProblemKind, Refused, SubmitError};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::engine::{Body, IMPORT_RUNS, Machine, Write, check_migration};
-use crate::queries::rows_of;
-use crate::{Error, Result, SqlError, Statement};
+use crate::engine::{Engine, QUERY_TIME_MAX, Support};
+use crate::machine::{Body, variant_of_migration};
+use crate::sql::text::check_migration;
+use crate::statements::IMPORT_RUNS;
+use crate::writer::{Terms, applied_migrations};
+use crate::{Error, Result, SqlError};
 
 /// The default `request_timeout` of a node.
 const CALLS_WAIT_MAX: Duration = Duration::from_secs(5);
+/// A migration waits this long for other writes. Then it is sent again.
+const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
-/// Each attempt during a deployment is an entry of the log, with the whole text of the migration.
-const PAUSE_OF_A_DEPLOYMENT: Duration = Duration::from_secs(2);
+const LONG_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Migrations(watch::Receiver<Stage>);
@@ -25,32 +29,36 @@ pub(crate) struct Migrations(watch::Receiver<Stage>);
 enum Stage {
     /// Calls wait, because they expect the new schema. The text says for what.
     Running(String),
-    /// Some node lacks the next migration. Calls use the old schema.
-    Deferred,
+    /// The next migration waits for this. Calls use the old schema.
+    Deferred(String),
     Ended(Result<()>),
 }
 
 impl Migrations {
-    pub fn start(machine: OnDisk<Machine>, migrations: BTreeMap<u32, String>) -> Self {
-        let first = if migrations.is_empty() { Stage::Ended(Ok(())) } else { Stage::Running("it starts".to_owned()) };
-        let (stage, watched) = watch::channel(first);
-        if !migrations.is_empty() {
-            tokio::spawn(async move {
-                tokio::select! {
-                    result = migrate(&machine, &migrations, &stage) => drop(stage.send_replace(Stage::Ended(result))),
-                    () = machine.cluster().stopped() => {}
-                }
-            });
+    pub fn start(engine: &Arc<Engine>) -> Self {
+        if engine.local.build.migrations.is_empty() {
+            return Migrations(watch::channel(Stage::Ended(Ok(()))).1);
         }
+        let (stage, watched) = watch::channel(Stage::Running("it starts".to_owned()));
+        engine.spawn(Migrator { engine: Arc::clone(engine), stage }.run());
         Migrations(watched)
     }
 
     /// Waits until calls may use the database.
     pub async fn settled(&self) -> Result<()> {
+        self.settled_within(CALLS_WAIT_MAX).await
+    }
+
+    pub async fn settled_within(&self, time: Duration) -> Result<()> {
         let has_settled = |stage: &Stage| !matches!(stage, Stage::Running(_));
-        if !has_settled(&self.0.borrow()) {
-            let _ = Box::pin(timeout(CALLS_WAIT_MAX, self.0.clone().wait_for(has_settled))).await;
+        if has_settled(&self.0.borrow()) {
+            return Ok(());
         }
+        // The clock of the caller's runtime may be paused, and then jumps to the next timer.
+        let began = Instant::now();
+        while let Some(left) = time.checked_sub(began.elapsed())
+            && Box::pin(timeout(left, self.0.clone().wait_for(has_settled))).await.is_err()
+        {}
         match &*self.0.borrow() {
             Stage::Running(reason) => Err(Error::Unavailable(format!("its migrations are not done: {reason}"))),
             _ => Ok(()),
@@ -67,7 +75,7 @@ impl Migrations {
     /// SQL often fails because a migration is missing. The error then says so.
     pub fn explain(&self, error: Error) -> Error {
         let hint = match &*self.0.borrow() {
-            Stage::Deferred => "a migration waits until all nodes have the new build".to_owned(),
+            Stage::Deferred(reason) => format!("a migration waits until {reason}"),
             Stage::Ended(Err(failure)) => failure.to_string(),
             _ => return error,
         };
@@ -80,75 +88,112 @@ impl Migrations {
     }
 }
 
-async fn migrate(machine: &OnDisk<Machine>, all: &BTreeMap<u32, String>, stage: &watch::Sender<Stage>) -> Result<()> {
-    let (node, database) = (machine.cluster().node_name(), machine.name());
-    let running = |reason: String| {
-        stage.send_if_modified(|stage| {
+struct Migrator {
+    engine: Arc<Engine>,
+    stage: watch::Sender<Stage>,
+}
+
+/// The numbers and the hashes.
+type Applied = BTreeMap<u64, String>;
+
+impl Migrator {
+    async fn run(self) {
+        let machine = &self.engine.machine;
+        let (node, database) = (machine.cluster().node_name(), machine.name());
+        loop {
+            match self.apply_missing().await {
+                Ok(None) => {
+                    machine.report_problem(ProblemKind::Migration, None);
+                    return drop(self.stage.send_replace(Stage::Ended(Ok(()))));
+                }
+                Ok(Some(reason)) => {
+                    machine.report_problem(ProblemKind::Migration, None);
+                    if !matches!(self.stage.send_replace(Stage::Deferred(reason.clone())), Stage::Deferred(_)) {
+                        tracing::info!(node, database, "a migration waits until {reason}");
+                    }
+                    sleep(LONG_PAUSE).await;
+                }
+                Err(error @ Error::Migration { .. }) => {
+                    tracing::error!(node, database, "{error}");
+                    machine.report_problem(ProblemKind::Migration, Some(format!("in {database:?}, {error}")));
+                    let before = self.circumstances().await;
+                    self.stage.send_replace(Stage::Ended(Err(error)));
+                    while self.circumstances().await.is_none_or(|now| Some(now) == before) {
+                        sleep(LONG_PAUSE).await;
+                    }
+                }
+                Err(error) => {
+                    self.show(error.to_string());
+                    sleep(PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// A failed migration is tried again after the conversion, or after another node has applied it.
+    async fn circumstances(&self) -> Option<(bool, Applied)> {
+        Some((self.engine.local.stage() == crate::machine::Stage::Pages, self.applied(true).await.ok()?))
+    }
+
+    async fn applied(&self, is_local: bool) -> Result<Applied> {
+        self.engine.catch_up(is_local).await?;
+        self.engine.read(QUERY_TIME_MAX, |view| Ok(applied_migrations(view.connection)?)).await
+    }
+
+    /// Returns what the next migration waits for, if one is left.
+    async fn apply_missing(&self) -> Result<Option<String>> {
+        let all = &self.engine.local.build.migrations;
+        // A restarted node needs no majority if it has all migrations.
+        let applied = match self.applied(true).await {
+            Ok(applied) if all.keys().all(|number| applied.contains_key(number)) => applied,
+            _ => self.applied(false).await?,
+        };
+        for (&number, sql) in all {
+            if let Some(hash) = applied.get(&number) {
+                check_migration(sql, hash).map_err(|error| Error::of_migration(number, error))?;
+            } else if let Some(reason) = self.apply(number, sql).await? {
+                return Ok(Some(reason));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn apply(&self, number: u64, sql: &str) -> Result<Option<String>> {
+        let engine = &self.engine;
+        let has_pages = engine.has_pages(Duration::ZERO).await?;
+        match engine.support(&variant_of_migration(number)) {
+            Support::Everywhere => {}
+            Support::OlderBuilds(_) => return Ok(Some("all nodes have the new build".to_owned())),
+            Support::Unattached(nodes) => return Err(SubmitError::from(Refused::Unreadable { nodes }).into()),
+        }
+        // Release 164c04a1 could not read such a number.
+        if !has_pages && u32::try_from(number).is_err() {
+            return Ok(Some("the database is converted".to_owned()));
+        }
+        self.show(format!("migration {number} runs"));
+        let body = Body::Migrate { number, sql: sql.to_owned() };
+        match engine.write(body, &Terms { hold: None, patience: PATIENCE }).await {
+            Err(Error::Submit(SubmitError::NotCommitted(large @ Refused::TooLarge { .. }))) => {
+                Err(Error::of_migration(number, SqlError::invalid(format!("{large}: split it"))))
+            }
+            // Calls must not wait, because one of them may complete the import.
+            Err(Error::Sql(error)) if error.message == IMPORT_RUNS => Ok(Some("the import is complete".to_owned())),
+            Err(Error::Sql(error)) => Err(Error::of_migration(number, error)),
+            Err(error) => Err(error),
+            Ok(_) => {
+                let (node, database) = (engine.machine.cluster().node_name(), engine.machine.name());
+                tracing::info!(node, database, "migration {number} is applied");
+                Ok(None)
+            }
+        }
+    }
+
+    fn show(&self, reason: String) {
+        self.stage.send_if_modified(|stage| {
             if let Stage::Running(before) = stage {
                 *before = reason;
             }
             false
-        })
-    };
-    loop {
-        match apply_missing(machine, all, running).await {
-            Ok(()) => return Ok(()),
-            Err(error @ Error::Migration { .. }) => {
-                tracing::error!(node, database, "{error}");
-                return Err(error);
-            }
-            Err(Error::Submit(SubmitError::NotCommitted(refused @ Refused::Unreadable { .. }))) => {
-                if matches!(stage.send_replace(Stage::Deferred), Stage::Running(_)) {
-                    tracing::info!(node, database, "a migration waits: {refused}");
-                }
-                sleep(PAUSE_OF_A_DEPLOYMENT).await;
-            }
-            // Calls must not wait, because one of them may complete the import.
-            Err(Error::Sql(error)) if error.message == IMPORT_RUNS => {
-                stage.send_replace(Stage::Deferred);
-                sleep(PAUSE_OF_A_DEPLOYMENT).await;
-            }
-            Err(error) => {
-                running(error.to_string());
-                sleep(PAUSE).await;
-            }
-        }
+        });
     }
-}
-
-/// It does no harm to send a migration twice.
-async fn apply_missing(
-    machine: &OnDisk<Machine>,
-    all: &BTreeMap<u32, String>,
-    running: impl Fn(String) -> bool,
-) -> Result<()> {
-    let query = Statement::new("SELECT number, hash FROM _slimcluster_migrations", ())?;
-    let applied = rows_of(machine, machine.latest().await?, query).await?.decode::<(u32, String)>()?;
-    let applied: BTreeMap<u32, String> = applied.into_iter().collect();
-    for (&number, sql) in all {
-        let failed = |error| Error::Migration { number, error };
-        if let Some(hash) = applied.get(&number) {
-            check_migration(sql, hash).map_err(failed)?;
-            continue;
-        }
-        running(format!("migration {number} runs"));
-        let mut outcome = machine.submit(Write::new(Body::Migrate { number, sql: sql.clone() })).await;
-        while let Err(SubmitError::Unknown { id }) = outcome {
-            sleep(PAUSE).await;
-            outcome = machine.resubmit(id).await;
-        }
-        match outcome {
-            Err(SubmitError::NotCommitted(large @ Refused::TooLarge { .. })) => {
-                return Err(failed(SqlError::invalid(format!("{large}: split it"))));
-            }
-            Ok(Err(error)) if error.message == IMPORT_RUNS => return Err(error.into()),
-            outcome => drop(outcome?.map_err(failed)?),
-        }
-        tracing::info!(
-            node = machine.cluster().node_name(),
-            database = machine.name(),
-            "migration {number} is applied"
-        );
-    }
-    Ok(())
 }

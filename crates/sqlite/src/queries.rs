@@ -1,10 +1,15 @@
 //! Queries, and the calls that wait for changes.
 
+use std::time::{Duration, Instant};
+
 use serde::de::DeserializeOwned;
-use slimcluster::disk::{DiskError, DiskSubscriber, OnDisk};
+use slimcluster::disk::DiskSubscriber;
 use slimcluster::{EventPosition, StateEvent};
 
-use crate::engine::{Fault, Machine, Pool, Reader};
+use crate::engine::QUERY_TIME_MAX;
+use crate::machine::Stage;
+use crate::readers::View;
+use crate::sql::results::Limit;
 use crate::{Database, Error, Params, Result, Rows, Statement};
 
 impl Database {
@@ -37,26 +42,43 @@ impl Database {
     /// # Errors
     /// Like [`Database::query`].
     pub async fn query_rows(&self, sql: &str, params: impl Params) -> Result<Rows> {
-        let query = Statement::new(sql, params)?;
-        rows_of(&self.machine, self.pool().await?, query).await.map_err(|error| self.migrations.explain(error))
+        let params = params.to_values()?;
+        self.catch_up().await?;
+        let engine = &self.engine;
+        if engine.local.stage() == Stage::Pages {
+            // A loop of quick queries must let other tasks run.
+            tokio::task::coop::consume_budget().await;
+            if let Some(rows) = engine.quick.query(self.machine.now(), sql, &params) {
+                return Ok(rows);
+            }
+        }
+        let text = sql.to_owned();
+        let timed = move |view: &View<'_>| {
+            let began = Instant::now();
+            Ok((view.query(&text, &params, Limit::Whole)?, began.elapsed()))
+        };
+        let (rows, time) = engine.read(self.query_time_max(), timed).await.map_err(|it| self.migrations.explain(it))?;
+        engine.quick.learn(sql, time);
+        Ok(rows)
     }
 
     /// Waits until a query has a row, and returns the first one.
     ///
     /// The first run is linearizable. The query runs again whenever the database on this node has changed, so it should
-    /// be quick. A row that exists only for a moment may be missed. There is no time limit.
+    /// be quick. A row that exists only for a moment may be missed. The wait has no time limit.
     ///
     /// # Errors
     /// Like [`Database::query`], or this node has stopped.
     pub async fn wait_for<T: DeserializeOwned>(&self, sql: &str, params: impl Params) -> Result<T> {
         let query = Statement::new(sql, params)?;
         self.migrations.settled().await?;
-        let condition = |pool: Pool| {
+        let condition = |_| {
             let query = query.clone();
             async move {
-                match read(&self.machine, &pool, move |reader| reader.first_row(&query)).await {
+                let first_row = move |view: &View<'_>| view.query(&query.sql, &query.params, Limit::FirstRow);
+                match self.engine.read(self.query_time_max(), first_row).await {
                     // The state is being replaced. That ends with a change.
-                    Err(Error::Unavailable(_)) if !pool.is_open() => Ok(None),
+                    Err(Error::Unavailable(_)) if !self.engine.is_open() => Ok(None),
                     rows => Ok::<_, Error>(Some(rows?).filter(|rows| !rows.rows.is_empty())),
                 }
             }
@@ -83,8 +105,9 @@ impl Database {
         params: impl Params,
     ) -> Result<(Vec<T>, DiskSubscriber<E>)> {
         let query = Statement::new(sql, params)?;
-        let both = move |reader: &mut Reader| Ok((reader.begin()?, reader.rows(&query)?));
-        let (bookmark, rows) = read(&self.machine, self.pool().await?, both).await?;
+        let both = move |view: &View<'_>| Ok((view.bookmark()?, view.query(&query.sql, &query.params, Limit::Whole)?));
+        self.catch_up().await?;
+        let (bookmark, rows) = self.engine.read(self.query_time_max(), both).await?;
         let subscriber = self.machine.subscribe_at(bookmark).await?;
         Ok((rows.decode()?, subscriber))
     }
@@ -94,34 +117,13 @@ impl Database {
         self.machine.subscribe_after(position)
     }
 
-    /// Waits until this node has everything that the query must see.
-    pub(crate) async fn pool(&self) -> Result<&Pool> {
+    /// Waits until this node has everything that a query must see.
+    pub(crate) async fn catch_up(&self) -> Result<()> {
         self.migrations.settled().await?;
-        Ok(if self.is_local { self.machine.local().await? } else { Box::pin(self.machine.latest()).await? })
+        self.engine.catch_up(self.is_local).await
     }
-}
 
-pub(crate) async fn rows_of(machine: &OnDisk<Machine>, pool: &Pool, query: Statement) -> Result<Rows> {
-    read(machine, pool, move |reader| reader.rows(&query)).await
-}
-
-async fn read<T: Send + 'static>(
-    machine: &OnDisk<Machine>,
-    pool: &Pool,
-    read: impl FnOnce(&mut Reader) -> Result<T, Fault> + Send + 'static,
-) -> Result<T> {
-    pool.run(read).await.map_err(|fault| error_of(machine, fault))
-}
-
-/// The node hears of damage here, and begins its repair.
-pub(crate) fn error_of(machine: &OnDisk<Machine>, fault: Fault) -> Error {
-    match fault {
-        Fault::Sql(error) => Error::Sql(error),
-        Fault::Node(error) => {
-            if let DiskError::Damaged(reason) = &error {
-                machine.report_damage(reason);
-            }
-            Error::Unavailable(error.to_string())
-        }
+    pub(crate) fn query_time_max(&self) -> Duration {
+        self.terms.patience.max(QUERY_TIME_MAX)
     }
 }

@@ -37,3 +37,10 @@ pub struct Executed {
     /// The rows of `RETURNING`, or of a `SELECT`.
     pub returned: Rows,
 }
+
+impl Executed {
+    /// The size that counts for the limits of results.
+    pub(crate) fn size(&self) -> usize {
+        self.returned.rows.iter().flatten().map(Value::size).sum()
+    }
+}

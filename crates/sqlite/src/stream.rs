@@ -1,19 +1,22 @@
 //! A query whose rows come in parts, so that its result may be larger than memory.
 
 use std::fmt;
+use std::time::Duration;
 use std::vec;
 
 use serde::de::DeserializeOwned;
-use slimcluster::disk::OnDisk;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use crate::engine::{Fault, Machine, Pending, Reader};
-use crate::queries::error_of;
+use crate::readers::{Pending, View};
+use crate::sql::limits;
+use crate::sql::results::Limit;
 use crate::{Database, Params, Result, Rows, Statement};
+
+const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The rows of [`Database::stream`]. All are from one moment. Dropping the stream ends the query.
 pub struct RowStream<T> {
-    machine: OnDisk<Machine>,
+    database: Database,
     ready: vec::IntoIter<T>,
     parts: mpsc::Receiver<Rows>,
     /// The thread of the query waits for this signal while `parts` is full.
@@ -26,27 +29,31 @@ impl Database {
     /// Like [`Database::query`], for a result of any size. The query runs only a little ahead of the caller.
     ///
     /// An open stream keeps the changes since its beginning in a file that grows. So the node ends a stream that lasts
-    /// too long under many writes, or that holds up a transfer to another node.
+    /// too long under many writes.
     ///
     /// # Errors
     /// This node cannot read now, or has eight streams and backups open. Errors of SQL come with the first row.
     pub async fn stream<T: DeserializeOwned>(&self, sql: &str, params: impl Params) -> Result<RowStream<T>> {
         let query = Statement::new(sql, params)?;
-        let ((sender, parts), (taken, has_room)) = (mpsc::channel(2), std::sync::mpsc::sync_channel(1));
-        let run = move |reader: &mut Reader| {
-            reader.parts(&query, |reader, mut part| {
-                loop {
-                    match sender.try_send(part) {
-                        Ok(()) => return Ok(true),
-                        Err(TrySendError::Closed(_)) => return Ok(false),
-                        Err(TrySendError::Full(unsent)) => part = unsent,
-                    }
-                    reader.wait(&has_room)?;
+        let (sender, parts) = mpsc::channel(2);
+        let (taken, has_room) = std::sync::mpsc::sync_channel(1);
+        let run = move |view: &View<'_>| {
+            let mut send = |mut part| loop {
+                limits::renew()?;
+                match sender.try_send(part) {
+                    Ok(()) => return Ok(true),
+                    Err(TrySendError::Closed(_)) => return Ok(false),
+                    Err(TrySendError::Full(unsent)) => part = unsent,
                 }
-            })
+                // The loop looks again, whatever has ended the wait.
+                let _ = has_room.recv_timeout(LOOK_EVERY);
+            };
+            let rest = view.query(&query.sql, &query.params, Limit::Parts(&mut send))?;
+            send(rest).map(drop)
         };
-        let end = self.pool().await?.run_long(run).map_err(|fault: Fault| error_of(&self.machine, fault))?;
-        Ok(RowStream { machine: self.machine.clone(), ready: Vec::new().into_iter(), parts, taken, end: Some(end) })
+        self.catch_up().await?;
+        let end = Some(self.engine.begin_long_read(self.query_time_max(), run).await?);
+        Ok(RowStream { database: self.clone(), ready: Vec::new().into_iter(), parts, taken, end })
     }
 }
 
@@ -64,7 +71,7 @@ impl<T: DeserializeOwned> RowStream<T> {
             let Some(part) = self.parts.recv().await else {
                 let result = end.await;
                 self.end = None;
-                return result.map(|()| None).map_err(|fault| error_of(&self.machine, fault));
+                return result.map(|()| None).map_err(|fault| self.database.engine.error_of(fault));
             };
             // The send fails if a signal waits already, or the query has ended.
             let _ = self.taken.try_send(());
@@ -79,6 +86,6 @@ impl<T: DeserializeOwned> RowStream<T> {
 
 impl<T> fmt::Debug for RowStream<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RowStream").field("database", &self.machine.name()).finish_non_exhaustive()
+        f.debug_struct("RowStream").field("database", &self.database.name()).finish_non_exhaustive()
     }
 }

@@ -28,6 +28,8 @@ mod guide {}
 // that safety rests on. `site` connects that crate to the node.
 mod address;
 mod database_file;
+#[doc(hidden)]
+pub mod direct;
 mod error;
 mod failure;
 #[allow(unsafe_code)]

@@ -11,7 +11,7 @@ use libsqlite3_sys::{
     SQLITE_CANTOPEN, SQLITE_ERROR, SQLITE_OPEN_READONLY, SQLITE_OPEN_READWRITE, SQLITE_OPEN_URI, SQLITE_READONLY,
 };
 use slimcluster::Lock;
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 
 use crate::address::Reads;
 use crate::ffi::{Handle, SqliteError};
@@ -76,28 +76,38 @@ fn needs_import(site: &Site) -> Result<bool, Error> {
 }
 
 fn copy_in(site: &Site, path: &Path) -> Result<(), Error> {
+    let (source, _, _spare) = open_source(path)?;
+    let uri = format!("file:{}&import=1", site.address(Reads::Linearizable));
+    let copied = Handle::open(uri.as_ref(), SQLITE_OPEN_READWRITE | SQLITE_OPEN_URI).and_then(|to| source.copy_to(&to));
+    copied.map_err(|error| Failure::take_from_thread().map_or_else(|| at(path)(error), Error::Failed))
+}
+
+/// Checks a file. Returns a path that SQLite can read, and the temporary folder in which that may lie.
+pub fn checked_source(path: &Path) -> Result<(PathBuf, Option<TempDir>), Error> {
+    open_source(path).map(|(_, readable, spare)| (readable, spare))
+}
+
+fn open_source(path: &Path) -> Result<(Handle, PathBuf, Option<TempDir>), Error> {
     let mut start = Vec::new();
     // SQLite looks for the `-wal` beside the target of a link.
-    let real = fs::canonicalize(path).map_err(at(path))?;
+    let mut real = fs::canonicalize(path).map_err(at(path))?;
     fs::File::open(&real).and_then(|file| file.take(MAGIC.len() as u64).read_to_end(&mut start)).map_err(at(path))?;
     if start != MAGIC {
         return Err(at(path)("this is no SQLite database: name the main file, not a `-wal`, a dump or an archive"));
     }
-    let spare;
+    let mut spare = None;
     let source = match open_checked(&real, SQLITE_OPEN_READONLY) {
         // SQLite must write to recover after a crash, and to read a WAL without its index.
         Err(SqliteError { code: SQLITE_CANTOPEN | SQLITE_READONLY, .. }) => {
-            spare = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
-            let copy = spare.path().join("copy");
+            let copy = spare.insert(tempfile::tempdir().map_err(at(&std::env::temp_dir()))?).path().join("copy");
             copy_with_companions(&real, &copy).map_err(at(&copy))?;
-            open_checked(&copy, SQLITE_OPEN_READWRITE)
+            real = copy;
+            open_checked(&real, SQLITE_OPEN_READWRITE)
         }
         opened => opened,
     };
     let source = source.map_err(at(path))?;
-    let uri = format!("file:{}&import=1", site.address(Reads::Linearizable));
-    let copied = Handle::open(uri.as_ref(), SQLITE_OPEN_READWRITE | SQLITE_OPEN_URI).and_then(|to| source.copy_to(&to));
-    copied.map_err(|error| Failure::take_from_thread().map_or_else(|| at(path)(error), Error::Failed))
+    Ok((source, real, spare))
 }
 
 /// Opens a file within a transaction, so that the checked version is the one that gets copied.

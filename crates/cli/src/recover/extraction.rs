@@ -1,15 +1,18 @@
 //! `slimcluster extract`: one state on disk becomes an ordinary file.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use serde::de::IgnoredAny;
 use slimcluster_core::Index;
 use slimcluster_core::machine::disk::DiskError;
-use slimcluster_core::machine::{Codec as _, MessagePack};
-use slimcluster_pages::{MAIN_FILE, PlainCopy, StdFile, StdFolder, StoppedStore, bytes_in_image};
+use slimcluster_pages::{
+    Command, Entry, MAIN_FILE, PlainCopy, StdFile, StdFolder, StoppedStore, VARIANT, bytes_in_image,
+};
 use slimcluster_wal::backup::Backup;
 use slimcluster_wal::{Agreement, Flaw, History, StateOnDisk, StdDisk, WalError};
 use tempfile::NamedTempFile;
@@ -66,7 +69,15 @@ fn from_directory(directory: &Path, machine: &str, new: &Path) -> Result<Index, 
     let mut copy = PlainCopy::new(StdFolder::open(scratch.path()).map_err(said)?, store.as_ref()).map_err(said)?;
     let stored = store.map_or(Index(0), |store| store.last.index);
     if !is_ahead {
-        let apply = |bytes: &[u8]| copy.apply(MessagePack.decode(bytes).map_err(said)?).map_err(said);
+        let mut has_pages = stored > Index(0);
+        let apply = |bytes: &[u8]| match command_of_pages(bytes)? {
+            Some(command) => {
+                has_pages = true;
+                copy.apply(command).map_err(said)
+            }
+            None if has_pages => Ok(()),
+            None => Err(format!("it is from before the conversion of the database. {OTHER_SOURCE}")),
+        };
         for_each_command(&history, machine, stored, apply)?;
     }
     copy.finish().map_err(said)?;
@@ -74,6 +85,16 @@ fn from_directory(directory: &Path, machine: &str, new: &Path) -> Result<Index, 
     fs::set_permissions(&finished, Permissions::from_mode(0o600)).map_err(unwritten)?;
     fs::rename(finished, new).map_err(unwritten)?;
     Ok(if is_ahead { stored } else { history.last })
+}
+
+/// Returns `None` for a statement or a step of a conversion. A database on pages ignores both.
+fn command_of_pages(bytes: &[u8]) -> Result<Option<Command>, String> {
+    let names = |bytes: &[u8]| rmp_serde::from_slice::<BTreeMap<String, IgnoredAny>>(bytes).unwrap_or_default();
+    match rmp_serde::from_slice::<Entry>(bytes).map(Command::from) {
+        Ok(command) => Ok(Some(command).filter(|it| it.note.is_empty() || names(&it.note).contains_key("Events"))),
+        Err(_) if names(bytes).len() == 1 && !names(bytes).contains_key(VARIANT) => Ok(None),
+        Err(error) => Err(said(error)),
+    }
 }
 
 fn open(directory: &Path) -> Result<History, String> {
@@ -96,7 +117,7 @@ fn beginning(mut state: StateOnDisk, end: Index, scratch: &Path) -> Result<(Opti
         Err(error) => return Err(said(error)),
         Ok(None) => {
             return Err(format!(
-                "{name:?} is no database of slimcluster-vfs, or its files are lost: start the cluster, run \
+                "{name:?} is no database on pages, or its files are lost: start the cluster, run \
                  `slimcluster backup`, and extract from that file"
             ));
         }

@@ -61,6 +61,16 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
+    /// Takes the place of [`Draft::apply`] for a command that the hosts of all nodes refuse.
+    pub fn refuse(&mut self, command: &Command) {
+        self.verdicts.push(Verdict { writer: command.writer, serial: command.serial, is_accepted: false });
+    }
+
+    /// The verdict on the last command.
+    pub fn has_accepted(&self) -> bool {
+        self.verdicts.last().is_some_and(|verdict| verdict.is_accepted)
+    }
+
     pub(super) fn finish(mut self, bookmark: Bookmark) -> (Version, Batch, Vec<Verdict>) {
         let Position { batches, ledger, .. } = self.version.position.clone();
         let position = Position { batches: batches + 1, bookmark: bookmark.to_bytes().into(), ledger };

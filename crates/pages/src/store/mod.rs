@@ -39,7 +39,7 @@ mod versions;
 
 pub(crate) use checkpoint::Checkpoints;
 pub use draft::Draft;
-pub use files::{File, Folder, MAIN_FILE};
+pub use files::{CONVERTED_FILE, File, Folder, MAIN_FILE, MANIFEST};
 pub use image::bytes_in_image;
 pub use plain_copy::PlainCopy;
 pub(crate) use spill::Spill;

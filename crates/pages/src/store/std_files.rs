@@ -9,10 +9,11 @@ use std::sync::Arc;
 use slimcluster_core::machine::disk::DiskError;
 use slimcluster_wal::disk_error;
 
-use super::{File, Folder};
+use super::{File, Folder, MAIN_FILE};
 
 pub struct StdFolder {
     path: PathBuf,
+    main: &'static str,
     /// Stays open, so that a sync needs no free descriptor.
     directory: fs::File,
 }
@@ -24,11 +25,16 @@ pub struct StdFile {
 
 impl StdFolder {
     pub fn open(path: &Path) -> Result<Arc<Self>, DiskError> {
-        Ok(Arc::new(StdFolder { path: path.to_owned(), directory: at(path, fs::File::open(path))? }))
+        StdFolder::with_main(path, MAIN_FILE)
+    }
+
+    /// A folder whose main file has another name.
+    pub fn with_main(path: &Path, main: &'static str) -> Result<Arc<Self>, DiskError> {
+        Ok(Arc::new(StdFolder { path: path.to_owned(), main, directory: at(path, fs::File::open(path))? }))
     }
 
     fn file(&self, name: &str, is_new: bool) -> Result<Arc<dyn File>, DiskError> {
-        let path = self.path.join(name);
+        let path = self.path.join(if name == MAIN_FILE { self.main } else { name });
         let file = at(&path, fs::File::options().read(true).write(true).create(is_new).truncate(is_new).open(&path))?;
         Ok(Arc::new(StdFile { path, file }))
     }
@@ -37,7 +43,9 @@ impl StdFolder {
 impl Folder for StdFolder {
     fn list(&self) -> Result<Vec<String>, DiskError> {
         let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
-        at(&self.path, fs::read_dir(&self.path).and_then(|entries| entries.map(name).collect()))
+        let names: Vec<String> = at(&self.path, fs::read_dir(&self.path).and_then(|all| all.map(name).collect()))?;
+        let own = names.into_iter().filter(|name| name == self.main || name != MAIN_FILE);
+        Ok(own.map(|name| if name == self.main { MAIN_FILE.to_owned() } else { name }).collect())
     }
 
     fn open(&self, name: &str) -> Result<Arc<dyn File>, DiskError> {

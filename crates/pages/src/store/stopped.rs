@@ -7,7 +7,7 @@ use slimcluster_core::LogId;
 use slimcluster_core::machine::disk::{Bookmark, DiskError};
 use slimcluster_wal::{MachineFiles, disk_error};
 
-use super::files::{File, Folder, JOURNAL, MAIN_FILE, MANIFEST};
+use super::files::{CONVERTED_FILE, File, Folder, JOURNAL, MAIN_FILE, MANIFEST};
 use super::image::Summary;
 use super::records::RecordReader;
 use super::version::Version;
@@ -45,6 +45,9 @@ impl StoppedStore {
 
 /// There are two signs, so that a store is still recognized after the loss of any one file.
 fn is_store(folder: &Path) -> Result<bool, DiskError> {
+    if folder.join(CONVERTED_FILE).exists() {
+        return Ok(false);
+    }
     let has_journal = || Ok(StdFolder::open(folder)?.list()?.iter().any(|name| JOURNAL.number(name).is_some()));
     let manifest = folder.join(MANIFEST);
     if manifest.is_file() && matches!(RecordReader::new(&StdFile::open(&manifest)?, 0)?.next::<u32>(), Ok(Some(_))) {

@@ -102,11 +102,16 @@ impl Store {
         image: &dyn File,
         move_in: impl FnOnce() -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
-        self.shut(PageError::Unavailable("this copy takes the database from another one".to_owned()));
+        self.give_up();
         let foreign = || DiskError::Damaged(format!("{} is no database of slimcluster-vfs", image.name()));
         Summary::read(image)?.ok_or_else(foreign)?.unpack(image, folder, &self.pages.limits)?;
         move_in()?;
         folder.sync()
+    }
+
+    /// Closes the files, because others will replace them.
+    pub fn give_up(&mut self) {
+        self.shut(PageError::Unavailable("this copy takes the database from another one".to_owned()));
     }
 
     pub fn upkeep(&mut self) -> Result<(), DiskError> {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, Weak};
 
-use slimcluster_core::machine::disk::DiskError;
+use slimcluster_core::machine::disk::{Bookmark, DiskError};
 use slimcluster_core::situations::{Situation, sometimes};
 
 use super::{Spill, Version};
@@ -88,6 +88,12 @@ impl Versions {
 }
 
 impl Pin {
+    pub fn bookmark(&self) -> Result<Bookmark, PageError> {
+        let reader = lock(&self.reader);
+        let pinned = reader.as_ref().map_err(|why| PageError::Expired(why))?;
+        Ok(Bookmark::from_bytes(&pinned.version.position.bookmark)?)
+    }
+
     pub fn read(&self, number: u32, block: &mut Block) -> Result<(), PageError> {
         let reader = lock(&self.reader);
         let Pinned { version, saved } = reader.as_ref().map_err(|why| PageError::Expired(why))?;

@@ -31,12 +31,14 @@ pub(super) struct Group {
     /// The blocks of a large transaction, which the log already has.
     staged: u32,
     is_import: bool,
+    mark: Option<u64>,
     pub pass: Option<Pass>,
 }
 
 impl Outgoing {
     /// `committed` is the version that the pending commits build on.
     pub fn build(self, committed: &Pin) -> Result<Command, PageError> {
+        let mark = if let Work::Commit(group) = &self.work { group.mark } else { None };
         let action = match self.work {
             Work::Token(action) => action,
             Work::Chunk { id, before, numbers, changes } => {
@@ -51,7 +53,7 @@ impl Outgoing {
                 Action::Commit(Commit { after, id, bytes, content: group.content(committed)?, is_import, pass })
             }
         };
-        Ok(Command { writer: self.writer, serial: self.serial, action })
+        Ok(Command { mark, ..Command::new(self.writer, self.serial, action) })
     }
 }
 
@@ -67,6 +69,7 @@ impl Group {
     pub fn add(&mut self, id: CommitId, changes: &Changes, kind: Kind) {
         (self.id, self.bytes) = (id, changes.bytes);
         self.is_import |= kind == Kind::Import;
+        self.mark = changes.mark.map(|mark| mark.number);
         self.blocks.extend(changes.in_memory().map(|(number, block)| (*number, Arc::clone(block))));
     }
 

@@ -167,6 +167,7 @@ impl Pending {
 
 impl Transaction {
     fn is_visible(&self) -> bool {
-        (self.kind == Kind::Ordinary || mutant!(HiddenCommitSeen)) && matches!(self.changes.blocks, Blocks::Small(_))
+        let is_ordinary = self.kind == Kind::Ordinary && self.changes.mark.is_none();
+        (is_ordinary || mutant!(HiddenCommitSeen)) && matches!(self.changes.blocks, Blocks::Small(_))
     }
 }

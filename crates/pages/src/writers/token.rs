@@ -85,6 +85,11 @@ impl Token {
         self.transactions += 1;
     }
 
+    /// The last transaction has done the work of this many callers.
+    pub fn on_shared(&mut self, callers: usize) {
+        self.transactions += callers.saturating_sub(1) as u64;
+    }
+
     /// A command of this process has ended. `sent` is `None` after a failure: the process then writes again only after
     /// another command has gone through the log.
     pub fn on_answer(&mut self, now: Instant, sent: Option<Instant>) {

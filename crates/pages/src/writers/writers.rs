@@ -90,6 +90,7 @@ impl Writers {
         self.lock.release(holder);
         held.inspect_err(|_| self.pending.failures += 1)?;
         self.serial += 1;
+        self.token.on_shared(changes.mark.map_or(1, |mark| mark.callers));
         let is_unchanged = changes.count() == 0 && changes.bytes == self.pending.tip.bytes;
         let id = if is_unchanged { self.pending.tip.id } else { CommitId(self.token.own, self.serial) };
         mutant!(EmptyCommitSkipsLog => if is_unchanged { return Ok((id, Answer::given(Ok(())))) });
@@ -157,11 +158,13 @@ impl Writers {
     pub fn on_failure(&mut self, now: Instant, serial: u64, error: &PageError) {
         let Some(sent) = self.sent.take_if(|sent| sent.serial == serial) else { return };
         self.token.on_answer(now, None);
-        self.paused_until = now + PAUSE_AFTER_FAILURE;
         let kept = mutant!(LostCommitsKept).then(|| self.latest());
         self.discard(sent.load, error);
         mutant!(LostCommitsKept => self.pending.tip = kept.unwrap_or_default());
-        self.lock.refuse(&mut self.answers, |_| Some(error.for_unsent()));
+        if *error != PageError::Displaced {
+            self.paused_until = now + PAUSE_AFTER_FAILURE;
+            self.lock.refuse(&mut self.answers, |_| Some(error.for_unsent()));
+        }
     }
 
     /// The store cannot apply commands, or can again. It would not see the verdict of the command under way in time.

@@ -38,7 +38,10 @@ async fn start(folder: &Path) -> Database {
 }
 
 async fn state(db: Database) -> String {
-    let rows = db.query_rows(ALL, ()).await.unwrap();
+    // Only the engine of statements has this table.
+    let has_state = db.query_rows("SELECT 1 FROM _slimcluster_state", ()).await.is_ok();
+    let all = if has_state { ALL.to_owned() } else { ALL.replace("bookmark FROM _slimcluster_state", "0") };
+    let rows = db.query_rows(&all, ()).await.unwrap();
     db.cluster().abort().await;
     serde_json::to_string(&rows).unwrap()
 }
@@ -77,5 +80,9 @@ async fn the_file_and_the_log_of_each_archive_give_its_rows() {
         }
         let expected = std::fs::read_to_string(folder.path().join("expected.json")).unwrap();
         assert_eq!(state(start(folder.path()).await).await, expected, "{archive:?}, with its file: {has_file}");
+        let db = start(folder.path()).await;
+        db.convert().await.unwrap();
+        db.execute("VACUUM", ()).await.unwrap();
+        assert_eq!(state(db).await, expected, "{archive:?}, converted");
     }
 }

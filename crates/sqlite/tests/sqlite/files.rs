@@ -29,9 +29,9 @@ async fn a_file_is_imported_and_a_backup_is_an_ordinary_file() {
     let (db, mut reports) = (&cluster[1], Vec::new());
     assert!(matches!(db.import(folder.path().join("missing"), |_| ()).await, Err(Error::File { .. })));
     for spoiler in [
-        "CREATE VIRTUAL TABLE t USING fts4(a)",
-        "CREATE TABLE t AS SELECT zeroblob(2e6)",
-        "CREATE TABLE t AS SELECT CAST(x'e9' AS TEXT)",
+        "PRAGMA user_version = 1",
+        "CREATE TABLE accounts (id, name)",
+        "PRAGMA foreign_keys = OFF; CREATE TABLE t (id PRIMARY KEY, up REFERENCES t); INSERT INTO t VALUES (1, 2)",
     ] {
         let file = tempfile::NamedTempFile::new().unwrap();
         open(file.path()).execute_batch(spoiler).unwrap();
@@ -61,4 +61,57 @@ async fn a_file_is_imported_and_a_backup_is_an_ordinary_file() {
     let other = cluster_of(1, builder).await;
     other[0].import(&backup, |_| ()).await.unwrap();
     assert_eq!(other[0].query_rows(facts, ()).await, db.query_rows(facts, ()).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_output_of_sqlite3_works_as_a_migration_as_a_write_and_as_an_import() {
+    const DUMP: &str = include_str!("dump.sql");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), format!("\u{feff}{}", DUMP.replace('\n', "\r\n"))).unwrap();
+    let migrated = cluster_of(1, || builder().migration(2, DUMP)).await;
+    let (written, imported) = (cluster_of(1, builder).await, cluster_of(1, builder).await);
+    let unloadable = "PRAGMA writable_schema=ON; UPDATE sqlite_schema SET sql = 'CREATE TABLE (' WHERE name = 'child';";
+    for end in ["ROLLBACK; -- due to errors", "DELETE FROM parent;", unloadable] {
+        written[0].execute(&DUMP.replace("COMMIT;", end), ()).await.unwrap_err();
+    }
+    written[0].execute(DUMP, ()).await.unwrap();
+    imported[0].import(file.path(), |_| ()).await.unwrap();
+    for db in [&migrated[0], &written[0], &imported[0]] {
+        assert_eq!(
+            db.execute("INSERT INTO parent (name) VALUES ('black tea')", ()).await.unwrap().last_insert_rowid,
+            10
+        );
+        assert_eq!(db.query_one("SELECT count(*) FROM words('tea')", ()).await, Ok(2));
+        db.execute("INSERT INTO child VALUES (6)", ()).await.unwrap_err();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_replaces_seed_rows_and_runs_the_migrations_that_its_file_lacks() {
+    let build = || {
+        builder()
+            .migration(2, "INSERT INTO accounts VALUES (1, random(), 0)")
+            .migration(3, "ALTER TABLE accounts ADD note DEFAULT 'new'")
+    };
+    for (beginning, count) in [
+        ("PRAGMA journal_mode = WAL", 1),
+        ("PRAGMA page_size = 1024; PRAGMA encoding = 'UTF-16le'", 1),
+        ("CREATE TABLE _sqlx_migrations (version); INSERT INTO _sqlx_migrations VALUES (1)", 2),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("old.db");
+        let rows = "INSERT INTO accounts VALUES (7, zeroblob(3e6), 1)";
+        open(&path).execute_batch(&format!("{beginning}; {SCHEMA}; {rows}")).unwrap();
+        let cluster = cluster_of(1, build).await;
+        let db = &cluster[0];
+        let facts = "SELECT count(*), max(length(name)), min(note) FROM accounts";
+        db.query_rows(facts, ()).await.unwrap();
+        db.execute("UPDATE accounts SET cents = 5", ()).await.unwrap();
+        assert!(db.import(&path, |_| ()).await.unwrap_err().to_string().contains("has rows"));
+        db.execute("UPDATE accounts SET cents = 0", ()).await.unwrap();
+        db.import(&path, |_| ()).await.unwrap();
+        assert_eq!(db.query_one(facts, ()).await, Ok((count, 3_000_000, "new".to_owned())), "{beginning}");
+        db.execute("UPDATE accounts SET note = 'newer'", ()).await.unwrap();
+        db.backup(folder.path().join("backup.db"), |_| ()).await.unwrap();
+    }
 }

@@ -7,6 +7,7 @@ mod replicas;
 #[cfg(all(feature = "chrono", feature = "jiff", feature = "time", feature = "uuid"))]
 mod types;
 mod using;
+mod writes;
 
 use std::path::Path;
 use std::time::Duration;

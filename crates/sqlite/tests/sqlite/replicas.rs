@@ -1,11 +1,9 @@
-//! Nodes that lose their state, and replicas that differ.
+//! Nodes that lose their state or their majority.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
 use slimcluster::Raft;
-use slimcluster_sqlite::{Command, SqlError, Transaction};
 
 use super::*;
 
@@ -64,31 +62,12 @@ async fn a_wiped_node_and_a_damaged_file_get_the_state_from_a_peer() {
     assert_repaired(&cluster, 2, expected).await;
 }
 
-/// Stores another value on one node.
-#[derive(Serialize, Deserialize)]
-struct Peek;
-
-thread_local! {
-    static IS_ODD: bool = ODD.swap(false, std::sync::atomic::Ordering::SeqCst);
-}
-static ODD: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(true);
-
-impl Command for Peek {
-    const NAME: &'static str = "peek";
-    type Reply = ();
-
-    fn apply(self, tx: &mut Transaction<'_>) -> Result<(), SqlError> {
-        tx.execute("INSERT INTO accounts (cents) VALUES (?)", [IS_ODD.with(|is_odd| *is_odd)]).map(drop)
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
-async fn replicas_that_differ_are_reported_on_every_node() {
-    let cluster = cluster_of(3, || builder().command::<Peek>()).await;
-    cluster[0].submit(Peek).await.unwrap();
-    for db in cluster.iter() {
-        let is_odd: bool = db.query_one("SELECT cents FROM accounts", ()).await.unwrap();
-        let text = wait_for_problem(db.cluster(), ProblemKind::ReplicasDiffer, true).await.unwrap();
-        assert!(text.contains("\"bank\" differs") && (!is_odd || text.ends_with("no other node")), "{text}");
-    }
+async fn a_node_that_has_stopped_in_order_answers_local_queries_without_a_majority() {
+    let mut cluster = cluster_of(3, builder).await;
+    cluster[0].execute("INSERT INTO accounts (cents) VALUES (7)", ()).await.unwrap();
+    cluster.node(0).shutdown().await;
+    cluster.cut(0).unwrap();
+    cluster.restart(0).await.unwrap();
+    assert_eq!(cluster[0].local().query_one("SELECT cents FROM accounts", ()).await, Ok(7));
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex};
 
 use serde::{Deserialize, Serialize};
-use slimcluster::{Refused, StateEvent, SubmitError};
+use slimcluster::StateEvent;
 use slimcluster_sqlite::{Command, Error, SqlError, SqlErrorKind, Statement, Transaction, Value};
 
 use super::*;
@@ -28,7 +28,7 @@ impl Command for Withdraw {
     }
 }
 
-fn kind(error: Error) -> SqlErrorKind {
+pub fn kind(error: Error) -> SqlErrorKind {
     if let Error::Sql(error) = error { error.kind } else { panic!("{error}") }
 }
 
@@ -59,6 +59,8 @@ async fn writes_on_one_node_are_read_on_another() {
     let map = other.query_one::<BTreeMap<String, Value>>("SELECT NULL AS a", ()).await.unwrap();
     assert_eq!(map, [("a".to_owned(), Value::Null)].into());
     assert_eq!(other.query_one("SELECT $2, $1", (1, 2)).await, Ok((2, 1)));
+    assert_eq!(other.query_one("SELECT $1, $0", (1, 2)).await, Ok((2, 1)));
+    assert_eq!(kind(other.query::<()>("SELECT $2, ?", (1, 2)).await.unwrap_err()), SqlErrorKind::Invalid);
     assert_eq!(kind(other.query::<()>(r#"SELECT "nmae" FROM accounts"#, ()).await.unwrap_err()), SqlErrorKind::Invalid);
     assert_eq!(other.query_optional::<i64>("SELECT 1 WHERE 0", ()).await, Ok(None));
 
@@ -92,7 +94,7 @@ async fn only_a_command_that_succeeds_has_changes_and_events() {
     assert_eq!(*events.next().await.unwrap(), Withdrawn(19));
 }
 
-/// Stands for a long migration: it runs until the test lets it end.
+/// Hangs until the test lets it end.
 #[derive(Serialize, Deserialize)]
 struct Slow;
 
@@ -117,7 +119,8 @@ async fn slow_sql_harms_only_sql() {
     }
     let (guard, term) = (cluster.node(1).lock("held").acquire().await.unwrap(), cluster.node(0).status().term);
     // This takes longer than a lock lasts without a renewal.
-    assert!(matches!(cluster[0].submit(Slow).await, Err(Error::Submit(SubmitError::Unknown { .. }))));
+    assert!(cluster[0].submit(Slow).await.is_err_and(|error| kind(error) == SqlErrorKind::Limit));
+    cluster[0].execute("DELETE FROM accounts", ()).await.unwrap();
     assert!(guard.is_held());
     cluster.node(2).lock("other").acquire().await.unwrap();
     assert_eq!(cluster[2].local().query_one::<i64>("SELECT count(*) FROM accounts", ()).await, Ok(0));
@@ -128,7 +131,7 @@ async fn slow_sql_harms_only_sql() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_migration_and_a_command_wait_for_the_last_node() {
+async fn a_migration_waits_for_the_last_node_and_a_command_does_not() {
     static IS_NEW: Mutex<bool> = Mutex::new(false);
     let build = || match *IS_NEW.lock().unwrap() {
         true => builder().migration(2, "ALTER TABLE accounts ADD note").command::<Withdraw>(),
@@ -141,17 +144,14 @@ async fn a_migration_and_a_command_wait_for_the_last_node() {
         if node > 0 {
             let error = cluster[0].query::<()>("SELECT note FROM accounts", ()).await.unwrap_err().to_string();
             assert!(error.contains("a migration waits until all nodes"), "{error}");
-            let refused = cluster[0].submit(Withdraw(1)).await.unwrap_err();
-            assert!(
-                matches!(refused, Error::Submit(SubmitError::NotCommitted(Refused::Unreadable { .. }))),
-                "{refused}"
-            );
+            assert_eq!(cluster[0].submit(Withdraw(1)).await, Ok(20));
+            assert!(!cluster.node(0).status().problems.iter().any(|problem| problem.kind.stops_writes()));
         }
         cluster.restart(node).await.unwrap();
         cluster.ready().await.unwrap();
         cluster[node].within(HANG).execute("UPDATE accounts SET cents = cents + 1", ()).await.unwrap();
     }
     cluster[0].migrated().await.unwrap();
-    assert_eq!(cluster[0].submit(Withdraw(1)).await, Ok(22));
+    assert_eq!(cluster[0].submit(Withdraw(1)).await, Ok(20));
     assert_eq!(cluster[1].query_one::<i64>("SELECT count(*) FROM _slimcluster_migrations", ()).await, Ok(2));
 }

@@ -7,6 +7,7 @@ use std::slice;
 use libsqlite3_sys::*;
 
 use super::owner::Owner;
+use crate::direct::DirectFile;
 use crate::session::{Journal, Session};
 use crate::{Cause, Failure};
 
@@ -31,6 +32,7 @@ const _: () = assert!(align_of::<File>() <= 8);
 
 pub(super) enum Content {
     Database(Box<Session>),
+    Direct(DirectFile),
     Journal(Journal),
 }
 
@@ -79,6 +81,7 @@ impl File {
         };
         let site = match &self.content {
             Content::Database(session) => &session.site,
+            Content::Direct(file) => file.site(),
             Content::Journal(journal) => &journal.site,
         };
         let failure = catch_unwind(AssertUnwindSafe(|| site.explain(failure.clone()))).unwrap_or(failure);
@@ -111,7 +114,7 @@ impl File {
     ) -> c_int {
         self.call(primary, |content, owner| match content {
             Content::Database(session) => work(session, owner).map(|()| SQLITE_OK),
-            Content::Journal(_) => Ok(SQLITE_OK),
+            Content::Direct(_) | Content::Journal(_) => Ok(SQLITE_OK),
         })
     }
 }
@@ -132,6 +135,7 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, length: 
     file.call(SQLITE_IOERR, |content, _| {
         let found = match content {
             Content::Database(session) => session.read(offset as u64, buffer)?,
+            Content::Direct(file) => file.lock().read(offset as u64, buffer)?,
             Content::Journal(journal) => journal.read(offset as u64, buffer)?,
         };
         Ok(if found == length { SQLITE_OK } else { SQLITE_IOERR_SHORT_READ })
@@ -143,6 +147,7 @@ unsafe extern "C" fn write(file: *mut sqlite3_file, bytes: *const c_void, length
     let (file, bytes) = unsafe { (File::of(file), slice::from_raw_parts(bytes.cast(), length as usize)) };
     file.call(SQLITE_IOERR, |content, _| match content {
         Content::Database(session) => session.write(offset as u64, bytes).map(|()| SQLITE_OK),
+        Content::Direct(file) => file.write(offset as u64, bytes).map(|()| SQLITE_OK),
         Content::Journal(journal) => journal.write(offset as u64, bytes).map(|()| SQLITE_OK),
     })
 }
@@ -151,6 +156,7 @@ unsafe extern "C" fn truncate(file: *mut sqlite3_file, bytes: i64) -> c_int {
     // SAFETY: SQLite passes an open file.
     unsafe { File::of(file) }.call(SQLITE_IOERR, |content, _| match content {
         Content::Database(session) => session.truncate(bytes as u64).map(|()| SQLITE_OK),
+        Content::Direct(file) => file.resize(bytes as u64).map(|()| SQLITE_OK),
         Content::Journal(journal) => journal.truncate(bytes as u64).map(|()| SQLITE_OK),
     })
 }
@@ -165,6 +171,7 @@ unsafe extern "C" fn file_size(file: *mut sqlite3_file, bytes: *mut i64) -> c_in
     unsafe {
         *bytes = match &File::of(file).content {
             Content::Database(session) => session.bytes(),
+            Content::Direct(file) => file.with(|it| it.bytes()),
             Content::Journal(journal) => journal.bytes,
         } as i64;
     }

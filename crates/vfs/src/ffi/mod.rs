@@ -3,8 +3,9 @@
 //! It uses only functions of SQLite 3.14, because older versions of `libsqlite3-sys` declare no others.
 //!
 //! Reading order: `vfs` (names), `file` (open files), `owner` (the connection of a file), `trace` (its hook),
-//! `rollback` (a repair for sqlx), `handle` (this crate's own connections).
+//! `rollback` (a repair for sqlx), `handle` (this crate's own connections), `direct` (the VFS of `Database`).
 
+mod direct;
 mod file;
 mod handle;
 mod owner;

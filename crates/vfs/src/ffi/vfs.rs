@@ -9,7 +9,7 @@ use std::time::Duration;
 use libsqlite3_sys::*;
 
 use super::file::{Content, File, TWO_FILES};
-use super::trace;
+use super::{direct, trace};
 use crate::address::{self, FOLDER, Reads};
 use crate::session::{Journal, Purpose, Session, defer_sleep};
 use crate::{Cause, Error, Failure};
@@ -28,25 +28,28 @@ pub(crate) fn register() -> Result<(), Error> {
     let is_registered = *IS_REGISTERED.get_or_init(|| {
         // SAFETY: the function has the signature of an extension. Connections are safe without it too.
         unsafe { sqlite3_auto_extension(Some(trace::on_open)) };
-        Reads::ALL.into_iter().all(register_one)
+        Reads::ALL.into_iter().all(|reads| register_one(|base| for_drivers(reads, base))) && register_one(direct::vfs)
     });
     is_registered.then_some(()).ok_or_else(|| Error::System("SQLite lacks its VFS \"unix\", or threads".to_owned()))
 }
 
-fn register_one(reads: Reads) -> bool {
+fn for_drivers(reads: Reads, base: sqlite3_vfs) -> sqlite3_vfs {
+    sqlite3_vfs {
+        zName: reads.vfs().as_ptr(),
+        xOpen: Some(open),
+        xDelete: Some(delete),
+        xAccess: Some(access),
+        xFullPathname: Some(full_pathname),
+        xSleep: Some(sleep),
+        ..base
+    }
+}
+
+fn register_one(from_base: impl FnOnce(sqlite3_vfs) -> sqlite3_vfs) -> bool {
     // SAFETY: a VFS of SQLite is static. The methods that are not replaced ignore their first argument.
     unsafe {
         let Some(&system) = sqlite3_vfs_find(c"unix".as_ptr()).as_ref() else { return false };
-        let vfs = sqlite3_vfs {
-            szOsFile: system.szOsFile.max(size_of::<File>() as c_int),
-            zName: reads.vfs().as_ptr(),
-            xOpen: Some(open),
-            xDelete: Some(delete),
-            xAccess: Some(access),
-            xFullPathname: Some(full_pathname),
-            xSleep: Some(sleep),
-            ..system
-        };
+        let vfs = from_base(sqlite3_vfs { szOsFile: system.szOsFile.max(size_of::<File>() as c_int), ..system });
         sqlite3_threadsafe() != 0 && sqlite3_vfs_register(Box::into_raw(Box::new(vfs)), 0) == SQLITE_OK
     }
 }

@@ -1,11 +1,12 @@
 //! SQLite's rollback journal. Only its own connection reads it, for savepoints and rollbacks, so it is never durable.
+//! A direct connection keeps its temporary files in the same way.
 
 use std::sync::Arc;
 
 use slimcluster_pages::File;
 
-use crate::Failure;
 use crate::site::Site;
+use crate::{Cause, Failure};
 
 /// A larger journal moves into a temporary file.
 const MEMORY_BYTES_MAX: u64 = 1 << 20;
@@ -15,13 +16,14 @@ const FIRST_BYTES: usize = 32 << 10;
 pub(crate) struct Journal {
     pub site: Arc<Site>,
     pub bytes: u64,
+    pub bytes_max: u64,
     memory: Vec<u8>,
     file: Option<Arc<dyn File>>,
 }
 
 impl Journal {
     pub fn new(site: Arc<Site>) -> Self {
-        Journal { site, bytes: 0, memory: Vec::with_capacity(FIRST_BYTES), file: None }
+        Journal { site, bytes: 0, bytes_max: u64::MAX, memory: Vec::with_capacity(FIRST_BYTES), file: None }
     }
 
     /// Returns how many bytes lie within the journal. The rest of `buffer` gets zeros.
@@ -38,6 +40,10 @@ impl Journal {
 
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
         let end = self.bytes.max(offset + bytes.len() as u64);
+        if end > self.bytes_max {
+            let reason = format!("the SQL sorts more than {} GiB: add an index, or split it", self.bytes_max >> 30);
+            return Err(Failure::new(Cause::TooLarge, reason));
+        }
         if end > MEMORY_BYTES_MAX && self.file.is_none() {
             let file = self.site.pages.scratch_file().map_err(Failure::of)?;
             file.write(0, &self.memory).map_err(Failure::of)?;

@@ -11,11 +11,12 @@
 //! | unlock | drops them, and then the version |
 //!
 //! Reading order: `session`, `statement`, `forecast` (which transactions will write), `retry` (SQLite's busy handler),
-//! `migrations`, `journal`.
+//! `migrations`, `page_file`, `journal`.
 
 mod forecast;
 mod journal;
 mod migrations;
+mod page_file;
 mod retry;
 #[allow(clippy::module_inception)]
 mod session;
@@ -24,6 +25,7 @@ mod statement;
 pub(crate) use forecast::Upgrades;
 pub(crate) use journal::Journal;
 pub(crate) use migrations::Migrations;
+pub(crate) use page_file::PageFile;
 pub(crate) use retry::defer_sleep;
 pub(crate) use session::{Purpose, Session};
 pub(crate) use statement::Statement;

@@ -1,6 +1,5 @@
 //! The database file of one SQLite connection.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use slimcluster_pages::{Connection, Instant, Intent, Kind, PageError, Patience};
 
 use super::forecast::Forecast;
 use super::migrations::{Migrations, Step, TURN_MAX};
+use super::page_file::PageFile;
 use super::retry;
 use super::statement::{Sort, Statement};
 use crate::address::Reads;
@@ -24,14 +24,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// An import may wait for that of another copy, and may hold it up, for this time.
 const IMPORT_MAX: Duration = Duration::from_secs(3_600);
 
-// Parts of the header of a database: <https://www.sqlite.org/fileformat.html#the_database_header>.
-const HEADER_BYTES: usize = 100;
-const PAGE_SIZE: Range<usize> = 16..18;
-const JOURNAL_MODE: Range<usize> = 18..20;
-const CHANGE_COUNTERS: Range<usize> = 24..40;
-const SCHEMA_COOKIE: Range<usize> = 40..44;
-const ROLLBACK_JOURNAL: [u8; 2] = [1, 1];
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     ReadOnly,
@@ -43,14 +35,11 @@ pub(crate) struct Session {
     pub site: Arc<Site>,
     reads: Reads,
     purpose: Purpose,
-    connection: Connection,
+    file: PageFile,
     forecast: Forecast,
     transaction: Option<Transaction>,
     /// The last statement that got `BUSY`.
     refused: Option<Attempt>,
-    is_cache_outdated: bool,
-    /// The header that SQLite has last read or written.
-    header: Option<[u8; HEADER_BYTES]>,
 }
 
 struct Transaction {
@@ -72,9 +61,9 @@ struct Attempt {
 
 impl Session {
     pub fn new(site: Arc<Site>, reads: Reads, purpose: Purpose) -> Self {
-        let connection = Connection::new(Arc::clone(&site.pages));
-        let (forecast, transaction, refused, is_cache_outdated, header) = Default::default();
-        Session { site, reads, purpose, connection, forecast, transaction, refused, is_cache_outdated, header }
+        let file = PageFile::new(&site);
+        let (forecast, transaction, refused) = Default::default();
+        Session { site, reads, purpose, file, forecast, transaction, refused }
     }
 
     pub fn is_reading(&self) -> bool {
@@ -105,12 +94,12 @@ impl Session {
                 patience.deadline = first.since + WAIT_OF_A_QUERY;
             }
             let begun = loop {
-                match self.connection.begin(intent, patience, site.catch_up(reads)).await {
+                match self.file.connection.begin(intent, patience, site.catch_up(reads)).await {
                     Err(PageError::Unavailable(_)) if migration.is_some() && may_wait(&site, first).await => {}
                     begun => break begun,
                 }
             };
-            self.is_cache_outdated |= !begun.map_err(|error| self.refuse(first, error))?;
+            self.file.is_cache_outdated |= !begun.map_err(|error| self.refuse(first, error))?;
             migration.iter_mut().for_each(Step::count_time);
             self.transaction = Some(Transaction { first, writer: None, kind: None, migration });
             Ok(())
@@ -128,13 +117,13 @@ impl Session {
         }
         let attempt = first.unwrap_or_else(|| self.attempt(statement));
         let patience = self.patience(attempt, is_migration);
-        block_on(self.connection.reserve(patience)).map_err(|error| self.refuse(attempt, error))?;
+        block_on(self.file.connection.reserve(patience)).map_err(|error| self.refuse(attempt, error))?;
         self.transaction()?.kind = Some(if self.purpose == Purpose::Import { Kind::Import } else { Kind::Ordinary });
         Ok(())
     }
 
     pub fn bytes(&self) -> u64 {
-        self.connection.bytes()
+        self.file.connection.bytes()
     }
 
     /// Returns how many bytes lie within the file. The rest of `buffer` gets zeros.
@@ -145,41 +134,21 @@ impl Session {
             let reader = Connection::reader(Arc::clone(&self.site.pages));
             return Ok(reader.and_then(|reader| reader.read(offset, buffer)).unwrap_or(0));
         }
-        if (offset, buffer.len()) == (CHANGE_COUNTERS.start as u64, CHANGE_COUNTERS.len()) {
-            self.header.take_if(|_| std::mem::take(&mut self.is_cache_outdated));
-            // No database has the counters of this filler, so SQLite drops its cache.
-            buffer.copy_from_slice(&self.header.unwrap_or([0xfe; HEADER_BYTES])[CHANGE_COUNTERS]);
-            return Ok(buffer.len());
-        }
-        let length = self.connection.read(offset, buffer).map_err(Failure::of)?;
-        if offset == 0 {
-            self.header = buffer.first_chunk().copied();
-        }
-        Ok(length)
+        self.file.read(offset, buffer)
     }
 
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
-        let Some(new) = bytes.first_chunk::<HEADER_BYTES>().filter(|_| offset == 0) else {
-            return self.connection.write(offset, bytes).map_err(Failure::of);
-        };
-        let old = self.header.replace(*new).unwrap_or([0; HEADER_BYTES]);
         // Connections cache a schema by its cookie. If the commit were lost, the next schema would get the same one.
-        if [PAGE_SIZE, SCHEMA_COOKIE].into_iter().any(|field| old[field.clone()] != new[field]) {
+        if self.file.changes_schema(offset, bytes) {
             let Transaction { kind, migration, .. } = self.transaction()?;
             *kind = kind.map(|kind| if kind == Kind::Ordinary { Kind::Hidden } else { kind });
             migration.iter_mut().for_each(|step| step.is_progress = true);
         }
-        self.connection.write(0, bytes).map_err(Failure::of)?;
-        // The copy of a file in WAL mode has this mode, too. No connection could open it here.
-        if new[JOURNAL_MODE] != ROLLBACK_JOURNAL {
-            self.is_cache_outdated = true;
-            self.connection.write(JOURNAL_MODE.start as u64, &ROLLBACK_JOURNAL).map_err(Failure::of)?;
-        }
-        Ok(())
+        self.file.write(offset, bytes)
     }
 
     pub fn truncate(&mut self, bytes: u64) -> Result<(), Failure> {
-        self.connection.resize(bytes).map_err(Failure::of)
+        self.file.connection.resize(bytes).map_err(Failure::of)
     }
 
     /// A *deaf* driver would not hear of a failure.
@@ -187,7 +156,7 @@ impl Session {
         Failure::take_from_thread();
         let _insists = is_deaf.then(|| self.site.insist());
         let kind = self.transaction()?.kind.take().ok_or_else(without_lock)?;
-        block_on(self.connection.commit(kind)).map_err(Failure::of)
+        block_on(self.file.connection.commit(kind)).map_err(Failure::of)
     }
 
     /// The commit of a deaf driver has failed, so its call will never return.
@@ -201,14 +170,14 @@ impl Session {
         if let Some(transaction) = self.transaction.as_mut().filter(|transaction| transaction.writer.is_some()) {
             transaction.kind = None;
             transaction.migration.iter_mut().for_each(Step::count_time);
-            block_on(self.connection.roll_back());
+            block_on(self.file.connection.roll_back());
         }
     }
 
     pub fn end(&mut self) {
         if let Some(transaction) = self.transaction.take() {
             self.forecast.learn(&self.site.upgrades, transaction.first.statement, transaction.writer);
-            block_on(self.connection.end());
+            block_on(self.file.connection.end());
         }
     }
 

@@ -6,33 +6,35 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use slimcluster::disk::{Batch, Bookmark, DiskError, DiskStateMachine, Image, disk_error};
-use slimcluster_pages::{Command, Folder, MAIN_FILE, Pages, StdFile, StdFolder, Store};
+use slimcluster_pages::{Entry, Folder, MAIN_FILE, Pages, StdFile, StdFolder, Store, VARIANT};
 
-pub(super) struct Machine {
+pub(crate) struct Machine {
     store: Store,
     /// The files had commands when they were opened. Empty ones may stand for a lost state.
     has_found_state: Arc<AtomicBool>,
 }
 
 impl Machine {
-    pub fn new(pages: Arc<Pages>) -> Self {
-        Machine { store: Store::new(pages), has_found_state: Arc::default() }
+    pub fn new(pages: Arc<Pages>, has_found_state: Arc<AtomicBool>) -> Self {
+        Machine { store: Store::new(pages), has_found_state }
     }
 }
 
 impl DiskStateMachine for Machine {
-    type Command = Command;
+    type Command = Entry;
     type Reply = ();
-    type Reader = Arc<AtomicBool>;
+    type Reader = ();
 
     /// A node that has another kind of database under the same name then gets no command of this one, and gives none.
+    fn variants(&self) -> Vec<String> {
+        vec![VARIANT.to_owned()]
+    }
+
     fn engine(&self) -> String {
         "pages".to_owned()
     }
 
-    fn reader(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.has_found_state)
-    }
+    fn reader(&self) {}
 
     fn open(&mut self, folder: &Path) -> Result<Bookmark, DiskError> {
         let bookmark = self.store.open(&(StdFolder::open(folder)? as Arc<dyn Folder>))?;
@@ -42,7 +44,7 @@ impl DiskStateMachine for Machine {
 
     fn apply(&mut self, batch: &mut Batch<'_, Self>) -> Result<(), DiskError> {
         self.store.apply(|draft| {
-            while draft.has_room() && batch.apply_next(|_, command, digest| draft.apply(command, Some(digest)))? {}
+            while draft.has_room() && batch.apply_next(|_, entry, digest| draft.apply(entry.into(), Some(digest)))? {}
             Ok(batch.bookmark())
         })
     }

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use slimcluster::disk::{DiskStateMachine as _, OnDisk};
+use slimcluster::disk::{DiskStateMachine, OnDisk};
 use slimcluster::{Cluster, ProblemKind, ReadError};
-use slimcluster_pages::{Connection, Host as _, Instant, PageError, Pages, WriterId};
+use slimcluster_pages::{Command, Connection, Host as _, Instant, PageError, Pages, WriterId};
 use tokio::time::sleep;
 
 use super::background::Background;
-use super::machine::Machine;
+use super::log::{Log, Marked};
 use super::tasks::{self, Signals};
 use crate::address::{self, Reads};
 use crate::session::{Migrations, Upgrades};
@@ -33,8 +33,9 @@ pub(crate) struct Site {
     pub background: Background,
     pub migrations: Migrations,
     pub upgrades: Upgrades,
+    pub marked: Marked,
     /// Does not keep the node running.
-    pub(super) machine: OnDisk<Machine>,
+    pub(super) machine: Box<dyn Log>,
     pub(super) signals: Arc<Signals>,
     path: String,
     has_found_state: Arc<AtomicBool>,
@@ -47,17 +48,23 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    pub async fn start(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Self>, Error> {
+    pub async fn start<M: DiskStateMachine<Command: From<Command>>>(
+        cluster: &Cluster,
+        name: &str,
+        options: Options,
+        machine: impl FnOnce(Arc<Pages>, Arc<AtomicBool>) -> M,
+    ) -> Result<(Arc<Self>, OnDisk<M>), Error> {
+        crate::ffi::register()?;
         let (background, signals) = (Background::start().await?, Signals::new());
         let own = WriterId(RandomState::new().hash_one(cluster.node_id().0));
         let pages = Pages::new(Arc::clone(&signals) as _, own, options.limits);
-        let machine = Machine::new(Arc::clone(&pages));
-        let has_found_state = machine.reader();
+        let has_found_state = Arc::default();
+        let machine = machine(Arc::clone(&pages), Arc::clone(&has_found_state));
         let attached = {
             let (cluster, name) = (cluster.clone(), name.to_owned());
             async move { cluster.replicate_on_disk(name, machine).await }
         };
-        let machine = background.run(attached).await??.unowned();
+        let machine = background.run(attached).await??;
         let (migrations, upgrades, has_started, insisting, has_insisted, last_failure) = Default::default();
         let site = address::register(name, |path| Site {
             pages,
@@ -65,7 +72,8 @@ impl Site {
             background,
             migrations,
             upgrades,
-            machine,
+            marked: Marked::default(),
+            machine: Box::new(machine.unowned()),
             signals,
             path,
             has_found_state,
@@ -75,7 +83,7 @@ impl Site {
             last_failure,
         });
         site.background.runtime.spawn(tasks::run(Arc::clone(&site)));
-        Ok(site)
+        Ok((site, machine))
     }
 
     pub fn name(&self) -> &str {
@@ -102,7 +110,8 @@ impl Site {
         }
         let has_caught_up = async {
             while self.now().since(Instant::ZERO) < START_WAIT_MAX
-                && let Err(ReadError::NoLeader { .. } | ReadError::Behind) = self.machine.latest().await
+                && let Err(ReadError::NoLeader { .. } | ReadError::Behind) =
+                    self.machine.catch_up(Reads::Linearizable).await
             {
                 sleep(LOOK_EVERY).await;
             }
@@ -121,18 +130,11 @@ impl Site {
 
     /// Waits until the current version is new enough.
     pub async fn catch_up(&self, reads: Reads) -> Result<(), PageError> {
-        let caught_up = match reads {
-            _ if self.is_enough(reads) => return Ok(()),
-            Reads::Linearizable => self.machine.latest().await,
-            Reads::Leased => self.machine.latest_leased().await,
-            Reads::Local => match self.machine.local().await {
-                // A new node may have all commits before it counts as ready.
-                Err(ReadError::Behind) => self.machine.latest().await,
-                local => local,
-            },
-        };
+        if self.is_enough(reads) {
+            return Ok(());
+        }
+        let caught_up = self.machine.catch_up(reads).await;
         caught_up
-            .map(drop)
             .map_err(|error| self.pages.trouble().unwrap_or_else(|| PageError::Unavailable(self.with_problems(error))))
     }
 

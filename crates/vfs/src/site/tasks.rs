@@ -70,6 +70,19 @@ async fn send_commands(site: Arc<Site>) {
 
 /// After a success, the store has already told the writers.
 async fn submit(site: Arc<Site>, command: Command) {
+    let serial = command.serial;
+    let result = match command.mark.map(|mark| site.marked.take(mark)) {
+        None => submit_unmarked(&site, command).await,
+        Some(Some(submit)) => submit(command).await,
+        // Its owner has given it up. It must not go without its note and its fence.
+        Some(None) => Err(PageError::Displaced),
+    };
+    if let Err(error) = result {
+        site.pages.on_failure(serial, &error);
+    }
+}
+
+async fn submit_unmarked(site: &Site, command: Command) -> Result<(), PageError> {
     let (began, attempt) = (site.now(), || site.machine.submit_within(SUBMIT_FOR, command.clone()));
     let mut result = attempt().await;
     while result.is_err() && site.is_insisting() && site.now().since(began) < INSIST_FOR {
@@ -80,13 +93,11 @@ async fn submit(site: Arc<Site>, command: Command) {
             _ => break,
         };
     }
-    let error = match result {
-        Ok(()) => return,
-        Err(SubmitError::NotCommitted(refused)) => PageError::Unavailable(site.with_problems(refused)),
-        Err(SubmitError::Unknown { .. }) => PageError::Unknown(site.with_problems("no majority has answered in time")),
-        Err(error) => PageError::Unknown(error.to_string()),
-    };
-    site.pages.on_failure(command.serial, &error);
+    result.map_err(|error| match error {
+        SubmitError::NotCommitted(refused) => PageError::Unavailable(site.with_problems(refused)),
+        SubmitError::Unknown { .. } => PageError::Unknown(site.with_problems("no majority has answered in time")),
+        error => PageError::Unknown(error.to_string()),
+    })
 }
 
 async fn run_checkpoints(site: Arc<Site>) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use slimcluster_core::Instant;
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes_if};
-use slimcluster_pages::{Connection, Host as _, Intent, Kind, PageError, Patience};
+use slimcluster_pages::{Connection, Host as _, Intent, Kind, Mark, PageError, Patience};
 
 use super::application::Application;
 use super::model::{Content, Header, Page};
@@ -239,7 +239,7 @@ impl Caller {
         model.borrow_mut().propose(self.header, self.expected.clone(), kind);
         self.header = header;
         self.cache.insert(0, Rc::clone(&self.expected[0]));
-        if let Err(error) = self.connection.commit(kind).await {
+        if let Err(error) = self.commit_as(kind).await {
             model.borrow_mut().on_failed(header, error.clone())?;
             return Err(error.into());
         }
@@ -250,8 +250,18 @@ impl Caller {
 
     async fn commit_nothing(&mut self, kind: Kind) -> Result<(), Abort> {
         let floor = self.application.model.borrow().floor;
-        self.connection.commit(kind).await?;
+        self.commit_as(kind).await?;
         Ok(self.application.model.borrow_mut().on_acknowledged(self.header, floor)?)
+    }
+
+    /// A mark hides a commit, too. Its note may leave no room for the blocks.
+    async fn commit_as(&mut self, kind: Kind) -> Result<(), PageError> {
+        if kind != Kind::Hidden || self.rng.chance(1, 2) {
+            return self.connection.commit(kind).await;
+        }
+        let mark = Mark { number: self.rng.next(), note_bytes: self.below(32 << 10), callers: self.below(3) };
+        self.connection.mark(mark)?;
+        self.connection.commit(Kind::Ordinary).await
     }
 
     /// Lets time pass, and reads again. The pause is long in one of `odds` cases.

@@ -59,6 +59,11 @@ impl World {
             program.application.pages.on_failure(serial, &PageError::Unavailable("no machine yet".to_owned()));
             return Ok(());
         };
+        // This stands for a lost fence.
+        if rate > 0 && command.mark.is_some_and(|mark| mark.is_multiple_of(4)) {
+            program.application.pages.on_failure(serial, &PageError::Displaced);
+            return Ok(());
+        }
         let request = program.next_request();
         program.sender.submitted.insert(request, Submitted { serial, is_repeated: false });
         let (Program { sender, rng, .. }, input) = (program, Input::Submit { request, commands });

@@ -1,0 +1,178 @@
+//! Begins the conversion when an operator asks, or when all nodes have had a build with pages for a day.
+
+use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use slimcluster::{MessageError, ProblemKind, WallTime};
+use tokio::time::{sleep, timeout};
+
+use super::passes;
+use crate::engine::{Engine, Support};
+use crate::machine::{CONVERT, Stage, Write};
+use crate::{Error, Result, SqlError, SqlErrorKind, lock};
+
+const DUE_AFTER: Duration = Duration::from_secs(24 * 3_600);
+/// Holds since when all nodes have had pages, and when this node last saw that.
+const UPGRADED: &str = "upgraded-1";
+const NOTE_EVERY: Duration = Duration::from_secs(60);
+/// After a longer stop, the day begins anew, because the old release may have run meanwhile.
+const STOP_MAX: Duration = Duration::from_secs(600);
+/// The room for the log and the journals, beside that for the copy.
+const SPARE_BYTES_MAX: u64 = 1 << 30;
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
+// The questions between nodes. An empty answer means yes. Any other question is that of `POST /admin/convert`.
+const IS_READY: &[u8] = b"ready";
+const IS_DUE: &[u8] = b"due";
+
+pub(crate) struct Conversion {
+    pub(super) engine: Arc<Engine>,
+    /// The progress or the hindrance, if this node converts.
+    pub(super) news: Mutex<Option<String>>,
+    is_due: AtomicBool,
+}
+
+impl Conversion {
+    pub fn start(engine: &Arc<Engine>) -> Result<Arc<Self>, MessageError> {
+        let (news, is_due) = Default::default();
+        let conversion = Arc::new(Conversion { engine: Arc::clone(engine), news, is_due });
+        let _runtime = engine.attached.runtime().enter();
+        let asked = Arc::clone(&conversion);
+        engine.machine.cluster().answer(&conversion.topic(), move |_, question| {
+            let asked = Arc::clone(&asked);
+            async move { asked.answer(&question).await }
+        })?;
+        engine.spawn(Arc::clone(&conversion).run());
+        Ok(conversion)
+    }
+
+    /// Begins the conversion, unless it has begun. Returns whether it is done.
+    pub async fn ask(&self) -> Result<bool> {
+        self.engine.machine.latest().await?;
+        if self.engine.local.stage() < Stage::Converting {
+            self.begin(IS_READY).await?;
+        }
+        Ok(self.engine.local.stage() == Stage::Pages)
+    }
+
+    async fn run(self: Arc<Self>) {
+        let mut stages = self.engine.local.stage.subscribe();
+        let mut day = None;
+        let mut last_refusal = None;
+        loop {
+            match self.engine.local.stage() {
+                Stage::Closed | Stage::Blank => {}
+                Stage::Statements => {
+                    let is_due = self.count_day(&mut day);
+                    self.is_due.store(is_due, Ordering::Relaxed);
+                    if is_due
+                        && self.engine.machine.cluster().is_leader()
+                        && let Err(error) = self.begin(IS_DUE).await
+                        && last_refusal.replace(error.clone()).as_ref() != Some(&error)
+                    {
+                        tracing::warn!(database = self.engine.machine.name(), "{error}");
+                    }
+                }
+                Stage::Converting => passes::take_turn(&self).await,
+                Stage::Pages => return drop(fs::remove_file(self.engine.local.main_file().with_file_name(UPGRADED))),
+            }
+            let _ = timeout(LOOK_EVERY, stages.changed()).await;
+        }
+    }
+
+    /// Returns whether the day is over. `day` is the content of [`UPGRADED`]. If that file is lost, it begins anew.
+    fn count_day(&self, day: &mut Option<[WallTime; 2]>) -> bool {
+        let path = self.engine.local.main_file().with_file_name(UPGRADED);
+        let now = self.engine.machine.now();
+        match self.engine.support(CONVERT) {
+            Support::Everywhere => {}
+            Support::Unattached(_) => return false,
+            Support::OlderBuilds(_) => {
+                *day = None;
+                let _ = fs::remove_file(path);
+                return false;
+            }
+        }
+        let stored = || {
+            let [since, seen] = serde_json::from_slice::<[u64; 2]>(&fs::read(&path).ok()?).ok()?.map(WallTime);
+            (since <= seen && seen <= now && now <= seen + STOP_MAX).then_some(since)
+        };
+        let [since, seen] = day.get_or_insert_with(|| [stored().unwrap_or(now), WallTime(0)]);
+        if now >= *seen + NOTE_EVERY {
+            *seen = now;
+            let _ = fs::write(path, format!("[{}, {}]\n", since.0, now.0));
+        }
+        now >= *since + DUE_AFTER
+    }
+
+    async fn begin(&self, question: &'static [u8]) -> Result<()> {
+        let machine = &self.engine.machine;
+        let refusal = |reason: String| {
+            Error::from(SqlError::new(SqlErrorKind::NotAllowed, format!("the conversion cannot begin: {reason}")))
+        };
+        if let Support::OlderBuilds(nodes) | Support::Unattached(nodes) = self.engine.support(CONVERT) {
+            return Err(refusal(format!("deploy this build on {} first", nodes.join(", "))));
+        }
+        let own = machine.cluster().status().machines.into_iter().find(|it| it.name == machine.name());
+        let nodes = own.ok_or_else(|| Error::Unavailable("it is starting".to_owned()))?.nodes;
+        for node in nodes.into_iter().filter(|node| node.version.is_some()) {
+            match machine.cluster().request(node.id, &self.topic(), question, ANSWER_WITHIN).await {
+                Ok(objection) if objection.is_empty() => {}
+                Ok(objection) => return Err(refusal(format!("{} {}", node.name, String::from_utf8_lossy(&objection)))),
+                Err(_) => return Err(refusal(format!("{} does not answer: start it, or remove it", node.name))),
+            }
+        }
+        machine.submit(Write::Convert).await??;
+        tracing::info!(database = machine.name(), "the conversion to pages has begun");
+        Ok(())
+    }
+
+    async fn answer(&self, question: &[u8]) -> String {
+        match question {
+            IS_DUE if !self.is_due.load(Ordering::Relaxed) => "has not seen all nodes upgraded for a day".to_owned(),
+            IS_DUE | IS_READY => self.objection().unwrap_or_default(),
+            _ => match self.ask().await {
+                Ok(true) => "done".to_owned(),
+                Ok(false) => format!("running: {}", lock(&self.news).as_deref().unwrap_or("a node sends its file")),
+                Err(Error::Sql(refusal)) => format!("refused: {refusal}"),
+                Err(error) => format!("unavailable: {error}"),
+            },
+        }
+    }
+
+    /// A conversion cannot be undone. It must neither fill a disk nor choose between replicas that differ.
+    fn objection(&self) -> Option<String> {
+        use ProblemKind::{ReplicasDiffer, SlowStatement, StateOnDisk};
+        let problems = self.engine.machine.cluster().status().problems;
+        if let Some(problem) =
+            problems.iter().find(|it| [ReplicasDiffer, SlowStatement, StateOnDisk].contains(&it.kind))
+        {
+            return Some(format!("has a problem: {problem}"));
+        }
+        let file = self.engine.local.main_file();
+        let bytes = file.metadata().ok()?.len();
+        let needed = (bytes + SPARE_BYTES_MAX.min(2 * bytes)).next_multiple_of(64 << 20);
+        let disk = rustix::fs::statvfs(&file).ok()?;
+        (disk.f_bavail.saturating_mul(disk.f_frsize) < needed)
+            .then(|| format!("needs {} MiB of free space for the copy", needed >> 20))
+    }
+
+    pub(super) fn topic(&self) -> String {
+        format!("slimcluster/convert/{}", self.engine.machine.name())
+    }
+
+    /// Begins the conversion, and waits for its end.
+    pub async fn finish(&self) -> Result<()> {
+        self.ask().await?;
+        while self.engine.local.stage() != Stage::Pages {
+            if self.engine.machine.cluster().is_stopped() {
+                return Err(Error::Unavailable("the node has stopped".to_owned()));
+            }
+            sleep(LOOK_EVERY / 20).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,170 @@
+//! Conversions on running nodes. A first command that is a statement gives a database the old engine.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use slimcluster::testing::TestCluster;
+use slimcluster::{Cluster, ClusterBuilder, ProblemKind, Raft, StateEvent};
+use slimcluster_pages::{Intent, Kind, PageError};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::machine::{Body, Note, Stage, Write};
+use crate::{Command, Database, SqlError, Statement, Transaction};
+
+/// Generous: only a hang exceeds it.
+const HANG: Duration = Duration::from_secs(120);
+const ROWS: i64 = 2_000;
+
+#[derive(Serialize, Deserialize)]
+enum Add {
+    Row,
+    /// Each node stores another value.
+    Difference,
+}
+
+#[derive(Serialize)]
+struct Added(i64, u64);
+impl StateEvent for Added {}
+
+impl Command for Add {
+    const NAME: &'static str = "add";
+    type Reply = ();
+
+    fn apply(self, tx: &mut Transaction<'_>) -> Result<(), SqlError> {
+        static RUNS: AtomicU64 = AtomicU64::new(0);
+        let value = if let Add::Difference = self { RUNS.fetch_add(1, SeqCst) } else { 0 };
+        let added = tx.execute("INSERT INTO t VALUES (random(), ?)", [value])?;
+        tx.emit(Added(added.last_insert_rowid, tx.index().0));
+        Ok(())
+    }
+}
+
+async fn old_cluster() -> TestCluster<Database> {
+    let settings = |_, node: ClusterBuilder| node.consensus(Raft::nodes(3).snapshot_after(256 << 10));
+    let attach = |node: Cluster| async move { Ok(Database::builder("old").command::<Add>().attach(&node).await?) };
+    let cluster = TestCluster::start_with(3, settings, attach).await.unwrap();
+    let create = Statement::new("CREATE TABLE t (a UNIQUE, b)", ()).unwrap();
+    cluster[0].machine.submit_within(HANG, Write::Sql(Body::Statements(vec![create]))).await.unwrap().unwrap();
+    let fill = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT ?)
+                INSERT INTO t SELECT random(), randomblob(3000) FROM c";
+    cluster[1].within(HANG).execute(fill, [ROWS]).await.unwrap();
+    assert_all_have(&cluster, Stage::Statements, ROWS).await;
+    cluster
+}
+
+async fn reach(db: &Database, stage: Stage) {
+    timeout(HANG, db.engine.local.stage.subscribe().wait_for(|it| *it >= stage)).await.unwrap().unwrap();
+}
+
+async fn assert_all_have(cluster: &TestCluster<Database>, stage: Stage, rows: i64) {
+    for db in cluster.iter() {
+        reach(db, stage).await;
+        let facts = db.query_one("SELECT count(*), (SELECT * FROM pragma_integrity_check) FROM t", ()).await;
+        assert_eq!((db.engine.local.stage(), facts), (stage, Ok((rows, "ok".to_owned()))));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_queries_streams_and_events_go_on_through_a_conversion() {
+    let cluster = old_cluster().await;
+    assert!(cluster[0].file().await.unwrap_err().to_string().contains("slimcluster convert old"));
+    let mut events = cluster[2].subscribe::<Added>().await.unwrap();
+    let (mut clients, is_done) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
+    for db in cluster.iter() {
+        let db = db.clone();
+        let is_done = Arc::clone(&is_done);
+        clients.spawn(async move {
+            let mut count = 0;
+            while !is_done.load(SeqCst) {
+                db.submit(Add::Row).await.unwrap();
+                count += 1;
+                let mut last = db.local().stream::<i64>("SELECT max(rowid) FROM t", ()).await.unwrap();
+                assert!(last.next().await.unwrap().unwrap() >= ROWS + count);
+            }
+            count
+        });
+    }
+    timeout(HANG, cluster[1].convert()).await.unwrap().unwrap();
+    cluster[0].submit(Add::Row).await.unwrap();
+    is_done.store(true, SeqCst);
+    let rows = ROWS + 1 + clients.join_all().await.iter().sum::<i64>();
+    assert_all_have(&cluster, Stage::Pages, rows).await;
+    let mut last_index = 0;
+    for expected in ROWS + 1..=rows {
+        let Added(rowid, index) = *events.next().await.unwrap();
+        assert!(rowid == expected && index > std::mem::replace(&mut last_index, index));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_conversion_outlasts_crashes_and_a_wiped_disk() {
+    let mut cluster = old_cluster().await;
+    cluster[0].conversion.ask().await.unwrap();
+    for round in 0..3 {
+        cluster[round].within(HANG).submit(Add::Row).await.unwrap();
+        if round == 1 {
+            cluster.wipe(2).await.unwrap();
+        }
+        for node in 0..3 {
+            cluster.crash(node).await.unwrap();
+        }
+        for node in 0..3 {
+            cluster.restart(node).await.unwrap();
+        }
+        cluster.ready().await.unwrap();
+    }
+    assert_all_have(&cluster, Stage::Pages, ROWS + 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_lacks_a_write_is_refused() {
+    let cluster = old_cluster().await;
+    let db = &cluster[0];
+    let turn = db.cluster().lock(db.conversion.topic()).acquire().await.unwrap();
+    let after = db.engine.read(HANG, |view| view.bookmark()).await.unwrap().index().0;
+    db.conversion.ask().await.unwrap();
+    db.submit(Add::Row).await.unwrap();
+    let (file, machine) = (db.engine.attached.open(), db.machine.clone());
+    file.begin(Intent::Write, HANG).unwrap();
+    let refused = file.commit(Kind::Import, 1, Note::Converted { after }.encode(), move |command| async move {
+        machine.submit_within(HANG, command.into()).await.unwrap().unwrap();
+        Ok(())
+    });
+    assert_eq!(refused, Err(PageError::Displaced));
+    assert_all_have(&cluster, Stage::Converting, ROWS + 1).await;
+    drop(turn);
+    assert_all_have(&cluster, Stage::Pages, ROWS + 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_converts_by_itself_after_a_day() {
+    let mut cluster = old_cluster().await;
+    cluster.advance(Duration::from_secs(23 * 3_600)).await.unwrap();
+    // Each node notes the new time after it has decided.
+    for db in cluster.iter() {
+        let path = db.engine.local.main_file().with_file_name("upgraded-1");
+        let noted = || serde_json::from_slice::<[u64; 2]>(&std::fs::read(&path).ok()?).ok();
+        while noted().is_none_or(|[_, seen]| seen + 3_600_000_000 < db.machine.now().0) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+    assert_all_have(&cluster, Stage::Statements, ROWS).await;
+    cluster.advance(Duration::from_secs(25 * 3_600)).await.unwrap();
+    assert_all_have(&cluster, Stage::Pages, ROWS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replicas_that_differ_are_reported_and_not_converted() {
+    let cluster = old_cluster().await;
+    cluster[0].submit(Add::Difference).await.unwrap();
+    let differs =
+        |status: &slimcluster::Status| status.problems.iter().any(|it| it.kind == ProblemKind::ReplicasDiffer);
+    for node in cluster.nodes() {
+        timeout(HANG, node.watch_status().wait_for(differs)).await.unwrap();
+    }
+    let refusal = cluster[0].convert().await.unwrap_err().to_string();
+    assert!(refusal.contains("\"old\" differs") && refusal.contains("no other node"), "{refusal}");
+}

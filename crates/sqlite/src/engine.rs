@@ -1,0 +1,290 @@
+//! One database in one process. It takes each call to the pages, or to the statements until the conversion.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use slimcluster::disk::{DiskError, OnDisk};
+use slimcluster::{Cluster, ReadError, Refused, ReplicateError, SubmitError};
+use slimcluster_pages::Command;
+use slimcluster_vfs::direct::Attached;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use crate::build::Build;
+use crate::machine::{Body, Done, Local, Machine, PAGES, SQL, Stage, Write};
+use crate::readers::{Pending, Pool, Quick, Source, View};
+use crate::sql::{Fault, ffi};
+use crate::writer::{Queue, Task, Terms};
+use crate::{Error, Result, lock};
+
+pub(crate) const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
+/// The nodes of a new cluster announce their builds one after the other. A node may also never attach the database.
+const ANNOUNCED_WITHIN: Duration = Duration::from_secs(2);
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+pub(crate) struct Engine {
+    /// Does not keep the node running.
+    pub machine: OnDisk<Machine>,
+    pub local: Arc<Local>,
+    pub attached: Attached,
+    pub writes: Arc<Queue>,
+    pub quick: Quick,
+    pool: Pool,
+    started: Instant,
+}
+
+/// Whether the builds of all nodes have a kind of command.
+pub(crate) enum Support {
+    Everywhere,
+    /// These nodes have the database, but not the command.
+    OlderBuilds(Vec<String>),
+    /// These nodes have not attached the database.
+    Unattached(Vec<String>),
+}
+
+impl Engine {
+    /// Also returns a handle that keeps the node running.
+    pub async fn attach(cluster: &Cluster, name: String, build: Build) -> Result<(Arc<Self>, OnDisk<Machine>)> {
+        // This works only before the first use of SQLite.
+        ffi::count_memory();
+        let local = Arc::new(Local::new(build));
+        let machine = |pages, has_found| Machine::new(Arc::clone(&local), pages, has_found);
+        let (attached, owner) = Attached::new(cluster, &name, machine).await.map_err(|error| match error {
+            slimcluster_vfs::Error::Attach(error) => error,
+            error => ReplicateError::OnDisk { name, reason: error.to_string() },
+        })?;
+        let source = Source::Pages(attached.clone(), Arc::clone(&local));
+        let pool = Pool::default();
+        pool.open(source.clone());
+        let writes = Queue::new(owner.unowned(), Arc::clone(&local), attached.clone());
+        let engine = Arc::new(Engine {
+            machine: owner.unowned(),
+            local,
+            attached,
+            writes,
+            quick: Quick::new(source),
+            pool,
+            started: Instant::now(),
+        });
+        engine.attached.runtime().spawn(Arc::clone(&engine).run());
+        Ok((engine, owner))
+    }
+
+    async fn run(self: Arc<Self>) {
+        tokio::select! {
+            () = self.writes.watch() => {}
+            () = self.machine.cluster().stopped() => {}
+        }
+        self.writes.close();
+        self.pool.retire();
+        self.pool.end_queries();
+    }
+
+    /// Runs a task until the node has stopped.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let cluster = self.machine.cluster().clone();
+        self.attached.runtime().spawn(async move {
+            tokio::select! {
+                () = task => {}
+                () = cluster.stopped() => {}
+            }
+        });
+    }
+
+    /// This sends no command. A refused one would count as a problem, and could end the way back.
+    pub fn support(&self, variant: &str) -> Support {
+        let mut lacking = self.machine.nodes_without(variant);
+        if lacking.is_empty() {
+            return Support::Everywhere;
+        }
+        // Every build that can run statements has this variant, and every build of `slimcluster-vfs` the other one.
+        let [without_sql, without_pages] = [SQL, PAGES].map(|it| self.machine.nodes_without(it));
+        let is_attached = |node: &String| !without_sql.contains(node) || !without_pages.contains(node);
+        // A node may have announced its build between these looks.
+        let still_lacking = self.machine.nodes_without(variant);
+        if still_lacking.iter().any(|node| is_attached(node) && lacking.contains(node)) {
+            lacking.retain(is_attached);
+            return Support::OlderBuilds(lacking);
+        }
+        Support::Unattached(lacking)
+    }
+
+    /// Whether every node of the log has announced the database.
+    fn is_announced_by_all(&self) -> bool {
+        let machines = self.machine.cluster().status().machines;
+        let own = machines.iter().find(|machine| machine.name == self.machine.name());
+        own.is_some_and(|own| own.nodes.iter().all(|node| node.version.is_some()))
+    }
+}
+
+/// Writes.
+impl Engine {
+    pub async fn write(&self, body: Body, terms: &Terms) -> Result<Done> {
+        // The box keeps this rare path out of every caller's future.
+        if self.local.stage() != Stage::Pages
+            && let Some(done) = Box::pin(self.write_as_statement(&body, terms)).await?
+        {
+            return Ok(done);
+        }
+        if !terms.patience.is_zero() {
+            let began = Instant::now();
+            while !self.writes.has_room() && began.elapsed() < terms.patience {
+                sleep(LOOK_EVERY).await;
+            }
+        }
+        self.writes.call(Task::Write(body), terms).await
+    }
+
+    /// Returns `None` if the database has pages.
+    async fn write_as_statement(&self, body: &Body, terms: &Terms) -> Result<Option<Done>> {
+        while self.local.is_paused() {
+            sleep(LOOK_EVERY).await;
+        }
+        if self.has_pages(terms.patience).await? {
+            return Ok(None);
+        }
+        let fenced = terms.hold.as_ref().map(|hold| self.machine.fenced(hold));
+        match fenced.as_ref().unwrap_or(&self.machine).submit_within(terms.patience, Write::Sql(body.clone())).await {
+            Ok(Ok(Done::OtherEngine)) => Ok(None),
+            Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) if self.local.stage() == Stage::Pages => {
+                Ok(None)
+            }
+            reply => Ok(Some(reply??)),
+        }
+    }
+
+    /// A blank database gets pages now, unless a node has an older build.
+    pub async fn has_pages(&self, patience: Duration) -> Result<bool> {
+        let began = Instant::now();
+        self.opened().await;
+        while self.local.stage() <= Stage::Blank {
+            let may_wait = || began.elapsed() < patience.max(self.machine.request_timeout());
+            match self.begin_on_pages().await {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(Refused::NoLeader { .. } | Refused::Overloaded | Refused::Unreadable { .. }) if may_wait() => {
+                    sleep(LOOK_EVERY).await;
+                }
+                Err(refused) => return Err(SubmitError::from(refused).into()),
+            }
+        }
+        Ok(self.local.stage() == Stage::Pages)
+    }
+
+    /// Returns false if a node has an older build. The command changes no row, so every error is a refusal.
+    async fn begin_on_pages(&self) -> Result<bool, Refused> {
+        self.machine.latest().await.map_err(|error| match error {
+            ReadError::NoLeader { reason } => Refused::NoLeader { reason },
+            ReadError::Failed { reason } => Refused::Failed { reason },
+            ReadError::ShuttingDown => Refused::ShuttingDown,
+            _ => Refused::Overloaded,
+        })?;
+        let began = Instant::now();
+        while self.local.stage() == Stage::Blank && !self.is_announced_by_all() && began.elapsed() < ANNOUNCED_WITHIN {
+            sleep(LOOK_EVERY).await;
+        }
+        match self.support(PAGES) {
+            _ if self.local.stage() > Stage::Blank => Ok(true),
+            Support::OlderBuilds(_) => Ok(false),
+            Support::Unattached(nodes) => Err(Refused::Unreadable { nodes }),
+            Support::Everywhere => match self.machine.submit(Command::nothing().into()).await {
+                Ok(_) => Ok(true),
+                Err(SubmitError::NotCommitted(refused)) => Err(refused),
+                Err(_) => Err(Refused::NoLeader { reason: "no majority has answered".to_owned() }),
+            },
+        }
+    }
+}
+
+/// Queries.
+impl Engine {
+    /// Waits until this node has everything that a query must see.
+    pub async fn catch_up(&self, is_local: bool) -> Result<()> {
+        if !is_local {
+            Box::pin(self.machine.latest()).await?;
+        } else if !self.local.is_current() || self.machine.cluster().is_stopped() {
+            Box::pin(self.catch_up_locally()).await?;
+        }
+        self.local.set_current(true);
+        Ok(())
+    }
+
+    async fn catch_up_locally(&self) -> Result<(), ReadError> {
+        self.opened().await;
+        let is_enough = self.local.is_current() && !self.machine.cluster().is_stopped();
+        if is_enough { Ok(()) } else { self.machine.local().await.map(drop) }
+    }
+
+    /// Gives a starting node the time to open its files. They may be damaged.
+    async fn opened(&self) {
+        while self.local.stage() == Stage::Closed && self.started.elapsed() < self.machine.request_timeout() {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    fn pool(&self) -> &Pool {
+        if self.local.stage() == Stage::Pages { &self.pool } else { &self.local.old_pool }
+    }
+
+    /// Whether the files can be read, as far as this process knows.
+    pub fn is_open(&self) -> bool {
+        self.pool().is_open() && (self.local.stage() != Stage::Pages || self.attached.pages().trouble().is_none())
+    }
+
+    /// Runs a job on the pool. It runs again if the database has just changed to pages.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        time_max: Duration,
+        job: impl Fn(&View<'_>) -> Result<T, Fault> + Send + Sync + 'static,
+    ) -> Result<T> {
+        let job = Arc::new(job);
+        loop {
+            let (stage, job) = (self.local.stage(), Arc::clone(&job));
+            match self.pool().run(self.machine.now(), time_max, move |view| job(view)).await {
+                Err(Fault::Node(_)) if Box::pin(self.has_changed_to_pages(stage)).await => {}
+                result => return result.map_err(|fault| self.error_of(fault)),
+            }
+        }
+    }
+
+    /// Like [`Engine::read`], for a job that may keep its thread for long. Returns once the job has its view.
+    pub async fn begin_long_read<T: Send + 'static>(
+        &self,
+        time_max: Duration,
+        job: impl FnOnce(&View<'_>) -> Result<T, Fault> + Send + 'static,
+    ) -> Result<Pending<T>> {
+        let job = Arc::new(Mutex::new(Some((job, self.pool.admit_long_job()?))));
+        loop {
+            let (stage, job) = (self.local.stage(), Arc::clone(&job));
+            let (begun, has_begun) = oneshot::channel();
+            let pending = self.pool().run(self.machine.now(), time_max, move |view| {
+                view.bookmark()?;
+                let (job, _permit) = lock(&job).take().ok_or_else(|| Fault::passing("the query has run before"))?;
+                // The send fails if the caller has gone.
+                let _ = begun.send(());
+                job(view)
+            });
+            if has_begun.await.is_ok() || !self.has_changed_to_pages(stage).await {
+                return Ok(pending);
+            }
+        }
+    }
+
+    async fn has_changed_to_pages(&self, before: Stage) -> bool {
+        // A blank database closes one engine before it opens the other.
+        if before == Stage::Blank && !self.pool().is_open() {
+            let _ = self.machine.latest().await;
+        }
+        before != Stage::Pages && self.local.stage() == Stage::Pages
+    }
+
+    /// The node hears of damage here, and begins its repair. The store of pages reports its own.
+    pub fn error_of(&self, fault: Fault) -> Error {
+        if let Fault::Node(DiskError::Damaged(reason)) = &fault
+            && self.local.stage() != Stage::Pages
+        {
+            self.machine.report_damage(reason);
+        }
+        fault.into()
+    }
+}

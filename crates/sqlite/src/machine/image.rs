@@ -1,0 +1,56 @@
+//! The image of a database in the middle of its conversion. The other stages have the image of their engine.
+//!
+//! ```text
+//! the old file | the image of the pages | the size of the old file: u64 | MAGIC
+//! ```
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::Path;
+use std::sync::Arc;
+
+use slimcluster::disk::{DiskError, Image};
+use slimcluster_pages::{CONVERTED_FILE, File as _, MAIN_FILE, StdFile};
+
+use super::folder::at;
+
+const MAGIC: [u8; 8] = *b"SLIMBOTH";
+const TAIL_BYTES: u64 = 16;
+
+/// The old file, and the pages.
+pub(super) struct Both(pub [Arc<dyn Image>; 2]);
+
+impl Image for Both {
+    fn bytes(&self) -> u64 {
+        self.0.iter().map(|part| part.bytes()).sum::<u64>() + TAIL_BYTES
+    }
+
+    fn read(&self, mut offset: u64, mut buffer: &mut [u8]) -> Result<(), DiskError> {
+        for part in &self.0 {
+            let length = part.bytes().saturating_sub(offset).min(buffer.len() as u64) as usize;
+            if let Some(within) = buffer.split_off_mut(..length).filter(|_| length > 0) {
+                part.read(offset, within)?;
+            }
+            offset = offset.saturating_sub(part.bytes());
+        }
+        let tail = [self.0[0].bytes().to_le_bytes(), MAGIC];
+        buffer.copy_from_slice(&tail.as_flattened()[offset as usize..][..buffer.len()]);
+        Ok(())
+    }
+}
+
+/// Writes the two parts of an image into the folder. Returns false for another kind of image.
+pub(super) fn split(path: &Path, folder: &Path) -> Result<bool, DiskError> {
+    let image = StdFile::open(path)?;
+    let end = image.bytes()?.saturating_sub(TAIL_BYTES);
+    let mut tail = [[0; 8]; 2];
+    image.read(end, tail.as_flattened_mut())?;
+    let [old_bytes, MAGIC] = tail else { return Ok(false) };
+    let mut parts = at(path, File::open(path))?.take(end);
+    for (name, bytes) in [(MAIN_FILE, u64::from_le_bytes(old_bytes)), (CONVERTED_FILE, end)] {
+        let path = folder.join(name);
+        let mut file = at(&path, File::create(&path))?;
+        at(&path, io::copy(&mut parts.by_ref().take(bytes), &mut file).and_then(|_| file.sync_all()))?;
+    }
+    Ok(true)
+}

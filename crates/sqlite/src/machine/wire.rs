@@ -1,0 +1,170 @@
+//! The commands in the log, and their replies. Logs keep commands for long, so only additive changes are allowed.
+
+use std::fmt;
+
+use bytes::Bytes;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use slimcluster::{Codec as _, MessagePack};
+use slimcluster_pages::Command;
+
+use crate::events::Events;
+use crate::{Executed, Statement, Value};
+
+/// A command. It is encoded like a variant, so the cluster refuses it until all nodes have announced its name.
+#[derive(Debug)]
+pub(crate) enum Write {
+    /// A write for the engine of statements. Its name is [`Body::variant`].
+    Sql(Body),
+    /// Equal to the command of `slimcluster-vfs`, so that a program can add `Database` in a deployment.
+    Pages(Command),
+    /// Begins the conversion to pages.
+    Convert,
+}
+
+/// The note of a commit of pages, as MessagePack.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Note {
+    Events(Vec<Events>),
+    /// Pages of the old database. They are refused after the conversion.
+    Copy,
+    /// The same, near the end. The nodes should hold their writes back for a moment.
+    Pause,
+    /// The pages equal the old database after this entry. The commit is refused if a write has followed.
+    Converted {
+        after: u64,
+    },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Body {
+    Statements(Vec<Statement>),
+    /// `bytes` is the command as MessagePack.
+    Typed {
+        name: String,
+        version: u32,
+        bytes: Bytes,
+    },
+    Migrate {
+        number: u64,
+        sql: String,
+    },
+    BeginImport,
+    /// `import` is the index of the command that has begun it.
+    Import {
+        import: u64,
+        step: ImportStep,
+    },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum ImportStep {
+    Create {
+        name: String,
+        sql: String,
+    },
+    /// The first rows of a table replace those that SQLite has put there.
+    Rows {
+        table: String,
+        columns: Vec<String>,
+        rows: Vec<Vec<Value>>,
+        is_first: bool,
+    },
+    End,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Done {
+    Statements(Vec<Executed>),
+    Typed(Bytes),
+    ImportBegun(u64),
+    Nothing,
+    /// The database has the other engine. Nothing has changed.
+    OtherEngine,
+}
+
+pub(crate) const PAGES: &str = slimcluster_pages::VARIANT;
+pub(crate) const CONVERT: &str = "\u{1}convert";
+pub(crate) const SQL: &str = "sql";
+pub(super) const IMPORT: &str = "import";
+
+pub(super) fn variant_of_command(name: &str, version: u32) -> String {
+    // A backslash would hide the variant from the cluster.
+    format!("command {version} {}", name.replace('\\', "/"))
+}
+
+pub(crate) fn variant_of_migration(number: u64) -> String {
+    format!("migration {number}")
+}
+
+impl Body {
+    fn variant(&self) -> String {
+        match self {
+            Body::Statements(_) => SQL.to_owned(),
+            Body::Typed { name, version, .. } => variant_of_command(name, *version),
+            Body::Migrate { number, .. } => variant_of_migration(*number),
+            Body::BeginImport | Body::Import { .. } => IMPORT.to_owned(),
+        }
+    }
+
+    /// Whether the command may take long and grow the file by much. It then gets a batch of its own.
+    pub fn is_large(&self) -> bool {
+        !matches!(self, Body::Statements(_) | Body::Typed { .. })
+    }
+}
+
+impl Note {
+    pub fn encode(&self) -> Vec<u8> {
+        MessagePack.encode(self).unwrap_or_default().into()
+    }
+}
+
+impl From<Command> for Write {
+    fn from(command: Command) -> Self {
+        Write::Pages(command)
+    }
+}
+
+impl Serialize for Write {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Write::Sql(body) => serializer.collect_map([(body.variant(), body)]),
+            Write::Pages(command) => serializer.collect_map([(PAGES, command)]),
+            Write::Convert => serializer.collect_map([(CONVERT, ())]),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Write {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(ByName)
+    }
+}
+
+struct ByName;
+
+impl<'de> de::Visitor<'de> for ByName {
+    type Value = Write;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a command of a database")
+    }
+
+    fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<Write, A::Error> {
+        match map.next_key()? {
+            Some(PAGES) => map.next_value().map(Write::Pages),
+            Some(CONVERT) => map.next_value().map(|()| Write::Convert),
+            Some(_) => map.next_value().map(Write::Sql),
+            None => Err(de::Error::custom("the command is empty")),
+        }
+    }
+}
+
+impl fmt::Display for ImportStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ImportStep::Create { name, .. } => write!(f, "the definition of {name:?}"),
+            ImportStep::Rows { table, .. } => write!(f, "the rows of {table:?}"),
+            ImportStep::End => f.write_str("the end of the import"),
+        }
+    }
+}

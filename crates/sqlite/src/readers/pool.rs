@@ -1,0 +1,224 @@
+//! The threads that run queries. Each has a connection of its own, and ends when it has no work.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use slimcluster::WallTime;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+use super::reader::{Reader, Source, View};
+use crate::lock;
+use crate::sql::Fault;
+use crate::sql::limits::{Caller, STACK_BYTES};
+
+/// Streams and backups may take half of the threads.
+const THREADS_MAX: usize = 16;
+const LONG_JOBS_MAX: usize = THREADS_MAX / 2;
+const WAITING_MAX: usize = 16_384;
+const IDLE_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub(crate) struct Pool(Arc<Shared>);
+
+struct Shared {
+    queue: Mutex<Queue>,
+    has_jobs: Condvar,
+    long_jobs: Arc<Semaphore>,
+    /// `None` while the database is closed. The number counts how often it was opened.
+    source: Mutex<(u64, Option<Source>)>,
+    /// Each query holds this lock, so that the files are not replaced under it.
+    running: RwLock<()>,
+    /// A query ends when this changes.
+    evictions: Arc<AtomicU64>,
+}
+
+#[derive(Default)]
+struct Queue {
+    jobs: VecDeque<Job>,
+    threads: usize,
+    /// The threads that sleep, and those of them that were told to wake up.
+    idle: usize,
+    woken: usize,
+}
+
+type Job = Box<dyn FnOnce(Result<&mut Reader, Fault>) + Send>;
+
+/// The result of a job. Dropping it ends the job.
+pub(crate) struct Pending<T> {
+    result: oneshot::Receiver<Result<T, Fault>>,
+    interest: Arc<Interest>,
+}
+
+struct Interest {
+    is_dropped: AtomicBool,
+    evictions: Arc<AtomicU64>,
+    evictions_before: u64,
+}
+
+impl Caller for Interest {
+    fn has_gone(&self) -> bool {
+        self.is_dropped.load(Ordering::Relaxed) || self.evictions.load(Ordering::Relaxed) != self.evictions_before
+    }
+}
+
+impl<T> Future for Pending<T> {
+    type Output = Result<T, Fault>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.result)
+            .poll(cx)
+            .map(|result| result.unwrap_or_else(|_| Err(Fault::passing("the query has panicked"))))
+    }
+}
+
+impl<T> Drop for Pending<T> {
+    fn drop(&mut self) {
+        self.interest.is_dropped.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Default for Pool {
+    fn default() -> Self {
+        let (queue, has_jobs, source, running, evictions) = Default::default();
+        let long_jobs = Arc::new(Semaphore::new(LONG_JOBS_MAX));
+        Pool(Arc::new(Shared { queue, has_jobs, long_jobs, source, running, evictions }))
+    }
+}
+
+/// The calls of the owner of the files.
+impl Pool {
+    pub fn open(&self, new: Source) {
+        let mut source = lock(&self.0.source);
+        *source = (source.0 + 1, Some(new));
+    }
+
+    /// Refuses new queries. The running ones go on.
+    pub fn retire(&self) {
+        lock(&self.0.source).1 = None;
+    }
+
+    /// Ends all queries, and waits for that.
+    pub fn close(&self) {
+        self.retire();
+        self.end_queries();
+        drop(self.0.running.write());
+    }
+
+    pub fn end_queries(&self) {
+        self.0.evictions.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+impl Pool {
+    pub fn is_open(&self) -> bool {
+        lock(&self.0.source).1.is_some()
+    }
+
+    /// All reads of the job see one state. `now` is the time of its SQL.
+    pub fn run<T: Send + 'static>(
+        &self,
+        now: WallTime,
+        time_max: Duration,
+        job: impl FnOnce(&View<'_>) -> Result<T, Fault> + Send + 'static,
+    ) -> Pending<T> {
+        let (answer, result) = oneshot::channel();
+        let evictions = Arc::clone(&self.0.evictions);
+        let evictions_before = evictions.load(Ordering::SeqCst);
+        let interest = Arc::new(Interest { is_dropped: AtomicBool::new(false), evictions, evictions_before });
+        let caller = Arc::clone(&interest);
+        self.push(Box::new(move |reader| {
+            if !answer.is_closed() {
+                // The send fails if the caller no longer waits.
+                let _ = answer.send(reader.and_then(|reader| reader.read(now, time_max, Some(caller), job)));
+            }
+        }));
+        Pending { result, interest }
+    }
+
+    /// A job that may keep its thread for long must hold the result.
+    pub fn admit_long_job(&self) -> Result<OwnedSemaphorePermit, Fault> {
+        let permit = Arc::clone(&self.0.long_jobs).try_acquire_owned();
+        permit.map_err(|_| Fault::passing("eight streams and backups are open: finish or drop one"))
+    }
+
+    fn push(&self, job: Job) {
+        let mut queue = self.0.queue();
+        if queue.jobs.len() >= WAITING_MAX {
+            drop(queue);
+            return job(Err(Fault::passing("too many queries are waiting")));
+        }
+        queue.jobs.push_back(job);
+        self.0.call_thread(queue);
+    }
+}
+
+impl Shared {
+    /// Makes sure that one thread is on its way to the queue. That thread calls the next one if jobs are left. So no
+    /// job waits behind a slow one, and a burst of quick jobs costs few wake-ups.
+    fn call_thread(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue>) {
+        if queue.woken > 0 || queue.jobs.is_empty() {
+            return;
+        }
+        if queue.idle > 0 {
+            queue.woken = 1;
+            drop(queue);
+            self.has_jobs.notify_one();
+        } else if queue.threads < THREADS_MAX {
+            let shared = Arc::clone(self);
+            match std::thread::Builder::new()
+                .name("sqlite-query".to_owned())
+                .stack_size(STACK_BYTES)
+                .spawn(move || shared.work())
+            {
+                Ok(_) => (queue.threads, queue.idle, queue.woken) = (queue.threads + 1, 1, 1),
+                Err(_) if queue.threads > 0 => {}
+                Err(_) => queue.jobs.drain(..).for_each(|job| job(Err(Fault::passing("no thread can be started")))),
+            }
+        }
+    }
+
+    fn work(self: Arc<Self>) {
+        let mut reader: Option<(u64, Reader)> = None;
+        // A new thread begins as one that was woken.
+        let (mut queue, mut has_timed_out) = (self.queue(), false);
+        loop {
+            (queue.idle, queue.woken) = (queue.idle - 1, 0);
+            if has_timed_out && queue.jobs.is_empty() {
+                queue.threads -= 1;
+                return;
+            }
+            while let Some(job) = queue.jobs.pop_front() {
+                self.call_thread(queue);
+                self.run(&mut reader, job);
+                queue = self.queue();
+            }
+            queue.idle += 1;
+            let waited = self.has_jobs.wait_timeout(queue, IDLE_MAX).unwrap_or_else(PoisonError::into_inner);
+            (queue, has_timed_out) = (waited.0, waited.1.timed_out());
+        }
+    }
+
+    fn run(&self, reader: &mut Option<(u64, Reader)>, job: Job) {
+        let _running = self.running.read();
+        let last = reader.take();
+        let Some((opened, mut next)) = self.reader_after(last) else {
+            return job(Err(Fault::passing("its file is closed or being replaced")));
+        };
+        // A job may call code of the user. After a panic, its connection is given up.
+        *reader = catch_unwind(AssertUnwindSafe(|| job(Ok(&mut next)))).ok().map(|()| (opened, next));
+    }
+
+    fn reader_after(&self, last: Option<(u64, Reader)>) -> Option<(u64, Reader)> {
+        let (opened, Some(source)) = &*lock(&self.source) else { return None };
+        Some(last.filter(|(then, _)| then == opened).unwrap_or_else(|| (*opened, Reader::new(source))))
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        lock(&self.queue)
+    }
+}

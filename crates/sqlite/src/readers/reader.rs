@@ -1,0 +1,144 @@
+//! A connection that only reads.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::{Connection, OpenFlags};
+use slimcluster::WallTime;
+use slimcluster::disk::Bookmark;
+use slimcluster_pages::Intent;
+use slimcluster_vfs::direct::Attached;
+
+use crate::machine::Local;
+use crate::sql::connection::{PagedFile, equip};
+use crate::sql::limits::{self, Caller, Limits};
+use crate::sql::results::{self, Limit};
+use crate::sql::versions::{self, Checked as _};
+use crate::sql::{Fault, text};
+use crate::{Rows, SqlError, SqlErrorKind, Value, statements};
+
+#[derive(Clone)]
+pub(crate) enum Source {
+    Pages(Attached, Arc<Local>),
+    /// The file of the engine of statements.
+    File(PathBuf),
+}
+
+pub(super) struct Reader {
+    connection: Option<Connection>,
+    storage: Storage,
+}
+
+enum Storage {
+    Pages(PagedFile),
+    File(PathBuf),
+}
+
+/// The database at one moment.
+pub(crate) struct View<'a> {
+    pub connection: &'a Connection,
+    storage: &'a Storage,
+}
+
+impl Reader {
+    pub fn new(source: &Source) -> Self {
+        let storage = match source {
+            Source::Pages(attached, local) => Storage::Pages(PagedFile::new(attached.open(), local.main_file())),
+            Source::File(path) => Storage::File(path.clone()),
+        };
+        Reader { connection: None, storage }
+    }
+
+    pub fn read<T>(
+        &mut self,
+        now: WallTime,
+        time_max: Duration,
+        caller: Option<Arc<dyn Caller>>,
+        job: impl FnOnce(&View<'_>) -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
+        let _entered = self.storage.pages().map(|pages| pages.file.enter(now));
+        let result = self.begin().and_then(|connection| {
+            let _limits = Limits::set(time_max, caller);
+            job(&View { connection: self.connection.insert(connection), storage: &self.storage })
+        });
+        self.storage.pages().inspect(|pages| pages.file.end());
+        self.connection.take_if(|it| !it.is_autocommit() && it.execute_batch("COMMIT").is_err());
+        // Some functions of SQLite hide the errors of files.
+        Fault::of_files().map_or(result, Err)
+    }
+
+    fn begin(&mut self) -> Result<Connection, Fault> {
+        statements::begin_query();
+        Fault::of_files();
+        let access = OpenFlags::SQLITE_OPEN_READ_ONLY;
+        #[allow(unused_mut, reason = "the hooks need it from rusqlite 0.41 on")]
+        let mut connection = match (&mut self.storage, self.connection.take()) {
+            (Storage::Pages(pages), last) => {
+                match (pages.begin(Intent::Read, Duration::ZERO).map_err(Fault::passing)?, last) {
+                    (true, Some(last)) => return Ok(last),
+                    _ => pages.connect(access)?,
+                }
+            }
+            (Storage::File(_), Some(last)) => return Ok(last),
+            (Storage::File(path), None) => equip(statements::connect(path, access)?)?,
+        };
+        connection.authorizer(Some(authorize)).checked()?;
+        Ok(connection)
+    }
+}
+
+impl Storage {
+    fn pages(&self) -> Option<&PagedFile> {
+        if let Storage::Pages(pages) = self { Some(pages) } else { None }
+    }
+}
+
+impl View<'_> {
+    /// A job with several reads must call this first.
+    pub fn bookmark(&self) -> Result<Bookmark, Fault> {
+        if let Some(pages) = self.storage.pages() {
+            return pages.file.with(|it| it.bookmark()).map_err(Fault::passing);
+        }
+        self.connection.execute_batch("BEGIN")?;
+        statements::bookmark(self.connection).map_err(Fault::Node)
+    }
+
+    pub fn query(&self, sql: &str, params: &[Value], limit: Limit<'_>) -> Result<Rows, Fault> {
+        check_text(sql)?;
+        let result = versions::prepare_one(self.connection, sql).and_then(|mut statement| {
+            if !statement.readonly() && statement.is_explain() == 0 {
+                return Err(not_allowed("a query cannot write: execute this statement").into());
+            }
+            results::bind(&mut statement, params)?;
+            results::collect(&mut statement, limit)
+        });
+        result.map_err(|failure| limits::behind(&failure).unwrap_or_else(|| failure.into_fault(None)))
+    }
+}
+
+/// The connection cannot write, but it serves other queries later.
+fn authorize(context: AuthContext<'_>) -> Authorization {
+    match context.action {
+        AuthAction::Pragma { pragma_name, pragma_value } if !text::only_reads(pragma_name, pragma_value) => {
+            Authorization::Deny
+        }
+        _ => Authorization::Allow,
+    }
+}
+
+fn check_text(sql: &str) -> Result<(), SqlError> {
+    let word = text::first_word(sql);
+    if text::is_any_of(word, &["begin", "commit", "end", "rollback", "savepoint", "release"]) {
+        Err(not_allowed(text::TRANSACTIONS))
+    } else if text::is_any_of(word, &["attach", "detach"]) {
+        Err(not_allowed(text::OTHER_FILES))
+    } else {
+        text::check_characters(sql)
+    }
+}
+
+fn not_allowed(reason: &str) -> SqlError {
+    SqlError::new(SqlErrorKind::NotAllowed, reason)
+}

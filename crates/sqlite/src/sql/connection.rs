@@ -1,0 +1,71 @@
+//! Opens and sets up connections.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rusqlite::config::DbConfig;
+use rusqlite::limits::Limit;
+use rusqlite::{Connection, OpenFlags};
+use slimcluster_pages::{Intent, PageError};
+use slimcluster_vfs::direct::{DirectFile, VFS};
+
+use super::versions::Checked as _;
+use super::{functions, limits};
+
+/// SQLite asks after this many steps whether to go on. A step with a large value may take a millisecond.
+const STEPS_PER_LOOK: u16 = 200;
+/// The time and the stack of `LIKE` and `GLOB` grow with their pattern.
+const PATTERN_BYTES_MAX: i32 = 2_000;
+const STATEMENTS_CACHED: usize = 128;
+/// The page size, the reserved bytes and the text encoding in the header of a database.
+const LAYOUT: [usize; 4] = [16, 17, 20, 59];
+
+/// The settings of all connections. They also decide what the writes in old logs do, so they must not change.
+pub(crate) fn open(path: &Path, access: OpenFlags, vfs: &str, value_bytes_max: i32) -> rusqlite::Result<Connection> {
+    let flags = access | OpenFlags::SQLITE_OPEN_NO_MUTEX | OpenFlags::SQLITE_OPEN_PRIVATE_CACHE;
+    let connection = Connection::open_with_flags_and_vfs(path, flags, vfs)?;
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+    connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, value_bytes_max).checked()?;
+    connection.set_limit(Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, PATTERN_BYTES_MAX).checked()?;
+    // Otherwise a misspelt "column" would be a text.
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
+    connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
+    Ok(connection)
+}
+
+/// Adds the functions and the limits.
+#[allow(unused_mut, reason = "the hooks need it from rusqlite 0.41 on")]
+pub(crate) fn equip(mut connection: Connection) -> rusqlite::Result<Connection> {
+    functions::add(&connection)?;
+    connection.progress_handler(STEPS_PER_LOOK.into(), Some(|| limits::check().is_err())).checked()?;
+    Ok(connection)
+}
+
+/// The pages of a database, for one connection at a time.
+pub(crate) struct PagedFile {
+    pub file: DirectFile,
+    /// SQLite only shows this path.
+    path: PathBuf,
+    layout: [u8; LAYOUT.len()],
+}
+
+impl PagedFile {
+    pub fn new(file: DirectFile, path: PathBuf) -> Self {
+        PagedFile { file, path, layout: Default::default() }
+    }
+
+    /// Returns whether the last connection still fits the file. An import may have brought another layout.
+    pub fn begin(&mut self, intent: Intent, wait: Duration) -> Result<bool, PageError> {
+        if self.file.begin(intent, wait)? {
+            return Ok(true);
+        }
+        let mut header = [0; 100];
+        self.file.with(|it| it.read(0, &mut header))?;
+        Ok(std::mem::replace(&mut self.layout, LAYOUT.map(|at| header[at])) == self.layout)
+    }
+
+    /// The file must be entered.
+    pub fn connect(&self, access: OpenFlags) -> rusqlite::Result<Connection> {
+        equip(open(&self.path, access, &VFS.to_string_lossy(), limits::VALUE_BYTES_MAX)?)
+    }
+}

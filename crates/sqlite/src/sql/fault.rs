@@ -1,0 +1,153 @@
+//! Tells an error of the SQL, which is a reply, from an error of this node, which must never become one.
+
+use std::cell::RefCell;
+
+use rusqlite::{Error, ErrorCode, ffi};
+use slimcluster::disk::DiskError;
+use slimcluster_vfs::Cause;
+
+use super::versions;
+use crate::{SqlError, SqlErrorKind};
+
+thread_local! {
+    static TROUBLE: RefCell<Option<DiskError>> = const { RefCell::new(None) };
+}
+
+/// The first failure of a file on this thread since the last call.
+pub(crate) fn take_trouble() -> Option<DiskError> {
+    TROUBLE.take()
+}
+
+pub(crate) fn note(error: DiskError) {
+    // The access fails only while the thread ends, when no statement runs any more.
+    let _ = TROUBLE.try_with(|trouble| trouble.replace_with(|first| first.take().or(Some(error))));
+}
+
+#[derive(Debug)]
+pub(crate) enum Fault {
+    Sql(SqlError),
+    Node(DiskError),
+}
+
+impl Fault {
+    /// The failure of a file since the last look. SQLite may report it as another error, or not at all.
+    pub fn of_files() -> Option<Self> {
+        let of_pages = slimcluster_vfs::Failure::take_from_thread().map(|failure| match failure.cause() {
+            Cause::TooLarge => SqlError::new(SqlErrorKind::Limit, failure.to_string()).into(),
+            _ => Fault::passing(failure),
+        });
+        take_trouble().map(Fault::Node).or(of_pages)
+    }
+
+    /// A failure of this node that needs no repair by this crate.
+    pub fn passing(reason: impl ToString) -> Self {
+        Fault::Node(DiskError::Full(reason.to_string()))
+    }
+}
+
+/// For a statement of this crate that no SQL of a user can spoil.
+pub(crate) fn node_error(error: Error) -> DiskError {
+    let is_malformed = error.sqlite_error_code() == Some(ErrorCode::DatabaseCorrupt);
+    match Fault::from(error) {
+        Fault::Node(error) => error,
+        Fault::Sql(_) if is_malformed => DiskError::Damaged("the file of the database is malformed".to_owned()),
+        Fault::Sql(error) => DiskError::Failed(format!("the database cannot be used: {error}")),
+    }
+}
+
+impl From<Fault> for crate::Error {
+    fn from(fault: Fault) -> Self {
+        match fault {
+            Fault::Sql(error) => crate::Error::Sql(error),
+            Fault::Node(error) => crate::Error::Unavailable(error.to_string()),
+        }
+    }
+}
+
+impl From<SqlError> for Fault {
+    fn from(error: SqlError) -> Self {
+        Fault::Sql(error)
+    }
+}
+
+impl From<Error> for Fault {
+    fn from(error: Error) -> Self {
+        if let Some(fault) = Fault::of_files() {
+            return fault;
+        }
+        let (code, message) = match error {
+            Error::SqliteFailure(code, message) => (code, message.unwrap_or_else(|| code.to_string())),
+            // This error would repeat the whole SQL.
+            Error::SqlInputError { error, msg, offset, .. } => (error, format!("{msg}, at byte {offset}")),
+            Error::MultipleStatement => {
+                return SqlError::invalid("the SQL has several statements: send each by itself").into();
+            }
+            other => return SqlError::invalid(other.to_string()).into(),
+        };
+        let of_sqlite = format!("SQLite says: {message}");
+        let kind = match (code.code, versions::number(code.extended_code)) {
+            (_, ffi::SQLITE_CONSTRAINT_UNIQUE | ffi::SQLITE_CONSTRAINT_PRIMARYKEY | ffi::SQLITE_CONSTRAINT_ROWID) => {
+                SqlErrorKind::Duplicate
+            }
+            (ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch, _) => SqlErrorKind::Constraint,
+            // A full disk is a failure of a file, so this is a limit.
+            (ErrorCode::TooBig | ErrorCode::DiskFull, _) => SqlErrorKind::Limit,
+            (ErrorCode::AuthorizationForStatementDenied, _) => SqlErrorKind::NotAllowed,
+            // The pages have passed their checksums, so SQL has done this, on every node. It can make an index differ
+            // from its table, for example by a new column with the name of a word in the index's condition.
+            (ErrorCode::DatabaseCorrupt, _) => {
+                return SqlError::invalid(format!("{message}: an index does not fit its table; rebuild it")).into();
+            }
+            (ErrorCode::NotADatabase, _) => return Fault::Node(DiskError::Damaged(of_sqlite)),
+            (ErrorCode::DatabaseBusy | ErrorCode::CannotOpen, _) | (_, ffi::SQLITE_IOERR_SHMSIZE) => {
+                return Fault::Node(DiskError::Full(of_sqlite));
+            }
+            (
+                ErrorCode::SystemIoFailure
+                | ErrorCode::OutOfMemory
+                | ErrorCode::ReadOnly
+                | ErrorCode::PermissionDenied
+                | ErrorCode::FileLockingProtocolFailed
+                | ErrorCode::NoLargeFileSupport,
+                _,
+            ) => return Fault::Node(DiskError::Failed(of_sqlite)),
+            _ => SqlErrorKind::Invalid,
+        };
+        Fault::Sql(SqlError::new(kind, message))
+    }
+}
+
+/// Why a statement has no result.
+pub(crate) enum Failure {
+    Sqlite(Error),
+    Other(Fault),
+}
+
+impl Failure {
+    pub(crate) fn code(&self) -> Option<ErrorCode> {
+        if let Failure::Sqlite(error) = self { error.sqlite_error_code() } else { None }
+    }
+
+    /// `refusal` is the reason that the authorizer or a function has noted.
+    pub(crate) fn into_fault(self, refusal: Option<String>) -> Fault {
+        match (self, refusal) {
+            (Failure::Other(fault), _) => fault,
+            (Failure::Sqlite(error), refusal) => match (Fault::from(error), refusal) {
+                (Fault::Sql(_), Some(reason)) => Fault::Sql(SqlError::new(SqlErrorKind::NotAllowed, reason)),
+                (fault, _) => fault,
+            },
+        }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Failure::Sqlite(error)
+    }
+}
+
+impl From<SqlError> for Failure {
+    fn from(error: SqlError) -> Self {
+        Failure::Other(Fault::Sql(error))
+    }
+}

@@ -1,0 +1,99 @@
+//! Ends the SQL of one call at its limit of time or memory, or when it is no longer wanted.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rusqlite::ErrorCode;
+
+use super::{Failure, Fault, ffi};
+use crate::{SqlError, SqlErrorKind};
+
+/// The size of one value, and of one stored row.
+pub(crate) const VALUE_BYTES_MAX: i32 = 64 << 20;
+/// SQLite needs several copies of a large value.
+const MEMORY_BYTES_MAX: i64 = 512 << 20;
+/// SQLite compiles nested SQL recursively, without a limit. Only the used part of a stack takes memory.
+pub(crate) const STACK_BYTES: usize = 256 << 20;
+
+thread_local! {
+    static RUNNING: RefCell<Option<Running>> = const { RefCell::new(None) };
+}
+
+/// The one who waits for a result.
+pub(crate) trait Caller {
+    fn has_gone(&self) -> bool;
+}
+
+struct Running {
+    began: Instant,
+    time_max: Duration,
+    caller: Option<Arc<dyn Caller>>,
+    /// The memory of the whole process at the beginning, if that of this thread cannot be counted.
+    memory_before: Option<i64>,
+}
+
+/// The limits hold on this thread until this value is dropped. A typed command may run a query within its own limits.
+pub(crate) struct Limits {
+    outer: Option<Running>,
+    outer_room: Option<i64>,
+}
+
+impl Limits {
+    pub fn set(time_max: Duration, caller: Option<Arc<dyn Caller>>) -> Self {
+        let memory_before = (!ffi::count_memory()).then(ffi::memory_used);
+        let running = Running { began: Instant::now(), time_max, caller, memory_before };
+        Limits { outer: RUNNING.replace(Some(running)), outer_room: ffi::set_room(Some(MEMORY_BYTES_MAX)) }
+    }
+}
+
+impl Drop for Limits {
+    fn drop(&mut self) {
+        RUNNING.set(self.outer.take());
+        ffi::set_room(self.outer_room);
+    }
+}
+
+/// A stream or a backup has made progress, or waits for its caller.
+pub(crate) fn renew() -> Result<(), Fault> {
+    RUNNING.with_borrow_mut(|running| {
+        if let Some(running) = running {
+            running.began = Instant::now();
+            running.memory_before = running.memory_before.map(|_| ffi::memory_used());
+        }
+    });
+    check()
+}
+
+pub(crate) fn check() -> Result<(), Fault> {
+    RUNNING.with_borrow(|running| match running {
+        Some(Running { caller: Some(caller), .. }) if caller.has_gone() => {
+            Err(Fault::passing("the SQL was ended, because it held up writes, a transfer, or the stop of this node"))
+        }
+        Some(Running { began, time_max, .. }) if began.elapsed() > *time_max => Err(too_slow(*time_max).into()),
+        Some(Running { memory_before: Some(before), .. }) if ffi::memory_used() - before > MEMORY_BYTES_MAX => {
+            Err(too_much_memory().into())
+        }
+        _ => Ok(()),
+    })
+}
+
+/// The limit behind a failure, if there is one.
+pub(crate) fn behind(failure: &Failure) -> Option<Fault> {
+    match failure.code()? {
+        // The memory is free again by now.
+        ErrorCode::OperationInterrupted => Some(check().err().unwrap_or_else(|| too_much_memory().into())),
+        ErrorCode::OutOfMemory => Some(too_much_memory().into()),
+        _ => None,
+    }
+}
+
+pub(crate) fn too_slow(time_max: Duration) -> SqlError {
+    let remedy = "add an index, do the work in parts, or give it more time with Database::within";
+    SqlError::new(SqlErrorKind::Limit, format!("the SQL takes more than {time_max:?}: {remedy}"))
+}
+
+fn too_much_memory() -> SqlError {
+    let message = format!("the SQL takes more than {} MiB of memory: do the work in parts", MEMORY_BYTES_MAX >> 20);
+    SqlError::new(SqlErrorKind::Limit, message)
+}

@@ -1,0 +1,15 @@
+//! The work with SQLite that queries and writes have in common.
+//!
+//! Reading order: `connection`, `limits`, `results`, `fault`, `text`, `functions`, `versions`, `ffi`.
+
+pub(crate) mod connection;
+pub(crate) mod fault;
+#[allow(unsafe_code, reason = "rusqlite does not offer these calls")]
+pub(crate) mod ffi;
+mod functions;
+pub(crate) mod limits;
+pub(crate) mod results;
+pub(crate) mod text;
+pub(crate) mod versions;
+
+pub(crate) use fault::{Failure, Fault};

@@ -1,0 +1,135 @@
+//! The effect of each kind of command.
+
+use slimcluster::disk::{Digest, DiskError};
+use slimcluster::{ApplyContext, Index};
+
+use super::work::{Broken, Work};
+use crate::build::Build;
+use crate::command::Backend;
+use crate::machine::{Body, Done, ImportStep};
+use crate::sql::text::{OWN_PREFIX, check_migration, hash_of_migration, quoted};
+use crate::{Executed, SqlError, Statement, Transaction, Value};
+
+pub(crate) const IMPORT_RUNS: &str = "an import is not complete: wait for it, or import a file again";
+
+/// Applies a command within its savepoint, and ends the savepoint.
+pub(super) fn command(
+    mut work: Work<'_>,
+    cx: &ApplyContext,
+    build: &Build,
+    body: Body,
+    digest: &mut Digest,
+) -> Result<Result<Done, SqlError>, Broken> {
+    let mut events = Vec::new();
+    let import = work.import();
+    let reply = match body {
+        Body::BeginImport => begin_import(&mut work, import.is_some(), cx.index().0),
+        Body::Import { import: own, step } if import == Some(own) => import_step(&mut work, step),
+        Body::Import { .. } => Err(SqlError::invalid("another import has taken the place of this one")),
+        _ if import.is_some() => Err(SqlError::invalid(IMPORT_RUNS)),
+        Body::Statements(statements) => execute(&mut work, &statements),
+        Body::Migrate { number, sql } => migrate(&mut work, number, &sql),
+        Body::Typed { name, version, bytes } => {
+            let mut backend = AtEntry { work: &mut work, index: cx.index() };
+            let mut tx = Transaction::new(&mut backend, version, cx.wall_time());
+            let handler = build.commands.get(name.as_str()).filter(|handler| version <= handler.version);
+            let unknown = || format!("this build does not have version {version} of it");
+            let applied = handler.ok_or_else(unknown).and_then(|handler| (handler.apply)(&bytes, &mut tx));
+            events = tx.events;
+            let unreadable = |reason| {
+                let index = cx.index();
+                DiskError::Failed(format!(
+                    "the command {name:?} of entry {index} cannot be read: {reason}; deploy a build that has it"
+                ))
+            };
+            applied.map_err(|reason| Broken::Node(unreadable(reason)))?.map(Done::Typed)
+        }
+    };
+    let reply = work.end(reply, digest)?;
+    if reply.is_ok() {
+        events.into_iter().for_each(|event| event.emit(cx));
+    }
+    Ok(reply)
+}
+
+struct AtEntry<'a, 'b> {
+    work: &'a mut Work<'b>,
+    index: Index,
+}
+
+impl Backend for AtEntry<'_, '_> {
+    fn execute(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
+        self.work.execute(sql, params)
+    }
+
+    fn index(&self) -> Index {
+        self.index
+    }
+}
+
+fn execute(work: &mut Work<'_>, statements: &[Statement]) -> Result<Done, SqlError> {
+    let run = |(at, Statement { sql, params }): (usize, &Statement)| {
+        let result = work.execute(sql, params).and_then(|executed| work.keep(executed));
+        result.map_err(
+            |error| if statements.len() > 1 { error.within(format_args!("statement {}", at + 1)) } else { error },
+        )
+    };
+    statements.iter().enumerate().map(run).collect::<Result<_, _>>().map(Done::Statements)
+}
+
+fn migrate(work: &mut Work<'_>, number: u64, sql: &str) -> Result<Done, SqlError> {
+    let number = Value::Integer(number.cast_signed());
+    let next = "SELECT number, hash FROM _slimcluster_migrations WHERE number >= ? ORDER BY number LIMIT 1";
+    match work.own(next, std::slice::from_ref(&number))?.optional::<(i64, String)>()? {
+        Some((found, hash)) if Value::Integer(found) == number => check_migration(sql, &hash)?,
+        Some((later, _)) => {
+            return Err(SqlError::invalid(format!("migration {later} has run: give it a higher number")));
+        }
+        None => {
+            work.script(sql)?;
+            let hash = Value::Text(hash_of_migration(sql));
+            work.own("INSERT INTO _slimcluster_migrations VALUES (?, ?, CURRENT_TIMESTAMP)", &[number, hash])?;
+        }
+    }
+    Ok(Done::Nothing)
+}
+
+/// Drops everything but the tables of this crate. Only the rows of an unfinished import may be lost.
+fn begin_import(work: &mut Work<'_>, is_unfinished: bool, index: u64) -> Result<Done, SqlError> {
+    work.allow_import()?;
+    let objects = "SELECT name, type FROM pragma_table_list WHERE schema = 'main' AND type <> 'shadow' ORDER BY name";
+    let mut objects: Vec<(String, String)> = work.own(objects, &[])?.decode()?;
+    objects.retain(|(name, _)| !name.starts_with(OWN_PREFIX) && !name.starts_with("sqlite_"));
+    for (name, _) in objects.iter().filter(|(_, kind)| kind != "view" && !is_unfinished) {
+        if !work.own(&format!("SELECT 1 FROM {} LIMIT 1", quoted(name)), &[])?.rows.is_empty() {
+            return Err(SqlError::invalid(format!("the table {name:?} has rows: import into a database without any")));
+        }
+    }
+    for (name, kind) in objects {
+        work.own(&format!("DROP {} {}", if kind == "view" { "VIEW" } else { "TABLE" }, quoted(&name)), &[])?;
+    }
+    work.own("UPDATE _slimcluster_state SET import = ?", &[Value::Integer(index.cast_signed())])?;
+    Ok(Done::ImportBegun(index))
+}
+
+fn import_step(work: &mut Work<'_>, step: ImportStep) -> Result<Done, SqlError> {
+    work.allow_import()?;
+    match step {
+        ImportStep::Create { sql, .. } => drop(work.execute(&sql, &[])?),
+        ImportStep::Rows { table, columns, rows, is_first } => {
+            let names = columns.iter().map(|column| quoted(column)).collect::<Vec<_>>().join(", ");
+            let (table, marks) = (quoted(&table), vec!["?"; columns.len()].join(", "));
+            // An empty table may not exist: SQLite creates `sqlite_sequence` only when it needs it.
+            if is_first && !rows.is_empty() {
+                work.own(&format!("DELETE FROM {table}"), &[])?;
+            }
+            let insert = format!("INSERT INTO {table} ({names}) VALUES ({marks})");
+            rows.iter().try_for_each(|row| work.own(&insert, row).map(drop))?;
+        }
+        ImportStep::End => {
+            work.check_keys()?;
+            work.own("UPDATE _slimcluster_state SET import = NULL", &[])?;
+        }
+    }
+    Ok(Done::Nothing)
+}

@@ -1,0 +1,65 @@
+//! Notes which rows a command changes, for the digest that the nodes compare.
+//!
+//! The digest has the rows themselves, and neither SQL nor replies. So two builds may word a command differently.
+
+use rusqlite::Connection;
+use rusqlite::hooks::Action;
+use slimcluster::disk::Digest;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::rules::OWN_MARK;
+use crate::Value;
+use crate::sql::results::hash;
+use crate::sql::text::quoted;
+
+/// The contents of this many rows of a command are read again. The other rows count only with their rowids.
+const ROWS_READ_MAX: usize = 256;
+
+/// The changes of one command.
+#[derive(Default)]
+pub(super) struct Changes {
+    /// How many rows SQLite has reported.
+    pub(super) count: u64,
+    pub(super) has_largest_rowid: bool,
+    /// A sum of hashes, so that the order of the changes does not count.
+    sum: u64,
+    written: Vec<(String, i64)>,
+}
+
+impl Changes {
+    pub(super) fn on_row(&mut self, action: Action, table: &str, rowid: i64) {
+        self.count += 1;
+        self.add(xxh3_64_with_seed(table.as_bytes(), rowid.cast_unsigned()) ^ action as u64);
+        if action != Action::SQLITE_DELETE {
+            self.has_largest_rowid |= rowid == i64::MAX;
+            self.written.extend((self.written.len() < ROWS_READ_MAX).then(|| (table.to_owned(), rowid)));
+        }
+    }
+
+    /// SQLite does not report the rows of a table without rowids. The parameters of the statement stand for them.
+    pub(super) fn on_unreported(&mut self, rows: u64, params: &[Value]) {
+        self.add(rows);
+        params.iter().for_each(|param| self.add(hash(0, param.borrowed())));
+    }
+
+    /// The command may have dropped a table again. Its rows then count without contents, on every node.
+    pub(super) fn add_to(mut self, digest: &mut Digest, connection: &Connection) {
+        let written = std::mem::take(&mut self.written);
+        for rows in written.chunk_by(|one, other| one.0 == other.0) {
+            let sql = [OWN_MARK, "SELECT * FROM ", &quoted(&rows[0].0), " WHERE _rowid_ = ?"].concat();
+            let Ok(mut query) = connection.prepare_cached(&sql) else { continue };
+            for (_, rowid) in rows {
+                let contents = |row: &rusqlite::Row<'_>| {
+                    let values = (0..row.as_ref().column_count()).map(|at| row.get_ref_unwrap(at));
+                    Ok(values.fold(rowid.cast_unsigned(), hash))
+                };
+                self.add(query.query_row([rowid], contents).unwrap_or(0));
+            }
+        }
+        digest.add(&self.sum.to_le_bytes());
+    }
+
+    fn add(&mut self, hash: u64) {
+        self.sum = self.sum.wrapping_add(hash);
+    }
+}

@@ -1,0 +1,212 @@
+//! The two files of the database: checkpoints, syncs, the image for other nodes, and the search for damage.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use slimcluster::disk::{Bookmark, DiskError, Image, disk_error};
+
+use super::vfs::{self, PAGE_BYTES};
+use super::writer::Writer;
+use crate::readers::Pool;
+use crate::sql::fault::node_error;
+
+pub(crate) const WAL: &str = "database.sqlite-wal";
+pub(crate) const SHARED_MEMORY: &str = "database.sqlite-shm";
+
+const PAGE: u64 = PAGE_BYTES as u64;
+/// A checkpoint follows after this many pages: 8 MiB. It syncs twice, and commands wait meanwhile.
+const CHECKPOINT_AFTER_PAGES: u64 = 2_048;
+/// The WAL may grow to this size, or to that of the database. Then long queries and the image end.
+const WAL_BYTES_MAX: u64 = 1 << 30;
+/// Long queries end if they have prevented an image for this time.
+const IMAGE_WITHIN: Duration = Duration::from_secs(10);
+/// Each call verifies this much of the file, and the next pass begins after this pause.
+const VERIFIED_BYTES: u64 = 4 << 20;
+const PASS_EVERY: Duration = Duration::from_secs(600);
+/// SQLite never writes the page at this offset.
+const LOCK_PAGE_OFFSET: u64 = 1 << 30;
+
+pub(super) struct Files {
+    main: Arc<MainFile>,
+    pool: Pool,
+    image: Weak<Frozen>,
+    /// The pages in the WAL at the last checkpoint.
+    checkpointed_at: u64,
+    /// The first and the last failure to make an image, since the last success.
+    hindered: Option<(Instant, Instant)>,
+    verified: u64,
+    next_pass: Instant,
+}
+
+struct MainFile {
+    file: File,
+    path: PathBuf,
+}
+
+/// The main file while no checkpoint changes it.
+struct Frozen {
+    main: Arc<MainFile>,
+    bytes: u64,
+    has_ended: AtomicBool,
+}
+
+impl Files {
+    pub(super) fn open(path: &Path, pool: Pool) -> Result<Self, DiskError> {
+        let file = File::open(path).map_err(|error| disk_error(path, &error))?;
+        let (main, next_pass) = (Arc::new(MainFile { file, path: path.to_owned() }), Instant::now());
+        Ok(Files { main, pool, image: Weak::new(), checkpointed_at: 0, hindered: None, verified: 0, next_pass })
+    }
+
+    /// SQLite ends a WAL at its first damaged frame. If a checkpoint had copied the later frames, the earlier ones
+    /// would hide only some of their pages. `shown` is the bookmark that SQLite reads.
+    pub(super) fn check_wal(&self, shown: Bookmark) -> Result<(), DiskError> {
+        // Page 2 has the one row with the bookmark, and a checkpoint writes it first.
+        // In the header of that row, 60 stands for a blob of 24 bytes.
+        let stored = self.main.pages(PAGE, PAGE).ok().and_then(|page| {
+            let cell = page.get(usize::from(u16::from_be_bytes([page[8], page[9]]))..)?;
+            let [_size, _rowid, 3, 60, _import, row @ ..] = cell else { return None };
+            Bookmark::from_bytes(row.get(..24)?).ok()
+        });
+        if stored.is_some_and(|stored| stored.index() > shown.index()) {
+            return Err(DiskError::Damaged(format!("the WAL of {} ends too early", self.main.path.display())));
+        }
+        Ok(())
+    }
+
+    /// A checkpoint syncs the main file before SQLite reuses the WAL. So only the WAL and the names are left.
+    pub(super) fn sync(&self) -> Result<(), DiskError> {
+        let wal = self.main.path.with_file_name(WAL);
+        sync(&wal)?;
+        wal.parent().map_or(Ok(()), sync)
+    }
+
+    /// Moves the pages of the WAL into the main file, if it is time for that.
+    pub(super) fn limit_wal(&mut self, writer: &Writer) -> Result<(), DiskError> {
+        let pages = writer.wal_pages();
+        if pages < self.checkpointed_at {
+            self.checkpointed_at = 0;
+        }
+        if pages < self.checkpointed_at + CHECKPOINT_AFTER_PAGES {
+            return Ok(());
+        }
+        if pages * PAGE > WAL_BYTES_MAX.max(self.main.bytes()?) {
+            self.end_image();
+            self.pool.end_queries();
+        }
+        // SQLite reuses the WAL only while no query reads it. After some checkpoints in vain, it waits for the queries.
+        let mode = if pages >= 3 * CHECKPOINT_AFTER_PAGES { "RESTART" } else { "PASSIVE" };
+        self.checkpoint(writer, mode).map(drop)
+    }
+
+    /// Returns whether the main file now has the whole state.
+    fn checkpoint(&mut self, writer: &Writer, mode: &str) -> Result<bool, DiskError> {
+        self.checkpointed_at = writer.wal_pages();
+        if self.has_image() {
+            return Ok(false);
+        }
+        let is_whole =
+            |row: &rusqlite::Row<'_>| Ok(row.get::<_, i64>(1)? >= 0 && row.get::<_, i64>(1)? == row.get::<_, i64>(2)?);
+        writer.connection.query_row(&format!("PRAGMA wal_checkpoint({mode})"), [], is_whole).map_err(node_error)
+    }
+
+    pub(super) fn export(&mut self, writer: &Writer) -> Result<Option<Arc<dyn Image>>, DiskError> {
+        self.end_image();
+        if !self.checkpoint(writer, "FULL")? {
+            let now = Instant::now();
+            let since = self.hindered.filter(|(_, last)| now - *last < IMAGE_WITHIN).map_or(now, |(first, _)| first);
+            self.hindered = Some((since, now));
+            if now - since >= IMAGE_WITHIN {
+                self.pool.end_queries();
+            }
+            return Ok(None);
+        }
+        let bytes = writer.number("PRAGMA page_count")? * PAGE;
+        let image = Arc::new(Frozen { main: Arc::clone(&self.main), bytes, has_ended: AtomicBool::new(false) });
+        (self.image, self.hindered) = (Arc::downgrade(&image), None);
+        Ok(Some(image))
+    }
+
+    pub(super) fn has_image(&self) -> bool {
+        self.image.strong_count() > 0
+    }
+
+    /// Empties the WAL. Another program would delete it, because it does not know our checksums.
+    pub(super) fn close(&mut self, writer: &Writer) -> Result<(), DiskError> {
+        self.end_image();
+        let held = || DiskError::Full("another program reads it".to_owned());
+        self.checkpoint(writer, "TRUNCATE")?.then_some(()).ok_or_else(held)
+    }
+
+    fn end_image(&mut self) {
+        if let Some(image) = std::mem::take(&mut self.image).upgrade() {
+            image.has_ended.store(true, Ordering::SeqCst);
+        }
+    }
+
+    /// Finds damage in pages that no query reads, while the other nodes still have them.
+    pub(super) fn verify_some(&mut self, writer: &Writer) -> Result<(), DiskError> {
+        // An interrupted checkpoint may have left torn pages, which the WAL covers.
+        if Instant::now() < self.next_pass || !self.checkpoint(writer, "PASSIVE")? {
+            return Ok(());
+        }
+        let bytes = writer.number("PRAGMA page_count")? * PAGE;
+        let length = bytes.saturating_sub(self.verified).min(VERIFIED_BYTES);
+        self.main.pages(self.verified, length)?;
+        self.verified += length;
+        if self.verified >= bytes {
+            (self.verified, self.next_pass) = (0, Instant::now() + PASS_EVERY);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Files {
+    fn drop(&mut self) {
+        self.end_image();
+    }
+}
+
+impl MainFile {
+    fn bytes(&self) -> Result<u64, DiskError> {
+        Ok(self.file.metadata().map_err(|error| disk_error(&self.path, &error))?.len())
+    }
+
+    /// Reads whole pages, and verifies them.
+    fn pages(&self, offset: u64, length: u64) -> Result<Vec<u8>, DiskError> {
+        let (mut bytes, path) = (vec![0; length as usize], self.path.display());
+        let read = self.file.read_exact_at(&mut bytes, offset);
+        read.map_err(|error| DiskError::Damaged(format!("{path} cannot be read at offset {offset}: {error}")))?;
+        let mut pages = (offset..).step_by(PAGE_BYTES).zip(bytes.chunks(PAGE_BYTES));
+        match pages.find(|(offset, page)| *offset != LOCK_PAGE_OFFSET && !vfs::is_sound(*offset, page)) {
+            Some((offset, _)) => Err(DiskError::Damaged(format!("the page at offset {offset} of {path} is damaged"))),
+            None => Ok(bytes),
+        }
+    }
+}
+
+impl Image for Frozen {
+    fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        let skipped = offset % PAGE;
+        let pages = self.main.pages(offset - skipped, (skipped + buffer.len() as u64).next_multiple_of(PAGE));
+        // This comes after the read, because a checkpoint may have begun meanwhile.
+        if self.has_ended.load(Ordering::SeqCst) {
+            return Err(DiskError::Full("the image has ended, because too much has changed since".to_owned()));
+        }
+        buffer.copy_from_slice(&pages?[skipped as usize..][..buffer.len()]);
+        Ok(())
+    }
+}
+
+pub(crate) fn sync(path: &Path) -> Result<(), DiskError> {
+    let file = File::open(path).map_err(|error| disk_error(path, &error))?;
+    // After a failed sync, a second one may succeed without the data.
+    file.sync_all().map_err(|error| DiskError::Failed(format!("{} cannot be synced: {error}", path.display())))
+}

@@ -1,0 +1,44 @@
+//! The engine of release 164c04a1, whose log carries statements. It replays old entries, and serves a database until
+//! its conversion. **No change here may alter what a write does:** old and new nodes would then get different rows.
+//!
+//! Every node runs the same SQL, so nothing else may decide what the SQL does:
+//!
+//! | Source of a difference | Remedy |
+//! |---|---|
+//! | the clock, random numbers | both come from the log (`vfs`, `functions`) |
+//! | the time zone, the version, the connection's history | the functions fail or are replaced (`vfs`, `functions`) |
+//! | settings, other files, transaction control | the SQL is refused (`rules`) |
+//! | the batch in which a command lies | a savepoint each, and a second try if SQLite undoes more (`batch`) |
+//! | the speed of a node | limits count steps and bytes, never time (`work`) |
+//! | a plan that depends on earlier statements | a new connection after each change of the schema (`writer`) |
+//! | the disk of one node | its errors are never replies (`fault`), and each page has a checksum (`vfs`) |
+//!
+//! The file is in WAL mode without a sync for each commit: after a power loss, the log of the cluster brings the lost
+//! batches again. This crate makes all checkpoints itself. So the main file stands still while it serves as an image.
+//!
+//! Reading order: `replica`, `batch`, `apply`, `work`, `changes`, `writer`, `connection`, `rules`, `functions`,
+//! `leaks`, `files`, `vfs`, `import`.
+
+mod apply;
+mod batch;
+mod changes;
+mod connection;
+mod files;
+mod functions;
+mod import;
+mod leaks;
+mod replica;
+mod rules;
+#[allow(unsafe_code, reason = "rusqlite offers no layer between SQLite and its files")]
+mod vfs;
+mod work;
+mod writer;
+
+#[cfg(test)]
+mod tests;
+
+pub(crate) use apply::IMPORT_RUNS;
+pub(crate) use connection::{bookmark, connect};
+pub(crate) use files::{SHARED_MEMORY, WAL, sync};
+pub(crate) use replica::{Replica, Snapshot};
+pub(crate) use vfs::{CHECKSUM_BYTES, PAGE_BYTES, begin_query};

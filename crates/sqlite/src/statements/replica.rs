@@ -1,0 +1,85 @@
+//! The open database of this engine. `DiskStateMachine` has the promises of most methods.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use slimcluster::Index;
+use slimcluster::disk::{Batch, Bookmark, DiskError, Image};
+
+use super::files::Files;
+use super::writer::Writer;
+use super::{batch, vfs};
+use crate::machine::{Local, Machine};
+use crate::readers::Pool;
+
+/// The connection closes first. Closing another descriptor of its file would release its locks.
+pub(crate) struct Replica {
+    writer: Writer,
+    files: Files,
+    pub bookmark: Bookmark,
+}
+
+/// The database at one moment, for the conversion.
+pub(crate) struct Snapshot {
+    pub image: Arc<dyn Image>,
+    /// The last entry that this engine has applied.
+    pub index: Index,
+    /// The offsets of the pages that differ from the previous snapshot, if they are known.
+    pub changed: Option<BTreeSet<u64>>,
+}
+
+impl Replica {
+    pub fn open(path: &Path, pool: &Pool) -> Result<Self, DiskError> {
+        vfs::take_written(false);
+        let writer = Writer::open(path)?;
+        let replica = Replica { bookmark: writer.bookmark()?, files: Files::open(path, pool.clone())?, writer };
+        replica.files.check_wal(replica.bookmark)?;
+        Ok(replica)
+    }
+
+    pub fn apply(&mut self, local: &Local, batch: &mut Batch<'_, Machine>) -> Result<(), DiskError> {
+        // This comes first, because nothing may fail after the commit.
+        self.files.limit_wal(&self.writer)?;
+        batch::apply(&mut self.writer, local, batch).inspect_err(|error| {
+            if !matches!(error, DiskError::Failed(_)) {
+                local.set_running_entry(None);
+            }
+        })?;
+        local.set_running_entry(None);
+        self.bookmark = batch.bookmark();
+        Ok(())
+    }
+
+    pub fn sync(&self) -> Result<(), DiskError> {
+        self.files.sync()
+    }
+
+    pub fn export(&mut self) -> Result<Option<Arc<dyn Image>>, DiskError> {
+        self.files.export(&self.writer)
+    }
+
+    /// The inner error says what the conversion must wait for.
+    pub fn snapshot(&mut self) -> Result<Result<Snapshot, &'static str>, DiskError> {
+        self.writer.renew_if_stale()?;
+        if self.writer.import.is_some() {
+            return Ok(Err(super::IMPORT_RUNS));
+        }
+        if self.files.has_image() {
+            return Ok(Err("a backup or another node reads the database"));
+        }
+        let Some(image) = self.export()? else { return Ok(Err("a long query reads the database")) };
+        Ok(Ok(Snapshot { image, index: self.bookmark.index(), changed: vfs::take_written(true) }))
+    }
+
+    pub fn upkeep(&mut self) -> Result<(), DiskError> {
+        self.files.verify_some(&self.writer)
+    }
+
+    /// The orderly stop: the main file gets every row.
+    pub fn close(mut self) -> Result<(), DiskError> {
+        // A command may have panicked.
+        self.writer.roll_back();
+        self.files.close(&self.writer)
+    }
+}

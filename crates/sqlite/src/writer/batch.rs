@@ -1,0 +1,119 @@
+//! The thread that writes: it fills one batch after the other.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use slimcluster::disk::OnDisk;
+use slimcluster_pages::{Kind, PageError};
+use slimcluster_vfs::direct::DirectFile;
+
+use super::call::Call;
+use super::commit;
+use super::queue::{Worker, refused};
+use super::session::{Session, Spoiled};
+use crate::Result;
+use crate::events::{EVENTS_BYTES_MAX, Events};
+use crate::machine::{Done, Machine, Note};
+
+/// No further call begins after this time, because the first callers and the other nodes wait.
+const TIME_MAX: Duration = Duration::from_millis(10);
+/// A commit of more than 256 blocks needs several entries of the log.
+const BLOCKS_MAX: usize = 224;
+const NOTE_BYTES_MAX: usize = EVENTS_BYTES_MAX / 16;
+/// The thread looks after this time whether any call still waits.
+const LOCK_WAIT: Duration = Duration::from_secs(4);
+const PAUSE: Duration = Duration::from_millis(20);
+
+#[derive(Default)]
+struct Batch {
+    results: Vec<Result<Done>>,
+    events: Vec<Events>,
+    note_bytes: usize,
+    /// A command of the log has one fence. This is its encoding, and a handle that sends it.
+    fence: Option<(Option<Vec<u8>>, OnDisk<Machine>)>,
+}
+
+pub(super) fn run(worker: &Worker, file: DirectFile) {
+    let mut session = Session::new(file.clone(), Arc::clone(&worker.queue.local));
+    while worker.wait_for_calls() {
+        let is_sound = match session.begin(LOCK_WAIT) {
+            Ok(()) => run_batch(worker, &mut session, &file),
+            Err(error) => {
+                worker.put_back(Vec::new(), Some(error));
+                std::thread::sleep(PAUSE);
+                true
+            }
+        };
+        session.end(is_sound);
+    }
+}
+
+/// Returns whether the connection has seen only changes that are committed.
+fn run_batch(worker: &Worker, session: &mut Session, file: &DirectFile) -> bool {
+    let filled = fill(worker, session, file);
+    let Some(calls) = worker.seal() else { return false };
+    let Batch { results, events, fence, .. } = match filled {
+        Ok(_) if calls.is_empty() => return true,
+        Ok(batch) => batch,
+        Err(Spoiled(error)) => {
+            calls.last().inspect(|culprit| culprit.answer(Err(error)));
+            worker.put_back(calls, None);
+            return false;
+        }
+    };
+    let note = if events.is_empty() { Vec::new() } else { Note::Events(events).encode() };
+    let machine = fence.map_or_else(|| worker.queue.machine.clone(), |(_, fenced)| fenced);
+    let sent = calls.clone();
+    match file.commit(Kind::Hidden, calls.len(), note, |command| commit::submit(machine, command, sent)) {
+        Ok(()) => {
+            worker.on_committed();
+            calls.iter().zip(results).for_each(|(call, result)| call.answer(result));
+            return true;
+        }
+        Err(PageError::Unknown(_)) => commit::give_up(&worker.queue.machine, &calls),
+        Err(error) => worker.put_back(calls, Some(error)),
+    }
+    false
+}
+
+fn fill(worker: &Worker, session: &mut Session, file: &DirectFile) -> Result<Batch, Spoiled> {
+    let machine = &worker.queue.machine;
+    let began = Instant::now();
+    let mut batch = Batch::default();
+    while let Some(call) = worker.take(|call| batch.fits(machine, call)) {
+        let result = match batch.add_fence(machine, &call) {
+            Ok(()) => session.run(&call, machine.now())?,
+            Err(lost) => Err(lost),
+        };
+        batch.results.push(result.map(|(done, events)| {
+            if let Some((events, bytes)) = events {
+                batch.events.push(events);
+                batch.note_bytes += bytes;
+            }
+            done
+        }));
+        let is_full = batch.note_bytes >= NOTE_BYTES_MAX || file.with(|it| it.written()) >= BLOCKS_MAX;
+        if call.is_large || is_full || began.elapsed() >= TIME_MAX {
+            break;
+        }
+    }
+    Ok(batch)
+}
+
+impl Batch {
+    fn fits(&self, machine: &OnDisk<Machine>, call: &Call) -> bool {
+        match (&call.hold, &self.fence) {
+            _ if call.is_large => self.results.is_empty(),
+            (Some(hold), Some((fence, _))) => machine.fenced(hold).fence().as_ref() == Ok(fence),
+            _ => true,
+        }
+    }
+
+    fn add_fence(&mut self, machine: &OnDisk<Machine>, call: &Call) -> Result<()> {
+        if let Some(fenced) = call.hold.as_ref().map(|hold| machine.fenced(hold)) {
+            let fence = fenced.fence().map_err(refused).inspect_err(|lost| call.answer(Err(lost.clone())))?;
+            self.fence = Some((fence, fenced));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,83 @@
+//! One write, and its caller.
+
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use slimcluster::Hold;
+use tokio::sync::oneshot;
+
+use super::{Import, script};
+use crate::machine::{Body, Done};
+use crate::sql::limits::Caller;
+use crate::{Result, Statement, Value, lock};
+
+/// All other writers of the cluster wait meanwhile.
+const TIME_MAX: Duration = Duration::from_secs(10);
+/// An index of many gigabytes takes minutes.
+const TIME_OF_LARGE_MAX: Duration = Duration::from_secs(3_600);
+/// The memory of a waiting call, apart from its content.
+const OVERHEAD_BYTES: usize = 512;
+
+pub(crate) enum Task {
+    Write(Body),
+    Import(Import),
+}
+
+/// The settings of the handle that makes a call.
+#[derive(Clone, Default)]
+pub(crate) struct Terms {
+    pub hold: Option<Hold>,
+    pub patience: Duration,
+}
+
+pub(super) struct Call {
+    pub task: Task,
+    pub hold: Option<Hold>,
+    /// The call may change the whole database. It has a batch of its own, and no limit of space.
+    pub is_large: bool,
+    pub time_max: Duration,
+    pub bytes: usize,
+    began: Instant,
+    wait_max: Duration,
+    answer: Mutex<Option<oneshot::Sender<Result<Done>>>>,
+}
+
+impl Call {
+    pub fn new(task: Task, terms: &Terms, timeout: Duration, answer: oneshot::Sender<Result<Done>>) -> Self {
+        let size = |it: &Statement| it.sql.len() + it.params.iter().map(Value::size).sum::<usize>();
+        let (is_large, bytes) = match &task {
+            Task::Write(Body::Statements(all)) => (script::is_script(all), all.iter().map(size).sum()),
+            Task::Write(Body::Typed { bytes, .. }) => (false, bytes.len()),
+            _ => (true, 0),
+        };
+        Call {
+            task,
+            hold: terms.hold.clone(),
+            is_large,
+            time_max: terms.patience.max(if is_large { TIME_OF_LARGE_MAX } else { TIME_MAX }),
+            bytes: bytes + OVERHEAD_BYTES,
+            began: Instant::now(),
+            wait_max: terms.patience.max(timeout),
+            answer: Mutex::new(Some(answer)),
+        }
+    }
+
+    /// Whether the caller wants to wait no longer for the cluster.
+    pub fn is_late(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.began) >= self.wait_max
+    }
+
+    /// Only the first answer counts.
+    pub fn answer(&self, result: Result<Done>) {
+        if let Some(answer) = lock(&self.answer).take() {
+            // The send fails if the caller has gone.
+            let _ = answer.send(result);
+        }
+    }
+}
+
+impl Caller for Call {
+    fn has_gone(&self) -> bool {
+        lock(&self.answer).as_ref().is_none_or(oneshot::Sender::is_closed)
+    }
+}

@@ -1,0 +1,276 @@
+//! The calls of one process that wait or run. A task ends their waits, and replaces a thread that hangs.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use slimcluster::disk::OnDisk;
+use slimcluster::{Refused, SubmitError};
+use slimcluster_pages::{Connection, PageError};
+use slimcluster_vfs::direct::{Attached, DirectFile};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::sleep;
+
+use super::batch;
+use super::call::{Call, Task, Terms};
+use crate::machine::{Done, Local, Machine, PAGES};
+use crate::sql::limits::{self, Caller as _, STACK_BYTES};
+use crate::{Error, Result, lock};
+
+/// A call of any size is admitted below this limit.
+const WAITING_BYTES_MAX: usize = 64 << 20;
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// A call that has not ended this long after its limit is in the user's code, or in one long step of SQLite.
+const GRACE: Duration = Duration::from_secs(1);
+/// The thread that works, and those that hang.
+const THREADS_MAX: usize = 8;
+
+pub(crate) struct Queue {
+    pub(super) machine: OnDisk<Machine>,
+    pub(super) local: Arc<Local>,
+    attached: Attached,
+    state: Mutex<State>,
+    wake_thread: Condvar,
+    wake_task: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    waiting: VecDeque<Arc<Call>>,
+    waiting_bytes: usize,
+    /// The batch before its commit. Its last call began at `running_since`.
+    running: Vec<Arc<Call>>,
+    running_since: Option<Instant>,
+    /// The file of the thread that works. All threads with another number have been replaced.
+    file: Option<DirectFile>,
+    thread: u64,
+    threads: usize,
+    is_asleep: bool,
+    is_watched: bool,
+    is_closed: bool,
+    /// Since when calls have been here without any commit.
+    busy_since: Option<Instant>,
+    /// Why the last batch has failed.
+    failure: Option<PageError>,
+}
+
+impl Queue {
+    pub fn new(machine: OnDisk<Machine>, local: Arc<Local>, attached: Attached) -> Arc<Self> {
+        let (state, wake_thread, wake_task) = Default::default();
+        Arc::new(Queue { machine, local, attached, state, wake_thread, wake_task })
+    }
+
+    /// Dropping the future ends the call, unless it has run to its end.
+    pub async fn call(self: &Arc<Self>, task: Task, terms: &Terms) -> Result<Done> {
+        let (answer, answered) = oneshot::channel();
+        self.push(Arc::new(Call::new(task, terms, self.machine.request_timeout(), answer)))?;
+        answered.await.unwrap_or(Err(SubmitError::NodeStopped.into()))
+    }
+
+    /// How long calls have been here without any commit, and whether one of them runs.
+    pub fn busy_for(&self) -> Option<(Duration, bool)> {
+        let state = lock(&self.state);
+        Some((state.busy_since?.elapsed(), state.running_since.is_some()))
+    }
+
+    pub async fn watch(self: &Arc<Self>) {
+        loop {
+            self.wake_task.notified().await;
+            while self.look(Instant::now()) {
+                sleep(LOOK_EVERY).await;
+            }
+        }
+    }
+
+    pub fn close(&self) {
+        let mut state = lock(&self.state);
+        state.is_closed = true;
+        state.dismiss_thread();
+        state.end_waits(|_| Some(refused(Refused::ShuttingDown)));
+        self.wake_thread.notify_all();
+    }
+
+    fn push(self: &Arc<Self>, call: Arc<Call>) -> Result<()> {
+        let mut state = lock(&self.state);
+        if state.is_closed {
+            return Err(refused(Refused::ShuttingDown));
+        }
+        if state.waiting_bytes >= WAITING_BYTES_MAX {
+            return Err(refused(Refused::Overloaded));
+        }
+        state.waiting_bytes += call.bytes;
+        state.waiting.push_back(call);
+        self.start_thread(&mut state);
+        if !std::mem::replace(&mut state.is_watched, true) {
+            self.wake_task.notify_one();
+        }
+        if std::mem::take(&mut state.is_asleep) {
+            drop(state);
+            self.wake_thread.notify_all();
+        }
+        Ok(())
+    }
+
+    /// Whether [`Queue::call`] would admit a call now.
+    pub fn has_room(&self) -> bool {
+        lock(&self.state).waiting_bytes < WAITING_BYTES_MAX
+    }
+
+    /// Returns false if nothing is left to watch.
+    fn look(self: &Arc<Self>, now: Instant) -> bool {
+        let mut state = lock(&self.state);
+        if let (Some(call), Some(since)) = (state.running.last(), state.running_since)
+            && now.saturating_duration_since(since) > call.time_max.saturating_add(GRACE)
+        {
+            call.answer(Err(limits::too_slow(call.time_max).into()));
+            state.dismiss_thread();
+            if state.threads >= THREADS_MAX {
+                let name = self.machine.name();
+                self.machine.report_stuck(format!("{THREADS_MAX} writes to {name:?} hang in their code"));
+            }
+        }
+        self.end_late_waits(&mut state, now);
+        self.start_thread(&mut state);
+        if state.file.is_none() && state.waiting.is_empty() {
+            state.busy_since = None;
+        }
+        state.is_watched = !state.waiting.is_empty() || (state.file.is_some() && !state.is_asleep);
+        state.is_watched
+    }
+
+    fn end_late_waits(&self, state: &mut State, now: Instant) {
+        let failure = state.failure.clone();
+        let mut error = None;
+        state.end_waits(|call| {
+            let is_over = call.is_late(now) || call.has_gone();
+            is_over.then(|| error.get_or_insert_with(|| refused(self.why_late(failure.as_ref()))).clone())
+        });
+    }
+
+    fn why_late(&self, failure: Option<&PageError>) -> Refused {
+        let status = self.machine.cluster().status();
+        let nodes = self.machine.nodes_without(PAGES);
+        match failure {
+            _ if status.leader.is_none() => {
+                Refused::NoLeader { reason: status.waiting().unwrap_or("no leader is known").to_owned() }
+            }
+            _ if !nodes.is_empty() => Refused::Unreadable { nodes },
+            Some(PageError::Unavailable(reason) | PageError::Unknown(reason)) => {
+                Refused::NoLeader { reason: reason.clone() }
+            }
+            _ => Refused::Overloaded,
+        }
+    }
+
+    /// If no thread can be started, the next look tries again.
+    fn start_thread(self: &Arc<Self>, state: &mut State) {
+        if state.file.is_some() || state.waiting.is_empty() || state.threads >= THREADS_MAX {
+            return;
+        }
+        let file = self.attached.open();
+        let (queue, number, own) = (Arc::clone(self), state.thread, file.clone());
+        let builder = std::thread::Builder::new().name("sqlite-write".to_owned()).stack_size(STACK_BYTES);
+        if builder.spawn(move || batch::run(&Worker { queue, number }, own)).is_ok() {
+            state.file = Some(file);
+            state.threads += 1;
+        }
+    }
+}
+
+impl State {
+    /// The thread can no longer commit its batch, so those calls wait again.
+    fn dismiss_thread(&mut self) {
+        // The thread blocks on its file only while it runs no call.
+        if let (Some(file), Some(_)) = (self.file.take(), self.running_since.take()) {
+            file.with(Connection::release);
+        }
+        self.thread += 1;
+        let running = std::mem::take(&mut self.running);
+        self.put_back(running);
+    }
+
+    fn put_back(&mut self, calls: Vec<Arc<Call>>) {
+        for call in calls.into_iter().rev().filter(|call| !call.has_gone()) {
+            self.waiting_bytes += call.bytes;
+            self.waiting.push_front(call);
+        }
+    }
+
+    fn end_waits(&mut self, mut judge: impl FnMut(&Call) -> Option<Error>) {
+        self.waiting.retain(|call| judge(call).map(|error| call.answer(Err(error))).is_none());
+        self.waiting_bytes = self.waiting.iter().map(|call| call.bytes).sum();
+    }
+}
+
+/// The queue as one thread sees it. A thread that was replaced gets nothing.
+pub(super) struct Worker {
+    pub queue: Arc<Queue>,
+    number: u64,
+}
+
+impl Worker {
+    /// Returns false if the thread must end.
+    pub fn wait_for_calls(&self) -> bool {
+        let mut state = lock(&self.queue.state);
+        while state.thread == self.number {
+            if !state.waiting.is_empty() {
+                state.busy_since.get_or_insert_with(Instant::now);
+                return true;
+            }
+            state.busy_since = None;
+            state.is_asleep = true;
+            state = self.queue.wake_thread.wait(state).unwrap_or_else(PoisonError::into_inner);
+        }
+        false
+    }
+
+    /// Moves the next call into the batch, if it `fits`.
+    pub fn take(&self, fits: impl FnOnce(&Call) -> bool) -> Option<Arc<Call>> {
+        let mut state = Some(lock(&self.queue.state)).filter(|state| state.thread == self.number)?;
+        state.waiting.front().filter(|call| fits(call))?;
+        let call = state.waiting.pop_front()?;
+        state.waiting_bytes -= call.bytes;
+        state.running.push(Arc::clone(&call));
+        state.running_since = Some(Instant::now());
+        Some(call)
+    }
+
+    /// Ends the batch. From now on, only this thread answers its calls.
+    pub fn seal(&self) -> Option<Vec<Arc<Call>>> {
+        let mut state = Some(lock(&self.queue.state)).filter(|state| state.thread == self.number)?;
+        state.running_since = None;
+        Some(std::mem::take(&mut state.running))
+    }
+
+    pub fn on_committed(&self) {
+        let mut state = lock(&self.queue.state);
+        state.busy_since = None;
+        state.failure = None;
+    }
+
+    /// These calls are certainly not committed.
+    pub fn put_back(&self, calls: Vec<Arc<Call>>, failure: Option<PageError>) {
+        let mut state = lock(&self.queue.state);
+        state.put_back(calls);
+        state.failure = failure;
+        if state.is_closed {
+            state.end_waits(|_| Some(refused(Refused::ShuttingDown)));
+        }
+        self.queue.end_late_waits(&mut state, Instant::now());
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        let mut state = lock(&self.queue.state);
+        state.threads -= 1;
+        // The thread has panicked.
+        if state.thread == self.number {
+            state.dismiss_thread();
+        }
+    }
+}
+
+pub(super) fn refused(reason: Refused) -> Error {
+    SubmitError::from(reason).into()
+}

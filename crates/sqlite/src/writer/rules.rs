@@ -1,0 +1,184 @@
+//! Keeps a call from changing the connection for later calls, and from touching other files or this crate's tables.
+
+use std::ops::Deref;
+use std::sync::{Arc, Mutex};
+
+use rusqlite::Connection;
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+
+use crate::sql::text::{self, OTHER_FILES, OWN_PREFIX, TRANSACTIONS, is_any_of};
+use crate::sql::versions::Checked as _;
+use crate::sql::{Failure, Fault, limits};
+use crate::{SqlError, SqlErrorKind, lock};
+
+const SETTINGS: &str = "PRAGMA foreign_keys = ON; PRAGMA cache_size = -16384";
+
+/// These pragmas write the database, or hold until the end of the call.
+const ALLOWED: [&str; 9] = [
+    "user_version",
+    "application_id",
+    "optimize",
+    "analysis_limit",
+    "auto_vacuum",
+    "incremental_vacuum",
+    "defer_foreign_keys",
+    "legacy_alter_table",
+    "recursive_triggers",
+];
+
+/// Scripts often tune their connection with these. They mean nothing here.
+const TUNING: [&str; 8] = [
+    "journal_mode",
+    "synchronous",
+    "locking_mode",
+    "busy_timeout",
+    "cache_size",
+    "temp_store",
+    "mmap_size",
+    "wal_checkpoint",
+];
+
+/// The author of a statement decides which rules hold for it.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Author {
+    #[default]
+    User,
+    Script,
+    /// A script that fills a whole database. It may bring this crate's tables.
+    Dump,
+    Library,
+}
+
+/// A setting that a script asks for. SQLite itself would ignore it.
+pub(super) enum Switch {
+    ForeignKeys(bool),
+    WritableSchema(bool),
+}
+
+/// A connection with its rules.
+pub(super) struct Guarded {
+    pub connection: Connection,
+    rules: Arc<Mutex<Rules>>,
+}
+
+#[derive(Default)]
+struct Rules {
+    author: Author,
+    refusal: Option<String>,
+    switch: Option<Switch>,
+    /// A call has left a temporary object or a setting.
+    is_altered: bool,
+}
+
+impl Guarded {
+    #[allow(unused_mut, reason = "the hooks need it from rusqlite 0.41 on")]
+    pub fn new(mut connection: Connection) -> rusqlite::Result<Self> {
+        connection.execute_batch(SETTINGS)?;
+        let rules = Arc::<Mutex<Rules>>::default();
+        let of_hook = Arc::clone(&rules);
+        connection.authorizer(Some(move |context: AuthContext<'_>| lock(&of_hook).authorize(&context))).checked()?;
+        Ok(Guarded { connection, rules })
+    }
+
+    /// Whether the connection may serve another call.
+    pub fn is_clean(&self) -> bool {
+        !lock(&self.rules).is_altered
+    }
+
+    /// Begins or ends a transaction.
+    pub fn control(&self, sql: &str) -> rusqlite::Result<()> {
+        self.prepare_cached(sql)?.raw_execute().map(drop)
+    }
+
+    /// Returns the previous author.
+    pub fn set_author(&self, author: Author) -> Author {
+        std::mem::replace(&mut lock(&self.rules).author, author)
+    }
+
+    /// Runs statements without rules. They must stay out of the cache, where a user could find them.
+    pub fn own<T>(&self, run: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, Fault> {
+        let author = self.set_author(Author::Library);
+        let result = run(self).map_err(Failure::from);
+        self.set_author(author);
+        result.map_err(|failure| limits::behind(&failure).unwrap_or_else(|| failure.into_fault(None)))
+    }
+
+    pub fn take_refusal(&self) -> Option<String> {
+        lock(&self.rules).refusal.take()
+    }
+
+    pub fn take_switch(&self) -> Option<Switch> {
+        lock(&self.rules).switch.take()
+    }
+}
+
+impl Deref for Guarded {
+    type Target = Connection;
+
+    fn deref(&self) -> &Connection {
+        &self.connection
+    }
+}
+
+impl Rules {
+    fn authorize(&mut self, context: &AuthContext<'_>) -> Authorization {
+        use AuthAction as A;
+        self.is_altered |= context.database_name == Some("temp");
+        match context.action {
+            _ if self.author == Author::Library => Authorization::Allow,
+            A::Attach { .. } | A::Detach { .. } => self.deny(OTHER_FILES.to_owned()),
+            A::Pragma { pragma_name, pragma_value } => self.authorize_pragma(pragma_name, pragma_value),
+            A::Insert { table_name: name }
+            | A::Update { table_name: name, .. }
+            | A::Delete { table_name: name }
+            | A::CreateTable { table_name: name }
+            | A::CreateView { view_name: name }
+            | A::CreateVtable { table_name: name, .. }
+            | A::DropTable { table_name: name }
+            | A::AlterTable { table_name: name, .. }
+            | A::CreateIndex { table_name: name, .. }
+            | A::CreateTrigger { table_name: name, .. }
+                if text::begins_with(name, OWN_PREFIX) && self.author != Author::Dump =>
+            {
+                self.deny(format!("{name} belongs to SlimCluster: change only your own tables"))
+            }
+            _ => Authorization::Allow,
+        }
+    }
+
+    fn authorize_pragma(&mut self, name: &str, value: Option<&str>) -> Authorization {
+        if text::only_reads(name, value) {
+            return Authorization::Allow;
+        }
+        if is_any_of(name, &ALLOWED) {
+            self.is_altered = true;
+            return Authorization::Allow;
+        }
+        let is_on = value.is_some_and(|value| is_any_of(value, &["on", "1", "true", "yes"]));
+        let is_script = self.author != Author::User;
+        match name.to_ascii_lowercase().as_str() {
+            "foreign_keys" if is_script => self.switch = Some(Switch::ForeignKeys(is_on)),
+            "writable_schema" if is_script => self.switch = Some(Switch::WritableSchema(is_on)),
+            _ if is_script && is_any_of(name, &TUNING) => {}
+            _ => return self.deny(format!("PRAGMA {name} is not allowed, because the calls share a connection")),
+        }
+        Authorization::Ignore
+    }
+
+    fn deny(&mut self, reason: String) -> Authorization {
+        self.refusal.get_or_insert(reason);
+        Authorization::Deny
+    }
+}
+
+/// Refuses a statement by its first words.
+pub(super) fn check_text(sql: &str) -> Result<(), SqlError> {
+    let reason = if text::controls_transaction(sql) {
+        TRANSACTIONS
+    } else if is_any_of(text::first_word(sql), &["vacuum"]) {
+        "VACUUM must be a call of its own, without arguments; Database::backup writes a copy"
+    } else {
+        return text::check_characters(sql);
+    };
+    Err(SqlError::new(SqlErrorKind::NotAllowed, reason))
+}

@@ -1,0 +1,169 @@
+//! The interface for `slimcluster-sqlite`, which requires the exact version of this crate. Any release may change it.
+//!
+//! The owner of a *direct* connection begins and commits the transactions of the pages itself. SQLite's own
+//! transactions only change private blocks, so many of them can share one commit.
+
+use std::cell::RefCell;
+use std::ffi::CStr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use slimcluster::disk::{DiskStateMachine, OnDisk};
+use slimcluster::{Cluster, WallTime};
+use slimcluster_pages::{Command, Connection, Intent, Kind, Mark, PageError, Pages, Patience};
+use tokio::runtime::Handle;
+
+use crate::session::{Journal, PageFile};
+use crate::site::{Site, block_on, lock};
+pub use crate::transfer::checked_source;
+use crate::{Cause, DatabaseFile, Error, Failure, Options};
+
+/// The VFS of direct connections.
+pub const VFS: &CStr = c"slimcluster-direct";
+/// An endless statement must not fill the disk before its time is up.
+const GROWTH_BYTES_MAX: u64 = 1 << 30;
+const TEMPORARY_BYTES_MAX: u64 = 4 << 30;
+
+thread_local! {
+    static ENTERED: RefCell<Option<(DirectFile, WallTime)>> = const { RefCell::new(None) };
+}
+
+/// A database whose state machine belongs to the caller. It does not keep the node running.
+#[derive(Clone)]
+pub struct Attached(Arc<Site>);
+
+impl Attached {
+    /// The machine sets its flag if it finds pages in its files.
+    pub async fn new<M: DiskStateMachine<Command: From<Command>>>(
+        cluster: &Cluster,
+        name: &str,
+        machine: impl FnOnce(Arc<Pages>, Arc<AtomicBool>) -> M,
+    ) -> Result<(Self, OnDisk<M>), Error> {
+        Site::start(cluster, name, Options::default(), machine).await.map(|(site, machine)| (Attached(site), machine))
+    }
+
+    pub fn pages(&self) -> &Pages {
+        &self.0.pages
+    }
+
+    /// No code of the program blocks this runtime.
+    pub fn runtime(&self) -> &Handle {
+        &self.0.background.runtime
+    }
+
+    pub fn for_drivers(&self, cluster: &Cluster) -> DatabaseFile {
+        DatabaseFile::new(cluster, Arc::clone(&self.0))
+    }
+
+    pub fn open(&self) -> DirectFile {
+        let file = Mutex::new(PageFile::new(&self.0));
+        DirectFile(Arc::new(Shared { site: Arc::clone(&self.0), file, bytes_max: AtomicU64::new(0) }))
+    }
+}
+
+/// The file of one direct connection. After a [`Failure`] on the thread, its transaction must not commit.
+#[derive(Clone)]
+pub struct DirectFile(Arc<Shared>);
+
+struct Shared {
+    site: Arc<Site>,
+    file: Mutex<PageFile>,
+    bytes_max: AtomicU64,
+}
+
+/// SQLite may use the file on this thread until this value is dropped.
+pub struct Entered(Option<(DirectFile, WallTime)>);
+
+impl Drop for Entered {
+    fn drop(&mut self) {
+        ENTERED.set(self.0.take());
+    }
+}
+
+impl DirectFile {
+    /// `now` becomes the time of SQL.
+    pub fn enter(&self, now: WallTime) -> Entered {
+        Entered(ENTERED.replace(Some((self.clone(), now))))
+    }
+
+    /// Returns whether the file is as this connection has left it. A writer blocks for at most `wait`. It keeps the
+    /// write lock without a limit.
+    pub fn begin(&self, intent: Intent, wait: Duration) -> Result<bool, PageError> {
+        let since = self.0.site.now();
+        let patience = Patience { since, deadline: since + wait, hold_max: Duration::MAX };
+        let mut file = self.lock();
+        let is_unchanged = block_on(file.connection.begin(intent, patience, async { Ok(()) }))?;
+        file.is_cache_outdated |= !is_unchanged;
+        if intent != Intent::Read {
+            block_on(file.connection.reserve(patience))?;
+        }
+        Ok(is_unchanged)
+    }
+
+    /// Sets or lifts the limits for the growth of the file from now on, and for temporary files.
+    pub fn limit_space(&self, is_limited: bool) {
+        let bytes_max = if is_limited { self.with(|it| it.bytes()) + GROWTH_BYTES_MAX } else { u64::MAX };
+        self.0.bytes_max.store(bytes_max, Ordering::Relaxed);
+    }
+
+    pub fn with<T>(&self, work: impl FnOnce(&mut Connection) -> T) -> T {
+        work(&mut self.lock().connection)
+    }
+
+    pub fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
+        if offset >= self.0.bytes_max.load(Ordering::Relaxed) {
+            return Err(Failure::new(Cause::TooLarge, "the write adds more than 1 GiB: split it"));
+        }
+        self.lock().write(offset, bytes)
+    }
+
+    pub fn resize(&self, bytes: u64) -> Result<(), Failure> {
+        self.with(|it| it.resize(bytes)).map_err(Failure::of)
+    }
+
+    /// Blocks until the log has decided. `submit` brings the command there; see [`Pages::on_failure`] for its errors.
+    pub fn commit<F: Future<Output = Result<(), PageError>> + Send + 'static>(
+        &self,
+        kind: Kind,
+        callers: usize,
+        note: Vec<u8>,
+        submit: impl FnOnce(Command) -> F + Send + 'static,
+    ) -> Result<(), PageError> {
+        let note_bytes = note.len();
+        let number = self.0.site.marked.add(Box::new(move |mut command: Command| {
+            command.note = note.into();
+            Box::pin(submit(command))
+        }));
+        let mark = Mark { number, note_bytes, callers };
+        let result = self.with(|it| it.mark(mark).and_then(|()| block_on(it.commit(kind))));
+        self.0.site.marked.take(number);
+        result
+    }
+
+    /// Drops the writes that are not committed.
+    pub fn end(&self) {
+        self.with(|it| block_on(it.end()));
+    }
+
+    pub(crate) fn entered<T>(work: impl FnOnce(&DirectFile, WallTime) -> T) -> Option<T> {
+        ENTERED.try_with(|entered| entered.borrow().as_ref().map(|(file, now)| work(file, *now))).ok()?
+    }
+
+    /// The rollback journal needs no limit, because it is never much larger than the database.
+    pub(crate) fn temporary_file(&self, is_rollback_journal: bool) -> Journal {
+        let mut file = Journal::new(Arc::clone(&self.0.site));
+        if !is_rollback_journal && self.0.bytes_max.load(Ordering::Relaxed) < u64::MAX {
+            file.bytes_max = TEMPORARY_BYTES_MAX;
+        }
+        file
+    }
+
+    pub(crate) fn site(&self) -> &Arc<Site> {
+        &self.0.site
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, PageFile> {
+        lock(&self.0.file)
+    }
+}

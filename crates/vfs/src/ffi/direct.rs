@@ -1,0 +1,61 @@
+//! The VFS of direct connections. It ignores all names, and takes its files from the [`DirectFile`] of the thread.
+
+use std::ffi::{c_char, c_int};
+use std::ptr;
+
+use libsqlite3_sys::*;
+
+use super::file::{Content, File};
+use crate::direct::{DirectFile, VFS};
+
+/// 1970 in SQLite's time: milliseconds of the Julian day.
+const EPOCH: i64 = 210_866_760_000_000;
+
+pub(super) fn vfs(base: sqlite3_vfs) -> sqlite3_vfs {
+    sqlite3_vfs {
+        zName: VFS.as_ptr(),
+        xOpen: Some(open),
+        xDelete: Some(delete),
+        xAccess: Some(access),
+        xCurrentTimeInt64: Some(current_time),
+        ..base
+    }
+}
+
+unsafe extern "C" fn open(
+    _: *mut sqlite3_vfs,
+    _: *const c_char,
+    file: *mut sqlite3_file,
+    flags: c_int,
+    granted: *mut c_int,
+) -> c_int {
+    let content = DirectFile::entered(|direct, _| match flags & (SQLITE_OPEN_MAIN_DB | SQLITE_OPEN_MAIN_JOURNAL) {
+        SQLITE_OPEN_MAIN_DB => Content::Direct(direct.clone()),
+        kind => Content::Journal(direct.temporary_file(kind == SQLITE_OPEN_MAIN_JOURNAL)),
+    });
+    // SAFETY: SQLite passes `szOsFile` bytes for the file, and null or a place for the flags.
+    unsafe {
+        (*file).pMethods = ptr::null();
+        let Some(content) = content else { return SQLITE_CANTOPEN };
+        File::place(file, content);
+        granted.as_mut().into_iter().for_each(|granted| *granted = flags);
+    }
+    SQLITE_OK
+}
+
+extern "C" fn delete(_: *mut sqlite3_vfs, _: *const c_char, _: c_int) -> c_int {
+    SQLITE_OK
+}
+
+unsafe extern "C" fn access(_: *mut sqlite3_vfs, _: *const c_char, _: c_int, exists: *mut c_int) -> c_int {
+    // SAFETY: SQLite passes a place for the result.
+    unsafe { *exists = 0 };
+    SQLITE_OK
+}
+
+unsafe extern "C" fn current_time(_: *mut sqlite3_vfs, time: *mut i64) -> c_int {
+    let Some(now) = DirectFile::entered(|_, now| now) else { return SQLITE_ERROR };
+    // SAFETY: SQLite passes a place for the result.
+    unsafe { *time = EPOCH + (now.0 / 1_000).cast_signed() };
+    SQLITE_OK
+}

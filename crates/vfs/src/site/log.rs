@@ -1,0 +1,83 @@
+//! The ways of commands to the log. The state machine is this crate's own, or that of `slimcluster-sqlite`.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use slimcluster::disk::{DiskStateMachine, OnDisk};
+use slimcluster::{Cluster, CommandId, ReadError, SubmitError};
+use slimcluster_pages::{Command, PageError};
+
+use super::lock;
+use crate::address::Reads;
+
+type Outcome<'a, E> = Pin<Box<dyn Future<Output = Result<(), E>> + Send + 'a>>;
+type Submit = Box<dyn FnOnce(Command) -> Outcome<'static, PageError> + Send>;
+
+/// An [`OnDisk`] without the type of its machine.
+pub(super) trait Log: Send + Sync {
+    fn name(&self) -> &str;
+    fn cluster(&self) -> &Cluster;
+    fn catch_up(&self, reads: Reads) -> Outcome<'_, ReadError>;
+    fn submit_within(&self, time: Duration, command: Command) -> Outcome<'_, SubmitError>;
+    fn resubmit(&self, id: CommandId) -> Outcome<'_, SubmitError>;
+    fn report_stuck(&self, reason: String);
+}
+
+impl<M: DiskStateMachine<Command: From<Command>>> Log for OnDisk<M> {
+    fn name(&self) -> &str {
+        self.name()
+    }
+
+    fn cluster(&self) -> &Cluster {
+        self.cluster()
+    }
+
+    fn catch_up(&self, reads: Reads) -> Outcome<'_, ReadError> {
+        Box::pin(async move {
+            let reader = match reads {
+                Reads::Linearizable => self.latest().await,
+                Reads::Leased => self.latest_leased().await,
+                Reads::Local => match self.local().await {
+                    // A new node may have all commits before it counts as ready.
+                    Err(ReadError::Behind) => self.latest().await,
+                    local => local,
+                },
+            };
+            reader.map(drop)
+        })
+    }
+
+    fn submit_within(&self, time: Duration, command: Command) -> Outcome<'_, SubmitError> {
+        Box::pin(async move { self.submit_within(time, command.into()).await.map(drop) })
+    }
+
+    fn resubmit(&self, id: CommandId) -> Outcome<'_, SubmitError> {
+        Box::pin(async move { self.resubmit(id).await.map(drop) })
+    }
+
+    fn report_stuck(&self, reason: String) {
+        self.report_stuck(reason);
+    }
+}
+
+/// The commits whose owners submit them themselves. Each direct connection has at most one.
+#[derive(Default)]
+pub(crate) struct Marked {
+    next: AtomicU64,
+    by_number: Mutex<BTreeMap<u64, Submit>>,
+}
+
+impl Marked {
+    pub fn add(&self, submit: Submit) -> u64 {
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        lock(&self.by_number).insert(number, submit);
+        number
+    }
+
+    pub fn take(&self, number: u64) -> Option<Submit> {
+        lock(&self.by_number).remove(&number)
+    }
+}
