@@ -66,7 +66,7 @@ impl QueueError {
     }
 }
 
-/// The result has the same HTTP response. [`slimcluster::Error::downcast_ref`] returns the errors that only queues have.
+/// The result has the same HTTP response. [`slimcluster::Error::downcast_ref`] returns the errors of queues alone.
 impl From<QueueError> for slimcluster::Error {
     fn from(error: QueueError) -> Self {
         match error {

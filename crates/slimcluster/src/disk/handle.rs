@@ -197,7 +197,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
         self.report_problem(ProblemKind::NeedsRestart, Some(reason.into()));
     }
 
-    /// Sets a problem in the status of this node, or clears it with `None`. Each machine has at most one problem of each
+    /// Sets a problem in the status of this node, or clears it with `None`. A machine has at most one problem of each
     /// kind. The text should name the machine.
     pub fn report_problem(&self, kind: ProblemKind, text: Option<String>) {
         let reported = &mut self.thread.news().reported;

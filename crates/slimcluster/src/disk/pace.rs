@@ -1,7 +1,7 @@
 //! Slows the transfer of an image down while the cluster commits commands.
 //!
 //! A transfer at full speed keeps a core and a disk busy, and the syncs of the log then wait behind it. So the sender
-//! pauses for as long as each piece has taken. That time includes the write of the receiver, whose disk may be the same.
+//! pauses for as long as each piece has taken. That includes the write of the receiver, whose disk may be the same.
 
 use std::time::{Duration, Instant};
 
