@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use slimcluster::disk::{DiskStateMachine, OnDisk};
 use slimcluster::{Cluster, CommandId, ReadError, SubmitError};
-use slimcluster_pages::{Command, PageError};
+use slimcluster_pages::{Command, PageError, VARIANT};
 
 use super::lock;
 use crate::address::Reads;
@@ -20,6 +20,7 @@ type Submit = Box<dyn FnOnce(Command) -> Outcome<'static, PageError> + Send>;
 pub(super) trait Log: Send + Sync {
     fn name(&self) -> &str;
     fn cluster(&self) -> &Cluster;
+    fn nodes_without_pages(&self) -> Vec<String>;
     fn catch_up(&self, reads: Reads) -> Outcome<'_, ReadError>;
     fn submit_within(&self, time: Duration, command: Command) -> Outcome<'_, SubmitError>;
     fn resubmit(&self, id: CommandId) -> Outcome<'_, SubmitError>;
@@ -33,6 +34,10 @@ impl<M: DiskStateMachine<Command: From<Command>>> Log for OnDisk<M> {
 
     fn cluster(&self) -> &Cluster {
         self.cluster()
+    }
+
+    fn nodes_without_pages(&self) -> Vec<String> {
+        self.nodes_without(VARIANT)
     }
 
     fn catch_up(&self, reads: Reads) -> Outcome<'_, ReadError> {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use slimcluster::SubmitError;
 use slimcluster::metrics::Table;
+use slimcluster::{Refused, SubmitError};
 use slimcluster_pages::{Command, Figures, Host, Instant, PageError};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -83,6 +83,9 @@ async fn submit(site: Arc<Site>, command: Command) {
 }
 
 async fn submit_unmarked(site: &Site, command: Command) -> Result<(), PageError> {
+    if site.pages.figures().bytes == 0 {
+        wait_for_builds(site).await?;
+    }
     let (began, attempt) = (site.now(), || site.machine.submit_within(SUBMIT_FOR, command.clone()));
     let mut result = attempt().await;
     while result.is_err() && site.is_insisting() && site.now().since(began) < INSIST_FOR {
@@ -98,6 +101,21 @@ async fn submit_unmarked(site: &Site, command: Command) -> Result<(), PageError>
         SubmitError::Unknown { .. } => PageError::Unknown(site.with_problems("no majority has answered in time")),
         error => PageError::Unknown(error.to_string()),
     })
+}
+
+/// Even a refused command would give the log a format that release 164c04a1 cannot open.
+async fn wait_for_builds(site: &Site) -> Result<(), PageError> {
+    let began = site.now();
+    loop {
+        let nodes = site.machine.nodes_without_pages();
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        if site.now().since(began) >= SUBMIT_FOR {
+            return Err(PageError::Unavailable(site.with_problems(Refused::Unreadable { nodes })));
+        }
+        sleep(PAUSE).await;
+    }
 }
 
 async fn run_checkpoints(site: Arc<Site>) {
