@@ -2,16 +2,19 @@
 //! the programs and starts it.
 //!
 //! The example `jobs` gets requests for keys and locks, and runs a schedule. The example `counter` gets commands for a
-//! state machine of its own. No request is repeated, so each failed request fails the trial.
+//! state machine of its own. The example `sql` gets inserts and queries, and converts its database at the end.
+//! No request is repeated, so each failed request fails the trial.
 //!
 //! Reading order: `trial` (one run), `operator` (replaces the nodes), `balancer` (chooses the node for a request),
-//! `clients` (the load), `watcher` (follows all changes of keys), `verdict` (judges the answers), `nodes`, `http`.
+//! `clients` (the load), `watcher` (follows all changes of keys), `verdict` (judges the answers), `sql` (the
+//! database and its files), `nodes`, `http`.
 
 mod balancer;
 mod clients;
 mod http;
 mod nodes;
 mod operator;
+mod sql;
 mod trial;
 mod verdict;
 mod watcher;

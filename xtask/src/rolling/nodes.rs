@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use super::Result;
@@ -43,19 +43,34 @@ pub fn prepare(folder: &Path, serialization: &str) -> Result<Vec<Node>> {
     Ok((0..COUNT).map(node).collect())
 }
 
+/// Starts the nodes, and waits until they are ready.
+pub fn start_all(nodes: &mut [Node], program: &Path) -> Result {
+    nodes.iter_mut().try_for_each(|node| node.start(program))?;
+    nodes.iter().try_for_each(|node| wait_for(|| node.call("GET /readyz")).map(drop))
+}
+
+/// Variables for another cluster must not reach this one.
+pub fn command(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SLIMCLUSTER_")) {
+        command.env_remove(name);
+    }
+    command
+}
+
 impl Node {
+    pub fn data(&self) -> PathBuf {
+        self.folder.join(&self.name)
+    }
+
     /// Starts `program` on the data that the node has.
     pub fn start(&mut self, program: &Path) -> Result {
         let failed = |error| format!("{} cannot be started: {error}", program.display());
-        let data = self.folder.join(&self.name);
+        let data = self.data();
         let log = File::options().create(true).append(true).open(data.with_extension("log")).map_err(failed)?;
-        let mut command = Command::new(program);
+        let mut command = command(program);
         command.args(self.options.split(' ')).arg("--data").arg(data);
         command.stdin(Stdio::null()).stdout(log.try_clone().map_err(failed)?).stderr(log);
-        // Variables for another cluster must not reach this one.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SLIMCLUSTER_")) {
-            command.env_remove(name);
-        }
         self.process = Some(command.spawn().map_err(failed)?);
         Ok(())
     }
@@ -68,9 +83,36 @@ impl Node {
         if !sent.is_ok_and(|status| status.success()) {
             return Err(format!("SIGTERM cannot be sent to {name}"));
         }
+        let status = self.await_exit()?;
+        if status.success() { Ok(()) } else { Err(format!("{} did not stop in order: {status}", self.name)) }
+    }
+
+    /// The process must exit with 2, the code of a node that did not start. Returns the last line of its output.
+    pub fn await_refusal(&mut self) -> Result<String> {
+        let status = self.await_exit().map_err(|error| format!("a start was not refused: {error}"))?;
+        let log = std::fs::read_to_string(self.data().with_extension("log")).unwrap_or_default();
+        let reason = log.lines().last().unwrap_or_default().to_owned();
+        if status.code() == Some(2) {
+            Ok(reason)
+        } else {
+            Err(format!("{} ended with {status}, not 2: {reason}", self.name))
+        }
+    }
+
+    fn await_exit(&mut self) -> Result<ExitStatus> {
+        let name = &self.name;
+        let process = self.process.as_mut().ok_or_else(|| format!("{name} does not run"))?;
         let status = wait_for(|| process.try_wait().ok().flatten().ok_or_else(|| format!("{name} does not stop")))?;
         self.process = None;
-        if status.success() { Ok(()) } else { Err(format!("{name} did not stop in order: {status}")) }
+        Ok(status)
+    }
+
+    /// Ends the process with SIGKILL.
+    pub fn kill(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            // Nothing more can be done about a process that cannot be killed.
+            let _ = process.kill().and_then(|()| process.wait());
+        }
     }
 
     pub fn call(&self, request: &str) -> Result<String> {
@@ -80,10 +122,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            // Nothing more can be done about a process that cannot be killed.
-            let _ = process.kill().and_then(|()| process.wait());
-        }
+        self.kill();
     }
 }
 

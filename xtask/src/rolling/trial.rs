@@ -12,10 +12,12 @@ use super::clients::Clients;
 use super::http::number_after;
 use super::nodes::{self, COUNT, Node, wait_for};
 use super::operator::Operator;
+use super::sql;
 use super::verdict::History;
 use super::watcher::Watcher;
 
-const USAGE: &str = "usage: cargo xtask rolling jobs|counter json|protobuf RELEASE_PROGRAM NEW_PROGRAM EMPTY_FOLDER";
+const USAGE: &str =
+    "usage: cargo xtask rolling jobs|counter|sql|sql-files json|protobuf RELEASE_PROGRAM NEW_PROGRAM EMPTY_FOLDER";
 /// Each client pauses between its steps, so that three debug builds can serve all clients on two cores.
 const PAUSE: Duration = Duration::from_millis(20);
 const FAILURES_SHOWN: usize = 20;
@@ -24,6 +26,7 @@ const FAILURES_SHOWN: usize = 20;
 enum Example {
     Jobs,
     Counter,
+    Sql,
 }
 
 struct Trial {
@@ -34,21 +37,25 @@ struct Trial {
 
 /// Runs the trial that the arguments describe. Returns whether it has passed.
 pub fn run(arguments: Vec<String>) -> bool {
-    let tried = match &arguments[..] {
-        [example, serialization, release, new, folder] if example == "jobs" || example == "counter" => {
-            let example = if example == "jobs" { Example::Jobs } else { Example::Counter };
-            let trial = Trial { example, release: release.into(), new: new.into() };
-            nodes::prepare(Path::new(folder), serialization).and_then(|mut nodes| trial.run(&mut nodes))
-        }
-        _ => Err(USAGE.to_owned()),
+    try_run(&arguments).map_err(|error| eprintln!("{error}")).is_ok()
+}
+
+fn try_run(arguments: &[String]) -> Result {
+    let [name, serialization, release, new, folder] = arguments else { return Err(USAGE.to_owned()) };
+    let mut nodes = nodes::prepare(Path::new(folder), serialization)?;
+    let example = match name.as_str() {
+        "jobs" => Example::Jobs,
+        "counter" => Example::Counter,
+        "sql" => Example::Sql,
+        "sql-files" => return sql::check_old_files(&mut nodes, release.as_ref(), new.as_ref()),
+        _ => return Err(USAGE.to_owned()),
     };
-    tried.map_err(|error| eprintln!("{error}")).is_ok()
+    Trial { example, release: release.into(), new: new.into() }.run(&mut nodes)
 }
 
 impl Trial {
     fn run(&self, nodes: &mut [Node]) -> Result {
-        nodes.iter_mut().try_for_each(|node| node.start(&self.release))?;
-        nodes.iter().try_for_each(|node| wait_for(|| node.call("GET /readyz")).map(drop))?;
+        nodes::start_all(nodes, &self.release)?;
         let (balancer, history) = (Balancer::new(nodes.iter().map(|node| node.http)), Mutex::default());
         let clients = Clients { balancer: &balancer, history: &history };
         let is_over = AtomicBool::new(false);
@@ -64,19 +71,30 @@ impl Trial {
             let upgraded = match self.example {
                 Example::Jobs => self.upgrade_under_watch(nodes, &clients),
                 Example::Counter => self.upgrade_under_load(nodes, &clients),
+                Example::Sql => clients.create_table().and_then(|()| self.upgrade_under_load(nodes, &clients)),
             };
             is_over.store(true, Ordering::SeqCst);
             clients.history().failures.extend(upgraded.err());
         });
 
         let history = clients.history();
-        let mut failures = [history.failures.clone(), history.judge_writes(), history.judge_numbers()].concat();
+        let mut failures = [history.failures.clone(), history.judge_numbers()].concat();
+        if self.example == Example::Jobs {
+            failures.extend(history.judge_writes());
+        }
         for node in nodes.iter() {
             failures.extend(self.check_state(node, &history).err());
         }
         self.print_counts(&history, balancer.answered(), failures.len());
         failures.truncate(FAILURES_SHOWN);
-        if failures.is_empty() { nodes.iter_mut().try_for_each(Node::stop) } else { Err(failures.join("\n")) }
+        if !failures.is_empty() {
+            return Err(failures.join("\n"));
+        }
+        nodes.iter_mut().try_for_each(Node::stop)?;
+        if self.example == Example::Sql {
+            sql::check_refusal(nodes, &self.release, &self.new, &history)?;
+        }
+        Ok(())
     }
 
     fn upgrade_under_watch(&self, nodes: &mut [Node], clients: &Clients<'_>) -> Result {
@@ -109,6 +127,7 @@ impl Trial {
         let kinds: &[fn(&Clients<'a>, usize, usize) -> Result] = match self.example {
             Example::Jobs => &[Clients::write_key, Clients::order_invoice, Clients::write_invoice],
             Example::Counter => &[Clients::increment, Clients::increment],
+            Example::Sql => &[Clients::write_row, Clients::write_row],
         };
         let is_over = AtomicBool::new(false);
         thread::scope(|scope| {
@@ -124,9 +143,12 @@ impl Trial {
             }
             let mut operator = Operator { nodes, balancer: clients.balancer, replaced: 0, replaced_leaders: 0 };
             let rounds = [("forward", &self.new), ("back", &self.release), ("forward again", &self.new)];
-            let rolled = rounds.into_iter().try_for_each(|(round, program)| {
+            let mut rolled = rounds.into_iter().try_for_each(|(round, program)| {
                 operator.roll(program).map_err(|error| format!("the round \"{round}\" failed: {error}"))
             });
+            if self.example == Example::Sql {
+                rolled = rolled.and_then(|()| operator.convert(&self.new));
+            }
             is_over.store(true, Ordering::SeqCst);
             println!("{} nodes replaced, {} of them as the leader", operator.replaced, operator.replaced_leaders);
             rolled
@@ -139,7 +161,11 @@ impl Trial {
             found if found == value => Ok(()),
             found => Err(format!("{}: {path} is {found} at the end, not {value}", node.name)),
         };
-        let path = if self.example == Example::Jobs { "/v1/kv/invoices/last" } else { "/counter" };
+        let path = match self.example {
+            Example::Jobs => "/v1/kv/invoices/last",
+            Example::Counter => "/counter",
+            Example::Sql => return sql::check_rows(node, history),
+        };
         expect(path, &history.numbers.len().to_string())?;
         history.last_values().into_iter().try_for_each(|(key, value)| expect(&format!("/v1/kv/{key}"), value))
     }
@@ -153,6 +179,7 @@ impl Trial {
                 println!("{} runs of the schedule", due_times.len());
             }
             Example::Counter => println!("{} commands acknowledged", numbers.len()),
+            Example::Sql => println!("{} rows acknowledged", acknowledged.len()),
         }
         println!("{answered} requests succeeded, {failures} failures");
     }

@@ -55,6 +55,11 @@ impl History {
         not_once("the write", &self.acknowledged, &self.applied)
     }
 
+    /// A table has each acknowledged row once, and no other. The revision of a row is its id.
+    pub fn judge_rows(&self, rows: &[Write]) -> Vec<String> {
+        not_once("the row", &self.acknowledged, rows)
+    }
+
     /// The numbers begin with 1. A lost write or a second holder repeats a number; a repeated command skips one.
     pub fn judge_numbers(&self) -> Vec<String> {
         not_once("the number", 1..=self.numbers.len() as u64, self.numbers.iter().copied())
