@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::Method;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::System;
 use crate::clients::{Http, Outside};
@@ -23,6 +23,9 @@ pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// The connections that the clients of etcd share. gRPC carries many requests on each.
 pub const ETCD_CONNECTIONS: usize = 8;
+pub const HIQLITE_PROGRAM: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/hiqlite/target/release/slimcluster-bench-hiqlite");
+const RELEASE_PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/release/target/release/slimcluster-bench-release");
 
 /// The running processes of one system. Dropping this value stops them.
 pub struct Cluster {
@@ -195,15 +198,15 @@ impl Cluster {
         }
     }
 
-    pub fn order<A: DeserializeOwned>(&mut self, number: u16, order: Order) -> Result<A> {
+    pub fn order<A: DeserializeOwned>(&mut self, number: u16, order: impl Serialize) -> Result<A> {
         writeln!(self.nodes[usize::from(number) - 1].orders, "{}", serde_json::to_string(&order)?)?;
         self.answer(number)
     }
 
-    /// All nodes carry out the order at the same time.
-    pub fn order_all<A: DeserializeOwned>(&mut self, order: Order) -> Result<Vec<A>> {
-        for node in &mut self.nodes {
-            writeln!(node.orders, "{}", serde_json::to_string(&order)?)?;
+    /// Each node carries out the order for its number, and all do so at the same time.
+    pub fn order_each<A: DeserializeOwned, O: Serialize>(&mut self, order: impl Fn(u16) -> O) -> Result<Vec<A>> {
+        for (number, node) in (1..).zip(&mut self.nodes) {
+            writeln!(node.orders, "{}", serde_json::to_string(&order(number))?)?;
         }
         (1..=self.nodes.len() as u16).map(|number| self.answer(number)).collect()
     }
@@ -285,7 +288,8 @@ impl Process {
         let mut command = match system {
             System::Etcd => etcd(number, folder),
             System::Agent => agent::command(number, folder)?,
-            System::Hiqlite => hiqlite(number, folder),
+            System::Hiqlite => other_program(HIQLITE_PROGRAM, number, folder),
+            System::ReleasedInserter => other_program(RELEASE_PROGRAM, number, folder),
             _ => node(system, layout, number, folder)?,
         };
         keys.map(|keys| command.env("SLIMCLUSTER_KEY", keys));
@@ -312,13 +316,8 @@ fn node(system: System, layout: Layout, number: u16, folder: &Path) -> io::Resul
     Ok(command)
 }
 
-/// The program of the workspace `bench/hiqlite`.
-pub fn hiqlite_program() -> &'static Path {
-    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/hiqlite/target/release/slimcluster-bench-hiqlite"))
-}
-
-fn hiqlite(number: u16, folder: &Path) -> Command {
-    let mut command = Command::new(hiqlite_program());
+fn other_program(path: &str, number: u16, folder: &Path) -> Command {
+    let mut command = Command::new(path);
     command.arg(number.to_string()).arg(folder);
     command
 }

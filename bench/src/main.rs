@@ -80,7 +80,7 @@ enum Args {
     Broadcast,
     /// The work queue: beside commands, RabbitMQ and PostgreSQL, at rest, and with a million waiting jobs.
     Queue(queue::Plan),
-    /// SQLite on every copy: beside hiqlite and bare SQLite, and with 5 GiB of rows.
+    /// SQLite on every copy: beside the release 164c04a1, hiqlite and bare SQLite, and with 5 GiB of rows.
     Sql(sql::Plan),
     /// `slimcluster agent --etcd` beside etcd, with the same gRPC client.
     Etcd(etcd::Plan),
@@ -100,6 +100,10 @@ enum System {
     Sql,
     /// The same with one voter. Further nodes are learners.
     SqlAlone,
+    /// SlimCluster, with a database that only gets inserts.
+    Inserter,
+    /// The same code with the crates of a release.
+    ReleasedInserter,
     /// Processes with SQLite that do not know each other.
     Sqlite,
     Hiqlite,
@@ -159,8 +163,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             Openraft09 => openraft_node::old::run().await,
             System::Sql => sql::inside::run(number, &folder, 3).await,
             System::SqlAlone => sql::inside::run(number, &folder, 1).await,
+            System::Inserter => sql::inserter::run(number, &folder).await,
             System::Sqlite => sql::bare::run(&folder).await,
-            Etcd | System::Agent | System::Hiqlite => Err(format!("{system} is another program").into()),
+            Etcd | System::Agent | System::Hiqlite | System::ReleasedInserter => {
+                Err(format!("{system} is another program").into())
+            }
         },
     }
 }

@@ -17,21 +17,15 @@ use crate::cluster::Result;
 use crate::load::{self, Client, Put, WARM_UP, Work};
 use crate::node;
 
-/// `slimcluster-sqlite` has the same settings for its writer, and the same limit for its readers.
-const SETTINGS: &str = "
-    PRAGMA journal_mode = WAL;
-    PRAGMA synchronous = NORMAL;
-    PRAGMA cache_size = -16384;
-    PRAGMA wal_autocheckpoint = 2048;";
+/// The usual settings of a service with its own file.
+const SETTINGS: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;";
 const THREADS_MAX: usize = 16;
 
 /// Rows per second.
-pub type Rate = f64;
+type Rate = f64;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Order {
-    /// Commits transactions of `batch` rows. The answer is the [`Rate`].
-    Insert { batch: usize, seconds: u64 },
     /// Inserts the rows for the queries.
     Fill,
     /// Each thread has a connection, and queries in a loop. The answer is the [`Rate`].
@@ -58,7 +52,6 @@ pub async fn run(folder: &Path) -> Result<()> {
 
 async fn obey(order: Order, writer: &mut Connection, path: &Path) -> Result<Value> {
     Ok(match order {
-        Order::Insert { batch, seconds } => json!(repeat(seconds, || insert(writer, batch))? * batch as f64),
         Order::Fill => {
             for _ in 0..QUERIED_ROWS / 1_000 {
                 insert(writer, 1_000)?;

@@ -1,19 +1,14 @@
 //! Figures from the data directory of a running node.
 
-use std::fs::{self, File};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-
-use crate::cluster::Result;
-
-/// The offset of the field `iChange` in the header of SQLite's WAL index, the file that ends with `-shm`.
-const CHANGE_COUNTER_AT: u64 = 8;
 
 /// The bytes that the files take on the disk.
 #[derive(Clone, Copy, Default)]
 pub struct Usage {
     pub log_bytes: u64,
-    /// The database, SQLite's own WAL, the snapshots, and everything else.
+    /// The database, its journals and blocks, the snapshots, and everything else.
     pub other_bytes: u64,
 }
 
@@ -27,12 +22,9 @@ pub fn usage(folder: &Path) -> Usage {
     usage
 }
 
-/// SQLite raises this counter with each transaction that writes.
-pub fn transactions(folder: &Path) -> Result<u32> {
-    let index = all(folder).into_iter().find(|path| path.to_string_lossy().ends_with("-shm"));
-    let mut counter = [0; 4];
-    File::open(index.ok_or("the node has no WAL index")?)?.read_exact_at(&mut counter, CHANGE_COUNTER_AT)?;
-    Ok(u32::from_ne_bytes(counter))
+/// A database on pages has no such file.
+pub fn has_sqlite_wal(folder: &Path) -> bool {
+    all(folder).iter().any(|path| path.ends_with("database.sqlite-wal"))
 }
 
 fn is_log(path: &Path) -> bool {

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::inside::{Latencies, Order, ROWS_PER_STATEMENT};
 use super::schema::BODY_BYTES;
-use super::{Plan, files, order};
+use super::{Goal, Plan, files, order};
 use crate::System;
 use crate::cluster::{Cluster, Receiving, Result, is_ready, status, until};
 use crate::table::{Row, Table};
@@ -18,7 +18,7 @@ const ROWS_PER_STEP: u32 = 256 * ROWS_PER_STATEMENT;
 const STEADY_BEFORE_KILL: Duration = Duration::from_secs(1);
 const STEADY_BEFORE_TRANSFER: Duration = Duration::from_secs(10);
 
-pub async fn run(plan: &Plan) -> Result<()> {
+pub async fn run(plan: &Plan) -> Result<Goal> {
     let mut cluster = Cluster::start(System::SqlAlone).await?;
     let [mut sizes, mut starts, mut transfers] = [(); 3].map(|()| Table::new(["data_mib", "node"]));
     for mib in [plan.mib / 10, plan.mib] {
@@ -32,8 +32,13 @@ pub async fn run(plan: &Plan) -> Result<()> {
         cluster.stop(learner).await?;
         fs::remove_dir_all(cluster.data(learner))?;
     }
-    [sizes, starts, transfers].iter().for_each(Table::print_medians);
-    Ok(())
+    [&sizes, &starts, &transfers].into_iter().for_each(Table::print_medians);
+    let p99 = |column| transfers.median(plan.mib as usize, "learner", column);
+    Ok(Goal {
+        name: format!("p99 of writes while a new node gets {} MiB, against that before", plan.mib),
+        ratio: p99("p99_ms_during").zip(p99("p99_ms_before")).map(|(during, before)| during / before),
+        wanted: "at most 3",
+    })
 }
 
 fn mib(bytes: u64) -> f64 {

@@ -2,6 +2,8 @@
 
 pub mod bare;
 mod files;
+pub mod inserter;
+mod inserts;
 pub mod inside;
 mod large;
 mod schema;
@@ -10,13 +12,15 @@ use clap::ValueEnum;
 use serde::de::DeserializeOwned;
 
 use crate::System;
-use crate::cluster::{Cluster, Result, hiqlite_program};
-use crate::load::{Figures, Work};
+use crate::cluster::{Cluster, Result};
+use crate::load::Figures;
 use crate::node;
 use crate::table::{Row, Table};
-use bare::Rate;
+use inserts::Shape;
 use inside::Order;
 
+/// The name of the working tree in the tables.
+const OWN: &str = "slimcluster";
 /// The rows that the case `queries` chooses from. They take about 28 MiB.
 const QUERIED_ROWS: u32 = 100_000;
 
@@ -27,6 +31,12 @@ pub struct Plan {
     /// How many clients insert at a time. Each sends its next row when it has the answer to the last one.
     #[arg(long, value_delimiter = ',', default_value = "64,256")]
     clients: Vec<usize>,
+    /// The kinds of inserts.
+    #[arg(long, value_delimiter = ',', default_value = "rising,random,spread,random-spread")]
+    shapes: Vec<Shape>,
+    /// Also measures the rising inserts of hiqlite. Build `bench/hiqlite` first.
+    #[arg(long)]
+    hiqlite: bool,
     /// How many clients query at a time.
     #[arg(long, value_delimiter = ',', default_value = "1,64")]
     readers: Vec<usize>,
@@ -42,7 +52,7 @@ pub struct Plan {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Case {
-    /// Inserts per second on three nodes, beside hiqlite and three bare SQLite processes.
+    /// Inserts per second on three nodes, beside the release 164c04a1.
     Inserts,
     /// Local queries by primary key, beside bare rusqlite.
     Queries,
@@ -50,17 +60,34 @@ enum Case {
     Large,
 }
 
+/// One line of the summary.
+struct Goal {
+    name: String,
+    ratio: Option<f64>,
+    wanted: &'static str,
+}
+
 pub async fn run(plan: &Plan) -> Result<()> {
     let cases = if plan.cases.is_empty() { Case::value_variants() } else { &plan.cases };
+    let mut goals = Vec::new();
     for case in cases {
         println!("\n## {}\n", format!("{case:?}").to_lowercase());
-        match case {
-            Case::Inserts => inserts(plan).await?,
+        goals.extend(match case {
+            Case::Inserts => inserts::run(plan).await?,
             Case::Queries => queries(plan).await?,
-            Case::Large => large::run(plan).await?,
-        }
+            Case::Large => vec![large::run(plan).await?],
+        });
+    }
+    println!("\n## goals\n\n| | ratio of the medians | goal |\n| --- | --: | --- |");
+    for Goal { name, ratio, wanted } in goals {
+        println!("| {name} | {:.2} | {wanted} |", ratio.unwrap_or(f64::NAN));
     }
     Ok(())
+}
+
+/// The rate of the working tree, divided by that of `other`.
+fn ratio(table: &Table<&'static str>, clients: usize, other: &'static str) -> Option<f64> {
+    Some(table.median(clients, OWN, "per_second")? / table.median(clients, other, "per_second")?)
 }
 
 fn order<A: DeserializeOwned>(cluster: &mut Cluster, number: u16, order: Order) -> Result<A> {
@@ -76,84 +103,16 @@ fn row(figures: &Figures) -> Row {
     ]
 }
 
-async fn inserts(plan: &Plan) -> Result<()> {
-    let has_hiqlite = hiqlite_program().exists();
-    if !has_hiqlite {
-        eprintln!("hiqlite is left out. Build it: cargo build --release --manifest-path bench/hiqlite/Cargo.toml");
-    }
-    let mut table = Table::default();
-    for _ in 0..plan.rounds {
-        let batches = own_inserts(plan, &mut table).await?;
-        bare_inserts(plan, &batches, "bare", &mut table).await?;
-        // No batch can be larger, because each client has only one row in flight.
-        bare_inserts(plan, &plan.clients, "bare-full-batches", &mut table).await?;
-        if has_hiqlite {
-            let mut cluster = Cluster::start(System::Hiqlite).await?;
-            for &clients in &plan.clients {
-                table.add(clients, "hiqlite", measure_inserts(&mut cluster, clients, plan.seconds).await?.1);
-            }
-        }
-    }
-    table.print_medians();
-    table.print_ratios("slimcluster");
-    Ok(())
-}
-
-/// Returns the mean rows per transaction of the three nodes, for each number of clients.
-async fn own_inserts(plan: &Plan, table: &mut Table<&str>) -> Result<Vec<usize>> {
-    let mut cluster = Cluster::start(System::Sql).await?;
-    let mut batches = Vec::new();
-    for &clients in &plan.clients {
-        let before = transactions(&mut cluster)?;
-        let (answered, mut row) = measure_inserts(&mut cluster, clients, plan.seconds).await?;
-        let batch = 3.0 * answered as f64 / (transactions(&mut cluster)? - before) as f64;
-        row.push(("rows_per_transaction", batch));
-        table.add(clients, "slimcluster", row);
-        batches.push((batch.round() as usize).max(1));
-    }
-    Ok(batches)
-}
-
-/// The transactions of all three nodes, after each has applied all commands.
-fn transactions(cluster: &mut Cluster) -> Result<u64> {
-    let mut sum = 0;
-    for number in 1..=3 {
-        order::<u64>(cluster, number, Order::LastId)?;
-        sum += u64::from(files::transactions(&cluster.data(number))?);
-    }
-    Ok(sum)
-}
-
-/// Also returns the number of inserted rows, with those of the warm-up.
-async fn measure_inserts(cluster: &mut Cluster, clients: usize, seconds: u64) -> Result<(u64, Row)> {
-    let before = cluster.total_processor_time()?;
-    let figures = cluster.measure(clients, Work::USUAL, seconds, false).await?;
-    let used = cluster.total_processor_time()? - before;
-    let mut row = row(&figures);
-    row.push(("cpu_us_per_row", used.as_secs_f64() * 1e6 / figures.answered as f64));
-    Ok((figures.answered, row))
-}
-
-/// The three processes work at the same time. Each stands for one copy, so the rate is their mean.
-async fn bare_inserts(plan: &Plan, batches: &[usize], name: &'static str, table: &mut Table<&str>) -> Result<()> {
-    let mut cluster = Cluster::start(System::Sqlite).await?;
-    for (&clients, &batch) in plan.clients.iter().zip(batches) {
-        let insert = bare::Order::Insert { batch, seconds: plan.seconds };
-        let rates: Vec<Rate> = cluster.order_all(node::Order::Sqlite(insert))?;
-        table.add(clients, name, vec![("per_second", rates.iter().sum::<Rate>() / 3.0)]);
-    }
-    Ok(())
-}
-
-async fn queries(plan: &Plan) -> Result<()> {
+async fn queries(plan: &Plan) -> Result<Vec<Goal>> {
     let (mut table, seconds) = (Table::default(), plan.seconds);
     for _ in 0..plan.rounds {
         let mut cluster = Cluster::start(System::Sql).await?;
         let leader = cluster.leader();
         order::<()>(&mut cluster, leader, Order::Fill { rows: QUERIED_ROWS })?;
-        transactions(&mut cluster)?;
+        // The followers must not apply rows during the measurement.
+        cluster.order_each::<u64, _>(|_| node::Order::Sql(Order::LastId))?;
         for &clients in &plan.readers {
-            table.add(clients, "slimcluster", row(&order(&mut cluster, leader, Order::Query { clients, seconds })?));
+            table.add(clients, OWN, row(&order(&mut cluster, leader, Order::Query { clients, seconds })?));
         }
         drop(cluster);
 
@@ -167,6 +126,11 @@ async fn queries(plan: &Plan) -> Result<()> {
         }
     }
     table.print_medians();
-    table.print_ratios("slimcluster");
-    Ok(())
+    table.print_ratios(OWN);
+    let goal = |&clients: &usize| Goal {
+        name: format!("local queries, {clients} clients, against bare rusqlite"),
+        ratio: ratio(&table, clients, "bare"),
+        wanted: if clients == 1 { "at least 0.5" } else { "at least 0.7" },
+    };
+    Ok(plan.readers.iter().map(goal).collect())
 }
