@@ -32,6 +32,8 @@ mod error;
 mod home;
 #[cfg(feature = "http")]
 mod http;
+#[doc(hidden)]
+pub mod intake;
 mod jobs;
 mod keeper;
 mod limits;

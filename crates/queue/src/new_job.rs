@@ -8,7 +8,7 @@ use slimcluster::WallTime;
 
 use crate::error::{QueueError, check_name, check_range};
 use crate::limits::{ATTEMPTS, CONCURRENCY, DELAY_MAX, KEY_BYTES_MAX, PAYLOAD_BYTES_MAX, PERIOD, RATE};
-use crate::state::{Content, Due, JobId, Priority, Push, Reply};
+use crate::state::{Content, Due, JobId, Priority, Push, Reply, is_default};
 
 /// A payload with options. [`Queue::push`](crate::Queue::push) checks them. A plain payload converts into a job without
 /// options.
@@ -22,16 +22,27 @@ pub struct NewJob<J> {
     pub(crate) options: Options,
 }
 
-#[derive(Clone, Debug, Default)]
+/// An outbox stores these fields by name.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
+    #[serde(skip_serializing_if = "is_default")]
     pub key: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
     pub ordered: bool,
+    #[serde(skip_serializing_if = "is_default")]
     pub concurrency: Option<u32>,
+    #[serde(skip_serializing_if = "is_default")]
     pub rate: Option<(u32, Duration)>,
+    #[serde(skip_serializing_if = "is_default")]
     pub due: Due,
+    #[serde(skip_serializing_if = "is_default")]
     pub priority: Priority,
+    #[serde(skip_serializing_if = "is_default")]
     pub attempts: Option<u32>,
+    #[serde(skip_serializing_if = "is_default")]
     pub unique: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
     pub idempotency: Option<(String, Duration)>,
 }
 

@@ -25,7 +25,7 @@ const DUE_TIME_KEPT: Duration = Duration::from_secs(86_400);
 pub struct Queue<J> {
     pub(crate) site: Arc<Site>,
     pub(crate) name: Arc<str>,
-    bytes_max: Option<u64>,
+    pub(crate) bytes_max: Option<u64>,
     payloads: PhantomData<fn(J) -> J>,
 }
 

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use slimcluster::{Cluster, MessagePack};
+use slimcluster::{Cluster, MessagePack, Replicated};
 
 use crate::home::{InMachine, Look};
+use crate::intake::WithReceipts;
 use crate::site::Site;
 use crate::state::{Command, Machine};
 use crate::{Queue, QueueError};
@@ -16,6 +17,8 @@ use crate::{Queue, QueueError};
 #[derive(Clone)]
 pub struct Queues {
     pub(crate) site: Arc<Site>,
+    pub(crate) plain: Replicated<Machine>,
+    pub(crate) with_receipts: Replicated<Machine>,
 }
 
 impl Queues {
@@ -27,6 +30,8 @@ impl Queues {
     /// # Errors
     /// [`QueueError::Replicate`] if the node has no consensus or is stopping.
     pub async fn attach(cluster: &Cluster) -> Result<Queues, QueueError> {
+        // Only the first call announces its codec.
+        let with_receipts = cluster.replicate_with::<Machine, _>(Machine::NAME, WithReceipts).await?;
         // JSON would write each byte of a payload as a number.
         let machine = cluster.replicate_with::<Machine, _>(Machine::NAME, MessagePack).await?;
         let home = InMachine {
@@ -35,7 +40,7 @@ impl Queues {
             command: |queue: &str, command: Command| (queue.to_owned(), command),
             reply: Some,
         };
-        Ok(Queues { site: Site::new(Arc::new(home), "queues", Some(machine)) })
+        Ok(Queues { site: Site::new(Arc::new(home), "queues", Some(machine.clone())), plain: machine, with_receipts })
     }
 
     /// Returns the queue of this name, with payloads of the type `J`. It needs no registration, and begins to exist

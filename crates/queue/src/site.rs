@@ -47,11 +47,18 @@ impl Site {
     }
 
     pub async fn push_all(&self, queue: &str, pushes: Vec<Command>) -> Vec<Result<Reply, QueueError>> {
-        let checked = async { if self.is_unused().await? { self.check_all_nodes().await } else { Ok(()) } };
-        match checked.await {
+        match self.check_first_use().await {
             Ok(()) => self.home.submit_all(queue, pushes).await,
             Err(error) => vec![Err(error); pushes.len()],
         }
+    }
+
+    pub async fn check_first_use(&self) -> Result<(), QueueError> {
+        if self.is_unused().await? { self.check_all_nodes().await } else { Ok(()) }
+    }
+
+    pub fn has_own_machine(&self) -> bool {
+        self.own_machine.is_some()
     }
 
     /// Whether the queues are in our own state machine, and nodes may still lack it.

@@ -1,15 +1,20 @@
 //! A webhook service without a database server or a broker. Any copy takes an event, and one copy delivers it.
 //! The API is for your own backend: it checks neither the callers nor the URLs of the customers.
 
+mod upgrade;
+
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use axum::extract::{Path, Query, State};
+use axum::extract::{FromRef, Path, Query, State};
 use axum::routing::{get, put};
 use axum::{Json, Router, http::StatusCode, response::Result};
 use serde::{Deserialize, Serialize};
-use slimcluster::{BoxError, Cluster, Hold, Tick};
+use slimcluster::{BoxError, Cluster, Tick};
+use slimcluster_outbox::{self as outbox, Outbox};
 use slimcluster_queue::{Job, JobError, NewJob, Queue, Queues, Work};
-use slimcluster_sqlite::Database;
+use slimcluster_sqlite::{Database, Statement};
+use tokio::sync::OnceCell;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -27,13 +32,11 @@ const SCHEMA: &str = "
 
 /// Starts the background work of this copy, and returns its routes.
 pub async fn start(cluster: &Cluster) -> Result<Router, BoxError> {
-    let db = Database::builder("webhooks").migration(1, SCHEMA).attach(cluster).await?;
     let queues = Queues::attach(cluster).await?;
-    let config = ureq::Agent::config_builder().timeout_global(Some(10 * SECOND)).max_redirects(0).proxy(None);
-    let courier = Courier { db: db.clone(), queue: queues.queue("deliveries")?, http: config.build().into() };
+    let courier = Courier::attach(cluster, &queues).await?;
 
     let [a, b, c, d] = [(); 4].map(|()| courier.clone());
-    cluster.run_on_leader("outbox", move |hold| a.clone().empty_outbox(hold))?;
+    cluster.run_on_leader("old-events", move |hold| upgrade::adopt_events(a.clone(), hold))?;
     courier.queue.work(Work::slots(64).back_off(10 * SECOND, 600 * SECOND), move |job| b.clone().deliver(job))?;
     cluster.schedule("dead-jobs", "* * * * *", move |tick| c.clone().remove_dead_jobs(tick))?;
     cluster.schedule("clean-up", "CRON_TZ=Europe/Berlin 0 3 * * *", move |tick| d.clone().clean_up(tick))?;
@@ -42,7 +45,7 @@ pub async fn start(cluster: &Cluster) -> Result<Router, BoxError> {
         .route("/customers/{customer}", put(set_url))
         .route("/customers/{customer}/events", get(history))
         .route("/customers/{customer}/events/{key}", put(accept).get(status));
-    Ok(routes.with_state(db).merge(queues.api_router()))
+    Ok(routes.with_state(courier).merge(queues.api_router()))
 }
 
 #[derive(Serialize, Deserialize)]
@@ -69,11 +72,9 @@ async fn set_url(State(db): Db, Path(customer): Path<String>, url: String) -> Re
 }
 
 /// The key makes the request idempotent: a repetition, such as after a 504, gets the id of the first one.
-async fn accept(State(db): Db, Path((customer, key)): EventPath, body: String) -> Result<Json<u64>> {
-    let insert = "INSERT INTO events (customer, key, body) VALUES (?1, ?2, ?3)
-                  ON CONFLICT DO UPDATE SET body = ?3 WHERE body = ?3 RETURNING id";
-    let id = db.execute(insert, (customer, key, body)).await?.returned.optional();
-    let id = id.map_err(slimcluster_sqlite::Error::from)?;
+async fn accept(State(courier): State<Courier>, Path((customer, key)): EventPath, body: String) -> Result<Json<u64>> {
+    courier.ready().await?;
+    let id = courier.add_event(&customer, &key, &body).await?;
     Ok(Json(id.ok_or((StatusCode::CONFLICT, "an event with another body has this key\n"))?))
 }
 
@@ -96,28 +97,52 @@ async fn status(State(db): Db, Path((customer, key)): EventPath, Query(wait): Qu
     Ok(Json(db.query_optional(select, (customer, key)).await?.ok_or(StatusCode::NOT_FOUND)?))
 }
 
-/// The background work. The payload of a job is the id of an event.
+/// The options of each job. Its payload is the id of an event.
+fn delivery(customer: &str) -> NewJob<()> {
+    NewJob::new(()).key(customer).rate(20, SECOND).attempts(5)
+}
+
+/// Queues the events, and does the background work.
 #[derive(Clone)]
 struct Courier {
     db: Database,
     queue: Queue<u64>,
+    outbox: Outbox,
+    is_ready: Arc<OnceCell<()>>,
     http: ureq::Agent,
 }
 
+impl FromRef<Courier> for Database {
+    fn from_ref(courier: &Courier) -> Database {
+        courier.db.clone()
+    }
+}
+
 impl Courier {
-    /// The leader gives each new event a job. If it crashes half way, the idempotency key prevents a second job.
-    async fn empty_outbox(self, hold: Hold) -> Result<(), BoxError> {
-        let select = "SELECT id, customer FROM events WHERE state = 'new' ORDER BY id LIMIT 500";
-        let job = |(id, customer): (u64, String)| {
-            NewJob::new(id).key(customer).rate(20, SECOND).attempts(5).idempotency_key(id.to_string(), 3_600 * SECOND)
+    async fn attach(cluster: &Cluster, queues: &Queues) -> Result<Courier, BoxError> {
+        let db = Database::builder("webhooks").migration(1, SCHEMA).attach(cluster).await?;
+        let config = ureq::Agent::config_builder().timeout_global(Some(10 * SECOND)).max_redirects(0).proxy(None);
+        let (outbox, queue) = (Outbox::start(&db, queues)?, queues.queue("deliveries")?);
+        Ok(Courier { db, queue, outbox, is_ready: Arc::default(), http: config.build().into() })
+    }
+
+    /// This needs a majority. `start` does not wait for it, so that a copy without one still shows its health.
+    async fn ready(&self) -> slimcluster::Result<()> {
+        let prepare = || async {
+            self.outbox.ready().await?;
+            Ok(upgrade::prepare(&self.db).await?)
         };
-        loop {
-            let _: (u64, String) = hold.run(self.db.wait_for(select, ())).await??;
-            let events: Vec<(u64, String)> = self.db.query(select, ()).await?;
-            let last = events.last().map(|(id, _)| *id);
-            self.queue.push_all(events.into_iter().map(job)).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-            self.db.execute("UPDATE events SET state = 'queued' WHERE state = 'new' AND id <= ?", [last]).await?;
-        }
+        self.is_ready.get_or_try_init(prepare).await.copied()
+    }
+
+    /// Commits the event and its job together. A repetition inserts no row, and so gets no job.
+    async fn add_event(&self, customer: &str, key: &str, body: &str) -> slimcluster_sqlite::Result<Option<u64>> {
+        let insert = "INSERT INTO events (customer, key, body) VALUES (?1, ?2, ?3)
+                      ON CONFLICT DO UPDATE SET body = ?3 WHERE body = ?3 RETURNING id";
+        let inserted = "SELECT id FROM events WHERE id = last_insert_rowid()";
+        let event = Statement::new(insert, (customer, key, body))?;
+        let job = outbox::statement_for_each(&self.queue, delivery(customer), inserted, ())?;
+        Ok(self.db.transaction([event, job]).await?.remove(0).returned.optional()?)
     }
 
     /// After a crash, an event may arrive twice. The receiver recognises it by the header `webhook-id`.

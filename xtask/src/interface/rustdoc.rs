@@ -12,10 +12,11 @@ use serde_json::Value;
 use super::Result;
 
 /// The libraries with promises.
-pub const GUARDED: [&str; 8] = [
+pub const GUARDED: [&str; 9] = [
     "slimcluster",
     "slimcluster_etcd",
     "slimcluster_options",
+    "slimcluster_outbox",
     "slimcluster_queue",
     "slimcluster_quic",
     "slimcluster_sim",

@@ -75,6 +75,8 @@ impl Backlog {
     fn change(&mut self, cx: &ApplyContext, command: Command, room: u64) -> Option<Reply> {
         match command {
             Command::Push(push) => return Some(self.push(cx, push, room)),
+            Command::PushWithReceipt(receipt, push) => return Some(self.push_with_receipt(cx, &receipt, push, room)),
+            Command::Forget(receipts) => receipts.iter().for_each(|receipt| self.duplicates.forget_receipt(receipt)),
             Command::Offer(worker, offer) => {
                 if self.workers.offer(worker, offer)? {
                     cx.emit(WorkersChanged);

@@ -1,6 +1,7 @@
 //! The commands of one queue, and their replies. Their names are part of the stored format.
 //!
-//! Nodes do not announce these variants, because they are nested. So a new one needs a new `VERSION`, and `since`.
+//! Nodes do not announce these variants, because they are nested. So a new one needs a new `VERSION` and `since`, or
+//! a new codec.
 
 use std::time::Duration;
 
@@ -48,13 +49,19 @@ pub(crate) enum Command {
     Delete(JobId),
     /// Forgets a queue that has neither jobs nor workers.
     Remove,
+
+    // Send these only with the codec `WithReceipts`.
+    /// A push whose idempotency key is the user's, and so cannot be the receipt.
+    PushWithReceipt(String, Push),
+    /// Forgets these receipts.
+    Forget(Vec<String>),
 }
 
 impl Command {
     /// The reply if the queue does not exist. `None` if the command creates it.
     pub fn without_queue(&self) -> Option<Reply> {
         match self {
-            Command::Push(_) | Command::Pause => None,
+            Command::Push(_) | Command::PushWithReceipt(..) | Command::Pause => None,
             Command::Claim { .. } => Some(Reply::Claimed(Vec::new())),
             Command::Finish(claims) => Some(Reply::NotClaimed(claims.iter().map(|(id, _)| *id).collect())),
             Command::Resume | Command::Remove => Some(Reply::Done),
@@ -105,7 +112,7 @@ pub(crate) struct Push {
     pub bytes_max: Option<u64>,
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 

@@ -13,6 +13,9 @@ use crate::limits::ITEM_BYTES;
 
 /// The end of a key needs an entry of the log. Keys end at whole seconds, so that many share that entry.
 const SECOND_MICROS: u64 = 1_000_000;
+/// The time of a receipt. The sum with any time of the log is `NEVER`.
+pub(crate) const FOREVER: Duration = Duration::MAX;
+const NEVER: LogTime = LogTime(u64::MAX);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -31,7 +34,24 @@ impl Duplicates {
 
     /// The job that has the idempotency key of this push.
     pub fn seen(&self, push: &Push) -> Option<JobId> {
-        self.seen.get(push.idempotency.as_ref()?.0.as_str()).copied()
+        self.job_of(&push.idempotency.as_ref()?.0)
+    }
+
+    pub fn job_of(&self, key: &str) -> Option<JobId> {
+        self.seen.get(key).copied()
+    }
+
+    pub fn receipts<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        let keys = self.seen_until.iter_from(&(NEVER, prefix.into())).map(|((_, key), ())| &**key);
+        keys.take_while(move |key| key.starts_with(prefix))
+    }
+
+    pub fn forget_receipt(&mut self, receipt: &str) {
+        let end = (NEVER, receipt.into());
+        if self.seen_until.remove(&end).is_some() {
+            self.seen.remove(&end.1);
+            self.bytes -= bytes_of(receipt);
+        }
     }
 
     /// The waiting job that has the name of this push.

@@ -37,7 +37,8 @@ mod workers;
 mod tests;
 
 pub(crate) use backlog::Backlog;
-pub(crate) use command::{BackOff, Command, Due, Ended, Ending, Offer, Push, Reply};
+pub(crate) use command::{BackOff, Command, Due, Ended, Ending, Offer, Push, Reply, is_default};
+pub(crate) use duplicates::FOREVER;
 pub(crate) use machine::{Backlogs, Machine};
 pub(crate) use record::Content;
 pub use record::{JobId, Priority};

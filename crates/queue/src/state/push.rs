@@ -4,9 +4,20 @@ use slimcluster::ApplyContext;
 
 use super::backlog::Backlog;
 use super::command::{Due, Push, Reply};
-use super::duplicates::bytes_of;
+use super::duplicates::{FOREVER, bytes_of};
 use super::record::{JobId, Order, Record, Stage};
-use crate::limits::{ATTEMPTS_DEFAULT, DELAY_MAX, QUEUE_BYTES_DEFAULT};
+use crate::limits::{ATTEMPTS_DEFAULT, DELAY_MAX, ITEM_BYTES, QUEUE_BYTES_DEFAULT};
+
+/// A receipt has the name of its database and a token.
+const RECEIPT_BYTES: u64 = 100 + ITEM_BYTES;
+
+impl Push {
+    /// The most room that this push can need when it comes from an outbox.
+    pub fn bytes_with_receipt(&self) -> u64 {
+        let names = self.unique.iter().chain(self.idempotency.as_ref().map(|(key, _)| key));
+        self.content.bytes() + names.map(|name| bytes_of(name)).sum::<u64>() + RECEIPT_BYTES
+    }
+}
 
 impl Backlog {
     pub(super) fn push(&mut self, cx: &ApplyContext, mut push: Push, room: u64) -> Reply {
@@ -33,6 +44,27 @@ impl Backlog {
             self.duplicates.add_key(self.now, &key, time, id);
         }
         waiting.map_or(Reply::Added(id), Reply::Duplicate)
+    }
+
+    /// A duplicate gets a receipt too: its repetition may come after the user's key has expired.
+    pub(super) fn push_with_receipt(&mut self, cx: &ApplyContext, receipt: &str, push: Push, room: u64) -> Reply {
+        if let Some(id) = self.duplicates.job_of(receipt) {
+            return Reply::Duplicate(id);
+        }
+        let reply = self.push(cx, push, room);
+        if let Reply::Added(id) | Reply::Duplicate(id) = reply {
+            self.duplicates.add_key(self.now, receipt, FOREVER, id);
+        }
+        reply
+    }
+
+    pub fn receipts<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        self.duplicates.receipts(prefix)
+    }
+
+    /// The size of all receipts, idempotency keys and unique names.
+    pub fn key_bytes(&self) -> u64 {
+        self.duplicates.bytes()
     }
 
     fn add(&mut self, cx: &ApplyContext, push: Push) -> JobId {

@@ -1,0 +1,93 @@
+//! The outbox in a [`Database`].
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use slimcluster::Result;
+use slimcluster_queue::intake::JobText;
+use slimcluster_queue::{NewJob, Queue, QueueError};
+use slimcluster_sqlite::{Database, Params, SqlError, Statement, Transaction, Value};
+
+use crate::table::{Boxed, INSERT, Sql, param_of};
+
+/// Returns the statement that pushes a job, for [`Database::transaction`].
+///
+/// # Errors
+/// Like [`param`](crate::param), as a [refusal](SqlError::refusal).
+pub fn statement<J: Serialize + DeserializeOwned>(
+    queue: &Queue<J>,
+    job: impl Into<NewJob<J>>,
+) -> Result<Statement, SqlError> {
+    Statement::new(INSERT, [crate::param(queue, job).map_err(refusal)?])
+}
+
+/// Like [`statement`], with one job for each row of a query, in their order. Use it if the job depends on the earlier
+/// statements of the transaction, as in `SELECT last_insert_rowid()`.
+///
+/// The only column of `select` is the payload as JSON: a number, or the result of `json_quote` or `json_object`. All
+/// jobs have the options of `options`.
+///
+/// # Errors
+/// Like [`statement`]. The transaction fails if a payload is no JSON or too large. Only the worker notices a payload
+/// that does not fit `J`.
+pub fn statement_for_each<J>(
+    queue: &Queue<J>,
+    options: NewJob<()>,
+    select: &str,
+    params: impl Params,
+) -> Result<Statement, SqlError> {
+    let (job, mut params) = (JobText::for_queue(queue, options).map_err(refusal)?, params.to_values()?);
+    params.extend([job.queue, job.options].map(Value::Text));
+    let (queue, options, select) = (params.len() - 1, params.len(), select.trim_end().trim_end_matches(';'));
+    // The line ends after the query, because the query may end with a comment.
+    let sql = format!(
+        "WITH slimcluster_jobs(payload) AS MATERIALIZED ({select}\n) \
+         INSERT INTO slimcluster_outbox (queue, position, bytes, options, payload) SELECT ?{queue}, \
+         (SELECT coalesce(max(position), 0) FROM slimcluster_outbox WHERE queue = ?{queue}) + row_number() OVER (), \
+         length(CAST(payload AS BLOB)), ?{options}, CAST(payload AS TEXT) FROM slimcluster_jobs"
+    );
+    Statement::new(sql, params)
+}
+
+/// Pushes a job within a typed [`Command`](slimcluster_sqlite::Command), to the queue of this name.
+///
+/// # Errors
+/// The name or the job is invalid, or the outbox is full. No job was added.
+pub fn push<J: Serialize + DeserializeOwned>(
+    tx: &mut Transaction<'_>,
+    queue: &str,
+    job: NewJob<J>,
+) -> Result<(), SqlError> {
+    tx.execute(INSERT, [param_of(&JobText::new(queue, job, None).map_err(refusal)?)]).map(drop)
+}
+
+fn refusal(error: QueueError) -> SqlError {
+    SqlError::refusal(error.to_string())
+}
+
+impl Sql for Database {
+    fn name(&self) -> &str {
+        self.name()
+    }
+
+    fn query(&self, sql: String, params: Vec<String>) -> Boxed<'_, Result<Vec<String>>> {
+        Box::pin(async move { Ok(self.local().query(&sql, params).await?) })
+    }
+
+    fn wait_for(&self, sql: String, params: Vec<String>) -> Boxed<'_, Result<()>> {
+        Box::pin(async move { Ok(self.wait_for::<String>(&sql, params).await.map(drop)?) })
+    }
+
+    fn execute(&self, sql: &'static str, params: Vec<String>) -> Boxed<'_, Result<()>> {
+        Box::pin(async move { Ok(self.execute(sql, params).await.map(drop)?) })
+    }
+
+    fn catch_up(&self) -> Boxed<'_, Result<()>> {
+        // The first run of `wait_for` is linearizable, even with a local handle.
+        Sql::wait_for(self, "SELECT ''".to_owned(), Vec::new())
+    }
+
+    fn has_way_back(&self) -> Boxed<'_, bool> {
+        // Only a converted database has a file. After any other error, the receipts stay until the next batch.
+        Box::pin(async { self.file().await.is_err() })
+    }
+}

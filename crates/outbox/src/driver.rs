@@ -1,0 +1,114 @@
+//! The outbox in a [`DatabaseFile`]. The relay has connections of its own, so it works beside every driver.
+
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use rusqlite::{Connection, params_from_iter};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use slimcluster::Result;
+use slimcluster_queue::intake::JobText;
+use slimcluster_queue::{NewJob, Queue, QueueError};
+use slimcluster_vfs::{DatabaseFile, Failure};
+
+use crate::table::{Boxed, Sql, param_of};
+
+/// A file does not announce its commits. A look reads only this node's copy.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// Returns the parameter with which [`INSERT`](crate::INSERT) pushes this job. Each run of the statement adds one job.
+///
+/// ```no_run
+/// use slimcluster_outbox as outbox;
+///
+/// # type Mails = slimcluster_queue::Queue<String>;
+/// # fn example(tx: rusqlite::Transaction<'_>, mails: Mails) -> Result<(), slimcluster::BoxError> {
+/// tx.execute("INSERT INTO users (name) VALUES (?)", ["anna"])?;
+/// tx.execute(outbox::INSERT, [outbox::param(&mails, "anna".to_owned())?])?;
+/// tx.commit()?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+/// The job is invalid, or the queue is [within](Queue::within) your own state machine. The statement itself fails if
+/// the date of the job is too late, or the outbox is full.
+pub fn param<J: Serialize + DeserializeOwned>(
+    queue: &Queue<J>,
+    job: impl Into<NewJob<J>>,
+) -> Result<String, QueueError> {
+    Ok(param_of(&JobText::for_queue(queue, job.into())?))
+}
+
+pub(crate) struct Driver {
+    name: String,
+    given: Arc<Lazy>,
+    local: Arc<Lazy>,
+}
+
+/// A connection that opens at its first use, and again after an error.
+struct Lazy {
+    uri: String,
+    connection: Mutex<Option<Connection>>,
+}
+
+impl Driver {
+    pub fn new(db: &DatabaseFile) -> Self {
+        let lazy = |db: &DatabaseFile| Arc::new(Lazy { uri: db.uri(), connection: Mutex::new(None) });
+        // The address ends with `/NAME?..` or `/NAME.NUMBER?..`.
+        let name = db.uri().rsplit('/').flat_map(|end| end.split(['.', '?'])).take(1).collect();
+        Driver { name, given: lazy(db), local: lazy(&db.local()) }
+    }
+}
+
+impl Sql for Driver {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn query(&self, sql: String, params: Vec<String>) -> Boxed<'_, Result<Vec<String>>> {
+        Box::pin(self.local.run(sql, params))
+    }
+
+    fn wait_for(&self, sql: String, params: Vec<String>) -> Boxed<'_, Result<()>> {
+        Box::pin(async move {
+            while self.query(sql.clone(), params.clone()).await?.is_empty() {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+            Ok(())
+        })
+    }
+
+    fn execute(&self, sql: &'static str, params: Vec<String>) -> Boxed<'_, Result<()>> {
+        Box::pin(async move { self.given.run(sql.to_owned(), params).await.map(drop) })
+    }
+
+    fn catch_up(&self) -> Boxed<'_, Result<()>> {
+        self.execute("SELECT name FROM sqlite_schema LIMIT 1", Vec::new())
+    }
+
+    fn has_way_back(&self) -> Boxed<'_, bool> {
+        Box::pin(async { false })
+    }
+}
+
+impl Lazy {
+    async fn run(self: &Arc<Self>, sql: String, params: Vec<String>) -> Result<Vec<String>> {
+        let lazy = Arc::clone(self);
+        let explained = |error| Failure::take_from_thread().map_or_else(|| io::Error::other(error), io::Error::other);
+        let rows = tokio::task::spawn_blocking(move || lazy.run_blocking(&sql, &params).map_err(explained));
+        Ok(rows.await.map_err(io::Error::other)??)
+    }
+
+    fn run_blocking(&self, sql: &str, params: &[String]) -> rusqlite::Result<Vec<String>> {
+        // Another user of this thread may have left a failure.
+        let _ = Failure::take_from_thread();
+        let mut kept = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        let connection = kept.take().map_or_else(|| Connection::open(&self.uri), Ok)?;
+        let rows: rusqlite::Result<_> =
+            connection.prepare_cached(sql)?.query_map(params_from_iter(params), |row| row.get(0))?.collect();
+        *kept = rows.is_ok().then_some(connection);
+        rows
+    }
+}

@@ -1,0 +1,40 @@
+//! Jobs in a SQL transaction: a job is queued if and only if the transaction commits.
+//!
+//! ```no_run
+//! # use slimcluster_sqlite::{Database, Statement};
+//! use slimcluster_outbox::{self as outbox, Outbox};
+//!
+//! # async fn example(db: Database, queues: slimcluster_queue::Queues) -> slimcluster::Result<()> {
+//! Outbox::start(&db, &queues)?.ready().await?;
+//! let mails = queues.queue::<String>("mails")?;
+//! # async fn add(db: Database, mails: slimcluster_queue::Queue<String>) -> slimcluster_sqlite::Result<()> {
+//! let user = Statement::new("INSERT INTO users (name) VALUES (?)", ["anna"])?;
+//! db.transaction([user, outbox::statement(&mails, "anna".to_owned())?]).await?;
+//! # Ok(())
+//! # }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! The transaction adds a row to the table `slimcluster_outbox`. A relay on the leader moves that row to its queue.
+//!
+//! Where to read on:
+//! * [`Outbox`]: starts the relay.
+//! * `statement`, `statement_for_each` and `push`: the calls for a `Database`.
+//! * [`INSERT`] and [`param`]: the call for a driver.
+
+#![warn(missing_docs)]
+
+// From the top: `outbox` starts the `relay`. `table` has the SQL, and runs it through `database` or `driver`.
+#[cfg(feature = "database")]
+mod database;
+mod driver;
+mod outbox;
+mod relay;
+mod table;
+
+#[cfg(feature = "database")]
+pub use database::{push, statement, statement_for_each};
+pub use driver::param;
+pub use outbox::Outbox;
+pub use table::INSERT;

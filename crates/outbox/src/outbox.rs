@@ -1,0 +1,68 @@
+//! The handle of the outbox of one database.
+
+use std::fmt;
+use std::sync::Arc;
+
+use slimcluster::{Result, TaskError};
+use slimcluster_queue::{Queues, intake};
+use slimcluster_vfs::DatabaseFile;
+
+use crate::driver::Driver;
+use crate::relay;
+use crate::table::Table;
+
+/// The outbox of one database, for all queues. Clones are cheap. The relay continues if this handle is dropped.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Outbox {
+    table: Table,
+}
+
+impl Outbox {
+    /// Starts the relay as a leader task, and returns immediately. Call it once on every node. The relay also moves the
+    /// jobs that a driver adds to this database.
+    ///
+    /// # Errors
+    /// This node has started the outbox of this database already, or is stopping.
+    ///
+    /// # Panics
+    /// If it is called outside a tokio runtime.
+    #[cfg(feature = "database")]
+    pub fn start(db: &slimcluster_sqlite::Database, queues: &Queues) -> Result<Outbox, TaskError> {
+        Outbox::start_relay(Table(Arc::new(db.clone())), queues)
+    }
+
+    /// Like `Outbox::start`, for a program that has only a driver. Call it after [`DatabaseFile::import`], which needs
+    /// an empty database. Do not pass a [local](DatabaseFile::local) handle: the relay must see all commits.
+    ///
+    /// # Errors
+    /// This node has started the outbox of this database already, or is stopping.
+    ///
+    /// # Panics
+    /// If it is called outside a tokio runtime.
+    pub fn start_on_file(db: &DatabaseFile, queues: &Queues) -> Result<Outbox, TaskError> {
+        Outbox::start_relay(Table(Arc::new(Driver::new(db))), queues)
+    }
+
+    /// Creates the table of the outbox, unless it exists. Call it before the first transaction with a job, and after an
+    /// import. It is no migration, so it also works beside nodes with an older build.
+    ///
+    /// # Errors
+    /// The database cannot be read or written now, as for any other statement. It is safe to try again.
+    pub async fn ready(&self) -> Result<()> {
+        self.table.create().await
+    }
+
+    fn start_relay(table: Table, queues: &Queues) -> Result<Outbox, TaskError> {
+        let (name, own_table, own_queues) = (table.source(), table.clone(), queues.clone());
+        let task = move |hold| relay::run(own_table.clone(), own_queues.clone(), hold);
+        intake::cluster(queues).run_on_leader(name, task)?;
+        Ok(Outbox { table })
+    }
+}
+
+impl fmt::Debug for Outbox {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Outbox").field(&self.table.0.name()).finish()
+    }
+}

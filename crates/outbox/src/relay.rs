@@ -1,0 +1,136 @@
+//! Moves rows to their queues, in three steps. A crash may come after each one.
+//!
+//! 1. Push the job. The queue stores a receipt with it, which never expires, and drops each repetition.
+//! 2. Delete the row.
+//! 3. Let the queue forget the receipts that have no row.
+//!
+//! The hold fences the pushes. So an earlier relay cannot repeat one after step 3.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use slimcluster::{BoxError, Hold, metrics};
+use slimcluster_queue::Queues;
+use slimcluster_queue::intake::{self, Intake};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::table::{Table, WINDOW};
+
+/// The pause after a failure. Each refused push costs an entry of the log.
+const PAUSE: Duration = Duration::from_secs(1);
+
+struct Relay {
+    table: Table,
+    queues: Queues,
+    hold: Hold,
+    blocked: BTreeMap<String, Blocked>,
+    figures: Arc<Figures>,
+}
+
+/// A queue whose last batch has failed.
+struct Blocked {
+    retry_at: Instant,
+    reason: String,
+}
+
+#[derive(Default)]
+struct Figures {
+    waiting: AtomicU64,
+    oldest_seconds: AtomicU64,
+    blocked_queues: AtomicU64,
+    failures: AtomicU64,
+}
+
+/// Runs until the hold is lost.
+pub(crate) async fn run(table: Table, queues: Queues, hold: Hold) -> Result<(), BoxError> {
+    let (name, figures) = (table.0.name().to_owned(), Arc::<Figures>::default());
+    let shown = Arc::clone(&figures);
+    let _shown = intake::cluster(&queues).show_table(Figures::table(), move || vec![(name.clone(), shown.row())]);
+    let _ = hold.run(Relay { table, queues, hold: hold.clone(), blocked: BTreeMap::new(), figures }.run()).await;
+    Ok(())
+}
+
+impl Relay {
+    /// A leader task that returns its errors would pause for up to a minute.
+    async fn run(mut self) {
+        let mut last_reason = None;
+        loop {
+            let reason = self.round().await.err().map(|error| error.to_string());
+            if let Some(reason) = &reason {
+                self.note_failure(None, reason, last_reason.as_ref());
+                sleep(PAUSE).await;
+            }
+            last_reason = reason;
+        }
+    }
+
+    /// Gives each queue one turn, or waits until one has work.
+    async fn round(&mut self) -> slimcluster::Result<()> {
+        self.table.create().await?;
+        let mut waiting = self.table.waiting().await?;
+        self.blocked.retain(|queue, _| waiting.iter().any(|rows| rows.queue == *queue));
+        self.figures.waiting.store(waiting.iter().map(|rows| rows.rows).fold(0, u64::saturating_add), Relaxed);
+        self.figures.oldest_seconds.store(waiting.iter().map(|rows| rows.oldest_seconds).max().unwrap_or(0), Relaxed);
+        self.figures.blocked_queues.store(self.blocked.len() as u64, Relaxed);
+
+        waiting.retain(|rows| self.blocked.get(&rows.queue).is_none_or(|blocked| blocked.retry_at <= Instant::now()));
+        if waiting.is_empty() {
+            return self.wait_for_work().await;
+        }
+        for queue in waiting.into_iter().map(|rows| rows.queue) {
+            let last_reason = self.blocked.remove(&queue).map(|blocked| blocked.reason);
+            if let Err(error) = self.move_batch(&queue, if last_reason.is_some() { 1 } else { WINDOW }).await {
+                let reason = error.to_string();
+                self.note_failure(Some(&queue), &reason, last_reason.as_ref());
+                self.blocked.insert(queue, Blocked { retry_at: Instant::now() + PAUSE, reason });
+            }
+        }
+        Ok(())
+    }
+
+    async fn wait_for_work(&self) -> slimcluster::Result<()> {
+        let retry_at = self.blocked.values().map(|blocked| blocked.retry_at).min();
+        tokio::select! {
+            found = self.table.wait_for_row(self.blocked.keys().collect()) => found,
+            () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => Ok(()),
+        }
+    }
+
+    async fn move_batch(&self, queue: &str, rows_max: usize) -> Result<(), BoxError> {
+        let intake = Intake::new(&self.queues, queue, &self.table.source(), &self.hold)?;
+        let rows = self.table.batch(queue, rows_max).await?;
+        let (queued, refusal) = intake.push(&rows).await;
+        if queued > 0 {
+            self.table.delete(queue, &rows[..queued]).await?;
+        }
+        // Release 164c04a1 cannot read the command that forgets receipts.
+        if !self.table.0.has_way_back().await || intake.is_crowded(&rows).await? {
+            intake.forget_except(self.table.window(queue).await?).await?;
+        }
+        refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
+    }
+
+    fn note_failure(&self, queue: Option<&str>, reason: &String, last_reason: Option<&String>) {
+        self.figures.failures.fetch_add(1, Relaxed);
+        if last_reason != Some(reason) {
+            let (node, database) = (intake::cluster(&self.queues).node_name(), self.table.0.name());
+            tracing::warn!(node, database, queue, "jobs stay in the table slimcluster_outbox: {reason}");
+        }
+    }
+}
+
+impl Figures {
+    fn table() -> metrics::Table {
+        metrics::Table::new("outbox", "Outboxes")
+            .gauge("waiting", "The committed jobs that are still in the outbox.")
+            .gauge("oldest_seconds", "The age of the oldest of these jobs.")
+            .gauge("blocked_queues", "The queues whose next job could not be moved.")
+            .counter("failures", "The failed attempts to read the outbox or to move jobs.")
+    }
+
+    fn row(&self) -> Vec<u64> {
+        [&self.waiting, &self.oldest_seconds, &self.blocked_queues, &self.failures].map(|it| it.load(Relaxed)).into()
+    }
+}

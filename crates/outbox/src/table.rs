@@ -1,0 +1,149 @@
+//! The table `slimcluster_outbox`. Its columns are a stored format.
+//!
+//! The rows of a queue have rising positions, in the order of their commits. Positions repeat after the queue had no
+//! row, and after an import. So only the random `token` identifies a row.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use slimcluster::Result;
+use slimcluster_queue::intake::{JobText, Pending};
+
+/// The statement that pushes a job with a driver. Its only parameter is the text from [`param`](crate::param).
+pub const INSERT: &str = "\
+    INSERT INTO slimcluster_outbox (queue, position, bytes, options, payload) \
+    SELECT head ->> 0, (SELECT coalesce(max(position), 0) + 1 FROM slimcluster_outbox WHERE queue = head ->> 0), \
+    length(CAST(body AS BLOB)), head ->> 1, body \
+    FROM (SELECT substr(?1, 1, instr(?1, char(10))) AS head, substr(?1, instr(?1, char(10)) + 1) AS body)";
+
+/// A table without rowids leaves the user's `last_insert_rowid()` alone. The trigger has the checks that need the
+/// clock, the other rows, or a payload that SQL has computed.
+const SCHEMA: [&str; 2] = [
+    "CREATE TABLE IF NOT EXISTS slimcluster_outbox (
+        queue TEXT NOT NULL, position INTEGER NOT NULL, token TEXT NOT NULL DEFAULT (hex(randomblob(16))),
+        created_at INTEGER NOT NULL DEFAULT (unixepoch()), bytes INTEGER NOT NULL,
+        options TEXT NOT NULL, payload TEXT NOT NULL, PRIMARY KEY (queue, position)) STRICT, WITHOUT ROWID",
+    "CREATE TRIGGER IF NOT EXISTS slimcluster_outbox_checks BEFORE INSERT ON slimcluster_outbox BEGIN SELECT CASE
+        WHEN NEW.bytes > 1048576 THEN RAISE(ABORT, 'the payload is larger than 1 MiB: store the data elsewhere')
+        WHEN json_valid(NEW.payload) IS NOT 1 THEN RAISE(ABORT, 'the payload is no JSON: use json_quote or json_object')
+        WHEN (NEW.options ->> '$[0].due.At') / 1000000 > unixepoch() + 366 * 86400
+            THEN RAISE(ABORT, 'the date of the job is refused: give one within 366 days')
+        WHEN NEW.position - (SELECT min(position) FROM slimcluster_outbox WHERE queue = NEW.queue) >= 1000000
+            THEN RAISE(ABORT, 'the outbox has reached its limit of 1000000 jobs for this queue: see the leader''s log')
+    END; END",
+];
+
+/// Jumps from queue to queue, so that the rows of a full queue cost nothing. A cluster has at most 1,024 queues.
+const QUEUES: &str = "
+    WITH RECURSIVE queues(name) AS (
+        SELECT min(queue) FROM slimcluster_outbox UNION ALL
+        SELECT (SELECT min(queue) FROM slimcluster_outbox WHERE queue > name) FROM queues WHERE name NOT NULL
+        LIMIT 65536)";
+
+/// The relay pushes only the first rows of a queue, so only they can have receipts. A later build must not lower this.
+pub(crate) const WINDOW: usize = 256;
+/// One batch has no further row after this many bytes of payloads.
+const BATCH_BYTES: usize = 2 << 20;
+
+pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// A way to run SQL. All parameters are texts.
+pub(crate) trait Sql: Send + Sync {
+    /// The name of the database.
+    fn name(&self) -> &str;
+    /// The query has one column of text. It reads this node's copy, and sees the writes of this node.
+    fn query(&self, sql: String, params: Vec<String>) -> Boxed<'_, Result<Vec<String>>>;
+    /// Waits until such a query has a row.
+    fn wait_for(&self, sql: String, params: Vec<String>) -> Boxed<'_, Result<()>>;
+    fn execute(&self, sql: &'static str, params: Vec<String>) -> Boxed<'_, Result<()>>;
+    /// Waits until this node has all commits.
+    fn catch_up(&self) -> Boxed<'_, Result<()>>;
+    /// Whether release 164c04a1 can still open the database.
+    fn has_way_back(&self) -> Boxed<'_, bool>;
+}
+
+#[derive(Clone)]
+pub(crate) struct Table(pub Arc<dyn Sql>);
+
+/// The rows of one queue.
+#[derive(serde::Deserialize)]
+pub(crate) struct Waiting {
+    pub queue: String,
+    pub rows: u64,
+    pub oldest_seconds: u64,
+}
+
+/// The payload has a line of its own, because escaping could double its size.
+pub(crate) fn param_of(job: &JobText) -> String {
+    format!("{}\n{}", json!([job.queue, job.options]), job.payload)
+}
+
+impl Table {
+    /// The name of the relay's task, and of its receipts.
+    pub fn source(&self) -> String {
+        format!("slimcluster/outbox/{}", self.0.name())
+    }
+
+    /// An import in parts creates triggers last, and refuses writes. So this fails until it has stored all rows.
+    pub async fn create(&self) -> Result<()> {
+        // A stale copy could show a row whose receipt is forgotten.
+        self.0.catch_up().await?;
+        let trigger = "SELECT name FROM sqlite_schema WHERE name = 'slimcluster_outbox_checks'";
+        if self.0.query(trigger.to_owned(), Vec::new()).await?.is_empty() {
+            for sql in SCHEMA {
+                self.0.execute(sql, Vec::new()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub async fn wait_for_row(&self, except_queues: Vec<&String>) -> Result<()> {
+        let others = "SELECT '' FROM queues WHERE name NOT NULL AND name NOT IN (SELECT value FROM json_each(?1))";
+        self.0.wait_for(format!("{QUEUES} {others} LIMIT 1"), vec![json!(except_queues).to_string()]).await
+    }
+
+    pub async fn waiting(&self) -> Result<Vec<Waiting>> {
+        let rows = "FROM slimcluster_outbox WHERE queue = name";
+        let count = format!("CAST((SELECT max(position) {rows}) - (SELECT min(position) {rows}) + 1 AS INTEGER)");
+        let age = format!("CAST(max(0, unixepoch() - (SELECT created_at {rows} ORDER BY position)) AS INTEGER)");
+        let sql = format!("{QUEUES} SELECT json_array(name, {count}, {age}) FROM queues WHERE name NOT NULL");
+        self.query(sql, Vec::new()).await
+    }
+
+    /// The tokens of all rows that may have a receipt.
+    pub async fn window(&self, queue: &str) -> Result<Vec<String>> {
+        self.0.query(first_rows("token", WINDOW), vec![queue.to_owned()]).await
+    }
+
+    pub async fn batch(&self, queue: &str, rows_max: usize) -> Result<Vec<Pending>> {
+        let sizes = first_rows("position, bytes", rows_max);
+        let sql = format!(
+            "SELECT json_array(token, options, payload) FROM slimcluster_outbox WHERE queue = ?1 AND position <= (
+                SELECT max(position) FROM (
+                    SELECT position, total(bytes) OVER (ORDER BY position) - bytes AS earlier FROM ({sizes}))
+                WHERE earlier < {BATCH_BYTES})
+            ORDER BY position"
+        );
+        self.query(sql, vec![queue.to_owned()]).await
+    }
+
+    /// A relay that has lost its hold may still do this: the tokens match only rows whose jobs are queued.
+    pub async fn delete(&self, queue: &str, rows: &[Pending]) -> Result<()> {
+        let sql = "DELETE FROM slimcluster_outbox WHERE queue = ?1 AND token IN (SELECT value FROM json_each(?2))
+                   AND position IN (SELECT position FROM slimcluster_outbox WHERE queue = ?1
+                                    ORDER BY position LIMIT json_array_length(?2))";
+        let tokens: Vec<&String> = rows.iter().map(|row| &row.token).collect();
+        self.0.execute(sql, vec![queue.to_owned(), json!(tokens).to_string()]).await
+    }
+
+    async fn query<T: DeserializeOwned>(&self, sql: String, params: Vec<String>) -> Result<Vec<T>> {
+        let rows = self.0.query(sql, params).await?;
+        rows.iter().map(|row| Ok(serde_json::from_str(row).map_err(std::io::Error::other)?)).collect()
+    }
+}
+
+fn first_rows(columns: &str, count: usize) -> String {
+    format!("SELECT {columns} FROM slimcluster_outbox WHERE queue = ?1 ORDER BY position LIMIT {count}")
+}

@@ -1,0 +1,92 @@
+//! A program that has only rusqlite.
+
+use rusqlite::Connection;
+use slimcluster::testing::TestCluster;
+use slimcluster_outbox::{INSERT, Outbox, param};
+use slimcluster_queue::{NewJob, Queue, Queues};
+use slimcluster_vfs::DatabaseFile;
+
+use super::{DAY, IS_EMPTY, KEEP_ROWS, SECOND, take, until, until_metric};
+
+struct Shop {
+    db: DatabaseFile,
+    outbox: Outbox,
+    jobs: Queue<u32>,
+}
+
+async fn start(count: usize) -> TestCluster<Shop> {
+    let test = TestCluster::start(count, |node| async move {
+        let (db, queues) = (slimcluster_vfs::attach(&node, "shop").await?, Queues::attach(&node).await?);
+        Ok(Shop { outbox: Outbox::start_on_file(&db, &queues)?, db, jobs: queues.queue("jobs")? })
+    });
+    let test = test.await.unwrap();
+    test[0].outbox.ready().await.unwrap();
+    test
+}
+
+impl Shop {
+    fn connect(&self) -> Connection {
+        Connection::open(self.db.uri()).unwrap()
+    }
+
+    fn push(&self, jobs: impl IntoIterator<Item = NewJob<u32>>, end: &str) {
+        let connection = self.connect();
+        connection.execute_batch("BEGIN IMMEDIATE").unwrap();
+        for job in jobs {
+            connection.execute(INSERT, [param(&self.jobs, job).unwrap()]).unwrap();
+        }
+        connection.execute_batch(end).unwrap();
+    }
+
+    async fn relayed(&self) -> Vec<u32> {
+        until(IS_EMPTY, async || self.connect().prepare(IS_EMPTY).unwrap().exists(()).unwrap()).await;
+        take(&self.jobs).await
+    }
+
+    async fn until_no_receipts(&self) {
+        until("the queue takes no room", async || self.jobs.counts().await.unwrap().bytes == 0).await;
+    }
+}
+
+#[tokio::test]
+async fn only_committed_jobs_are_queued_in_the_order_of_their_commits() {
+    let test = start(3).await;
+    for number in 0..9 {
+        let job = NewJob::new(number).key("anna").ordered();
+        test[number as usize % 3].push([job], if number % 2 == 0 { "COMMIT" } else { "ROLLBACK" });
+    }
+    assert_eq!(test[0].relayed().await, [0, 2, 4, 6, 8]);
+    test[0].until_no_receipts().await;
+}
+
+#[tokio::test]
+async fn a_crash_between_push_and_deletion_adds_no_job_even_after_a_year() {
+    let mut test = start(3).await;
+    let leader = test.ready().await.unwrap();
+    test[0].connect().execute_batch(KEEP_ROWS).unwrap();
+    let keyed = |number| NewJob::new(number).idempotency_key("key", 3_600 * SECOND);
+    let unique = |number| NewJob::new(number).unique_while_waiting("name");
+    test[0].push([1.into(), keyed(2), keyed(3), unique(4), unique(5)], "COMMIT");
+    until_metric(test.node(leader), "blocked_queues", 1).await;
+    assert_eq!(take(&test[0].jobs).await, [1, 2, 4]);
+
+    test.crash(leader).await.unwrap();
+    test.restart(leader).await.unwrap();
+    test.ready().await.unwrap();
+    test.advance(365 * DAY).await.unwrap();
+    test[0].push([6.into()], "DROP TRIGGER keep; COMMIT");
+    assert_eq!(test[0].relayed().await, [6]);
+    test[0].until_no_receipts().await;
+}
+
+#[tokio::test]
+async fn an_idle_relay_writes_nothing() {
+    let test = start(1).await;
+    test[0].push([1.into()], "COMMIT");
+    assert_eq!(test[0].relayed().await, [1]);
+    test[0].until_no_receipts().await;
+    // A revision is an index of the log. One entry may come between the two: the file gives up its write token.
+    let before = test.node(0).kv().put("mark", "").await.unwrap();
+    tokio::time::sleep(2 * SECOND).await;
+    assert!(test.node(0).kv().put("mark", "").await.unwrap() <= before + 2);
+}

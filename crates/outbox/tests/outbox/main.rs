@@ -1,0 +1,43 @@
+//! The outbox on running nodes. No test has a worker, so each job stays in its queue.
+
+#[cfg(feature = "database")]
+mod database;
+mod driver;
+
+use std::time::{Duration, Instant};
+
+use serde::de::DeserializeOwned;
+use slimcluster::Cluster;
+use slimcluster_queue::Queue;
+
+const SECOND: Duration = Duration::from_secs(1);
+const DAY: Duration = Duration::from_secs(86_400);
+/// Generous: only a hang exceeds it.
+const HANG: Duration = Duration::from_secs(60);
+
+/// Stops the relay between the push and the deletion.
+const KEEP_ROWS: &str = "CREATE TRIGGER keep BEFORE DELETE ON slimcluster_outbox BEGIN SELECT RAISE(ABORT, 'no'); END";
+const IS_EMPTY: &str = "SELECT 1 WHERE NOT EXISTS (SELECT 1 FROM slimcluster_outbox)";
+
+async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+    let began = Instant::now();
+    while !holds().await {
+        assert!(began.elapsed() < HANG, "not true: {what}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+async fn until_metric(node: &Cluster, column: &str, value: u64) {
+    let line = format!("slimcluster_outbox_{column}{{outbox=\"shop\"}} {value}\n");
+    until(&line, async || node.metrics().to_string().contains(&line)).await;
+}
+
+/// Removes the jobs from the queue, and returns their payloads.
+async fn take<J: DeserializeOwned>(queue: &Queue<J>) -> Vec<J> {
+    let mut payloads = Vec::new();
+    for job in queue.jobs(None, 1_000).await.unwrap() {
+        assert!(queue.cancel(job.id).await.unwrap());
+        payloads.push(job.payload().unwrap());
+    }
+    payloads
+}

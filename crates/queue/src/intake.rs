@@ -1,0 +1,244 @@
+//! The side of `slimcluster-outbox` in this crate: jobs as text, and pushes that count exactly once.
+//!
+//! A *receipt* is an idempotency key that never expires. The relay lets the queue forget it after the row is deleted.
+//! Release 164c04a1 applies and stores such a key, too.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use slimcluster::{Cluster, Codec, CodecError, Hold, MessagePack, Refused, Replicated, SubmitError};
+
+use crate::error::check_name;
+use crate::limits::{ALL_BYTES_MAX, AT_ONCE, KEY_BYTES_MAX, NAME_BYTES_MAX, QUEUE_BYTES_DEFAULT};
+use crate::new_job::Options;
+use crate::state::{Backlog, Backlogs, Command, FOREVER, Machine, Push, Reply};
+use crate::{NewJob, Pushed, Queue, QueueError, Queues};
+
+/// More than one batch adds, so that old receipts go away, too.
+const FORGOTTEN_MAX: usize = 8 * AT_ONCE;
+
+/// A job that has passed the checks. `options` and `payload` are JSON.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct JobText {
+    pub queue: String,
+    pub options: String,
+    pub payload: String,
+}
+
+/// A row of an outbox. No other row ever has its token.
+#[derive(Debug, Deserialize)]
+#[non_exhaustive]
+pub struct Pending {
+    pub token: String,
+    options: String,
+    payload: String,
+}
+
+/// The way of one relay into one queue.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Intake {
+    queue: Queue<()>,
+    plain: Replicated<Machine>,
+    with_receipts: Replicated<Machine>,
+    prefix: String,
+}
+
+/// MessagePack under another id, for the commands that release 164c04a1 cannot read. The log refuses them until all
+/// nodes have this codec. A higher `VERSION` would end the way back for every user of queues, even without an outbox.
+#[derive(Clone)]
+pub(crate) struct WithReceipts;
+
+pub fn cluster(queues: &Queues) -> &Cluster {
+    queues.plain.cluster()
+}
+
+impl JobText {
+    pub fn for_queue<J, P: Serialize + DeserializeOwned>(queue: &Queue<J>, job: NewJob<P>) -> Result<Self, QueueError> {
+        if !queue.site.has_own_machine() {
+            return Err(QueueError::option("the queue", queue.name(), "an outbox needs a queue from Queues::queue"));
+        }
+        JobText::new(queue.name(), job, queue.bytes_max)
+    }
+
+    pub fn new<J: Serialize + DeserializeOwned>(
+        queue: &str,
+        job: NewJob<J>,
+        bytes_max: Option<u64>,
+    ) -> Result<Self, QueueError> {
+        check_name("the queue name", queue, NAME_BYTES_MAX)?;
+        if queue.contains('\0') {
+            return Err(QueueError::option("the queue name", queue, "SQL needs a name without NUL"));
+        }
+        let options = serde_json::to_string(&(&job.options, bytes_max)).map_err(unreadable)?;
+        let push = job.encoded(bytes_max)?;
+        // Such a job would block its queue forever. Receipts may take the other half.
+        let (bytes, room) = (push.bytes_with_receipt(), bytes_max.unwrap_or(QUEUE_BYTES_DEFAULT) / 2);
+        if bytes > room {
+            return Err(QueueError::TooLarge { bytes: bytes as usize, bytes_max: room as usize });
+        }
+        let payload = String::from_utf8_lossy(push.content.payload()).into_owned();
+        Ok(JobText { queue: queue.to_owned(), options, payload })
+    }
+}
+
+impl Pending {
+    fn options(&self) -> Result<(Options, Option<u64>), QueueError> {
+        serde_json::from_str(&self.options).map_err(unreadable)
+    }
+
+    fn checked(&self) -> Result<Push, QueueError> {
+        check_name("the token", &self.token, KEY_BYTES_MAX)?;
+        let (options, bytes_max) = self.options()?;
+        options.checked(self.payload.as_bytes(), bytes_max)
+    }
+}
+
+impl Intake {
+    /// `source` names the outbox. `hold` fences all commands.
+    pub fn new(queues: &Queues, queue: &str, source: &str, hold: &Hold) -> Result<Self, QueueError> {
+        let [plain, with_receipts] = [&queues.plain, &queues.with_receipts].map(|machine| hold.fenced(machine));
+        Ok(Intake { queue: queues.queue(queue)?, plain, with_receipts, prefix: format!("{source}/") })
+    }
+
+    /// Returns how many of the first rows have their jobs, and why the next one has none. Later rows may have jobs too.
+    pub async fn push(&self, rows: &[Pending]) -> (usize, Option<QueueError>) {
+        let mut queued = 0;
+        let all = async {
+            self.queue.site.check_first_use().await?;
+            while queued < rows.len() {
+                for reply in self.submit_all(self.next_commands(&rows[queued..])?).await {
+                    Pushed::from_reply(reply?)?;
+                    queued += 1;
+                }
+            }
+            Ok(())
+        };
+        let refusal = all.await.err();
+        (queued, refusal)
+    }
+
+    /// Whether receipts and keys take half of the room that these rows may use, or a quarter of that of all queues.
+    pub async fn is_crowded(&self, rows: &[Pending]) -> Result<bool, QueueError> {
+        let bytes_max = rows.iter().filter_map(|row| row.options().ok()?.1).min().unwrap_or(QUEUE_BYTES_DEFAULT);
+        let is_crowded = |queues: &Machine| {
+            queues.get(&self.queue.name).is_some_and(|queue| queue.key_bytes() > bytes_max / 2)
+                || queues.all().iter().map(|(_, queue)| queue.key_bytes()).sum::<u64>() > ALL_BYTES_MAX / 4
+        };
+        Ok(self.plain.read(is_crowded).await?)
+    }
+
+    /// Forgets a bounded number of receipts. They stay while a node has an older build.
+    pub async fn forget_except(&self, tokens: Vec<String>) -> Result<(), QueueError> {
+        let kept: BTreeSet<String> = tokens.iter().map(|token| self.receipt(token)).collect();
+        let spent = |queue: &Backlog| -> Vec<String> {
+            let spent = queue.receipts(&self.prefix).filter(|receipt| !kept.contains(*receipt));
+            spent.take(FORGOTTEN_MAX).map(str::to_owned).collect()
+        };
+        let commands = self.queue.read(spent).await?.chunks(AT_ONCE).map(<[_]>::to_vec).map(Command::Forget).collect();
+        match self.submit_all(commands).await.into_iter().find_map(Result::err) {
+            None | Some(SubmitError::NotCommitted(Refused::Unreadable { .. })) => Ok(()),
+            Some(error) => Err(error.into()),
+        }
+    }
+
+    /// The commands of the first rows that may travel together. A full queue may refuse one job and take the next, so
+    /// they have at most one ordered job of each key.
+    fn next_commands(&self, rows: &[Pending]) -> Result<Vec<Command>, QueueError> {
+        let (mut commands, mut ordered_keys) = (Vec::new(), BTreeSet::new());
+        for row in rows {
+            let push = match row.checked() {
+                Ok(push) if !push.ordered || ordered_keys.insert(push.content.key()) => push,
+                Err(error) if commands.is_empty() => return Err(error),
+                _ => break,
+            };
+            let receipt = self.receipt(&row.token);
+            commands.push(match push.idempotency {
+                None => Command::Push(Push { idempotency: Some((receipt, FOREVER)), ..push }),
+                Some(_) => Command::PushWithReceipt(receipt, push),
+            });
+        }
+        Ok(commands)
+    }
+
+    async fn submit_all(&self, commands: Vec<Command>) -> Vec<Result<Reply, SubmitError>> {
+        let is_plain = commands.iter().all(|command| matches!(command, Command::Push(_)));
+        let commands: Vec<_> = commands.into_iter().map(|command| (self.queue.name().to_owned(), command)).collect();
+        (if is_plain { &self.plain } else { &self.with_receipts }).submit_all(commands).await
+    }
+
+    fn receipt(&self, token: &str) -> String {
+        format!("{}{token}", self.prefix)
+    }
+}
+
+impl Codec<(String, Command)> for WithReceipts {
+    fn id(&self) -> u8 {
+        128
+    }
+
+    fn encode(&self, command: &(String, Command)) -> Result<Bytes, CodecError> {
+        MessagePack.encode(command)
+    }
+
+    fn decode(&self, bytes: &[u8]) -> Result<(String, Command), CodecError> {
+        MessagePack.decode(bytes)
+    }
+}
+
+fn unreadable(error: serde_json::Error) -> QueueError {
+    QueueError::option("the column", "options", format!("{error}; correct or delete the first row of this queue"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use slimcluster::testing::TestCluster;
+
+    use super::*;
+    use crate::Priority;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn row(token: &str, job: NewJob<u32>) -> Pending {
+        let JobText { options, payload, .. } = JobText::new("jobs", job, Some(9_000)).unwrap();
+        Pending { token: token.to_owned(), options, payload }
+    }
+
+    /// Databases of users have this text, so every later build must read it.
+    #[test]
+    fn all_options_keep_their_text_and_their_meaning() {
+        let job = NewJob::new(1).key("k").ordered().concurrency(2).rate(3, SECOND).delay(SECOND).attempts(4);
+        let job = job.priority(Priority::Low).unique_while_waiting("u").idempotency_key("i", SECOND);
+        let text = concat!(
+            r#"[{"key":"k","ordered":true,"concurrency":2,"rate":[3,S],"due":{"After":S},"priority":"low","#,
+            r#""attempts":4,"unique":"u","idempotency":["i",S]},9000]"#
+        );
+        let row = row("a", job.clone());
+        assert_eq!(row.options, text.replace('S', r#"{"secs":1,"nanos":0}"#));
+        assert_eq!(format!("{:?}", row.checked()), format!("{:?}", job.encoded(Some(9_000))));
+    }
+
+    #[tokio::test]
+    async fn an_older_node_gets_no_new_command_and_an_earlier_relay_adds_no_job() {
+        let test = TestCluster::start(2, |_| async { Ok(()) }).await.unwrap();
+        let older = test.node(1).replicate_with::<Machine, _>(Machine::NAME, MessagePack).await.unwrap();
+        let queues = Queues::attach(test.node(0)).await.unwrap();
+        let guard = test.node(0).lock("relay").acquire().await.unwrap();
+        let intake = Intake::new(&queues, "jobs", "shop", &guard).unwrap();
+
+        assert_eq!(intake.push(&[row("a", 1.into())]).await, (1, None));
+        intake.forget_except(Vec::new()).await.unwrap();
+        let (_, refusal) = intake.push(&[row("b", NewJob::new(2).idempotency_key("i", SECOND))]).await;
+        assert!(matches!(refusal, Some(QueueError::Submit(SubmitError::NotCommitted(Refused::Unreadable { .. })))));
+        assert_eq!(older.read(|queues| queues.get("jobs").unwrap().receipts("shop/").count()).await, Ok(1));
+
+        drop(guard);
+        let lost = QueueError::Submit(Refused::Lost.into());
+        assert_eq!(intake.push(&[row("c", 3.into())]).await, (0, Some(lost)));
+    }
+}
