@@ -126,12 +126,6 @@ impl Engine {
         {
             return Ok(done);
         }
-        if !terms.patience.is_zero() {
-            let began = Instant::now();
-            while !self.writes.has_room() && began.elapsed() < terms.patience {
-                sleep(LOOK_EVERY).await;
-            }
-        }
         self.writes.call(Task::Write(body), terms).await
     }
 
@@ -148,6 +142,10 @@ impl Engine {
             Ok(Ok(Done::OtherEngine)) => Ok(None),
             Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) if self.local.stage() == Stage::Pages => {
                 Ok(None)
+            }
+            // An image has brought the entry. If the conversion came first, the entry has changed nothing.
+            Err(SubmitError::Reply(_)) if self.local.stage() == Stage::Pages => {
+                Err(unknown_outcome(&self.machine).into())
             }
             reply => Ok(Some(reply??)),
         }
@@ -241,7 +239,8 @@ impl Engine {
         loop {
             let (stage, job) = (self.local.stage(), Arc::clone(&job));
             match self.pool().run(self.machine.now(), time_max, move |view| job(view)).await {
-                Err(Fault::Node(_)) if Box::pin(self.has_changed_to_pages(stage)).await => {}
+                // A new connection to the old file may have found its WAL deleted. So even a result does not count.
+                _ if stage != Stage::Pages && Box::pin(self.has_changed_to_pages(stage)).await => {}
                 result => return result.map_err(|fault| self.error_of(fault)),
             }
         }
@@ -257,8 +256,12 @@ impl Engine {
         loop {
             let (stage, job) = (self.local.stage(), Arc::clone(&job));
             let (begun, has_begun) = oneshot::channel();
+            let local = Arc::clone(&self.local);
             let pending = self.pool().run(self.machine.now(), time_max, move |view| {
                 view.bookmark()?;
+                if stage != Stage::Pages && local.stage() == Stage::Pages {
+                    return Err(Fault::passing("the database has just changed to pages"));
+                }
                 let (job, _permit) = lock(&job).take().ok_or_else(|| Fault::passing("the query has run before"))?;
                 // The send fails if the caller has gone.
                 let _ = begun.send(());
@@ -286,5 +289,14 @@ impl Engine {
             self.machine.report_damage(reason);
         }
         fault.into()
+    }
+}
+
+/// The error of a write whose outcome this node can no longer find out.
+pub(crate) fn unknown_outcome(machine: &OnDisk<Machine>) -> SubmitError {
+    // No command has this id.
+    match "0-0".parse() {
+        Ok(id) if !machine.cluster().is_stopped() => SubmitError::Forgotten { id },
+        _ => SubmitError::NodeStopped,
     }
 }

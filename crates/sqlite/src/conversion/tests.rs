@@ -1,18 +1,23 @@
 //! Conversions on running nodes. A first command that is a statement gives a database the old engine.
 
-use std::sync::Arc;
+use std::fs;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Barrier, Once};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use slimcluster::testing::TestCluster;
-use slimcluster::{Cluster, ClusterBuilder, ProblemKind, Raft, StateEvent};
-use slimcluster_pages::{Intent, Kind, PageError};
+use slimcluster::{Cluster, ClusterBuilder, ProblemKind, Raft, StateEvent, SubmitError};
+use slimcluster_pages::{CONVERTED_FILE, Intent, Kind, PageError};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::machine::{Body, Note, Stage, Write};
-use crate::{Command, Database, SqlError, Statement, Transaction};
+use crate::readers::Source;
+use crate::sql::results::Limit;
+use crate::statements::WAL;
+use crate::{Command, Database, Error, SqlError, Statement, Transaction};
 
 /// Generous: only a hang exceeds it.
 const HANG: Duration = Duration::from_secs(120);
@@ -146,7 +151,7 @@ async fn a_database_converts_by_itself_after_a_day() {
     // Each node notes the new time after it has decided.
     for db in cluster.iter() {
         let path = db.engine.local.main_file().with_file_name("upgraded-1");
-        let noted = || serde_json::from_slice::<[u64; 2]>(&std::fs::read(&path).ok()?).ok();
+        let noted = || serde_json::from_slice::<[u64; 2]>(&fs::read(&path).ok()?).ok();
         while noted().is_none_or(|[_, seen]| seen + 3_600_000_000 < db.machine.now().0) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -167,4 +172,85 @@ async fn replicas_that_differ_are_reported_and_not_converted() {
     }
     let refusal = cluster[0].convert().await.unwrap_err().to_string();
     assert!(refusal.contains("\"old\" differs") && refusal.contains("no other node"), "{refusal}");
+}
+
+/// Node 2 stops in the middle of a conversion, and loses files. `harm` also gets its main file from before a write.
+async fn assert_repaired_after(harm: impl FnOnce(&Path, Vec<u8>)) {
+    let mut cluster = old_cluster().await;
+    let db = cluster[0].within(HANG);
+    let turn = db.cluster().lock(db.conversion.topic()).acquire().await.unwrap();
+    let main = cluster[2].engine.local.main_file();
+    cluster.crash(2).await.unwrap();
+    let earlier = fs::read(&main).unwrap();
+    cluster.restart(2).await.unwrap();
+    db.submit(Add::Row).await.unwrap();
+    db.machine.submit_within(HANG, Write::Convert).await.unwrap().unwrap();
+    assert_all_have(&cluster, Stage::Converting, ROWS + 1).await;
+    cluster.crash(2).await.unwrap();
+    harm(&main, earlier);
+    cluster.restart(2).await.unwrap();
+    assert_all_have(&cluster, Stage::Converting, ROWS + 1).await;
+    drop(turn);
+    assert_all_have(&cluster, Stage::Pages, ROWS + 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pages_do_not_hide_that_the_old_file_has_lost_its_wal() {
+    assert_repaired_after(|main, earlier| {
+        fs::write(main, earlier).unwrap();
+        fs::remove_file(main.with_file_name(WAL)).unwrap();
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_copy_is_not_taken_for_a_finished_conversion() {
+    assert_repaired_after(|main, _| fs::remove_file(main.with_file_name(CONVERTED_FILE)).unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_that_is_overtaken_by_the_conversion_sees_all_rows() {
+    let cluster = old_cluster().await;
+    let db = &cluster[0];
+    let turn = db.cluster().lock(db.conversion.topic()).acquire().await.unwrap();
+    db.conversion.ask().await.unwrap();
+    db.submit(Add::Row).await.unwrap();
+    let gate = Arc::new(Barrier::new(4));
+    let mut queries = JoinSet::new();
+    for db in cluster.iter() {
+        let (engine, gate, first) = (Arc::clone(&db.engine), Arc::clone(&gate), Once::new());
+        engine.catch_up(false).await.unwrap();
+        // A new connection opens the WAL with its first statement.
+        engine.local.old_pool.open(Source::File(engine.local.main_file()));
+        queries.spawn(async move {
+            let rows = engine.read(HANG, move |view| {
+                first.call_once(|| (0..2).for_each(|_| _ = gate.wait()));
+                view.query("SELECT count(*) FROM t", &[], Limit::Whole)
+            });
+            rows.await.unwrap().one::<i64>().unwrap()
+        });
+    }
+    gate.wait();
+    drop(turn);
+    assert_all_have(&cluster, Stage::Pages, ROWS + 1).await;
+    gate.wait();
+    assert_eq!(queries.join_all().await, [ROWS + 1; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_missed_the_conversion_calls_no_refused_write_applied() {
+    let mut cluster = old_cluster().await;
+    let leader = cluster.ready().await.unwrap();
+    let (db, behind) = (cluster[leader].within(HANG), (leader + 1) % 3);
+    cluster.cut(behind).unwrap();
+    db.machine.submit_within(HANG, Write::Convert).await.unwrap().unwrap();
+    reach(&db, Stage::Pages).await;
+    // The log moves on, so the node needs an image.
+    for _ in 0..60 {
+        db.execute("UPDATE t SET b = randomblob(900000) WHERE rowid = 1", ()).await.unwrap();
+    }
+    cluster.heal();
+    let result = cluster[behind].within(HANG).submit(Add::Row).await;
+    assert!(matches!(result, Ok(()) | Err(Error::Submit(SubmitError::Forgotten { .. }))), "{result:?}");
+    assert_all_have(&cluster, Stage::Pages, ROWS + i64::from(result.is_ok())).await;
 }

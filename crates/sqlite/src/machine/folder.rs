@@ -1,7 +1,7 @@
 //! The steps that change which files the folder of a database has. Each can be repeated after a crash.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write as _};
 use std::path::Path;
 
 use slimcluster::disk::{Bookmark, DiskError, disk_error};
@@ -11,6 +11,8 @@ use crate::statements::{SHARED_MEMORY, WAL, sync};
 
 /// Holds the bookmark of an orderly stop. The digit tells `slimcluster recover` that the file may be missing.
 const STOPPED: &str = "stopped-1";
+/// Exists during the conversion. Holds a bookmark that the old file has synced, and one that the pages have.
+const CONVERTING: &str = "converting-1";
 
 pub(super) fn has(folder: &Path, name: &str) -> Result<bool, DiskError> {
     at(folder, folder.join(name).try_exists())
@@ -30,13 +32,32 @@ pub(super) fn clear(folder: &Path) -> Result<(), DiskError> {
 
 /// The store must be synced.
 pub(super) fn replace_by_converted(folder: &Path) -> Result<(), DiskError> {
-    remove(folder, &[WAL, SHARED_MEMORY])?;
+    remove(folder, &[WAL, SHARED_MEMORY, CONVERTING])?;
     move_in(folder, &folder.join(CONVERTED_FILE))
 }
 
 pub(super) fn move_in(folder: &Path, file: &Path) -> Result<(), DiskError> {
     at(file, fs::rename(file, folder.join(MAIN_FILE)))?;
     sync(folder)
+}
+
+/// The note itself needs no sync, because an earlier one is still true.
+pub(super) fn note_synced(folder: &Path, bookmarks: [Bookmark; 2]) -> Result<(), DiskError> {
+    let path = folder.join(CONVERTING);
+    let file = fs::File::options().write(true).create(true).truncate(false).open(&path);
+    at(&path, file.and_then(|mut file| file.write_all(&bookmarks.map(Bookmark::to_bytes).concat())))
+}
+
+/// Returns `None` outside a conversion.
+pub(super) fn synced(folder: &Path) -> Result<Option<[Bookmark; 2]>, DiskError> {
+    let path = folder.join(CONVERTING);
+    let bytes = match fs::read(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        bytes => at(&path, bytes)?,
+    };
+    let (old, pages) = bytes.split_at(bytes.len() / 2);
+    // A crash may have left the file empty.
+    Ok(Some([old, pages].map(|bytes| Bookmark::from_bytes(bytes).unwrap_or_default())))
 }
 
 /// The state must be synced. If the note gets lost, the next start only waits for the log.

@@ -25,6 +25,7 @@ pub(crate) struct Machine {
     bookmark: Bookmark,
     /// Open from the stage `Converting` on.
     store: Store,
+    store_bookmark: Bookmark,
     /// Open before the stage `Pages`.
     old: Option<Replica>,
     /// The engine that may have unsynced commands during the conversion.
@@ -76,7 +77,7 @@ impl DiskStateMachine for Machine {
     fn open(&mut self, path: &Path) -> Result<Bookmark, DiskError> {
         self.close_old();
         self.folder = self.local.folder.get_or_init(|| path.to_owned()).clone();
-        self.bookmark = Bookmark::default();
+        (self.bookmark, self.store_bookmark) = Default::default();
         self.unsynced = Engine::Statements;
         let stage = self.open_engines()?;
         let has_stopped_in_order = folder::take_stop(path, self.bookmark)?;
@@ -143,22 +144,40 @@ impl DiskStateMachine for Machine {
 impl Machine {
     pub fn new(local: Arc<Local>, pages: Arc<Pages>, has_found_pages: Arc<AtomicBool>) -> Self {
         let store = Store::new(Arc::clone(&pages));
-        let (folder, bookmark) = Default::default();
-        Machine { local, pages, has_found_pages, folder, bookmark, store, old: None, unsynced: Engine::Statements }
+        let (folder, bookmark, store_bookmark, old) = Default::default();
+        Machine {
+            local,
+            pages,
+            has_found_pages,
+            folder,
+            bookmark,
+            store,
+            store_bookmark,
+            old,
+            unsynced: Engine::Statements,
+        }
     }
 
     fn open_engines(&mut self) -> Result<Stage, DiskError> {
         let is_converting = folder::has(&self.folder, CONVERTED_FILE)?;
+        let synced = folder::synced(&self.folder)?;
         if is_converting {
             self.bookmark = self.open_store(CONVERTED_FILE)?;
             if self.pages.is_imported() {
                 return folder::replace_by_converted(&self.folder).map(|()| Stage::Pages);
             }
         } else if folder::has(&self.folder, MANIFEST)? {
+            // The store would overwrite the old file.
+            if synced.is_some() {
+                return Err(DiskError::Damaged(format!("{CONVERTED_FILE} is lost")));
+            }
             self.bookmark = self.open_store(MAIN_FILE)?;
             return Ok(Stage::Pages);
         }
         let bookmark = self.old.insert(Replica::open(&self.local.main_file(), &self.local.old_pool)?).bookmark;
+        let [old_synced, store_synced] = synced.unwrap_or_default();
+        check_includes(MAIN_FILE, bookmark, old_synced)?;
+        check_includes(CONVERTED_FILE, self.store_bookmark, store_synced)?;
         if bookmark.last() > self.bookmark.last() {
             self.bookmark = bookmark;
         }
@@ -168,6 +187,9 @@ impl Machine {
             (false, false) => Stage::Statements,
             (false, true) => Stage::Converting,
         };
+        if is_converting {
+            self.sync_both()?;
+        }
         self.local.old_pool.open(Source::File(self.local.main_file()));
         Ok(stage)
     }
@@ -185,7 +207,7 @@ impl Machine {
             let _ = wish.send(old.snapshot()?);
         }
         if engine != self.unsynced && stage != Stage::Blank {
-            self.sync()?;
+            self.sync_both()?;
             self.unsynced = engine;
         }
         match (stage, engine) {
@@ -208,6 +230,11 @@ impl Machine {
         Ok(engine)
     }
 
+    fn sync_both(&mut self) -> Result<(), DiskError> {
+        self.sync()?;
+        self.old.iter().try_for_each(|old| folder::note_synced(&self.folder, [old.bookmark, self.store_bookmark]))
+    }
+
     fn apply_pages(&mut self, batch: &mut Batch<'_, Self>) -> Result<(), DiskError> {
         let old_index = self.old.as_ref().map(|old| old.bookmark.index());
         self.store.apply(|draft| {
@@ -225,6 +252,7 @@ impl Machine {
                 }
             }
         })?;
+        self.store_bookmark = batch.bookmark();
         if old_index.is_some() && self.pages.is_imported() {
             // The batch is stored, so it must not come again. The next start would finish this.
             self.finish_conversion().map_err(|error| DiskError::Failed(error.to_string()))?;
@@ -244,14 +272,23 @@ impl Machine {
         (self.local.stage() >= Stage::Converting).then_some(&mut self.store)
     }
 
+    /// The store is synced afterwards.
     fn open_store(&mut self, main: &'static str) -> Result<Bookmark, DiskError> {
-        self.store.open(&(StdFolder::with_main(&self.folder, main)? as _))
+        self.store_bookmark = self.store.open(&(StdFolder::with_main(&self.folder, main)? as _))?;
+        Ok(self.store_bookmark)
     }
 
     fn close_old(&mut self) {
         self.local.old_pool.close();
         self.old = None;
     }
+}
+
+fn check_includes(file: &str, found: Bookmark, synced: Bookmark) -> Result<(), DiskError> {
+    if found.last() < synced.last() {
+        return Err(DiskError::Damaged(format!("{file} lacks entry {}", synced.index())));
+    }
+    Ok(())
 }
 
 /// An engine also gets the commands that it must refuse.

@@ -37,7 +37,7 @@ pub(super) struct Call {
     pub is_large: bool,
     pub time_max: Duration,
     pub bytes: usize,
-    began: Instant,
+    pub began: Instant,
     wait_max: Duration,
     answer: Mutex<Option<oneshot::Sender<Result<Done>>>>,
 }
@@ -65,6 +65,11 @@ impl Call {
     /// Whether the caller wants to wait no longer for the cluster.
     pub fn is_late(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.began) >= self.wait_max
+    }
+
+    /// A longer limit than the usual one holds only while the caller waits.
+    pub fn hangs_after(&self) -> Duration {
+        if self.has_gone() { TIME_MAX } else { self.time_max }
     }
 
     /// Only the first answer counts.

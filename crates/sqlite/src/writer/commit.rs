@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use super::call::Call;
 use super::queue::refused;
+use crate::engine::unknown_outcome;
 use crate::machine::Machine;
 use crate::sql::limits::Caller as _;
 
@@ -50,10 +51,6 @@ pub(super) async fn submit(machine: OnDisk<Machine>, command: Command, calls: Ve
 
 /// The store cannot tell the outcome: it has stopped, has no space, or takes the state of another node.
 pub(super) fn give_up(machine: &OnDisk<Machine>, calls: &[Arc<Call>]) {
-    // No command has this id.
-    let error = match "0-0".parse() {
-        Ok(id) if !machine.cluster().is_stopped() => SubmitError::Forgotten { id },
-        _ => SubmitError::NodeStopped,
-    };
+    let error = unknown_outcome(machine);
     calls.iter().for_each(|call| call.answer(Err(error.clone().into())));
 }

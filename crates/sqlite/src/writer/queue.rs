@@ -19,6 +19,7 @@ use crate::{Error, Result, lock};
 
 /// A call of any size is admitted below this limit.
 const WAITING_BYTES_MAX: usize = 64 << 20;
+const LOOK_FOR_ROOM_EVERY: Duration = Duration::from_millis(10);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// A call that has not ended this long after its limit is in the user's code, or in one long step of SQLite.
 const GRACE: Duration = Duration::from_secs(1);
@@ -63,7 +64,15 @@ impl Queue {
     /// Dropping the future ends the call, unless it has run to its end.
     pub async fn call(self: &Arc<Self>, task: Task, terms: &Terms) -> Result<Done> {
         let (answer, answered) = oneshot::channel();
-        self.push(Arc::new(Call::new(task, terms, self.machine.request_timeout(), answer)))?;
+        let call = Arc::new(Call::new(task, terms, self.machine.request_timeout(), answer));
+        while let Err(reason) = self.push(&call) {
+            if reason != Refused::Overloaded || call.began.elapsed() >= terms.patience {
+                return Err(refused(reason));
+            }
+            Box::pin(sleep(LOOK_FOR_ROOM_EVERY)).await;
+        }
+        // The wait must end if a thread loses the call in a panic.
+        drop(call);
         answered.await.unwrap_or(Err(SubmitError::NodeStopped.into()))
     }
 
@@ -90,16 +99,16 @@ impl Queue {
         self.wake_thread.notify_all();
     }
 
-    fn push(self: &Arc<Self>, call: Arc<Call>) -> Result<()> {
+    fn push(self: &Arc<Self>, call: &Arc<Call>) -> Result<(), Refused> {
         let mut state = lock(&self.state);
         if state.is_closed {
-            return Err(refused(Refused::ShuttingDown));
+            return Err(Refused::ShuttingDown);
         }
         if state.waiting_bytes >= WAITING_BYTES_MAX {
-            return Err(refused(Refused::Overloaded));
+            return Err(Refused::Overloaded);
         }
         state.waiting_bytes += call.bytes;
-        state.waiting.push_back(call);
+        state.waiting.push_back(Arc::clone(call));
         self.start_thread(&mut state);
         if !std::mem::replace(&mut state.is_watched, true) {
             self.wake_task.notify_one();
@@ -111,16 +120,11 @@ impl Queue {
         Ok(())
     }
 
-    /// Whether [`Queue::call`] would admit a call now.
-    pub fn has_room(&self) -> bool {
-        lock(&self.state).waiting_bytes < WAITING_BYTES_MAX
-    }
-
     /// Returns false if nothing is left to watch.
     fn look(self: &Arc<Self>, now: Instant) -> bool {
         let mut state = lock(&self.state);
         if let (Some(call), Some(since)) = (state.running.last(), state.running_since)
-            && now.saturating_duration_since(since) > call.time_max.saturating_add(GRACE)
+            && now.saturating_duration_since(since) > call.hangs_after().saturating_add(GRACE)
         {
             call.answer(Err(limits::too_slow(call.time_max).into()));
             state.dismiss_thread();
@@ -227,6 +231,10 @@ impl Worker {
     /// Moves the next call into the batch, if it `fits`.
     pub fn take(&self, fits: impl FnOnce(&Call) -> bool) -> Option<Arc<Call>> {
         let mut state = Some(lock(&self.queue.state)).filter(|state| state.thread == self.number)?;
+        // Such a call would end at its first statement, and spoil the batch.
+        while state.waiting.front().is_some_and(|call| call.has_gone()) {
+            state.waiting_bytes -= state.waiting.pop_front()?.bytes;
+        }
         state.waiting.front().filter(|call| fits(call))?;
         let call = state.waiting.pop_front()?;
         state.waiting_bytes -= call.bytes;

@@ -2,6 +2,7 @@
 
 mod archive;
 mod files;
+mod hazards;
 mod migration_files;
 mod replicas;
 #[cfg(all(feature = "chrono", feature = "jiff", feature = "time", feature = "uuid"))]
