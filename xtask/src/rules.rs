@@ -79,8 +79,9 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("crates/slimcluster", &["slimcluster-core", "slimcluster-seal", "slimcluster-wal", "slimcluster"]),
     ("crates/quic", &["slimcluster"]),
     ("crates/queue", &["slimcluster", "slimcluster-sim"]),
-    ("crates/sqlite", &["slimcluster"]),
+    ("crates/sqlite", &["slimcluster", "slimcluster-pages", "slimcluster-sqlite", "slimcluster-vfs"]),
     ("crates/vfs", &["slimcluster", "slimcluster-pages"]),
+    ("crates/outbox", &["slimcluster", "slimcluster-queue", "slimcluster-sqlite", "slimcluster-vfs"]),
     ("crates/etcd", &["slimcluster", "slimcluster-sim"]),
     ("crates/options", &["slimcluster", "slimcluster-quic"]),
     ("examples/counter", &["slimcluster", "slimcluster-options"]),
@@ -90,7 +91,10 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("examples/rooms", &["slimcluster", "slimcluster-options"]),
     ("examples/servers", &["slimcluster"]),
     ("examples/sql", &["slimcluster", "slimcluster-options", "slimcluster-sqlite"]),
-    ("examples/webhooks", &["slimcluster", "slimcluster-options", "slimcluster-queue", "slimcluster-sqlite"]),
+    (
+        "examples/webhooks",
+        &["slimcluster", "slimcluster-options", "slimcluster-outbox", "slimcluster-queue", "slimcluster-sqlite"],
+    ),
     ("bench", &["slimcluster", "slimcluster-queue", "slimcluster-sqlite"]),
 ];
 /// Only `slimcluster` and the packages above it may use these crates, even in tests.
