@@ -33,7 +33,7 @@ impl Outbox {
     }
 
     /// Like `Outbox::start`, for a program that has only a driver. Call it after [`DatabaseFile::import`], which needs
-    /// an empty database. Do not pass a [local](DatabaseFile::local) handle: the relay must see all commits.
+    /// an empty database.
     ///
     /// # Errors
     /// This node has started the outbox of this database already, or is stopping.

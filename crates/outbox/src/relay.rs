@@ -60,6 +60,10 @@ impl Relay {
             let reason = self.round().await.err().map(|error| error.to_string());
             if let Some(reason) = &reason {
                 self.note_failure(None, reason, last_reason.as_ref());
+                // A single failure is usual during an election.
+                if last_reason.is_some() {
+                    self.report(Some(reason.clone()));
+                }
                 sleep(PAUSE).await;
             }
             last_reason = reason;
@@ -74,6 +78,7 @@ impl Relay {
         self.figures.waiting.store(waiting.iter().map(|rows| rows.rows).fold(0, u64::saturating_add), Relaxed);
         self.figures.oldest_seconds.store(waiting.iter().map(|rows| rows.oldest_seconds).max().unwrap_or(0), Relaxed);
         self.figures.blocked_queues.store(self.blocked.len() as u64, Relaxed);
+        self.report(self.blocked.first_key_value().map(|(queue, blocked)| format!("{queue:?}: {}", blocked.reason)));
 
         waiting.retain(|rows| self.blocked.get(&rows.queue).is_none_or(|blocked| blocked.retry_at <= Instant::now()));
         if waiting.is_empty() {
@@ -112,12 +117,23 @@ impl Relay {
         refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
     }
 
+    fn report(&self, reason: Option<String>) {
+        let database = self.table.0.name();
+        self.table.0.report(reason.map(|reason| format!("jobs stay in the outbox of {database:?}: {reason}")));
+    }
+
     fn note_failure(&self, queue: Option<&str>, reason: &String, last_reason: Option<&String>) {
         self.figures.failures.fetch_add(1, Relaxed);
         if last_reason != Some(reason) {
             let (node, database) = (intake::cluster(&self.queues).node_name(), self.table.0.name());
             tracing::warn!(node, database, queue, "jobs stay in the table slimcluster_outbox: {reason}");
         }
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        self.report(None);
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slimcluster::disk::OnDisk;
-use slimcluster::{Cluster, Codec as _, Hold, MessagePack, Refused, SubmitError};
+use slimcluster::{Cluster, Codec as _, Hold, MessagePack, ProblemKind, Refused, SubmitError};
 use slimcluster_vfs::DatabaseFile;
 
 use crate::conversion::Conversion;
@@ -76,8 +76,8 @@ impl Database {
         Database { terms: Terms { hold: Some(hold.clone()), ..self.terms }, ..self.clone() }
     }
 
-    /// Returns the same database for sqlx, diesel, sea-orm or rusqlite. At the first start, this waits until the cluster
-    /// has formed and the migrations have run, for up to five minutes.
+    /// Returns the same database for sqlx, diesel, sea-orm or rusqlite. At the first start, this waits until the
+    /// cluster has formed and the migrations have run, for up to five minutes.
     ///
     /// # Errors
     /// The database is not [converted](Database::convert), or the cluster has not formed.
@@ -138,6 +138,12 @@ impl Database {
             Done::Typed(reply) => MessagePack.decode(&reply).map_err(unexpected),
             _ => Err(unexpected("it is of another kind")),
         }
+    }
+
+    /// For `slimcluster-outbox`.
+    #[doc(hidden)]
+    pub fn report_problem(&self, kind: ProblemKind, text: Option<String>) {
+        self.machine.report_problem(kind, text);
     }
 
     pub(crate) async fn write(&self, body: Body) -> Result<Done> {

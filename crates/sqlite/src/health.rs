@@ -32,8 +32,8 @@ fn slow_entry(engine: &Engine) -> Option<String> {
     let (index, _) = engine.local.running_entry().filter(|(_, since)| since.elapsed() >= SLOW_AFTER)?;
     let name = engine.machine.name();
     Some(format!(
-        "{name:?} has not finished the write of entry {index}. If no node ever does, start all of them with \
-         {SKIP_VARIABLE}={name}:{index}"
+        "{name:?} has not finished the write of entry {index}. If no node ever does, each one needs \
+         {SKIP_VARIABLE}={name}:{index}, also one that joins later"
     ))
 }
 

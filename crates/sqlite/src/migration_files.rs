@@ -18,8 +18,8 @@ impl DatabaseBuilder {
     /// Down migrations, hidden files and files of other kinds are ignored. A byte order mark and CRLF change nothing.
     ///
     /// [`attach`](DatabaseBuilder::attach) fails if the folder is missing or has no migration, if a `.sql` file has
-    /// another name, or if two files have one number. It also fails for a migration that is written in Rust, or that
-    /// asks to run outside a transaction.
+    /// another name, or if two files have one number. It also fails for a migration that is written in Rust.
+    /// One that asks for no transaction is atomic too, and may still use `VACUUM` and `PRAGMA foreign_keys`.
     pub fn migrations_in(self, folder: impl AsRef<Path>) -> Self {
         let (folder, mut files) = (folder.as_ref(), Files::new());
         let found = read_folder(folder, Path::new(""), &mut files).and_then(|()| migrations(&files));
@@ -60,8 +60,6 @@ struct Migration {
 enum Role {
     Up(u64),
     Down(u64),
-    /// The `metadata.toml` of diesel.
-    Settings,
     Stray,
 }
 
@@ -107,7 +105,6 @@ fn migrations(files: &Files) -> Result<BTreeMap<u64, Migration>, String> {
                 }
             }
             Role::Down(number) => downs.push((number, path)),
-            Role::Settings => drop(checked_text()?),
             Role::Stray => {}
         }
     }
@@ -139,7 +136,6 @@ fn role(path: &Path) -> Result<Role, &'static str> {
         ("sql", Some(digits)) if !matches!(stem, "metadata" | "mod") => number(digits).map(Role::Up),
         ("sql", _) => Err(MISNAMED),
         ("rs", Some(_)) => Err("is a migration in Rust: replace it by a .sql file with its statements"),
-        ("toml", Some(_)) if stem == "metadata" => Ok(Role::Settings),
         _ => Ok(Role::Stray),
     }
 }
@@ -170,14 +166,9 @@ fn text(bytes: &[u8]) -> Result<String, String> {
 fn check_directives(text: String) -> Result<String, String> {
     for line in text.lines() {
         let bare = line.split('#').next().unwrap_or_default().split_whitespace().collect::<String>().to_lowercase();
-        let remedy = match bare.as_str() {
-            "--no-transaction" | "run_in_transaction=false" => {
-                "each migration is one transaction: make it work in one, and remove that line"
-            }
-            "--migrate:down" | "--+goosedown" | "--+migratedown" => "the whole file would run: remove the down part",
-            _ => continue,
-        };
-        return Err(format!("has the line {line:?}, but {remedy}"));
+        if ["--migrate:down", "--+goosedown", "--+migratedown"].contains(&bare.as_str()) {
+            return Err(format!("has the line {line:?}, but the whole file would run: remove the down part"));
+        }
     }
     Ok(text)
 }

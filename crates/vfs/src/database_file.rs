@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use slimcluster::Cluster;
+use slimcluster::{Cluster, ProblemKind};
 
 use crate::address::Reads;
 use crate::site::Site;
@@ -36,6 +36,11 @@ pub struct DatabaseFile {
 impl DatabaseFile {
     pub(crate) fn new(cluster: &Cluster, site: Arc<Site>) -> Self {
         DatabaseFile { cluster: cluster.clone(), site, reads: Reads::Linearizable }
+    }
+
+    /// The name that was passed to [`attach`].
+    pub fn name(&self) -> &str {
+        self.site.name()
     }
 
     /// The address for sqlx and sea-orm. It works only in this process.
@@ -89,6 +94,19 @@ impl DatabaseFile {
     /// [`Cause::of_code`](crate::Cause::of_code), because another connection may have failed since.
     pub fn last_failure(&self) -> Option<Failure> {
         self.site.last_failure()
+    }
+
+    /// For `slimcluster-outbox`. The function does not keep the node running.
+    #[doc(hidden)]
+    pub fn reporter(&self) -> impl Fn(ProblemKind, Option<String>) + Send + Sync + use<> {
+        let site = Arc::clone(&self.site);
+        move |kind, text| site.report_problem(kind, text)
+    }
+
+    /// For `slimcluster-outbox`: the address with linearizable reads, whatever this handle has.
+    #[doc(hidden)]
+    pub fn linearizable_uri(&self) -> String {
+        DatabaseFile { reads: Reads::Linearizable, ..self.clone() }.uri()
     }
 }
 

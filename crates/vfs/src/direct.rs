@@ -58,7 +58,7 @@ impl Attached {
 
     pub fn open(&self) -> DirectFile {
         let file = Mutex::new(PageFile::new(&self.0));
-        DirectFile(Arc::new(Shared { site: Arc::clone(&self.0), file, bytes_max: AtomicU64::new(0) }))
+        DirectFile(Arc::new(Shared { site: Arc::clone(&self.0), file, bytes_max: 0.into(), writes: 0.into() }))
     }
 }
 
@@ -70,6 +70,7 @@ struct Shared {
     site: Arc<Site>,
     file: Mutex<PageFile>,
     bytes_max: AtomicU64,
+    writes: AtomicU64,
 }
 
 /// SQLite may use the file on this thread until this value is dropped.
@@ -115,7 +116,13 @@ impl DirectFile {
         if offset >= self.0.bytes_max.load(Ordering::Relaxed) {
             return Err(Failure::new(Cause::TooLarge, "the write adds more than 1 GiB: split it"));
         }
+        self.0.writes.fetch_add(1, Ordering::Relaxed);
         self.lock().write(offset, bytes)
+    }
+
+    /// How often the file was written.
+    pub fn writes(&self) -> u64 {
+        self.0.writes.load(Ordering::Relaxed)
     }
 
     pub fn resize(&self, bytes: u64) -> Result<(), Failure> {

@@ -93,7 +93,7 @@ fn open_source(path: &Path) -> Result<(Handle, PathBuf, Option<TempDir>), Error>
     let mut real = fs::canonicalize(path).map_err(at(path))?;
     fs::File::open(&real).and_then(|file| file.take(MAGIC.len() as u64).read_to_end(&mut start)).map_err(at(path))?;
     if start != MAGIC {
-        return Err(at(path)("this is no SQLite database: name the main file, not a `-wal`, a dump or an archive"));
+        return Err(at(path)("this is no SQLite database: name the main file, not a `-wal` or an archive"));
     }
     let mut spare = None;
     let source = match open_checked(&real, SQLITE_OPEN_READONLY) {

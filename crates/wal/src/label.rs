@@ -180,6 +180,8 @@ pub(crate) fn files_in(folder: &Path) -> io::Result<Vec<(String, u64)>> {
         // Another thread of the machine may delete files meanwhile.
         crate::machine_files::unless_missing(looked)?;
     }
+    // A machine works without its notes, so they say nothing about its state.
+    files.retain(|(name, _)| !name.ends_with(".note"));
     files.sort();
     Ok(files)
 }

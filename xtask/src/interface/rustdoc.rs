@@ -80,6 +80,7 @@ impl Crates {
             "--exclude=servers",
             "--no-deps",
             "--features=slimcluster/contract,slimcluster/testing",
+            "--features=slimcluster-sqlite/chrono,slimcluster-sqlite/jiff,slimcluster-sqlite/time,slimcluster-sqlite/uuid",
             "-q",
         ])
         .env("RUSTDOC", std::env::current_exe()?)

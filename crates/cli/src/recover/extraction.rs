@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use slimcluster_core::Index;
 use slimcluster_core::machine::disk::DiskError;
 use slimcluster_pages::{
-    Command, Entry, MAIN_FILE, PlainCopy, StdFile, StdFolder, StoppedStore, VARIANT, bytes_in_image,
+    Command, Entry, MAIN_FILE, PlainCopy, StdFile, StdFolder, StoppedStore, VARIANT, bytes_in_image, old_bytes_in_image,
 };
 use slimcluster_wal::backup::Backup;
 use slimcluster_wal::{Agreement, Flaw, History, StateOnDisk, StdDisk, WalError};
@@ -49,11 +49,16 @@ fn from_backup(path: &Path, machine: &str, new: &mut NamedTempFile) -> Result<In
     position_of(machine, &backup.machines_on_disk(), path)?;
     backup.extract(machine, &mut *new).map_err(said)?;
     let unwritten = |error| cannot("write", new.path(), error);
-    if let Some(bytes) = StdFile::open(new.path()).and_then(|image| bytes_in_image(&image)).map_err(said)? {
+    if let Some(bytes) = StdFile::open(new.path()).and_then(|image| bytes_of_database(&image)).map_err(said)? {
         new.as_file().set_len(bytes).map_err(unwritten)?;
     }
     new.as_file().sync_all().map_err(unwritten)?;
     Ok(backup.head.baseline.last.index)
+}
+
+/// The image of a database begins with its ordinary file, also during a conversion.
+fn bytes_of_database(image: &StdFile) -> Result<Option<u64>, DiskError> {
+    Ok(bytes_in_image(image)?.or(old_bytes_in_image(image)?))
 }
 
 /// Replaces the file `new` by the database, with the commands that only the log has.

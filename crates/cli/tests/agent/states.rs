@@ -46,6 +46,7 @@ async fn a_state_that_lacks_one_of_its_files_is_refused() {
     fs::write(data.file("n1", "notes/index"), "x").unwrap();
     data.start_once().await;
     fs::remove_file(data.state("n1")).unwrap();
+    fs::write(data.file("n1", "notes/stopped.note"), "x").unwrap();
     data.refuses("lacks its file notes.json");
 }
 

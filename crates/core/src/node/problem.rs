@@ -104,6 +104,8 @@ kinds! {
     Migration = "migration_failed", false, "Correct the migration or the data, and deploy again";
     /// A database has been busy with one write for a long time, and its other writes wait.
     SlowStatement = "slow_statement", true, "Wait for its end, and correct the statement or split it into smaller ones";
+    /// Committed jobs stay in the outbox of a database.
+    OutboxBlocked = "outbox_blocked", false, "Make room in the queue, or correct the row; the jobs then follow by themselves";
 }
 
 impl Problem {

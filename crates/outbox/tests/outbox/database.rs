@@ -66,6 +66,8 @@ impl Shop {
 
     async fn assert_only_mails_are_blocked(&self, waiting: u64) {
         until_metric(self.db.cluster(), "blocked_queues", 1).await;
+        let problems = || self.db.cluster().status().problems;
+        until("health shows it", async || problems().iter().any(|it| it.kind.name() == "outbox_blocked")).await;
         self.commit([statement(&self.numbers, 7).unwrap()]).await;
         until("the other queue has its job", async || take(&self.numbers).await == [7]).await;
         until_metric(self.db.cluster(), "waiting", waiting).await;

@@ -21,6 +21,8 @@ use crate::mutants::mutant;
 use crate::{Limits, PageError};
 
 const MAGIC: [u8; 8] = *b"SLIMPAGE";
+/// Ends the image of a database that is being converted. The size of its old file comes before.
+pub const CONVERTING_MAGIC: [u8; 8] = *b"SLIMBOTH";
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Summary {
@@ -77,12 +79,21 @@ pub fn bytes_in_image(image: &dyn File) -> Result<Option<u64>, DiskError> {
     Ok(Summary::read(image)?.map(|summary| summary.position.ledger.bytes))
 }
 
+/// The size of the old file, with which an image from the middle of a conversion begins.
+pub fn old_bytes_in_image(image: &dyn File) -> Result<Option<u64>, DiskError> {
+    number_before(image, CONVERTING_MAGIC)
+}
+
+fn number_before(image: &dyn File, magic: [u8; 8]) -> Result<Option<u64>, DiskError> {
+    let mut end = [[0; 8]; 2];
+    image.read(image.bytes()?.saturating_sub(size_of_val(&end) as u64), end.as_flattened_mut())?;
+    Ok((end[1] == magic).then_some(u64::from_le_bytes(end[0])))
+}
+
 impl Summary {
     pub fn read(image: &dyn File) -> Result<Option<Self>, DiskError> {
-        let mut end = [[0; 8]; 2];
-        image.read(image.bytes()?.saturating_sub(size_of_val(&end) as u64), end.as_flattened_mut())?;
-        let [offset, MAGIC] = end else { return Ok(None) };
-        let mut records = RecordReader::new(image, u64::from_le_bytes(offset))?;
+        let Some(offset) = number_before(image, MAGIC)? else { return Ok(None) };
+        let mut records = RecordReader::new(image, offset)?;
         records.expect_format()?;
         records.expect().map(Some)
     }

@@ -40,7 +40,7 @@ mod versions;
 pub(crate) use checkpoint::Checkpoints;
 pub use draft::Draft;
 pub use files::{CONVERTED_FILE, File, Folder, MAIN_FILE, MANIFEST};
-pub use image::bytes_in_image;
+pub use image::{CONVERTING_MAGIC, bytes_in_image, old_bytes_in_image};
 pub use plain_copy::PlainCopy;
 pub(crate) use spill::Spill;
 pub use std_files::{StdFile, StdFolder};

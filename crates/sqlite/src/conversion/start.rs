@@ -6,16 +6,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use slimcluster::{MessageError, ProblemKind, WallTime};
+use slimcluster_pages::MAIN_FILE;
 use tokio::time::{sleep, timeout};
 
 use super::passes;
 use crate::engine::{Engine, Support};
 use crate::machine::{CONVERT, Stage, Write};
+use crate::statements::WAL;
 use crate::{Error, Result, SqlError, SqlErrorKind, lock};
 
 const DUE_AFTER: Duration = Duration::from_secs(24 * 3_600);
 /// Holds since when all nodes have had pages, and when this node last saw that.
-const UPGRADED: &str = "upgraded-1";
+const UPGRADED: &str = "upgraded.note";
 const NOTE_EVERY: Duration = Duration::from_secs(60);
 /// After a longer stop, the day begins anew, because the old release may have run meanwhile.
 const STOP_MAX: Duration = Duration::from_secs(600);
@@ -153,7 +155,10 @@ impl Conversion {
             return Some(format!("has a problem: {problem}"));
         }
         let file = self.engine.local.main_file();
-        let bytes = file.metadata().ok()?.len();
+        // The other old databases of this node may convert at the same time.
+        let folders = fs::read_dir(file.parent()?.parent()?).ok()?.flatten().map(|entry| entry.path());
+        let old = folders.filter(|folder| folder.join(WAL).exists());
+        let bytes: u64 = old.flat_map(|folder| folder.join(MAIN_FILE).metadata()).map(|file| file.len()).sum();
         let needed = (bytes + SPARE_BYTES_MAX.min(2 * bytes)).next_multiple_of(64 << 20);
         let disk = rustix::fs::statvfs(&file).ok()?;
         (disk.f_bavail.saturating_mul(disk.f_frsize) < needed)

@@ -150,7 +150,7 @@ async fn a_database_converts_by_itself_after_a_day() {
     cluster.advance(Duration::from_secs(23 * 3_600)).await.unwrap();
     // Each node notes the new time after it has decided.
     for db in cluster.iter() {
-        let path = db.engine.local.main_file().with_file_name("upgraded-1");
+        let path = db.engine.local.main_file().with_file_name("upgraded.note");
         let noted = || serde_json::from_slice::<[u64; 2]>(&fs::read(&path).ok()?).ok();
         while noted().is_none_or(|[_, seen]| seen + 3_600_000_000 < db.machine.now().0) {
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -9,10 +9,10 @@ use slimcluster_pages::{CONVERTED_FILE, MAIN_FILE};
 
 use crate::statements::{SHARED_MEMORY, WAL, sync};
 
-/// Holds the bookmark of an orderly stop. The digit tells `slimcluster recover` that the file may be missing.
-const STOPPED: &str = "stopped-1";
+/// Holds the bookmark of an orderly stop. `slimcluster recover` ignores files with this ending.
+const STOPPED: &str = "stopped.note";
 /// Exists during the conversion. Holds a bookmark that the old file has synced, and one that the pages have.
-const CONVERTING: &str = "converting-1";
+const CONVERTING: &str = "converting.note";
 
 pub(super) fn has(folder: &Path, name: &str) -> Result<bool, DiskError> {
     at(folder, folder.join(name).try_exists())

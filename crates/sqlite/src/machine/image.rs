@@ -1,7 +1,7 @@
 //! The image of a database in the middle of its conversion. The other stages have the image of their engine.
 //!
 //! ```text
-//! the old file | the image of the pages | the size of the old file: u64 | MAGIC
+//! the old file | the image of the pages | the size of the old file: u64 | CONVERTING_MAGIC
 //! ```
 
 use std::fs::File;
@@ -10,11 +10,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use slimcluster::disk::{DiskError, Image};
-use slimcluster_pages::{CONVERTED_FILE, File as _, MAIN_FILE, StdFile};
+use slimcluster_pages::{CONVERTED_FILE, CONVERTING_MAGIC, File as _, MAIN_FILE, StdFile, old_bytes_in_image};
 
 use super::folder::at;
 
-const MAGIC: [u8; 8] = *b"SLIMBOTH";
 const TAIL_BYTES: u64 = 16;
 
 /// The old file, and the pages.
@@ -33,7 +32,7 @@ impl Image for Both {
             }
             offset = offset.saturating_sub(part.bytes());
         }
-        let tail = [self.0[0].bytes().to_le_bytes(), MAGIC];
+        let tail = [self.0[0].bytes().to_le_bytes(), CONVERTING_MAGIC];
         buffer.copy_from_slice(&tail.as_flattened()[offset as usize..][..buffer.len()]);
         Ok(())
     }
@@ -43,11 +42,9 @@ impl Image for Both {
 pub(super) fn split(path: &Path, folder: &Path) -> Result<bool, DiskError> {
     let image = StdFile::open(path)?;
     let end = image.bytes()?.saturating_sub(TAIL_BYTES);
-    let mut tail = [[0; 8]; 2];
-    image.read(end, tail.as_flattened_mut())?;
-    let [old_bytes, MAGIC] = tail else { return Ok(false) };
+    let Some(old_bytes) = old_bytes_in_image(&image)? else { return Ok(false) };
     let mut parts = at(path, File::open(path))?.take(end);
-    for (name, bytes) in [(MAIN_FILE, u64::from_le_bytes(old_bytes)), (CONVERTED_FILE, end)] {
+    for (name, bytes) in [(MAIN_FILE, old_bytes), (CONVERTED_FILE, end)] {
         let path = folder.join(name);
         let mut file = at(&path, File::create(&path))?;
         at(&path, io::copy(&mut parts.by_ref().take(bytes), &mut file).and_then(|_| file.sync_all()))?;

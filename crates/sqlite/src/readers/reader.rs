@@ -114,7 +114,7 @@ impl View<'_> {
             results::bind(&mut statement, params)?;
             results::collect(&mut statement, limit)
         });
-        result.map_err(|failure| limits::behind(&failure).unwrap_or_else(|| failure.into_fault(None)))
+        result.map_err(|failure| limits::explain(failure, None))
     }
 }
 

@@ -88,9 +88,18 @@ pub(crate) fn behind(failure: &Failure) -> Option<Fault> {
     }
 }
 
+/// Like [`Failure::into_fault`], but names the limits.
+pub(crate) fn explain(failure: Failure, refusal: Option<String>) -> Fault {
+    if failure.code() == Some(ErrorCode::TooBig) {
+        let message = format!("a value or a row has more than {} MiB: store it in parts", VALUE_BYTES_MAX >> 20);
+        return SqlError::new(SqlErrorKind::Limit, message).into();
+    }
+    behind(&failure).unwrap_or_else(|| failure.into_fault(refusal))
+}
+
 pub(crate) fn too_slow(time_max: Duration) -> SqlError {
     let remedy = "add an index, do the work in parts, or give it more time with Database::within";
-    SqlError::new(SqlErrorKind::Limit, format!("the SQL takes more than {time_max:?}: {remedy}"))
+    SqlError::new(SqlErrorKind::Limit, format!("the call takes more than {time_max:?}: {remedy}"))
 }
 
 fn too_much_memory() -> SqlError {

@@ -1,6 +1,6 @@
 //! Replaces the database by a file, and runs the migrations that the file lacks. One commit has all of that.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::PathBuf;
@@ -10,6 +10,7 @@ use rusqlite::{Connection, OpenFlags};
 use slimcluster_vfs::direct::checked_source;
 use tokio::sync::watch;
 
+use super::history::{self, Origin};
 use super::rules::{Author, Guarded};
 use super::session::Session;
 use super::{schema, script};
@@ -22,8 +23,6 @@ const PAGES_PER_STEP: i32 = 1_024;
 const HEAD_BYTES: u64 = 512;
 /// A dump is read into memory.
 const DUMP_BYTES_MAX: u64 = 1 << 30;
-/// The tables in which sqlx, diesel and refinery list their migrations.
-const HISTORIES: [&str; 3] = ["_sqlx_migrations", "__diesel_schema_migrations", "refinery_schema_history"];
 
 pub(crate) struct Import {
     pub path: PathBuf,
@@ -74,6 +73,11 @@ impl Import {
         let mut head = Vec::new();
         let read = File::open(&self.path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
         read.map_err(|error| self.unusable(error))?;
+        match head[..] {
+            [] => return Err(self.unusable("the file is empty")),
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => return Err(self.unusable("the text is UTF-16: save it as UTF-8")),
+            _ => {}
+        }
         if !text::is_any_of(text::first_word(&String::from_utf8_lossy(&head)), &["pragma", "begin", "create"]) {
             return Ok(None);
         }
@@ -116,60 +120,6 @@ fn adopt(file: &Guarded, migrations: &BTreeMap<u64, String>) -> Result<u64, Faul
         return Err(SqlError::invalid("the file has no tables").into());
     }
     script::check_keys(file)?;
-    if file.own(schema::applied_migrations)?.is_empty() {
-        let listed = file.own(listed_by_other_tools)?;
-        let is_same_history = !listed.is_empty() && listed.iter().all(|number| migrations.contains_key(number));
-        let applied = if is_same_history { listed } else { by_schema(file, migrations)? };
-        tracing::info!("the imported file has had the migrations {applied:?}");
-        for (number, sql) in migrations.iter().filter(|(number, _)| applied.contains(number)) {
-            file.own(|it| schema::record_migration(it, *number, sql))?;
-        }
-    }
+    history::adopt(file, migrations, Origin::Import)?;
     file.own(count_rows)
-}
-
-fn listed_by_other_tools(file: &Connection) -> rusqlite::Result<BTreeSet<u64>> {
-    let mut listed = BTreeSet::new();
-    for table in HISTORIES {
-        if schema::has_table(file, table)? {
-            let mut query = file.prepare(&format!("SELECT CAST(version AS INTEGER) FROM {table}"))?;
-            for number in query.query_map([], |row| row.get::<_, i64>(0))? {
-                listed.insert(number?.cast_unsigned());
-            }
-        }
-    }
-    Ok(listed)
-}
-
-/// Runs the migrations in memory, and finds the last one after which the schema is that of the file. The columns must
-/// agree, and the other objects as far as possible. Objects that no migration knows do not count.
-fn by_schema(file: &Guarded, migrations: &BTreeMap<u64, String>) -> Result<BTreeSet<u64>, Fault> {
-    let model = Connection::open_in_memory().and_then(equip).and_then(Guarded::new)?;
-    let mut stages = vec![BTreeSet::new()];
-    for sql in migrations.values() {
-        // A migration may rely on tables that only the file has. It then runs on the file, like all later ones.
-        if script::run(&model, Author::Script, sql).is_err() {
-            break;
-        }
-        stages.push(model.own(objects)?);
-    }
-    let mut found = file.own(objects)?;
-    found.retain(|object| stages.iter().any(|stage| stage.contains(object)));
-    let differences = stages
-        .iter()
-        .map(|stage| stage.symmetric_difference(&found).partition::<Vec<_>, _>(|object| object.starts_with("column ")));
-    let closest = differences.enumerate().rev().min_by_key(|(_, (columns, others))| (columns.len(), others.len()));
-    let (count, (columns, _)) = closest.unwrap_or_default();
-    if let Some(column) = columns.first() {
-        let reason = format!("its schema is not that after any migration: compare the {column}, and correct the file");
-        return Err(SqlError::invalid(reason).into());
-    }
-    Ok(migrations.keys().copied().take(count).collect())
-}
-
-fn objects(connection: &Connection) -> rusqlite::Result<BTreeSet<String>> {
-    let all = "SELECT lower(type || ' ' || name) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'
-               UNION SELECT lower('column ' || t.name || '.' || c.name) FROM sqlite_schema t, pragma_table_xinfo(t.name) c
-               WHERE t.type = 'table' AND t.rootpage AND t.name NOT GLOB 'sqlite_*'";
-    connection.prepare(all)?.query_map([], |row| row.get(0))?.collect()
 }

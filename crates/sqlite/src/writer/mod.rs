@@ -12,11 +12,13 @@
 //! 2. A call runs again only if its batch was certainly not committed.
 //! 3. A caller hears "not committed" only if no batch that can still commit has its call.
 //!
-//! Reading order: `call`, `queue`, `batch`, `commit`, `session`, `work`, `rules`, `script`, `schema`, `import`.
+//! Reading order: `call`, `queue`, `batch`, `commit`, `session`, `work`, `rules`, `script`, `schema`, `history`,
+//! `import`.
 
 mod batch;
 mod call;
 mod commit;
+mod history;
 mod import;
 mod queue;
 mod rules;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use slimcluster::disk::OnDisk;
-use slimcluster::{Refused, SubmitError};
+use slimcluster::{ProblemKind, Refused, Stage, SubmitError};
 use slimcluster_pages::{Connection, PageError};
 use slimcluster_vfs::direct::{Attached, DirectFile};
 use tokio::sync::{Notify, oneshot};
@@ -153,6 +153,9 @@ impl Queue {
 
     fn why_late(&self, failure: Option<&PageError>) -> Refused {
         let status = self.machine.cluster().status();
+        if let Stage::Stopped { reason } = status.stage {
+            return Refused::Failed { reason };
+        }
         let nodes = self.machine.nodes_without(PAGES);
         match failure {
             _ if status.leader.is_none() => {
@@ -271,6 +274,9 @@ impl Worker {
 impl Drop for Worker {
     fn drop(&mut self) {
         let mut state = lock(&self.queue.state);
+        if state.threads == THREADS_MAX && state.file.is_none() {
+            self.queue.machine.report_problem(ProblemKind::NeedsRestart, None);
+        }
         state.threads -= 1;
         // The thread has panicked.
         if state.thread == self.number {

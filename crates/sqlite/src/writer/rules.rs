@@ -100,7 +100,7 @@ impl Guarded {
         let author = self.set_author(Author::Library);
         let result = run(self).map_err(Failure::from);
         self.set_author(author);
-        result.map_err(|failure| limits::behind(&failure).unwrap_or_else(|| failure.into_fault(None)))
+        result.map_err(|failure| limits::explain(failure, None))
     }
 
     pub fn take_refusal(&self) -> Option<String> {

@@ -15,7 +15,7 @@ const MIGRATIONS: &str = "CREATE TABLE IF NOT EXISTS main._slimcluster_migration
                           (number INTEGER PRIMARY KEY, hash TEXT NOT NULL, applied_at TEXT NOT NULL)";
 const NUMBERS: &str = "CREATE TABLE IF NOT EXISTS main._slimcluster_numbers (name PRIMARY KEY, value) WITHOUT ROWID";
 /// A number from here on is a date. Branches of a program bring such migrations in any order.
-const FIRST_DATE: u64 = 19_700_101;
+pub(super) const FIRST_DATE: u64 = 19_700_101;
 
 /// The numbers and the hashes.
 pub(crate) fn applied_migrations(connection: &Connection) -> rusqlite::Result<BTreeMap<u64, String>> {

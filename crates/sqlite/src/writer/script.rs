@@ -9,6 +9,8 @@ use crate::sql::Fault;
 use crate::sql::text::{self, is_any_of};
 use crate::{Executed, SqlError, SqlErrorKind, Statement, Value};
 
+const REMEDY: &str = "`PRAGMA foreign_key_check` lists such rows";
+
 /// Whether the statements of a call begin like a dump, or are `VACUUM`.
 pub(super) fn is_script(statements: &[Statement]) -> bool {
     let Some(first) = statements.first().map(|first| first.sql.as_str()) else { return false };
@@ -28,20 +30,23 @@ fn is_vacuum(sql: &str) -> bool {
 
 pub(super) fn run(connection: &Guarded, author: Author, sql: &str) -> Result<(), Fault> {
     let mut script = Script::begin(connection, author)?;
-    let result = script.execute(sql, &[]);
-    script.end(result).map(drop)
+    let result =
+        script.execute(sql, &[]).and_then(|_| if author == Author::Dump { script.check_whole() } else { Ok(()) });
+    script.end(result)
 }
 
 /// Returns the result of the last statement in each text.
 pub(super) fn run_all(connection: &Guarded, texts: &[Statement]) -> Result<Vec<Executed>, Fault> {
     let mut script = Script::begin(connection, Author::Script)?;
-    let result = texts.iter().map(|text| script.execute(&text.sql, &text.params)).collect();
+    let result: Result<_, _> = texts.iter().map(|text| script.execute(&text.sql, &text.params)).collect();
+    let result = result.and_then(|all| script.check_whole().map(|()| all));
     script.end(result)
 }
 
 struct Script<'a> {
     work: Work<'a>,
     count: usize,
+    lacks_commit: bool,
     has_unchecked_keys: bool,
     has_unchecked_schema: bool,
 }
@@ -51,7 +56,13 @@ impl<'a> Script<'a> {
         connection.set_author(author);
         // The rules see a pragma only when it is compiled.
         connection.set_prepared_statement_cache_capacity(0);
-        Ok(Script { work: Work::begin(connection)?, count: 0, has_unchecked_keys: false, has_unchecked_schema: false })
+        Ok(Script {
+            work: Work::begin(connection)?,
+            count: 0,
+            lacks_commit: false,
+            has_unchecked_keys: false,
+            has_unchecked_schema: false,
+        })
     }
 
     fn execute(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
@@ -60,7 +71,10 @@ impl<'a> Script<'a> {
         for statement in text::split(sql) {
             self.count += 1;
             let result = self.execute_one(statement, params);
-            last = result.map_err(|error| error.within(format_args!("statement {}", self.count)))?;
+            last = result.map_err(|error| {
+                let line = sql[..statement.as_ptr().addr() - sql.as_ptr().addr()].matches('\n').count() + 1;
+                error.within(format_args!("statement {} in line {line}", self.count))
+            })?;
         }
         self.work.keep(last)
     }
@@ -71,7 +85,12 @@ impl<'a> Script<'a> {
         }
         // The script is one transaction anyway. The statement is still compiled, which finds a missing semicolon.
         if is_any_of(text::first_word(sql), &["begin", "commit", "end"]) {
+            self.lacks_commit = is_any_of(text::first_word(sql), &["begin"]);
             return self.own(|it| it.prepare(sql).map(|_| Executed::default()));
+        }
+        if text::controls_transaction(sql) {
+            let reason = "ROLLBACK is not allowed. A dump ends with it if its database is damaged: use `.recover`";
+            return Err(SqlError::new(SqlErrorKind::NotAllowed, reason));
         }
         let executed = self.work.execute(sql, params)?;
         match self.work.own(|it| Ok(it.take_switch()))? {
@@ -88,6 +107,11 @@ impl<'a> Script<'a> {
             None => {}
         }
         Ok(executed)
+    }
+
+    fn check_whole(&self) -> Result<(), SqlError> {
+        let reason = "the dump has BEGIN without COMMIT, so its end is missing: write it again";
+        if self.lacks_commit { Err(SqlError::invalid(reason)) } else { Ok(()) }
     }
 
     fn end<T>(self, result: Result<T, SqlError>) -> Result<T, Fault> {
@@ -136,6 +160,6 @@ pub(super) fn check_keys(connection: &Guarded) -> Result<(), Fault> {
     else {
         return Ok(());
     };
-    let message = format!("FOREIGN KEY constraint failed: a row of {table:?} has no parent in {parent:?}");
+    let message = format!("FOREIGN KEY constraint failed: a row of {table:?} has no parent in {parent:?}; {REMEDY}");
     Err(SqlError::new(SqlErrorKind::Constraint, message).into())
 }

@@ -13,16 +13,17 @@ use slimcluster_pages::{Intent, PageError};
 use slimcluster_vfs::direct::DirectFile;
 
 use super::call::{Call, Task};
+use super::history::{self, Origin};
 use super::rules::Guarded;
 use super::work::Work;
 use super::{schema, script};
 use crate::command::Backend;
 use crate::events::{EVENTS_BYTES_MAX, Events, Recording};
 use crate::machine::{Body, Done, Local};
-use crate::sql::Fault;
 use crate::sql::connection::PagedFile;
 use crate::sql::limits::Limits;
-use crate::{Error, Executed, Result, SqlError, SqlErrorKind, Transaction, Value};
+use crate::sql::{Fault, text};
+use crate::{Error, Executed, Result, SqlError, SqlErrorKind, Statement, Transaction, Value};
 
 /// The call has failed, and may have left changes. Its batch must not commit.
 pub(super) struct Spoiled(pub Error);
@@ -76,7 +77,9 @@ impl Session {
             let _limits = limits();
             return self.run_large(connection, &call.task).map(|done| Ok((done, None))).map_err(Spoiled);
         }
-        let mut work = Work::begin(&connection).map_err(spoiled)?;
+        let is_bare = matches!(&call.task, Task::Write(Body::Statements(all)) if is_one_change(all));
+        let writes_before = self.pages.file.writes();
+        let mut work = if is_bare { Work::bare(&connection) } else { Work::begin(&connection).map_err(spoiled)? };
         let limits = limits();
         let effect = match &call.task {
             Task::Write(Body::Statements(all)) => work.execute_all(all).map(|all| (Done::Statements(all), None)),
@@ -85,6 +88,13 @@ impl Session {
         };
         drop(limits);
         let effect = work.end(effect).map_err(spoiled)?;
+        // SQLite commits a part of a failed statement after `OR FAIL`.
+        if let Err(error) = &effect
+            && is_bare
+            && self.pages.file.writes() != writes_before
+        {
+            return Err(Spoiled(error.clone().into()));
+        }
         self.connection = Some(connection).filter(Guarded::is_clean);
         Ok(effect.map_err(Error::from))
     }
@@ -93,7 +103,10 @@ impl Session {
     fn run_large(&self, connection: Guarded, task: &Task) -> Result<Done> {
         match task {
             Task::Write(Body::Statements(all)) => return Ok(Done::Statements(script::run_all(&connection, all)?)),
-            Task::Write(Body::Migrate { number, sql }) => schema::migrate(&connection, *number, sql)?,
+            Task::Write(Body::Migrate { number, sql }) => {
+                history::adopt(&connection, &self.local.build.migrations, Origin::InPlace)?;
+                schema::migrate(&connection, *number, sql)?;
+            }
             Task::Import(import) => import.run(self, connection)?,
             Task::Write(_) => return Err(Error::Unavailable("it was just converted: import again".to_owned())),
         }
@@ -154,6 +167,11 @@ impl Backend for Recorder<'_, '_> {
         };
         Index(self.index.get_or_init(|| self.work.own(next)).clone().unwrap_or(0))
     }
+}
+
+/// Such a call saves `BEGIN` and `COMMIT`.
+fn is_one_change(statements: &[Statement]) -> bool {
+    matches!(statements, [only] if text::is_any_of(text::first_word(&only.sql), &["insert", "update", "delete"]))
 }
 
 fn panicked(panic: &(dyn Any + Send)) -> SqlError {

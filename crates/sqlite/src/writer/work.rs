@@ -25,9 +25,14 @@ enum Broken {
 
 impl<'a> Work<'a> {
     pub fn begin(connection: &'a Guarded) -> Result<Self, Fault> {
-        ffi::forget_last_rowid(connection);
         connection.control("BEGIN")?;
-        Ok(Work { connection, broken: RefCell::default(), reply_bytes: 0 })
+        Ok(Work::bare(connection))
+    }
+
+    /// For one statement, which is its own transaction.
+    pub fn bare(connection: &'a Guarded) -> Self {
+        ffi::forget_last_rowid(connection);
+        Work { connection, broken: RefCell::default(), reply_bytes: 0 }
     }
 
     pub fn execute_all(&mut self, statements: &[Statement]) -> Result<Vec<Executed>, SqlError> {
@@ -78,7 +83,10 @@ impl<'a> Work<'a> {
     pub fn end<T>(self, result: Result<T, SqlError>) -> Result<Result<T, SqlError>, Fault> {
         let result = result.and_then(|value| {
             self.own(|_| Ok(()))?;
-            self.connection.control("COMMIT").map(|()| value).map_err(|error| self.judge(error.into()))
+            if !self.connection.is_autocommit() {
+                self.connection.control("COMMIT").map_err(|error| self.judge(error.into()))?;
+            }
+            Ok(value)
         });
         let result = match self.broken.take() {
             Some(Broken::Batch(fault)) => return Err(fault),
@@ -99,7 +107,7 @@ impl<'a> Work<'a> {
         // SQLite keeps the changes of a statement whose rows are not read to their end.
         let is_cut = matches!(&failure, Failure::Other(Fault::Sql(error)) if error.kind == SqlErrorKind::Limit);
         let is_malformed = failure.code() == Some(ErrorCode::DatabaseCorrupt);
-        match failure.into_fault(refusal) {
+        match limits::explain(failure, refusal) {
             fault @ Fault::Node(_) => self.give_up(Broken::Batch(fault)),
             fault if is_malformed => self.give_up(Broken::Batch(fault)),
             Fault::Sql(error) if is_cut || self.connection.is_autocommit() => self.give_up(Broken::Call(error)),

@@ -71,7 +71,7 @@ async fn the_output_of_sqlite3_works_as_a_migration_as_a_write_and_as_an_import(
     let migrated = cluster_of(1, || builder().migration(2, DUMP)).await;
     let (written, imported) = (cluster_of(1, builder).await, cluster_of(1, builder).await);
     let unloadable = "PRAGMA writable_schema=ON; UPDATE sqlite_schema SET sql = 'CREATE TABLE (' WHERE name = 'child';";
-    for end in ["ROLLBACK; -- due to errors", "DELETE FROM parent;", unloadable] {
+    for end in ["", "ROLLBACK; -- due to errors", "DELETE FROM parent;", unloadable] {
         written[0].execute(&DUMP.replace("COMMIT;", end), ()).await.unwrap_err();
     }
     written[0].execute(DUMP, ()).await.unwrap();
@@ -95,6 +95,7 @@ async fn an_import_replaces_seed_rows_and_runs_the_migrations_that_its_file_lack
     };
     for (beginning, count) in [
         ("PRAGMA journal_mode = WAL", 1),
+        ("PRAGMA user_version = 1", 2),
         ("PRAGMA page_size = 1024; PRAGMA encoding = 'UTF-16le'", 1),
         ("CREATE TABLE _sqlx_migrations (version); INSERT INTO _sqlx_migrations VALUES (1)", 2),
     ] {
@@ -113,5 +114,31 @@ async fn an_import_replaces_seed_rows_and_runs_the_migrations_that_its_file_lack
         assert_eq!(db.query_one(facts, ()).await, Ok((count, 3_000_000, "new".to_owned())), "{beginning}");
         db.execute("UPDATE accounts SET note = 'newer'", ()).await.unwrap();
         db.backup(folder.path().join("backup.db"), |_| ()).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_migrations_that_a_driver_has_run_do_not_run_again() {
+    const TABLE: &str = "CREATE TABLE IF NOT EXISTS prices (cents)";
+    for history in ["CREATE TABLE _sqlx_migrations AS SELECT 1 AS version UNION SELECT 2", "PRAGMA user_version = 2"] {
+        let starts = std::sync::atomic::AtomicUsize::new(0);
+        let attach = move |node: Cluster| {
+            let is_first = starts.fetch_add(1, std::sync::atomic::Ordering::SeqCst) == 0;
+            async move {
+                if is_first {
+                    let driver = rusqlite::Connection::open(slimcluster_vfs::attach(&node, "shop").await?.uri())?;
+                    driver.execute_batch(&format!("{TABLE}; INSERT INTO prices VALUES (500); {history}"))?;
+                    return Ok(None);
+                }
+                let builder = Database::builder("shop")
+                    .migration(1, TABLE)
+                    .migration(2, "UPDATE prices SET cents = cents * 100")
+                    .migration(3, "UPDATE prices SET cents = cents + 1");
+                Ok(Some(builder.attach(&node).await?))
+            }
+        };
+        let mut cluster = TestCluster::start(1, attach).await.unwrap();
+        cluster.restart(0).await.unwrap();
+        assert_eq!(cluster[0].as_ref().unwrap().query_one("SELECT cents FROM prices", ()).await, Ok(501), "{history}");
     }
 }

@@ -60,7 +60,7 @@ async fn timestamps_are_numbers() {
         &[("20240131120000_a.sql", CREATE), ("9223372036854775807_b.sql", INSERT)],
         &[
             ("2024-01-31-120000_a/up.sql", CREATE),
-            ("2024-01-31-120000_a/metadata.toml", "run_in_transaction = true"),
+            ("2024-01-31-120000_a/metadata.toml", "run_in_transaction = false"),
             ("2025-10-01-080000-0000_b/up.sql", INSERT),
         ],
     ])
@@ -119,8 +119,6 @@ async fn a_mistake_names_the_file_and_the_remedy() {
         ("2_b/down.sql", b"", "no up migration"),
         ("2_b.sql", b"SELECT 'th\xe9'", "save it as UTF-8"),
         ("2_b.sql", b"S\0E\0", "save it as UTF-8"),
-        ("2_b.sql", b"-- no-transaction\nVACUUM", "remove that line"),
-        ("2_b/metadata.toml", b"run_in_transaction = false # why", "remove that line"),
         ("2_b.sql", b"-- migrate:down\nDROP TABLE t", "remove the down part"),
         ("2025-11-01-080000_b/up.sql", b"", "add zeros"),
     ];

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use slimcluster::disk::{DiskStateMachine, OnDisk};
-use slimcluster::{Cluster, CommandId, ReadError, SubmitError};
+use slimcluster::{Cluster, CommandId, ProblemKind, ReadError, SubmitError};
 use slimcluster_pages::{Command, PageError, VARIANT};
 
 use super::lock;
@@ -24,7 +24,7 @@ pub(super) trait Log: Send + Sync {
     fn catch_up(&self, reads: Reads) -> Outcome<'_, ReadError>;
     fn submit_within(&self, time: Duration, command: Command) -> Outcome<'_, SubmitError>;
     fn resubmit(&self, id: CommandId) -> Outcome<'_, SubmitError>;
-    fn report_stuck(&self, reason: String);
+    fn report_problem(&self, kind: ProblemKind, text: Option<String>);
 }
 
 impl<M: DiskStateMachine<Command: From<Command>>> Log for OnDisk<M> {
@@ -63,8 +63,8 @@ impl<M: DiskStateMachine<Command: From<Command>>> Log for OnDisk<M> {
         Box::pin(async move { self.resubmit(id).await.map(drop) })
     }
 
-    fn report_stuck(&self, reason: String) {
-        self.report_stuck(reason);
+    fn report_problem(&self, kind: ProblemKind, text: Option<String>) {
+        self.report_problem(kind, text);
     }
 }
 

@@ -162,7 +162,11 @@ impl Site {
         let text =
             format!("a connection to {:?} hangs after a failed commit, because {DEAF}. {DEAF_REMEDY}", self.name());
         tracing::error!(node = self.cluster().node_name(), "{text}");
-        self.machine.report_stuck(text);
+        self.report_problem(ProblemKind::NeedsRestart, Some(text));
+    }
+
+    pub fn report_problem(&self, kind: ProblemKind, text: Option<String>) {
+        self.machine.report_problem(kind, text);
     }
 
     /// A log without space only refuses commands, or leaves them unanswered. The node knows the cause.

@@ -1,0 +1,92 @@
+//! Finds the migrations that a database has had before this crate kept its history.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rusqlite::Connection;
+
+use super::rules::{Author, Guarded};
+use super::{schema, script};
+use crate::SqlError;
+use crate::sql::Fault;
+use crate::sql::connection::equip;
+
+/// The tables in which sqlx, diesel and refinery list their migrations.
+const HISTORIES: [&str; 3] = ["_sqlx_migrations", "__diesel_schema_migrations", "refinery_schema_history"];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Import,
+    /// A driver may have migrated the shared database itself.
+    InPlace,
+}
+
+/// Records those of `migrations` that must not run again.
+pub(super) fn adopt(file: &Guarded, migrations: &BTreeMap<u64, String>, origin: Origin) -> Result<(), Fault> {
+    let recorded = file.own(schema::applied_migrations)?;
+    let mut listed = file.own(listed_by_other_tools)?;
+    let user_version: i32 = file.own(|it| it.query_row("PRAGMA user_version", [], |row| row.get(0)))?;
+    let applied = if !recorded.is_empty() {
+        // Two histories may use the same small numbers for different migrations.
+        listed.split_off(&schema::FIRST_DATE)
+    } else if !listed.is_empty() && listed.iter().all(|number| migrations.contains_key(number)) {
+        listed
+    } else if origin == Origin::Import || !listed.is_empty() || user_version != 0 {
+        by_schema(file, migrations, user_version)?
+    } else {
+        return Ok(());
+    };
+    for (number, sql) in migrations.iter().filter(|(it, _)| applied.contains(it) && !recorded.contains_key(it)) {
+        tracing::info!("migration {number} counts as applied, because the database has had it before");
+        file.own(|it| schema::record_migration(it, *number, sql))?;
+    }
+    Ok(())
+}
+
+fn listed_by_other_tools(file: &Connection) -> rusqlite::Result<BTreeSet<u64>> {
+    let mut listed = BTreeSet::new();
+    for table in HISTORIES {
+        if schema::has_table(file, table)? {
+            let mut query = file.prepare(&format!("SELECT CAST(version AS INTEGER) FROM {table}"))?;
+            for number in query.query_map([], |row| row.get::<_, i64>(0))? {
+                listed.insert(number?.cast_unsigned());
+            }
+        }
+    }
+    Ok(listed)
+}
+
+/// Runs the migrations in memory, and finds the last one after which the schema is that of the file. The columns must
+/// agree, and the other objects as far as possible. Objects that no migration knows do not count. Among equals,
+/// `user_version` decides: `rusqlite_migration` counts its migrations there.
+fn by_schema(file: &Guarded, migrations: &BTreeMap<u64, String>, user_version: i32) -> Result<BTreeSet<u64>, Fault> {
+    let model = Connection::open_in_memory().and_then(equip).and_then(Guarded::new)?;
+    let mut stages = vec![BTreeSet::new()];
+    for sql in migrations.values() {
+        // A migration may rely on tables that only the file has. It then runs on the file, like all later ones.
+        if script::run(&model, Author::Script, sql).is_err() {
+            break;
+        }
+        stages.push(model.own(objects)?);
+    }
+    let mut found = file.own(objects)?;
+    found.retain(|object| stages.iter().any(|stage| stage.contains(object)));
+    let differences = stages
+        .iter()
+        .map(|stage| stage.symmetric_difference(&found).partition::<Vec<_>, _>(|object| object.starts_with("column ")));
+    let closest = differences.enumerate().rev().min_by_key(|(count, (columns, others))| {
+        (columns.len(), others.len(), usize::try_from(user_version) != Ok(*count))
+    });
+    let (count, (columns, _)) = closest.unwrap_or_default();
+    if let Some(column) = columns.first() {
+        let reason = format!("its schema is not that after any migration: compare the {column}, and correct the file");
+        return Err(SqlError::invalid(reason).into());
+    }
+    Ok(migrations.keys().copied().take(count).collect())
+}
+
+fn objects(connection: &Connection) -> rusqlite::Result<BTreeSet<String>> {
+    let all = "SELECT lower(type || ' ' || name) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'
+               UNION SELECT lower('column ' || t.name || '.' || c.name) FROM sqlite_schema t, pragma_table_xinfo(t.name) c
+               WHERE t.type = 'table' AND t.rootpage AND t.name NOT GLOB 'sqlite_*'";
+    connection.prepare(all)?.query_map([], |row| row.get(0))?.collect()
+}
