@@ -20,6 +20,7 @@ use crate::sql::limits::{Caller, STACK_BYTES};
 const THREADS_MAX: usize = 16;
 const LONG_JOBS_MAX: usize = THREADS_MAX / 2;
 const WAITING_MAX: usize = 16_384;
+const CACHE_KIB: i32 = 2 << 10;
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
@@ -215,7 +216,7 @@ impl Shared {
 
     fn reader_after(&self, last: Option<(u64, Reader)>) -> Option<(u64, Reader)> {
         let (opened, Some(source)) = &*lock(&self.source) else { return None };
-        Some(last.filter(|(then, _)| then == opened).unwrap_or_else(|| (*opened, Reader::new(source))))
+        Some(last.filter(|(then, _)| then == opened).unwrap_or_else(|| (*opened, Reader::new(source, CACHE_KIB))))
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {

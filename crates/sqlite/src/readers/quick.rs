@@ -19,7 +19,9 @@ const TIME_MAX: Duration = Duration::from_millis(1);
 /// The caller's stack may be small, and SQLite cannot interrupt one step with a large value.
 const INPUT_BYTES_MAX: usize = 1_024;
 const QUERIES_MAX: usize = 1_024;
-const IDLE_READERS_MAX: usize = 16;
+const IDLE_READERS_MAX: usize = 8;
+/// Few of these connections exist, and a page that they lack costs as much as the rest of a query.
+const CACHE_KIB: i32 = 16 << 10;
 
 pub(crate) struct Quick {
     source: Source,
@@ -45,7 +47,7 @@ impl Quick {
         }
         let hash = xxh3_64(sql.as_bytes());
         let idle = Some(lock(&self.state)).filter(|state| state.queries.contains(&hash))?.idle.pop();
-        let mut reader = idle.unwrap_or_else(|| Reader::new(&self.source));
+        let mut reader = idle.unwrap_or_else(|| Reader::new(&self.source, CACHE_KIB));
         let began = Instant::now();
         let rows = reader.read(now, TIME_MAX, None, |view| view.query(sql, params, Limit::Whole)).ok();
         let is_quick = rows.is_some() && began.elapsed() < TIME_MAX;

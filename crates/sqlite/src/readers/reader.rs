@@ -29,6 +29,7 @@ pub(crate) enum Source {
 pub(super) struct Reader {
     connection: Option<Connection>,
     storage: Storage,
+    cache_kib: i32,
 }
 
 enum Storage {
@@ -43,12 +44,12 @@ pub(crate) struct View<'a> {
 }
 
 impl Reader {
-    pub fn new(source: &Source) -> Self {
+    pub fn new(source: &Source, cache_kib: i32) -> Self {
         let storage = match source {
             Source::Pages(attached, local) => Storage::Pages(PagedFile::new(attached.open(), local.main_file())),
             Source::File(path) => Storage::File(path.clone()),
         };
-        Reader { connection: None, storage }
+        Reader { connection: None, storage, cache_kib }
     }
 
     pub fn read<T>(
@@ -84,6 +85,7 @@ impl Reader {
             (Storage::File(_), Some(last)) => return Ok(last),
             (Storage::File(path), None) => equip(statements::connect(path, access)?)?,
         };
+        connection.pragma_update(None, "cache_size", -self.cache_kib)?;
         connection.authorizer(Some(authorize)).checked()?;
         Ok(connection)
     }
