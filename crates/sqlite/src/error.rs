@@ -101,7 +101,7 @@ impl From<SqlError> for slimcluster::Error {
     }
 }
 
-/// The database has refused SQL or a command. Every node gives the same answer.
+/// The database has refused SQL or a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 #[non_exhaustive]

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use slimcluster_options::{Options, Program};
 use slimcluster_sqlite::{Database, Executed, Rows, Statement};
 
-/// A command has at most 1.25 MiB, and JSON needs up to six characters for one byte.
+/// Each request is read into memory.
 const BODY_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Deserialize)]

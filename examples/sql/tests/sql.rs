@@ -131,11 +131,10 @@ fn every_node_keeps_the_contract() {
     let (_, answer) = execute(all[0], json!([echo]));
     assert!(answer.contains(&json!(floats).to_string()), "{answer}");
 
-    // The limit is that of a command, although JSON makes this text six times as long.
+    // A value may be larger than an entry of the log. JSON makes this text six times as long.
     let text =
         |bytes| format!(r#"{{"statements":[{{"sql":"SELECT length(?)","params":["{}"]}}]}}"#, r"\u0001".repeat(bytes));
-    assert_eq!(ok(post(all[1], "/sql/execute", &text(1_300_000)))["results"][0]["rows"], json!([[1_300_000]]));
-    assert_eq!(post(all[1], "/sql/execute", &text(1_350_000)).0, 413);
+    assert_eq!(ok(post(all[1], "/sql/execute", &text(1_350_000)))["results"][0]["rows"], json!([[1_350_000]]));
 
     // Without a majority, only local queries work.
     ok(execute(all[0], json!([{ "sql": "INSERT INTO t VALUES (1, 1)" }])));

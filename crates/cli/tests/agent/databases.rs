@@ -203,7 +203,7 @@ async fn the_log_completes_a_cut_journal() {
     for (line, reason) in [
         ("extract backup shop old", "old-wal exists"),
         ("extract 0 shop file", "in use by a node: stop it, or run `slimcluster backup`"),
-        ("extract copy notes file", "no database of slimcluster-vfs"),
+        ("extract copy notes file", "no database on pages"),
         ("extract copy shoe file", "it has notes, shop"),
         ("extract copy shop backup", "exists"),
     ] {
