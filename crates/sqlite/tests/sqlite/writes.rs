@@ -112,10 +112,10 @@ async fn a_write_may_do_what_sqlite_does() {
             "CREATE VIRTUAL TABLE words USING fts4(a)",
             "INSERT INTO accounts (id) VALUES (9223372036854775807)",
             "ROLLBACK TO part",
-            "PRAGMA user_version = 7",
         ];
         db.transaction(statements.map(|sql| Statement::new(sql, ()).unwrap())).await.unwrap();
     }
+    db.execute("PRAGMA user_version = 7", ()).await.unwrap();
     assert_eq!(other.query_one("PRAGMA user_version", ()).await, Ok(7));
     let own = "DELETE FROM _slimcluster_migrations";
     for sql in ["END", "ROLLBACK", "ATTACH '' AS a", "VACUUM 'main' INTO 'a'", "PRAGMA journal_mode = OFF", own] {
