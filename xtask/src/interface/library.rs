@@ -27,8 +27,11 @@ pub fn offer(crates: &Crates, name: &str) -> Result<Offer> {
         }
     }
     let mut items = exports(crates, name, &mut offer)?;
-    // The listing of `slimcluster` covers the types that the other libraries only mention.
-    let covered = exports(crates, GUARDED[0], &mut Offer::default())?;
+    // The listings of these libraries cover the types that the libraries above them only mention.
+    let mut covered = Exports::new();
+    for base in ["slimcluster_queue", "slimcluster_sqlite", "slimcluster_vfs", GUARDED[0]] {
+        covered.extend(exports(crates, base, &mut Offer::default())?);
+    }
     let mut waiting: Vec<Item<'_>> = items.values().map(|(item, _)| *item).collect();
     let mut described = Vec::new();
     while let Some(item) = waiting.pop() {
