@@ -19,7 +19,7 @@ impl DatabaseBuilder {
     ///
     /// [`attach`](DatabaseBuilder::attach) fails if the folder is missing or has no migration, if a `.sql` file has
     /// another name, or if two files have one number. It also fails for a migration that is written in Rust.
-    /// One that asks for no transaction is atomic too, and may still use `VACUUM` and `PRAGMA foreign_keys`.
+    /// A migration that asks for no transaction is atomic too. It may still use `VACUUM` and `PRAGMA foreign_keys`.
     pub fn migrations_in(self, folder: impl AsRef<Path>) -> Self {
         let (folder, mut files) = (folder.as_ref(), Files::new());
         let found = read_folder(folder, Path::new(""), &mut files).and_then(|()| migrations(&files));

@@ -20,7 +20,7 @@ thread_local! {
     static RUNNING: RefCell<Option<Running>> = const { RefCell::new(None) };
 }
 
-/// The one who waits for a result.
+/// The task that waits for a result.
 pub(crate) trait Caller {
     fn has_gone(&self) -> bool;
 }
