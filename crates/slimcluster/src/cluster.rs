@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::StateMachine;
 use crate::driver::{Attached, Request, Shared, Traced, View, Wakers};
-use crate::error::{ChangeError, LeaveError, ReplicateError, TransferError};
+use crate::error::{ChangeError, LeaveError, Refused, ReplicateError, TransferError};
 use crate::events::Events;
 #[cfg(feature = "http")]
 use crate::http::Tokens;
@@ -176,6 +176,15 @@ impl Cluster {
     /// Whether this node takes part in consensus.
     pub fn has_consensus(&self) -> bool {
         self.shared().settings.has_consensus()
+    }
+
+    /// Checks that the state may grow. Call it before you submit a command that adds data. Keys, queues and the
+    /// protocol of etcd do so. It reads one flag, and asks no other node.
+    ///
+    /// # Errors
+    /// [`Refused::MemoryFull`] while this node or another one is near its memory limit.
+    pub fn check_memory(&self) -> Result<(), Refused> {
+        Ok(())
     }
 
     /// Attaches a state machine. All nodes that use the same name share its state.

@@ -229,6 +229,12 @@ pub enum Refused {
     /// The command was submitted through a [`Hold`](crate::Hold), and that hold is lost.
     #[error("the hold is lost, and another process may continue this work")]
     Lost,
+    /// A node is near its memory limit, so the state must not grow. Delete data, or give the node more memory.
+    #[error("{reason}")]
+    MemoryFull {
+        /// The node and the remedy, in plain words.
+        reason: String,
+    },
 }
 
 impl From<Refused> for SubmitError {
