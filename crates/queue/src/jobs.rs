@@ -41,6 +41,9 @@ impl<J> Jobs<J> {
     /// Adds a job within `apply` or `on_deadline`. The payload must give the same JSON on every node: it must have no
     /// `HashMap`, and no field that only some builds know.
     ///
+    /// `apply` cannot know the memory of the nodes. So call [`check_memory`](slimcluster::Cluster::check_memory) before
+    /// you submit a command that pushes.
+    ///
     /// # Errors
     /// The job is invalid, or the queue has 512 MiB. Nothing has changed, so push before you change your own state.
     pub fn push(&mut self, cx: &ApplyContext, job: impl Into<NewJob<J>>) -> Result<Pushed, QueueError>

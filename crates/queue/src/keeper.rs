@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::QueueError;
 use crate::home::{Boxed, Home};
 use crate::state::{Backlogs, Command, WorkerId};
 
@@ -69,9 +70,17 @@ async fn retire(home: Arc<dyn Home>, queue: String, worker: WorkerId) {
     while home.cluster().lock(worker.lock()).acquire().await.is_err() {
         sleep(PAUSE).await;
     }
-    while home.submit(&queue, Command::Retire(worker), None).await.is_err() {
+    while free_jobs(&*home, &queue, worker).await.is_err() {
         sleep(PAUSE).await;
     }
+}
+
+async fn free_jobs(home: &(dyn Home + 'static), queue: &str, worker: WorkerId) -> Result<(), QueueError> {
+    let verdicts = home.read(|queues| queues.get(queue).map(|queue| queue.verdicts_after_death(worker))).await?;
+    for command in verdicts.into_iter().flatten().chain([Command::Retire(worker)]) {
+        home.submit(queue, command, None).await?;
+    }
+    Ok(())
 }
 
 /// The workers with the names of their queues, and a future that ends when they have changed.

@@ -33,8 +33,9 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
     /// Adds a job: a payload, or a [`NewJob`] with options. Returns when a majority of the nodes has stored it.
     ///
     /// # Errors
-    /// The job is invalid, or the queue is full. [`QueueError::Submit`] says whether the job may have been added. Give
-    /// it an [idempotency key](NewJob::idempotency_key) to push it again in that case.
+    /// The job is invalid, or the queue or [the memory](Cluster::check_memory) is full. [`QueueError::Submit`] says
+    /// whether the job may have been added. Give it an [idempotency key](NewJob::idempotency_key) to push it again in
+    /// that case.
     pub async fn push(&self, job: impl Into<NewJob<J>>) -> Result<Pushed, QueueError> {
         let push = job.into().encoded(self.bytes_max)?;
         Pushed::from_reply(self.submit(Command::Push(push)).await?)

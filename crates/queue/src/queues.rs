@@ -19,6 +19,7 @@ pub struct Queues {
     pub(crate) site: Arc<Site>,
     pub(crate) plain: Replicated<Machine>,
     pub(crate) with_receipts: Replicated<Machine>,
+    bytes_max: Option<u64>,
 }
 
 impl Queues {
@@ -40,7 +41,14 @@ impl Queues {
             command: |queue: &str, command: Command| (queue.to_owned(), command),
             reply: Some,
         };
-        Ok(Queues { site: Site::new(Arc::new(home), "queues", Some(machine.clone())), plain: machine, with_receipts })
+        let site = Site::new(Arc::new(home), "queues", Some(machine.clone()));
+        Ok(Queues { site, plain: machine, with_receipts, bytes_max: None })
+    }
+
+    /// Returns a handle that sets [`Queue::with_bytes_max`] for each of its queues, and for its HTTP routes.
+    #[must_use]
+    pub fn with_bytes_max(self, bytes: u64) -> Self {
+        Queues { bytes_max: Some(bytes), ..self }
     }
 
     /// Returns the queue of this name, with payloads of the type `J`. It needs no registration, and begins to exist
@@ -49,7 +57,8 @@ impl Queues {
     /// # Errors
     /// [`QueueError::Option`] unless the name has 1 to 128 bytes.
     pub fn queue<J>(&self, name: &str) -> Result<Queue<J>, QueueError> {
-        Queue::new(name, || Arc::clone(&self.site))
+        let queue = Queue::new(name, || Arc::clone(&self.site))?;
+        Ok(self.bytes_max.into_iter().fold(queue, Queue::with_bytes_max))
     }
 }
 

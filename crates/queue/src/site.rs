@@ -37,6 +37,9 @@ impl Site {
 
     /// A command that would change nothing stays out of the log, so that it does not close the way back.
     pub async fn submit(&self, queue: &str, command: Command) -> Result<Reply, QueueError> {
+        if let Command::Push(_) = command {
+            self.check_memory()?;
+        }
         if self.is_unused().await? {
             match command.without_queue() {
                 Some(reply) => return Ok(reply),
@@ -47,13 +50,23 @@ impl Site {
     }
 
     pub async fn push_all(&self, queue: &str, pushes: Vec<Command>) -> Vec<Result<Reply, QueueError>> {
-        match self.check_first_use().await {
+        match self.check_pushes().await {
             Ok(()) => self.home.submit_all(queue, pushes).await,
             Err(error) => vec![Err(error); pushes.len()],
         }
     }
 
-    pub async fn check_first_use(&self) -> Result<(), QueueError> {
+    pub async fn check_pushes(&self) -> Result<(), QueueError> {
+        self.check_memory()?;
+        self.check_first_use().await
+    }
+
+    /// Only pushes are refused, because the other commands make room.
+    fn check_memory(&self) -> Result<(), SubmitError> {
+        Ok(self.home.cluster().check_memory()?)
+    }
+
+    async fn check_first_use(&self) -> Result<(), QueueError> {
         if self.is_unused().await? { self.check_all_nodes().await } else { Ok(()) }
     }
 

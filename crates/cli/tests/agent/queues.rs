@@ -185,3 +185,26 @@ fn an_expired_claim_goes_to_the_next_client_and_a_poisonous_job_dies_alone() {
     assert_eq!((words("queues resume mails"), mails.counts()), ("the queue runs".to_owned(), [0, 0, 0, 0, 1]));
     assert_eq!((words("queues remove mails"), words("queues --json")), ("the queue is removed".into(), "[]".into()));
 }
+
+#[test]
+fn a_job_takes_clients_down_three_times_and_its_neighbour_survives() {
+    let nodes = start();
+    let mut caller = Caller::new(nodes.iter().next().unwrap().http());
+    let mut mails = Client { caller: &mut caller, queue: "mails" };
+    for payload in ["poison", "innocent"] {
+        mails.push(&[], payload);
+    }
+    let (began, mut crashes) = (Instant::now(), 0);
+    while mails.counts() != [0, 0, 0, 1, 1] {
+        // The client has a second thread, which dies with the first one.
+        let mut jobs = mails.claim(2_000, 500, 9);
+        jobs.extend(mails.claim(2_000, 500, 9));
+        if jobs.iter().any(|job| job["payload"] == "poison") {
+            crashes += 1;
+        } else if let Some(job) = jobs.first() {
+            assert_eq!(mails.end("finish", job, json!({})), 200);
+        }
+        assert!(crashes <= 3 && began.elapsed() < 3 * PATIENCE, "{crashes} crashes");
+    }
+    assert_eq!((crashes, &mails.call("GET /dead", &[], "").json()[0]["payload"]), (3, &json!("poison")));
+}

@@ -10,16 +10,15 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response, Result};
 use serde::{Deserialize, Serialize};
-use slimcluster::SubmitError;
 use slimcluster::http::input::{Content, LongWait, NoParameters, whole_number};
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
+use super::taking::take;
 use super::{Api, Named, Payload, done_or_conflict, refused};
+use crate::JobId;
 use crate::error::{QueueError, check_name, check_range};
 use crate::limits::{AT_ONCE, DELAY_MAX, KEY_BYTES_MAX, LISTED_MAX};
 use crate::state::{Backlog, Backlogs, Claimed, Command, Ended, Ending, Reply};
-use crate::{JobId, Queue};
 
 const TTL_MS: RangeInclusive<u64> = 1_000..=30 * 86_400_000;
 const WAIT_MS: RangeInclusive<u64> = 0..=60_000;
@@ -154,36 +153,6 @@ pub(super) async fn claim(
         ClaimedView { id: *id, key: content.key(), attempt: *attempt, token: *token, payload }
     });
     Ok(Json(views.collect::<Vec<_>>()).into_response())
-}
-
-/// Claims jobs. If the client goes away meanwhile, they are returned, and lose neither time nor an attempt.
-async fn take(queue: &Queue<()>, command: Command) -> Result<Vec<Claimed>, QueueError> {
-    let (queue, (answer, answered)) = (queue.clone(), oneshot::channel());
-    tokio::spawn(async move {
-        if let Err(Ok(jobs)) = answer.send(claimed(&queue, command).await) {
-            let returned = jobs.into_iter().map(|job| Command::End(Ended(job.id, job.token, Ending::Returned)));
-            queue.site.home.submit_all(&queue.name, returned.collect()).await;
-        }
-    });
-    answered.await.map_err(|_| SubmitError::NodeStopped)?
-}
-
-/// The reply has no payloads, because every node keeps each reply for a while.
-async fn claimed(queue: &Queue<()>, command: Command) -> Result<Vec<Claimed>, QueueError> {
-    let Reply::Claimed(claims) = queue.submit(command).await? else { return Err(QueueError::NoReply) };
-    let mut jobs = Vec::new();
-    let read = queue.site.home.read_local(&mut |queues: &dyn Backlogs| {
-        jobs.extend(claims.iter().filter_map(|(id, token)| queues.get(&queue.name)?.claimed(*id, *token)));
-        true
-    });
-    match read {
-        Ok(_) => Ok(jobs),
-        // This node has just started. The claim is applied, so a failure here must not say otherwise.
-        Err(_) => {
-            let read = |queue: &Backlog| claims.iter().filter_map(|(id, token)| queue.claimed(*id, *token)).collect();
-            queue.read(read).await.map_err(|_| SubmitError::NodeStopped.into())
-        }
-    }
 }
 
 pub(super) async fn finish(named: Named, _: NoParameters, body: Content) -> Result<Response> {

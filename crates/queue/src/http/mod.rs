@@ -1,11 +1,12 @@
 //! The routes under `/v1/queues`, for services in other languages. `openapi.json` describes them.
 //!
 //! Handlers only translate: limits and guarantees are those of the Rust API. `push` adds jobs, `claims` has the routes
-//! of workers, and `operations` those of operators.
+//! of workers, `taking` chooses their jobs, and `operations` has the routes of operators.
 
 mod claims;
 mod operations;
 mod push;
+mod taking;
 
 use axum::Router;
 use axum::extract::{FromRequestParts, Path};

@@ -48,7 +48,7 @@ pub(super) async fn push(
     Parameters(query): Parameters<PushQuery>,
     Content(payload): Content,
 ) -> Result<Response> {
-    let push = query.options()?.checked(&payload, None)?;
+    let push = query.options()?.checked(&payload, queue.bytes_max)?;
     let pushed = Pushed::from_reply(queue.submit(Command::Push(push)).await?)?;
     Ok(Json(PushedView { id: pushed.id(), added: pushed.is_added() }).into_response())
 }
@@ -66,6 +66,11 @@ impl PushQuery {
             (Some(_), Some(_)) => return Err(Invalid("delay_ms and at_ms exclude each other: give one".to_owned())),
         };
         let rate = with_time(["rate", "rate_per_ms"], self.rate, self.rate_per_ms, RATE_PER_MS_DEFAULT)?;
+        // Such a key would swallow the job of a schedule or an outbox.
+        if let Some(key) = self.idempotency_key.as_ref().filter(|key| key.starts_with("slimcluster/")) {
+            let remedy = "names that begin with slimcluster/ belong to the library, so give another one";
+            return Err(Invalid(format!("the idempotency key {key:?} is refused: {remedy}")));
+        }
         let names = ["idempotency_key", "idempotency_ms"];
         let idempotency = with_time(names, self.idempotency_key, self.idempotency_ms, IDEMPOTENCY_MS_DEFAULT)?;
         Ok(Options { key, ordered, concurrency, rate, due, priority, attempts, unique, idempotency })

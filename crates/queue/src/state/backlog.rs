@@ -82,7 +82,7 @@ impl Backlog {
                     cx.emit(WorkersChanged);
                 }
             }
-            Command::Begin(id, token) => self.begin_alone(id, token)?,
+            Command::Begin(id, token) => self.witness(id, token)?,
             Command::Report(all) => all.into_iter().for_each(|ended| self.end_of_worker(cx, ended)),
             Command::Leave(worker) | Command::Retire(worker) => {
                 self.workers

@@ -2,7 +2,7 @@
 //!
 //! An attempt counts at the claim, so a job that kills its process ends as dead. But a process takes other jobs down
 //! with it, and a dead worker is given jobs until its lock ends. So a job dies of a lost claim only if it was *alone*.
-//! The last attempt of a job that was lost before is a *trial*, in which it runs alone.
+//! The last attempt of a job that was lost before is a *trial*, in which it runs alone. `suspects` adds earlier trials.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,12 +20,18 @@ use crate::limits::{ANSWER_BYTES_MAX, AT_ONCE};
 /// deployment explains it any more.
 const UNREADABLE: BackOff = BackOff { first: Duration::from_secs(1), longest: Duration::from_secs(600) };
 
+/// These texts are in the stored errors, so they must not change.
+pub(super) const CLAIM_HAS_ENDED: &str = "the claim has ended, because ";
+pub(super) const WORKER_HAS_DIED: &str = "has died or was cut off";
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Claim {
     pub token: u64,
     pub holder: Holder,
-    is_alone: bool,
+    /// A worker has begun this job, which was lost before, or a client has got it alone. So a loss counts against it.
+    #[serde(rename = "is_alone")]
+    pub is_witnessed: bool,
     /// The job is deleted when this claim ends. Until then, it may still run.
     pub is_cancelled: bool,
 }
@@ -65,7 +71,7 @@ impl Backlog {
             }
         }
         if let [(id, token)] = claimed[..] {
-            self.begin_alone(id, token);
+            self.witness(id, token);
         }
         claimed
     }
@@ -75,12 +81,12 @@ impl Backlog {
         self.count_attempt(id, 1);
         self.duplicates.free_name(id);
         self.last_token += 1;
-        self.claims.insert(id, Claim { token: self.last_token, holder, is_alone: false, is_cancelled: false });
+        self.claims.insert(id, Claim { token: self.last_token, holder, is_witnessed: false, is_cancelled: false });
         self.last_token
     }
 
-    pub(super) fn begin_alone(&mut self, id: JobId, token: u64) -> Option<()> {
-        self.claims.get_mut(&id).filter(|claim| claim.token == token)?.is_alone = true;
+    pub(super) fn witness(&mut self, id: JobId, token: u64) -> Option<()> {
+        self.claims.get_mut(&id).filter(|claim| claim.token == token)?.is_witnessed = true;
         Some(())
     }
 
@@ -127,11 +133,11 @@ impl Backlog {
     /// The holder of a job has died, or its claim has expired.
     pub(super) fn lose(&mut self, cx: &ApplyContext, id: JobId) -> Option<()> {
         let (claim, job) = (self.claims.get(&id)?, self.jobs.get(&id)?);
-        let cause = if let Holder::Worker(_) = claim.holder { "has died or was cut off" } else { "did not extend it" };
-        let error = format!("the claim has ended, because {} {cause}", self.name_of(&claim.holder));
+        let cause = if let Holder::Worker(_) = claim.holder { WORKER_HAS_DIED } else { "did not extend it" };
+        let error = format!("{CLAIM_HAS_ENDED}{} {cause}", self.name_of(&claim.holder));
         // The first loss is seldom the fault of the job, so no pause follows it.
         let pause = (!job.was_lost).then_some(Duration::ZERO);
-        let ending = if claim.is_alone || job.attempt < job.attempts {
+        let ending = if claim.is_witnessed || job.attempt < job.attempts {
             Ending::Failed(error, pause)
         } else {
             self.set_error(id, Some(&error));

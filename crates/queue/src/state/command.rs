@@ -19,7 +19,7 @@ pub(crate) enum Command {
     // A worker repeats these commands until it has their outcome, so a second copy must change nothing.
     /// Adds a worker, or changes its slots.
     Offer(WorkerId, Offer),
-    /// The job of this token is on trial, and now runs alone.
+    /// The job of this token was lost before, and now runs. In its last attempt, it must run alone.
     Begin(JobId, u64),
     Report(Vec<Ended>),
     /// The worker runs no job any more. Those that it has not reported have not begun.
@@ -148,6 +148,7 @@ pub(crate) enum Ending {
 
     // These cost no attempt.
     Snoozed(Duration),
+    /// Also for a job that becomes a suspect.
     Unreadable(String),
     Returned,
 }

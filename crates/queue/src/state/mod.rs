@@ -30,6 +30,7 @@ mod push;
 mod rate;
 mod record;
 mod sorted;
+mod suspects;
 mod views;
 mod workers;
 

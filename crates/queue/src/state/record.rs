@@ -64,7 +64,7 @@ pub(super) struct Record {
     /// The attempts that have counted so far, and how many the job may have.
     pub attempt: u16,
     pub attempts: u16,
-    /// How often a worker could not read the payload.
+    /// How often a worker could not read the payload, and one more for a suspect.
     pub refusals: u8,
     /// A holder of this job has died. The job may have been the cause.
     pub was_lost: bool,

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use slimcluster::WallTime;
 
 use super::backlog::Backlog;
+use super::command::Ending;
 use super::record::{Content, JobId, Stage};
 use super::workers::WorkerId;
 use crate::QueueError;
@@ -110,7 +111,15 @@ pub(crate) struct Claimed {
     pub attempts: u32,
     pub content: Content,
     pub was_lost: bool,
-    pub is_on_trial: bool,
+    pub is_suspect: bool,
+    /// The holder must report this ending instead of running the job.
+    pub verdict: Option<Box<Ending>>,
+}
+
+impl Claimed {
+    pub fn is_on_trial(&self) -> bool {
+        self.is_suspect || self.was_lost && self.attempt >= self.attempts
+    }
 }
 
 impl Backlog {
@@ -180,7 +189,8 @@ impl Backlog {
             attempts: job.attempts.into(),
             content: job.content.clone(),
             was_lost: job.was_lost,
-            is_on_trial: job.is_on_trial(job.attempt),
+            is_suspect: job.is_suspect(),
+            verdict: self.verdict_after_expiry(id, job).map(Box::new),
         })
     }
 

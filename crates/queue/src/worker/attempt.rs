@@ -8,22 +8,29 @@ use tokio::task::JoinError;
 
 use super::handle::Setup;
 use super::reports::insist;
-use super::trials::{self, Permit};
-use crate::state::{Claimed, Command, Ending, Reply};
+use super::trials::Permit;
+use crate::state::{Claimed, Command, Ending, Reply, WorkerId};
 
 /// Keep the permit until the log knows the end. Otherwise another job could kill the process before that.
-pub(super) async fn run(setup: Arc<Setup>, job: Claimed, hold: Hold) -> (Ending, Option<Permit>) {
+pub(super) async fn run(setup: Arc<Setup>, worker: WorkerId, job: Claimed, hold: Hold) -> (Ending, Option<Permit>) {
     let mut permit = None;
     let attempt = async {
         if job.was_lost {
             // The box keeps this rare wait out of the task of every job.
-            permit = Box::pin(admit(&setup, &job)).await;
-            if permit.is_none() {
-                return Ending::Returned;
+            match Box::pin(hold.run(admit(&setup, worker, &job))).await.unwrap_or(Err(Ending::Returned)) {
+                Ok(given) => permit = Some(given),
+                Err(ending) => return ending,
             }
         }
+        let long_trial = async {
+            if let Some(Permit::Alone(trial)) = &mut permit {
+                Box::pin(trial.open_in_time(&hold)).await;
+            }
+            pending().await
+        };
         tokio::select! {
             biased;
+            never = long_trial => never,
             ending = (setup.handler)(job, hold.clone()) => ending,
             ending = time_is_up(&setup, &hold) => ending,
         }
@@ -37,11 +44,14 @@ pub(super) async fn run(setup: Arc<Setup>, job: Claimed, hold: Hold) -> (Ending,
     (ending, permit)
 }
 
-/// Lets a job begin that was lost before. The log must know of a trial before the job can kill the process.
-async fn admit(setup: &Setup, job: &Claimed) -> Option<Permit> {
-    let permit = trials::permit(setup.site.home.cluster().node_id(), job.is_on_trial).await?;
-    let may_begin = !job.is_on_trial || insist(setup, Command::Begin(job.id, job.token), None).await? == Reply::Done;
-    may_begin.then_some(permit)
+/// Lets a job begin that was lost before. The log must know of that before the job can kill the process.
+async fn admit(setup: &Setup, worker: WorkerId, job: &Claimed) -> Result<Permit, Ending> {
+    if let Some(verdict) = &job.verdict {
+        return Err(Ending::clone(verdict));
+    }
+    let permit = setup.trials.permit(worker, job.is_on_trial()).await?;
+    let reply = insist(setup, Command::Begin(job.id, job.token), None).await;
+    if reply == Some(Reply::Done) { Ok(permit) } else { Err(Ending::Returned) }
 }
 
 async fn time_is_up(setup: &Setup, hold: &Hold) -> Ending {

@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 
 use super::job::{Job, JobError};
 use super::shift;
+use super::trials::Trials;
 use crate::Queue;
 use crate::error::{QueueError, check_range};
 use crate::home::Boxed;
@@ -40,6 +41,7 @@ pub(super) struct Setup {
     pub site: Arc<Site>,
     pub queue: Arc<str>,
     pub work: Work,
+    pub trials: Arc<Trials>,
     pub handler: Box<dyn Fn(Claimed, Hold) -> Boxed<'static, Ending> + Send + Sync>,
     pub stop: watch::Receiver<Option<Duration>>,
 }
@@ -111,7 +113,8 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
         };
         let (work, (stop, is_stopped)) = (work.into().checked()?, watch::channel(None));
         let (site, queue) = (Arc::clone(&self.site), Arc::clone(&self.name));
-        let setup = Setup { site, queue, work, handler: Box::new(handler), stop: is_stopped };
+        let trials = Trials::of(self.cluster().node_id());
+        let setup = Setup { site, queue, work, trials, handler: Box::new(handler), stop: is_stopped };
         Ok(Worker { queue: Arc::clone(&self.name), stop, task: tokio::spawn(shift::run_all(Arc::new(setup))) })
     }
 }

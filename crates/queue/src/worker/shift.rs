@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::attempt;
 use super::handle::Setup;
 use super::reports::{self, insist};
-use super::trials::Permit;
+use super::trials::{CLOSED_MAX, Permit};
 use crate::JobId;
 use crate::limits::WORKERS_MAX;
 use crate::state::{Backlogs, Claimed, Command, Ended, Ending, Offer, Reply, WorkerId};
@@ -115,16 +115,9 @@ impl Shift<'_> {
     async fn run_jobs(&self, report: UnboundedSender<(Ended, Option<Permit>)>) {
         let (tell, mut news) = unbounded_channel();
         let (mut running, mut watching) = (Running::default(), pin!(self.watch(tell)));
-        let mut taking = pin!(async {
-            tokio::select! {
-                () = self.offer_slots() => {}
-                () = self.setup.stop_begins() => {}
-                () = self.hold.lost() => {}
-            }
-        });
-        let mut ending = pin!(async { tokio::join!(self.offer(0, false), pending::<()>()) });
+        let (mut offering, mut taking) = (pin!(self.offer_between_trials()), pin!(self.end_begins()));
         let mut cut_off = pin!(self.time_is_over());
-        let (mut takes_jobs, mut is_cut_off) = (true, false);
+        let (mut takes_jobs, mut is_refused, mut is_cut_off) = (true, false, false);
         while takes_jobs || !running.tasks.is_empty() {
             tokio::select! {
                 biased;
@@ -145,7 +138,7 @@ impl Shift<'_> {
                 },
                 () = &mut watching => {}
                 () = &mut taking, if takes_jobs => takes_jobs = false,
-                _ = &mut ending, if !takes_jobs => {}
+                () = &mut offering, if !is_refused => (takes_jobs, is_refused) = (false, true),
                 () = &mut cut_off, if !takes_jobs && !is_cut_off => {
                     is_cut_off = true;
                     running.holds.clear();
@@ -156,7 +149,7 @@ impl Shift<'_> {
 
     fn start(&self, running: &mut Running, job: Claimed) {
         let (id, token, hold) = (job.id, job.token, self.hold.part(job.token));
-        let task = running.tasks.spawn(attempt::run(Arc::clone(self.setup), job, hold.clone()));
+        let task = running.tasks.spawn(attempt::run(Arc::clone(self.setup), self.id, job, hold.clone()));
         running.jobs.insert(task.id(), (id, token));
         running.holds.insert(token, hold);
     }
@@ -176,6 +169,50 @@ impl Shift<'_> {
         };
         loop {
             let _ = self.setup.site.home.wait_for(&mut look).await;
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn end_begins(&self) {
+        tokio::select! {
+            () = self.setup.stop_begins() => {}
+            () = self.hold.lost() => {}
+        }
+    }
+
+    /// Offers slots while the node is open and the shift does not end. Returns if the queue does not take this worker.
+    async fn offer_between_trials(&self) {
+        let trials = &self.setup.trials;
+        loop {
+            let _open = trials.keep_open().await;
+            let offering = async {
+                tokio::select! {
+                    biased;
+                    () = self.end_begins() => {}
+                    () = self.offer_slots() => return,
+                }
+                self.offer(0, false).await;
+                pending().await
+            };
+            let closer = tokio::select! {
+                () = offering => return,
+                closer = trials.next_closer(None) => closer,
+            };
+            tokio::select! {
+                _ = self.hold.sleep(CLOSED_MAX) => {}
+                _ = trials.next_closer(closer) => {}
+                () = self.let_jobs_end(usize::from(closer == Some(self.id))) => {}
+            }
+        }
+    }
+
+    /// Waits until the log gives this worker no more jobs, and knows the ends of all but `left`.
+    async fn let_jobs_end(&self, left: usize) {
+        self.offer(0, false).await;
+        let mut have_ended = |queues: &dyn Backlogs| {
+            queues.get(&self.setup.queue).is_none_or(|queue| queue.given_to(self.id, 0).nth(left).is_none())
+        };
+        while self.setup.site.home.wait_for(&mut have_ended).await.is_err() {
             sleep(PAUSE).await;
         }
     }

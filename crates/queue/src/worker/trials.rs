@@ -1,45 +1,118 @@
-//! Keeps a job on trial apart from all other jobs of its node that were lost before, so that a crash has one suspect.
+//! Keeps a job on trial apart from the other jobs of its node, so that a crash has one suspect.
+//!
+//! Jobs that were lost before stay away for the whole trial. For all others, the trial *closes* the node: its workers
+//! offer no slots, and their jobs end. That has a time limit, because jobs may run for hours.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use slimcluster::NodeId;
-use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
-use tokio::time::timeout;
+use slimcluster::{Hold, NodeId};
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, RwLockReadGuard, watch};
+use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::state::{Ending, WorkerId};
+
+/// A trial waits this long for the running jobs, and then has its node for this time.
+pub(super) const CLOSED_MAX: Duration = Duration::from_secs(30);
 /// A job that waits counts as running. So it soon goes back, and perhaps to an idle worker.
 const WAIT_MAX: Duration = Duration::from_millis(500);
+/// The pause leaves the slot to the jobs behind this one.
+const LATER: Ending = Ending::Snoozed(Duration::from_secs(1));
 
-/// The workers of all queues share the trials of their node. A test has several nodes in one process.
-static BY_NODE: Mutex<BTreeMap<NodeId, Weak<RwLock<()>>>> = Mutex::new(BTreeMap::new());
+/// A test has several nodes in one process.
+static BY_NODE: Mutex<BTreeMap<NodeId, Weak<Trials>>> = Mutex::new(BTreeMap::new());
+
+/// The workers of all queues share the trials of their node.
+pub(super) struct Trials {
+    /// A trial writes, and other lost jobs read. The value is the earliest start of the next trial.
+    lost: Arc<RwLock<Instant>>,
+    /// A trial writes, and workers with slots or jobs read.
+    open: Arc<RwLock<()>>,
+    /// The worker whose trial closes the node.
+    closer: watch::Sender<Option<WorkerId>>,
+}
 
 /// The right of a job that was lost before to run now.
-#[expect(dead_code, reason = "the guards are only held")]
 pub(super) enum Permit {
-    Alone(OwnedRwLockWriteGuard<()>),
-    BesideOthers(OwnedRwLockReadGuard<()>),
+    Alone(Box<Trial>),
+    BesideOthers(#[expect(dead_code, reason = "the guard is only held")] OwnedRwLockReadGuard<Instant>),
 }
 
-/// Returns `None` if the job cannot run now.
-pub(super) async fn permit(node: NodeId, is_on_trial: bool) -> Option<Permit> {
-    let lock = lock_of(node);
-    let permit = async {
-        if is_on_trial {
-            Permit::Alone(lock.write_owned().await)
-        } else {
-            Permit::BesideOthers(lock.read_owned().await)
+pub(super) struct Trial {
+    trials: Arc<Trials>,
+    next_at: OwnedRwLockWriteGuard<Instant>,
+    closed_since: Option<Instant>,
+    closed: Option<OwnedRwLockWriteGuard<()>>,
+}
+
+impl Trials {
+    pub fn of(node: NodeId) -> Arc<Trials> {
+        let mut all = BY_NODE.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, trials| trials.strong_count() > 0);
+        all.get(&node).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let lost = Arc::new(RwLock::new(Instant::now()));
+            let trials = Arc::new(Trials { lost, open: Arc::default(), closer: watch::Sender::new(None) });
+            all.insert(node, Arc::downgrade(&trials));
+            trials
+        })
+    }
+
+    /// Waits until the node is open. No trial begins while the guard exists.
+    pub async fn keep_open(&self) -> RwLockReadGuard<'_, ()> {
+        self.open.read().await
+    }
+
+    /// Waits until the worker that closes the node is another one than `known`.
+    pub async fn next_closer(&self, known: Option<WorkerId>) -> Option<WorkerId> {
+        *self.closer.subscribe().wait_for(|closer| *closer != known).await.ok()?
+    }
+
+    /// The error is the ending of a job that cannot run now.
+    pub async fn permit(self: &Arc<Self>, worker: WorkerId, is_on_trial: bool) -> Result<Permit, Ending> {
+        let lost = Arc::clone(&self.lost);
+        if !is_on_trial {
+            return self.wait_for(lost.read_owned()).await.map(Permit::BesideOthers);
         }
-    };
-    timeout(WAIT_MAX, permit).await.ok()
+        let next_at = self.wait_for(lost.write_owned()).await?;
+        if *next_at > Instant::now() + WAIT_MAX {
+            return Err(LATER);
+        }
+        sleep_until(*next_at).await;
+        let mut trial = Trial { trials: Arc::clone(self), next_at, closed_since: Some(Instant::now()), closed: None };
+        self.closer.send_replace(Some(worker));
+        trial.closed = Some(Arc::clone(&self.open).write_owned().await);
+        Ok(Permit::Alone(Box::new(trial)))
+    }
+
+    async fn wait_for<G>(&self, guard: impl Future<Output = G>) -> Result<G, Ending> {
+        tokio::select! {
+            biased;
+            guard = timeout(WAIT_MAX, guard) => guard.map_err(|_| LATER),
+            _ = self.next_closer(None) => Err(Ending::Returned),
+        }
+    }
 }
 
-fn lock_of(node: NodeId) -> Arc<RwLock<()>> {
-    let mut locks = BY_NODE.lock().unwrap_or_else(PoisonError::into_inner);
-    locks.retain(|_, lock| lock.strong_count() > 0);
-    locks.get(&node).and_then(Weak::upgrade).unwrap_or_else(|| {
-        let lock = Arc::default();
-        locks.insert(node, Arc::downgrade(&lock));
-        lock
-    })
+impl Trial {
+    pub async fn open_in_time(&mut self, hold: &Hold) {
+        if hold.sleep(CLOSED_MAX).await.is_ok() {
+            self.open();
+        }
+    }
+
+    /// The node stays open as long as it was closed, so many trials take at most half of its time.
+    fn open(&mut self) {
+        if let Some(since) = self.closed_since.take() {
+            *self.next_at = Instant::now() + since.elapsed();
+            self.trials.closer.send_replace(None);
+            self.closed = None;
+        }
+    }
+}
+
+impl Drop for Trial {
+    fn drop(&mut self) {
+        self.open();
+    }
 }

@@ -37,11 +37,12 @@ async fn a_job_that_kills_its_process_dies_and_the_job_beside_it_does_not() {
     test.restart(0).await.unwrap();
     desk.work(&test[0], 2);
     let alone = desk.next().await;
-    assert_eq!((alone.job.payload, test[1].counts().await.unwrap().running), (poison, 2));
+    assert_eq!((alone.job.payload, test[1].counts().await.unwrap().running), (poison, 1));
     test.crash(0).await.unwrap();
     assert!(desk.started.is_empty());
     desk.work(&test[1], 2);
     assert_eq!(desk.finish(1).await, [innocent]);
+    until(&test[1], |counts| counts.running == 0).await;
     let [dead] = &test[1].dead(None, 10).await.unwrap()[..] else { panic!("one dead job") };
     let cause = format!("the claim has ended, because {} has died or was cut off", alone.node);
     assert_eq!((dead.payload(), dead.error.as_ref()), (Ok(poison), Some(&cause)));

@@ -6,6 +6,7 @@ mod keys;
 mod operations;
 mod own_state;
 mod pitfalls;
+mod poison;
 mod pushes;
 mod workers;
 
