@@ -154,6 +154,25 @@ fn the_description_is_true() {
     assert!(unused.is_empty() && undescribed.is_empty(), "unused: {unused:?}, undescribed: {undescribed:?}");
 }
 
+#[test]
+fn clients_cannot_use_the_names_of_the_library() {
+    let nodes = start();
+    let mut caller = Caller::new(nodes.iter().next().unwrap().http());
+    let (wish, lease) = (r#"{"owner":"a","ttl_ms":10000}"#, r#"{"owner":"a","token":1}"#);
+    for (request, parameter, body) in [
+        ("POST /v1/locks/{name}/acquire", ("name", "slimcluster/keeper/queues"), wish),
+        ("POST /v1/locks/{name}/acquire", ("name", "slimcluster%2Ftask%2Freport"), wish),
+        ("POST /v1/locks/{name}/renew", ("name", "slimcluster/shards/s/1/0"), lease),
+        ("POST /v1/queues/q/jobs", ("idempotency_key", "slimcluster/schedule/1/2"), ""),
+    ] {
+        let answer = caller.call(request, &[parameter], body);
+        assert!(answer.status == 400 && answer.json().to_string().contains("the library"), "{}", answer.json());
+    }
+    assert_eq!(caller.call("POST /v1/locks/slimcluster/acquire", &[], wish).status, 200);
+    // A client may have such a lock from an earlier release.
+    assert_eq!(caller.call("POST /v1/locks/slimcluster/task/report/release", &[], lease).status, 409);
+}
+
 fn keys(caller: &mut Caller, other: SocketAddr) {
     let (get, put, delete) = (&format!("GET {KEY}"), &format!("PUT {KEY}"), &format!("DELETE {KEY}"));
     let revision = |answer: &Answer| answer.json()["revision"].as_u64().unwrap();

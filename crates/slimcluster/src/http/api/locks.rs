@@ -47,6 +47,7 @@ pub(super) async fn change(
     match path.rsplit_once('/').map(|(name, verb)| (name.to_owned(), verb)) {
         Some((name, "acquire")) => acquire(cluster, name, &body, long_wait).await,
         Some((name, "renew")) => {
+            check_not_reserved("lock", &name)?;
             let (owner, token) = holder(&name, &body)?;
             Ok(response(cluster.client_locks().map_err(Error::from)?.renew(&name, owner, token).await?))
         }
@@ -64,6 +65,7 @@ pub(super) async fn change(
 async fn acquire(cluster: Cluster, name: String, body: &Content, long_wait: LongWait) -> Result<Response> {
     let AcquireBody { owner, ttl_ms, wait_ms } = body.parse(r#"{"owner":"worker-1","ttl_ms":10000}"#)?;
     check_names(&name, &owner)?;
+    check_not_reserved("lock", &name)?;
     if !TTL_MS.contains(&ttl_ms) {
         return Err(Invalid(format!("ttl_ms {ttl_ms} is refused: give 1000 to 2592000000, which is 30 days")).into());
     }
@@ -109,6 +111,15 @@ pub(super) async fn list(State(cluster): State<Cluster>, _: NoParameters) -> Res
 
 fn check_names(lock: &str, owner: &str) -> std::result::Result<(), Invalid> {
     check_name("lock", lock, NAME_BYTES_MAX).and(check_name("owner", owner, NAME_BYTES_MAX))
+}
+
+/// A client with such a name could stop tasks, schedules, shards, queues or migrations.
+pub(super) fn check_not_reserved(kind: &str, name: &str) -> std::result::Result<(), Invalid> {
+    if name.starts_with("slimcluster/") {
+        let remedy = "names that begin with slimcluster/ belong to the library, so give another one";
+        return Err(Invalid(format!("the {kind} {} is refused: {remedy}", Excerpt(name))));
+    }
+    Ok(())
 }
 
 fn response(answer: ClientAnswer) -> Response {
