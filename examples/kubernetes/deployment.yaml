@@ -115,6 +115,12 @@ spec:
               value: "[::]:8081"
             - name: SLIMCLUSTER_EPHEMERAL
               value: "true"
+            # The image may name a data directory, which would contradict the line above.
+            - name: SLIMCLUSTER_DATA
+              value: ""
+            # For `slimcluster agent`, so that one queue cannot take all memory.
+            - name: SLIMCLUSTER_QUEUE_BYTES_MAX
+              value: 64Mi
           ports:
             - name: http
               containerPort: 8081
@@ -147,10 +153,13 @@ spec:
             preStop:
               sleep:
                 seconds: 5
+          # A copy refuses new data before it reaches the limit. docs/memory.md of SlimCluster says how much fits.
           resources:
             requests:
               cpu: 100m
-              memory: 128Mi
+              memory: 1Gi
+            limits:
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -117,6 +117,9 @@ spec:
               value: "[::]:8081"
             - name: SLIMCLUSTER_DATA
               value: /data
+            # For `slimcluster agent`, so that one queue cannot take all memory.
+            - name: SLIMCLUSTER_QUEUE_BYTES_MAX
+              value: 128Mi
           ports:
             - name: http
               containerPort: 8081
@@ -149,10 +152,13 @@ spec:
             preStop:
               sleep:
                 seconds: 5
+          # A copy refuses new data before it reaches the limit. docs/memory.md of SlimCluster says how much fits.
           resources:
             requests:
               cpu: 100m
-              memory: 128Mi
+              memory: 1Gi
+            limits:
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

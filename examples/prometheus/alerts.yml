@@ -58,6 +58,14 @@ groups:
         annotations:
           summary: The keys on {{ $labels.instance }} have 90 % of their limit
           description: Delete keys, or let them expire.
+      - alert: SlimClusterMemoryLow
+        expr: max without (kind) (slimcluster_problem{kind=~"memory_low|memory_full"}) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} refuses new data for lack of memory, or soon will"
+          description: "`slimcluster status` names the node. Delete data, or give it more memory."
       - alert: SlimClusterTaskFails
         expr: increase(slimcluster_task_failures_total[15m]) > 3
         labels:

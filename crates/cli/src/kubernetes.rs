@@ -1,7 +1,7 @@
 //! Manifests for Kubernetes.
 
 use clap::Args;
-use slimcluster::settings::clean;
+use slimcluster::settings::{bytes, clean};
 
 /// Kubernetes adds up to 22 characters to the name, and allows 63.
 const NAME_MAX: usize = 40;
@@ -17,6 +17,14 @@ pub struct Wanted {
     /// The copies keep their state in memory. It is lost if most of them stop at the same time.
     #[arg(long)]
     without_disks: bool,
+    /// The memory of each copy. The disk and the size of an agent's queues follow from it.
+    #[arg(long = "memory", value_name = "N", default_value = "1GiB", value_parser = memory_mib)]
+    memory_mib: u64,
+}
+
+/// With less memory, the buffers of a busy node leave no room for data.
+fn memory_mib(text: &str) -> Result<u64, String> {
+    Some(bytes(text)? >> 20).filter(|mib| *mib >= 256).ok_or_else(|| "give at least 256MiB".to_owned())
 }
 
 /// A name that Kubernetes accepts for a service.
@@ -35,20 +43,28 @@ fn image(text: &str) -> Result<String, String> {
     if is_right { Ok(text.to_owned()) } else { Err("give one line of ASCII, such as example.org/shop:1.2".to_owned()) }
 }
 
-/// The manifest of the example, with another name and another image.
-pub fn manifest(Wanted { image, name, without_disks }: &Wanted) -> String {
+/// The manifest of the example, with another name, another image and other sizes.
+pub fn manifest(Wanted { image, name, without_disks, memory_mib }: &Wanted) -> String {
     let example = match without_disks {
         true => include_str!("kubernetes/deployment.yaml"),
         false => include_str!("kubernetes/statefulset.yaml"),
     };
+    let queue_mib = (memory_mib / if *without_disks { 16 } else { 8 }).min(1024);
     let line = |line: &str| match line.split_once(": ") {
         Some((field, "counter:latest")) => format!("{field}: {}\n", scalar(image)),
+        Some((field, "1Gi")) => format!("{field}: {}\n", quantity(*memory_mib)),
+        Some((field, "4Gi")) => format!("{field}: {}\n", quantity((4 * memory_mib).max(4096))),
+        Some((field, "64Mi" | "128Mi")) => format!("{field}: {}\n", quantity(queue_mib)),
         Some((field, value)) if value.starts_with("counter") => {
             format!("{field}: {}\n", scalar(&value.replace("counter", name)))
         }
         _ => line.replace("counter", name) + "\n",
     };
     example.lines().map(line).collect()
+}
+
+fn quantity(mib: u64) -> String {
+    if mib.is_multiple_of(1024) { format!("{}Gi", mib / 1024) } else { format!("{mib}Mi") }
 }
 
 /// Text that YAML reads as exactly this text. It gets quotes unless it is certainly safe without.
@@ -65,10 +81,25 @@ fn scalar(text: &str) -> String {
 mod tests {
     use super::*;
 
+    fn wanted(name: &str, image: &str) -> Wanted {
+        Wanted { image: image.to_owned(), name: name.to_owned(), without_disks: false, memory_mib: 1024 }
+    }
+
+    #[test]
+    fn the_sizes_follow_the_memory() {
+        let example = || wanted("counter", "counter:latest");
+        assert_eq!(manifest(&example()), include_str!("kubernetes/statefulset.yaml"));
+        assert_eq!(manifest(&Wanted { without_disks: true, ..example() }), include_str!("kubernetes/deployment.yaml"));
+        let larger = manifest(&Wanted { memory_mib: memory_mib("2.5Gi").unwrap(), ..example() });
+        let lines = ["memory: 2560Mi\n", "storage: 10Gi\n", "value: 320Mi\n"];
+        assert_eq!(lines.map(|line| larger.matches(line).count()), [2, 1, 1], "{larger}");
+        assert!(memory_mib("512").is_err());
+    }
+
     #[test]
     fn the_manifest_is_about_the_service_of_the_user() {
         for without_disks in [false, true] {
-            let wanted = Wanted { image: "example.org/counter:2".to_owned(), name: "shop".to_owned(), without_disks };
+            let wanted = Wanted { without_disks, ..wanted("shop", "example.org/counter:2") };
             let manifest = manifest(&wanted);
             assert!(manifest.contains("image: example.org/counter:2\n") && manifest.contains("name: shop-nodes\n"));
             assert_eq!(manifest.matches("counter").count(), 1, "{manifest}");
@@ -80,7 +111,7 @@ mod tests {
     fn the_text_of_the_user_stays_text() {
         let images = ["shop:", "{{ .Values.image }}", "a #b", "a\"b\\", "*a", "1.0", "1:30", "No", "[a]", "a: b"];
         for (name, image) in ["no", "null", "y", "on", "true"].into_iter().cycle().zip(images) {
-            let manifest = manifest(&Wanted { image: image.to_owned(), name: name.to_owned(), without_disks: false });
+            let manifest = manifest(&wanted(name, image));
             // The parser of this test reads YAML 1.2, in which `no` is text anyway.
             assert!(!manifest.contains(&format!(": {name}\n  ")) || name == "true", "{manifest}");
             let set: serde_yaml_ng::Value = serde_yaml_ng::from_str(manifest.rsplit("---\n").next().unwrap()).unwrap();

@@ -3,6 +3,7 @@
 //! The examples and `slimcluster agent` use it. Your service can, too: [`run`] parses the command line of a program
 //! that is one node, and [`Options`] is a part for a larger command line of `clap`.
 
+mod naming;
 mod values;
 
 use std::convert::Infallible;
@@ -107,7 +108,7 @@ pub struct Options {
     /// This node never forms a cluster; it only joins one.
     #[arg(long, env = unless_empty("SLIMCLUSTER_JOIN"), value_parser = settings::flag)]
     pub join: bool,
-    /// This node keeps its data in memory, and gives its vote to another one before it stops.
+    /// This node keeps its data in memory, and gives its vote to another one before it stops. Give no --data.
     #[arg(long, env = unless_empty("SLIMCLUSTER_EPHEMERAL"), value_parser = settings::flag)]
     pub ephemeral: bool,
     /// This node joins a cluster and never votes.
@@ -221,7 +222,10 @@ pub fn run_or<C: Subcommand>(
 
 /// Prints why the node did not start, or why it stopped.
 fn failed(error: slimcluster::Error) -> ExitCode {
-    eprintln!("{error}");
+    match &error {
+        slimcluster::Error::Start(error) => eprintln!("{}", naming::with_options(error)),
+        error => eprintln!("{error}"),
+    }
     match error {
         // An I/O error means that the HTTP server did not start, for example because its address is in use.
         slimcluster::Error::Start(_) | slimcluster::Error::Io(_) | slimcluster::Error::Extension(_) => {

@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError};
 
 use slimcluster_core::NodeId;
 use slimcluster_core::machine::{CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, MessagePack, Typed};
-use slimcluster_core::node::io::{Change, Meta, Unchanged};
+use slimcluster_core::node::io::{Change, Unchanged};
 use slimcluster_core::swim::TagError;
 use tokio::sync::oneshot;
 
@@ -179,12 +179,15 @@ impl Cluster {
     }
 
     /// Checks that the state may grow. Call it before you submit a command that adds data. Keys, queues and the
-    /// protocol of etcd do so. It reads one flag, and asks no other node.
+    /// protocol of etcd do so. The call is cheap, and asks no other node.
+    ///
+    /// Never call it in `apply`, because the nodes may get different answers.
     ///
     /// # Errors
-    /// [`Refused::MemoryFull`] while this node or another one is near its memory limit.
+    /// [`Refused::MemoryFull`] while this node or a voter is near its
+    /// [memory limit](crate::ClusterBuilder::memory_limit).
     pub fn check_memory(&self) -> Result<(), Refused> {
-        Ok(())
+        self.shared().memory.check()
     }
 
     /// Attaches a state machine. All nodes that use the same name share its state.
@@ -266,7 +269,7 @@ impl Cluster {
         if let Some(Err(error)) = address.as_deref().map(check_http) {
             return tracing::warn!(node = self.node_name(), "{error}");
         }
-        self.advertise(|meta| meta.http = address);
+        self.shared().advertise(|meta| meta.http = address);
     }
 
     /// Adds or changes a [tag](crate::ClusterBuilder::tag) of this node until it stops. An empty value removes the
@@ -275,18 +278,7 @@ impl Cluster {
     /// # Errors
     /// The tag has a forbidden character, or all tags would exceed 256 bytes. Nothing changed.
     pub fn tag(&self, name: &str, value: &str) -> Result<(), TagError> {
-        self.advertise(|meta| meta.tags.set(name, value))
-    }
-
-    fn advertise<T>(&self, change: impl FnOnce(&mut Meta) -> T) -> T {
-        let mut meta = self.shared().meta.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = meta.clone();
-        let result = change(&mut meta);
-        if *meta != before {
-            // The push fails only if the node has stopped.
-            let _ = self.shared().inbox.push(Request::Advertise(meta.clone()));
-        }
-        result
+        self.shared().advertise(|meta| meta.tags.set(name, value))
     }
 
     /// Stops the node and waits for its end, at most ten seconds. A leader gives up its leadership first. The other

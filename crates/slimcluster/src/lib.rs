@@ -61,6 +61,7 @@ mod driver;
 mod error;
 mod excerpt;
 mod extension_error;
+mod memory;
 #[cfg(feature = "http")]
 mod operations;
 mod own_server;

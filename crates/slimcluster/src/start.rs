@@ -37,6 +37,7 @@ impl Cluster {
     /// | `SLIMCLUSTER_JOIN` | `true`: the node never forms a cluster; it only joins one |
     /// | `SLIMCLUSTER_NO_VOTE` | `true`: the node joins a cluster and never votes |
     /// | `SLIMCLUSTER_SNAPSHOT_BYTES` | the state is saved after this much log, such as `64MiB` |
+    /// | `SLIMCLUSTER_MEMORY_LIMIT` | the memory of this process, such as `2GiB`. Default: the limit of its container |
     /// | `SLIMCLUSTER_REPLACE_AFTER` | another node takes the place of a voter after this much silence, such as `60s` |
     /// | `SLIMCLUSTER_LEASES` | allows lease reads, if no clock drifts by more than this share, such as 0.1 |
     ///
@@ -74,8 +75,10 @@ impl ClusterBuilder {
     /// # Errors
     /// The error names the wrong value and the remedy. Nothing runs.
     pub async fn start(self) -> Result<Cluster, StartError> {
-        let (settings, plug_ins) = self.finish()?;
+        let naming = self.naming();
+        let (settings, plug_ins) = self.finish().map_err(|error| naming.reword(error))?;
         let services = Arc::<Services>::default();
-        driver::start(settings, plug_ins, Arc::clone(&services), |shared| Cluster::new(shared, services)).await
+        let started = driver::start(settings, plug_ins, Arc::clone(&services), |shared| Cluster::new(shared, services));
+        started.await.map_err(|error| naming.reword(error))
     }
 }

@@ -76,10 +76,12 @@ impl From<&Member> for NodeId {
 // These two fields of a member travel as tags, because nodes of earlier releases pass tags on.
 pub(crate) const BUILD_TAG: &str = "slimcluster.build";
 pub(crate) const OPS_TAG: &str = "slimcluster.ops";
+/// A node has this tag while its memory is full.
+pub(crate) const MEMORY_TAG: &str = "slimcluster.memory";
 
 /// The tags of the application.
 pub(crate) fn tags_of(meta: &io::Meta) -> BTreeMap<String, String> {
-    let tags = meta.tags.iter().filter(|(name, _)| ![BUILD_TAG, OPS_TAG].contains(name));
+    let tags = meta.tags.iter().filter(|(name, _)| ![BUILD_TAG, MEMORY_TAG, OPS_TAG].contains(name));
     tags.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 

@@ -13,6 +13,8 @@ mod histories;
 // `http.rs` and `nodes.rs` are links to files of the counter's demo. A package gets copies of them.
 #[expect(dead_code, reason = "the demo of the counter needs more of it")]
 mod http;
+#[cfg(target_os = "linux")]
+mod memory;
 #[expect(dead_code, reason = "the demo of the counter needs more of it")]
 mod nodes;
 // `notes.rs` and `shop.rs` are links to the state machines that the archives hold.

@@ -1,5 +1,9 @@
 //! Variables as people and platforms write them.
 
+use std::net::TcpListener;
+use std::process::Command;
+
+use super::AGENT;
 use super::single::Single;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
@@ -20,7 +24,7 @@ fn every_form_of_the_data_directory_finds_the_same_data() {
 fn a_node_starts_with_empty_and_untidy_variables() {
     let mut agent = Single::new();
     let optional = "TRANSPORT SERIALIZATION SNAPSHOT_BYTES REPLACE_AFTER LEASES JOIN NO_VOTE EPHEMERAL BIND SEEDS \
-                    REQUIRE_TOKEN ADVERTISE MULTICAST";
+                    REQUIRE_TOKEN ADVERTISE MULTICAST MEMORY_LIMIT QUEUE_BYTES_MAX";
     for empty in ["", "\r", "\"\""] {
         agent.start(&optional.split_whitespace().map(|name| (name, empty)).collect::<Vec<_>>()).unwrap();
     }
@@ -57,6 +61,11 @@ fn a_wrong_value_names_its_variable_in_the_first_line() {
         ("SEEDS", "n1"),
         ("NAME", "a\"b"),
         ("BIND", "no such host"),
+        ("BIND", "127.0.0.1:7000"),
+        ("BIND", "239.1.1.1"),
+        ("BUILD", "1,2"),
+        ("EPHEMERAL", "true"),
+        ("MEMORY_LIMIT", "512"),
         ("SNAPSHOT_BYTES", "much"),
         ("REPLACE_AFTER", "1ms"),
         ("LEASES", "90%"),
@@ -76,8 +85,53 @@ fn a_slip_that_is_no_error_gets_a_warning() {
     let mut agent = Single::new();
     for slip in [("REQUIRE_TOKENS", "true"), ("NAME", "${HOSTNAME}"), ("CLUSTER", "c # production"), ("CLUSTER", "'c'")]
     {
-        agent.start(&[slip, ("EPHEMERAL", "true")]).unwrap();
+        agent.start(&[slip, ("EPHEMERAL", "true"), ("DATA", "")]).unwrap();
         let is_warning = |line: &str| line.contains("WARN") && line.contains(&format!("SLIMCLUSTER_{}", slip.0));
         assert!(agent.log().lines().any(is_warning), "{}", agent.log());
     }
+}
+
+#[test]
+fn a_wrong_option_is_named_as_an_option() {
+    let (folder, taken) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let taken = taken.local_addr().unwrap();
+    for (wrong, named) in [
+        ("", "--port"),
+        ("--bind 127.0.0.1:7000", "--bind --port"),
+        ("--bind 239.1.1.1", "--bind --multicast"),
+        ("--bind 0.0.0.0", "SLIMCLUSTER_KEY"),
+        ("--ephemeral", "--ephemeral --data"),
+        ("--join", "--seeds --multicast"),
+        ("--seeds=n1", "--seeds"),
+        ("--advertise 0.0.0.0", "--advertise"),
+        ("--leases 0.9", "--leases"),
+        ("--replace-after 1ms", "--replace-after"),
+        ("--require-token", "--require-token SLIMCLUSTER_KEY"),
+        ("--build 1,2", "--build"),
+        (&format!("--etcd {taken}"), "--etcd"),
+        ("--etcd 127.0.0.1:0 --etcd-bytes-max 1", "--etcd-bytes-max"),
+        ("--etcd 127.0.0.1:0 --etcd-user a:", "--etcd-user"),
+        ("--etcd 127.0.0.1:0 --etcd-advertise a,b", "--etcd-advertise"),
+        ("--etcd 127.0.0.1:0 --etcd-cert none --etcd-key none", "--etcd-cert"),
+    ] {
+        // The port is in use, so the agent ends in any case.
+        let line =
+            format!("agent --name a --cluster c --nodes 1 --data d --http 127.0.0.1:0 --port {} {wrong}", taken.port());
+        let output =
+            Command::new(AGENT).args(line.split_whitespace()).env_clear().current_dir(&folder).output().unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.code() == Some(2) && named.split(' ').all(|name| said.contains(name)), "{wrong}: {said}");
+        let rest = said.replace("SLIMCLUSTER_KEY", "");
+        assert!(["SLIMCLUSTER_", "(..)", "()"].iter().all(|foreign| !rest.contains(foreign)), "{wrong}: {said}");
+    }
+}
+
+#[test]
+fn no_variable_of_the_agent_is_called_unknown() {
+    let help = Command::new(AGENT).args(["agent", "--help"]).env_clear().output().unwrap();
+    let (help, mut agent) = (String::from_utf8(help.stdout).unwrap(), Single::new());
+    let names = help.split("[env: SLIMCLUSTER_").skip(1).filter_map(|rest| rest.split(['=', ']']).next());
+    let optional = names.filter(|name| !["NAME", "CLUSTER", "NODES", "PORT", "HTTP", "DATA"].contains(name));
+    agent.start(&optional.map(|name| (name, "")).collect::<Vec<_>>()).unwrap();
+    assert!(help.contains("[env: SLIMCLUSTER_ETCD") && !agent.log().contains("is unknown"), "{}", agent.log());
 }

@@ -26,6 +26,7 @@
 //! * `group` applies the log, and `disk` writes and reads it. `threads` starts and ends their threads.
 //! * `publish` turns events and status into snapshots and log lines; `problem_log` warns of problems that last.
 //!   `timings` counts the durations of commits and syncs.
+//! * `memory_watch` reports that the memory runs out, and tells the other nodes.
 
 mod answers;
 mod arrivals;
@@ -36,6 +37,7 @@ mod gather;
 mod group;
 mod hooks;
 mod inbox;
+mod memory_watch;
 mod net;
 mod problem_log;
 mod publish;

@@ -73,6 +73,11 @@ impl Publisher {
         {
             *waiting = format!("{waiting}; {conflict}");
         }
+        let refresh = self.last.is_none() || !self.events.is_empty() || now.since(self.members_at) >= MEMBERS_REFRESH;
+        if refresh {
+            self.shared.memory.look_at_voters(node);
+        }
+        self.shared.memory.add_problem(&mut status);
         services.add_problems(now, &mut status);
         self.shared.disks.add_news(&mut status);
         self.shared.commit_index.store(status.commit.0, Ordering::Relaxed);
@@ -81,7 +86,6 @@ impl Publisher {
         let receiving = status.receiving;
         status.receiving = receiving.map(|receiving| Receiving { bytes: 0, ..receiving });
         let changed = self.last.as_ref() != Some(&status);
-        let refresh = self.last.is_none() || !self.events.is_empty() || now.since(self.members_at) >= MEMBERS_REFRESH;
         if !changed && !refresh {
             return;
         }

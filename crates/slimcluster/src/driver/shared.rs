@@ -16,7 +16,8 @@ use slimcluster_core::{Index, LogTime, MachineId, NodeId};
 use tokio::sync::{broadcast, watch};
 
 use super::group::{Disks, Wakers};
-use super::inbox::Inbox;
+use super::inbox::{Inbox, Request};
+use super::memory_watch::MemoryState;
 use super::pulse::Pulse;
 use super::timings::Timings;
 use crate::events::{EVENTS_KEPT, Event, EventKind, Events};
@@ -39,6 +40,7 @@ pub(crate) struct Shared {
     pub machines: watch::Sender<BTreeMap<String, MachineId>>,
     pub attached: Mutex<BTreeMap<String, Attached>>,
     pub disks: Disks,
+    pub memory: MemoryState,
     pub versions: Mutex<KnownVersions>,
     /// Every reader of a state machine holds this lock. So the event loop can see whether applying would block.
     pub readers: RwLock<()>,
@@ -143,6 +145,7 @@ impl Shared {
             versions: Mutex::default(),
             attached: Mutex::default(),
             disks: Disks::default(),
+            memory: MemoryState::default(),
             readers: RwLock::default(),
             failed: watch::Sender::default(),
             stopped: watch::Sender::new(false),
@@ -177,6 +180,18 @@ impl Shared {
             status.tolerates = None;
         }
         status
+    }
+
+    /// Changes the HTTP address or the tags, and tells the other members.
+    pub fn advertise<T>(&self, change: impl FnOnce(&mut Meta) -> T) -> T {
+        let mut meta = self.meta.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = meta.clone();
+        let result = change(&mut meta);
+        if *meta != before {
+            // The push fails only if the node has stopped.
+            let _ = self.inbox.push(Request::Advertise(meta.clone()));
+        }
+        result
     }
 
     /// Tells the watchers of the status if `change` returns true.

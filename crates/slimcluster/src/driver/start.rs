@@ -21,6 +21,7 @@ use super::arrivals::Arrivals;
 use super::event_loop::EventLoop;
 use super::group::{Store, Workers};
 use super::hooks::Hooks;
+use super::memory_watch;
 use super::net::{Gate, Network, advertised};
 use super::publish::Publisher;
 use super::shared::Shared;
@@ -168,7 +169,9 @@ async fn open<H: Hooks>(
     let node = Node::new(node_options, recovered, random_u64()?, Instant::ZERO).map_err(StartError::State)?;
     let workers = match store {
         Some(store) => {
+            memory_watch::start(&shared, store.durability).map_err(StartError::Thread)?;
             let snapshot_after = settings.consensus.as_ref().map_or(u64::MAX, |raft| raft.snapshot_after);
+            let snapshot_after = snapshot_after.min(memory_watch::snapshot_after_max(&shared, store.durability));
             let mut host = Host::new(own, generation, Arc::clone(&store.snapshots), snapshot_after);
             let observer = hooks.observer(&shared, &mut host, own, generation);
             let observer = observer.map_err(|error| StartError::State(error.to_string()))?;

@@ -26,6 +26,7 @@ impl Cluster {
         health(&mut all, self, &status);
         nodes(&mut all, self, &status);
         log(&mut all, self, &status);
+        memory(&mut all, self);
         services(&mut all, self);
         refusals(&mut all, self);
         tables(&mut all, self);
@@ -68,6 +69,17 @@ fn log(all: &mut Metrics, cluster: &Cluster, status: &Status) {
     all.counter("log_write_seconds_total", "The time that these writes have taken.", syncs.sum);
     all.histogram("commit_seconds", "The time from a submit on this node to its outcome.", commits);
     all.histogram("sync_seconds", "The time to write and sync one batch of the log.", syncs);
+}
+
+fn memory(all: &mut Metrics, cluster: &Cluster) {
+    let usage = cluster.shared().memory.usage();
+    for (name, help, bytes) in [
+        ("memory_limit_bytes", "The nearest memory limit, if there is one.", usage.map(|usage| usage.limit)),
+        ("memory_used_bytes", "The memory in use under that limit.", usage.map(|usage| usage.used)),
+        ("memory_room_bytes", "The memory that is left until new data is refused.", usage.map(|usage| usage.room())),
+    ] {
+        all.add(name, GAUGE.name, help, bytes.map(|bytes| Value::Gauge(bytes as f64)));
+    }
 }
 
 fn services(all: &mut Metrics, cluster: &Cluster) {

@@ -9,8 +9,10 @@ use slimcluster_core::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, TAGS_BYTES_MAX, Tag
 use slimcluster_seal::Keyring;
 
 use super::consensus::Raft;
+use super::deployment::Deployment;
 use super::environment::{self, BUILD, REQUIRE_TOKEN};
 use super::membership::Membership;
+use super::naming::Naming;
 use super::node::{PlugIns, Settings};
 use super::values;
 use crate::discovery::{Discover, Seeds, check_address_text};
@@ -42,8 +44,8 @@ use crate::transport::Transport;
 pub struct ClusterBuilder {
     settings: Settings,
     plug_ins: PlugIns,
-    /// `SLIMCLUSTER_CLUSTER` without spaces and quotes, if the options come from variables.
-    variable: Option<String>,
+    /// `None` unless the options come from variables.
+    deployment: Option<Deployment>,
     // These four enter `settings` at the start, because reading or checking them can fail.
     node_name: Option<String>,
     /// The method or variable that has named the build, and the name.
@@ -55,7 +57,15 @@ pub struct ClusterBuilder {
 impl ClusterBuilder {
     pub(crate) fn new(cluster_id: String) -> Self {
         let (settings, plug_ins) = (Settings::new(cluster_id), PlugIns::default());
-        ClusterBuilder { settings, plug_ins, variable: None, node_name: None, build: None, tags: Vec::new(), key: None }
+        ClusterBuilder {
+            settings,
+            plug_ins,
+            deployment: None,
+            node_name: None,
+            build: None,
+            tags: Vec::new(),
+            key: None,
+        }
     }
 
     #[cfg(feature = "testing")]
@@ -64,8 +74,8 @@ impl ClusterBuilder {
         self
     }
 
-    pub(super) fn of_variables(self, cluster: String) -> Self {
-        ClusterBuilder { variable: Some(cluster), ..self }
+    pub(super) fn of_variables(self, deployment: Deployment) -> Self {
+        ClusterBuilder { deployment: Some(deployment), ..self }
     }
 
     /// The name of this node. It must be unique in the cluster, and the same after a restart. Default: the host name.
@@ -212,13 +222,30 @@ impl ClusterBuilder {
         self
     }
 
-    /// Checks and completes the settings. If they come from variables, an error names the variable.
-    pub(crate) fn finish(self) -> Result<(Settings, PlugIns), StartError> {
-        if self.variable.is_none() {
-            return self.validated();
+    /// The memory that this process may use, in bytes. Near it, the cluster
+    /// [refuses new data](crate::Cluster::check_memory). It has an effect only on Linux, and with consensus.
+    ///
+    /// Default: the environment variable `SLIMCLUSTER_MEMORY_LIMIT`, or the limits of the container and of `ulimit`.
+    pub fn memory_limit(mut self, bytes: u64) -> Self {
+        self.settings.memory_limit = Some(bytes);
+        self
+    }
+
+    pub(crate) fn naming(&self) -> Naming {
+        match self.deployment {
+            Some(_) => Naming::Variables { advertise: self.settings.advertise.clone() },
+            None => Naming::Methods,
         }
-        let (settings, plug_ins) = self.validated().map_err(environment::with_variable)?;
-        environment::warn_of_slips(&settings.cluster_id, &settings.node_name);
+    }
+
+    /// Checks and completes the settings.
+    pub(crate) fn finish(mut self) -> Result<(Settings, PlugIns), StartError> {
+        let deployment = self.deployment.take();
+        let (mut settings, plug_ins) = self.validated()?;
+        if let Some(deployment) = deployment {
+            deployment.enforce(&mut settings, &plug_ins)?;
+            environment::warn_of_slips(&settings.cluster_id, &settings.node_name);
+        }
         Ok((settings, plug_ins))
     }
 
@@ -280,8 +307,13 @@ impl ClusterBuilder {
                 format!("the token comes from the key: set {KEY}, too"),
             ));
         }
+        settings.memory_limit = match settings.memory_limit {
+            Some(bytes) => {
+                Some(values::enough(bytes).map_err(|problem| StartError::option("memory_limit", bytes, problem))?)
+            }
+            None => environment::memory_limit()?,
+        };
         settings.meta.consensus = settings.has_consensus();
-        settings.tidy_cluster_id = self.variable.filter(|tidy| *tidy != settings.cluster_id);
         Ok((settings, plug_ins))
     }
 }
@@ -433,6 +465,7 @@ mod tests {
         assert!(problem(builder().build_name("1,2")).contains("build_name \"1,2\" is refused: give at most 64 bytes"));
         assert!(problem(builder().build_name("x".repeat(65))).contains("at most 64 bytes"));
         assert!(problem(builder().build_name("1.2").tag("a", "x".repeat(240))).contains("share 256 bytes"));
+        assert!(problem(builder().memory_limit(512)).contains("memory_limit \"512\" is refused: give at least"));
         assert!(problem(builder().request_timeout(Duration::ZERO)).contains("request_timeout"));
         assert!(problem(builder().transport(IpTransport::port(1).bind(""))).contains("bind"));
         assert!(problem(builder().transport(IpTransport::port(1).multicast([10, 0, 0, 1]))).contains("multicast"));

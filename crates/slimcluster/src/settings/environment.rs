@@ -6,6 +6,7 @@ use slimcluster_core::swim::{NAME_BYTES_MAX, is_plain};
 
 use super::builder::ClusterBuilder;
 use super::consensus::Raft;
+use super::deployment::Deployment;
 use super::node::PORT_DEFAULT;
 use super::values;
 use crate::error::StartError;
@@ -40,8 +41,6 @@ pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) ->
     if let Some(drift) = variables.read("SLIMCLUSTER_LEASES", values::share)? {
         raft = raft.leases(drift);
     }
-    raft = if joins { raft.never_founds() } else { raft };
-    raft = if never_votes { raft.never_votes() } else { raft };
 
     let tidy = variables.get("SLIMCLUSTER_CLUSTER");
     let tidy = required("SLIMCLUSTER_CLUSTER", tidy, "give the cluster a name that all its nodes share")?;
@@ -49,13 +48,17 @@ pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) ->
     let cluster = variable("SLIMCLUSTER_CLUSTER").filter(|typed| is_plain(typed, NAME_BYTES_MAX));
     let cluster = cluster.unwrap_or_else(|| tidy.clone());
     let mut builder = ClusterBuilder::new(cluster).transport(transport).consensus(raft).seeds(seeds);
-    builder = if variables.flag("SLIMCLUSTER_EPHEMERAL")? {
+    let data = variables.read("SLIMCLUSTER_DATA", |text| values::path(text))?;
+    let is_ephemeral = variables.flag("SLIMCLUSTER_EPHEMERAL")?;
+    builder = if is_ephemeral {
         builder.storage(Memory)
     } else {
-        let data = variables.read("SLIMCLUSTER_DATA", |text| values::path(text))?;
-        let remedy = "set it to a directory, or SLIMCLUSTER_EPHEMERAL to true to keep nothing";
-        builder.storage(Wal::at(required("SLIMCLUSTER_DATA", data, remedy)?))
+        let remedy = "give a directory, or turn on SLIMCLUSTER_EPHEMERAL to keep nothing";
+        builder.storage(Wal::at(required("SLIMCLUSTER_DATA", data.clone(), remedy)?))
     };
+    if let Some(bytes) = variables.read(MEMORY_LIMIT, values::memory)? {
+        builder = builder.memory_limit(bytes);
+    }
     if let Some(name) = variables.get("SLIMCLUSTER_NAME") {
         builder = builder.node_name(name);
     }
@@ -70,25 +73,7 @@ pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) ->
     if serialization.as_deref() == Some("json") {
         builder = builder.serialization(Serialization::Json);
     }
-    variables.advertised(builder.of_variables(tidy))
-}
-
-/// Names the variable instead of the option that it has set.
-pub(super) fn with_variable(error: StartError) -> StartError {
-    let StartError::Option { option, value, problem } = error else { return error };
-    let option = match option {
-        "cluster id" => "SLIMCLUSTER_CLUSTER",
-        "node_name" => "SLIMCLUSTER_NAME",
-        "seeds" => "SLIMCLUSTER_SEEDS",
-        "bind" => "SLIMCLUSTER_BIND",
-        "advertise" => "SLIMCLUSTER_ADVERTISE",
-        "multicast" => "SLIMCLUSTER_MULTICAST",
-        "Raft::nodes" => "SLIMCLUSTER_NODES",
-        "Raft::leases" => "SLIMCLUSTER_LEASES",
-        "Raft::replace_after" => "SLIMCLUSTER_REPLACE_AFTER",
-        other => other,
-    };
-    StartError::Option { option, value, problem }
+    variables.advertised(builder.of_variables(Deployment { cluster: tidy, data, is_ephemeral, joins, never_votes }))
 }
 
 /// Warns of variables that are probably not meant as they stand. Release 4a616ad0 accepted them, so they are no errors.
@@ -118,6 +103,11 @@ pub(super) fn build() -> Option<String> {
     Variables(values::variable).get(BUILD)
 }
 
+/// Reads `SLIMCLUSTER_MEMORY_LIMIT`, which also counts for every node of the process.
+pub(super) fn memory_limit() -> Result<Option<u64>, StartError> {
+    Variables(values::variable).read(MEMORY_LIMIT, values::memory)
+}
+
 impl IpTransport {
     /// Reads `SLIMCLUSTER_BIND`, `SLIMCLUSTER_PORT` and `SLIMCLUSTER_MULTICAST`, for transports that build on this one.
     ///
@@ -127,7 +117,8 @@ impl IpTransport {
         let variables = Variables(variable);
         let group = variables.get("SLIMCLUSTER_MULTICAST").map(|text| multicast(&text)).transpose()?;
         let port = variables.read("SLIMCLUSTER_PORT", values::port)?.unwrap_or(PORT_DEFAULT);
-        let transport = IpTransport::port(port).bind(variables.get("SLIMCLUSTER_BIND").unwrap_or(BIND.to_owned()));
+        let host = variables.read("SLIMCLUSTER_BIND", without_port)?.unwrap_or(BIND.to_owned());
+        let transport = IpTransport::port(port).bind(host);
         Ok(match group {
             Some(group) => transport.multicast_on(group.ip(), group.port()),
             None => transport,
@@ -175,6 +166,16 @@ fn with_port(address: &str, port: u16) -> String {
     }
 }
 
+/// The last colon of a bare IPv6 address begins no port.
+fn without_port(text: &str) -> Result<String, String> {
+    let text = values::clean(text);
+    let is_host = |host: &str| !host.contains(':') || host.ends_with(']');
+    if text.contains("://") || text.rsplit_once(':').is_some_and(|(host, _)| is_host(host)) {
+        return Err("give only the host here, and the port in SLIMCLUSTER_PORT".to_owned());
+    }
+    Ok(text.to_owned())
+}
+
 fn required<T>(name: &'static str, value: Option<T>, remedy: &str) -> Result<T, StartError> {
     value.ok_or_else(|| missing(name, remedy))
 }
@@ -195,10 +196,12 @@ fn multicast(text: &str) -> Result<SocketAddr, StartError> {
 
 pub(super) const BUILD: &str = "SLIMCLUSTER_BUILD";
 pub(super) const REQUIRE_TOKEN: &str = "SLIMCLUSTER_REQUIRE_TOKEN";
+const MEMORY_LIMIT: &str = "SLIMCLUSTER_MEMORY_LIMIT";
 /// The variables of nodes and of the command `slimcluster`, without their prefix.
-const KNOWN: &str = "ADVERTISE BIND BUILD CLUSTER DATA EPHEMERAL HTTP JOIN KEY KEY_FILE LEASES MULTICAST NAME NODES \
-                     NO_VOTE PORT REPLACE_AFTER REQUIRE_TOKEN SEEDS SERIALIZATION SNAPSHOT_BYTES SQL_SKIP TOKEN \
-                     TRANSPORT URL";
+const KNOWN: &str = "ADVERTISE BIND BUILD CLUSTER DATA EPHEMERAL ETCD ETCD_ADVERTISE ETCD_BYTES_MAX ETCD_CERT \
+                     ETCD_CLIENT_CA ETCD_FROM_USER ETCD_KEY ETCD_USER HTTP JOIN KEY KEY_FILE LEASES MEMORY_LIMIT \
+                     MULTICAST NAME NODES NO_VOTE PORT QUEUE_BYTES_MAX REPLACE_AFTER REQUIRE_TOKEN SEEDS \
+                     SERIALIZATION SNAPSHOT_BYTES SQL_SKIP TOKEN TRANSPORT URL";
 const BIND: &str = "127.0.0.1";
 /// The default port of multicast announcements, shared by all nodes of a host.
 const MULTICAST_PORT: u16 = 60_000;
@@ -244,6 +247,16 @@ mod tests {
     fn the_http_port_replaces_an_advertised_port() {
         assert_eq!(["n1", "n1:7"].map(|address| with_port(address, 80)), ["n1:80"; 2]);
         assert_eq!(["::1", "[::1]", "[::1]:7"].map(|address| with_port(address, 80)), ["[::1]:80"; 3]);
+    }
+
+    #[test]
+    fn the_bound_host_has_no_port() {
+        for host in ["n1", "10.0.0.1", "::", "::1", "[::1]", "fd00::1:80", "fe80::1%eth0"] {
+            assert_eq!(without_port(host).as_deref(), Ok(host));
+        }
+        for wrong in ["n1:80", "10.0.0.1:80", ":80", "[::1]:80", "tcp://n1:80"] {
+            assert!(without_port(wrong).is_err(), "{wrong}");
+        }
     }
 
     #[test]

@@ -2,7 +2,8 @@
 //!
 //! * `node` has the settings of one node and their defaults. A new setting is a field there and a method in `builder`.
 //! * `builder` fills and checks them. `consensus` and `membership` are the settings of Raft and of SWIM.
-//! * `environment` fills a builder from variables.
+//! * `environment` fills a builder from variables. `naming` makes its errors name these variables.
+//!   `deployment` guards the variables that protect data.
 //! * `values` parses single values. Its functions are public, because `slimcluster-options` and the command
 //!   `slimcluster` read their options with them.
 //!
@@ -11,8 +12,10 @@
 // The crate root exports the public types of these modules. A `pub use` here would give them a second path.
 pub(crate) mod builder;
 pub(crate) mod consensus;
+mod deployment;
 mod environment;
 pub(crate) mod membership;
+mod naming;
 mod node;
 mod values;
 

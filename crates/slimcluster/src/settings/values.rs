@@ -101,6 +101,19 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     bytes.map(|bytes| bytes as u64).ok_or_else(|| "give a number of bytes, or a size such as 64MiB".to_owned())
 }
 
+/// A size of memory. A small number has probably lost its unit.
+pub fn memory(text: &str) -> Result<u64, String> {
+    bytes(text).and_then(enough)
+}
+
+pub(super) fn enough(bytes: u64) -> Result<u64, String> {
+    if bytes >= 1 << 20 {
+        Ok(bytes)
+    } else {
+        Err("give at least 1MiB; a number without a unit counts bytes".to_owned())
+    }
+}
+
 /// The items of a list. Commas, semicolons or white space separate them, and a list of JSON or YAML works, too.
 pub fn list(text: &str) -> Vec<&str> {
     let text = clean(text);
@@ -156,7 +169,7 @@ pub(super) fn leftover(text: &str) -> Option<&'static str> {
     (text.contains(" #") || text.contains("\t#")).then_some("it contains a comment")
 }
 
-fn has_content(path: &Path) -> bool {
+pub(super) fn has_content(path: &Path) -> bool {
     path.is_file() || std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some())
 }
 

@@ -21,6 +21,8 @@ mod keys_and_values;
 mod leader_tasks;
 mod locks;
 mod many_commands;
+#[cfg(target_os = "linux")]
+mod memory_limit;
 mod memory_network;
 mod messages;
 #[cfg(feature = "http")]

@@ -301,6 +301,15 @@ impl Write {
         self
     }
 
+    /// Whether the keys would take more memory, as far as this node knows them.
+    fn grows(&self) -> bool {
+        self.writes.iter().any(|KeyWrite { key, value, .. }| {
+            let Some(value) = value else { return false };
+            let is_of_schedule = key.starts_with(OWN_PREFIX) && value.len() <= OWN_VALUE_BYTES_MAX;
+            !is_of_schedule && self.kv.get_local(key).is_none_or(|old| old.value.len() < value.len())
+        })
+    }
+
     fn check(&self) -> Result<(), WriteError> {
         let invalid = |problem| Err(WriteError::Invalid { problem });
         if let Some(problem) = &self.problem {
@@ -333,6 +342,11 @@ impl IntoFuture for Write {
             }
             let state = self.kv.state.as_ref().ok_or_else(no_consensus)?;
             let (shared, services) = (state.cluster().shared(), state.cluster().services());
+            if let Err(full) = state.cluster().check_memory()
+                && self.grows()
+            {
+                return Err(SubmitError::from(full).into());
+            }
             state.rebase().await.map_err(|refused| SubmitError::from(Refused::new(refused, shared)))?;
             let of_process = |write: &&mut KeyWrite| matches!(write.lifetime, Lifetime::Process { .. });
             for write in self.writes.iter_mut().filter(of_process) {
@@ -365,6 +379,9 @@ impl fmt::Debug for Write {
 }
 
 pub(crate) const KEY_BYTES_MAX: usize = 512;
+/// Schedules keep their progress in a few small keys, and must run when the memory is full: they may delete data.
+const OWN_PREFIX: &str = "slimcluster/";
+const OWN_VALUE_BYTES_MAX: usize = 1 << 10;
 const WRITES_MAX: usize = 128;
 pub(crate) const VALUES_BYTES_MAX: usize = 1 << 20;
 const TIME_MIN: Duration = Duration::from_secs(1);

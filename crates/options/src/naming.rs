@@ -1,0 +1,30 @@
+//! The library names a setting by its variable. The user of a command line needs its option.
+
+use clap::{Args as _, Command};
+use slimcluster::{StartError, settings};
+
+use crate::Options;
+
+/// The text of an error. It keeps the name of a variable that has given the value, or that has no option.
+pub(crate) fn with_options(error: &StartError) -> String {
+    let text = error.to_string();
+    let text = match error {
+        // The second remedy has no option.
+        StartError::Insecure { .. } => text.split(", or call ").next().unwrap_or_default(),
+        _ => &text,
+    };
+    let words = text.split(' ').map(|word| {
+        let name = word.trim_end_matches([',', ';', ':', '.']);
+        option_for(name).map_or_else(|| word.to_owned(), |option| word.replace(name, &option))
+    });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+fn option_for(variable: &str) -> Option<String> {
+    let long = variable.strip_prefix("SLIMCLUSTER_")?.to_lowercase().replace('_', "-");
+    let option = format!("--{long}");
+    let is_typed = std::env::args_os().any(|argument| argument.to_string_lossy().split('=').next() == Some(&option));
+    let is_set = std::env::var_os(variable).is_some_and(|value| !settings::clean(&value.to_string_lossy()).is_empty());
+    let exists = Options::augment_args(Command::new("")).get_arguments().any(|known| known.get_long() == Some(&long));
+    (is_typed || exists && !is_set).then_some(option)
+}

@@ -1,0 +1,220 @@
+//! Watches the memory of a node on a thread of its own, because the kernel and the allocator may answer slowly.
+//!
+//! Every node stores every write. So a full node tells the others by a tag, and they refuse growth, too.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwapOption;
+use slimcluster_core::Durability;
+use slimcluster_core::node::Node;
+use slimcluster_core::node::io::{Member, Status};
+use slimcluster_core::storage::Stored;
+
+use super::inbox::Request;
+use super::shared::Shared;
+use crate::error::Refused;
+use crate::memory::{Copies, Heap, Level, Limits, Usage};
+use crate::spawn::spawn_local;
+use crate::status::{MEMORY_TAG, MemberState, Problem, ProblemKind, StoredSnapshot};
+
+/// The latest findings, for all threads.
+#[derive(Default)]
+pub(crate) struct MemoryState {
+    usage: ArcSwapOption<Usage>,
+    own: ArcSwapOption<Problem>,
+    of_voter: ArcSwapOption<Problem>,
+}
+
+impl MemoryState {
+    /// `None` without a limit.
+    pub fn usage(&self) -> Option<Usage> {
+        self.usage.load().as_deref().copied()
+    }
+
+    pub fn check(&self) -> Result<(), Refused> {
+        match self.problem() {
+            Some(full) if full.kind == ProblemKind::KeysFull => Err(Refused::MemoryFull { reason: full.to_string() }),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn add_problem(&self, status: &mut Status) {
+        if let Some(problem) = self.problem() {
+            status.problems = status.problems.iter().chain([&*problem]).cloned().collect();
+        }
+    }
+
+    /// Only voters count. The cluster does not need a learner, so a small one must not stop it.
+    pub(super) fn look_at_voters(&self, node: &Node) {
+        let Some(raft) = node.raft() else { return };
+        let is_full = |member: &Member| {
+            member.id != node.id()
+                && raft.configuration().is_voter(member.id)
+                && matches!(member.state, MemberState::Alive | MemberState::Suspect)
+                && member.meta.tags.iter().any(|tag| tag == (MEMORY_TAG, FULL))
+        };
+        let name = node.members().into_iter().filter(is_full).map(|member| member.name).min();
+        let text = name.map(|name| format!("new data is refused: the voter {name} is near its memory limit"));
+        self.of_voter.store(text.map(|text| Arc::new(Problem::new(ProblemKind::KeysFull, text))));
+    }
+
+    fn problem(&self) -> Option<Arc<Problem>> {
+        match self.own.load_full() {
+            Some(own) if own.kind == ProblemKind::KeysFull => Some(own),
+            own => self.of_voter.load_full().or(own),
+        }
+    }
+}
+
+/// Measures once, and then on a thread that ends with the runtime of the node.
+pub(super) fn start(shared: &Arc<Shared>, durability: Durability) -> io::Result<()> {
+    let (node, now) = (&shared.settings.node_name, Instant::now());
+    let is_in_memory = durability == Durability::Ephemeral;
+    let snapshot_after = shared.settings.consensus.as_ref().map_or(0, |raft| raft.snapshot_after);
+    let mut watch = MemoryWatch {
+        shared: Arc::clone(shared),
+        is_in_memory,
+        copies: Copies::new(is_in_memory, snapshot_after),
+        limits: Limits::find(shared.settings.memory_limit),
+        heap: Heap::default(),
+        level: Level::Fine,
+        find_at: now + FIND_EVERY,
+        trim_at: now,
+        save_at: now,
+        full_until: now,
+    };
+    let mut pause = watch.look();
+    if let Some(usage) = shared.memory.usage() {
+        tracing::info!(node, "it has a {}", limit_text(&usage));
+    } else if shared.settings.memory_limit.is_some() {
+        tracing::warn!(node, "the memory limit has no effect, because this system has no /proc/self/status");
+    }
+    let (running, ended) = mpsc::channel::<Infallible>();
+    std::thread::Builder::new().name(format!("memory-{node}")).spawn(move || {
+        while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+            pause = watch.look();
+        }
+    })?;
+    spawn_local(async move {
+        let _running = running;
+        std::future::pending::<()>().await;
+    });
+    Ok(())
+}
+
+/// The most log between two snapshots. A storage in memory keeps up to three such parts, even of a tiny state.
+pub(super) fn snapshot_after_max(shared: &Shared, durability: Durability) -> u64 {
+    shared.memory.usage().filter(|_| durability == Durability::Ephemeral).map_or(u64::MAX, |usage| usage.limit / 16)
+}
+
+struct MemoryWatch {
+    shared: Arc<Shared>,
+    /// Whether the log and the snapshots take memory, too.
+    is_in_memory: bool,
+    limits: Limits,
+    copies: Copies,
+    heap: Heap,
+    level: Level,
+    find_at: Instant,
+    trim_at: Instant,
+    save_at: Instant,
+    full_until: Instant,
+}
+
+impl MemoryWatch {
+    /// Returns the pause until the next look.
+    fn look(&mut self) -> Duration {
+        let now = Instant::now();
+        if now >= self.find_at {
+            (self.limits, self.find_at) = (Limits::find(self.shared.settings.memory_limit), now + FIND_EVERY);
+        }
+        if self.limits.is_empty() {
+            self.publish(now, None);
+            return FIND_EVERY;
+        }
+        let stored = *self.shared.stored.lock().unwrap_or_else(PoisonError::into_inner);
+        // A measurement fails if the process has no descriptor left. The last one then stays in force.
+        let Some(usage) = self.measure(now, stored) else { return PAUSE_MAX };
+        self.publish(now, Some(usage));
+        if self.level < Level::Full {
+            return Duration::from_micros(usage.room() / GROWTH_PER_MICROSECOND).clamp(PAUSE_MIN, PAUSE_MAX);
+        }
+        if self.is_in_memory {
+            self.shorten_log(now, stored.snapshot);
+        }
+        TRIM_PAUSE_MIN
+    }
+
+    fn measure(&mut self, now: Instant, stored: Stored) -> Option<Usage> {
+        let used = self.shared.memory.usage().map_or(0, |before| before.used);
+        let copies = self.copies.bytes(stored.snapshot, stored.log.bytes, used);
+        let rough = self.limits.measure(Heap::default(), copies)?;
+        if rough.level(self.level) == Level::Fine {
+            self.heap = Heap::default();
+            return Some(rough);
+        }
+        if now >= self.trim_at {
+            self.heap = Heap::trimmed();
+            self.trim_at = now + (now.elapsed() * TRIM_PAUSE_FACTOR).clamp(TRIM_PAUSE_MIN, TRIM_PAUSE_MAX);
+        }
+        self.limits.measure(self.heap, copies)
+    }
+
+    fn publish(&mut self, now: Instant, usage: Option<Usage>) {
+        let was_full = self.level == Level::Full;
+        if now >= self.full_until {
+            self.level = usage.map_or(Level::Fine, |usage| usage.level(self.level));
+        }
+        let (node, is_full) = (&self.shared.settings.node_name, self.level == Level::Full);
+        let problem = usage.filter(|_| self.level > Level::Fine).map(|usage| {
+            let (kind, when) =
+                if is_full { (ProblemKind::KeysFull, "is") } else { (ProblemKind::Migration, "will soon be") };
+            Problem::new(kind, format!("new data {when} refused: {node} is near its {}", limit_text(&usage)))
+        });
+        self.shared.memory.usage.store(usage.map(Arc::new));
+        self.shared.memory.own.store(problem.map(Arc::new));
+        if is_full == was_full {
+            return;
+        }
+        if is_full {
+            self.full_until = now + FULL_MIN;
+        }
+        if let Err(error) = self.shared.advertise(|meta| meta.tags.set(MEMORY_TAG, if is_full { FULL } else { "" })) {
+            tracing::warn!(node, "the other nodes do not learn that the memory of this one is full: {error}");
+        }
+    }
+
+    /// Deleted data stays in the log and in the snapshots, and without writes no new snapshot would replace them.
+    fn shorten_log(&mut self, now: Instant, snapshot: Option<StoredSnapshot>) {
+        if now >= self.save_at && snapshot.is_none_or(|saved| saved.index < self.shared.applied.borrow().index) {
+            let bytes = snapshot.map_or(0, |saved| saved.bytes);
+            self.save_at = now + FULL_MIN + Duration::from_micros(bytes / SAVED_PER_MICROSECOND);
+            // The push fails only if the node has stopped.
+            let _ = self.shared.inbox.push(Request::TakeSnapshot);
+        }
+    }
+}
+
+fn limit_text(usage: &Usage) -> String {
+    format!("memory limit of {} MiB, from {}", usage.limit >> 20, usage.origin)
+}
+
+const FULL: &str = "full";
+/// Each change of the tag is gossip, and an event on every member.
+const FULL_MIN: Duration = Duration::from_secs(2);
+/// The limit of a running container can change.
+const FIND_EVERY: Duration = Duration::from_secs(5);
+/// The next look comes before 1 GB/s could have filled the room.
+const GROWTH_PER_MICROSECOND: u64 = 1_000;
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Trimming blocks the allocator, so it gets about 2 % of the time.
+const TRIM_PAUSE_FACTOR: u32 = 50;
+const TRIM_PAUSE_MIN: Duration = Duration::from_millis(100);
+const TRIM_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The snapshots of a full node write 10 MB/s on average, because they may hold up commands.
+const SAVED_PER_MICROSECOND: u64 = 10;

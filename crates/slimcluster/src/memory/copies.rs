@@ -1,0 +1,53 @@
+//! Estimates the memory that snapshots will need.
+//!
+//! A node that restores the leader's snapshot has two states for a moment. A storage in memory also keeps up to three
+//! snapshots. Only a snapshot tells the size of the state, so the growth since the last one is an estimate.
+
+use slimcluster_core::storage::StoredSnapshot;
+
+pub(crate) struct Copies {
+    count: u64,
+    snapshot_after: u64,
+    snapshot: Option<StoredSnapshot>,
+    /// The least usage since that snapshot.
+    used_min: u64,
+}
+
+impl Copies {
+    pub fn new(is_in_memory: bool, snapshot_after: u64) -> Self {
+        Copies { count: if is_in_memory { 3 } else { 1 }, snapshot_after, snapshot: None, used_min: 0 }
+    }
+
+    pub fn bytes(&mut self, snapshot: Option<StoredSnapshot>, log_bytes: u64, used: u64) -> u64 {
+        self.used_min = if snapshot == self.snapshot { self.used_min.min(used) } else { used };
+        self.snapshot = snapshot;
+        let saved = snapshot.map_or(0, |saved| saved.bytes);
+        // Growth beyond the new part of the log belongs to the application, and needs no copy.
+        let grown = (used - self.used_min).min(log_bytes).min(self.snapshot_after.max(saved));
+        saved.saturating_add(grown).saturating_mul(self.count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use slimcluster_core::Index;
+
+    use super::*;
+
+    #[test]
+    fn only_growth_that_came_through_the_log_needs_a_copy() {
+        let mut copies = Copies::new(false, 64);
+        for (step, saved, log, used, expected) in [
+            ("the application fills a cache", None, 4, 500, 4),
+            ("data arrives", None, 50, 550, 50),
+            ("a snapshot tells the size", Some(60), 64, 570, 60),
+            ("data is overwritten", Some(60), 100, 560, 60),
+            ("more data arrives", Some(60), 120, 580, 80),
+            ("the cache grows again", Some(60), 120, 900, 124),
+        ] {
+            let snapshot = saved.map(|bytes| StoredSnapshot { index: Index(1), bytes });
+            assert_eq!(copies.bytes(snapshot, log, used), expected, "{step}");
+        }
+        assert_eq!(Copies::new(true, 64).bytes(None, 10, 20), 30);
+    }
+}

@@ -1,0 +1,98 @@
+//! Finds the memory limits of this process, and measures the usage under them.
+
+use std::path::Path;
+
+use rustix::process::{Resource, getrlimit};
+
+use super::allocator::Heap;
+use super::cgroup::{Cgroup, field};
+use super::usage::Usage;
+
+pub(crate) struct Limits(Vec<Limit>);
+
+enum Limit {
+    Setting(u64),
+    Cgroup(Cgroup),
+    /// A limit of addresses, whether they hold data or not. `counter` is their line in `/proc/self/status`.
+    Addresses {
+        origin: &'static str,
+        counter: &'static str,
+        bytes: u64,
+    },
+}
+
+impl Limits {
+    /// The `setting` replaces the limits of the system.
+    pub fn find(setting: Option<u64>) -> Self {
+        if let Some(bytes) = setting {
+            return Limits(vec![Limit::Setting(bytes)]);
+        }
+        let addresses = [(Resource::As, "ulimit -v", "VmSize:"), (Resource::Data, "ulimit -d", "VmData:")];
+        let addresses = addresses.into_iter().filter_map(|(resource, origin, counter)| {
+            Some(Limit::Addresses { origin, counter, bytes: getrlimit(resource).current? })
+        });
+        Limits(Cgroup::all(Path::new("/proc/self")).into_iter().map(Limit::Cgroup).chain(addresses).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The usage under the limit with the least room. `None` without a limit, or if the system does not tell.
+    pub fn measure(&self, heap: Heap, copies: u64) -> Option<Usage> {
+        // The name of the program may be no UTF-8.
+        let status = std::fs::read("/proc/self/status").ok()?;
+        self.nearest(&String::from_utf8_lossy(&status), heap, copies)
+    }
+
+    fn nearest(&self, status: &str, heap: Heap, copies: u64) -> Option<Usage> {
+        let bytes_of = |name| field(status, name).map(|kib| kib.saturating_mul(1024));
+        let resident = bytes_of("RssAnon:").or_else(|| bytes_of("VmRSS:"))?;
+        let used = heap.used_of(resident);
+        // The last snapshot may have data that was deleted since. A new one is no larger than this process.
+        let (retained, copies) = (resident - used, copies.min(used));
+        let own = |origin, limit| Usage { origin, limit, unusable: 0, used, retained, copies };
+        let usages = self.0.iter().filter_map(|limit| match *limit {
+            Limit::Setting(bytes) => Some(own("its setting", bytes)),
+            Limit::Cgroup(ref group) => {
+                Some(Usage { used: group.used()?.saturating_sub(retained), ..own("its cgroup", group.limit) })
+            }
+            Limit::Addresses { origin, counter, bytes } => {
+                // Each thread has a heap of its own, and cannot use the free addresses of another one.
+                let unusable = bytes_of(counter)?.saturating_sub(used).saturating_sub(heap.free / 2);
+                Some(Usage { unusable, retained: 0, ..own(origin, bytes) })
+            }
+        });
+        usages.min_by_key(Usage::room)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STATUS: &str = "VmSize:\t  921600 kB\nVmRSS:\t  409600 kB\nRssAnon:\t  307200 kB\n";
+
+    #[test]
+    fn freed_memory_and_deleted_data_do_not_count() {
+        let limits = Limits::find(Some(1 << 30));
+        // The numbers are MiB: used and free in the heap; used, retained and copies in the result.
+        for (case, [used, free], expected) in [
+            ("another allocator", [0, 0], [300, 0, 200]),
+            ("the free blocks are resident", [40, 250], [50, 250, 50]),
+            ("the free blocks were returned", [290, 250], [290, 10, 200]),
+            ("blocks that were never touched", [900, 0], [300, 0, 200]),
+        ] {
+            let usage = limits.nearest(STATUS, Heap { used: used << 20, free: free << 20 }, 200 << 20).unwrap();
+            assert_eq!([usage.used, usage.retained, usage.copies].map(|bytes| bytes >> 20), expected, "{case}");
+        }
+        assert_eq!(limits.nearest("", Heap::default(), 0), None);
+    }
+
+    #[test]
+    fn the_limit_with_the_least_room_counts() {
+        let addresses = Limit::Addresses { origin: "ulimit -v", counter: "VmSize:", bytes: 1000 << 20 };
+        let usage = Limits(vec![Limit::Setting(500 << 20), addresses]).nearest(STATUS, Heap::default(), 0).unwrap();
+        assert_eq!((usage.origin, usage.room() >> 20), ("ulimit -v", 20));
+    }
+}

@@ -1,0 +1,18 @@
+//! The memory limit of this process, and how near it is.
+//!
+//! * `usage` decides whether the state may grow, as a plain value. `copies` estimates the room for snapshots.
+//! * `limits` finds the limits and measures the usage under each. `cgroup` reads those of a container.
+//! * `allocator` tells freed memory from used memory.
+//!
+//! This folder knows no node. `driver/memory_watch.rs` measures regularly, and acts on the result.
+
+mod allocator;
+mod cgroup;
+mod copies;
+mod limits;
+mod usage;
+
+pub(crate) use allocator::Heap;
+pub(crate) use copies::Copies;
+pub(crate) use limits::Limits;
+pub(crate) use usage::{Level, Usage};

@@ -1,0 +1,91 @@
+//! Decides from a measurement whether the state may grow.
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Level {
+    #[default]
+    Fine,
+    Low,
+    /// The state must not grow.
+    Full,
+}
+
+/// The memory under one limit, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Usage {
+    /// The kind of the limit, for people.
+    pub origin: &'static str,
+    pub limit: u64,
+    /// The part of the limit that cannot hold data, such as the address space of stacks.
+    pub unusable: u64,
+    pub used: u64,
+    /// Freed memory that still counts against the limit. The allocator uses it again.
+    pub retained: u64,
+    /// The room that snapshots will need.
+    pub copies: u64,
+}
+
+impl Usage {
+    /// The level that follows `before`. A level ends later than it begins, so that it does not flap.
+    pub fn level(&self, before: Level) -> Level {
+        let slack = |level| if before >= level { self.margin() / 8 } else { 0 };
+        match self.room() {
+            room if room <= slack(Level::Full) => Level::Full,
+            room if room <= self.usable() / 5 + slack(Level::Low) => Level::Low,
+            _ => Level::Fine,
+        }
+    }
+
+    /// The bytes until growth is refused.
+    pub fn room(&self) -> u64 {
+        let free = self.usable().saturating_sub(self.used);
+        // Retained memory may be in pieces that fit no new data. So half of the margin must be really free.
+        let untouched = free.saturating_sub(self.retained).saturating_sub(self.margin() / 2);
+        free.saturating_sub(self.copies).saturating_sub(self.margin()).min(untouched)
+    }
+
+    /// The room for commands that are under way when the refusal begins, and for reads and deletes.
+    fn margin(&self) -> u64 {
+        (self.usable() / 5).clamp(MARGIN_MIN, MARGIN_MAX)
+    }
+
+    fn usable(&self) -> u64 {
+        self.limit.saturating_sub(self.unusable)
+    }
+}
+
+/// One large command, with its copies in the log and on the links.
+const MARGIN_MIN: u64 = 8 << 20;
+/// More than all queues of commands in a node.
+const MARGIN_MAX: u64 = 512 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::Level::*;
+    use super::*;
+
+    #[test]
+    fn the_level_follows_the_room() {
+        // The numbers are MiB: limit, unusable, used, retained, copies.
+        for (case, numbers, before, expected) in [
+            ("plenty", [1000, 0, 599, 0, 0], Fine, Fine),
+            ("the warning comes first", [1000, 0, 600, 0, 0], Fine, Low),
+            ("just before the margin", [1000, 0, 799, 0, 0], Low, Low),
+            ("at the margin", [1000, 0, 800, 0, 0], Low, Full),
+            ("beyond the limit", [1000, 0, 2000, 0, 0], Fine, Full),
+            ("the refusal does not flap", [1000, 0, 780, 0, 0], Full, Full),
+            ("the refusal ends", [1000, 0, 770, 0, 0], Full, Low),
+            ("the warning does not flap", [1000, 0, 580, 0, 0], Low, Low),
+            ("the warning ends", [1000, 0, 570, 0, 0], Low, Fine),
+            ("a snapshot needs room", [1000, 0, 420, 0, 380], Low, Full),
+            ("freed memory is room", [1000, 0, 100, 500, 0], Full, Fine),
+            ("freed memory is not the only room", [1000, 0, 100, 800, 0], Low, Full),
+            ("a large limit has a bounded margin", [64_000, 0, 63_000, 0, 0], Low, Low),
+            ("reserved addresses are no usage", [1000, 900, 10, 0, 0], Fine, Fine),
+            ("reserved addresses are no room", [1000, 900, 80, 0, 0], Fine, Full),
+            ("no memory", [0, 10, 0, 0, 0], Fine, Full),
+        ] {
+            let [limit, unusable, used, retained, copies] = numbers.map(|mib: u64| mib << 20);
+            assert_eq!(Usage { origin: "", limit, unusable, used, retained, copies }.level(before), expected, "{case}");
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Guards the variables that protect data against other variables, and against later calls of the builder.
+
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Access, access};
+use slimcluster_core::Durability;
+
+use super::node::{PlugIns, Settings};
+use super::values::has_content;
+use crate::error::StartError;
+
+/// The values that an operator has given in variables.
+pub(super) struct Deployment {
+    /// The cluster id, without spaces and quotes.
+    pub cluster: String,
+    pub data: Option<PathBuf>,
+    pub is_ephemeral: bool,
+    pub joins: bool,
+    pub never_votes: bool,
+}
+
+impl Deployment {
+    pub fn enforce(self, settings: &mut Settings, plug_ins: &PlugIns) -> Result<(), StartError> {
+        settings.tidy_cluster_id = Some(self.cluster).filter(|tidy| *tidy != settings.cluster_id);
+        // A program may replace `Raft` for its timing. The node must not found a second cluster because of that.
+        if let Some(raft) = &mut settings.consensus {
+            raft.may_found &= !self.joins && !self.never_votes;
+            raft.may_vote &= !self.never_votes;
+        }
+        let is_in_memory =
+            plug_ins.storage.as_ref().is_some_and(|storage| storage.durability() == Durability::Ephemeral);
+        let Some(data) = self.data.filter(|_| is_in_memory) else { return Ok(()) };
+        let problem = match self.is_ephemeral {
+            true => "SLIMCLUSTER_EPHEMERAL keeps all data in memory, so a stop loses it; remove one of the two",
+            false => "this program keeps all data in memory, so a stop loses it; turn on SLIMCLUSTER_EPHEMERAL instead",
+        };
+        if could_hold_data(&data) {
+            return Err(StartError::option("SLIMCLUSTER_DATA", data.display(), problem));
+        }
+        // The Deployment of release 164c04a1 inherits such a directory from its image, and must still start.
+        tracing::warn!(node = settings.node_name, "the data directory {data:?} is not used: {problem}");
+        Ok(())
+    }
+}
+
+fn could_hold_data(directory: &Path) -> bool {
+    let nearest = directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+    has_content(directory) || access(nearest, Access::WRITE_OK | Access::EXEC_OK).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Cluster, ClusterBuilder, Memory, Raft, Wal};
+
+    fn node(more: &[(&str, &str)]) -> ClusterBuilder {
+        let all = [more, &[("CLUSTER", "c"), ("NAME", "n1"), ("NODES", "1"), ("SEEDS", "n2:1")]].concat();
+        let value = |name: &str| all.iter().find(|(short, _)| name == format!("SLIMCLUSTER_{short}"));
+        Cluster::from_variables(|name| value(name).map(|(_, value)| (*value).to_owned())).unwrap()
+    }
+
+    #[test]
+    fn memory_never_replaces_a_directory_that_could_hold_data() {
+        let (folder, file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let [new, unusable] = [folder.path(), file.path()].map(|path| path.join("a/b").display().to_string());
+        let both = |data| node(&[("DATA", data), ("EPHEMERAL", "true")]);
+        for (case, builder, is_refused) in [
+            ("an empty directory", both(folder.path().to_str().unwrap()), true),
+            ("a new directory", both(&new), true),
+            ("a method", node(&[("DATA", &new)]).storage(Memory), true),
+            ("an empty variable", both(""), false),
+            ("a directory that cannot be written", both(&unusable), false),
+            ("the program keeps the data", both(&new).storage(Wal::at(&new)), false),
+        ] {
+            assert_eq!(builder.finish().is_err(), is_refused, "{case}");
+        }
+    }
+
+    #[test]
+    fn other_timing_does_not_let_a_joining_node_found_a_cluster() {
+        for (variable, may_vote) in [("JOIN", true), ("NO_VOTE", false)] {
+            let builder = node(&[(variable, "true"), ("DATA", "d")]).consensus(Raft::nodes(1).wan());
+            let raft = builder.finish().unwrap().0.consensus.unwrap();
+            assert_eq!((raft.may_found, raft.may_vote), (false, may_vote));
+        }
+    }
+}

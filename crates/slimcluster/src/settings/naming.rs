@@ -1,0 +1,55 @@
+//! Makes the errors of a start name the settings as the user has given them.
+
+use std::net::SocketAddr;
+
+use crate::error::StartError;
+
+pub(crate) enum Naming {
+    /// The errors name methods already.
+    Methods,
+    Variables {
+        advertise: Option<String>,
+    },
+}
+
+impl Naming {
+    pub fn reword(&self, error: StartError) -> StartError {
+        let Naming::Variables { advertise } = self else { return error };
+        match error {
+            StartError::Option { option, value, problem } => {
+                let option = VARIABLES.iter().find(|(method, _)| *method == option).map_or(option, |(_, name)| name);
+                StartError::Option { option, value, problem: without_methods(problem) }
+            }
+            StartError::Address { address, problem } => {
+                let origin = match address.parse::<SocketAddr>() {
+                    _ if advertise.as_ref() == Some(&address) => "SLIMCLUSTER_ADVERTISE",
+                    Ok(group) if group.ip().is_multicast() => "SLIMCLUSTER_MULTICAST",
+                    Ok(_) => "SLIMCLUSTER_BIND and SLIMCLUSTER_PORT",
+                    Err(_) => "SLIMCLUSTER_BIND",
+                };
+                let problem = format!("{}. The address comes from {origin}", without_methods(problem));
+                StartError::Address { address, problem }
+            }
+            other => other,
+        }
+    }
+}
+
+fn without_methods(remedy: String) -> String {
+    VARIABLES.iter().fold(remedy, |text, (method, variable)| {
+        let call = format!(".{method}(..)");
+        text.replace(&format!("call {call}"), &format!("use {variable}")).replace(&call, variable)
+    })
+}
+
+const VARIABLES: [(&str, &str); 9] = [
+    ("cluster id", "SLIMCLUSTER_CLUSTER"),
+    ("node_name", "SLIMCLUSTER_NAME"),
+    ("seeds", "SLIMCLUSTER_SEEDS"),
+    ("bind", "SLIMCLUSTER_BIND"),
+    ("advertise", "SLIMCLUSTER_ADVERTISE"),
+    ("multicast", "SLIMCLUSTER_MULTICAST"),
+    ("Raft::nodes", "SLIMCLUSTER_NODES"),
+    ("Raft::leases", "SLIMCLUSTER_LEASES"),
+    ("Raft::replace_after", "SLIMCLUSTER_REPLACE_AFTER"),
+];
