@@ -32,6 +32,9 @@ impl Times {
         let cron = parse(fields).map_err(|error| {
             wrong_field(fields).unwrap_or_else(|| error.to_string().trim_end_matches('.').to_owned())
         })?;
+        if let Some(advice) = unlike_vixie_cron(fields) {
+            tracing::warn!("the schedule {:?} {advice}", words.join(" "));
+        }
         let times = Times { text: words.join(" "), cron, zone, known_since: now };
         if times.next(now).is_some() { Ok(times) } else { Err("this date never comes".to_owned()) }
     }
@@ -94,6 +97,20 @@ fn parse(fields: &[&str]) -> Result<Cron, CronError> {
     let is_hourly = is_hourly || fields.iter().any(|field| field.eq_ignore_ascii_case("@hourly"));
     let rule = if is_hourly { FixedTimeRule::SingleValue } else { FixedTimeRule::All };
     CronParser::builder().sloppy_ranges(true).fixed_time_rule(rule).build().parse(&fields.join(" "))
+}
+
+/// Vixie cron requires both day fields if one begins with `*/`. That rule would take runs from existing schedules, and
+/// the due times would depend on the build of the leader. So the user only gets advice.
+fn unlike_vixie_cron(fields: &[&str]) -> Option<String> {
+    let ([_, _, day, _, weekday] | [_, _, _, day, _, weekday, ..]) = *fields else { return None };
+    let is_open = |field: &str| matches!(field.split(',').next(), Some("*" | "?"));
+    let has_step = day.starts_with("*/") || weekday.starts_with("*/");
+    (has_step && !is_open(day) && !is_open(weekday) && !weekday.starts_with('+')).then(|| {
+        format!(
+            "runs if either day field matches, but Vixie cron requires both: write +{weekday} to require both, or a \
+             range instead of the * to keep it so"
+        )
+    })
 }
 
 /// Names the first wrong field of a schedule, because the parser does not.
@@ -169,12 +186,41 @@ mod tests {
     }
 
     #[test]
+    fn either_day_field_is_enough_unless_a_plus_requires_both() {
+        // The first of January is a Friday.
+        for (fields, expected, has_advice) in [
+            ("0 0 */2 * MON", ["01-03", "01-04", "01-05"], true),
+            ("0 0 0 */2 * MON 2027", ["01-03", "01-04", "01-05"], true),
+            ("0 0 1-31/2 * MON", ["01-03", "01-04", "01-05"], false),
+            ("0 0 */2 * +MON", ["01-11", "01-25", "02-01"], false),
+            ("0 0 1-7 * */7", ["01-02", "01-03", "01-04"], true),
+            ("0 0 1-7 * +*/7", ["01-03", "02-07", "03-07"], false),
+            ("0 0 *,2 * MON", ["01-04", "01-11", "01-18"], false),
+            ("0 0 2,* * MON", ["01-02", "01-03", "01-04"], false),
+            ("0 0 */2 * ?", ["01-03", "01-05", "01-07"], false),
+            ("0 0 * * */2", ["01-02", "01-03", "01-05"], false),
+            ("0 0 * * FRI-SUN", ["01-02", "01-03", "01-08"], false),
+            ("0 0 2W * *", ["02-02", "03-02", "04-02"], false),
+        ] {
+            assert_eq!(
+                runs(fields, "2027-01-01T00:00:00Z", 3),
+                expected.map(|day| format!("{day}T00:00+00:00")),
+                "{fields}"
+            );
+            assert_eq!(unlike_vixie_cron(&fields.split(' ').collect::<Vec<_>>()).is_some(), has_advice, "{fields}");
+        }
+    }
+
+    #[test]
     fn the_wrong_part_is_named() {
         for (expression, problem) in [
             ("0 25 * * x", "\"25\" is no valid hour"),
             ("CRON_TZ=UTC 60 0 0 * * *", "\"60\" is no valid second"),
             ("CRON_TZ=Europe/Berln 0 3 * * *", "\"Europe/Berln\" is no known time zone"),
             ("ZONE=UTC 0 3 * * *", "ZONE= is unknown"),
+            ("0 22-2 * * *", "\"22-2\" is no valid hour"),
+            ("0~30 * * * *", "\"0~30\" is no valid minute"),
+            ("@reboot", "Invalid pattern: @reboot"),
             ("0 0 31 2 *", "this date never comes"),
         ] {
             let found = Times::read(expression, at("2027-01-01T00:00:00Z")).unwrap_err();
