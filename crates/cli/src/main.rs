@@ -29,7 +29,7 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use clap::{ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use slimcluster::settings::{self, unless_empty};
 use slimcluster_options::{Options, explained};
 
@@ -72,7 +72,7 @@ enum Command {
     Dev(dev::Options),
     #[command(flatten)]
     Ask(Question),
-    /// Checks what this machine and its network offer to a node. Exit code 1 if something is wrong.
+    /// Checks whether a node with these options would work on this machine. Exit code 1 if something is wrong.
     Doctor(Box<doctor::Patient>),
     /// Prints manifests that run your service in Kubernetes.
     K8s(kubernetes::Wanted),
@@ -249,8 +249,13 @@ enum LogCommand {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::try_parse().unwrap_or_else(|error| explained(error, &Arguments::command()).exit());
-    match run(arguments.command) {
+    let parser = Arguments::command().mut_subcommand("doctor", doctor::with_options_of_the_agent);
+    let parsed = parser.try_get_matches().and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
+    let (arguments, matches) = parsed.unwrap_or_else(|error| explained(error, &Arguments::command()).exit());
+    if let Some(("agent", given)) = matches.subcommand() {
+        wait_for_addresses(given);
+    }
+    match run(arguments.command, matches.subcommand().map_or(&matches, |(_, given)| given)) {
         Ok(code) => code,
         Err(Failure { reason, is_unknown }) => {
             eprintln!("{reason}");
@@ -259,7 +264,16 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(command: Command) -> Result<ExitCode, Failure> {
+/// The agent binds these ports before its node starts.
+fn wait_for_addresses(given: &ArgMatches) {
+    for address in ["http", "etcd"].into_iter().filter_map(|option| given.get_raw(option)).flatten() {
+        let text = address.to_string_lossy();
+        let without_scheme = settings::clean(&text).rsplit("://").next().unwrap_or_default();
+        slimcluster::transport::wait_for_address(without_scheme.trim_end_matches('/'));
+    }
+}
+
+fn run(command: Command, given: &ArgMatches) -> Result<ExitCode, Failure> {
     let text = match command {
         Command::Ask(question) => return ask(question),
         Command::Dev(options) => return Ok(dev::run(options)?),
@@ -267,7 +281,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
             return Ok(options.serve(|options| agent::serve(options, require_token, build, *etcd)));
         }
         Command::ImportEtcd(options) => etcd::import(*options)?.into_bytes(),
-        Command::Doctor(patient) => return Ok(doctor::examine(&patient)),
+        Command::Doctor(patient) => return Ok(doctor::examine(&patient, given)),
         Command::Backup { file, node } => recover::backup(&node, &file)?.into_bytes(),
         Command::Restore { file, directory } => recover::restore(&file, &directory)?.into_bytes(),
         Command::Extract { backup, machine, file } => recover::extract(&backup, &machine, &file)?.into_bytes(),

@@ -1,5 +1,8 @@
 //! Runs the binary against a server that answers like a node, and against one that does not.
 
+#[cfg(target_os = "linux")]
+mod hosts;
+
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::process::{Command, Output};

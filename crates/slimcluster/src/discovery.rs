@@ -22,6 +22,12 @@ pub trait Discover: Send + Sync + 'static {
 
     /// Names the source in log messages, as in `seeds n1:60001, n2:60001`.
     fn describe(&self) -> String;
+
+    /// Whether the last answer lacks the addresses of some names.
+    #[doc(hidden)]
+    fn has_unresolved_names(&self) -> bool {
+        false
+    }
 }
 
 /// A list of addresses. Names are resolved again each time the node looks for members. While a name gets no answer,
@@ -114,6 +120,10 @@ impl Discover for Seeds {
 
     fn describe(&self) -> String {
         format!("seeds {}", self.addresses.join(", "))
+    }
+
+    fn has_unresolved_names(&self) -> bool {
+        self.lookups.iter().any(|lookup| lock(lookup).found.is_empty())
     }
 }
 

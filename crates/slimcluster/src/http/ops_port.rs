@@ -23,7 +23,8 @@ impl Cluster {
     ///
     /// The other members learn the address as [`Member::ops`](crate::Member::ops), so their pages and
     /// `slimcluster status` show the whole cluster. It takes up to 64 bytes of the [tags](crate::ClusterBuilder::tag).
-    /// Routes in `more` that hold a `Cluster` keep the node running, as every handle does.
+    /// Routes in `more` that hold a `Cluster` keep the node running, as every handle does. Like [`Cluster::serve`],
+    /// this call waits for an address that does not exist yet.
     ///
     /// ```no_run
     /// # async fn example(cluster: slimcluster::Cluster, app: axum::Router) -> slimcluster::Result<()> {
@@ -36,7 +37,7 @@ impl Cluster {
     /// [`Error::Io`](crate::Error::Io) if the address cannot be bound, and [`Error::Tag`](crate::Error::Tag) if the
     /// tags have no room for it. Nothing is served, and the node continues.
     pub async fn serve_ops(&self, address: impl ToSocketAddrs + Display, more: Router) -> Result<SocketAddr> {
-        let listener = bind(&address).await.map_err(|error| {
+        let listener = bind(&address, self.stopping()).await.map_err(|error| {
             let remedy = "give an address of this host and a port that is free";
             io::Error::new(
                 error.kind(),

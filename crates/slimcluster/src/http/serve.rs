@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::time::Duration;
 
 use axum::Router;
@@ -11,13 +12,15 @@ use tokio::time::timeout;
 
 use super::server::Server;
 use crate::transport::bindable;
+use crate::transport::patience::{Missing, PATIENCE, Patience, all_absent};
 use crate::{Cluster, Result, settings};
 
 impl Cluster {
     /// Serves `app` at `address` until SIGTERM, Ctrl-C, [`Cluster::shutdown`] or the end of the node. Then hands the
     /// leadership over, finishes the requests under way, stops the node, and returns, all within ten seconds.
     ///
-    /// The port accepts HTTP/1.1, and HTTP/2 with prior knowledge, as gRPC clients speak it without TLS.
+    /// The port accepts HTTP/1.1, and HTTP/2 with prior knowledge, as gRPC clients speak it without TLS. This call
+    /// waits up to 30 s for an address or a name that does not exist yet.
     ///
     /// Advertises the bound address unless `advertise_http` was used. Ignores signals if the builder has
     /// `handle_signals(false)`. Handlers may extract `ConnectInfo<SocketAddr>`.
@@ -30,7 +33,7 @@ impl Cluster {
     /// [`Error::Io`](crate::Error::Io) if the address cannot be bound. [`Error::Failed`](crate::Error::Failed) if the
     /// storage or consensus has failed: a supervisor should start the process again. The node is stopped, too.
     pub async fn serve(&self, address: impl ToSocketAddrs + Display, app: Router) -> Result<()> {
-        match bind(&address).await {
+        match bind(&address, self.stopping()).await {
             Ok(listener) => self.serve_on(listener, app).await,
             Err(error) => {
                 self.shutdown().await;
@@ -84,14 +87,28 @@ impl Cluster {
     }
 }
 
-pub(super) async fn bind(address: &(impl ToSocketAddrs + Display)) -> io::Result<TcpListener> {
+/// Waits for an address or a name that does not exist yet, but not beyond `stop`.
+pub(super) async fn bind(
+    address: &(impl ToSocketAddrs + Display),
+    stop: impl Future<Output = ()>,
+) -> io::Result<TcpListener> {
     // The address often comes straight from a variable.
     let text = address.to_string();
-    let found: Vec<SocketAddr> = match settings::clean(&text) {
-        cleaned if cleaned != text => lookup_host(cleaned).await?.map(bindable).collect(),
-        _ => lookup_host(address).await?.map(bindable).collect(),
-    };
-    TcpListener::bind(&*found).await
+    let (cleaned, mut patience, mut stop) = (settings::clean(&text), Patience::new(PATIENCE), pin!(stop));
+    loop {
+        let found: io::Result<Vec<SocketAddr>> = if cleaned == text {
+            lookup_host(address).await.map(|found| found.map(bindable).collect())
+        } else {
+            lookup_host(cleaned).await.map(|found| found.map(bindable).collect())
+        };
+        if let Some(missing) = found.as_deref().map_or(Some(Missing::name_in(cleaned)), all_absent) {
+            tokio::select! {
+                has_time = patience.waits_for(missing) => if has_time { continue },
+                () = &mut stop => {}
+            }
+        }
+        return TcpListener::bind(&*found?).await;
+    }
 }
 
 /// Serves `app` until `until` ends, and then finishes the requests under way. Advertises nothing, and stops no node.

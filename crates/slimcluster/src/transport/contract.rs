@@ -4,9 +4,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::patience::PATIENCE;
 use crate::discovery::BoxFuture;
 use crate::error::StartError;
 
@@ -34,12 +36,14 @@ pub struct BindOptions {
     /// Whether the user accepts that other hosts reach a node without a key. This also allows other hosts.
     #[deprecated(note = "use `allow_other_hosts`, which is also true for a node with a key")]
     pub allow_insecure: bool,
+    /// How long to wait for an address or a name that does not exist yet.
+    pub(crate) patience: Duration,
 }
 
 #[expect(deprecated, reason = "transports for 82d91938 read and set `allow_insecure`")]
 impl BindOptions {
     pub(crate) fn new(has_key: bool, allow_insecure: bool) -> Self {
-        BindOptions { allow_other_hosts: has_key || allow_insecure, allow_insecure }
+        BindOptions { allow_other_hosts: has_key || allow_insecure, allow_insecure, patience: PATIENCE }
     }
 
     pub(crate) fn allows_other_hosts(self) -> bool {

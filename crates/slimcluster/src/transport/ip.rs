@@ -11,6 +11,7 @@ use tokio::io::ReadBuf;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 
 use super::multicast::{self, Group};
+use super::patience::{Missing, Patience, is_absent};
 use super::{BindOptions, DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener, Transport};
 use crate::descriptors;
 use crate::discovery::BoxFuture;
@@ -44,7 +45,8 @@ impl IpTransport {
     /// Listens on `host`: a name, an IPv4 address, or an IPv6 address with or without brackets. `::` listens on every
     /// address of the host, and `0.0.0.0` on those of IPv4.
     ///
-    /// Every address except loopback needs a key (see [`ClusterBuilder::key`](crate::ClusterBuilder::key)).
+    /// Every address except loopback needs a key (see [`ClusterBuilder::key`](crate::ClusterBuilder::key)). The start
+    /// of a node waits up to 30 s for an address or a name that does not exist yet.
     #[must_use]
     pub fn bind(mut self, host: impl Into<String>) -> Self {
         self.host = host.into();
@@ -69,17 +71,41 @@ impl IpTransport {
     /// # Errors
     /// The address cannot be bound, or `options` do not allow it.
     pub async fn bind_udp_only(&self, options: BindOptions) -> Result<UdpEndpoint, StartError> {
-        let wanted = self.allowed_address(options).await?;
+        let wanted = self.awaited_address(options).await?;
         let socket = bind_udp(wanted).map_err(|error| cannot_bind(wanted, &error))?;
         // All streams will share this buffer with the datagrams. The kernel limits it to `net.core.wmem_max`.
         let _ = SockRef::from(&socket).set_send_buffer_size(UDP_BUFFER_BYTES);
         let address = socket.local_addr().map_err(|error| cannot_bind(wanted, &error))?;
-        let multicast = self.group.as_ref().map(|group| multicast::join(group, address.ip())).transpose()?;
+        let multicast = self.join(address, options).await?;
         Ok(UdpEndpoint { address, socket, multicast })
     }
 
-    async fn allowed_address(&self, options: BindOptions) -> Result<SocketAddr, StartError> {
-        let wanted = self.resolve().await?;
+    async fn join(
+        &self,
+        bound: SocketAddr,
+        options: BindOptions,
+    ) -> Result<Option<Box<dyn MulticastSocket>>, StartError> {
+        let Some(group) = self.group else { return Ok(None) };
+        multicast::join(group, bound.ip(), Patience::new(options.patience)).await.map(Some)
+    }
+
+    /// Each attempt resolves the name again, because it may still have the address of an earlier host.
+    async fn awaited_address(&self, options: BindOptions) -> Result<SocketAddr, StartError> {
+        let mut patience = Patience::new(options.patience);
+        loop {
+            let found = self.resolve().await;
+            let missing = match found {
+                Ok(wanted) if is_absent(self.allowed(wanted, options)?) => Missing::Address(wanted),
+                Ok(wanted) => return Ok(wanted),
+                Err(_) => Missing::Name(&self.host),
+            };
+            if !patience.waits_for(missing).await {
+                return found;
+            }
+        }
+    }
+
+    fn allowed(&self, wanted: SocketAddr, options: BindOptions) -> Result<SocketAddr, StartError> {
         if wanted.ip().is_multicast() {
             return Err(StartError::address(
                 &self.host,
@@ -124,10 +150,10 @@ impl Transport for IpTransport {
 
     fn bind(&self, options: BindOptions) -> BoxFuture<'_, Result<Endpoint, StartError>> {
         Box::pin(async move {
-            let wanted = self.allowed_address(options).await?;
+            let wanted = self.awaited_address(options).await?;
             let (listener, udp) = bind_pair(wanted)?;
             let address = listener.local_addr().map_err(|error| cannot_bind(wanted, &error))?;
-            let group = self.group.as_ref().map(|group| multicast::join(group, address.ip())).transpose()?;
+            let group = self.join(address, options).await?;
             Ok(Endpoint {
                 address,
                 datagrams: Box::new(Datagrams { socket: udp, v6: address.is_ipv6() }),
@@ -139,7 +165,8 @@ impl Transport for IpTransport {
 }
 
 /// `::` stands for all addresses, also on a host whose kernel has no IPv6.
-pub(crate) fn bindable(address: SocketAddr) -> SocketAddr {
+#[doc(hidden)]
+pub fn bindable(address: SocketAddr) -> SocketAddr {
     let is_without_ipv6 = || Socket::new(Domain::IPV6, Type::DGRAM, None).is_err();
     if address.ip().is_unspecified() && is_without_ipv6() {
         (Ipv4Addr::UNSPECIFIED, address.port()).into()
@@ -231,7 +258,7 @@ impl DatagramSocket for Datagrams {
 }
 
 /// Sends immediately or not at all. Bypasses tokio, which learns too late that a new socket is writable.
-pub(super) fn send(socket: &UdpSocket, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
+fn send(socket: &UdpSocket, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
     SockRef::from(socket).send_to(bytes, &to.into()).map(drop)
 }
 

@@ -4,12 +4,16 @@
 //! know neither frames nor messages. The driver frames the bytes, and the core interprets them.
 
 mod contract;
+pub(crate) mod interfaces;
 mod ip;
 mod memory;
 mod multicast;
+pub(crate) mod patience;
 
 pub use contract::{BindOptions, DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener, Transport};
-#[cfg(feature = "http")]
-pub(crate) use ip::bindable;
+#[doc(hidden)]
+pub use ip::bindable;
 pub use ip::{IpTransport, UdpEndpoint};
 pub use memory::{MemoryNetwork, MemoryTransport};
+#[doc(hidden)]
+pub use patience::wait_for_address;

@@ -2,21 +2,28 @@
 //!
 //! One socket receives, and shares its port with the other nodes of the host. For each interface, another socket sends.
 //! It is bound to the interface's address, because receivers ping the source of an announcement. Announcements have a
-//! TTL of 1, so they never leave the network.
+//! TTL of 1, so they never leave the network. A task follows the interfaces, which may come and go at any time.
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
-use socket2::{Domain, Protocol, Socket, Type};
+use arc_swap::ArcSwap;
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::UdpSocket;
 
 use super::MulticastSocket;
-use super::ip::{receive, send};
+use super::interfaces::{Interface, interfaces};
+use super::ip::receive;
+use super::patience::{Missing, Patience};
 use crate::error::StartError;
+use crate::spawn::boxed;
 
 pub(super) const PORT_DEFAULT: u16 = 60000;
+const FOLLOW_EVERY: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Group {
@@ -43,23 +50,27 @@ impl Group {
 
 /// Joins `group` on the interfaces that match `bound`. A loopback address selects the loopback interface, a wildcard
 /// address selects all other interfaces, and any other address selects its own interface.
-pub(super) fn join(group: &Group, bound: IpAddr) -> Result<Box<dyn MulticastSocket>, StartError> {
-    let refuse = |problem: String| StartError::address(SocketAddr::new(group.address, group.port), problem);
-    let interfaces = interfaces(group.address, bound)
-        .map_err(|error| refuse(format!("the interfaces of this host cannot be listed ({error})")))?;
-    let receiver =
-        open_receiver(group).map_err(|error| refuse(format!("the multicast port cannot be shared ({error})")))?;
-    let (mut senders, mut problems, mut names) = (Vec::new(), Vec::new(), Vec::new());
-    for interface in interfaces {
-        match interface.join(group, &receiver) {
-            Ok(sender) => {
-                senders.push(sender);
-                names.push(interface.name);
-            }
-            Err(error) => problems.push(format!("{}: {error}", interface.name)),
+pub(super) async fn join(
+    group: Group,
+    bound: IpAddr,
+    mut patience: Patience,
+) -> Result<Box<dyn MulticastSocket>, StartError> {
+    let to = SocketAddr::new(group.address, group.port);
+    let refuse = |problem: String| StartError::address(to, problem);
+    let interfaces = loop {
+        let found = chosen(group.address, bound)
+            .map_err(|error| refuse(format!("the interfaces of this host cannot be listed ({error})")))?;
+        let is_early = bound.is_unspecified() && !found.iter().any(|interface| interface.leads_out);
+        if !is_early || !patience.waits_for(Missing::Network).await {
+            break found;
         }
-    }
-    if senders.is_empty() {
+    };
+    let receiver =
+        open_receiver(&group).map_err(|error| refuse(format!("the multicast port cannot be shared ({error})")))?;
+    let receiver = UdpSocket::from_std(receiver.into()).map_err(|error| refuse(error.to_string()))?;
+    let multicast = Arc::new(Multicast { receiver, senders: ArcSwap::default(), to, bound });
+    let problems = multicast.use_only(interfaces);
+    if multicast.senders.load().is_empty() {
         let family = if group.address.is_ipv4() { "IPv4" } else { "IPv6" };
         let problem = if problems.is_empty() {
             format!(
@@ -73,94 +84,116 @@ pub(super) fn join(group: &Group, bound: IpAddr) -> Result<Box<dyn MulticastSock
     for problem in problems {
         tracing::warn!("multicast group {} is not used on interface {problem}", group.address);
     }
-    let to = SocketAddr::new(group.address, group.port);
-    let description = format!("{to} on {}", names.join(", "));
-    let receiver = UdpSocket::from_std(receiver.into()).map_err(|error| refuse(error.to_string()))?;
-    Ok(Box::new(Multicast { receiver, senders, to, description }))
+    tokio::spawn(boxed(follow_interfaces(Arc::downgrade(&multicast))));
+    Ok(Box::new(multicast))
+}
+
+async fn follow_interfaces(multicast: Weak<Multicast>) {
+    loop {
+        tokio::time::sleep(FOLLOW_EVERY).await;
+        let Some(multicast) = multicast.upgrade() else { return };
+        // The kernel answers slowly while it changes an interface, and the event loop must not wait for that.
+        let _ = tokio::task::spawn_blocking(move || multicast.refresh()).await;
+    }
 }
 
 struct Multicast {
     receiver: UdpSocket,
-    senders: Vec<UdpSocket>,
+    senders: ArcSwap<Vec<(Interface, Arc<Socket>)>>,
     to: SocketAddr,
-    description: String,
+    bound: IpAddr,
 }
 
-impl MulticastSocket for Multicast {
+impl Multicast {
+    fn refresh(self: Arc<Self>) {
+        let Ok(interfaces) = chosen(self.to.ip(), self.bound) else { return };
+        let before = self.describe();
+        for problem in self.use_only(interfaces) {
+            tracing::debug!("multicast group {} is not used on interface {problem}", self.to.ip());
+        }
+        if self.describe() != before {
+            tracing::info!("looking for members by multicast group {}", self.describe());
+        }
+    }
+
+    /// Returns the problems of the interfaces that cannot join.
+    fn use_only(&self, interfaces: Vec<Interface>) -> Vec<String> {
+        let (before, mut senders, mut problems) = (self.senders.load(), Vec::new(), Vec::new());
+        for interface in interfaces {
+            let kept = before.iter().find(|(known, _)| *known == interface).map(|(_, sender)| Arc::clone(sender));
+            match kept.map_or_else(|| self.join_on(&interface).map(Arc::new), Ok) {
+                Ok(sender) => senders.push((interface, sender)),
+                Err(error) => problems.push(format!("{}: {error}", interface.name)),
+            }
+        }
+        self.senders.store(Arc::new(senders));
+        problems
+    }
+
+    /// Returns the socket that sends on this interface.
+    fn join_on(&self, interface: &Interface) -> io::Result<Socket> {
+        let sender = Socket::new(domain(self.to.ip()), Type::DGRAM, Some(Protocol::UDP))?;
+        sender.set_nonblocking(true)?;
+        // The receiver may have joined here before, or have reached Linux's limit of 20 interfaces. The sender then
+        // joins instead: Linux delivers to the receiver as long as any socket is in the group.
+        let join =
+            |join: &dyn Fn(&Socket) -> io::Result<()>| join(&SockRef::from(&self.receiver)).or_else(|_| join(&sender));
+        match (self.to.ip(), interface.address) {
+            (IpAddr::V4(group), IpAddr::V4(address)) => {
+                join(&|socket| socket.join_multicast_v4(&group, &address))?;
+                sender.set_multicast_if_v4(&address)?;
+                sender.set_multicast_ttl_v4(1)?;
+                sender.set_multicast_loop_v4(true)?;
+            }
+            (IpAddr::V6(group), _) => {
+                join(&|socket| socket.join_multicast_v6(&group, interface.index))?;
+                sender.set_only_v6(true)?;
+                sender.set_multicast_if_v6(interface.index)?;
+                sender.set_multicast_hops_v6(1)?;
+                sender.set_multicast_loop_v6(true)?;
+            }
+            (IpAddr::V4(_), IpAddr::V6(_)) => return Err(io::ErrorKind::AddrNotAvailable.into()),
+        }
+        sender.bind(&SocketAddr::new(interface.address, 0).into())?;
+        Ok(sender)
+    }
+}
+
+impl MulticastSocket for Arc<Multicast> {
     fn poll_receive(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<(usize, SocketAddr)>> {
         receive(&self.receiver, cx, buffer)
     }
 
     fn try_send(&self, bytes: &[u8]) -> io::Result<()> {
         let mut result = Err(io::ErrorKind::NotConnected.into());
-        for sender in &self.senders {
-            match send(sender, bytes, self.to) {
-                Ok(()) => result = Ok(()),
-                Err(error) if result.is_err() => result = Err(error),
-                Err(_) => {}
-            }
+        for (_, sender) in self.senders.load().iter() {
+            result = result.or(sender.send_to(bytes, &self.to.into()).map(drop));
         }
         result
     }
 
     fn describe(&self) -> String {
-        self.description.clone()
-    }
-}
-
-struct Interface {
-    name: String,
-    address: IpAddr,
-    index: u32,
-}
-
-impl Interface {
-    fn join(&self, group: &Group, receiver: &Socket) -> io::Result<UdpSocket> {
-        let sender = Socket::new(domain(group.address), Type::DGRAM, Some(Protocol::UDP))?;
-        sender.set_nonblocking(true)?;
-        match (group.address, self.address) {
-            (IpAddr::V4(group), IpAddr::V4(address)) => {
-                receiver.join_multicast_v4(&group, &address)?;
-                sender.set_multicast_if_v4(&address)?;
-                sender.set_multicast_ttl_v4(1)?;
-                sender.set_multicast_loop_v4(true)?;
-            }
-            (IpAddr::V6(group), _) => {
-                receiver.join_multicast_v6(&group, self.index)?;
-                sender.set_only_v6(true)?;
-                sender.set_multicast_if_v6(self.index)?;
-                sender.set_multicast_hops_v6(1)?;
-                sender.set_multicast_loop_v6(true)?;
-            }
-            (IpAddr::V4(_), IpAddr::V6(_)) => return Err(io::ErrorKind::AddrNotAvailable.into()),
-        }
-        sender.bind(&SocketAddr::new(self.address, 0).into())?;
-        UdpSocket::from_std(sender.into())
+        let names: Vec<String> = self.senders.load().iter().map(|(interface, _)| interface.name.clone()).collect();
+        format!("{} on {}", self.to, if names.is_empty() { "no interface".to_owned() } else { names.join(", ") })
     }
 }
 
 /// The interfaces to use, each once, with an address of the group's family (IPv4 or IPv6).
-fn interfaces(group: IpAddr, bound: IpAddr) -> io::Result<Vec<Interface>> {
-    let mut seen = BTreeSet::new();
-    let chosen = if_addrs::get_if_addrs()?.into_iter().filter(|interface| {
-        let address = interface.ip();
+fn chosen(group: IpAddr, bound: IpAddr) -> io::Result<Vec<Interface>> {
+    let (mut all, mut seen) = (interfaces()?, BTreeSet::new());
+    // An interface may keep a self-assigned address beside the one from DHCP.
+    all.sort_by_key(|interface| !interface.leads_out);
+    all.retain(|Interface { name, address, .. }| {
         let wanted = if bound.is_loopback() {
-            interface.is_loopback()
+            address.is_loopback()
         } else if bound.is_unspecified() {
-            !interface.is_loopback()
+            !address.is_loopback()
         } else {
-            address == bound
+            *address == bound
         };
-        // Skip link-local IPv6 addresses. A reply needs the scope id, which addresses in messages do not carry.
-        let link_local = matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
-        wanted && address.is_ipv4() == group.is_ipv4() && !link_local && seen.insert(interface.name.clone())
+        wanted && address.is_ipv4() == group.is_ipv4() && seen.insert(name.clone())
     });
-    let chosen = chosen.map(|interface| Interface {
-        address: interface.ip(),
-        index: interface.index.unwrap_or(0),
-        name: interface.name,
-    });
-    Ok(chosen.collect())
+    Ok(all)
 }
 
 fn open_receiver(group: &Group) -> io::Result<Socket> {
@@ -174,15 +207,13 @@ fn open_receiver(group: &Group) -> io::Result<Socket> {
         socket.set_only_v6(true)?;
     }
     // If the system allows it, bind to the group's address, so that the socket receives no other traffic to this port.
-    let bound = if cfg!(unix) { group.address } else { unspecified(group.address) };
+    // A group of one link, such as ff02::1, can only be bound for a single interface.
+    let is_of_one_link = matches!(group.address, IpAddr::V6(v6) if v6.segments()[0] & 0xf <= 2);
+    let bound = if is_of_one_link { Ipv6Addr::UNSPECIFIED.into() } else { group.address };
     socket.bind(&SocketAddr::new(bound, group.port).into())?;
     Ok(socket)
 }
 
 fn domain(address: IpAddr) -> Domain {
     if address.is_ipv4() { Domain::IPV4 } else { Domain::IPV6 }
-}
-
-fn unspecified(address: IpAddr) -> IpAddr {
-    if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
 }

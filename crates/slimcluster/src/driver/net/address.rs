@@ -1,16 +1,13 @@
 //! Finds the address that a node advertises, and checks that the bound socket serves it.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
-
-use super::resolve::ANSWER_WAIT_MAX;
-use crate::discovery::{Discover, SLOW_ANSWER};
+use super::guess::guess;
+use crate::discovery::Discover;
 use crate::error::StartError;
-
-const ASK_EVERY: Duration = Duration::from_millis(100);
+use crate::transport::patience::{Missing, PATIENCE, Patience};
 
 /// The address at which other nodes reach this one.
 pub(in crate::driver) async fn advertised(
@@ -18,56 +15,50 @@ pub(in crate::driver) async fn advertised(
     bound: SocketAddr,
     sources: &[Arc<dyn Discover>],
 ) -> Result<SocketAddr, StartError> {
+    advertised_within(PATIENCE, advertise, bound, sources).await
+}
+
+pub(super) async fn advertised_within(
+    time: Duration,
+    advertise: Option<&str>,
+    bound: SocketAddr,
+    sources: &[Arc<dyn Discover>],
+) -> Result<SocketAddr, StartError> {
+    let mut patience = Patience::new(time);
     if let Some(advertise) = advertise {
-        let address = resolve_advertise(advertise, bound).await?;
+        let name = if advertise.contains(':') { Missing::name_in(advertise) } else { Missing::Name(advertise) };
+        let address = loop {
+            let found = resolve_advertise(advertise, bound).await;
+            if found.is_ok() || !patience.waits_for(name).await {
+                break found?[0];
+            }
+        };
         return why_unserved(address, bound).map_or(Ok(address), |why| Err(StartError::address(advertise, why)));
     }
     if !bound.ip().is_unspecified() {
         return Ok(bound);
     }
-    // Ask the system which of its addresses it would use to reach a seed. Many hosts have a loopback address for their
-    // own name, so this counts only if no seed is on another host.
-    let (mut loopback, began) = (None, Instant::now());
     loop {
-        for source in sources {
-            let found = timeout(ANSWER_WAIT_MAX, source.discover()).await;
-            for seed in found.ok().and_then(Result::ok).unwrap_or_default() {
-                match local_address_towards(seed).filter(|ip| bound.is_ipv6() || ip.is_ipv4()) {
-                    Some(ip) if ip.is_loopback() => loopback = Some(ip),
-                    Some(ip) => return Ok(SocketAddr::new(ip, bound.port())),
-                    None => {}
-                }
-            }
+        let guess = guess(bound, sources).await;
+        if guess.is_early && patience.waits_for(Missing::Network).await {
+            continue;
         }
-        // A slow answer may lack the names that are still being resolved.
-        if !(SLOW_ANSWER..ANSWER_WAIT_MAX).contains(&began.elapsed()) {
-            break;
+        if guess.is_doubtful {
+            tracing::warn!(
+                "bound to every interface, and no seed tells which address others reach: advertising {}; \
+                 set the advertised address if that is wrong",
+                guess.ip
+            );
         }
-        sleep(ASK_EVERY).await;
+        return Ok(SocketAddr::new(guess.ip, bound.port()));
     }
-    if let Some(ip) = loopback {
-        return Ok(SocketAddr::new(ip, bound.port()));
-    }
-    let any = if_addrs::get_if_addrs().unwrap_or_default().into_iter().map(|interface| interface.ip());
-    let mut usable: Vec<IpAddr> = any
-        .filter(|ip| !ip.is_loopback() && (ip.is_ipv4() || bound.is_ipv6()))
-        .filter(|ip| !matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local()))
-        .collect();
-    usable.sort_by_key(IpAddr::is_ipv6);
-    let ip = usable.first().copied().unwrap_or(Ipv4Addr::LOCALHOST.into());
-    if usable.len() > 1 {
-        tracing::warn!(
-            "bound to every interface, and no seed tells which address others reach: advertising {ip}; \
-             call .advertise(..) if that is wrong"
-        );
-    }
-    Ok(SocketAddr::new(ip, bound.port()))
 }
 
-async fn resolve_advertise(advertise: &str, bound: SocketAddr) -> Result<SocketAddr, StartError> {
+/// Returns at least one address, and the best one first.
+pub(super) async fn resolve_advertise(advertise: &str, bound: SocketAddr) -> Result<Vec<SocketAddr>, StartError> {
     let bare = advertise.trim_start_matches('[').trim_end_matches(']');
     if let Ok(ip) = bare.parse::<IpAddr>() {
-        return Ok(SocketAddr::new(ip, bound.port()));
+        return Ok(vec![SocketAddr::new(ip, bound.port())]);
     }
     let with_port =
         if advertise.contains(':') { advertise.to_owned() } else { format!("{advertise}:{}", bound.port()) };
@@ -81,22 +72,12 @@ async fn resolve_advertise(advertise: &str, bound: SocketAddr) -> Result<SocketA
     let mut usable: Vec<SocketAddr> = found.filter(usable).collect();
     // Prefer the IP version of the bound address.
     usable.sort_by_key(|address| address.is_ipv4() != bound.is_ipv4());
-    usable.first().copied().ok_or_else(|| {
+    (!usable.is_empty()).then_some(usable).ok_or_else(|| {
         StartError::address(
             advertise,
             "the advertised name has no address that others could reach; call .advertise(..) with one that has",
         )
     })
-}
-
-/// The local address from which the system would reach `to`. Connecting a UDP socket sends nothing.
-fn local_address_towards(to: SocketAddr) -> Option<IpAddr> {
-    let from: SocketAddr =
-        if to.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (std::net::Ipv6Addr::UNSPECIFIED, 0).into() };
-    let socket = UdpSocket::bind(from).ok()?;
-    socket.connect(to).ok()?;
-    let ip = socket.local_addr().ok()?.ip();
-    (!ip.is_unspecified()).then_some(ip)
 }
 
 /// An address of another host may lead here through NAT or a proxy, so only the certain cases have a reason.

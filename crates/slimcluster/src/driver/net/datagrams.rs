@@ -56,7 +56,7 @@ async fn accept(
 }
 
 // Nodes send at most 1,232 bytes. The margin is for later versions.
-const DATAGRAM_BYTES_MAX: usize = 1500;
+pub(super) const DATAGRAM_BYTES_MAX: usize = 1500;
 // The buffer is longer than the limit, so that a truncated datagram is still recognised as too long.
 const BUFFER_BYTES: usize = 2048;
 const ERROR_PAUSE: Duration = Duration::from_millis(10);

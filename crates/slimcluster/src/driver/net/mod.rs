@@ -4,13 +4,19 @@
 //! * `gate` seals and opens everything that passes the node port.
 //! * `links` are the streams to peers; `datagrams` receives datagrams.
 //! * `resolve` asks the discovery sources; `address` finds the address that this node advertises.
+//! * `guess` chooses among the addresses of the host; `late_address` notices that the choice came too early.
+//! * `rehearsal` tries the sockets of a start without a node, and `warnings` collects its log.
 
 mod address;
 mod datagrams;
 mod gate;
+mod guess;
+mod late_address;
 mod links;
 mod network;
+mod rehearsal;
 mod resolve;
+mod warnings;
 
 pub(super) use address::advertised;
 pub(super) use gate::{Gate, key_name};

@@ -10,6 +10,7 @@ use slimcluster_core::node::io::{Input, Output};
 
 use super::datagrams::{receive_announcements, receive_datagrams};
 use super::gate::Gate;
+use super::late_address;
 use super::links::Links;
 use super::resolve::Sources;
 use crate::discovery::Discover;
@@ -29,7 +30,7 @@ impl Network {
     /// Starts the tasks that receive and accept.
     pub fn start(endpoint: Endpoint, gate: Gate, sources: Vec<Arc<dyn Discover>>, arrivals: &Arrivals) -> Self {
         let gate = Rc::new(gate);
-        let Endpoint { datagrams, streams, multicast, .. } = endpoint;
+        let Endpoint { address, datagrams, streams, multicast } = endpoint;
         let datagrams: Arc<dyn DatagramSocket> = datagrams.into();
         let multicast: Option<Arc<dyn MulticastSocket>> = multicast.map(Into::into);
         spawn_local(receive_datagrams(Arc::clone(&datagrams), Rc::clone(&gate), arrivals.clone()));
@@ -37,6 +38,7 @@ impl Network {
             spawn_local(receive_announcements(Arc::clone(multicast), Rc::clone(&gate), arrivals.clone()));
         }
         spawn_local(accept(Arc::clone(&streams), arrivals.clone()));
+        spawn_local(late_address::watch(Arc::clone(arrivals.shared()), address, sources.clone()));
         let sources = Sources::new(sources, Arc::clone(&streams), arrivals.clone());
         let links = Links::new(streams, Rc::clone(&gate), arrivals.clone());
         Network { gate, links, datagrams, multicast, sources }

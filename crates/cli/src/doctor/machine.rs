@@ -1,0 +1,99 @@
+//! Limits of the machine with which a node starts, but works badly.
+
+use std::io::Write as _;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime};
+
+use rustix::process::{Resource, getrlimit};
+
+use super::report::Finding;
+use crate::node::Node;
+
+/// Each HTTP connection needs a file, and so do the log and the links to the other nodes.
+const FILES_MIN: u64 = 4_096;
+const SYNCS: usize = 50;
+/// A node waits for a sync of its disk with each write.
+const SYNC_MAX: Duration = Duration::from_millis(10);
+/// The longest datagrams of a node, with the headers of IPv6.
+const MTU_MIN: u32 = 1_280;
+/// The date in an answer has whole seconds, and the answer takes some time.
+const CLOCKS_APART_MAX: Duration = Duration::from_secs(3);
+
+pub fn open_files() -> Finding {
+    let Some(limit) = getrlimit(Resource::Nofile).current else { return Ok("any number".to_owned()) };
+    let found = format!("a process may open {limit} files");
+    let remedy = format!("{found}, and a busy service needs more: run `ulimit -n 65536` before you start it");
+    if limit < FILES_MIN { Err(remedy) } else { Ok(found) }
+}
+
+pub fn disk(directory: &Path) -> Finding {
+    let shown = directory.display();
+    let times =
+        sync_times(directory).map_err(|error| format!("{shown}: {error}; give a directory that can be written"))?;
+    let (median, slowest) = (times[times.len() / 2], times[times.len() - 1]);
+    let found = format!("a sync in {shown} takes {median:.1?}, the slowest of {SYNCS} took {slowest:.1?}");
+    let remedy = format!("{found}: take a faster disk, or one that no other program uses");
+    if median > SYNC_MAX { Err(remedy) } else { Ok(found) }
+}
+
+/// The node creates its directory itself, with its own permissions. The nearest parent is on the same disk.
+pub fn nearest(directory: &Path) -> &Path {
+    directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."))
+}
+
+fn sync_times(directory: &Path) -> std::io::Result<Vec<Duration>> {
+    let mut file = tempfile::NamedTempFile::new_in(nearest(directory))?;
+    let timed = (0..SYNCS).map(|_| {
+        let begin = Instant::now();
+        file.write_all(&[0; 4_096])?;
+        file.as_file().sync_data()?;
+        Ok(begin.elapsed())
+    });
+    let mut times = timed.collect::<std::io::Result<Vec<Duration>>>()?;
+    times.sort_unstable();
+    Ok(times)
+}
+
+pub fn clock(node: &Node) -> Finding {
+    let answer = match node.open("GET", "/livez", b"", Some(Duration::from_secs(3))) {
+        Ok(answer) => answer,
+        Err(_) => return Ok(format!("not compared, because no node answers at {}", node.url())),
+    };
+    let date = answer.headers().get("date").and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
+    let Some(date) = date else { return Ok(format!("not compared, because {} tells no date", node.url())) };
+    let now = SystemTime::now();
+    let apart = now.duration_since(date).unwrap_or_else(|earlier| earlier.duration());
+    let found = format!("{apart:.0?} apart from {}", node.url());
+    let remedy = format!("{found}, so schedules run at the wrong time: let NTP set the clocks");
+    if apart > CLOCKS_APART_MAX { Err(remedy) } else { Ok(found) }
+}
+
+/// Whether long datagrams fit on the way to a seed.
+pub fn way_to(seed: &str, addresses: &[SocketAddr]) -> Finding {
+    let found =
+        format!("{seed} resolves to {}", addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(", "));
+    match addresses.iter().copied().filter_map(mtu).min() {
+        Some(mtu) if mtu < MTU_MIN => Err(format!(
+            "{found}, but packets have up to {mtu} bytes there: set the MTU of the network to {MTU_MIN} or more"
+        )),
+        _ => Ok(found),
+    }
+}
+
+/// The longest packet on the way to this address, as far as the system knows.
+#[cfg(target_os = "linux")]
+fn mtu(address: SocketAddr) -> Option<u32> {
+    use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+
+    let any: IpAddr = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(address).ok()?;
+    let ask = if address.is_ipv4() { rustix::net::sockopt::ip_mtu } else { rustix::net::sockopt::ipv6_mtu };
+    ask(socket).ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn mtu(_: SocketAddr) -> Option<u32> {
+    None
+}

@@ -1,0 +1,123 @@
+//! Takes the steps of a start that change nothing, for `slimcluster doctor`. It waits for no address.
+
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::address::advertised_within;
+use super::datagrams::DATAGRAM_BYTES_MAX;
+use super::guess::{local_address_towards, serves};
+use super::resolve::ANSWER_WAIT_MAX;
+use super::warnings;
+use crate::discovery::{Discover, Seeds};
+use crate::error::StartError;
+use crate::memory::{Heap, Level, Limits};
+use crate::settings::builder::ClusterBuilder;
+use crate::spawn::boxed;
+use crate::transport::patience::is_absent;
+use crate::transport::{BindOptions, MulticastSocket};
+
+const ECHO_WITHIN: Duration = Duration::from_millis(500);
+
+/// The results of the steps. A step is `None` if the node would not take it.
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Rehearsal {
+    /// The cluster ids whose data the node would open.
+    pub cluster_ids: Vec<String>,
+    /// The limit of the memory. It is an error if an empty node would be near it.
+    pub memory: Result<String, String>,
+    pub bound: Result<SocketAddr, StartError>,
+    pub advertised: Option<Result<SocketAddr, StartError>>,
+    /// The group with its interfaces, and whether the node would hear itself there.
+    pub multicast: Option<(String, io::Result<()>)>,
+    pub seeds: Vec<Seed>,
+}
+
+/// A seed, and those of its addresses to which the node could send.
+type Seed = (String, Result<Vec<SocketAddr>, String>);
+
+impl ClusterBuilder {
+    /// Checks the settings, binds the ports and releases them. Also returns the warnings that a node would log.
+    #[doc(hidden)]
+    pub async fn rehearse(self) -> (Result<Rehearsal, StartError>, Vec<String>) {
+        warnings::collect(rehearse(self)).await
+    }
+}
+
+async fn rehearse(builder: ClusterBuilder) -> Result<Rehearsal, StartError> {
+    let naming = builder.naming();
+    let (settings, plug_ins) = builder.finish().map_err(|error| naming.reword(error))?;
+    let mut options = BindOptions::new(settings.has_key(), settings.allow_insecure);
+    options.patience = Duration::ZERO;
+    let endpoint = plug_ins.transport.bind(options).await;
+    let (mut advertised, mut multicast) = (None, None);
+    if let Ok(endpoint) = &endpoint {
+        let sources: [Arc<dyn Discover>; 1] = [Arc::new(settings.seeds.clone())];
+        let address =
+            advertised_within(Duration::ZERO, settings.advertise.as_deref(), endpoint.address, &sources).await;
+        advertised = Some(address.map_err(|error| naming.reword(error)));
+        if let Some(group) = &endpoint.multicast {
+            multicast = Some((group.describe(), echo(&**group).await));
+        }
+    }
+    let bound = endpoint.map(|endpoint| endpoint.address).map_err(|error| naming.reword(error));
+    let seeds = seeds(settings.seeds.addresses(), bound.as_ref().ok().copied()).await;
+    let cluster_ids = std::iter::once(settings.cluster_id).chain(settings.tidy_cluster_id).collect();
+    Ok(Rehearsal { cluster_ids, memory: memory(settings.memory_limit), bound, advertised, multicast, seeds })
+}
+
+fn memory(setting: Option<u64>) -> Result<String, String> {
+    let Some(usage) = Limits::find(setting).measure(Heap::default(), 0) else {
+        return Ok("the node knows no limit".to_owned());
+    };
+    let limit = format!("the node has a limit of {} MiB, from {}", usage.limit >> 20, usage.origin);
+    match usage.level(Level::Fine) {
+        Level::Fine => Ok(limit),
+        _ => Err(format!("{limit}, and is near it even without data: raise the limit")),
+    }
+}
+
+/// Running nodes drop a datagram of this length without a warning.
+async fn echo(group: &dyn MulticastSocket) -> io::Result<()> {
+    group.try_send(&[0; DATAGRAM_BYTES_MAX + 1])?;
+    let heard = timeout(ECHO_WITHIN, poll_fn(|cx| group.poll_receive(cx, &mut [0; 16]))).await;
+    heard.map_err(|_| io::Error::other("a datagram to the group does not come back"))?.map(drop)
+}
+
+async fn seeds(names: &[String], bound: Option<SocketAddr>) -> Vec<Seed> {
+    let ask = |seed: Seeds| tokio::spawn(boxed(async move { seed.discover().await }));
+    let asked: Vec<_> = names.iter().map(|name| ask(Seeds::new([name]))).collect();
+    let (deadline, mut seeds) = (Instant::now() + ANSWER_WAIT_MAX, Vec::new());
+    for (name, answer) in names.iter().zip(asked) {
+        let found = match timeout_at(deadline, answer).await {
+            Ok(Ok(Ok(found))) => reachable(found, bound).map_err(|problem| format!("{name}: {problem}")),
+            Ok(Ok(Err(problem))) => Err(format!("{problem}; check the name with `getent hosts`")),
+            _ => Err(format!("{name}: the name server does not answer; check it, or give an IP address")),
+        };
+        seeds.push((name.clone(), found));
+    }
+    seeds
+}
+
+fn reachable(mut found: Vec<SocketAddr>, bound: Option<SocketAddr>) -> Result<Vec<SocketAddr>, String> {
+    let obstacle = |seed: &SocketAddr| match bound {
+        Some(bound) if !serves(bound, seed.ip()) => {
+            Some(format!("the node is bound to {bound}, which has another IP version; bind :: for both"))
+        }
+        Some(bound) if bound.ip().is_loopback() && is_absent(*seed) => {
+            Some(format!("the node is bound to {bound}, which reaches no other host; bind an address of the network"))
+        }
+        _ if local_address_towards(*seed).is_none() => {
+            Some(format!("this host has no route to {}; check the address and the network", seed.ip()))
+        }
+        _ => None,
+    };
+    let problem = found.iter().find_map(obstacle);
+    found.retain(|seed| obstacle(seed).is_none());
+    problem.filter(|_| found.is_empty()).map_or(Ok(found), Err)
+}
