@@ -21,6 +21,8 @@ use socket2::{Domain, Socket, Type};
 use tracing_subscriber::EnvFilter;
 
 #[doc(hidden)]
+pub use naming::with_options;
+#[doc(hidden)]
 pub use values::explained;
 use values::{Words, data, seconds};
 
@@ -223,7 +225,7 @@ pub fn run_or<C: Subcommand>(
 /// Prints why the node did not start, or why it stopped.
 fn failed(error: slimcluster::Error) -> ExitCode {
     match &error {
-        slimcluster::Error::Start(error) => eprintln!("{}", naming::with_options(error)),
+        slimcluster::Error::Start(error) => eprintln!("{}", with_options(error)),
         error => eprintln!("{error}"),
     }
     match error {

@@ -6,7 +6,7 @@ use slimcluster::{StartError, settings};
 use crate::Options;
 
 /// The text of an error. It keeps the name of a variable that has given the value, or that has no option.
-pub(crate) fn with_options(error: &StartError) -> String {
+pub fn with_options(error: &StartError) -> String {
     let text = error.to_string();
     let text = match error {
         // The second remedy has no option.
