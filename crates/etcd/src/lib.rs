@@ -20,15 +20,15 @@
 #[doc = include_str!("../guide.md")]
 mod guide {}
 
-// The layers, from the top: `server` and `import`, `service`, `watch`, `store`, `proto`.
+// The layers, from the top: `server` and `import`, `tls`, `service`, `watch`, `store`, `proto`.
 mod import;
-mod pem;
 mod proto;
 mod server;
 mod service;
 mod store;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod watch;
 
 pub use import::{Endpoint, ImportError, Imported, import};

@@ -30,6 +30,8 @@ fn etcdctl_works_with_the_password_and_not_without() {
         ("--user root:a:b lease grant 60", "granted with TTL(60s)"),
         ("--user root:a:b endpoint health", "is healthy"),
         ("--user root:a:b endpoint status", "3.6.0"),
+        ("--user root:a:b endpoint status --cluster", "3.6.0"),
+        ("--user root:a:b defrag --cluster", "Finished defragmenting"),
         ("--user root:a:b member list", "started, a, "),
     ] {
         let options = ["--endpoints", &address, "--dial-timeout=20s", "--command-timeout=20s"];

@@ -3,19 +3,25 @@
 use std::error::Error;
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use http::Uri;
 use http::uri::PathAndQuery;
+use hyper_util::rt::TokioIo;
 use prost::Message;
 use slimcluster::{BoxError, settings};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tonic::client::Grpc;
 use tonic::metadata::AsciiMetadataValue;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
+use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
-use crate::pem;
 use crate::proto::{AuthenticateRequest, AuthenticateResponse};
+use crate::tls;
 
 /// One server of etcd or SlimCluster, with the credentials for it.
 #[derive(Clone)]
@@ -60,16 +66,18 @@ impl Endpoint {
         if authority.contains("://") || self.identity.is_some() && self.ca.is_none() {
             return Err("give https:// with the file of a CA, or http:// without certificates".into());
         }
-        let mut endpoint = Channel::from_shared(format!("{scheme}{authority}"))?;
-        if let Some(ca) = &self.ca {
-            let read = |file: &PathBuf| pem::text(file).map_err(|why| format!("{}: {why}", file.display()));
-            let mut tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read(ca)?));
-            if let Some((certificate, key)) = &self.identity {
-                tls = tls.identity(Identity::from_pem(read(certificate)?, read(key)?));
+        let url: Uri = format!("{scheme}{authority}").parse()?;
+        // For `https`, tonic would add its own TLS.
+        let endpoint = Channel::from_shared(format!("http://{authority}"))?.origin(url.clone());
+        let endpoint = endpoint.connect_timeout(CONNECTING_MAX);
+        let grpc = Grpc::new(match &self.ca {
+            Some(ca) => {
+                let identity = self.identity.as_ref().map(|(certificate, key)| (&**certificate, &**key));
+                let tls = TlsConnector::from(Arc::new(tls::client_config(ca, identity)?));
+                endpoint.connect_with_connector(tower::service_fn(move |_| secure(tls.clone(), url.clone()))).await?
             }
-            endpoint = endpoint.tls_config(tls)?;
-        }
-        let grpc = Grpc::new(endpoint.connect_timeout(CONNECTING_MAX).connect().await?);
+            None => endpoint.connect().await?,
+        });
         let mut client = Client { grpc: grpc.max_decoding_message_size(usize::MAX), token: None };
         if let Some(user) = self.user.clone() {
             match client.call("/etcdserverpb.Auth/Authenticate", user).await {
@@ -81,6 +89,14 @@ impl Endpoint {
         }
         Ok(client)
     }
+}
+
+async fn secure(tls: TlsConnector, url: Uri) -> Result<TokioIo<TlsStream<TcpStream>>, BoxError> {
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let stream = TcpStream::connect((host, url.port_u16().unwrap_or(443))).await?;
+    stream.set_nodelay(true)?;
+    let stream = tls.connect(host.to_owned().try_into()?, stream).await;
+    Ok(TokioIo::new(stream.map_err(|error| error.downcast().map_or_else(|it| it.to_string(), |it| tls::explain(&it)))?))
 }
 
 /// The password stays out of logs.
@@ -115,7 +131,7 @@ impl Client {
 }
 
 /// tonic names the reason only in the sources of its errors.
-pub(super) fn explain(error: &(dyn Error + 'static)) -> String {
+pub fn explain(error: &(dyn Error + 'static)) -> String {
     let chain = std::iter::successors(Some(error), |&error| error.source());
     let text =
         |error: &(dyn Error + 'static)| error.downcast_ref().map_or(error.to_string(), |it| Status::message(it).into());

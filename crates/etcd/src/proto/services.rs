@@ -8,6 +8,7 @@ use super::keys::{Empty, Header, KeyValue};
 enums! {
     AlarmAction { Get "GET", Activate "ACTIVATE", Deactivate "DEACTIVATE" }
     AlarmKind { Any "NONE", NoSpace "NOSPACE", Corrupt "CORRUPT" }
+    Serving { Unknown "UNKNOWN", Yes "SERVING", No "NOT_SERVING", NoSuchService "SERVICE_UNKNOWN" }
 }
 
 messages! {
@@ -74,6 +75,8 @@ messages! {
     AuthenticateRequest { 1 name: String [string], 2 password: String [string] }
     AuthenticateResponse { 1 header: Option<Header> [message], 2 token: String [string] }
     AuthStatusResponse { 1 header: Option<Header> [message], 2 enabled: bool [bool] }
+    HealthRequest { 1 service: String [string] }
+    HealthResponse { 1 status: i32 [int32] of Serving }
 
     /// One step of an import, which etcd does not have. The first step has the id 0. The last one has the revision that
     /// the source has reached.

@@ -42,7 +42,8 @@ impl ServerBuilder {
         self
     }
 
-    /// Admits only clients with a certificate of an authority in this PEM file. Requires [`tls`](Self::tls).
+    /// Admits only clients with a certificate of an authority in this PEM file, or with one of the file itself.
+    /// Requires [`tls`](Self::tls).
     pub fn client_ca(mut self, file: impl Into<PathBuf>) -> Self {
         self.client_ca = Some(file.into());
         self
@@ -141,7 +142,7 @@ fn listen(address: SocketAddr) -> std::io::Result<(std::net::TcpListener, Socket
     listener.local_addr().map(|address| (listener, address))
 }
 
-pub(super) fn refused(option: &'static str, value: impl Display, problem: impl Display) -> StartError {
+fn refused(option: &'static str, value: impl Display, problem: impl Display) -> StartError {
     StartError::Option { option, value: value.to_string(), problem: problem.to_string() }
 }
 

@@ -11,8 +11,8 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
-use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
+use tonic::codec::CompressionEncoding;
 
 use super::{gateway, grpc};
 use crate::proto::{Json, Refusal};
@@ -26,7 +26,7 @@ impl<T: prost::Message + Json + 'static> Message for T {}
 
 #[derive(Clone, Copy)]
 pub enum Encoding {
-    Grpc,
+    Grpc(Option<CompressionEncoding>),
     Json,
 }
 
@@ -42,20 +42,13 @@ pub struct Call<'a> {
     body: Incoming,
     access: Result<()>,
     needs_leader: bool,
-    permit: OwnedSemaphorePermit,
 }
 
 impl<'a> Call<'a> {
-    pub fn new(
-        node: &'a Arc<Node>,
-        encoding: Encoding,
-        request: http::Request<Incoming>,
-        access: Result<()>,
-        permit: OwnedSemaphorePermit,
-    ) -> Self {
+    pub fn new(node: &'a Arc<Node>, encoding: Encoding, request: http::Request<Incoming>, access: Result<()>) -> Self {
         let is_set = |name| request.headers().get(name).is_some_and(|value| value == "true");
         let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
-        Call { node, encoding, body: request.into_body(), access, needs_leader, permit }
+        Call { node, encoding, body: request.into_body(), access, needs_leader }
     }
 
     pub fn unary<Q: Message, R: Message, F: Future<Output = Result<R>> + Send>(
@@ -97,17 +90,33 @@ impl<'a> Call<'a> {
     ) -> BoxFuture<'a, Result<Answer>> {
         Box::pin(async move {
             self.admit().await?;
-            let responses = handle(Arc::clone(self.node), self.encoding.decode(self.body, MESSAGE_BYTES_MAX));
-            let chunks = match self.encoding {
-                Encoding::Grpc => responses.and_then(|all| encode(all, grpc::encode)).boxed(),
-                // Some clients of the gateway expect each message in a chunk of its own.
-                Encoding::Json => (responses.map_ok(|all| stream::iter(all).map(Ok)).try_flatten())
-                    .and_then(|one| encode(vec![one], gateway::encode_items))
-                    .boxed(),
-            };
-            let interruption = Arc::clone(self.node).interruption(self.needs_leader).boxed();
-            Ok(Answer::Many(until_error(chunks, interruption, self.permit)))
+            Ok(self.open(MESSAGE_BYTES_MAX, handle))
         })
+    }
+
+    /// A stream that needs no password and no majority.
+    pub fn public_stream<Q: Message, R: Message>(
+        self,
+        handle: fn(Arc<Node>, Requests<Q>) -> Responses<R>,
+    ) -> BoxFuture<'a, Result<Answer>> {
+        Box::pin(async move { Ok(self.open(PUBLIC_BYTES_MAX, handle)) })
+    }
+
+    fn open<Q: Message, R: Message>(
+        self,
+        bytes_max: usize,
+        handle: fn(Arc<Node>, Requests<Q>) -> Responses<R>,
+    ) -> Answer {
+        let responses = handle(Arc::clone(self.node), self.encoding.decode(self.body, bytes_max));
+        let chunks = match self.encoding {
+            Encoding::Grpc(_) => responses.and_then(|all| encode(all, grpc::encode)).boxed(),
+            // Some clients of the gateway expect each message in a chunk of its own.
+            Encoding::Json => (responses.map_ok(|all| stream::iter(all).map(Ok)).try_flatten())
+                .and_then(|one| encode(vec![one], gateway::encode_items))
+                .boxed(),
+        };
+        let interruption = Arc::clone(self.node).interruption(self.needs_leader).boxed();
+        Answer::Many(until_error(chunks, interruption))
     }
 
     async fn admit(&self) -> Result<()> {
@@ -133,7 +142,7 @@ impl<'a> Call<'a> {
         };
         let request = tokio::time::timeout(RECEIVING_MAX, receive).await.or(Err(Refusal::TimedOut))??;
         let write = match encoding {
-            Encoding::Grpc => grpc::encode,
+            Encoding::Grpc(_) => grpc::encode,
             Encoding::Json => gateway::encode,
         };
         encode(vec![handle(request).await?], write).await.map(Answer::One)
@@ -143,7 +152,7 @@ impl<'a> Call<'a> {
 impl Encoding {
     fn decode<Q: Message>(self, body: Incoming, bytes_max: usize) -> Requests<Q> {
         match self {
-            Encoding::Grpc => grpc::decode(body, bytes_max),
+            Encoding::Grpc(compression) => grpc::decode(body, compression, bytes_max),
             Encoding::Json => gateway::decode(body, bytes_max),
         }
     }
@@ -161,11 +170,10 @@ async fn encode<R: Message>(messages: Vec<R>, write: fn(&[R], usize) -> Bytes) -
 fn until_error(
     chunks: BoxStream<'static, Result<Bytes>>,
     mut interruption: BoxFuture<'static, Status>,
-    permit: OwnedSemaphorePermit,
 ) -> BoxStream<'static, Result<Bytes>> {
-    let mut open = Some((chunks, permit));
+    let mut open = Some(chunks);
     Box::pin(stream::poll_fn(move |cx| {
-        let Some((chunks, _)) = &mut open else { return Poll::Ready(None) };
+        let Some(chunks) = &mut open else { return Poll::Ready(None) };
         let next = match interruption.poll_unpin(cx) {
             Poll::Ready(status) => Some(Err(status)),
             Poll::Pending => std::task::ready!(chunks.poll_next_unpin(cx)),

@@ -63,11 +63,14 @@ pub fn json(status: StatusCode, value: &Value) -> Response {
 }
 
 pub fn plain(status: StatusCode) -> Response {
-    let text = format!("{}\n", status.canonical_reason().unwrap_or_default());
+    text(status, format!("{}\n", status.canonical_reason().unwrap_or_default()))
+}
+
+pub fn text(status: StatusCode, text: String) -> Response {
     labelled(Response::new(Full::from(text).boxed_unsync()), status, "text/plain; charset=utf-8")
 }
 
-fn labelled(mut response: Response, status: StatusCode, content_type: &'static str) -> Response {
+pub fn labelled(mut response: Response, status: StatusCode, content_type: &'static str) -> Response {
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
@@ -95,6 +98,7 @@ fn http_status(code: Code) -> StatusCode {
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
         Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }

@@ -6,7 +6,8 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
-use tonic::codec::{BufferSettings, DecodeBuf, Decoder};
+use tonic::codec::{BufferSettings, CompressionEncoding, DecodeBuf, Decoder};
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status, Streaming};
 
 use super::call::{Answer, Message, Response};
@@ -17,14 +18,30 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(GRPC.as_bytes()))
 }
 
-pub fn decode<Q: Message>(body: Incoming, bytes_max: usize) -> Requests<Q> {
+/// The compression of the requests. Responses have none, which gRPC always allows.
+pub fn compression(headers: &HeaderMap) -> Result<Option<CompressionEncoding>> {
+    match headers.get("grpc-encoding").map(HeaderValue::as_bytes) {
+        None | Some(b"" | b"identity") => Ok(None),
+        Some(b"gzip") => Ok(Some(CompressionEncoding::Gzip)),
+        Some(other) => {
+            let name = String::from_utf8_lossy(other);
+            let mut status =
+                Status::unimplemented(format!("grpc: Decompressor is not installed for grpc-encoding \"{name:.40}\""));
+            status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("gzip"));
+            Err(status)
+        }
+    }
+}
+
+/// The limit also holds for a message after its decompression.
+pub fn decode<Q: Message>(body: Incoming, compression: Option<CompressionEncoding>, bytes_max: usize) -> Requests<Q> {
     let decode = move |bytes: Result<Bytes>| {
         Q::decode(bytes.map_err(|status| reworded(status, bytes_max))?).map_err(|error| match error.to_string() {
             text if text.contains("recursion limit") => Refusal::TooManyOperations.into(),
             text => Status::internal(format!("grpc: error unmarshalling request: {text:.200}")),
         })
     };
-    Streaming::new_request(Undecoded, body, None, Some(bytes_max)).map(decode).boxed()
+    Streaming::new_request(Undecoded, body, compression, Some(bytes_max)).map(decode).boxed()
 }
 
 pub fn encode<R: Message>(messages: &[R], bytes: usize) -> Bytes {

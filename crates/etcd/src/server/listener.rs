@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
+use super::authority::AnyAuthority;
 use super::builder::ServerBuilder;
 use super::password::User;
 use super::routes::{CALLS_MAX, Routes};
@@ -72,7 +73,7 @@ impl Server {
         let Some(node) = Node::attach(cluster).await? else { return Ok(()) };
         let listener = TcpListener::from_std(self.listener)?;
         let user = self.user.map(|(name, password)| User::new(cluster.cluster_id(), name, &password));
-        let routes = Arc::new(Routes::new(Arc::clone(&node), user));
+        let routes = Arc::new(Routes::new(Arc::clone(&node), url.clone(), user));
         tracing::info!(node = cluster.node_name(), "serving etcd on {}, advertised as {url}", self.address);
 
         let (mut upkeep, mut connections, mut is_full) = (JoinSet::new(), JoinSet::new(), false);
@@ -160,7 +161,8 @@ async fn converse(routes: Arc<Routes>, mut socket: Socket, client: SocketAddr) {
         is_known.fetch_or(access.is_ok(), Ordering::Relaxed);
         Arc::clone(&routes).answer(request, client.ip().to_canonical(), access).map(Ok::<_, Infallible>)
     });
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket.clone()), service));
+    let stream = tokio::io::join(AnyAuthority::new(socket.clone()), socket.clone());
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
         () = socket.drive(connection.as_mut()) => return,
         () = routes.node.cluster().stopping() => {}

@@ -5,17 +5,20 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, Method, Request, StatusCode, Uri};
 use hyper::body::Incoming;
 use serde_json::json;
+use slimcluster::metrics::Metrics;
 use tokio::sync::Semaphore;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::call::{Answer, Call, Encoding, Response};
+use super::deadline::Deadline;
+use super::metrics::{self, Calls};
 use super::password::User;
-use super::{gateway, grpc};
+use super::{gateway, grpc, health};
 use crate::proto::{AuthStatusResponse, AuthenticateResponse, Empty, Refusal};
 use crate::service::{Node, Result, VERSION};
 
@@ -24,14 +27,36 @@ pub const CALLS_MAX: usize = 65_536;
 
 pub struct Routes {
     pub node: Arc<Node>,
+    url: String,
     user: Option<User>,
     calls: Arc<Semaphore>,
+    counts: Calls,
     warned_at: Mutex<Option<Instant>>,
 }
 
+/// A call that has not begun yet.
+type Work<'a> = BoxFuture<'a, Result<Answer>>;
+
+/// A `match` that also returns the path in gRPC, under which both encodings count.
+macro_rules! routes {
+    ($path:expr; $($grpc:literal $(| $json:literal)? => $work:expr,)*) => {
+        match $path {
+            $($grpc $(| $json)? => Some(($grpc, $work)),)*
+            _ => None,
+        }
+    };
+}
+
 impl Routes {
-    pub fn new(node: Arc<Node>, user: Option<User>) -> Self {
-        Routes { node, user, calls: Arc::new(Semaphore::new(CALLS_MAX)), warned_at: Mutex::default() }
+    pub fn new(node: Arc<Node>, url: String, user: Option<User>) -> Self {
+        Routes {
+            node,
+            url,
+            user,
+            calls: Arc::new(Semaphore::new(CALLS_MAX)),
+            counts: Calls::default(),
+            warned_at: Mutex::default(),
+        }
     }
 
     pub fn check_access(&self, headers: &HeaderMap) -> Result<()> {
@@ -47,12 +72,11 @@ impl Routes {
 
     /// Clients of gRPC report a wrong certificate only as a timeout, so the log must tell the reason.
     pub fn warn_of_handshake(&self, client: SocketAddr, error: &io::Error) {
+        let Some(error) = error.get_ref().and_then(|error| error.downcast_ref()) else { return };
         let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if error.kind() == io::ErrorKind::InvalidData && warned_at.is_none_or(|at| at.elapsed() > WARN_EVERY) {
+        if warned_at.is_none_or(|at| at.elapsed() > WARN_EVERY) {
             *warned_at = Some(Instant::now());
-            tracing::warn!(
-                "TLS with the etcd client {client} has failed: {error}; it needs https and valid certificates"
-            );
+            tracing::warn!("TLS with the etcd client {client} has failed: {}", crate::tls::explain(error));
         }
     }
 
@@ -62,23 +86,48 @@ impl Routes {
         {
             Some(_) if request.method() != Method::POST => return gateway::plain(StatusCode::METHOD_NOT_ALLOWED),
             Some(path) => (Encoding::Json, path),
-            None if grpc::is_grpc(request.headers()) => (Encoding::Grpc, uri.path()),
+            None if grpc::is_grpc(request.headers()) => match grpc::compression(request.headers()) {
+                Ok(compression) => (Encoding::Grpc(compression), uri.path()),
+                Err(status) => return grpc::respond(Err(status)),
+            },
             None => return self.page(&uri).boxed().await,
         };
-        let answer = match Arc::clone(&self.calls).try_acquire_owned() {
-            Ok(permit) => self.dispatch(path, client, Call::new(&self.node, encoding, request, access, permit)).await,
-            Err(_) => Err(Refusal::TooManyRequests.into()),
+        let deadline = Deadline::of(request.headers());
+        let answer = match (self.dispatch(path, client, Call::new(&self.node, encoding, request, access)), deadline) {
+            (Some((name, work)), Ok(deadline)) => self.run(name, work, deadline).await,
+            (Some(_), Err(status)) => Err(status),
+            (None, _) => Err(refusal(path)),
         };
         match encoding {
-            Encoding::Grpc => grpc::respond(answer),
+            Encoding::Grpc(_) => grpc::respond(answer),
             Encoding::Json => gateway::respond(answer).await,
         }
     }
 
+    /// A stream keeps its place among the calls, its deadline and its tally until it ends.
+    async fn run(&self, name: &'static str, work: Work<'_>, deadline: Deadline) -> Result<Answer> {
+        let (tally, permit) = (self.counts.begin(name), Arc::clone(&self.calls).try_acquire_owned());
+        let answer = if permit.is_ok() { deadline.limit(work).await } else { Err(Refusal::TooManyRequests.into()) };
+        let Ok(Answer::Many(chunks)) = answer else {
+            tally.end(code_of(&answer));
+            return answer;
+        };
+        let chunks = stream::try_unfold((chunks, tally, permit), move |(mut chunks, tally, permit)| async move {
+            match deadline.limit(chunks.try_next()).await {
+                Ok(Some(chunk)) => Ok(Some((chunk, (chunks, tally, permit)))),
+                end => {
+                    tally.end(code_of(&end));
+                    end.map(|_| None)
+                }
+            }
+        });
+        Ok(Answer::Many(Box::pin(chunks)))
+    }
+
     #[rustfmt::skip]
-    fn dispatch<'a>(&'a self, path: &str, client: IpAddr, call: Call<'a>) -> BoxFuture<'a, Result<Answer>> {
+    fn dispatch<'a>(&'a self, path: &str, client: IpAddr, call: Call<'a>) -> Option<(&'static str, Work<'a>)> {
         let node = &self.node;
-        match path.strip_prefix("kv/").filter(|rest| rest.starts_with("lease/")).unwrap_or(path) {
+        routes! { path.strip_prefix("kv/").filter(|rest| rest.starts_with("lease/")).unwrap_or(path);
             "/etcdserverpb.KV/Range"               | "kv/range"               => call.unary(|it| node.range(it)),
             "/etcdserverpb.KV/Put"                 | "kv/put"                 => call.unary(|it| node.put(it)),
             "/etcdserverpb.KV/DeleteRange"         | "kv/deleterange"         => call.unary(|it| node.delete_range(it)),
@@ -97,15 +146,17 @@ impl Routes {
             "/v3electionpb.Election/Leader"        | "election/leader"        => call.unary(|it| node.leader(it)),
             "/v3electionpb.Election/Observe"       | "election/observe"       => call.stream(Node::observe),
             "/v3electionpb.Election/Resign"        | "election/resign"        => call.unary(|it| node.resign(it)),
-            "/etcdserverpb.Maintenance/Status"     | "maintenance/status"     => call.public(|it| node.status(it)),
             "/etcdserverpb.Maintenance/Alarm"      | "maintenance/alarm"      => call.unary(|it| node.alarm(it)),
             "/etcdserverpb.Maintenance/Defragment" | "maintenance/defragment" => call.long(|it| node.defragment(it)),
             "/etcdserverpb.Maintenance/MoveLeader" | "maintenance/transfer-leadership" => {
                 call.unary(|it| node.move_leader(it))
-            }
+            },
+            "/etcdserverpb.Maintenance/Status" | "maintenance/status" => {
+                call.public(move |Empty {}| async move { Ok(node.status()) })
+            },
             "/etcdserverpb.Cluster/MemberList" | "cluster/member/list" => {
-                call.public(move |Empty {}| async move { Ok(node.members(client)) })
-            }
+                call.public(move |Empty {}| async move { Ok(node.members(&self.url, client)) })
+            },
             "/etcdserverpb.Auth/Authenticate" | "auth/authenticate" => call.public(move |login| async move {
                 let token = self.user.as_ref().ok_or(Refusal::NoAuthentication)?.log_in(&login, client).await?;
                 Ok(AuthenticateResponse { header: node.local_header(), token })
@@ -114,28 +165,25 @@ impl Routes {
                 Ok(AuthStatusResponse { header: node.local_header(), enabled: self.user.is_some() })
             }),
             "/slimcluster.Etcd/Import" => call.unary(|it| node.import(it)),
-            _ => std::future::ready(Err(refusal(path))).boxed(),
+            "/grpc.health.v1.Health/Check" => call.public(health::check),
+            "/grpc.health.v1.Health/Watch" => call.public_stream(health::watch),
         }
     }
 
     async fn page(&self, uri: &Uri) -> Response {
-        let has = |parameter| uri.query().is_some_and(|query| query.split('&').any(|it| it == parameter));
-        let health = match uri.path() {
-            "/version" => {
-                return gateway::json(StatusCode::OK, &json!({"etcdserver": VERSION, "etcdcluster": VERSION}));
+        match uri.path() {
+            "/version" => gateway::json(StatusCode::OK, &json!({"etcdserver": VERSION, "etcdcluster": VERSION})),
+            "/metrics" => {
+                let page = gateway::text(StatusCode::OK, metrics::text(&self.node, &self.counts));
+                gateway::labelled(page, StatusCode::OK, Metrics::CONTENT_TYPE)
             }
-            "/health" => self.node.check_health(!has("serializable=true"), !has("exclude=NOSPACE")),
-            "/readyz" => self.node.check_health(true, false),
-            "/livez" => self.node.check_health(false, false),
-            _ => return gateway::plain(StatusCode::NOT_FOUND),
-        };
-        match health.await {
-            Ok(()) => gateway::json(StatusCode::OK, &json!({"health": "true", "reason": ""})),
-            Err(why) => {
-                gateway::json(StatusCode::SERVICE_UNAVAILABLE, &json!({"health": "false", "reason": why.message()}))
-            }
+            _ => health::page(&self.node, uri).await.unwrap_or_else(|| gateway::plain(StatusCode::NOT_FOUND)),
         }
     }
+}
+
+fn code_of<T>(result: &Result<T>) -> Code {
+    result.as_ref().map_or_else(Status::code, |_| Code::Ok)
 }
 
 fn refusal(path: &str) -> Status {

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
-/// hyper owns one clone, and [`Socket::drive`] flushes through another. Both belong to one task.
+/// hyper owns two clones, and [`Socket::drive`] flushes through another. All belong to one task.
 #[derive(Clone)]
 pub struct Socket {
     stream: Arc<Mutex<Buffered>>,

@@ -7,12 +7,8 @@ use std::time::SystemTime;
 
 use slimcluster::StartError;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
-use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
-use super::builder::refused;
-use crate::pem;
+use crate::tls::server_config;
 
 pub struct Tls {
     files: TlsFiles,
@@ -60,24 +56,6 @@ impl TlsFiles {
     }
 
     fn load(&self) -> Result<TlsAcceptor, StartError> {
-        #[allow(deprecated, reason = "ring has no post-quantum key exchange, but a program may install a provider")]
-        let provider = CryptoProvider::get_default().cloned().unwrap_or_else(|| ring::default_provider().into());
-        let verifier = match &self.client_ca {
-            None => WebPkiClientVerifier::no_client_auth(),
-            Some(file) => {
-                let (mut roots, wrong) = (RootCertStore::empty(), |why| refused("the client CA", file.display(), why));
-                roots.add_parsable_certificates(pem::certificates(file).map_err(wrong)?);
-                let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
-                verifier.build().map_err(|error| wrong(format!("{error}; give the certificate of an authority")))?
-            }
-        };
-        let wrong = |why| refused("the certificate", self.certificate.display(), why);
-        let chain = pem::certificates(&self.certificate).map_err(wrong)?;
-        let key = pem::key(&self.key).map_err(|why| refused("the private key", self.key.display(), why))?;
-        let mut config = (ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions())
-            .and_then(|builder| builder.with_client_cert_verifier(verifier).with_single_cert(chain, key))
-            .map_err(|error| wrong(format!("{error}; give a certificate of X.509 version 3, and its own key")))?;
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(Arc::new(config).into())
+        Ok(Arc::new(server_config(&self.certificate, &self.key, self.client_ca.as_deref())?).into())
     }
 }

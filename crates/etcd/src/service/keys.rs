@@ -48,6 +48,7 @@ impl Node {
     }
 
     pub async fn import(&self, step: ImportRequest) -> Result<ImportResponse> {
+        self.check_memory()?;
         match self.submit_payload(Command::Import, step.encode_to_vec()).await? {
             (revision, Reply::Id(id)) => Ok(ImportResponse { header: self.header(revision), id }),
             (_, other) => Err(unexpected(&other)),
@@ -79,6 +80,9 @@ impl Node {
     async fn write(&self, bytes: usize, txn: TxnRequest) -> Result<TxnResponse> {
         if bytes > REQUEST_BYTES_MAX {
             return Err(Refusal::TooLarge.into());
+        }
+        if txn.has(|operation| matches!(operation, Operation::Put(_))) {
+            self.check_memory()?;
         }
         // The box keeps the futures of reads small.
         match Box::pin(self.submit_payload(Command::Txn, txn.encode_to_vec())).await? {

@@ -10,6 +10,7 @@ use crate::store::{Command, Reply};
 
 impl Node {
     pub async fn grant(&self, LeaseGrantRequest { ttl, id }: LeaseGrantRequest) -> Result<LeaseResponse> {
+        self.check_memory()?;
         self.lease_after(Command::Grant { id, ttl }).await
     }
 

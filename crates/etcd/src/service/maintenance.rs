@@ -1,6 +1,6 @@
-//! The calls about the cluster: status, members, health and alarms.
+//! The calls about the cluster: status, health and alarms.
 
-use std::net::IpAddr;
+use std::collections::BTreeSet;
 
 use slimcluster::{Role, TransferError};
 use tonic::Status;
@@ -8,28 +8,25 @@ use tonic::Status;
 use super::node::{Node, Result};
 use super::upkeep::short_id;
 use crate::proto::{
-    Alarm, AlarmAction, AlarmKind, AlarmRequest, AlarmResponse, Done, Empty, Member, MemberListResponse,
-    MoveLeaderRequest, Refusal, StatusResponse,
+    Alarm, AlarmAction, AlarmKind, AlarmRequest, AlarmResponse, Done, Empty, MoveLeaderRequest, Refusal, StatusResponse,
 };
-use crate::store::Command;
+use crate::store::{Command, Store};
 
 /// Clients choose their features by this version. Kubernetes asks for progress only from 3.5.13 on.
 pub const VERSION: &str = "3.6.0";
-/// A member announces its URL for clients in this tag.
-pub const URL_TAG: &str = "slimcluster.etcd";
 
 impl Node {
     /// This call also answers without a majority.
-    pub async fn status(&self, _: Empty) -> Result<StatusResponse> {
+    pub fn status(&self) -> StatusResponse {
         let (status, store) = (self.cluster().status(), self.local().unwrap_or_default());
         let no_leader = status.leader.is_none().then(|| Status::from(Refusal::NoLeader).message().to_owned());
-        let alarms = store.space.alarms().into_iter().map(|member| match member {
+        let alarms = self.alarms(&store).into_iter().map(|member| match member {
             0 => "alarm:NOSPACE ".to_owned(),
             _ => format!("memberID:{member} alarm:NOSPACE "),
         });
         // Clients divide by the size.
         let bytes = store.bytes().max(1) as i64;
-        Ok(StatusResponse {
+        StatusResponse {
             header: self.local_header(),
             version: VERSION.to_owned(),
             db_size: bytes,
@@ -42,25 +39,7 @@ impl Node {
             is_learner: status.role == Role::Learner,
             db_size_quota: store.space.bytes_max as i64,
             downgrade_info: Some(Empty {}),
-        })
-    }
-
-    /// Lists the nodes that serve etcd at a URL that `client` can reach, because clients dial all of them.
-    pub fn members(&self, client: IpAddr) -> MemberListResponse {
-        let (status, own) = (self.cluster().status(), self.cluster().self_node().address.ip());
-        let has_store = |id| status.machines.iter().flat_map(|machine| &machine.nodes).any(|node| node.id == id);
-        let members = self.cluster().members().into_iter().filter_map(|member| {
-            let (url, host) = (member.tags.get(URL_TAG)?, member.address.ip());
-            let is_reached = !is_loopback(url) || client.is_loopback() && (host == own || host.is_loopback());
-            (is_reached && (member.is_self || has_store(member.id))).then(|| Member {
-                id: short_id(member.id.0),
-                peer_urls: vec![format!("slimcluster://{}", member.address)],
-                client_urls: vec![url.clone()],
-                is_learner: status.learners.contains(&member.name),
-                name: member.name.clone(),
-            })
-        });
-        MemberListResponse { header: self.header(0), members: members.collect() }
+        }
     }
 
     pub async fn move_leader(&self, request: MoveLeaderRequest) -> Result<Done> {
@@ -79,7 +58,7 @@ impl Node {
     }
 
     pub async fn alarm(&self, request: AlarmRequest) -> Result<AlarmResponse> {
-        let (mut members, member) = (self.latest().await?.space.alarms(), request.member_id);
+        let (mut members, member) = (self.alarms(&self.latest().await?), request.member_id);
         match (AlarmAction::of(request.action), AlarmKind::of(request.alarm)) {
             (Some(AlarmAction::Get), Some(AlarmKind::Any | AlarmKind::NoSpace)) => {}
             (Some(AlarmAction::Activate), Some(AlarmKind::NoSpace)) => {
@@ -99,19 +78,23 @@ impl Node {
         Ok(AlarmResponse { header: self.local_header(), alarms: alarms.collect() })
     }
 
-    pub async fn check_health(&self, needs_majority: bool, needs_space: bool) -> Result<()> {
-        if needs_majority {
-            self.cluster().why_not_ready().map_or(Ok(()), |reason| Err(Status::unavailable(reason)))?;
-            self.wait_until_open().await?;
-            self.latest().await?;
-        }
-        let has_alarm = self.local().is_ok_and(|store| !store.space.alarms().is_empty());
-        if needs_space && has_alarm { Err(Status::unavailable("ALARM NOSPACE")) } else { Ok(()) }
+    pub async fn check_latest_read(&self) -> Result<()> {
+        self.cluster().why_not_ready().map_or(Ok(()), |reason| Err(Status::unavailable(reason)))?;
+        self.wait_until_open().await?;
+        self.latest().await.map(drop)
     }
-}
 
-fn is_loopback(url: &str) -> bool {
-    let url = url.parse::<http::Uri>().unwrap_or_default();
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
+    pub fn check_local_read(&self) -> Result<()> {
+        self.opened.borrow().clone()?;
+        self.local().map(drop)
+    }
+
+    pub fn has_alarm(&self) -> bool {
+        !self.alarms(&self.local().unwrap_or_default()).is_empty()
+    }
+
+    /// A lack of memory looks like a full store.
+    fn alarms(&self, store: &Store) -> BTreeSet<u64> {
+        store.space.alarms().into_iter().chain(self.check_memory().is_err().then_some(0)).collect()
+    }
 }

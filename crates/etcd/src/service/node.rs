@@ -1,6 +1,7 @@
 //! The store on one node: its reads and commands, with the errors of etcd.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -33,6 +34,10 @@ pub struct Node {
     pub(super) opened: watch::Sender<Result<()>>,
     pub(super) large_reads: Arc<Semaphore>,
     large_write: Semaphore,
+    /// The number of terms in which this node has seen a leader.
+    pub leader_changes: AtomicU64,
+    /// The number of commands that were not committed, or whose outcome is unknown.
+    pub failed_commands: AtomicU64,
 }
 
 impl Node {
@@ -46,6 +51,8 @@ impl Node {
             opened: watch::Sender::new(Err(Refusal::NoLeader.into())),
             large_reads: Arc::new(Semaphore::new(LARGE_READS_MAX)),
             large_write: Semaphore::new(1),
+            leader_changes: AtomicU64::new(0),
+            failed_commands: AtomicU64::new(0),
         }
     }
 
@@ -96,9 +103,17 @@ impl Node {
         self.store.read_local(Store::clone).map_err(read_error)
     }
 
+    /// Each call that may grow the store asks this first. `apply` cannot, because all nodes must decide alike.
+    pub(super) fn check_memory(&self) -> Result<()> {
+        self.cluster().check_memory().map_err(|_| Refusal::NoSpace.into())
+    }
+
     /// Returns the revision after the command, and its reply.
     pub(super) async fn submit(&self, command: Command) -> Result<(i64, Reply)> {
-        Ok(self.store.submit_within(PATIENCE, command).await.map_err(submit_error)??)
+        let mut failure = Failure(Some(&self.failed_commands));
+        let reply = self.store.submit_within(PATIENCE, command).await.map_err(submit_error)?;
+        failure.0.take();
+        Ok(reply?)
     }
 
     pub(super) async fn carry_out(&self, command: Command) -> Result<Done> {
@@ -116,6 +131,17 @@ impl Node {
             };
         }
         self.submit(command(Payload(head, bytes))).await
+    }
+}
+
+/// Counts a command when it is dropped, because most clients give up before the node does.
+struct Failure<'a>(Option<&'a AtomicU64>);
+
+impl Drop for Failure<'_> {
+    fn drop(&mut self) {
+        if let Some(count) = self.0 {
+            count.fetch_add(1, Ordering::Relaxed);
+        }
     }
 }
 

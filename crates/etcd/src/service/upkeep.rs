@@ -1,6 +1,7 @@
 //! Attaches and opens the store, and keeps the node's view of the cluster current.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use slimcluster::{Cluster, MessagePack, ReplicateError, Status};
@@ -57,10 +58,13 @@ impl Node {
     }
 
     async fn follow_status(&self) {
-        let (mut statuses, mut leaderless_at) = (self.cluster().watch_status(), None);
+        let (mut statuses, mut leaderless_at, mut led_term) = (self.cluster().watch_status(), None, None);
         loop {
             let status = statuses.current();
             self.header.send_replace(header_of(self.cluster()));
+            if status.leader.as_ref().is_some_and(|leader| led_term.replace(leader.term) != Some(leader.term)) {
+                self.leader_changes.fetch_add(1, Ordering::Relaxed);
+            }
             let is_led = status.leader.is_some() && status.waiting().is_none();
             leaderless_at = leaderless_at.or(Some(Instant::now() + ELECTION_MAX)).filter(|_| !is_led);
             let has_leader = leaderless_at.is_none_or(|at| Instant::now() < at);

@@ -1,8 +1,10 @@
 //! Large requests, slow clients, wrong input and a full store.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use prost::Message as _;
+use slimcluster::testing::TestCluster;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -105,6 +107,36 @@ async fn a_full_store_takes_deletes_and_compacts_by_itself_after_ten_minutes() {
     until(async || port.client.call::<AlarmResponse>(ALARM, Empty {}).await.unwrap().alarms.is_empty()).await;
     assert_eq!(port.send(RANGE, RangeRequest { revision, ..everything() }).await, refused(Refusal::Compacted));
     port.send(PUT, put("b", "")).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_memory_the_store_cannot_grow_but_can_shrink() {
+    static LIMIT: AtomicU64 = AtomicU64::new(1 << 40);
+    let setup = |cluster| async move { Ok(Port::at(serve(&cluster, |builder| builder)).await) };
+    let test = TestCluster::start_with(1, |_, node| node.memory_limit(LIMIT.load(Ordering::Relaxed)), setup);
+    let mut test = test.await.unwrap();
+    test[0].send(GRANT, LeaseGrantRequest { id: 1, ttl: 900 }).await.unwrap();
+    test[0].send(PUT, put("a", "")).await.unwrap();
+    LIMIT.store(1 << 20, Ordering::Relaxed);
+    test.restart(0).await.unwrap();
+    until(async || test.node(0).check_memory().is_err()).await;
+
+    let port = &test[0];
+    for answer in [
+        port.send(PUT, put("b", "")).await,
+        port.send(TXN, all_of([nested(all_of([RequestOp::put(put("b", ""))]))])).await,
+        port.send(GRANT, LeaseGrantRequest { id: 2, ttl: 900 }).await,
+        port.send("/v3lockpb.Lock/Lock", LockRequest { name: "b".into(), lease: 1 }).await,
+        port.send("/slimcluster.Etcd/Import", ImportRequest::default()).await,
+    ] {
+        assert_eq!(answer, refused(Refusal::NoSpace));
+    }
+    assert_eq!(port.client.call::<AlarmResponse>(ALARM, Empty {}).await.unwrap().alarms.len(), 1);
+    assert_eq!([port.get("/health").await.0, port.get("/readyz").await.0], [503, 200]);
+    port.send(KEEP_ALIVE, LeaseId { id: 1 }).await.unwrap();
+    let revision = port.send(DELETE, delete_all()).await.unwrap();
+    port.send(COMPACT, CompactionRequest { revision, physical: false }).await.unwrap();
+    port.send(REVOKE, LeaseId { id: 1 }).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,12 +5,15 @@
 
 mod access;
 mod audience;
+mod certificates;
 mod differential;
 mod failures;
 mod format;
 mod limits;
 mod locks;
+mod monitoring;
 mod moving;
 mod random;
 mod servers;
 mod simulated;
+mod wire;

@@ -76,9 +76,14 @@ pub struct Etcd {
 impl Etcd {
     /// Returns `None` if etcd is not installed, unless `ETCD_REQUIRED` is set.
     pub async fn start() -> Option<(Etcd, Port)> {
+        let (etcd, address) = Etcd::start_with("http", &[]).await?;
+        Some((etcd, Port::at(address).await))
+    }
+
+    pub async fn start_with(scheme: &str, options: &[String]) -> Option<(Etcd, SocketAddr)> {
         let (data, address) = (tempfile::tempdir().unwrap(), free_address());
-        let (url, mut command) = (format!("http://{address}"), Command::new("etcd"));
-        command.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);
+        let (url, mut command) = (format!("{scheme}://{address}"), Command::new("etcd"));
+        command.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]).args(options);
         command.args(["--listen-peer-urls", "http://127.0.0.1:0"]).current_dir(&data).stderr(Stdio::null());
         let Ok(process) = command.spawn() else {
             assert!(std::env::var_os("ETCD_REQUIRED").is_none(), "there is no etcd");
@@ -87,7 +92,7 @@ impl Etcd {
         };
         let etcd = Etcd { process, _data: data };
         until(async || TcpStream::connect(address).await.is_ok()).await;
-        Some((etcd, Port::at(address).await))
+        Some((etcd, address))
     }
 }
 
@@ -159,12 +164,21 @@ impl Port {
     }
 
     pub async fn exchange(&self, head: http::request::Builder, body: &str) -> (u16, Value) {
+        let (status, text) = self.exchange_text(head, body).await;
+        (status, text.parse().unwrap())
+    }
+
+    pub async fn get(&self, path: &str) -> (u16, String) {
+        self.exchange_text(http::Request::get(path), "").await
+    }
+
+    async fn exchange_text(&self, head: http::request::Builder, body: &str) -> (u16, String) {
         let stream = TokioIo::new(TcpStream::connect(self.address).await.unwrap());
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
         tokio::spawn(connection);
         let request = head.header("host", "localhost").body(Full::<Bytes>::from(body.to_owned()));
         let (head, body) = soon(sender.send_request(request.unwrap())).await.unwrap().into_parts();
-        (head.status.as_u16(), serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap())
+        (head.status.as_u16(), String::from_utf8(body.collect().await.unwrap().to_bytes().into()).unwrap())
     }
 }
 

@@ -2,22 +2,31 @@
 
 use std::path::Path;
 
-use slimcluster::settings;
+use slimcluster::{StartError, settings};
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// The text without a byte order mark and without spaces around its lines.
-pub fn text(file: &Path) -> Result<String, String> {
+fn text(file: &Path) -> Result<String, String> {
     let text = settings::text_in(file).map_err(|error| format!("{error}; give a file that this process may read"))?;
     Ok(text.split(['\r', '\n']).flat_map(|line| [settings::clean(line), "\n"]).collect())
 }
 
+/// Returns at least one.
 pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let all = CertificateDer::pem_slice_iter(text(file)?.as_bytes()).collect::<Result<Vec<_>, _>>();
     all.ok().filter(|all| !all.is_empty()).ok_or_else(|| "give a file with certificates in the format PEM".to_owned())
 }
 
 pub fn key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
-    let key = PrivateKeyDer::from_pem_slice(text(file)?.as_bytes());
+    let text = text(file)?;
+    if text.contains("Proc-Type: 4,ENCRYPTED") {
+        return Err("it has a passphrase; remove that with `openssl pkey`".to_owned());
+    }
+    let key = PrivateKeyDer::from_pem_slice(text.as_bytes());
     key.map_err(|_| "give a file with a private key in the format PEM, without a passphrase".to_owned())
+}
+
+pub fn wrong_file(option: &'static str, file: &Path) -> impl Fn(String) -> StartError + Copy {
+    move |problem| StartError::Option { option, value: file.display().to_string(), problem }
 }

@@ -1,0 +1,203 @@
+//! Replaces the `:authority` of each request before h2 reads it.
+//!
+//! Clients of Go send a whole URL or `#initially=[...]` there (etcd-io/etcd#13192), and h2 resets such a call. The
+//! server never reads the field, so each literal value becomes one letter.
+//!
+//! This needs no state of HPACK (RFC 7541). Its table counts from the newest entry, and no entry grows. So the table of
+//! h2 has all entries of the client's table at the same positions. Headers do not count for flow control. All input
+//! that this file does not understand stays as it is, and h2 judges it.
+
+use std::io;
+use std::ops::Range;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Buf as _;
+use tokio::io::{AsyncRead, ReadBuf};
+
+pub struct AnyAuthority<R> {
+    reader: R,
+    protocol: Protocol,
+    /// Input that hyper has not got yet: at most one frame of headers and one read.
+    held: Vec<u8>,
+    /// The number of next bytes that need no further look. They may reach beyond `held`.
+    checked: usize,
+}
+
+#[derive(PartialEq)]
+enum Protocol {
+    Unknown,
+    Http1,
+    Http2,
+}
+
+impl<R> AnyAuthority<R> {
+    pub fn new(reader: R) -> Self {
+        AnyAuthority { reader, protocol: Protocol::Unknown, held: Vec::new(), checked: 0 }
+    }
+
+    fn check(&mut self) {
+        if self.protocol == Protocol::Unknown {
+            if self.held.starts_with(PREFACE) {
+                (self.protocol, self.checked) = (Protocol::Http2, PREFACE.len());
+            } else if !PREFACE.starts_with(&self.held) {
+                (self.protocol, self.checked) = (Protocol::Http1, self.held.len());
+            }
+        }
+        while self.protocol == Protocol::Http2 && self.check_frame().is_some() {}
+    }
+
+    /// Returns `None` if it needs more input.
+    fn check_frame(&mut self) -> Option<()> {
+        let begin = self.checked + HEAD_BYTES;
+        let mut head = self.held.get(self.checked..begin)?;
+        let (mut length, kind, flags) = (head.get_uint(3) as usize, head.get_u8(), head.get_u8());
+        if kind == HEADERS
+            && length <= FRAME_BYTES_MAX
+            && let Some(value) = find_authority(flags, self.held.get(begin..begin + length)?)
+        {
+            length -= value.len() - REPLACEMENT.len();
+            self.held.splice(begin + value.start..begin + value.end, REPLACEMENT);
+            self.held[self.checked..][..3].copy_from_slice(&(length as u32).to_be_bytes()[1..]);
+        }
+        self.checked = begin + length;
+        Some(())
+    }
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for AnyAuthority<R> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let (this, before) = (self.get_mut(), buffer.filled().len());
+        while this.checked == 0 || this.held.is_empty() {
+            ready!(Pin::new(&mut this.reader).poll_read(cx, buffer))?;
+            let new = &buffer.filled()[before..];
+            // The end of the input, the middle of a frame and HTTP/1.1 need no copy.
+            if new.len() <= this.checked || this.protocol == Protocol::Http1 {
+                this.checked = this.checked.saturating_sub(new.len());
+                return Poll::Ready(Ok(()));
+            }
+            this.held.extend_from_slice(new);
+            buffer.set_filled(before);
+            this.check();
+        }
+        let count = this.checked.min(this.held.len()).min(buffer.remaining());
+        buffer.put_slice(&this.held[..count]);
+        // An idle connection keeps no buffer.
+        (this.held, this.checked) = (this.held.split_off(count), this.checked - count);
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// The place of the value with its length, unless it is empty. Pseudo-headers come first, so later frames have none.
+fn find_authority(flags: u8, mut rest: &[u8]) -> Option<Range<usize>> {
+    let mut end = rest.len();
+    if flags & PADDED != 0 {
+        end = end.checked_sub(usize::from(*rest.first()?))?;
+        rest = rest.get(1..end)?;
+    }
+    if flags & PRIORITY != 0 {
+        rest = rest.get(5..)?;
+    }
+    loop {
+        // The four forms of section 6: an entry, a literal for the table, a new size of the table, any other literal.
+        let (mask, is_literal) = match rest.first()? {
+            0x80.. => (0x7f, false),
+            0x40.. => (0x3f, true),
+            0x20.. => (0x1f, false),
+            _ => (0x0f, true),
+        };
+        let index = integer(&mut rest, mask)?;
+        if is_literal {
+            let is_authority = if index == 0 { NAMES.contains(&string(&mut rest)?) } else { index == 1 };
+            let (begin, (_, value)) = (end - rest.len(), string(&mut rest)?);
+            if is_authority && !value.is_empty() {
+                return Some(begin..end - rest.len());
+            }
+        }
+    }
+}
+
+/// Section 5.1. Four further bytes are enough for any length within a frame.
+fn integer(rest: &mut &[u8], mask: u8) -> Option<usize> {
+    let mut number = usize::from(rest.split_off_first()? & mask);
+    if number < usize::from(mask) {
+        return Some(number);
+    }
+    for shift in [0, 7, 14, 21] {
+        let byte = *rest.split_off_first()?;
+        number += usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+/// Section 5.2. Returns whether the bytes are in Huffman code, and the bytes.
+fn string<'a>(rest: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
+    let (is_coded, length) = (*rest.first()? >= 0x80, integer(rest, 0x7f)?);
+    Some((is_coded, rest.split_off(..length)?))
+}
+
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+const HEAD_BYTES: usize = 9;
+/// h2 refuses larger frames.
+const FRAME_BYTES_MAX: usize = 16 << 10;
+const HEADERS: u8 = 1;
+const PADDED: u8 = 0x08;
+const PRIORITY: u8 = 0x20;
+const NAMES: [(bool, &[u8]); 2] = [(false, b":authority"), (true, b"\xb8\x3b\x53\x39\xec\x32\x7d\x7f")];
+const REPLACEMENT: [u8; 2] = [1, b'x'];
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use slimcluster_sim::Random;
+    use tokio::io::AsyncReadExt as _;
+
+    use super::*;
+
+    fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
+        [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags, 0, 0, 0, 1], payload].concat()
+    }
+
+    fn read(input: &[u8], step: usize) -> Vec<u8> {
+        let (mut reader, mut part, mut all) = (AnyAuthority::new(input), vec![0; step], Vec::new());
+        while let count @ 1.. = reader.read(&mut part).now_or_never().unwrap().unwrap() {
+            all.extend(&part[..count]);
+            assert!(reader.held.len() <= HEAD_BYTES + FRAME_BYTES_MAX + step);
+        }
+        all
+    }
+
+    #[test]
+    fn only_the_authority_changes_however_the_input_is_cut() {
+        let connection = |preface: &[u8], value: &[u8]| {
+            let frames = [
+                frame(HEADERS, 0, &[b"\x3f\xe1\x1f\x83\x44\x02/a\x41", value, b"\xbe"].concat()),
+                frame(0, 0, &frame(HEADERS, 0, b"\x41\x04data")),
+                frame(HEADERS, PADDED | PRIORITY, &[b"\x02\x01\x01\x01\x01\x01\x11", value, b"\0\0"].concat()),
+                frame(HEADERS, PADDED, b"\x03\x41\x03pad"),
+                frame(HEADERS, 0, b"\x41\x00\x41\x09cut"),
+                frame(HEADERS, 0, &[0x41; 40_000]),
+            ];
+            [preface, &frames.concat()].concat()
+        };
+        for step in (1..40).chain([1_000, 100_000]) {
+            assert!(read(&connection(PREFACE, b"\x04a://"), step) == connection(PREFACE, &REPLACEMENT), "{step}");
+            assert!(read(&connection(b"POST", b"\x04a://"), step) == connection(b"POST", b"\x04a://"), "{step}");
+        }
+    }
+
+    #[test]
+    fn malformed_headers_keep_the_frames_apart() {
+        let (mut rng, next) = (Random::new(1), frame(0, 0, b"next"));
+        for _ in 0..20_000 {
+            let bytes = [0, 1, 2, 5, 0x0f, 0x3f, 0x41, 0x7f, 0x81, 0xff];
+            let payload: Vec<u8> = (0..rng.below(24)).map(|_| bytes[rng.below(10) as usize]).collect();
+            let output = read(&[PREFACE, &frame(HEADERS, rng.below(256) as u8, &payload), &next].concat(), 64);
+            let frames = &output[PREFACE.len()..];
+            assert_eq!(frames[HEAD_BYTES + usize::from(frames[2])..], next);
+        }
+    }
+}

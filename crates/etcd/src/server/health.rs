@@ -1,0 +1,104 @@
+//! The health checks of etcd 3.6: `/health`, `/livez`, `/readyz`, and the service `grpc.health.v1`.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use http::{StatusCode, Uri};
+use serde_json::json;
+use slimcluster::{ProblemKind, Role};
+use tonic::Status;
+
+use super::call::Response;
+use super::gateway;
+use crate::proto::{HealthRequest, HealthResponse, Serving};
+use crate::service::{Node, Requests, Responses, Result};
+
+#[derive(Clone, Copy)]
+enum Check {
+    Alive,
+    Intact,
+    LocalRead,
+    LatestRead,
+    Voter,
+    Space,
+}
+
+/// Returns `None` for an unknown path.
+pub async fn page(node: &Node, uri: &Uri) -> Option<Response> {
+    let query = uri.query().unwrap_or_default().split('&').map(|it| it.split_once('=').unwrap_or((it, "")));
+    let has = |parameter| query.clone().any(|it| it == parameter);
+    let checks: &[Check] = match uri.path() {
+        "/health" if has(("serializable", "true")) => &[Check::Space],
+        "/health" => &[Check::LatestRead, Check::Space],
+        "/livez" | "/livez/serializable_read" => &[Check::Alive],
+        // Unlike in etcd, a learner answers every call, so it is ready.
+        "/readyz" => &[Check::Intact, Check::LatestRead, Check::LocalRead],
+        "/readyz/data_corruption" => &[Check::Intact],
+        "/readyz/linearizable_read" => &[Check::LatestRead],
+        "/readyz/serializable_read" => &[Check::LocalRead],
+        "/readyz/non_learner" => &[Check::Voter],
+        _ => return None,
+    };
+    let (mut lines, mut failure) = (String::new(), None);
+    for check in checks.iter().filter(|check| !has(("exclude", check.name()))) {
+        let result = check.run(node).await;
+        lines += &match &result {
+            Ok(()) => format!("[+]{} ok\n", check.name()),
+            Err(why) => format!("[-]{} failed: {}\n", check.name(), why.message()),
+        };
+        failure = failure.or(result.err());
+    }
+    let status = if failure.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
+    let is_verbose = query.clone().any(|(name, _)| name == "verbose");
+    Some(match (uri.path(), is_verbose) {
+        // etcd answers the last two with text, but release 164c04a1 has promised these fields.
+        ("/health", _) | ("/livez" | "/readyz", false) => {
+            let reason = failure.as_ref().map_or("", Status::message);
+            gateway::json(status, &json!({"health": failure.is_none().to_string(), "reason": reason}))
+        }
+        _ if failure.is_some() => gateway::text(status, lines),
+        (_, true) => gateway::text(status, lines + "ok\n"),
+        (_, false) => gateway::text(status, "ok\n".to_owned()),
+    })
+}
+
+/// Like etcd, a node also serves without a majority. A probe must not restart it for that.
+pub async fn check(request: HealthRequest) -> Result<HealthResponse> {
+    if request.service.is_empty() { Ok(state_of(&request)) } else { Err(Status::not_found("unknown service")) }
+}
+
+pub fn watch(_: Arc<Node>, requests: Requests<HealthRequest>) -> Responses<HealthResponse> {
+    requests.take(1).map_ok(|request| vec![state_of(&request)]).chain(stream::pending()).boxed()
+}
+
+fn state_of(request: &HealthRequest) -> HealthResponse {
+    HealthResponse { status: if request.service.is_empty() { Serving::Yes } else { Serving::NoSuchService } as i32 }
+}
+
+impl Check {
+    fn name(self) -> &'static str {
+        match self {
+            Check::Alive | Check::LocalRead => "serializable_read",
+            Check::Intact => "data_corruption",
+            Check::LatestRead => "linearizable_read",
+            Check::Voter => "non_learner",
+            Check::Space => "NOSPACE",
+        }
+    }
+
+    async fn run(self, node: &Node) -> Result<()> {
+        let status = node.cluster().status();
+        let problem = match self {
+            Check::Alive => {
+                status.problems.iter().find(|it| it.kind == ProblemKind::NeedsRestart).map(|it| it.to_string())
+            }
+            // etcd reports its alarm CORRUPT here, which the store does not have.
+            Check::Intact => None,
+            Check::LocalRead => return node.check_local_read(),
+            Check::LatestRead => return node.check_latest_read().await,
+            Check::Voter => (status.role == Role::Learner).then(|| "this node is a learner".to_owned()),
+            Check::Space => node.has_alarm().then(|| "ALARM NOSPACE".to_owned()),
+        };
+        problem.map_or(Ok(()), |why| Err(Status::unavailable(why)))
+    }
+}

@@ -1,0 +1,150 @@
+//! Gives rustls our identity and our trust, and explains its errors.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use slimcluster::{BoxError, StartError};
+use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::client::verify_server_name;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring, verify_tls13_signature_with_raw_key};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use tokio_rustls::rustls::{
+    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, InvalidMessage,
+    PeerIncompatible, ServerConfig, SignatureScheme,
+};
+use x509_cert::der::oid::db::rfc5280::ID_CE_SUBJECT_ALT_NAME;
+
+use super::certificate::{Certificate, Purpose, refusal};
+use super::pem::wrong_file;
+use super::trust::Trust;
+use super::{curves, identity};
+
+pub fn server_config(certificate: &Path, key: &Path, client_ca: Option<&Path>) -> Result<ServerConfig, StartError> {
+    let provider = provider();
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
+    let builder = builder.map_err(|error| error.to_string()).map_err(wrong_file("the certificate", certificate))?;
+    let builder = match client_ca {
+        Some(file) => builder.with_client_cert_verifier(trust(&provider, "the client CA", file)?),
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_cert_resolver(identity::load(&provider, certificate, key)?);
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(config)
+}
+
+pub fn client_config(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<ClientConfig, BoxError> {
+    let provider = provider();
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
+    let builder = builder.dangerous().with_custom_certificate_verifier(trust(&provider, "the CA", ca)?);
+    let mut config = match identity {
+        Some((certificate, key)) => builder.with_client_cert_resolver(identity::load(&provider, certificate, key)?),
+        None => builder.with_no_client_auth(),
+    };
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    Ok(config)
+}
+
+/// The cause and the remedy. "It" is the other side.
+pub fn explain(error: &Error) -> String {
+    use AlertDescription::{BadCertificate, CertificateExpired, CertificateUnknown, UnknownCA, UnsupportedCertificate};
+    match error {
+        Error::InvalidCertificate(CertificateError::Other(why)) => why.to_string(),
+        Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
+            "its certificate is from an unknown authority; add that to the CA file, or let it send its whole chain"
+                .into()
+        }
+        Error::NoCertificatesPresented => "it has shown no certificate; give it one of the client CA".into(),
+        Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
+            "it does not speak TLS; use https on both sides".into()
+        }
+        Error::PeerIncompatible(PeerIncompatible::NoSignatureSchemesInCommon) => {
+            "it does not support our kind of key; use a key of P-256 or RSA".into()
+        }
+        Error::AlertReceived(
+            alert @ (BadCertificate | CertificateExpired | CertificateUnknown | UnknownCA | UnsupportedCertificate),
+        ) => {
+            format!("it refuses our certificate ({alert:?}); check its CA file, and our names, dates and purposes")
+        }
+        other => other.to_string(),
+    }
+}
+
+fn provider() -> Arc<CryptoProvider> {
+    #[allow(deprecated, reason = "ring has no post-quantum key exchange, but a program may install a provider")]
+    CryptoProvider::get_default().cloned().unwrap_or_else(|| ring::default_provider().into())
+}
+
+fn trust(provider: &CryptoProvider, option: &'static str, file: &Path) -> Result<Arc<Trust>, StartError> {
+    Trust::load(file, provider.signature_verification_algorithms).map(Arc::new).map_err(wrong_file(option, file))
+}
+
+/// Both sides prove in the same way that they own their key. The functions of rustls refuse certificates of version 1.
+macro_rules! proofs {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            own: &CertificateDer<'_>,
+            proof: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let schemes = self.usual.mapping.iter().chain(curves::ADDED.mapping);
+            let algorithms = schemes.filter(|(scheme, _)| *scheme == proof.scheme).flat_map(|(_, all)| *all);
+            let is_valid = Certificate::parse(own)?.has_signed(algorithms.copied(), message, proof.signature())?;
+            is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            own: &CertificateDer<'_>,
+            proof: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let algorithms = if proof.scheme == P521 { &curves::ADDED } else { &self.usual };
+            verify_tls13_signature_with_raw_key(message, &Certificate::parse(own)?.public_key.into(), proof, algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.usual.supported_schemes().into_iter().filter(|it| *it != P521).chain([P521]).collect()
+        }
+    };
+}
+
+impl ClientCertVerifier for Trust {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.subjects
+    }
+
+    fn verify_client_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        shown: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.check(&Certificate::parse(own)?, shown, Purpose::Client, now).map(|()| ClientCertVerified::assertion())
+    }
+
+    proofs!();
+}
+
+impl ServerCertVerifier for Trust {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        shown: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let parsed = Certificate::parse(own)?;
+        self.check(&parsed, shown, Purpose::Server, now)?;
+        if !parsed.has(ID_CE_SUBJECT_ALT_NAME) {
+            return Err(refusal(format!("{parsed} names no host; give it the subjectAltName {}", name.to_str())));
+        }
+        verify_server_name(&own.try_into()?, name).map(|()| ServerCertVerified::assertion())
+    }
+
+    proofs!();
+}
+
+const P521: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;

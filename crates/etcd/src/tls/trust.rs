@@ -1,0 +1,124 @@
+//! Finds a chain from the certificate of the other side to a trusted one, by the rules of Go.
+//!
+//! webpki then judges the same chain, unless it refuses that kind on principle. It cannot be the only judge, because it
+//! ignores the dates, the purposes and the path length of the trusted certificate.
+
+use std::path::Path;
+
+use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use tokio_rustls::rustls::{CertificateError, DistinguishedName, Error};
+use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
+use x509_cert::der::oid::db::rfc5280::{ID_CE_NAME_CONSTRAINTS, ID_CE_POLICY_CONSTRAINTS};
+
+use super::certificate::{Algorithm, Certificate, Purpose, refusal};
+use super::{curves, pem};
+
+#[derive(Debug)]
+pub struct Trust {
+    trusted: Vec<Certificate>,
+    /// A client chooses its certificate by these names.
+    pub subjects: Vec<DistinguishedName>,
+    /// The algorithms of the provider.
+    pub usual: WebPkiSupportedAlgorithms,
+}
+
+impl Trust {
+    /// Skips malformed certificates, because large bundles have some.
+    pub fn load(file: &Path, usual: WebPkiSupportedAlgorithms) -> Result<Self, String> {
+        let trusted: Vec<_> = pem::certificates(file)?.iter().flat_map(Certificate::parse).collect();
+        if trusted.is_empty() {
+            return Err("its certificates are malformed; give the certificate of an authority".to_owned());
+        }
+        let anchors = trusted.iter().flat_map(|it| anchor_from_trusted_cert(&it.der));
+        Ok(Trust { subjects: anchors.map(|it| DistinguishedName::in_sequence(&it.subject)).collect(), trusted, usual })
+    }
+
+    /// `shown` has the further certificates that the other side has sent, in any order.
+    pub fn check(
+        &self,
+        own: &Certificate,
+        shown: &[CertificateDer<'_>],
+        purpose: Purpose,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        own.check_use(purpose, now)?;
+        own.check_key_size()?;
+        if self.trusted.iter().any(|it| it.der == own.der) {
+            return Ok(());
+        }
+        let shown = shown.iter().map(Certificate::parse).collect::<Result<Vec<_>, _>>()?;
+        let (algorithms, steps) = ([self.usual.all, curves::ADDED.all].concat(), STEPS_MAX);
+        Search { trusted: &self.trusted, shown: &shown, algorithms, purpose, now, steps }.complete(&[own])
+    }
+}
+
+struct Search<'a> {
+    trusted: &'a [Certificate],
+    shown: &'a [Certificate],
+    algorithms: Vec<Algorithm>,
+    purpose: Purpose,
+    now: UnixTime,
+    /// The work that the search may still do.
+    steps: usize,
+}
+
+impl Search<'_> {
+    /// Tries each issuer of the last certificate. During the change of an authority, two have the same name.
+    fn complete(&mut self, chain: &[&Certificate]) -> Result<(), Error> {
+        let (last, mut flaw, mut mismatch) = (chain[chain.len() - 1], None, None);
+        let candidates = self.trusted.iter().map(|it| (it, true)).chain(self.shown.iter().map(|it| (it, false)));
+        for (issuer, is_trusted) in candidates {
+            if !last.names_as_issuer(issuer) || chain.iter().any(|it| it.der == issuer.der) {
+                continue;
+            }
+            let too_many = || refusal(format!("{} has too many possible issuers; give fewer", chain[0]));
+            self.steps =
+                self.steps.checked_sub(if is_trusted { 1 } else { STEPS_OF_A_STRANGER }).ok_or_else(too_many)?;
+            match last.check_signed_by(issuer, &self.algorithms).map(|()| self.extend(chain, issuer, is_trusted)) {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(error)) => flaw = flaw.or(Some(error)),
+                Err(error) => mismatch = Some(error),
+            }
+        }
+        Err(flaw.or(mismatch).unwrap_or(CertificateError::UnknownIssuer.into()))
+    }
+
+    fn extend(&mut self, chain: &[&Certificate], issuer: &Certificate, is_trusted: bool) -> Result<(), Error> {
+        issuer.check_use(self.purpose, self.now)?;
+        issuer.check_authority(is_trusted, chain.len() - 1)?;
+        if is_trusted { self.confirm(chain, issuer) } else { self.complete(&[chain, &[issuer]].concat()) }
+    }
+
+    fn confirm(&self, chain: &[&Certificate], root: &Certificate) -> Result<(), Error> {
+        if let Some(bound) = chain.iter().find(|it| it.has(ID_CE_POLICY_CONSTRAINTS)) {
+            return Err(refusal(format!(
+                "{bound} has policy constraints, which are not supported; put it into the CA file"
+            )));
+        }
+        let (own, between) = (chain[0], &chain[1..]);
+        if own.is_old() || own.is_authority() || chain.iter().any(|it| it.names_any_purpose()) {
+            // Only webpki checks name constraints.
+            let Some(bound) = between.iter().chain([&root]).find(|it| it.has(ID_CE_NAME_CONSTRAINTS)) else {
+                return Ok(());
+            };
+            let remedy = "needs version 3, CA:FALSE and no anyExtendedKeyUsage";
+            return Err(refusal(format!("{bound} has name constraints, so {own} {remedy}")));
+        }
+        let usage = match self.purpose {
+            Purpose::Client => KeyUsage::client_auth(),
+            Purpose::Server => KeyUsage::server_auth(),
+        };
+        let between: Vec<_> = between.iter().map(|it| it.der.clone()).collect();
+        let verdict = EndEntityCert::try_from(&own.der).and_then(|own| {
+            let anchors = [anchor_from_trusted_cert(&root.der)?];
+            own.verify_for_usage(&self.algorithms, &anchors, &between, self.now, usage, None, None).map(drop)
+        });
+        verdict.map_err(|error| refusal(format!("the chain of {own} has the flaw {error}; make it anew")))
+    }
+}
+
+/// Go and webpki check at most this many signatures, too.
+const STEPS_MAX: usize = 100;
+/// Any client can show certificates whose signatures take milliseconds to check, so only eleven of those are tried.
+const STEPS_OF_A_STRANGER: usize = 9;
