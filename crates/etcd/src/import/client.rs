@@ -1,19 +1,21 @@
 //! A small client of etcd.
 
 use std::error::Error;
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use http::Uri;
 use http::uri::PathAndQuery;
 use hyper_util::rt::TokioIo;
 use prost::Message;
 use slimcluster::{BoxError, settings};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::client::Grpc;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
@@ -93,10 +95,18 @@ impl Endpoint {
 
 async fn secure(tls: TlsConnector, url: Uri) -> Result<TokioIo<TlsStream<TcpStream>>, BoxError> {
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-    let stream = TcpStream::connect((host, url.port_u16().unwrap_or(443))).await?;
-    stream.set_nodelay(true)?;
-    let stream = tls.connect(host.to_owned().try_into()?, stream).await;
-    Ok(TokioIo::new(stream.map_err(|error| error.downcast().map_or_else(|it| it.to_string(), |it| tls::explain(&it)))?))
+    let name = ServerName::try_from(host.to_owned())?;
+    let connect = || async {
+        let stream = TcpStream::connect((host, url.port_u16().unwrap_or(443))).await?;
+        stream.set_nodelay(true)?;
+        tls.connect(name.clone(), stream).await
+    };
+    let cause = |error: io::Error| error.downcast().map_or_else(|it| it.to_string(), |it| tls::explain(&it));
+    // In TLS 1.3, a server refuses our certificate after the handshake, and tonic would report only a broken pipe.
+    let mut trial = connect().await.map_err(cause)?;
+    let _ = trial.write_all(HTTP2_GREETING).await;
+    trial.read_u8().await.map_err(cause)?;
+    Ok(TokioIo::new(connect().await.map_err(cause)?))
 }
 
 /// The password stays out of logs.
@@ -140,5 +150,7 @@ pub fn explain(error: &(dyn Error + 'static)) -> String {
     reasons.join(": ")
 }
 
+/// The preface, and empty settings.
+pub const HTTP2_GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const CONNECTING_MAX: Duration = Duration::from_secs(10);
 const CALL_MAX: Duration = Duration::from_secs(60);

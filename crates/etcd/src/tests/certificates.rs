@@ -292,3 +292,13 @@ async fn the_search_for_a_chain_is_bounded() {
     }
     assert!(files.handshake("server", "ca", files.client("12", "ca")).await.unwrap_err().contains("too many"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_learns_that_its_certificate_is_refused_or_missing() {
+    let (Some(files), test) = (Files::new(), nodes_without_servers(1).await) else { return };
+    let address = serve(test.node(0), |it| it.tls(files.pem("server"), files.key("server")).client_ca(files.pem("ca")));
+    files.make("own", P256, "own", "", "");
+    assert!(files.write(address, "own", "ca").await.unwrap_err().contains("refuses our certificate"));
+    let bare = Endpoint::new(address).ca(files.pem("ca"));
+    assert!(import(&bare, &bare, |_, _| {}).await.unwrap_err().to_string().contains("requires a client certificate"));
+}

@@ -9,6 +9,7 @@ use tonic::{Code, Request};
 use tonic_prost::ProstCodec;
 
 use super::servers::*;
+use crate::import::client::HTTP2_GREETING;
 use crate::proto::*;
 
 /// Asks for the status with this encoded authority, and returns whether a message comes back.
@@ -41,7 +42,7 @@ async fn any_authority_is_answered_also_from_the_table_of_headers() {
     for port in test.iter().chain(etcd.as_ref().map(|(_, port)| port)) {
         let (mut socket, mut ids) = (TcpStream::connect(port.address).await.unwrap(), (1..).step_by(2));
         socket.set_nodelay(true).unwrap();
-        socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
+        socket.write_all(HTTP2_GREETING).await.unwrap();
         for literal in names.iter().flat_map(|name| values.map(|value| [name, value].concat())) {
             for field in [&literal[..], b"\xbe"] {
                 assert!(soon(is_answered(&mut socket, ids.next().unwrap(), field)).await, "{}", literal.escape_ascii());

@@ -61,6 +61,7 @@ pub fn explain(error: &Error) -> String {
         Error::PeerIncompatible(PeerIncompatible::NoSignatureSchemesInCommon) => {
             "it does not support our kind of key; use a key of P-256 or RSA".into()
         }
+        Error::AlertReceived(AlertDescription::CertificateRequired) => "it requires a client certificate".into(),
         Error::AlertReceived(
             alert @ (BadCertificate | CertificateExpired | CertificateUnknown | UnknownCA | UnsupportedCertificate),
         ) => {
