@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use slimcluster::prelude::*;
-use slimcluster_queue::{Job, NewJob, Queue, Queues};
+use slimcluster_queue::{Job, JobFilter, NewJob, Queue, Queues};
 use tokio::time::sleep;
 
 use super::flow::Flow;
@@ -55,6 +55,8 @@ pub enum Order {
     Pause,
     /// Resumes the queue, and waits until it is empty. The answer is the time in seconds.
     Drain,
+    /// Clears the queue. The answer has the time in seconds, and the milliseconds of each command meanwhile.
+    Clear,
     /// The answer is the number of unfinished jobs.
     Count,
     /// Gives free memory back to the system.
@@ -115,6 +117,15 @@ impl Jobs {
                 }
                 json!(began.elapsed().as_secs_f64())
             }
+            Order::Clear => {
+                let (queue, mut submits_ms) = (self.queue.clone(), Vec::new());
+                let clearing = tokio::spawn(async move { queue.clear(&JobFilter::default()).await });
+                while !clearing.is_finished() {
+                    submits_ms.push(submit_and_rest(store).await?);
+                }
+                clearing.await??;
+                json!((began.elapsed().as_secs_f64(), submits_ms))
+            }
             Order::Count => json!(self.unfinished().await?),
             Order::Trim => json!(trim()),
         })
@@ -155,10 +166,7 @@ impl Jobs {
             self.queue.push(NewJob::new(payload(&format!("{PROBE}{}", now_micros()))).key("probe")).await?;
             sleep(REST).await;
             if let Some(store) = store {
-                let sent = Instant::now();
-                store.submit(Put { key: 0, value: Bytes::from_static(&VALUE[..PAYLOAD_BYTES]) }).await?;
-                submits_ms.push(sent.elapsed().as_secs_f64() * 1e3);
-                sleep(REST).await;
+                submits_ms.push(submit_and_rest(store).await?);
             }
         }
         Ok(submits_ms)
@@ -185,6 +193,15 @@ impl Jobs {
         }
         Ok(counts.delayed + counts.ready + counts.running)
     }
+}
+
+/// Returns the milliseconds of the command.
+async fn submit_and_rest(store: &Replicated<Store>) -> Result<f64> {
+    let sent = Instant::now();
+    store.submit(Put { key: 0, value: Bytes::from_static(&VALUE[..PAYLOAD_BYTES]) }).await?;
+    let millis = sent.elapsed().as_secs_f64() * 1e3;
+    sleep(REST).await;
+    Ok(millis)
 }
 
 #[derive(Clone)]

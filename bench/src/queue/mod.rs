@@ -55,6 +55,8 @@ enum Case {
     Fairness,
     /// Time and memory per job, with 100,000 and 1,000,000 waiting jobs.
     Backlog,
+    /// The time to clear a million jobs, and the latency of other commands before and meanwhile.
+    Clear,
     /// The log entries of idle workers, beside those of one lock.
     Idle,
 }
@@ -76,6 +78,7 @@ pub async fn run(plan: &Plan) -> Result<()> {
             Case::Latency => waiting::latency(plan).await?,
             Case::Fairness => waiting::fairness(plan).await?,
             Case::Backlog => waiting::backlog(plan).await?,
+            Case::Clear => waiting::clear(plan).await?,
             Case::Idle => waiting::idle().await?,
         }
     }

@@ -104,6 +104,29 @@ pub async fn backlog(plan: &Plan) -> Result<()> {
     Ok(())
 }
 
+pub async fn clear(plan: &Plan) -> Result<()> {
+    let mut table = Table::new(["waiting", "keys"]);
+    for (name, keys) in [("one key", Keys::One), ("a key each", Keys::Each)].repeat(plan.rounds) {
+        let mut cluster = working_cluster().await?;
+        order::<()>(&mut cluster, Order::Pause)?;
+        order::<f64>(&mut cluster, Order::Fill { jobs: MILLION, keys })?;
+        await_snapshots(&cluster).await?;
+        let before: Vec<f64> = order(&mut cluster, probe(plan, true))?;
+        let (seconds, meanwhile): (f64, Vec<f64>) = order(&mut cluster, Order::Clear)?;
+        let row = vec![
+            ("clear_s", seconds),
+            ("before_p50_ms", median(before.clone())),
+            ("before_p99_ms", percentile(before, 99)),
+            ("p50_ms", median(meanwhile.clone())),
+            ("p99_ms", percentile(meanwhile.clone(), 99)),
+            ("max_ms", meanwhile.into_iter().fold(0.0, f64::max)),
+        ];
+        table.add(MILLION as usize, name, row);
+    }
+    table.print_medians();
+    Ok(())
+}
+
 /// The resident memory of each node, without a running snapshot and without free pages.
 async fn resident_bytes(cluster: &mut Cluster) -> Result<Vec<f64>> {
     await_snapshots(cluster).await?;

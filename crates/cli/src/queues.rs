@@ -1,5 +1,7 @@
 //! The commands about queues. The list needs only `GET /cluster`. The others need the routes under `/v1/queues`.
 
+use std::time::UNIX_EPOCH;
+
 use clap::Subcommand;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -17,14 +19,42 @@ pub enum QueueCommand {
     Cancel { queue: String, id: u64 },
     /// Forgets a queue that has neither jobs nor workers.
     Remove { queue: String },
-    /// Lists the oldest 100 jobs of a queue, in all states.
-    Jobs { queue: String },
+    /// Ends the claim of a running job, which then starts again and loses no attempt.
+    Release { queue: String, id: u64 },
+    /// Deletes the delayed and ready jobs of a queue.
+    Clear {
+        queue: String,
+        #[command(flatten)]
+        filter: Filter,
+    },
+    /// Lists the jobs of a queue, the oldest first.
+    Jobs {
+        queue: String,
+        #[command(flatten)]
+        filter: Filter,
+        /// Begins after the job with this id.
+        #[arg(long, value_name = "ID", default_value_t = 0)]
+        after: u64,
+        /// Lists at most this many jobs.
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+        limit: u32,
+    },
     /// Lists the dead jobs of a queue, with their last errors.
     Dead { queue: String },
-    /// Gives dead jobs all their attempts again.
+    /// Makes a delayed job ready now, or gives dead jobs all their attempts again.
     Retry(DeadJobs),
     /// Deletes dead jobs.
     Delete(DeadJobs),
+}
+
+#[derive(clap::Args)]
+pub struct Filter {
+    /// Only the jobs in this state.
+    #[arg(long, value_parser = ["delayed", "ready", "running", "dead"])]
+    state: Option<String>,
+    /// Only the jobs with this key.
+    #[arg(long)]
+    key: Option<String>,
 }
 
 #[derive(clap::Args)]
@@ -62,15 +92,19 @@ struct RowView {
 
 /// More changes at a time than this would not be faster.
 const CHANGES_AT_ONCE: usize = 32;
+/// The limit of the routes.
+const PAGE_MAX: usize = 1_000;
 
 pub fn run(node: &Node, command: Option<QueueCommand>, as_json: bool) -> Result<Vec<u8>, Failure> {
-    use QueueCommand::{Cancel, Dead, Delete, Jobs, Pause, Remove, Resume, Retry};
+    use QueueCommand::{Cancel, Clear, Dead, Delete, Jobs, Pause, Release, Remove, Resume, Retry};
     let Some(command) = command else { return list(node, as_json) };
     let (Pause { queue }
     | Resume { queue }
     | Cancel { queue, .. }
     | Remove { queue }
-    | Jobs { queue }
+    | Release { queue, .. }
+    | Clear { queue, .. }
+    | Jobs { queue, .. }
     | Dead { queue }
     | Retry(DeadJobs { queue, .. })
     | Delete(DeadJobs { queue, .. })) = &command;
@@ -84,15 +118,16 @@ pub fn run(node: &Node, command: Option<QueueCommand>, as_json: bool) -> Result<
         Resume { .. } => change("POST", "/resume", "paused", "the queue runs"),
         Cancel { id, .. } => change("POST", &format!("/jobs/{id}/cancel"), "id", "the job is cancelled"),
         Remove { .. } => change("DELETE", "", "removed", "the queue is removed"),
-        Jobs { .. } => Ok(show(node.get(&path(queue, "/jobs?limit=100"))?, as_json)),
-        Dead { .. } => {
-            let mut jobs = Vec::new();
-            for_each_page(node, queue, |page| {
-                jobs.extend(page);
-                Ok(())
-            })?;
-            Ok(show(jobs, as_json))
+        Release { id, .. } => change("POST", &format!("/jobs/{id}/release"), "id", "the job is released"),
+        Clear { filter, .. } => {
+            let path = path(queue, &format!("/clear?{}", filter.query()));
+            let body = node.confirmed(&node.send("POST", &path, b"")?, &path, "cleared")?;
+            Ok(counted("cleared", body["cleared"].as_u64().unwrap_or_default(), as_json))
         }
+        Jobs { filter, after, limit, .. } => {
+            show(node, &path(queue, &format!("/jobs?{}", filter.query())), *after, *limit as usize, as_json)
+        }
+        Dead { .. } => show(node, &path(queue, "/dead?"), 0, usize::MAX, as_json),
         Retry(jobs) => jobs.change(node, ["POST", "/retry", "retried"], as_json),
         Delete(jobs) => jobs.change(node, ["DELETE", "", "deleted"], as_json),
     }
@@ -107,7 +142,7 @@ fn check_exists(node: &Node, queue: &str) -> Result<(), Failure> {
     if node.get::<Vec<Value>>("/v1/queues")?.iter().any(|known| known["name"] == queue) {
         return Ok(());
     }
-    let remedy = "`slimcluster queues` lists them, but only the service can change those in its own state machines";
+    let remedy = "`slimcluster queues` lists them, and one in a service's own state machine needs Queues::also_serving";
     Err(format!("there is no queue {queue:?}: {remedy}").into())
 }
 
@@ -137,25 +172,60 @@ fn list(node: &Node, as_json: bool) -> Result<Vec<u8>, Failure> {
     Ok(table(head, rows).into_bytes())
 }
 
-fn show(jobs: Vec<Value>, as_json: bool) -> Vec<u8> {
+fn show(node: &Node, list: &str, after: u64, limit: usize, as_json: bool) -> Result<Vec<u8>, Failure> {
+    let mut jobs = Vec::new();
+    // One more job tells whether the list goes on.
+    for_each_page(node, list, after, limit.saturating_add(1), |page| {
+        jobs.extend(page);
+        Ok(())
+    })?;
+    let more = (jobs.len() > limit).then(|| format!("more jobs follow: add --after {}\n", jobs[limit - 1]["id"]));
+    jobs.truncate(limit);
     if as_json {
-        return line(&jobs.into());
+        return Ok(line(&jobs.into()));
     }
-    let rows = jobs.iter().map(|job| ["id", "key", "state", "attempt", "error"].map(|field| text(&job[field])));
-    table(["ID", "KEY", "STATE", "ATTEMPTS", "ERROR"], rows).into_bytes()
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let rows = jobs.iter().map(|job| {
+        let [id, key, state, attempt, owner, error] =
+            ["id", "key", "state", "attempt", "owner", "error"].map(|field| text(&job[field]));
+        let [pushed, ready, started, expires] =
+            ["pushed_at_ms", "ready_at_ms", "started_at_ms", "expires_at_ms"].map(|field| when(&job[field], now_ms));
+        [id, key, state, attempt, pushed, ready, started, expires, owner, error]
+    });
+    let head = ["ID", "KEY", "STATE", "ATTEMPTS", "PUSHED", "READY", "STARTED", "EXPIRES", "OWNER", "ERROR"];
+    Ok((table(head, rows) + &more.unwrap_or_default()).into_bytes())
 }
 
+fn when(date_ms: &Value, now_ms: u64) -> String {
+    match date_ms.as_u64() {
+        Some(date) if date > now_ms => format!("in {}", age((date - now_ms) / 1_000)),
+        Some(date) => format!("{} ago", age((now_ms - date) / 1_000)),
+        None => "-".to_owned(),
+    }
+}
+
+/// `list` is a path that ends with `?` or `&`.
 fn for_each_page(
     node: &Node,
-    queue: &str,
+    list: &str,
+    mut after: u64,
+    mut limit: usize,
     mut take: impl FnMut(Vec<Value>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let mut after = 0;
-    loop {
-        let page: Vec<Value> = node.get(&path(queue, &format!("/dead?after={after}")))?;
-        let Some(last) = page.last().and_then(|job| job["id"].as_u64()) else { return Ok(()) };
-        after = last;
+    while limit > 0 {
+        let page: Vec<Value> = node.get(&format!("{list}after={after}&limit={}", limit.min(PAGE_MAX)))?;
+        let Some(last) = page.last().and_then(|job| job["id"].as_u64()) else { break };
+        (after, limit) = (last, limit.saturating_sub(page.len()));
         take(page)?;
+    }
+    Ok(())
+}
+
+impl Filter {
+    /// Each parameter ends with `&`.
+    fn query(&self) -> String {
+        let parameter = |(name, value): (&str, &Option<String>)| Some(format!("{name}={}&", encode(value.as_ref()?)));
+        [("state", &self.state), ("key", &self.key)].into_iter().filter_map(parameter).collect()
     }
 }
 
@@ -172,7 +242,7 @@ impl DeadJobs {
         let mut count = 0;
         match self.id {
             Some(id) => count += u64::from(change(id)?),
-            None => for_each_page(node, &self.queue, |page| {
+            None => for_each_page(node, &path(&self.queue, "/dead?"), 0, usize::MAX, |page| {
                 let ids: Vec<u64> = page.iter().filter_map(|job| job["id"].as_u64()).collect();
                 for result in ids.chunks(CHANGES_AT_ONCE).flat_map(|ids| crate::node::ask_all(ids, |id| change(*id))) {
                     count += u64::from(result?);
@@ -180,9 +250,13 @@ impl DeadJobs {
                 Ok(())
             })?,
         }
-        let jobs = if count == 1 { "job" } else { "jobs" };
-        Ok(if as_json { line(&json!({ done: count })) } else { format!("{done} {count} {jobs}\n").into_bytes() })
+        Ok(counted(done, count, as_json))
     }
+}
+
+fn counted(done: &str, count: u64, as_json: bool) -> Vec<u8> {
+    let jobs = if count == 1 { "job" } else { "jobs" };
+    if as_json { line(&json!({ done: count })) } else { format!("{done} {count} {jobs}\n").into_bytes() }
 }
 
 fn text(value: &Value) -> String {

@@ -9,7 +9,7 @@ use crate::limits::{ALL_BYTES_MAX, QUEUES_MAX};
 
 const MAKE_ROOM: &str = "let jobs finish, delete dead ones, or keep idempotency keys for a shorter time";
 
-/// Why an operation on a queue has failed. Nothing has changed, unless the error is [`QueueError::Submit`].
+/// Why an operation on a queue has failed. Nothing has changed, unless the variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum QueueError {
@@ -49,6 +49,14 @@ pub enum QueueError {
     /// The state machine of the user has not returned the reply of its queue. The command may have been applied.
     #[error("the state machine has not returned the reply of its queue: correct the closures of Queue::within")]
     NoReply,
+    /// A later step of [`Queue::clear`](crate::Queue::clear) has failed. Call it again for the other jobs.
+    #[error("at least {cleared} jobs are deleted, and others may be left, so clear again: {reason}")]
+    PartlyCleared {
+        /// The jobs that are certainly deleted.
+        cleared: u64,
+        /// The error of the step.
+        reason: String,
+    },
     /// The queues were not attached.
     #[error(transparent)]
     Replicate(#[from] ReplicateError),
@@ -78,6 +86,7 @@ impl From<QueueError> for slimcluster::Error {
             QueueError::Full { .. } | QueueError::AllFull | QueueError::TooManyQueues => {
                 ExtensionError::not_applied(429, error).into()
             }
+            QueueError::PartlyCleared { .. } => ExtensionError::unknown(504, error).into(),
             QueueError::NoReply => ExtensionError::unknown(500, error).into(),
         }
     }

@@ -14,7 +14,7 @@
 //!
 //! Where to read on:
 //! * [`Queues`]: attaches the queues to a node, and serves them over HTTP.
-//! * [`Queue`]: pushes jobs, starts workers, and lets operators pause, cancel and retry.
+//! * [`Queue`]: pushes jobs, starts workers, and lets operators find, retry, release and clear jobs.
 //! * [`NewJob`]: the options of a job and of its key.
 //! * [`Job`] and [`JobError`]: what a handler gets, and what it can answer.
 //! * [`Jobs`]: a queue inside your own state machine.
@@ -26,8 +26,8 @@
 #[doc = include_str!("../guide.md")]
 mod guide {}
 
-// From the top: `http`; the handles `queues`, `queue` and `jobs`; `worker` and `keeper`, which run in the background;
-// `site` and `home`, through which all of them reach the log; `state`, which makes all decisions.
+// From the top: `http`; the handles `queues`, `queue` with `operations`, and `jobs`; `worker` and `keeper`, which run
+// in the background; `site` and `home`, through which all of them reach the log; `state`, which decides.
 mod error;
 mod home;
 #[cfg(feature = "http")]
@@ -38,6 +38,7 @@ mod jobs;
 mod keeper;
 mod limits;
 mod new_job;
+mod operations;
 mod queue;
 mod queues;
 mod site;
@@ -49,5 +50,5 @@ pub use jobs::{Jobs, QueueCommand, QueueReply};
 pub use new_job::{NewJob, Pushed};
 pub use queue::Queue;
 pub use queues::Queues;
-pub use state::{Counts, JobId, JobState, Priority, StoredJob};
+pub use state::{Counts, JobFilter, JobId, JobState, Priority, StoredJob};
 pub use worker::{Job, JobError, Work, Worker};

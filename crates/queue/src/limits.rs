@@ -35,6 +35,10 @@ pub const ATTEMPTS_DEFAULT: u16 = 20;
 
 /// One command or deadline moves at most this many jobs of each kind. That takes well under 1 ms.
 pub const AT_ONCE: usize = 128;
+/// A deletion costs less than a move. This number is part of the format: all nodes must delete the same jobs.
+pub const CLEARED_AT_ONCE: usize = 1_024;
+/// A list looks at this many jobs, and then lets commands go on.
+pub const SEARCHED_AT_ONCE: usize = 8_192;
 /// One answer has no further job after this many bytes of payloads.
 pub const ANSWER_BYTES_MAX: usize = 4 << 20;
 pub const LISTED_MAX: usize = 1_000;

@@ -199,7 +199,9 @@ impl Pushed {
             Reply::TooLate => {
                 Err(QueueError::option("the date", format_args!("of the job"), "give one within 366 days"))
             }
-            Reply::Done | Reply::Conflict | Reply::Claimed(_) | Reply::NotClaimed(_) => Err(QueueError::NoReply),
+            Reply::Done | Reply::Conflict | Reply::Claimed(_) | Reply::NotClaimed(_) | Reply::Cleared { .. } => {
+                Err(QueueError::NoReply)
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The handle of one queue: pushes, and the operations of operators.
+//! The handle of one queue: its pushes, and its way to the state.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -13,7 +13,7 @@ use crate::error::{QueueError, check_name};
 use crate::limits::NAME_BYTES_MAX;
 use crate::new_job::{NewJob, Pushed, wall_time};
 use crate::site::Site;
-use crate::state::{Backlog, Command, Counts, JobId, Reply, StoredJob};
+use crate::state::{Backlog, Command, Reply};
 
 /// A schedule repeats a due time only until its run has succeeded.
 const DUE_TIME_KEPT: Duration = Duration::from_secs(86_400);
@@ -26,7 +26,7 @@ pub struct Queue<J> {
     pub(crate) site: Arc<Site>,
     pub(crate) name: Arc<str>,
     pub(crate) bytes_max: Option<u64>,
-    payloads: PhantomData<fn(J) -> J>,
+    pub(crate) payloads: PhantomData<fn(J) -> J>,
 }
 
 impl<J: Serialize + DeserializeOwned> Queue<J> {
@@ -109,90 +109,6 @@ impl<J> Queue<J> {
     #[must_use]
     pub fn with_bytes_max(self, bytes: u64) -> Self {
         Queue { bytes_max: Some(bytes), ..self }
-    }
-
-    /// The latest numbers of the queue.
-    ///
-    /// # Errors
-    /// [`QueueError::Read`]. It is safe to try again.
-    pub async fn counts(&self) -> Result<Counts, QueueError> {
-        self.read(|queue| queue.counts(wall_time(SystemTime::now()))).await
-    }
-
-    /// The job with this id. Returns `None` once it has finished, or was cancelled or deleted.
-    ///
-    /// # Errors
-    /// Like [`Queue::counts`].
-    pub async fn job(&self, id: JobId) -> Result<Option<StoredJob<J>>, QueueError> {
-        self.read(|queue| queue.job(id)).await
-    }
-
-    /// Lists the jobs after this id in all states, the oldest first. A page has at most `limit` jobs, at most 1,000,
-    /// and about 4 MiB. Continue with its last id until a page is empty.
-    ///
-    /// # Errors
-    /// Like [`Queue::counts`].
-    pub async fn jobs(&self, after: Option<JobId>, limit: usize) -> Result<Vec<StoredJob<J>>, QueueError> {
-        self.read(|queue| queue.list(after, limit).0).await
-    }
-
-    /// Like [`Queue::jobs`], for the dead jobs.
-    ///
-    /// # Errors
-    /// Like [`Queue::counts`].
-    pub async fn dead(&self, after: Option<JobId>, limit: usize) -> Result<Vec<StoredJob<J>>, QueueError> {
-        self.read(|queue| queue.list_dead(after, limit).0).await
-    }
-
-    /// Gives a dead job all its attempts again. Returns false if no dead job has this id. An ordered job comes next
-    /// after the one of its key that is under way.
-    ///
-    /// # Errors
-    /// [`QueueError::Submit`] says whether the change may have been applied.
-    pub async fn retry(&self, id: JobId) -> Result<bool, QueueError> {
-        self.change(Command::Retry(id)).await
-    }
-
-    /// Deletes a dead job. Returns false if no dead job has this id.
-    ///
-    /// # Errors
-    /// Like [`Queue::retry`].
-    pub async fn delete(&self, id: JobId) -> Result<bool, QueueError> {
-        self.change(Command::Delete(id)).await
-    }
-
-    /// Deletes a job that waits or runs. Returns false if there is no such job. A running handler is dropped where it
-    /// waits, soon after this call.
-    ///
-    /// # Errors
-    /// Like [`Queue::retry`].
-    pub async fn cancel(&self, id: JobId) -> Result<bool, QueueError> {
-        self.change(Command::Cancel(id)).await
-    }
-
-    /// Starts no further job on any copy, until [`Queue::resume`]. Pushes still work, and running jobs go on.
-    ///
-    /// # Errors
-    /// Like [`Queue::retry`].
-    pub async fn pause(&self) -> Result<(), QueueError> {
-        self.change(Command::Pause).await.map(drop)
-    }
-
-    /// Ends a pause.
-    ///
-    /// # Errors
-    /// Like [`Queue::retry`].
-    pub async fn resume(&self) -> Result<(), QueueError> {
-        self.change(Command::Resume).await.map(drop)
-    }
-
-    /// Forgets the queue with its counters and idempotency keys. Returns false, and changes nothing, if it has a job, a
-    /// worker, or more than 1 MiB of idempotency keys. A queue in your own state machine always stays.
-    ///
-    /// # Errors
-    /// Like [`Queue::retry`].
-    pub async fn remove(&self) -> Result<bool, QueueError> {
-        self.change(Command::Remove).await
     }
 
     pub(crate) async fn submit(&self, command: Command) -> Result<Reply, QueueError> {

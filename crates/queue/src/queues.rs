@@ -20,6 +20,9 @@ pub struct Queues {
     pub(crate) plain: Replicated<Machine>,
     pub(crate) with_receipts: Replicated<Machine>,
     bytes_max: Option<u64>,
+    /// The handles that the routes use for these names.
+    #[cfg(feature = "http")]
+    pub(crate) served: Arc<std::collections::BTreeMap<Arc<str>, Queue<()>>>,
 }
 
 impl Queues {
@@ -42,7 +45,14 @@ impl Queues {
             reply: Some,
         };
         let site = Site::new(Arc::new(home), "queues", Some(machine.clone()));
-        Ok(Queues { site, plain: machine, with_receipts, bytes_max: None })
+        Ok(Queues {
+            site,
+            plain: machine,
+            with_receipts,
+            bytes_max: None,
+            #[cfg(feature = "http")]
+            served: Arc::default(),
+        })
     }
 
     /// Returns a handle that sets [`Queue::with_bytes_max`] for each of its queues, and for its HTTP routes.

@@ -19,6 +19,8 @@ const OTHERS_ATTACH_WITHIN: Duration = Duration::from_secs(2);
 
 pub(crate) struct Site {
     pub home: Arc<dyn Home>,
+    #[cfg(feature = "http")]
+    pub name: Arc<str>,
     /// Our own state machine, and whether it is known to be in use.
     own_machine: Option<(Replicated<Machine>, AtomicBool)>,
     keeper: AbortHandle,
@@ -32,7 +34,14 @@ impl Site {
         let shown = Arc::clone(&home);
         let table = home.cluster().show_table(table(), move || rows(&*shown));
         let own_machine = own_machine.map(|machine| (machine, AtomicBool::new(false)));
-        Arc::new(Site { home, own_machine, keeper, _table: table })
+        Arc::new(Site {
+            home,
+            #[cfg(feature = "http")]
+            name: name.into(),
+            own_machine,
+            keeper,
+            _table: table,
+        })
     }
 
     /// A command that would change nothing stays out of the log, so that it does not close the way back.

@@ -144,6 +144,20 @@ fn queues(session: &mut Session<'_>, node: &Node) -> Result<()> {
     for words in ["queues jobs tour", "queues remove empty", "queues"] {
         session.command("a node with a queue", &format!("{TOOL} {words} --json"), &url)?;
     }
+    // Jobs have all their times after the first clearing.
+    for (request, body) in [
+        ("POST /v1/queues/tour/clear", ""),
+        ("POST /v1/queues/tour/jobs?key=a", "text"),
+        ("POST /v1/queues/tour/jobs?key=a", "text"),
+        ("POST /v1/queues/tour/claim", claim),
+        ("POST /v1/queues/tour/jobs/6/release", ""),
+        ("GET /v1/queues/tour/jobs", ""),
+    ] {
+        session.request(node, request, body)?;
+    }
+    for words in ["jobs tour", "release tour 7", "clear tour"] {
+        session.command("a node with a queue", &format!("{TOOL} queues {words} --json"), &url)?;
+    }
     Ok(())
 }
 

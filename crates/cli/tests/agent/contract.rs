@@ -149,6 +149,8 @@ fn the_description_is_true() {
     let (described, mut used) = (described(&api), caller.used);
     // `edge.rs` has the node with too many streams.
     used.insert("GET /v1/watch 503".to_owned());
+    // These write only after a read has found jobs, and the majority cannot be stopped just between both.
+    used.extend(["clear", "jobs/{id}/release"].map(|rest| format!("POST {QUEUE}/{rest} 504")));
     let unused: Vec<_> = described.difference(&used).collect();
     let undescribed: Vec<_> = used.difference(&described).filter(|part| !part.contains("x-forwarded-for")).collect();
     assert!(unused.is_empty() && undescribed.is_empty(), "unused: {unused:?}, undescribed: {undescribed:?}");
@@ -386,6 +388,8 @@ fn without_a_majority(caller: &mut Caller, nodes: &Nodes) {
         of_queue("GET Q/jobs", "z", ""),
         of_queue("GET Q/dead", "z", ""),
         of_job("GET Q/jobs/{id}", ""),
+        of_queue("POST Q/clear", "z", ""),
+        of_job("POST Q/jobs/{id}/release", ""),
     ];
     let (node, refused) = (caller.node, requests.into_iter().chain(reads));
     let refuse = move |(request, parameters, body): (String, Vec<_>, _)| {

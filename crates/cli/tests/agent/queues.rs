@@ -105,8 +105,26 @@ pub fn routes(caller: &mut Caller, other: SocketAddr) {
     let answer = mails.call("POST /finish", &[], json!({ "jobs": jobs }).to_string()).json();
     assert_eq!((answer, mails.counts()), (json!({ "conflicts": [pushed[2]] }), [0, 1, 0, 0, 2]));
     mails.call("POST /jobs/{id}/cancel", &[("id", &pushed[2].to_string())], "");
+    releasing_and_clearing(&mut mails);
     mails.call("DELETE", &[], "");
     refusals(mails);
+}
+
+fn releasing_and_clearing(mails: &mut Client<'_>) {
+    let ids = ["a", "a", "b"].map(|key| mails.push(&[("key", key)], "")["id"].to_string());
+    let job = mails.claim(600_000, 0, 1).remove(0);
+    let filter = [("state", "ready"), ("key", "a")];
+    assert_eq!(mails.call("GET /jobs", &filter, "").json()[0]["id"].to_string(), ids[1]);
+    assert_eq!(mails.call("GET /dead", &filter[1..], "").json(), json!([]));
+    assert_eq!([(); 2].map(|()| mails.call("POST /jobs/{id}/release", &[("id", &ids[0])], "").status), [200, 409]);
+    assert_eq!(mails.end("finish", &job, json!({})), 409);
+    assert_eq!(mails.call("POST /jobs/{id}/release", &[("id", "-1")], "").status, 400);
+    for wrong in [("state", "running"), ("state", "waiting"), ("state", ""), ("key", "")] {
+        assert_eq!(mails.call("POST /clear", &[wrong], "").status, 400, "{wrong:?}");
+    }
+    assert_eq!(mails.call("POST /clear", &[], r#"{"key":"a"}"#).status, 400);
+    assert_eq!(mails.call("POST /clear", &filter, "").json(), json!({ "cleared": 2 }));
+    assert_eq!(mails.call("POST /clear", &[], "").json(), json!({ "cleared": 1 }));
 }
 
 fn refusals(mut mails: Client<'_>) {
@@ -172,7 +190,8 @@ fn an_expired_claim_goes_to_the_next_client_and_a_poisonous_job_dies_alone() {
     let user = User::new(&nodes);
     let words = |line: &str| user.prints(0, line).split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(words("queues").ends_with("FINISHED SIZE mails runs 0 0 - 0 0 1 1 0.0 MiB"), "{}", words("queues"));
-    let dead = "ID KEY STATE ATTEMPTS ERROR 1 - dead 1 the claim has ended, because w1 did not extend it";
+    let dead = "ID KEY STATE ATTEMPTS PUSHED READY STARTED EXPIRES OWNER ERROR \
+        1 - dead 1 - - - - - the claim has ended, because w1 did not extend it";
     assert_eq!(words("queues dead mails"), dead);
     assert_eq!(words("queues jobs mails"), dead);
     assert!(user.fails(2, "queues pause mail").starts_with("there is no queue \"mail\""));
@@ -207,4 +226,29 @@ fn a_job_takes_clients_down_three_times_and_its_neighbour_survives() {
         assert!(crashes <= 3 && began.elapsed() < 3 * PATIENCE, "{crashes} crashes");
     }
     assert_eq!((crashes, &mails.call("GET /dead", &[], "").json()[0]["payload"]), (3, &json!("poison")));
+}
+
+#[test]
+fn an_operator_pages_releases_retries_and_clears() {
+    let nodes = start();
+    let (mut caller, user) = (Caller::new(nodes.iter().next().unwrap().http()), User::new(&nodes));
+    let words = |line: &str| user.prints(0, line).split_whitespace().collect::<Vec<_>>().join(" ");
+    let mut mails = Client { caller: &mut caller, queue: "mails" };
+    for (key, delay) in [("a", "0"), ("b%26", "9000000"), ("b%26", "9000000")] {
+        mails.push(&[("key", key), ("delay_ms", delay)], "");
+    }
+    mails.claim(9_000_000, 0, 1);
+    for (line, end) in [
+        ("jobs mails --state running", "ERROR 1 a running 1 - - - in 2h w1 -"),
+        ("jobs mails --key b& --limit 1", "ERROR 2 b& delayed 0 - in 2h - - - - more jobs follow: add --after 2"),
+        ("jobs mails --limit 1 --after 2", "ERROR 3 b& delayed 0 - in 2h - - - -"),
+        ("release mails 1", "the job is released"),
+        ("retry mails 2", "retried 1 job"),
+        ("clear mails --state ready --key b&", "cleared 1 job"),
+        ("clear mails --json", r#"{"cleared":2}"#),
+    ] {
+        let printed = words(&format!("queues {line}"));
+        assert!(printed.ends_with(end), "{line}: {printed}");
+    }
+    assert!(user.fails(1, "queues release mails 1").contains("job 1 does not run"));
 }

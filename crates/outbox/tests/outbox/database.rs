@@ -1,11 +1,13 @@
 //! A program with a `Database`.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 use slimcluster::testing::TestCluster;
+use slimcluster::{BoxError, Cluster, Refused, SubmitError};
 use slimcluster_outbox::{INSERT, Outbox, param, push, statement, statement_for_each};
-use slimcluster_queue::{NewJob, Queue, Queues};
+use slimcluster_queue::{JobFilter, NewJob, Queue, QueueError, Queues};
 use slimcluster_sqlite::{Command, Database, SqlError, Statement, Transaction};
 
 use super::{DAY, HANG, IS_EMPTY, KEEP_ROWS, take, until, until_metric};
@@ -30,14 +32,15 @@ impl Command for SignUp {
     }
 }
 
+async fn attach(node: Cluster) -> Result<Shop, BoxError> {
+    let db = Database::builder("shop").migration(1, "CREATE TABLE users (name TEXT UNIQUE)").command::<SignUp>();
+    let (db, queues) = (db.attach(&node).await?, Queues::attach(&node).await?);
+    let outbox = Outbox::start(&db, &queues)?;
+    Ok(Shop { db, outbox, mails: queues.queue("mails")?, numbers: queues.queue("numbers")? })
+}
+
 async fn start(count: usize) -> TestCluster<Shop> {
-    let test = TestCluster::start(count, |node| async move {
-        let db = Database::builder("shop").migration(1, "CREATE TABLE users (name TEXT UNIQUE)").command::<SignUp>();
-        let (db, queues) = (db.attach(&node).await?, Queues::attach(&node).await?);
-        let outbox = Outbox::start(&db, &queues)?;
-        Ok(Shop { db, outbox, mails: queues.queue("mails")?, numbers: queues.queue("numbers")? })
-    });
-    let test = test.await.unwrap();
+    let test = TestCluster::start(count, attach).await.unwrap();
     test[0].outbox.ready().await.unwrap();
     test
 }
@@ -176,4 +179,30 @@ async fn a_row_has_one_job_after_a_long_stop_and_one_in_a_cluster_that_imports_i
         shop.commit([sql("DROP TRIGGER keep")]).await;
         assert_eq!(shop.relayed().await, ["kept"]);
     }
+}
+
+#[tokio::test]
+async fn full_memory_stops_every_kind_of_push_and_lets_jobs_end() {
+    static LIMIT: AtomicU64 = AtomicU64::new(u64::MAX);
+    let mut test = TestCluster::start_with(1, |_, node| node.memory_limit(LIMIT.load(Relaxed)), attach).await.unwrap();
+    test[0].outbox.ready().await.unwrap();
+    test[0].numbers.push_all([NewJob::new(1), NewJob::new(2).delay(DAY)]).await;
+    LIMIT.store(1 << 20, Relaxed);
+    test.restart(0).await.unwrap();
+    test.ready().await.unwrap();
+    until("the memory is full", async || test.node(0).check_memory().is_err()).await;
+
+    let numbers = &test[0].numbers;
+    for pushed in [numbers.push(3).await, numbers.push_all([3]).await.remove(0)] {
+        assert!(matches!(pushed, Err(QueueError::Submit(SubmitError::NotCommitted(Refused::MemoryFull { .. })))));
+    }
+    test[0].commit([test[0].mail("later")]).await;
+    until_metric(test.node(0), "blocked_queues", 1).await;
+    numbers.work(1, |_| async { Ok(()) }).unwrap();
+    until("a job has finished", async || numbers.counts().await.unwrap().finished == 1).await;
+    assert_eq!(numbers.clear(&JobFilter::default()).await, Ok(1));
+
+    LIMIT.store(u64::MAX, Relaxed);
+    test.restart(0).await.unwrap();
+    assert_eq!(test[0].relayed().await, ["later"]);
 }

@@ -1,4 +1,4 @@
-//! The outbox on running nodes. No test has a worker, so each job stays in its queue.
+//! The outbox on running nodes. Without a worker, each job stays in its queue.
 
 #[cfg(feature = "database")]
 mod database;

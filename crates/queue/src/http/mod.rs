@@ -8,6 +8,9 @@ mod operations;
 mod push;
 mod taking;
 
+use std::marker::PhantomData;
+use std::sync::Arc;
+
 use axum::Router;
 use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;
@@ -22,6 +25,16 @@ use slimcluster::http::input::Invalid;
 use crate::{JobId, Queue, QueueError, Queues};
 
 impl Queues {
+    /// Returns a handle whose [routes](Queues::api_router) also serve a queue of [`Queue::within`], under the name
+    /// `MACHINE/NAME`. Clients can then operate it, push to it and work for it, with the size limit of `queue`.
+    #[must_use]
+    pub fn also_serving<J>(mut self, queue: &Queue<J>) -> Self {
+        let name = Arc::clone(if queue.site.has_own_machine() { &queue.name } else { &queue.site.name });
+        let served = Queue { site: Arc::clone(&queue.site), name, bytes_max: queue.bytes_max, payloads: PhantomData };
+        Arc::make_mut(&mut self.served).insert(Arc::clone(&served.name), served);
+        self
+    }
+
     /// The routes of [`Cluster::api_router`](slimcluster::Cluster::api_router), and those under `/v1/queues`. Use it
     /// instead of that router. `slimcluster agent` serves it.
     pub fn api_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
@@ -30,6 +43,7 @@ impl Queues {
             .route("/v1/queues/{queue}", get(operations::counts).delete(operations::remove))
             .route("/v1/queues/{queue}/pause", post(operations::pause))
             .route("/v1/queues/{queue}/resume", post(operations::resume))
+            .route("/v1/queues/{queue}/clear", post(operations::clear))
             .route("/v1/queues/{queue}/dead", get(operations::dead))
             .route("/v1/queues/{queue}/claim", post(claims::claim))
             .route("/v1/queues/{queue}/finish", post(claims::finish_all))
@@ -41,6 +55,7 @@ impl Queues {
             .route("/v1/queues/{queue}/jobs/{id}/snooze", post(claims::snooze))
             .route("/v1/queues/{queue}/jobs/{id}/cancel", post(operations::cancel))
             .route("/v1/queues/{queue}/jobs/{id}/retry", post(operations::retry))
+            .route("/v1/queues/{queue}/jobs/{id}/release", post(operations::release))
             .with_state(Api { queues: self.clone(), waiters: claims::Waiters::default() });
         self.site.home.cluster().api_router_with(routes, include_str!("openapi.json"))
     }
@@ -72,7 +87,8 @@ impl FromRequestParts<Api> for Named {
         let id = id.map_or(Ok(0), |id| id.parse::<u64>().map_err(|_| id)).map_err(|id| {
             Invalid(format!("{id:?} is no id of a job: give the number that the push has returned")).into_response()
         })?;
-        Ok(Named { queue: api.queues.queue(&queue).map_err(IntoResponse::into_response)?, id: id.into() })
+        let queue = api.queues.served.get(&*queue).cloned().map_or_else(|| api.queues.queue(&queue), Ok);
+        Ok(Named { queue: queue.map_err(IntoResponse::into_response)?, id: id.into() })
     }
 }
 
@@ -86,9 +102,11 @@ impl IntoResponse for QueueError {
             QueueError::Full { .. } | QueueError::AllFull | QueueError::TooManyQueues => {
                 refused(StatusCode::TOO_MANY_REQUESTS, self)
             }
-            QueueError::NoReply | QueueError::Replicate(_) | QueueError::Submit(_) | QueueError::Read(_) => {
-                slimcluster::Error::from(self).into_response()
-            }
+            QueueError::NoReply
+            | QueueError::PartlyCleared { .. }
+            | QueueError::Replicate(_)
+            | QueueError::Submit(_)
+            | QueueError::Read(_) => slimcluster::Error::from(self).into_response(),
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The routes of operators: numbers, dead jobs, pauses and cancellations.
+//! The routes of operators: numbers, lists, pauses, and changes of jobs.
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use axum::Json;
@@ -8,28 +9,40 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response, Result};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use slimcluster::http::input::{NoParameters, Parameters};
+use slimcluster::http::input::{Content, Invalid, NoParameters, Parameters};
 
 use super::{Api, Named, Payload, done_or_conflict, refused};
 use crate::error::check_range;
 use crate::limits::LISTED_MAX;
 use crate::new_job::wall_time;
-use crate::state::{Backlog, Backlogs};
-use crate::{Counts, JobId, JobState, StoredJob};
+use crate::state::{Backlogs, Page};
+use crate::{Counts, JobFilter, JobId, JobState, StoredJob};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PageQuery {
     after: Option<JobId>,
     limit: Option<usize>,
+    state: Option<JobState>,
+    key: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ClearQuery {
+    state: Option<JobState>,
+    key: Option<String>,
 }
 
 pub(super) async fn list(State(api): State<Api>, _: NoParameters) -> Result<Response> {
     let now = wall_time(SystemTime::now());
-    let read = |queues: &dyn Backlogs| -> Vec<(String, Counts)> {
+    let read = |queues: &dyn Backlogs| -> BTreeMap<String, Counts> {
         queues.all().into_iter().map(|(name, queue)| (name.to_owned(), queue.counts(now))).collect()
     };
-    let all = api.queues.site.home.read(read).await?;
+    let mut all = api.queues.site.home.read(read).await?;
+    for queue in api.queues.served.values() {
+        all.insert(queue.name().to_owned(), queue.counts().await?);
+    }
     Ok(Json(all.iter().map(|(name, counts)| counts_view(name, counts)).collect::<Value>()).into_response())
 }
 
@@ -54,19 +67,29 @@ pub(super) async fn remove(Named { queue, .. }: Named, _: NoParameters) -> Resul
     })
 }
 
-pub(super) async fn jobs(named: Named, Parameters(query): Parameters<PageQuery>) -> Result<Response> {
-    page(named, query, Backlog::list).await
+pub(super) async fn clear(
+    Named { queue, .. }: Named,
+    Parameters(ClearQuery { state, key }): Parameters<ClearQuery>,
+    Content(body): Content,
+) -> Result<Response> {
+    // A filter in the body must not be ignored, because all waiting jobs would be deleted.
+    if !matches!(body.trim_ascii(), b"" | b"{}") {
+        return Err(Invalid("a body is refused here: give `state` and `key` in the query".to_owned()).into());
+    }
+    Ok(Json(json!({ "cleared": queue.clear(&JobFilter { state, key }).await? })).into_response())
 }
 
 pub(super) async fn dead(named: Named, Parameters(query): Parameters<PageQuery>) -> Result<Response> {
-    page(named, query, Backlog::list_dead).await
+    if query.state.is_some() {
+        return Err(Invalid("`state` is refused here: give it to /jobs".to_owned()).into());
+    }
+    jobs(named, Parameters(PageQuery { state: Some(JobState::Dead), ..query })).await
 }
 
-type List = fn(&Backlog, Option<JobId>, usize) -> (Vec<StoredJob<()>>, bool);
-
-async fn page(Named { queue, .. }: Named, PageQuery { after, limit }: PageQuery, list: List) -> Result<Response> {
+pub(super) async fn jobs(Named { queue, .. }: Named, Parameters(query): Parameters<PageQuery>) -> Result<Response> {
+    let PageQuery { after, limit, state, key } = query;
     let limit = check_range("limit", limit.unwrap_or(LISTED_MAX), &(1..=LISTED_MAX))?;
-    let (jobs, has_more) = queue.read(|queue| list(queue, after, limit)).await?;
+    let Page { jobs, has_more, .. } = queue.page(&JobFilter { state, key }, after, limit).await?;
     Ok(([("x-more", has_more.to_string())], Json(jobs.iter().map(job_view).collect::<Value>())).into_response())
 }
 
@@ -84,7 +107,11 @@ pub(super) async fn cancel(Named { queue, id }: Named, _: NoParameters) -> Resul
 }
 
 pub(super) async fn retry(Named { queue, id }: Named, _: NoParameters) -> Result<Response> {
-    Ok(done_or_conflict(queue.retry(id).await?, id, "is not among the dead jobs"))
+    Ok(done_or_conflict(queue.retry(id).await?, id, "is neither dead nor delayed: release a job that runs"))
+}
+
+pub(super) async fn release(Named { queue, id }: Named, _: NoParameters) -> Result<Response> {
+    Ok(done_or_conflict(queue.release(id).await?, id, "does not run, so it has no claim"))
 }
 
 pub(super) async fn delete(Named { queue, id }: Named, _: NoParameters) -> Result<Response> {
@@ -100,14 +127,11 @@ fn counts_view(name: &str, counts: &Counts) -> Value {
 }
 
 fn job_view(job: &StoredJob<()>) -> Value {
-    let state = match job.state {
-        JobState::Delayed => "delayed",
-        JobState::Ready => "ready",
-        JobState::Running => "running",
-        JobState::Dead => "dead",
-    };
+    let millis = |date: Option<SystemTime>| date.map(|date| wall_time(date).0 / 1_000);
     json!({
-        "id": job.id, "key": job.key, "state": state, "attempt": job.attempt, "error": job.error, "owner": job.owner,
-        "cancelled": job.is_cancelled, "payload": Payload::of(job.bytes()),
+        "id": job.id, "key": job.key, "state": job.state, "attempt": job.attempt, "error": job.error,
+        "owner": job.owner, "cancelled": job.is_cancelled, "payload": Payload::of(job.bytes()),
+        "pushed_at_ms": millis(job.pushed_at), "ready_at_ms": millis(job.ready_at),
+        "started_at_ms": millis(job.started_at), "expires_at_ms": millis(job.expires_at),
     })
 }

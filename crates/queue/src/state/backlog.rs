@@ -10,8 +10,9 @@ use super::census::Census;
 use super::claims::Claim;
 use super::command::{Command, Ended, Ending, Reply, beginning};
 use super::duplicates::Duplicates;
+use super::filter::JobFilter;
 use super::lines::{LineId, Lines};
-use super::record::{JobId, Order, Record, Stage};
+use super::record::{JobId, Order, Record, Stage, Stamp};
 use super::sorted::Sorted;
 use super::workers::{Gone, Workers, WorkersChanged};
 use crate::limits::{AT_ONCE, ITEM_BYTES};
@@ -55,6 +56,9 @@ pub(crate) struct Backlog {
     /// The times of the last change.
     pub(super) now: LogTime,
     pub(super) wall: WallTime,
+    /// Each change sets it first.
+    #[serde(skip)]
+    pub(super) stamp: Stamp,
 }
 
 impl Backlog {
@@ -65,10 +69,14 @@ impl Backlog {
 
     /// `room` is how many more bytes all queues together may have.
     pub fn apply(&mut self, cx: &ApplyContext, command: Command, room: u64) -> Reply {
-        (self.now, self.wall) = (cx.log_time(), cx.wall_time());
+        self.set_times(cx);
         let reply = self.change(cx, command, room).unwrap_or(Reply::Conflict);
         self.hand_out();
         reply
+    }
+
+    fn set_times(&mut self, cx: &ApplyContext) {
+        (self.now, self.wall, self.stamp) = (cx.log_time(), cx.wall_time(), Stamp::of(cx));
     }
 
     /// Returns `None` for a conflict.
@@ -106,6 +114,12 @@ impl Backlog {
                 _ => self.delete(id)?,
             },
             Command::Retry(id) => self.revive(id)?,
+            Command::Hasten(id) => match self.jobs.get(&id)?.stage {
+                Stage::Delayed(_) | Stage::Dated(_) => self.move_to(id, Stage::Ready(self.wall))?,
+                _ => return None,
+            },
+            Command::Recall(id, token) => self.recall(id, token)?,
+            Command::Clear { state, key, before } => return Some(self.clear(&JobFilter { state, key }, before)),
             Command::Delete(id) => self.dead.get(&id).copied().and_then(|()| self.delete(id))?,
             Command::Remove => {
                 (self.jobs.is_empty() && self.workers.is_empty() && self.bytes() <= REMOVED_BYTES_MAX).then_some(())?;
@@ -126,7 +140,7 @@ impl Backlog {
     }
 
     pub fn on_deadline(&mut self, cx: &ApplyContext) {
-        (self.now, self.wall) = (cx.log_time(), cx.wall_time());
+        self.set_times(cx);
         // Each kind has a share of the steps, so that a million due jobs do not delay the end of a claim.
         let mut steps = 0;
         while steps < AT_ONCE {
@@ -167,6 +181,9 @@ impl Backlog {
         let job = self.jobs.get_mut(&id)?;
         let before = job.clone();
         job.stage = stage;
+        if stage == Stage::Running {
+            job.started = self.stamp;
+        }
         self.leave_stage(id, &before);
         self.enter_stage(id, &Record { stage, ..before });
         Some(())

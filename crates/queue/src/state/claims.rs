@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use slimcluster::{ApplyContext, LogTime};
 
 use super::backlog::Backlog;
-use super::command::{BackOff, Ended, Ending};
+use super::command::{BackOff, Command, Ended, Ending};
 use super::record::{JobId, Stage};
 use super::workers::{Gone, WorkerId};
 use crate::limits::{ANSWER_BYTES_MAX, AT_ONCE};
@@ -107,6 +107,20 @@ impl Backlog {
             self.workers.cancel(worker, claim.token);
         }
         Some(())
+    }
+
+    pub(super) fn recall(&mut self, id: JobId, token: u64) -> Option<()> {
+        let Holder::Worker(worker) = *self.holder(id, token)? else { return None };
+        self.workers.cancel(worker, token);
+        Some(())
+    }
+
+    /// The command that ends the present claim of a job, without costing an attempt.
+    pub fn release_of(&self, id: JobId) -> Option<Command> {
+        self.claims.get(&id).map(|claim| match claim.holder {
+            Holder::Worker(_) => Command::Recall(id, claim.token),
+            Holder::Client { .. } => Command::End(Ended(id, claim.token, Ending::Returned)),
+        })
     }
 
     pub(super) fn end_of_worker(&mut self, cx: &ApplyContext, Ended(id, token, ending): Ended) {

@@ -1,7 +1,7 @@
 //! The commands of one queue, and their replies. Their names are part of the stored format.
 //!
-//! Nodes do not announce these variants, because they are nested. So a new one needs a new `VERSION` and `since`, or
-//! a new codec.
+//! Nodes do not announce these variants, because they are nested. So a new one needs a new `VERSION` and `since`, a
+//! new codec, or a new format of the log.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use slimcluster::{ApplyContext, WallTime};
 
 use super::record::{Content, JobId, Priority};
+use super::views::JobState;
 use super::workers::WorkerId;
 use crate::limits::ERROR_BYTES_MAX;
 
@@ -55,6 +56,17 @@ pub(crate) enum Command {
     PushWithReceipt(String, Push),
     /// Forgets these receipts.
     Forget(Vec<String>),
+
+    // Send these only from format 6 on.
+    /// Makes a delayed job ready.
+    Hasten(JobId),
+    /// Lets a worker drop the handler with this token. Its report then ends the claim.
+    Recall(JobId, u64),
+    Clear {
+        state: Option<JobState>,
+        key: Option<String>,
+        before: JobId,
+    },
 }
 
 impl Command {
@@ -87,6 +99,11 @@ pub(crate) enum Reply {
     Claimed(Vec<(JobId, u64)>),
     /// All other jobs have finished.
     NotClaimed(Vec<JobId>),
+    /// `next` is the `before` of the next step, if there is one.
+    Cleared {
+        count: u64,
+        next: Option<JobId>,
+    },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

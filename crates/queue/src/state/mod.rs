@@ -13,17 +13,19 @@
 //! **Claims.** A running job has a claim with a token. The claim of a worker lasts as long as that worker's lock. The
 //! claim of an HTTP client has a time to live.
 //!
-//! **Bounded steps.** No call moves more than some dozen jobs. If work is left, the deadline is in the past, and the
-//! next entry of the log continues it.
+//! **Bounded steps.** No call moves more than some dozen jobs, or deletes more than 1,024. If work is left, the
+//! deadline is in the past, and the next entry of the log continues it.
 //!
-//! Reading order: `command`, `record`, `backlog` with `push`, `claims` and `views`; their parts `lines`, `rate`,
-//! `workers`, `duplicates` and `census`; `machine`, which has queues by name; `sorted`, the map behind all of them.
+//! Reading order: `command`, `record`, `backlog` with `push`, `claims`, `suspects`, `views` and `filter`; their parts
+//! `lines`, `rate`, `workers`, `duplicates` and `census`; `machine`, which has queues by name; `sorted`, the map behind
+//! all of them.
 
 mod backlog;
 mod census;
 mod claims;
 mod command;
 mod duplicates;
+mod filter;
 mod lines;
 mod machine;
 mod push;
@@ -40,6 +42,8 @@ mod tests;
 pub(crate) use backlog::Backlog;
 pub(crate) use command::{BackOff, Command, Due, Ended, Ending, Offer, Push, Reply, is_default};
 pub(crate) use duplicates::FOREVER;
+pub use filter::JobFilter;
+pub(crate) use filter::Page;
 pub(crate) use machine::{Backlogs, Machine};
 pub(crate) use record::Content;
 pub use record::{JobId, Priority};

@@ -5,7 +5,7 @@ use slimcluster::ApplyContext;
 use super::backlog::Backlog;
 use super::command::{Due, Push, Reply};
 use super::duplicates::{FOREVER, bytes_of};
-use super::record::{JobId, Order, Record, Stage};
+use super::record::{JobId, Order, Record, Stage, Stamp};
 use crate::limits::{ATTEMPTS_DEFAULT, DELAY_MAX, ITEM_BYTES, QUEUE_BYTES_DEFAULT};
 
 /// A receipt has the name of its database and a token.
@@ -85,7 +85,18 @@ impl Backlog {
         }
         self.bytes += content.bytes();
         let attempts = attempts.unwrap_or(ATTEMPTS_DEFAULT);
-        let job = Record { content, stage, order, priority, attempt: 0, attempts, refusals: 0, was_lost: false };
+        let job = Record {
+            content,
+            stage,
+            order,
+            priority,
+            attempt: 0,
+            attempts,
+            refusals: 0,
+            was_lost: false,
+            pushed: self.stamp,
+            started: Stamp::default(),
+        };
         self.enter_stage(id, &job);
         self.jobs.insert(id, job);
         id

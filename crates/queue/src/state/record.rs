@@ -2,11 +2,13 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use slimcluster::{LogTime, WallTime};
+use slimcluster::{ApplyContext, LogTime, WallTime};
 
+use super::command::is_default;
 use crate::limits::ITEM_BYTES;
 
 /// The number of a job in its queue. A later job has a higher one.
@@ -53,7 +55,7 @@ pub enum Priority {
     Low,
 }
 
-// The fields take 40 bytes, and a million jobs may wait.
+// The fields take 48 bytes, and a million jobs may wait.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Record {
@@ -68,6 +70,27 @@ pub(super) struct Record {
     pub refusals: u8,
     /// A holder of this job has died. The job may have been the cause.
     pub was_lost: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub pushed: Stamp,
+    /// The start of the last attempt.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub started: Stamp,
+}
+
+/// Seconds since 1970, or 0 before format 6: release 164c04a1 refuses a job with unknown fields.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct Stamp(u32);
+
+impl Stamp {
+    pub fn of(cx: &ApplyContext) -> Stamp {
+        let seconds = if cx.version() == u32::MAX { cx.wall_time().0 / 1_000_000 } else { 0 };
+        Stamp(seconds.try_into().unwrap_or_default())
+    }
+
+    pub fn date(self) -> Option<SystemTime> {
+        (self.0 > 0).then(|| UNIX_EPOCH + Duration::from_secs(self.0.into()))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -57,6 +57,12 @@ impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
         pages.next().map_or(&[][..], |page| &page[before..]).iter().chain(pages.flatten())
     }
 
+    /// The entries below `key`, the highest first.
+    pub fn iter_below(&self, key: K) -> impl Iterator<Item = &(K, V)> {
+        let pages = self.pages.range(..&key).rev();
+        pages.flat_map(|(_, page)| page.iter().rev()).skip_while(move |(other, _)| *other >= key)
+    }
+
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -179,6 +185,8 @@ mod tests {
             assert_eq!((sorted.get(&key), sorted.len()), (model.get(&key), model.len()));
             assert_eq!(sorted.first().map(|(key, _)| key), model.keys().next());
             assert!(sorted.iter_from(&key).take(3).map(|(key, value)| (key, value)).eq(model.range(key..).take(3)));
+            let below = sorted.iter_below(key).map(|(key, value)| (key, value));
+            assert!(below.take(3).eq(model.range(..key).rev().take(3)));
             if step % 1_000 == 0 {
                 copies.push((sorted.clone(), model.clone()));
             }

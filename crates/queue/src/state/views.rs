@@ -2,17 +2,18 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::de::DeserializeOwned;
-use slimcluster::WallTime;
+use serde::{Deserialize, Serialize};
+use slimcluster::{LogTime, WallTime};
 
 use super::backlog::Backlog;
+use super::claims::Holder;
 use super::command::Ending;
-use super::record::{Content, JobId, Stage};
+use super::record::{Content, JobId, Record, Stage};
 use super::workers::WorkerId;
 use crate::QueueError;
-use crate::limits::{ANSWER_BYTES_MAX, LISTED_MAX};
 
 /// The numbers of one queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,7 +42,8 @@ pub struct Counts {
 }
 
 /// The state of a job. A finished job is deleted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum JobState {
     /// The job waits for its time or for a retry.
@@ -54,7 +56,18 @@ pub enum JobState {
     Dead,
 }
 
-/// A job as it is in the queue.
+impl Record {
+    pub(super) fn state(&self) -> JobState {
+        match self.stage {
+            Stage::Delayed(_) | Stage::Dated(_) => JobState::Delayed,
+            Stage::Ready(_) => JobState::Ready,
+            Stage::Running => JobState::Running,
+            Stage::Dead => JobState::Dead,
+        }
+    }
+}
+
+/// A job as it is in the queue. Its times are by the clock of the leader.
 #[non_exhaustive]
 pub struct StoredJob<J> {
     /// The number of the job.
@@ -71,6 +84,14 @@ pub struct StoredJob<J> {
     pub owner: Option<String>,
     /// The job was cancelled while it ran. It is deleted when its holder has ended it.
     pub is_cancelled: bool,
+    /// The second of the push. Only a cluster with format 6 stores it, as [`Queue::clear`](crate::Queue::clear) says.
+    pub pushed_at: Option<SystemTime>,
+    /// When a waiting job became ready, or will become ready.
+    pub ready_at: Option<SystemTime>,
+    /// The second in which the last attempt started. It is stored like `pushed_at`.
+    pub started_at: Option<SystemTime>,
+    /// When the claim of an HTTP client ends, unless it is extended.
+    pub expires_at: Option<SystemTime>,
     content: Content,
     payloads: PhantomData<fn() -> J>,
 }
@@ -140,44 +161,31 @@ impl Backlog {
     }
 
     pub fn job<J>(&self, id: JobId) -> Option<StoredJob<J>> {
-        let job = self.jobs.get(&id)?;
+        let (job, claim) = (self.jobs.get(&id)?, self.claims.get(&id));
+        let date = |time: WallTime| UNIX_EPOCH.checked_add(time.since(WallTime(0)));
+        let expected = |time: LogTime| date(self.wall + time.since(self.now));
         Some(StoredJob {
             id,
             key: job.content.key(),
-            state: match job.stage {
-                Stage::Delayed(_) | Stage::Dated(_) => JobState::Delayed,
-                Stage::Ready(_) => JobState::Ready,
-                Stage::Running => JobState::Running,
-                Stage::Dead => JobState::Dead,
-            },
+            state: job.state(),
             attempt: job.attempt.into(),
             error: self.errors.get(&id).map(ToString::to_string),
-            owner: self.claims.get(&id).map(|claim| self.name_of(&claim.holder).to_owned()),
-            is_cancelled: self.claims.get(&id).is_some_and(|claim| claim.is_cancelled),
+            owner: claim.map(|claim| self.name_of(&claim.holder).to_owned()),
+            is_cancelled: claim.is_some_and(|claim| claim.is_cancelled),
+            pushed_at: job.pushed.date(),
+            ready_at: match job.stage {
+                Stage::Delayed(until) => expected(until),
+                Stage::Dated(time) | Stage::Ready(time) => date(time),
+                Stage::Running | Stage::Dead => None,
+            },
+            started_at: job.started.date(),
+            expires_at: claim.and_then(|claim| match claim.holder {
+                Holder::Client { until, .. } => expected(until),
+                Holder::Worker(_) => None,
+            }),
             content: job.content.clone(),
             payloads: PhantomData,
         })
-    }
-
-    /// A page of all jobs, and whether more follow.
-    pub fn list<J>(&self, after: Option<JobId>, limit: usize) -> (Vec<StoredJob<J>>, bool) {
-        self.page(self.jobs.iter_from(&JobId::after(after)).map(|(id, _)| *id), limit)
-    }
-
-    pub fn list_dead<J>(&self, after: Option<JobId>, limit: usize) -> (Vec<StoredJob<J>>, bool) {
-        self.page(self.dead.iter_from(&JobId::after(after)).map(|(id, ())| *id), limit)
-    }
-
-    fn page<J>(&self, mut ids: impl Iterator<Item = JobId>, limit: usize) -> (Vec<StoredJob<J>>, bool) {
-        let (mut page, mut bytes) = (Vec::new(), 0);
-        while page.len() < limit.min(LISTED_MAX)
-            && bytes < ANSWER_BYTES_MAX
-            && let Some(job) = ids.next().and_then(|id| self.job(id))
-        {
-            bytes += job.bytes().len();
-            page.push(job);
-        }
-        (page, ids.next().is_some())
     }
 
     pub fn claimed(&self, id: JobId, token: u64) -> Option<Claimed> {

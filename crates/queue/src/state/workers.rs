@@ -38,7 +38,7 @@ pub(super) struct Worker {
     pub offer: Offer,
     /// The jobs, by their tokens.
     pub holds: Sorted<u64, JobId>,
-    /// The tokens of those that the worker must end, because they were cancelled.
+    /// The tokens of those that the worker must end, because they were cancelled or released.
     pub cancelled: Sorted<u64>,
     last_token: u64,
     /// The worker stays until all its jobs are taken from it.

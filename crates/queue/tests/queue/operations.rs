@@ -1,8 +1,10 @@
-//! Pauses, cancellations, dead jobs and metrics.
+//! The operations of operators, and metrics.
 
-use slimcluster_queue::{JobError, JobState, NewJob};
+use std::time::SystemTime;
 
-use super::{Desk, HOUR, soon, start, until};
+use slimcluster_queue::{JobError, JobFilter, JobState, NewJob, QueueError};
+
+use super::{Desk, HOUR, SECOND, soon, start, until};
 
 #[tokio::test]
 async fn a_pause_holds_on_all_copies_and_lets_running_jobs_end() {
@@ -83,4 +85,88 @@ async fn queues_do_not_keep_a_node_running_after_their_last_handle() {
     let stopping = cluster.stopping();
     drop((cluster, queue));
     soon(stopping).await;
+}
+
+#[tokio::test]
+async fn a_released_job_starts_again_after_its_handler_and_loses_no_attempt() {
+    let (test, mut desk) = (start(3).await, Desk::new());
+    let id = test[0].push(NewJob::new(1).attempts(1)).await.unwrap().id();
+    assert_eq!(test[1].release(id).await, Ok(false));
+    desk.work(&test[0], 2);
+    let hanging = desk.next().await;
+    assert_eq!(test[1].release(id).await, Ok(true));
+    assert_eq!((desk.next().await.is(), hanging.answer.is_closed()), ((1, 1), true));
+}
+
+#[tokio::test]
+async fn a_retry_ends_every_kind_of_delay_and_keeps_the_order() {
+    let (test, mut desk) = (start(1).await, Desk::new());
+    desk.work(&test[0], 2);
+    let first = test[0].push(NewJob::new(1).ordered().delay(HOUR)).await.unwrap().id();
+    let second = test[0].push(NewJob::new(2).ordered().at(SystemTime::now() + HOUR)).await.unwrap().id();
+    assert_eq!((test[0].retry(second).await, test[0].retry(first).await), (Ok(true), Ok(true)));
+    for (attempt, answer) in [(1, JobError::retry_after(HOUR, "busy")), (2, JobError::snooze(HOUR))] {
+        let started = desk.next().await;
+        assert_eq!((started.is(), test[0].retry(first).await), ((1, attempt), Ok(false)));
+        started.end(Err(answer));
+        until(&test[0], |counts| counts.delayed == 1).await;
+        assert_eq!(test[0].retry(first).await, Ok(true));
+    }
+    assert_eq!(desk.finish(2).await, [1, 2]);
+}
+
+#[tokio::test]
+async fn lists_and_clearing_select_by_state_and_key_and_no_cleared_job_starts() {
+    let (test, mut desk, all) = (start(1).await, Desk::new(), JobFilter::default);
+    let queue = &test[0];
+    desk.work(queue, 4);
+    queue.push_all([1, 2]).await;
+    desk.next().await.end(Err(JobError::give_up("gone")));
+    let running = desk.next().await;
+    let flood = |job: u32| NewJob::new(job).key("flood").ordered().unique_while_waiting(job.to_string());
+    queue.push_all(std::iter::once(flood(3).delay(HOUR)).chain((4..10_000).map(flood))).await;
+    queue.push(NewJob::new(10_000).key("anna").delay(HOUR)).await.unwrap();
+    until(queue, |counts| counts.dead == 1).await;
+    for (filter, after, expected) in [
+        (all().state(JobState::Dead), 0, &[1][..]),
+        (all().state(JobState::Running), 0, &[2]),
+        (all().state(JobState::Delayed), 0, &[3, 10_000]),
+        (all().state(JobState::Ready).key("flood"), 5, &[6, 7]),
+        (all().state(JobState::Ready).key("anna"), 0, &[]),
+        (all().key("anna"), 0, &[10_000]),
+    ] {
+        let found = queue.find(&filter, Some(after.into()), 2).await.unwrap();
+        assert_eq!(found.iter().map(|job| job.payload().unwrap()).collect::<Vec<_>>(), expected, "{filter:?}");
+    }
+
+    for invalid in [all().key(""), all().state(JobState::Running)] {
+        assert!(matches!(queue.clear(&invalid).await, Err(QueueError::Option { .. })));
+    }
+    for (filter, count) in [(all().key("flood"), 9_997), (all(), 1), (all(), 0), (all().state(JobState::Dead), 1)] {
+        assert_eq!(queue.clear(&filter).await, Ok(count), "{filter:?}");
+    }
+    running.end(Ok(()));
+    assert_eq!(until(queue, |counts| counts.finished == 1).await.bytes, 0);
+    queue.push(flood(7)).await.unwrap();
+    assert_eq!(desk.finish(1).await, [7]);
+}
+
+#[tokio::test]
+async fn a_job_shows_its_times_and_only_a_real_change_raises_the_format() {
+    let (test, mut desk) = (start(1).await, Desk::new());
+    let (queue, began) = (&test[0], SystemTime::now() - SECOND);
+    let is_now = |date: Option<SystemTime>| (began..=SystemTime::now() + SECOND).contains(&date.unwrap());
+    let push = async |job: NewJob<u32>| queue.job(queue.push(job).await.unwrap().id()).await.unwrap().unwrap();
+    let ready = push(NewJob::new(1)).await;
+    assert_eq!((queue.retry(ready.id).await, queue.release(ready.id).await), (Ok(false), Ok(false)));
+    assert_eq!(queue.clear(&JobFilter::default().key("none")).await, Ok(0));
+    let delayed = push(NewJob::new(2).delay(HOUR)).await;
+    assert!(is_now(ready.ready_at) && is_now(delayed.ready_at.map(|date| date - HOUR)) && delayed.pushed_at.is_none());
+
+    assert_eq!(queue.clear(&JobFilter::default()).await, Ok(2));
+    assert_eq!(push(NewJob::new(3)).await.started_at, None);
+    desk.work(queue, 1);
+    let started = desk.next().await;
+    let running = queue.job(started.job.id).await.unwrap().unwrap();
+    assert!(is_now(running.pushed_at) && is_now(running.started_at) && running.ready_at.is_none());
 }

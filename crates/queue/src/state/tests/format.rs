@@ -5,8 +5,9 @@ use std::time::Duration;
 use slimcluster::WallTime;
 
 use super::simulated::offer;
-use crate::Priority;
+use crate::state::record::Record;
 use crate::state::{Backlogs, Command, Content, Due, Ended, Ending, JobId, Machine, Push, Reply, WorkerId};
+use crate::{JobState, Priority};
 
 /// A state of the simulated shop that has jobs in all stages, both kinds of claims, a rate and an idempotency key.
 const STATE: &[u8] = include_bytes!("state-1.msgpack");
@@ -73,4 +74,21 @@ fn commands_and_replies_keep_their_bytes() {
     assert_eq!(rmp_serde::to_vec_named(&all).unwrap(), COMMANDS);
     let read: (Vec<Command>, Vec<Reply>) = rmp_serde::from_slice(COMMANDS).unwrap();
     assert_eq!(format!("{read:?}"), format!("{all:?}"));
+}
+
+#[test]
+fn the_additions_of_format_6_keep_their_names() {
+    let id = JobId(1);
+    let clear = Command::Clear { state: Some(JobState::Ready), key: Some("k".to_owned()), before: id };
+    let all = (Command::Hasten(id), Command::Recall(id, 2), clear, Reply::Cleared { count: 3, next: Some(id) });
+    let text = concat!(
+        r#"[{"Hasten":1},{"Recall":[1,2]},{"Clear":{"state":"ready","key":"k","before":1}},"#,
+        r#"{"Cleared":{"count":3,"next":1}}]"#
+    );
+    assert_eq!(serde_json::to_string(&all).unwrap(), text);
+    let job = concat!(
+        r#"{"content":[0,0],"stage":"Dead","order":"Any","priority":"low","attempt":1,"attempts":1,"refusals":0,"#,
+        r#""was_lost":false,"pushed":4,"started":5}"#
+    );
+    assert_eq!(serde_json::to_string(&serde_json::from_str::<Record>(job).unwrap()).unwrap(), job);
 }

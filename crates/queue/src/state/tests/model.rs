@@ -72,6 +72,10 @@ impl Model {
             }
             (Command::Pause | Command::Resume, _) => self.is_paused = matches!(command, Command::Pause),
             (Command::Cancel(id), Reply::Done) => self.jobs.get_mut(id).expect("a job").is_cancelled = true,
+            (Command::Hasten(id), Reply::Done) => self.jobs.get_mut(id).expect("a job").not_before = now,
+            (Command::Clear { key, before, .. }, _) => self.jobs.retain(|id, job| {
+                id >= before || job.is_dead || job.claim.is_some() || key.is_some() && job.key != *key
+            }),
             (Command::Delete(id), Reply::Done) => assert!(self.jobs.remove(id).is_some_and(|job| job.is_dead)),
             (Command::Retry(id), Reply::Done) => {
                 let job = self.jobs.get_mut(id).filter(|job| job.is_dead).expect("a dead job");

@@ -93,7 +93,7 @@ fn wild(cx: &ApplyContext, rng: &mut Random, queue: &Backlog, new_worker: Worker
         Some((id, claim)) => (*id, claim.token - rng.below(12) / 11, matches!(claim.holder, Holder::Worker(_))),
         None => (any_job, 1, false),
     };
-    match rng.below(40) {
+    match rng.below(43) {
         0..14 => Command::Push(push(cx, rng)),
         14..26 if is_worker != rng.chance(1, 12) => Command::Report(vec![Ended(id, token, ending(rng))]),
         14 | 15 => Command::Finish(vec![(id, token), (any_job, token)]),
@@ -108,6 +108,9 @@ fn wild(cx: &ApplyContext, rng: &mut Random, queue: &Backlog, new_worker: Worker
         34 => Command::Cancel(any_job),
         35 | 36 => Command::Retry(queue.dead.first().map_or(any_job, |(id, ())| *id)),
         37 => Command::Delete(any_job),
+        38 => Command::Hasten(any_job),
+        39 => Command::Recall(id, token),
+        40 => Command::Clear { state: None, key: push(cx, rng).content.key(), before: any_job },
         _ => Command::Claim { owner: "client".to_owned(), ttl: millis(rng, 100), max: 1 + rng.below(3) as usize },
     }
 }

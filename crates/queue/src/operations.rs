@@ -1,0 +1,198 @@
+//! The operations of operators on one queue.
+
+use std::time::SystemTime;
+
+use crate::Queue;
+use crate::error::{QueueError, check_name};
+use crate::limits::KEY_BYTES_MAX;
+use crate::new_job::wall_time;
+use crate::state::{Backlogs, Command, Counts, JobFilter, JobId, JobState, Page, Reply, StoredJob};
+
+impl<J> Queue<J> {
+    /// The latest numbers of the queue.
+    ///
+    /// # Errors
+    /// [`QueueError::Read`]. It is safe to try again.
+    pub async fn counts(&self) -> Result<Counts, QueueError> {
+        self.read(|queue| queue.counts(wall_time(SystemTime::now()))).await
+    }
+
+    /// The job with this id. Returns `None` once it has finished, or was cancelled or deleted.
+    ///
+    /// # Errors
+    /// Like [`Queue::counts`].
+    pub async fn job(&self, id: JobId) -> Result<Option<StoredJob<J>>, QueueError> {
+        self.read(|queue| queue.job(id)).await
+    }
+
+    /// Lists the jobs after this id in all states, the oldest first. A page has at most `limit` jobs, at most 1,000,
+    /// and about 4 MiB. Continue with its last id until a page is empty.
+    ///
+    /// # Errors
+    /// Like [`Queue::counts`].
+    pub async fn jobs(&self, after: Option<JobId>, limit: usize) -> Result<Vec<StoredJob<J>>, QueueError> {
+        self.find(&JobFilter::default(), after, limit).await
+    }
+
+    /// Like [`Queue::jobs`], for the dead jobs.
+    ///
+    /// # Errors
+    /// Like [`Queue::counts`].
+    pub async fn dead(&self, after: Option<JobId>, limit: usize) -> Result<Vec<StoredJob<J>>, QueueError> {
+        self.find(&JobFilter::default().state(JobState::Dead), after, limit).await
+    }
+
+    /// Like [`Queue::jobs`], for the jobs that `filter` selects. Jobs may change while a large queue is searched.
+    ///
+    /// # Errors
+    /// Like [`Queue::counts`], or [`QueueError::Option`] for an invalid key.
+    pub async fn find(
+        &self,
+        filter: &JobFilter,
+        after: Option<JobId>,
+        limit: usize,
+    ) -> Result<Vec<StoredJob<J>>, QueueError> {
+        Ok(self.page(filter, after, limit).await?.jobs)
+    }
+
+    /// Makes a dead or delayed job ready now. Returns false if there is no such job.
+    ///
+    /// A dead job gets all its attempts again. If it is ordered, it comes next after the one of its key that is under
+    /// way. A delayed job keeps its attempts and its place, and needs format 6 like [`Queue::clear`].
+    ///
+    /// # Errors
+    /// [`QueueError::Submit`] says whether the change may have been applied.
+    pub async fn retry(&self, id: JobId) -> Result<bool, QueueError> {
+        if self.change(Command::Retry(id)).await? {
+            return Ok(true);
+        }
+        if self.job(id).await?.is_none_or(|job| job.state != JobState::Delayed) {
+            return Ok(false);
+        }
+        self.allow_new_commands().await?;
+        self.change(Command::Hasten(id)).await
+    }
+
+    /// Ends the claim of a running job. Returns false if there is no such job. The job is ready again and loses no
+    /// attempt, or is deleted if it was cancelled.
+    ///
+    /// An HTTP client loses the job at once, even if it still works on it. A worker first drops the handler where it
+    /// waits, which needs format 6 like [`Queue::clear`].
+    ///
+    /// # Errors
+    /// Like [`Queue::retry`].
+    pub async fn release(&self, id: JobId) -> Result<bool, QueueError> {
+        let Some(command) = self.read(|queue| queue.release_of(id)).await? else { return Ok(false) };
+        if let Command::Recall(..) = command {
+            self.allow_new_commands().await?;
+        }
+        self.change(command).await
+    }
+
+    /// Deletes the delayed and ready jobs that `filter` selects, or the dead ones if it names that state. Returns
+    /// their number.
+    ///
+    /// It works in small steps from the newest job to the oldest, until this future is dropped. Later pushes stay.
+    /// Jobs may start meanwhile, unless the queue is paused.
+    ///
+    /// The first deletion raises the cluster to format 6, which release 164c04a1 cannot read.
+    ///
+    /// # Errors
+    /// [`QueueError::Option`] for running jobs or an invalid key. [`QueueError::Submit`] for the first step, also while
+    /// a node has an older build, and [`QueueError::PartlyCleared`] for a later one.
+    pub async fn clear(&self, filter: &JobFilter) -> Result<u64, QueueError> {
+        if filter.state == Some(JobState::Running) {
+            return Err(QueueError::option("the state", "running", "cancel or release each running job instead"));
+        }
+        if !self.has_jobs_to_clear(filter).await? {
+            return Ok(0);
+        }
+        self.allow_new_commands().await?;
+        let (mut cleared, mut rest) = (0, Some(JobId::from(u64::MAX)));
+        while let Some(before) = rest {
+            match self.submit(Command::Clear { state: filter.state, key: filter.key.clone(), before }).await {
+                Ok(Reply::Cleared { count, next }) => (cleared, rest) = (cleared + count, next),
+                // The queue was removed meanwhile.
+                Ok(_) => break,
+                Err(error) if cleared == 0 => return Err(error),
+                Err(error) => return Err(QueueError::PartlyCleared { cleared, reason: error.to_string() }),
+            }
+        }
+        Ok(cleared)
+    }
+
+    /// Deletes a dead job. Returns false if no dead job has this id.
+    ///
+    /// # Errors
+    /// Like [`Queue::retry`].
+    pub async fn delete(&self, id: JobId) -> Result<bool, QueueError> {
+        self.change(Command::Delete(id)).await
+    }
+
+    /// Deletes a job that waits or runs. Returns false if there is no such job. A running handler is dropped where it
+    /// waits, soon after this call.
+    ///
+    /// # Errors
+    /// Like [`Queue::retry`].
+    pub async fn cancel(&self, id: JobId) -> Result<bool, QueueError> {
+        self.change(Command::Cancel(id)).await
+    }
+
+    /// Starts no further job on any copy, until [`Queue::resume`]. Pushes still work, and running jobs go on.
+    ///
+    /// # Errors
+    /// Like [`Queue::retry`].
+    pub async fn pause(&self) -> Result<(), QueueError> {
+        self.change(Command::Pause).await.map(drop)
+    }
+
+    /// Ends a pause.
+    ///
+    /// # Errors
+    /// Like [`Queue::retry`].
+    pub async fn resume(&self) -> Result<(), QueueError> {
+        self.change(Command::Resume).await.map(drop)
+    }
+
+    /// Forgets the queue with its counters and idempotency keys. Returns false, and changes nothing, if it has a job, a
+    /// worker, or more than 1 MiB of idempotency keys. A queue in your own state machine always stays.
+    ///
+    /// # Errors
+    /// Like [`Queue::retry`].
+    pub async fn remove(&self) -> Result<bool, QueueError> {
+        self.change(Command::Remove).await
+    }
+
+    pub(crate) async fn page(
+        &self,
+        filter: &JobFilter,
+        after: Option<JobId>,
+        limit: usize,
+    ) -> Result<Page<J>, QueueError> {
+        filter.key.iter().try_for_each(|key| check_name("the key", key, KEY_BYTES_MAX))?;
+        let (mut page, mut is_complete) = (Page::new(after, limit), false);
+        while !is_complete {
+            let mut fill = |queues: &dyn Backlogs| {
+                is_complete = queues.get(&self.name).is_none_or(|queue| queue.fill(&mut page, filter));
+                true
+            };
+            self.site.home.wait_for(&mut fill).await?;
+            tokio::task::yield_now().await;
+        }
+        Ok(page)
+    }
+
+    async fn has_jobs_to_clear(&self, filter: &JobFilter) -> Result<bool, QueueError> {
+        for state in filter.state.map_or(vec![JobState::Delayed, JobState::Ready], |state| vec![state]) {
+            if self.page(&filter.clone().state(state), None, 0).await?.has_more {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// This ends the way back, so call it only if a job will change.
+    async fn allow_new_commands(&self) -> Result<(), QueueError> {
+        Ok(()) // TODO: require format 6.
+    }
+}
