@@ -2,27 +2,51 @@
 
 use axum::Router;
 use axum::http::StatusCode;
+use clap::Args;
+use slimcluster::settings::{self, unless_empty};
 use slimcluster::{ClusterBuilder, StartError};
 use slimcluster_options::Options;
 use slimcluster_queue::Queues;
 
 use crate::etcd::Port;
 
-#[tokio::main]
-pub async fn serve(
-    options: Options,
-    requires_token: bool,
+// The options that an agent has beside those of every node.
+#[derive(Args)]
+pub struct OwnOptions {
+    /// Clients on this host need the token, too. Set it if a proxy or a side-car runs on this host.
+    #[arg(long, env = unless_empty("SLIMCLUSTER_REQUIRE_TOKEN"), value_parser = settings::flag)]
+    pub require_token: bool,
+    /// The name of this node's build, such as 1.4.2, for `slimcluster status` and the page.
+    #[arg(long, value_name = "NAME", env = unless_empty("SLIMCLUSTER_BUILD"), value_parser = settings::text)]
     build: Option<String>,
-    etcd: Port,
-) -> slimcluster::Result<()> {
+    /// The memory that this process may use, such as 2GiB; the limit of its container by default.
+    #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_MEMORY_LIMIT"), value_parser = settings::memory)]
+    memory_limit: Option<u64>,
+    /// The size of each queue, for pushes through this node; 512MiB by default.
+    #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_QUEUE_BYTES_MAX"), value_parser = settings::memory)]
+    queue_bytes_max: Option<u64>,
+}
+
+impl OwnOptions {
+    pub fn add_to(&self, builder: ClusterBuilder) -> ClusterBuilder {
+        let builder = self.build.iter().cloned().fold(builder, ClusterBuilder::build_name);
+        let builder = self.memory_limit.into_iter().fold(builder, ClusterBuilder::memory_limit);
+        // Without the flag, the variable may still say no explicitly.
+        if self.require_token { builder.require_token(true) } else { builder }
+    }
+}
+
+#[tokio::main]
+pub async fn serve(options: Options, own: OwnOptions, etcd: Port) -> slimcluster::Result<()> {
     // Bind first, because a node that has joined would have to leave again.
-    let etcd = etcd.bind(requires_token).map_err(of_etcd)?;
-    let builder = build.into_iter().fold(options.builder()?, ClusterBuilder::build_name);
-    // Without the flag, the variable may still say no explicitly.
-    let cluster =
-        if requires_token { builder.require_token(true) } else { builder }.start().await.map_err(with_variable)?;
+    let etcd = etcd.bind(own.require_token).map_err(of_etcd)?;
+    let cluster = own.add_to(options.builder()?).start().await.map_err(with_variable)?;
     // An agent without consensus has no queues.
-    let api = if cluster.has_consensus() { Queues::attach(&cluster).await?.api_router() } else { cluster.api_router() };
+    let api = if cluster.has_consensus() {
+        own.queue_bytes_max.into_iter().fold(Queues::attach(&cluster).await?, Queues::with_bytes_max).api_router()
+    } else {
+        cluster.api_router()
+    };
     let unknown =
         || async { (StatusCode::NOT_FOUND, "this path does not exist: GET /v1/openapi.json lists the routes\n") };
     let app = Router::new().merge(api).merge(cluster.ops_router()).merge(cluster.admin_router());

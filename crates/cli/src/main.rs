@@ -57,12 +57,8 @@ enum Command {
     Agent {
         #[command(flatten)]
         options: Box<Options>,
-        /// Clients on this host need the token, too. Set it if a proxy or a side-car runs on this host.
-        #[arg(long, env = unless_empty("SLIMCLUSTER_REQUIRE_TOKEN"), value_parser = settings::flag)]
-        require_token: bool,
-        /// The name of this node's build, such as 1.4.2, for `slimcluster status` and the page.
-        #[arg(long, value_name = "NAME", env = unless_empty("SLIMCLUSTER_BUILD"), value_parser = settings::text)]
-        build: Option<String>,
+        #[command(flatten)]
+        own: agent::OwnOptions,
         #[command(flatten)]
         etcd: Box<etcd::Port>,
     },
@@ -277,8 +273,8 @@ fn run(command: Command, given: &ArgMatches) -> Result<ExitCode, Failure> {
     let text = match command {
         Command::Ask(question) => return ask(question),
         Command::Dev(options) => return Ok(dev::run(options)?),
-        Command::Agent { options, require_token, build, etcd } => {
-            return Ok(options.serve(|options| agent::serve(options, require_token, build, *etcd)));
+        Command::Agent { options, own, etcd } => {
+            return Ok(options.serve(|options| agent::serve(options, own, *etcd)));
         }
         Command::ImportEtcd(options) => etcd::import(*options)?.into_bytes(),
         Command::Doctor(patient) => return Ok(doctor::examine(&patient, given)),

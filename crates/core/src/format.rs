@@ -8,6 +8,7 @@
 //! | 3 | 164c04a1 and later, from the first fenced command on | as in the version before; codec 3 wraps a command |
 //! | 4 | 164c04a1 and later, from the first command for a machine on disk on | as before; codec 4 is for that machine |
 //! | 5 | builds after 164c04a1, from the first engine-free command for a machine on disk on | as before |
+//! | 6 | builds after 164c04a1, from a machine entry that asks for it on | as before |
 //!
 //! No file says which kind of version 1 it holds, but the log does: a machine entry of 82d91938 names no node. The
 //! *conversion* rewrites nothing. It is the first machine entry that asks for version 2. So it is atomic, and it has
@@ -30,8 +31,20 @@ pub const FORMAT_FENCED: u32 = 3;
 pub const FORMAT_DISK: u32 = 4;
 /// The version of a log with an engine-free command, such as the pages of a database, and of a snapshot after one.
 pub const FORMAT_ENGINE_FREE: u32 = 5;
+/// The version of a log after a machine entry that asks for it. A node asks after a recovery, and for the commands of
+/// queues that release 164c04a1 lacks.
+pub const FORMAT_RAISED: u32 = 6;
 /// This build reads all versions up to this one.
-pub const FORMAT_MAX: u32 = FORMAT_ENGINE_FREE;
+pub const FORMAT_MAX: u32 = FORMAT_RAISED;
+
+/// The facts that only a log of version 6 has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Era {
+    /// The log has version 6.
+    pub is_raised: bool,
+    /// See [`crate::recovery`].
+    pub base: u64,
+}
 
 /// How the commands at some place of a log are encoded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

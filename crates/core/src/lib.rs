@@ -22,6 +22,7 @@ pub mod node;
 mod proposal;
 pub mod raft;
 pub mod random;
+pub mod recovery;
 pub mod run;
 pub mod situations;
 pub mod snapshots;

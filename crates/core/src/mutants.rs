@@ -387,6 +387,10 @@ mutants! {
     PromiseForgottenAtStart = "promise-forgotten-at-start",
     /// Recovery: a node of the old cluster continues after it has met the recovered one.
     RecoveryIgnored = "recovery-ignored",
+    /// Recovery: ids and tokens continue where the log ends.
+    NumbersRepeated = "numbers-repeated",
+    /// Builds: commands wait for a node that runs another program.
+    OddNodeAwaited = "odd-node-awaited",
     /// Recovery: a node does not dial a member that is said to belong to a later cluster.
     SuccessorNotDialled = "successor-not-dialled",
     /// Recovery: a node without data stops when it meets the recovered cluster, as a node with data does.

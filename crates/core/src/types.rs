@@ -110,7 +110,7 @@ number! {
     GroupId
 }
 number! {
-    /// The index of the log entry that opened a session. A session tracks the commands of one process.
+    /// Identifies a session, which tracks the commands of one process. A later session has a higher id.
     SessionId
 }
 number! {

@@ -108,7 +108,7 @@ impl Intake {
     pub async fn push(&self, rows: &[Pending]) -> (usize, Option<QueueError>) {
         let mut queued = 0;
         let all = async {
-            self.queue.site.check_pushes().await?;
+            self.queue.site.check_memory()?;
             while queued < rows.len() {
                 for reply in self.submit_all(self.next_commands(&rows[queued..])?).await {
                     Pushed::from_reply(reply?)?;

@@ -2,6 +2,8 @@
 
 use std::time::SystemTime;
 
+use slimcluster::SubmitError;
+
 use crate::Queue;
 use crate::error::{QueueError, check_name};
 use crate::limits::KEY_BYTES_MAX;
@@ -193,6 +195,6 @@ impl<J> Queue<J> {
 
     /// This ends the way back, so call it only if a job will change.
     async fn allow_new_commands(&self) -> Result<(), QueueError> {
-        Ok(()) // TODO: require format 6.
+        Ok(self.site.home.cluster().use_format_6().await.map_err(SubmitError::from)?)
     }
 }

@@ -2,20 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use slimcluster::metrics::{ShownTable, Table};
-use slimcluster::{ReadError, Refused, Replicated, Status, SubmitError};
+use slimcluster::{ReadError, Refused, Replicated, SubmitError};
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
 
 use crate::home::Home;
 use crate::new_job::wall_time;
 use crate::state::{Backlogs, Command, Counts, Machine, Reply};
 use crate::{QueueError, keeper};
-
-/// Nodes that start together attach their state machines at about the same time.
-const OTHERS_ATTACH_WITHIN: Duration = Duration::from_secs(2);
 
 pub(crate) struct Site {
     pub home: Arc<dyn Home>,
@@ -49,34 +45,24 @@ impl Site {
         if let Command::Push(_) = command {
             self.check_memory()?;
         }
-        if self.is_unused().await? {
-            match command.without_queue() {
-                Some(reply) => return Ok(reply),
-                None => self.check_all_nodes().await?,
-            }
+        if let Some(reply) = command.without_queue()
+            && self.is_unused().await?
+        {
+            return Ok(reply);
         }
         self.home.submit(queue, command, None).await
     }
 
     pub async fn push_all(&self, queue: &str, pushes: Vec<Command>) -> Vec<Result<Reply, QueueError>> {
-        match self.check_pushes().await {
+        match self.check_memory() {
             Ok(()) => self.home.submit_all(queue, pushes).await,
-            Err(error) => vec![Err(error); pushes.len()],
+            Err(error) => vec![Err(error.into()); pushes.len()],
         }
     }
 
-    pub async fn check_pushes(&self) -> Result<(), QueueError> {
-        self.check_memory()?;
-        self.check_first_use().await
-    }
-
     /// Only pushes are refused, because the other commands make room.
-    fn check_memory(&self) -> Result<(), SubmitError> {
+    pub fn check_memory(&self) -> Result<(), SubmitError> {
         Ok(self.home.cluster().check_memory()?)
-    }
-
-    async fn check_first_use(&self) -> Result<(), QueueError> {
-        if self.is_unused().await? { self.check_all_nodes().await } else { Ok(()) }
     }
 
     pub fn has_own_machine(&self) -> bool {
@@ -93,19 +79,6 @@ impl Site {
             was_used.store(true, Ordering::Relaxed);
         }
         Ok(!is_used)
-    }
-
-    /// The log refuses a command that some node cannot read. But it does not ask a node without any state machine, such
-    /// as an agent of an earlier release. That node would stop applying at the first command.
-    async fn check_all_nodes(&self) -> Result<(), QueueError> {
-        let mut status = self.home.cluster().watch_status();
-        let is_everywhere = |status: &Status| nodes_without_queues(status).is_some_and(|nodes| nodes.is_empty());
-        let nodes = match timeout(OTHERS_ATTACH_WITHIN, status.wait_for(is_everywhere)).await {
-            Ok(Some(_)) => return Ok(()),
-            Ok(None) => return Err(SubmitError::from(Refused::ShuttingDown).into()),
-            Err(_) => nodes_without_queues(&status.current()).ok_or_else(|| not_committed(ReadError::Behind))?,
-        };
-        if nodes.is_empty() { Ok(()) } else { Err(SubmitError::from(Refused::Unreadable { nodes }).into()) }
     }
 }
 
@@ -124,13 +97,6 @@ fn not_committed(error: ReadError) -> SubmitError {
         ReadError::Failed { reason } => Refused::Failed { reason },
         _ => Refused::NoLeader { reason: "this node has not caught up".to_owned() },
     })
-}
-
-/// Returns `None` if the status does not know the queues yet.
-fn nodes_without_queues(status: &Status) -> Option<Vec<String>> {
-    let machine = status.machines.iter().find(|machine| machine.name == Machine::NAME)?;
-    let lacking = machine.nodes.iter().filter(|node| node.version.is_none());
-    (!status.voters.is_empty()).then(|| lacking.map(|node| node.name.clone()).collect())
 }
 
 fn table() -> Table {

@@ -61,6 +61,7 @@ mod driver;
 mod error;
 mod excerpt;
 mod extension_error;
+mod format;
 mod memory;
 #[cfg(feature = "http")]
 mod operations;

@@ -107,7 +107,7 @@ impl Transaction<'_> {
         self.version
     }
 
-    /// A number that is unique and rising among the committed commands of this database.
+    /// A number that is unique and rising among the committed commands of this database, also across a restore.
     pub fn index(&self) -> Index {
         self.backend.index()
     }

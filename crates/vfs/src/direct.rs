@@ -120,6 +120,10 @@ impl DirectFile {
         self.lock().write(offset, bytes)
     }
 
+    pub fn cluster(&self) -> &Cluster {
+        self.0.site.cluster()
+    }
+
     /// How often the file was written.
     pub fn writes(&self) -> u64 {
         self.0.writes.load(Ordering::Relaxed)

@@ -6,6 +6,7 @@ use slimcluster_core::coordination::time_of_recovery;
 use slimcluster_core::machine::disk::DiskError;
 use slimcluster_core::node::bootstrap::founding_uuid;
 use slimcluster_core::raft::{ConfiguredNode, Standing};
+use slimcluster_core::recovery::next_base;
 use slimcluster_core::storage::{Identity, Phase, Write};
 use slimcluster_core::{
     ClusterUuid, Durability, GroupId, HardState, NodeId, Run, RunHeader, RunKind, Term, WallTime, WriteSeq,
@@ -13,10 +14,6 @@ use slimcluster_core::{
 
 use crate::stores::{self, Stores};
 use crate::{Disk, StateOnDisk, Wal, WalError};
-
-/// The lost voters may have held elections that the survivor has missed, but not this many. So the term of a bookmark
-/// tells whether its command is from before the recovery.
-const TERMS_SKIPPED: u64 = 1_000_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
@@ -36,7 +33,7 @@ pub fn recover(
     name: &str,
     now: WallTime,
 ) -> Result<ClusterUuid, RecoverError> {
-    let term = Term(next_term(wal).0.saturating_add(if states.is_empty() { 0 } else { TERMS_SKIPPED }));
+    let term = next_term(wal, now);
     states.iter().try_for_each(|state| state.prepare(wal.parts.log.last(), term))?;
     Ok(begin_alone(wal, term, id, name, now)?)
 }
@@ -46,11 +43,12 @@ pub fn recover(
 ///
 /// The uuid becomes durable first. So after a crash, the old cluster never has two sets of voters.
 pub fn make_only_voter(wal: &mut Wal, id: NodeId, name: &str, now: WallTime) -> Result<ClusterUuid, WalError> {
-    begin_alone(wal, next_term(wal), id, name, now)
+    begin_alone(wal, next_term(wal, now), id, name, now)
 }
 
-fn next_term(wal: &Wal) -> Term {
-    wal.parts.hard_state.state().term.max(wal.parts.log.last().term).next()
+/// A term above those of all lost elections. So the term of a bookmark tells whether it is from before the recovery.
+fn next_term(wal: &Wal, now: WallTime) -> Term {
+    Term(next_base(wal.parts.hard_state.state().term.max(wal.parts.log.last().term).0, now))
 }
 
 fn begin_alone(wal: &mut Wal, term: Term, id: NodeId, name: &str, now: WallTime) -> Result<ClusterUuid, WalError> {

@@ -24,6 +24,7 @@
 //! a new process may continue, because it drops the cached pages and verifies the files.
 
 pub mod disk;
+mod moving;
 mod removal;
 mod std_disk;
 

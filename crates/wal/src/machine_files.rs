@@ -18,6 +18,7 @@ use rustix::io::Errno;
 use slimcluster_core::machine::disk::{DiskError, Incoming};
 
 use crate::device::STEP_BYTES;
+use crate::moving::move_path;
 use crate::std_disk::create_directory;
 
 /// A name is also a part of a topic.
@@ -87,7 +88,7 @@ impl MachineFiles {
         let folder = folders.find(|folder| !folder.exists()).ok_or(ErrorKind::AlreadyExists)?;
         create_directory(&folder)?;
         for path in [self.label(), self.part(), self.image(), self.own.clone()] {
-            unless_missing(fs::rename(&path, folder.join(path.file_name().unwrap_or_default())))?;
+            unless_missing(move_path(&path, &folder.join(path.file_name().unwrap_or_default())))?;
         }
         File::open(folder)?.sync_all()?;
         self.sync()

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use rustix::fs::{AtFlags, Dir, FlockOperation, Mode, OFlags};
 
 use crate::disk::{Disk, DiskFile};
+use crate::moving::move_path;
 use crate::removal::{self, Removals};
 
 /// A directory that only its owner can read.
@@ -138,10 +139,7 @@ impl Disk for StdDisk {
     fn move_into(&self, from: &str, folder: &str, name: &str) -> io::Result<()> {
         self.refuse_changes()?;
         let target = StdDisk::open(self.path.join(folder))?;
-        if target.list()?.iter().any(|other| other == name) {
-            return Err(io::Error::other(format!("{folder} has such a file already: move that folder elsewhere")));
-        }
-        rustix::fs::renameat(&self.directory, from, &target.directory, name)?;
+        move_path(&self.path.join(from), &target.path.join(name))?;
         target.sync_directory()
     }
 

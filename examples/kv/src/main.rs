@@ -52,7 +52,7 @@ impl StateMachine for Store {
             Command::Put { key, value } | Command::CompareAndSet { key, value, .. } => self.0.insert(key, value),
             Command::Delete { key } => self.0.remove(&key),
         };
-        Ok(cx.index().0)
+        Ok(cx.recovery_base() + cx.index().0)
     }
 
     /// A copy of the map shares the values. So commands continue while the state is saved.

@@ -49,21 +49,19 @@ pub fn examine(patient: &Patient, given: &ArgMatches) -> ExitCode {
 /// Returns the cluster ids whose data the node opens, or why it refuses its settings.
 #[tokio::main(flavor = "current_thread")]
 async fn start(given: &ArgMatches, report: &mut Report) -> Result<Vec<String>, String> {
-    let Command::Agent { options, require_token, build, etcd, .. } = as_agent(given)? else { return Ok(Vec::new()) };
+    let Command::Agent { options, own, etcd } = as_agent(given)? else { return Ok(Vec::new()) };
     // These ports stay bound to the end, because two options may name the same one.
     let http = std::net::TcpListener::bind(slimcluster::transport::bindable(options.http));
     let refused = |error| format!("{} cannot be bound: {error}; give another address with --http", options.http);
     report.add("http", http.as_ref().map(|_| format!("{} is free", options.http)).map_err(refused));
-    let etcd = etcd.bind(require_token).transpose();
+    let etcd = etcd.bind(own.require_token).transpose();
     if let Some(etcd) = &etcd {
         report.add(
             "etcd",
             etcd.as_ref().map(|_| "clients of etcd can be served".to_owned()).map_err(ToString::to_string),
         );
     }
-    let builder =
-        build.into_iter().fold(options.builder().map_err(|error| error.to_string())?, ClusterBuilder::build_name);
-    let builder = if require_token { builder.require_token(true) } else { builder };
+    let builder = own.add_to(options.builder().map_err(|error| error.to_string())?);
     rehearse(builder, &options, report).await.map_err(|error| error.to_string())
 }
 

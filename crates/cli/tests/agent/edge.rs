@@ -58,8 +58,6 @@ fn a_watch_begins_anew_after_each_restore() {
     for _ in 0..2 {
         agent.kill();
         std::fs::remove_dir_all(&data).unwrap();
-        // The base of the revisions comes from the second of the restore.
-        std::thread::sleep(Duration::from_secs(1));
         run(&["restore", &backup, &data]);
         agent.start(&[]).unwrap();
         let (first, second) = (put(&agent, "b"), put(&agent, "c"));

@@ -19,6 +19,7 @@ mod memory;
 mod nodes;
 // `notes.rs` and `shop.rs` are links to the state machines that the archives hold.
 mod notes;
+mod numbers;
 mod porcupine;
 mod queues;
 mod settings;

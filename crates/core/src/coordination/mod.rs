@@ -18,8 +18,8 @@
 //! begins later, even if clocks run up to 20 % too fast or too slow.
 //!
 //! **Waiters.** Each request for a lock becomes a waiter in the queue of that lock. The entry that frees a lock also
-//! grants it to the first waiter. The index of that entry is the fencing token. The holder compares its waiters with
-//! those in the log, and sends commands until both agree.
+//! grants it to the first waiter. The fencing token is the index of that entry plus the base of [`crate::recovery`].
+//! The holder compares its waiters with those in the log, and sends commands until both agree.
 //!
 //! **Shares.** A share is a lock that stands for one of many tasks. It goes to the waiting process with the fewest
 //! shares, and a process with too many gives some back.
@@ -68,7 +68,7 @@ pub use notifier::{Batch, Changed, Notifier};
 pub use observer::{Observer, OwnLocks};
 pub use presence::{Owner, Presence};
 pub use rates::{Booking, Permits};
-pub use revisions::{revision_base, time_of_recovery};
+pub use revisions::{needed_base, revision_base, time_of_recovery};
 pub use schedule::{DueTimes, Notes, Schedule, Step};
 pub use shards::{Owners, Part, SHARDS_MAX, ShardSet, shard_of};
 pub use state::{Coordination, Held};

@@ -1,10 +1,10 @@
 //! Revisions never go back, although the log does when a cluster is recovered or restored from a backup.
 //!
-//! A revision is the index of a log entry plus a base. The base is 0 until the first recovery. After that, it is
-//! computed from the time of the latest recovery, which is part of the cluster's uuid. So the revisions of lost entries
-//! are never used again, even if one backup is restored twice.
+//! A revision is the index of a log entry plus a base, which is usually that of [`crate::recovery`]. Release 164c04a1
+//! computes a base with 16 digits from the time in the cluster's uuid. A cluster that has such a base continues so.
 
 use crate::ClusterUuid;
+use crate::recovery::NUMBERS_END;
 
 /// A recovery adds this to the seconds in the uuid. A recovery by release 4a616ad0 did not, so its base stays 0.
 const RAISES_REVISIONS: u64 = 1 << 36;
@@ -17,7 +17,12 @@ pub fn time_of_recovery(unix_seconds: u64) -> u64 {
     RAISES_REVISIONS + unix_seconds
 }
 
-/// The base of the revisions in the cluster `uuid`. `founding` is the uuid that it had before all recoveries.
+/// The base that the revisions need, if they have the `present` one.
+pub fn needed_base(present: u64, of_recovery: u64, of_uuid: u64) -> u64 {
+    if of_recovery > 0 && present < NUMBERS_END { of_recovery } else { of_uuid }
+}
+
+/// The base of release 164c04a1 in the cluster `uuid`. `founding` is the uuid that it had before all recoveries.
 pub fn revision_base(uuid: ClusterUuid, founding: ClusterUuid) -> u64 {
     uuid.seconds_after(founding).saturating_sub(RAISES_REVISIONS) * ENTRIES_PER_SECOND
 }
@@ -25,6 +30,14 @@ pub fn revision_base(uuid: ClusterUuid, founding: ClusterUuid) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn revisions_have_16_digits_only_after_a_recovery_with_release_164c04a1() {
+        let (short, long) = (1 << 40, 1 << 50);
+        assert_eq!(needed_base(0, short, long), short);
+        assert_eq!(needed_base(0, 0, long), long);
+        assert_eq!(needed_base(long, short, long + 1), long + 1);
+    }
 
     #[test]
     fn each_recovery_raises_the_base() {

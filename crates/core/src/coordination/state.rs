@@ -326,8 +326,9 @@ impl Coordination {
         for Seat { owner, waiter: number, is_share, .. } in granted {
             let Some(presence) = self.presences.get_mut(&owner) else { continue };
             if let Some(waiter) = presence.waiters.get_mut(&number) {
-                waiter.token = Some(cx.index());
-                presence.granted.insert_mut((cx.index(), number));
+                let token = Index(cx.recovery_base() + cx.index().0);
+                waiter.token = Some(token);
+                presence.granted.insert_mut((token, number));
             }
             if is_share {
                 presence.shares.insert_mut(number);

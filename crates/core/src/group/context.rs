@@ -51,6 +51,12 @@ impl Context {
         uuid_of(&self.identity, self.bootstrap.as_ref())
     }
 
+    /// Whether the cluster was ever recovered or restored.
+    pub(super) fn was_recovered(&self) -> bool {
+        let Identity { cluster_id, phase: Phase::Formed { uuid, founders }, .. } = &self.identity else { return false };
+        uuid.succeeds(bootstrap::founding_uuid(cluster_id, founders))
+    }
+
     /// The first number for requests to peers. Earlier processes used lower numbers, so answers to them match nothing.
     pub(crate) fn first_number(&self) -> u64 {
         let generation = if mutant!(NumbersBeginAgain) { 0 } else { self.identity.generation.0 };

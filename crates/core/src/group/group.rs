@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::commands::{self, Origin, Proposals, ReceivedForwards, Registration};
+use super::commands::{self, FirstCommands, Origin, Proposals, ReceivedForwards, Registration};
 use super::configuration::{self, Changes, Departure};
 use super::context::Context;
 use super::health::Health;
 use super::leadership::{LeadershipTransfers, Tenures, TransferStep};
+use super::odd_nodes::OddNodes;
 use super::readiness;
 use super::reads::Reads;
 use super::snapshots::{KeptSnapshots, SnapshotReceiver, SnapshotSender};
@@ -36,7 +37,9 @@ use crate::{
 pub(crate) struct Group {
     state: State,
     proposals: Proposals,
+    first_commands: FirstCommands,
     registration: Registration,
+    odd_nodes: OddNodes,
     received: ReceivedForwards,
     locks: Client,
     reads: Reads,
@@ -67,7 +70,9 @@ impl Group {
         Group {
             state: State::new(id),
             proposals: Proposals::new(proposals, id, cx.first_number()),
+            first_commands: FirstCommands::default(),
             registration: Registration::default(),
+            odd_nodes: OddNodes::default(),
             received: ReceivedForwards::default(),
             locks: Client::new(cx.owner(), election_timeout),
             reads: Reads::new(proposals.leader_wait, cx.first_number()),
@@ -116,11 +121,16 @@ impl Group {
     pub(crate) fn fail(&mut self, cx: &mut Context, reason: String) {
         (self.state.raft, self.state.leader, self.state.caught_up) = (None, None, None);
         self.health.on_leader_changed();
-        self.proposals.shut_down(&Refused::Failed);
+        self.end_commands(&Refused::Failed);
         self.reads.shut_down(&Refused::Failed);
         cx.outbox.event(Event::LeaderChanged(None));
         cx.outbox.event(Event::ConsensusStopped(reason.clone()));
         self.state.failure = Some(reason);
+    }
+
+    fn end_commands(&mut self, reason: &Refused) {
+        self.first_commands.shut_down(&mut self.proposals, reason);
+        self.proposals.shut_down(reason);
     }
 }
 
@@ -131,11 +141,20 @@ impl Group {
         if let Some(raft) = &mut self.state.raft {
             raft.on_own_command(cx.now);
         }
-        let older = &self.state.without_fences;
+        let older = &self.state.builds.without_fences;
         let is_too_new = commands.kind().codec == CODEC_FENCED && !older.is_empty();
         match readiness::refusal(cx, &self.state).or_else(|| is_too_new.then(|| Refused::Unreadable(older.clone()))) {
             Some(refused) => self.proposals.refuse(origin, &commands, refused),
-            None => self.proposals.submit(cx.now, origin, commands),
+            None => self.first_commands.submit(cx, &mut self.proposals, origin, commands),
+        }
+    }
+
+    pub(crate) fn raise_format(&mut self, cx: &mut Context) {
+        let leader = self.state.reachable_leader(cx).filter(|_| self.registration.is_announced());
+        if let Some((leader, entry)) = leader.zip(self.state.builds.raising_entry(cx.id())) {
+            let run = Run::single(RunHeader::unplaced(self.state.id, RunKind::Machine, leader.term), entry.encode());
+            let number = self.proposals.next_forward();
+            self.forward(cx, leader.id, number, run);
         }
     }
 
@@ -275,15 +294,19 @@ impl Group {
         self.snapshots.on_storage_changed(now, &self.state);
     }
 
-    pub(crate) fn on_applied(&mut self, now: Instant, applied: Applied) {
+    pub(crate) fn on_applied(&mut self, cx: &Context, applied: Applied) {
         let state = &mut self.state;
         state.applied = state.applied.max(applied.through);
         (state.deadline, state.format, state.waiting) = (applied.deadline, applied.format, applied.waiting);
         if let Some(builds) = applied.builds {
             // A machine that has just been registered knows nothing yet.
-            (state.without_fences, state.told_durable) = (builds.without_fences, builds.has_disks.then_some(Index(0)));
+            state.told_durable = builds.has_disks.then_some(Index(0));
+            state.awaits_base = builds.is_empty && cx.was_recovered();
+            self.first_commands.on_builds(cx.id(), &builds);
+            self.odd_nodes.on_builds(cx.now, &builds);
+            state.builds = builds;
         }
-        state.feed(now, raft::Input::Applied(applied.through));
+        state.feed(cx.now, raft::Input::Applied(applied.through));
         self.tenures.on_applied(applied.opened);
         self.locks.on_machines(&applied.machines);
         if let Some(entries) = applied.unannounced {
@@ -306,7 +329,7 @@ impl Group {
         }
         if let Some(Waiting::Halted(_)) = state.waiting {
             // This process will never learn the other outcomes.
-            self.proposals.shut_down(&Refused::Failed);
+            self.end_commands(&Refused::Failed);
         }
     }
 
@@ -358,6 +381,7 @@ impl Group {
             self.state.raft.as_ref().and_then(Raft::poll_timeout),
             self.state.next_tick(),
             self.proposals.poll_timeout(),
+            self.first_commands.poll_timeout(),
             self.registration.poll_timeout(cx, &self.state, &self.proposals),
             self.locks.holder.poll_timeout(),
             self.reads.poll_timeout(),
@@ -452,6 +476,7 @@ impl Group {
         while let Some(event) = self.locks.holder.poll_event() {
             cx.outbox.push(Output::Lock(event));
         }
+        self.first_commands.release(cx, &self.state, &mut self.proposals);
         let mut has_commands = false;
         while let Some((number, proposal)) = self.locks.poll_proposal() {
             has_commands = true;
@@ -563,7 +588,8 @@ impl Group {
     }
 
     pub(crate) fn judge_health(&mut self, cx: &mut Context) {
-        self.health.judge(cx, &self.state, self.registration.is_announced());
+        self.odd_nodes.correct_log(cx.now, &mut self.state);
+        self.health.judge(cx, &self.state, self.registration.is_announced(), &self.odd_nodes.problems);
     }
 
     pub(crate) fn warn_of_problem(&mut self, cx: &mut Context, subject: Subject, problem: Problem) {
@@ -600,7 +626,7 @@ impl Group {
 
     /// Whether no command and no read waits for its outcome.
     pub(crate) fn is_idle(&self) -> bool {
-        self.proposals.is_idle() && self.reads.is_idle()
+        self.proposals.is_idle() && self.first_commands.poll_timeout().is_none() && self.reads.is_idle()
     }
 
     pub(crate) fn transfer_leadership_before_stop(&mut self, now: Instant) {
@@ -619,7 +645,7 @@ impl Group {
 
     /// Ends all open requests.
     pub(crate) fn shut_down(&mut self, cx: &mut Context) {
-        self.proposals.shut_down(&Refused::ShuttingDown);
+        self.end_commands(&Refused::ShuttingDown);
         self.reads.shut_down(&Refused::ShuttingDown);
         self.changes.shut_down(cx, &self.state);
     }

@@ -109,12 +109,18 @@ impl Health {
     }
 
     pub(super) fn note_refusal(&mut self, now: Instant, state: &State, refused: &Refused) {
-        let (kind, text) = match refused {
-            Refused::Overloaded if state.full.is_none() => (ProblemKind::Overloaded, "this node refuses commands"),
-            Refused::Unreadable(_) => (ProblemKind::OlderBuild, "some nodes cannot read the commands of this build"),
-            _ => return,
-        };
-        self.note(now, kind, || text.to_owned());
+        match refused {
+            Refused::Overloaded if state.full.is_none() => {
+                self.note(now, ProblemKind::Overloaded, || "this node refuses commands".to_owned());
+            }
+            Refused::Unreadable(nodes) => {
+                // The names change during a deployment.
+                self.forget(ProblemKind::OlderBuild);
+                let names = names_of(state, nodes);
+                self.note(now, ProblemKind::OlderBuild, || format!("{names} cannot read the commands of this build"));
+            }
+            _ => {}
+        }
     }
 
     pub(super) fn is_due(&self, now: Instant, is_ready: impl FnOnce() -> bool) -> bool {
@@ -123,13 +129,14 @@ impl Health {
     }
 
     /// `is_announced`: the log says which commands this build can read.
-    pub(super) fn judge(&mut self, cx: &mut Context, state: &State, is_announced: bool) {
+    pub(super) fn judge(&mut self, cx: &mut Context, state: &State, is_announced: bool, of_builds: &[Problem]) {
         self.next_look = cx.now + LOOK_EVERY;
         self.read_report(state);
         self.judge_nodes(cx, state);
         let now = cx.now;
         self.recent.retain(|_, (until, _)| now < *until);
         let mut problems = self.own_problems(cx, state, is_announced);
+        problems.extend_from_slice(of_builds);
         self.tolerates = None;
         if let (Some(raft), Some(hindered)) = (&state.raft, &self.hindered) {
             problems.extend(problems_of_voters(cx, raft.configuration(), hindered));
@@ -237,6 +244,13 @@ fn problems_of_voters(cx: &Context, configuration: &Configuration, hindered: &[(
         problems.push(Problem::new(ProblemKind::FewVoters, "the cluster has 2 voters, and needs both"));
     }
     problems
+}
+
+fn names_of(state: &State, nodes: &[NodeId]) -> String {
+    let configured = nodes.iter().filter_map(|node| state.raft.as_ref()?.configuration().get(*node));
+    let mut names: Vec<&str> = configured.map(|node| node.name.as_str()).collect();
+    names.sort_unstable();
+    if names.is_empty() { "some nodes".to_owned() } else { names.join(", ") }
 }
 
 fn hindrance(hindered: &[(NodeId, Hindrance)], node: NodeId) -> Option<Hindrance> {

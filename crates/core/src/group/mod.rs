@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Reading order: `context`, `state`, `group` (dispatch), `commands`, `reads`, `snapshots`, `configuration`,
-//! `leadership`, `readiness` (whether this node can work), `health` (whether the cluster can).
+//! `leadership`, `odd_nodes`, `readiness` (whether this node can work), `health` (whether the cluster can).
 //!
 //! Deliberately absent: a map of groups. The formats name the group, but a node hosts only one.
 
@@ -22,6 +22,7 @@ mod context;
 mod group;
 mod health;
 mod leadership;
+mod odd_nodes;
 mod readiness;
 mod reads;
 mod snapshots;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::context::Context;
 use crate::format::LogFormat;
-use crate::machine::{REGISTERS_WITHIN, Waiting};
+use crate::machine::{Builds, REGISTERS_WITHIN, Waiting};
 use crate::mutants::mutant;
 use crate::raft::{self, LeaderInfo, Raft, Role};
 use crate::{GroupId, Index, Instant, LogTime, NodeId};
@@ -30,8 +30,9 @@ pub(crate) struct State {
     pub(super) applied: Index,
     /// The format of the log at `applied`.
     pub(super) format: LogFormat,
-    /// The nodes that would halt at a fenced command.
-    pub(super) without_fences: Vec<NodeId>,
+    pub(super) builds: Box<Builds>,
+    /// The cluster was recovered, and its ids and tokens have no new base yet (rule 50).
+    pub(super) awaits_base: bool,
     /// The last [`Output::Durable`](crate::node::io::Output::Durable). `None` without a machine on disk.
     pub(super) told_durable: Option<Index>,
     /// The earliest deadline of the state machines.
@@ -51,7 +52,8 @@ impl State {
             full: None,
             applied: Index(0),
             format: LogFormat::default(),
-            without_fences: Vec::new(),
+            builds: Box::default(),
+            awaits_base: false,
             told_durable: None,
             deadline: None,
             waiting: None,

@@ -14,7 +14,7 @@ use crate::{LogTime, NodeId, RunHeader};
 const ADMITTED_MAX: usize = 8;
 
 /// `None` stands for the commands that show no variant.
-type Variant<'a> = Option<&'a [u8]>;
+pub(super) type Variant<'a> = Option<&'a [u8]>;
 
 /// Admits the commands of one run.
 pub(super) struct Admission<'a> {
@@ -26,7 +26,7 @@ pub(super) struct Admission<'a> {
     /// Some build has announced the names of its variants. Otherwise all commands of the run get the same answer.
     has_variants: bool,
     /// The codecs and variants that were admitted in this run.
-    admitted: SmallVec<[(u8, Variant<'a>); ADMITTED_MAX]>,
+    pub(super) admitted: SmallVec<[(u8, Variant<'a>); ADMITTED_MAX]>,
     /// One of the admitted commands is engine-free.
     pub(super) has_engine_free: bool,
 }

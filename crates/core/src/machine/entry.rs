@@ -10,7 +10,7 @@ use crate::{Generation, NodeId, SessionId};
 /// The payload of a `RunKind::Session` entry. A session tracks the commands of one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionEntry {
-    /// Opens the session of one process start of one node. The index of this entry becomes the session's id.
+    /// Opens the session of one process start of one node. Its id is the index of this entry plus the base.
     Open {
         /// The owner of the session.
         node: NodeId,

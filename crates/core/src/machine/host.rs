@@ -1,5 +1,6 @@
 //! The host runs the state machines of one Raft group. It applies committed runs in slices, each command at most once.
 
+mod announcements;
 mod snapshots;
 
 use std::collections::VecDeque;
@@ -8,17 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::disk::{Disks, Needs};
-use super::entry::{MachineEntry, SessionEntry};
+use super::entry::SessionEntry;
 use super::fenced::{CODEC_FENCED, Fences};
-use super::outcome::{Applied, Builds, CommandStatus, Waiting};
-use super::readable::ReadableCommands;
-use super::replicated::Replicated;
+use super::outcome::{Applied, CommandStatus, Waiting};
+use super::readable::{MARK_RAISED, ReadableCommands};
+use super::replicated::{BUILT_IN, Replicated};
 use super::slice::{Budget, Slice};
 use super::snapshot::{EncodedState, StoredState, Written};
 use super::state_machine::ApplyContext;
 use super::to_apply::{Progress, ToApply};
 use super::typed::{Machine, MachineError};
-use crate::format::{self, FORMAT_CONVERTED, LogFormat};
+use super::usage::Usage;
+use crate::format::LogFormat;
 use crate::mutants::mutant;
 use crate::run::{Cursor, EntryRef};
 use crate::situations::{Situation, sometimes, sometimes_if};
@@ -37,6 +39,9 @@ pub struct Host {
     /// Without a judge, no fence holds.
     fences: Option<Box<dyn Fences>>,
     replicated: Replicated,
+    usage: VecMap<MachineId, Usage>,
+    /// When each node has joined, if this process has applied that entry.
+    arrivals: VecMap<NodeId, LogTime>,
     /// The states in the snapshot that belong to machines which are not registered yet.
     unclaimed: VecMap<String, StoredState>,
     /// The last entry that these states cover.
@@ -74,6 +79,7 @@ pub struct Host {
     halted: Option<String>,
     /// Whether this build, or what the log says about builds, has changed since the last step.
     readable_changed: bool,
+    usage_changed: bool,
     /// The state was restored since the last step.
     is_restored: bool,
     /// The node has given up an id with a session since the last step.
@@ -93,6 +99,8 @@ impl Host {
             disks: Disks::default(),
             fences: None,
             replicated: Replicated::default(),
+            usage: VecMap::new(),
+            arrivals: VecMap::new(),
             unclaimed: VecMap::new(),
             restored_at: Index(0),
             snapshots,
@@ -114,6 +122,7 @@ impl Host {
             waiting: None,
             halted: None,
             readable_changed: false,
+            usage_changed: false,
             is_restored: false,
             has_lost_session: false,
         }
@@ -164,6 +173,7 @@ impl Host {
             }
         };
         readable.codecs.extend(self.fences.is_some().then_some(CODEC_FENCED));
+        readable.codecs.extend((name == BUILT_IN).then_some(MARK_RAISED));
         self.registered.insert(name, (Arc::from(machine), readable));
         self.readable_changed = true;
         Ok(())
@@ -200,11 +210,12 @@ impl Host {
         if self.replicated.applied == before && self.waiting == waiting && !self.readable_changed {
             return None;
         }
+        if std::mem::take(&mut self.usage_changed) || self.readable_changed {
+            applied.builds = Some(Box::new(self.builds()));
+        }
         if std::mem::take(&mut self.readable_changed) {
             let unannounced = self.compare_announcements(&mut applied.machines);
             applied.unannounced = Some(unannounced);
-            let (versions, without_fences) = (self.replicated.versions(), self.replicated.nodes_without_fences());
-            applied.builds = Some(Box::new(Builds { versions, without_fences, has_disks: !self.disks.is_empty() }));
         }
         self.waiting.clone_from(&waiting);
         applied.through = self.replicated.applied;
@@ -286,7 +297,9 @@ impl Host {
 
     fn note_applied(&mut self, run: Run, applied: &mut Applied) -> Result<(), Waiting> {
         if run.kind() == RunKind::Configuration {
+            let before = self.baseline.configuration.clone();
             self.baseline.advance(&run).map_err(|error| self.halt(run.last(), error.to_string()))?;
+            self.note_arrivals(&before, run.header().log_time);
             // Forget the nodes that were removed. Their commands can no longer be applied.
             let configuration = &self.baseline.configuration;
             self.replicated.keep_nodes(|node| configuration.contains(node) || mutant!(RemovedNodeRemembered));
@@ -313,6 +326,7 @@ impl Host {
             .collect::<Result<_, _>>()?;
         for (id, version, machine) in due {
             let cx = ApplyContext::without_command(&RunHeader { machine: id, ..*header }, index, version);
+            let cx = ApplyContext { era: self.replicated.era, ..cx };
             let deadline = guarded(|| {
                 if machine.deadline(&cx)?.is_some_and(|deadline| deadline <= cx.log_time()) {
                     sometimes(Situation::DeadlineCame);
@@ -341,6 +355,8 @@ impl Host {
             return Err(self.halt(first.index, "a command without a session".to_owned()));
         }
         let id = run.header().machine;
+        // The builds of release 82d91938 announced nothing, so its commands say nothing about later ones.
+        let is_announced = self.replicated.format != LogFormat::Postcard;
         let registered = self.replicated.machines.get(&id).and_then(|named| self.registered.get(&named.name));
         let (rest, own_version) = (run.entries_from(self.cursor), registered.map(|(_, readable)| readable.version));
         let (outcomes, fences) = (&mut applied.outcomes, self.fences.as_deref());
@@ -351,11 +367,16 @@ impl Host {
             // Copies and refused commands need no machine.
             None => commands.apply_each(|_, _| Err(None)),
         };
-        let has_engine_free = commands.has_engine_free();
+        let admission = commands.admission();
+        for &(codec, variant) in admission.admitted.iter().filter(|_| is_announced) {
+            self.usage_changed |= self.usage.get_or_default(id).note(first.index, codec, admission.version(), variant);
+        }
+        let has_engine_free = admission.has_engine_free;
         let Progress { applied: last, cursor, asked } = commands.progress();
         (self.replicated.applied, self.cursor) = (last, cursor);
         self.replicated.has_engine_free |= has_engine_free;
         if let (Some(named), Some((version, deadline))) = (self.replicated.machines.get_mut(&id), asked) {
+            self.usage_changed |= !named.is_used();
             match self.disks.last(&named.name) {
                 None => named.note_change(version, deadline),
                 last => named.last_on_disk = last,
@@ -381,7 +402,8 @@ impl Host {
     fn on_session(&mut self, entry: &EntryRef<'_>, applied: &mut Applied) -> Result<(), Waiting> {
         match SessionEntry::decode(entry.payload) {
             Ok(SessionEntry::Open { node, generation }) if self.is_configured(node) => {
-                let opened = self.replicated.sessions.open(entry.index, node, generation);
+                let id = SessionId(self.replicated.era.base + entry.index.0);
+                let opened = self.replicated.sessions.open(id, node, generation);
                 if opened.is_some() && (node, generation) == (self.owner, self.generation) {
                     self.own_session = opened;
                     applied.session = opened;
@@ -399,61 +421,6 @@ impl Host {
     fn is_configured(&self, node: NodeId) -> bool {
         let configuration = &self.baseline.configuration;
         configuration.is_empty() || configuration.contains(node)
-    }
-
-    fn on_machine(&mut self, header: &RunHeader, entry: &EntryRef<'_>) -> Result<(), Waiting> {
-        self.readable_changed = true;
-        if let Some(name) = MachineEntry::name_of_postcard_machine(entry.payload) {
-            self.replicated.name_postcard_machine(name, entry.index);
-            return Ok(());
-        }
-        let announced =
-            MachineEntry::decode(entry.payload).map_err(|error| self.halt(entry.index, error.to_string()))?;
-        if let Some(Err(unknown)) = announced.format.map(format::check) {
-            return Err(self.halt(entry.index, format!("the log after it {unknown}")));
-        }
-        if self.is_configured(announced.node) {
-            self.replicated.announce(announced, entry.index, header.log_time);
-        }
-        // Postcard has no names, so its commands are read wrongly once the application changes its types. After this
-        // snapshot, nobody reads them again.
-        self.is_demanded |= self.replicated.format == LogFormat::Converted { at: entry.index };
-        Ok(())
-    }
-
-    /// Compares this build with what the log says about it. Returns what the log must still say. `agreed` gets the
-    /// machines on which both agree.
-    fn compare_announcements(&self, agreed: &mut Vec<(String, MachineId)>) -> Vec<MachineEntry> {
-        let announced: VecMap<&str, (MachineId, &ReadableCommands)> = self
-            .replicated
-            .machines
-            .iter()
-            .filter_map(|(id, named)| Some((named.name.as_str(), (*id, named.readable_by.get(&self.owner)?))))
-            .collect();
-        let format = (self.replicated.format == LogFormat::Postcard).then_some(FORMAT_CONVERTED);
-        let entry = |name: &str, readable| MachineEntry { name: name.to_owned(), node: self.owner, readable, format };
-        let mut unannounced = Vec::new();
-        for (name, (_, readable)) in self.registered.iter() {
-            match announced.get(name.as_str()) {
-                Some((id, announced))
-                    if **announced == *readable
-                        || mutant!(RollbackUnannounced) && announced.version > readable.version =>
-                {
-                    agreed.push((name.clone(), *id));
-                }
-                _ => unannounced.push(entry(name, Some(readable.clone()))),
-            }
-        }
-        // A machine whose state waits in the snapshot or on disk may still be registered.
-        let on_disk = self.replicated.needs_on_disk();
-        let is_here = |name: &str| {
-            self.registered.contains_key(name)
-                || self.unclaimed.contains_key(name)
-                || on_disk.iter().any(|(known, _)| known == name)
-        };
-        let gone = announced.keys().filter(|name| !is_here(name));
-        unannounced.extend(gone.map(|name| entry(name, None)));
-        unannounced
     }
 
     fn name_of(&self, machine: MachineId) -> &str {

@@ -11,7 +11,8 @@
 //!   deployment, a command that some node cannot read yet is refused. So is a command whose fence no longer holds.
 //! * *Session*: opens a session for one process start of one node, or closes a session.
 //! * *Machine*: says which commands of a state machine a node can read. The first such entry gives the machine its id.
-//!   Such an entry also converts a log of release 82d91938, as [`crate::format`] describes.
+//!   Such an entry also converts a log of release 82d91938, as [`crate::format`] describes. The leader writes one for a
+//!   node that must not hold up the others; see [`Builds`].
 //! * *Noop*, *Configuration*: nothing to apply.
 //!
 //! Apply never skips an entry, because replicas would then differ silently. It waits at a command for a machine that
@@ -28,6 +29,7 @@
 //! query type (readers borrow the state).
 
 mod admission;
+mod builds;
 mod codec;
 pub mod disk;
 mod encoding;
@@ -45,11 +47,13 @@ mod snapshot;
 mod state_machine;
 mod to_apply;
 mod typed;
+mod usage;
 mod versions;
 
 #[cfg(test)]
 mod tests;
 
+pub use builds::Builds;
 pub use codec::{
     CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, CodecError, Json, MessagePack, decode_reply, encode_reply,
 };
@@ -61,7 +65,7 @@ pub use fenced::{CODEC_FENCED, Fences, fenced_prefix};
 pub(crate) use fenced::{is_refusal, unwrap as unwrap_fenced};
 pub use host::Host;
 pub use journal::{Journal, LostEvent, Missed, Place, StateEvent, event_name};
-pub use outcome::{Applied, Builds, CommandOutcome, CommandStatus, Unblocked, Waiting};
+pub use outcome::{Applied, CommandOutcome, CommandStatus, Unblocked, Waiting};
 pub use readable::ReadableCommands;
 pub(crate) use readable::is_engine_free;
 pub use replicated::{BUILT_IN, REGISTERS_WITHIN};

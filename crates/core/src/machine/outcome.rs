@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::builds::Builds;
 use super::entry::MachineEntry;
-use super::versions::Versions;
 use crate::format::LogFormat;
 use crate::snapshots::Received;
 use crate::storage::{Baseline, Reply};
@@ -37,16 +37,6 @@ pub struct Applied {
     pub format: LogFormat,
     /// Why apply has stopped before the next entry, if it has.
     pub waiting: Option<Waiting>,
-}
-
-/// The builds of all nodes, as the applied log states them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Builds {
-    pub versions: Vec<Versions>,
-    /// The nodes that cannot apply fenced commands.
-    pub without_fences: Vec<NodeId>,
-    /// This node has a machine on disk, which must know how far the log is durable.
-    pub has_disks: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

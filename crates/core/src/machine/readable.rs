@@ -20,6 +20,11 @@ const ENGINE: char = '\0';
 /// A variant that begins with this byte has the same effect with every engine.
 const ENGINE_FREE: u8 = 1;
 
+/// No command has these two codecs. They are marks in an announcement, which earlier releases keep in their snapshots.
+/// The first one says that a build reads format 6, and the second one that the leader wrote the announcement.
+pub(super) const MARK_RAISED: u8 = 5;
+const MARK_STAND_IN: u8 = 6;
+
 /// The commands that one build can read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadableCommands {
@@ -72,6 +77,15 @@ impl ReadableCommands {
         self.variants.first()?.strip_prefix(ENGINE).filter(|_| self.codecs.contains(&CODEC_DISK))
     }
 
+    /// A copy for a node that must not hold up the others. It admits the same commands as the original.
+    pub(super) fn to_stand_in(&self) -> Self {
+        ReadableCommands { codecs: [&self.codecs[..], &[MARK_STAND_IN]].concat(), ..self.clone() }
+    }
+
+    pub(super) fn is_stand_in(&self) -> bool {
+        self.codecs.contains(&MARK_STAND_IN)
+    }
+
     pub(super) fn names_variants(&self) -> bool {
         self.variants.len() > usize::from(self.engine().is_some())
     }
@@ -92,7 +106,11 @@ pub(crate) fn is_engine_free(codec: u8, bytes: &[u8]) -> bool {
 
 /// The name of the variant in an encoded enum; `None` if the codec of the command does not show it.
 pub(super) fn variant_of(codec: u8, bytes: &[u8]) -> Option<&str> {
-    std::str::from_utf8(variant_bytes_of(codec, bytes)?).ok().filter(|name| !name.contains('\\'))
+    name_of_variant(variant_bytes_of(codec, bytes)?)
+}
+
+pub(super) fn name_of_variant(bytes: &[u8]) -> Option<&str> {
+    std::str::from_utf8(bytes).ok().filter(|name| !name.contains('\\'))
 }
 
 /// The bytes that alone decide what [`variant_of`] returns.

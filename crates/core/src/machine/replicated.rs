@@ -7,9 +7,11 @@ use super::entry::MachineEntry;
 use super::fenced::CODEC_FENCED;
 use super::readable::ReadableCommands;
 use super::session::Sessions;
-use crate::format::{FORMAT_CONVERTED, FORMAT_DISK, FORMAT_ENGINE_FREE, LogFormat};
+use crate::format::{Era, FORMAT_CONVERTED, FORMAT_DISK, FORMAT_ENGINE_FREE, FORMAT_RAISED, LogFormat};
+use crate::mutants::mutant;
+use crate::recovery::next_base;
 use crate::sorted::VecMap;
-use crate::{Index, LogId, LogTime, MachineId, NodeId};
+use crate::{Index, LogId, LogTime, MachineId, NodeId, WallTime};
 
 /// An application registers its state machines one by one. A machine that is missing after this time is not part of its
 /// build.
@@ -29,6 +31,7 @@ pub(super) struct Replicated {
     /// The longest tenure of the leaders since the last one that ended its tenure in order.
     pub(super) tenure: Duration,
     pub(super) format: LogFormat,
+    pub(super) era: Era,
     /// An engine-free command was admitted, so release 164c04a1 cannot use the states on disk any more.
     pub(super) has_engine_free: bool,
 }
@@ -73,6 +76,19 @@ impl Replicated {
         self.compare_builds();
     }
 
+    /// Whether the log knows no build. That is so at first, and after a recovery, which replaces all nodes.
+    pub(super) fn has_no_builds(&self) -> bool {
+        self.machines.values().all(|named| named.readable_by.is_empty())
+    }
+
+    /// Call this before the announcement that asks for format 6. The first one after a recovery also sets the base.
+    pub(super) fn raise_format(&mut self, now: WallTime) {
+        self.era.is_raised = true;
+        if self.has_no_builds() && !mutant!(NumbersRepeated) {
+            self.era.base = next_base(self.era.base, now);
+        }
+    }
+
     pub(super) fn keep_nodes(&mut self, is_kept: impl Fn(NodeId) -> bool) {
         self.sessions.keep_nodes(&is_kept);
         self.nodes.retain(|node, _| is_kept(*node));
@@ -103,7 +119,9 @@ impl Replicated {
 
     /// The lowest format version that can hold a snapshot of this state.
     pub(super) fn snapshot_version(&self) -> u32 {
-        if self.has_engine_free {
+        if self.era.is_raised {
+            FORMAT_RAISED
+        } else if self.has_engine_free {
             FORMAT_ENGINE_FREE
         } else if self.needs_on_disk().is_empty() {
             self.format.version()
@@ -149,6 +167,15 @@ pub(super) struct Named {
 }
 
 impl Named {
+    pub(super) fn is_used(&self) -> bool {
+        self.touched || self.last_on_disk.is_some()
+    }
+
+    /// The announcement that `node` has made itself.
+    pub(super) fn build_of(&self, node: NodeId) -> Option<&ReadableCommands> {
+        self.readable_by.get(&node).filter(|readable| !readable.is_stand_in())
+    }
+
     /// Notes that the machine has changed under `version`, and has this deadline now.
     pub(super) fn note_change(&mut self, version: u32, deadline: Option<LogTime>) {
         (self.touched, self.deadline, self.asked_by) = (true, deadline, version);

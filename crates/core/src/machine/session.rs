@@ -94,20 +94,19 @@ pub(super) enum Known {
 impl Sessions {
     /// Opens a session and closes the node's older one. Returns `None` if the node already has a session of this or a
     /// higher generation, because the entry is then late or repeated.
-    pub(super) fn open(&mut self, index: Index, node: NodeId, generation: Generation) -> Option<SessionId> {
+    pub(super) fn open(&mut self, id: SessionId, node: NodeId, generation: Generation) -> Option<SessionId> {
         let older = self.open.iter().find(|(_, session)| session.node == node).map(|(id, s)| (*id, s.generation));
-        if let Some((id, open_generation)) = older {
+        if let Some((older, open_generation)) = older {
             if generation <= open_generation {
                 sometimes(Situation::SessionAskedTwice);
                 return None;
             }
             sometimes(Situation::SessionReplaced);
-            self.open.remove(&id);
+            self.open.remove(&older);
         }
         while self.open.len() >= SESSIONS_MAX {
             self.open.pop_first();
         }
-        let id = SessionId(index.0);
         self.open.insert(id, Session::new(node, generation));
         Some(id)
     }
@@ -279,7 +278,7 @@ mod tests {
 
     fn opened() -> Sessions {
         let mut sessions = Sessions::default();
-        assert_eq!(sessions.open(Index(10), NODE, Generation(3)), Some(ID));
+        assert_eq!(sessions.open(SessionId(10), NODE, Generation(3)), Some(ID));
         sessions
     }
 
@@ -294,11 +293,11 @@ mod tests {
     #[test]
     fn a_higher_generation_closes_the_older_session_and_a_lower_one_opens_nothing() {
         let mut sessions = opened();
-        assert_eq!(sessions.open(Index(11), NODE, Generation(2)), None);
-        assert_eq!(sessions.open(Index(12), NODE, Generation(3)), None, "one session per process start");
-        assert_eq!(sessions.open(Index(13), NodeId(2), Generation(1)), Some(SessionId(13)));
+        assert_eq!(sessions.open(SessionId(11), NODE, Generation(2)), None);
+        assert_eq!(sessions.open(SessionId(12), NODE, Generation(3)), None, "one session per process start");
+        assert_eq!(sessions.open(SessionId(13), NodeId(2), Generation(1)), Some(SessionId(13)));
         assert!(sessions.is_open(ID));
-        assert_eq!(sessions.open(Index(14), NODE, Generation(4)), Some(SessionId(14)));
+        assert_eq!(sessions.open(SessionId(14), NODE, Generation(4)), Some(SessionId(14)));
         assert!(!sessions.is_open(ID));
         assert_eq!(sessions.of(NODE, Generation(4)), Some(SessionId(14)));
         sessions.close(SessionId(14));
@@ -355,7 +354,7 @@ mod tests {
     fn a_flood_of_identities_closes_the_oldest_sessions() {
         let mut sessions = Sessions::default();
         for node in 0..=SESSIONS_MAX as u64 {
-            sessions.open(Index(1 + node), NodeId(u128::from(node)), Generation(1));
+            sessions.open(SessionId(1 + node), NodeId(u128::from(node)), Generation(1));
         }
         assert_eq!(sessions.iter().count(), SESSIONS_MAX);
         assert_eq!(sessions.of(NodeId(0), Generation(1)), None);

@@ -19,11 +19,12 @@ use super::readable::ReadableCommands;
 use super::replicated::{Named, Replicated};
 use super::session::{Session, Sessions, WINDOW_NUMBERS};
 use super::typed::{Machine, MachineError};
-use crate::format::{self, FORMAT_DISK, FORMAT_ENGINE_FREE, FORMAT_FIRST, LogFormat};
+use crate::format::{self, Era, FORMAT_DISK, FORMAT_ENGINE_FREE, FORMAT_FIRST, FORMAT_RAISED, LogFormat};
 use crate::mutants::mutant;
 use crate::snapshots::{LINK_BYTES, PieceReader, PieceWriter, Snapshot, SnapshotStore};
 use crate::sorted::VecMap;
 use crate::storage::Baseline;
+use crate::types::COUNTER_MAX;
 use crate::{Generation, Index, LogId, LogTime, MachineId, NodeId, SessionId, Term};
 
 const CHUNK_BYTES: usize = 64 << 10;
@@ -241,6 +242,7 @@ fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(M
         sessions: replicated.sessions.iter().count() as u32,
         tenure: replicated.tenure.as_millis() as u64,
         converted_at: if let LogFormat::Converted { at } = replicated.format { Some(at.0) } else { None },
+        base: replicated.era.base,
     };
     write_with_length(out, &head.encode_to_vec())?;
     let mut sessions = replicated.sessions.iter().map(|(id, session)| SessionRecord {
@@ -330,7 +332,11 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
     let nodes = nodes.collect::<Result<_, _>>()?;
     let tenure = Duration::from_millis(head.tenure);
     let has_engine_free = head.version >= FORMAT_ENGINE_FREE;
-    let mut replicated = Replicated { applied, sessions, machines, nodes, tenure, format, has_engine_free };
+    if head.base > COUNTER_MAX {
+        return Err(MachineError::Malformed("a base out of range"));
+    }
+    let era = Era { is_raised: head.version >= FORMAT_RAISED, base: head.base };
+    let mut replicated = Replicated { applied, sessions, machines, nodes, tenure, format, era, has_engine_free };
     replicated.compare_builds();
     Ok(Contents { replicated, states, bytes: snapshot.position })
 }
@@ -375,6 +381,9 @@ struct HeadRecord {
     /// In version 2, the log continues with Postcard commands if this is missing.
     #[prost(uint64, optional, tag = "6")]
     converted_at: Option<u64>,
+    /// Needs version 6.
+    #[prost(uint64, tag = "7")]
+    base: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::encoding::Encoding;
 use super::journal::{StateEvent, Untyped};
-use crate::format::LogFormat;
+use crate::format::{Era, LogFormat};
 use crate::random::Random;
 use crate::{CommandId, Index, LogTime, MachineId, RunHeader, SessionId, Term, WallTime};
 
@@ -162,6 +162,7 @@ pub struct ApplyContext {
     pub(super) command: CommandId,
     pub(super) version: u32,
     pub(super) format: LogFormat,
+    pub(super) era: Era,
     /// This process has submitted the command. Machines never see this, because it differs between the nodes.
     pub(super) is_own: bool,
     pub(super) draws: Cell<u64>,
@@ -172,8 +173,21 @@ pub struct ApplyContext {
 impl ApplyContext {
     pub(crate) fn new(header: &RunHeader, index: Index, command: CommandId, version: u32) -> Self {
         let RunHeader { term, log_time, wall_time, machine, .. } = *header;
-        let (format, is_own, draws, emitted) = Default::default();
-        ApplyContext { index, term, log_time, wall_time, machine, command, version, format, is_own, draws, emitted }
+        let (format, era, is_own, draws, emitted) = Default::default();
+        ApplyContext {
+            index,
+            term,
+            log_time,
+            wall_time,
+            machine,
+            command,
+            version,
+            format,
+            era,
+            is_own,
+            draws,
+            emitted,
+        }
     }
 
     /// Creates a context with an id that no command has.
@@ -187,10 +201,26 @@ impl ApplyContext {
         (self.index, self.command, self.draws) = (index, command, Cell::new(0));
     }
 
-    /// The command's position in the log. It is unique and rising, so it can serve as a fencing token. `on_deadline`
-    /// gets the position of the first entry after the deadline.
+    /// The command's position in the log. It is unique and rising. For an id or a fencing token, add
+    /// [`recovery_base`](ApplyContext::recovery_base). `on_deadline` gets the position of the first entry after the
+    /// deadline.
     pub fn index(&self) -> Index {
         self.index
+    }
+
+    /// A number that is 0 at first, and rises with each `slimcluster restore` or `slimcluster recover`.
+    ///
+    /// Both take the state and the log back, but clients still know the ids from before. So add this number to your
+    /// counter, or to [`index`](ApplyContext::index). The sum never repeats, unless you count more than 50,000 per
+    /// second on average. The base stays below 10^14. To notice a recovery, keep the base in your state.
+    pub fn recovery_base(&self) -> u64 {
+        self.era.base
+    }
+
+    /// Whether the log has format 6, so that no node of release 164c04a1 applies this command.
+    #[doc(hidden)]
+    pub fn has_format_6(&self) -> bool {
+        self.era.is_raised
     }
 
     pub(crate) fn term(&self) -> Term {

@@ -60,13 +60,17 @@ impl<'a> ToApply<'a> {
         let header = rest.header();
         // A machine may do only a part of its work and leave its deadline in the past.
         let is_deadline_due = replicated.due_at(header.log_time).next().is_some();
-        let Replicated { applied, sessions, machines, nodes, format, .. } = replicated;
+        let Replicated { applied, sessions, machines, nodes, format, era, .. } = replicated;
         let named = machines.get(&header.machine);
         let admission = Admission::new(header, named, nodes, *format);
         let version = own_version.filter(|_| mutant!(VersionOfTheBuild)).unwrap_or(admission.version());
         ToApply {
             codec: header.codec,
-            cx: ApplyContext { format: *format, ..ApplyContext::without_command(header, applied.next(), version) },
+            cx: ApplyContext {
+                format: *format,
+                era: *era,
+                ..ApplyContext::without_command(header, applied.next(), version)
+            },
             sessions,
             admission,
             fences,
@@ -145,8 +149,8 @@ impl<'a> ToApply<'a> {
         Ok(())
     }
 
-    pub(super) fn has_engine_free(&self) -> bool {
-        self.admission.has_engine_free
+    pub(super) fn admission(&self) -> &Admission<'a> {
+        &self.admission
     }
 
     pub(super) fn progress(self) -> Progress {

@@ -12,9 +12,9 @@ pub struct Versions {
     pub in_force: u32,
     /// Whether a command was applied to the machine.
     pub is_used: bool,
-    /// The version of each node with an application. `None` if its build lacks the machine.
+    /// The version of each node with an application. `None` if its build lacks the machine, or is too old for it.
     pub nodes: Vec<(NodeId, Option<u32>)>,
-    /// The variants that each node with the machine has announced.
+    /// The variants that count for each node with the machine or with a stand-in.
     pub variants: Vec<(NodeId, Vec<String>)>,
 }
 
@@ -31,9 +31,9 @@ impl Replicated {
     pub(super) fn versions(&self) -> Vec<Versions> {
         let versions = |named: &Named| {
             let nodes: VecSet<NodeId> = self.nodes.keys().chain(named.readable_by.keys()).copied().collect();
-            let version = |node: &NodeId| (*node, named.readable_by.get(node).map(|readable| readable.version));
+            let version = |node: &NodeId| (*node, named.build_of(*node).map(|readable| readable.version));
             let nodes = nodes.iter().map(version).collect();
-            let is_used = named.touched || named.last_on_disk.is_some();
+            let is_used = named.is_used();
             let variants = named.readable_by.iter().map(|(node, build)| (*node, build.variants.clone())).collect();
             Versions { name: named.name.clone(), in_force: named.version, is_used, nodes, variants }
         };

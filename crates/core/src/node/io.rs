@@ -138,6 +138,8 @@ pub enum Input {
     HandOver {
         request: RequestId,
     },
+    /// Asks the leader once for format 6, if all nodes read it. The builds of [`Input::Applied`] show the result.
+    RaiseFormat,
     /// Stops the node. The last output is [`Output::Stopped`]. A voter may first give its vote away (rule 30).
     Shutdown,
     /// Leaves the configuration and the membership, then stops. Answered by [`Output::Changed`]. If the cluster needs
@@ -284,7 +286,7 @@ pub enum Unchanged {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tenure {
     pub term: Term,
-    /// The first entry of this leader. Later tenures have higher tokens.
+    /// The first entry of this leader, plus the base of [`crate::recovery`]. Later tenures have higher tokens.
     pub token: Index,
     /// The tenure ends at this time, unless the node moves it.
     pub until: Instant,

@@ -158,7 +158,7 @@ impl Node {
             Input::DamagedGivenUp => self.repair.on_given_up(&mut cx.outbox),
             Input::StorageFull(why) => group.on_storage_full(now, why),
             Input::Fetched(fetched) => group.on_fetched(now, fetched),
-            Input::Applied(applied) => group.on_applied(now, applied),
+            Input::Applied(applied) => group.on_applied(cx, applied),
             Input::SnapshotTaken(taken) => group.on_snapshot_taken(cx, taken),
             Input::SnapshotKept(baseline) => {
                 // Raft may have entries ready to apply. They come before the new state, not after it.
@@ -178,6 +178,7 @@ impl Node {
             Input::LeaderTasks => group.tenures().want(),
             Input::TasksEnded => group.tenures().on_tasks_ended(),
             Input::TenureLost => group.tenures().lose(),
+            Input::RaiseFormat => group.raise_format(cx),
             Input::HandOver { request } => group.drain(request),
             Input::Change { request, change } if change == Change::Remove(cx.id()) => self.leave(Some(request)),
             Input::Change { request, change } => group.change(cx, request, change),
@@ -245,7 +246,7 @@ impl Node {
         Some((&self.cx.identity, self.group.newest_snapshot()?))
     }
 
-    /// The base that the revisions of keys must have in this cluster (rule 50).
+    /// The base that release 164c04a1 gives the revisions of keys in this cluster (rule 50).
     pub fn revision_base(&self) -> u64 {
         let Identity { cluster_id, phase: Phase::Formed { uuid, founders }, .. } = &self.cx.identity else { return 0 };
         crate::coordination::revision_base(*uuid, bootstrap::founding_uuid(cluster_id, founders))

@@ -74,7 +74,7 @@ kinds! {
     /// This node has just refused a command, because a queue or the disk of the leader was full.
     Overloaded = "overloaded", true, "Send fewer commands at the same time, and check the disk of the leader";
     /// A command was just refused, because the build of some node cannot read it.
-    OlderBuild = "older_build", true, "Finish the upgrade, or remove the nodes that will not come back";
+    OlderBuild = "older_build", true, "Finish the upgrade, or remove the nodes that run another program or will not come back";
     /// A key was just refused, because all keys together have reached their limit.
     KeysFull = "keys_full", true, "Delete keys, or let them expire";
     /// A state machine on disk lacks its state on this node, or its disk has no space.
@@ -106,6 +106,13 @@ kinds! {
     SlowStatement = "slow_statement", true, "Wait for its end, and correct the statement or split it into smaller ones";
     /// Committed jobs stay in the outbox of a database.
     OutboxBlocked = "outbox_blocked", false, "Make room in the queue, or correct the row; the jobs then follow by themselves";
+    /// A node runs another program, or a build that is too old for the data. It cannot work, but the others do.
+    BuildsDiffer = "builds_differ", false,
+        "Start the current build there. If it is another program, stop it, and correct its seeds and its cluster name";
+    /// This node will soon refuse new data, because it is near its memory limit.
+    MemoryLow = "memory_low", false, "Delete data, or give the node more memory";
+    /// New data is refused, because this node or a voter is near its memory limit.
+    MemoryFull = "memory_full", true, "Delete data, or give that node more memory";
 }
 
 impl Problem {

@@ -26,7 +26,7 @@ impl Store {
     /// Returns the id of the import. An error ends it.
     pub(super) fn import(&mut self, cx: &ApplyContext, step: &ImportRequest) -> Result<u64, Refusal> {
         let mut import = match step.id {
-            0 => Import { id: cx.index().0, ..Import::default() },
+            0 => Import { id: cx.recovery_base() + cx.index().0, ..Import::default() },
             id => self.import.take_if(|import| import.id == id).ok_or(Refusal::ImportEnded)?,
         };
         if self.keys.present_bytes() > 0 {

@@ -105,11 +105,7 @@ impl Store {
         let now = cx.log_time();
         match command {
             Command::Open { cluster_id, bytes_max } => {
-                if self.cluster_id.replace(cluster_id).is_some_and(|before| before != cluster_id) {
-                    // Clients may know revisions that the recovery has lost. The date in microseconds is above them,
-                    // even if the same backup is restored twice.
-                    self.continue_above(now, i64::try_from(cx.wall_time().0).unwrap_or(0));
-                }
+                self.open_in(cx, cluster_id);
                 self.space.resize(bytes_max);
                 Ok(Reply::Done)
             }
@@ -150,6 +146,23 @@ impl Store {
         }
     }
 
+    /// Clients may know revisions that a recovery has lost. The next ones must be above them, even if the same backup
+    /// is restored twice.
+    fn open_in(&mut self, cx: &ApplyContext, cluster_id: u64) {
+        let base = i64::try_from(cx.recovery_base()).unwrap_or(0);
+        match self.cluster_id.replace(cluster_id) {
+            Some(before) if before == cluster_id => {}
+            _ if base > 0 && self.revision < SHORT_REVISIONS_END => {
+                // Only an import takes the revision above the next base.
+                self.revision = if self.revision < base { base } else { self.revision + base };
+                self.space.compact_at_once(cx.log_time(), self.revision);
+            }
+            // Release 164c04a1 takes the date in microseconds, and revisions never go back.
+            Some(_) => self.continue_above(cx.log_time(), i64::try_from(cx.wall_time().0).unwrap_or(0)),
+            None => {}
+        }
+    }
+
     fn revoke(&mut self, now: LogTime, id: i64) {
         self.leases.remove(id);
         self.revise(now, |keys, revision| keys.delete(keys.of_lease(id).cloned().collect(), revision));
@@ -175,3 +188,4 @@ impl Store {
 /// Commands wait during a step, so it should take about a millisecond.
 const EXPIRIES_PER_STEP: usize = 256;
 const REVISION_GAP: i64 = 1_000_000_000;
+const SHORT_REVISIONS_END: i64 = 100_000_000_000_000;

@@ -69,14 +69,17 @@ impl Backlog {
 
     /// `room` is how many more bytes all queues together may have.
     pub fn apply(&mut self, cx: &ApplyContext, command: Command, room: u64) -> Reply {
-        self.set_times(cx);
+        self.follow_log(cx);
         let reply = self.change(cx, command, room).unwrap_or(Reply::Conflict);
         self.hand_out();
         reply
     }
 
-    fn set_times(&mut self, cx: &ApplyContext) {
+    fn follow_log(&mut self, cx: &ApplyContext) {
         (self.now, self.wall, self.stamp) = (cx.log_time(), cx.wall_time(), Stamp::of(cx));
+        // Clients may know ids and tokens that a recovery has lost.
+        self.last_id = self.last_id.max(cx.recovery_base());
+        self.last_token = self.last_token.max(cx.recovery_base());
     }
 
     /// Returns `None` for a conflict.
@@ -140,7 +143,7 @@ impl Backlog {
     }
 
     pub fn on_deadline(&mut self, cx: &ApplyContext) {
-        self.set_times(cx);
+        self.follow_log(cx);
         // Each kind has a share of the steps, so that a million due jobs do not delay the end of a claim.
         let mut steps = 0;
         while steps < AT_ONCE {

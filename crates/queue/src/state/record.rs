@@ -84,7 +84,7 @@ pub(super) struct Stamp(u32);
 
 impl Stamp {
     pub fn of(cx: &ApplyContext) -> Stamp {
-        let seconds = if cx.version() == u32::MAX { cx.wall_time().0 / 1_000_000 } else { 0 };
+        let seconds = if cx.has_format_6() { cx.wall_time().0 / 1_000_000 } else { 0 };
         Stamp(seconds.try_into().unwrap_or_default())
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use slimcluster::testing::TestCluster;
-use slimcluster::{Refused, SubmitError};
+use slimcluster::{ProblemKind, Refused, Status, SubmitError};
 use slimcluster_queue::{JobState, NewJob, Queue, QueueError, Queues};
 
 use super::{Desk, HOUR, SECOND, soon, start_queues, until};
@@ -52,6 +52,26 @@ async fn a_request_that_changes_no_queue_keeps_the_way_back_to_a_build_without_q
     has_queues.store(false, Ordering::Relaxed);
     test.restart(0).await.unwrap();
     soon(test.node(0).kv().put("key", "value").into_future()).await.unwrap();
+}
+
+/// The log learns only after 10 s that the node has no queues, so the first push is taken.
+#[tokio::test]
+async fn a_node_that_goes_back_just_before_the_first_job_stops_no_other() {
+    let (mut test, has_queues) = start_builds().await;
+    has_queues.store(false, Ordering::Relaxed);
+    test.restart(0).await.unwrap();
+    test.ready().await.unwrap();
+    let queue = test[1].clone().unwrap();
+    queue.push(1).await.unwrap();
+    let is_reported = |status: &Status| status.problems.iter().any(|it| it.kind == ProblemKind::BuildsDiffer);
+    soon(test.node(1).watch_status().wait_for(is_reported)).await.unwrap();
+    queue.push(NewJob::new(2).delay(SECOND)).await.unwrap();
+    until(&queue, |counts| counts.ready == 2).await;
+
+    has_queues.store(true, Ordering::Relaxed);
+    test.restart(0).await.unwrap();
+    test[0].as_ref().unwrap().push(3).await.unwrap();
+    soon(test.node(1).watch_status().wait_for(|status| !is_reported(status))).await.unwrap();
 }
 
 #[tokio::test]

@@ -58,7 +58,7 @@ async fn failures_between_the_crashes_neither_count_nor_hide_them() {
     for dead in [0, 0, 1] {
         desk.work(&queue(&test, "images"), 1);
         for _ in 0..3 {
-            desk.next().await.end(Err(JobError::retry_after(0 * SECOND, "busy")));
+            desk.next().await.end(Err(JobError::retry_after(std::time::Duration::ZERO, "busy")));
         }
         let _lost = desk.next().await;
         crash(&mut test).await;

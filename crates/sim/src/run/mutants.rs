@@ -82,6 +82,8 @@ pub fn home(mutant: Mutant) -> Home {
             Home::Worlds(Profile::Damage)
         }
         Mutant::SuccessorNotDialled
+        | Mutant::NumbersRepeated
+        | Mutant::OddNodeAwaited
         | Mutant::EmptyNodeRefused
         | Mutant::ForeignersAdmitted
         | Mutant::SeedsIgnored

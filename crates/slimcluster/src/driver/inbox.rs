@@ -42,6 +42,7 @@ pub(crate) enum Request {
     TransferLeadership {
         answer: oneshot::Sender<Result<(), io::Unchanged>>,
     },
+    RaiseFormat,
     /// Save the state now.
     TakeSnapshot,
     /// Ask for the newest snapshot. There is no answer without one.

@@ -37,7 +37,7 @@ impl MemoryState {
 
     pub fn check(&self) -> Result<(), Refused> {
         match self.problem() {
-            Some(full) if full.kind == ProblemKind::KeysFull => Err(Refused::MemoryFull { reason: full.to_string() }),
+            Some(full) if full.kind == ProblemKind::MemoryFull => Err(Refused::MemoryFull { reason: full.to_string() }),
             _ => Ok(()),
         }
     }
@@ -59,12 +59,12 @@ impl MemoryState {
         };
         let name = node.members().into_iter().filter(is_full).map(|member| member.name).min();
         let text = name.map(|name| format!("new data is refused: the voter {name} is near its memory limit"));
-        self.of_voter.store(text.map(|text| Arc::new(Problem::new(ProblemKind::KeysFull, text))));
+        self.of_voter.store(text.map(|text| Arc::new(Problem::new(ProblemKind::MemoryFull, text))));
     }
 
     fn problem(&self) -> Option<Arc<Problem>> {
         match self.own.load_full() {
-            Some(own) if own.kind == ProblemKind::KeysFull => Some(own),
+            Some(own) if own.kind == ProblemKind::MemoryFull => Some(own),
             own => self.of_voter.load_full().or(own),
         }
     }
@@ -172,7 +172,7 @@ impl MemoryWatch {
         let (node, is_full) = (&self.shared.settings.node_name, self.level == Level::Full);
         let problem = usage.filter(|_| self.level > Level::Fine).map(|usage| {
             let (kind, when) =
-                if is_full { (ProblemKind::KeysFull, "is") } else { (ProblemKind::Migration, "will soon be") };
+                if is_full { (ProblemKind::MemoryFull, "is") } else { (ProblemKind::MemoryLow, "will soon be") };
             Problem::new(kind, format!("new data {when} refused: {node} is near its {}", limit_text(&usage)))
         });
         self.shared.memory.usage.store(usage.map(Arc::new));

@@ -21,6 +21,7 @@ use super::memory_watch::MemoryState;
 use super::pulse::Pulse;
 use super::timings::Timings;
 use crate::events::{EVENTS_KEPT, Event, EventKind, Events};
+use crate::format::KnownFormat;
 use crate::settings::Settings;
 use crate::status::{Member, MemberState, Problem, ProblemKind, Stage, Status, build_of, tags_of};
 use crate::versions::KnownVersions;
@@ -41,6 +42,7 @@ pub(crate) struct Shared {
     pub attached: Mutex<BTreeMap<String, Attached>>,
     pub disks: Disks,
     pub memory: MemoryState,
+    pub format: ArcSwap<KnownFormat>,
     pub versions: Mutex<KnownVersions>,
     /// Every reader of a state machine holds this lock. So the event loop can see whether applying would block.
     pub readers: RwLock<()>,
@@ -142,6 +144,7 @@ impl Shared {
             applied: watch::Sender::default(),
             was_ready: AtomicBool::new(false),
             machines: watch::Sender::default(),
+            format: ArcSwap::default(),
             versions: Mutex::default(),
             attached: Mutex::default(),
             disks: Disks::default(),

@@ -186,10 +186,14 @@ async fn convert(cluster: &Cluster, name: &str) -> Response {
 /// Saves the state, and waits for the end for a while.
 async fn save(cluster: &Cluster) -> Response {
     let wanted = cluster.status().applied_index;
+    let mut newest = cluster.status().snapshot.map(|saved| saved.index);
     let saved = async {
         loop {
-            if let Some(saved) = cluster.status().snapshot.filter(|saved| saved.index >= wanted) {
-                return saved;
+            match cluster.status().snapshot {
+                Some(saved) if saved.index >= wanted => return saved,
+                // A snapshot that was under way has answered the request, but is too old.
+                Some(saved) if newest.replace(saved.index) != Some(saved.index) => drop(cluster.request_snapshot()),
+                _ => {}
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }

@@ -26,6 +26,7 @@ mod memory_limit;
 mod memory_network;
 mod messages;
 #[cfg(feature = "http")]
+mod odd_nodes;
 mod on_disk;
 #[cfg(feature = "http")]
 mod own_server;

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use slimcluster::disk::OnDisk;
 use slimcluster::testing::TestCluster;
-use slimcluster::{Cluster, ProblemKind, Refused};
+use slimcluster::{Cluster, ProblemKind, Refused, Status};
 
 use crate::archives::memos::Memos;
 use crate::archives::notes::Notes;
-use crate::common::{LONG, within};
+use crate::common::{LONG, status, within};
 
 const ADD: &str = "\u{1}add";
 
@@ -70,4 +70,25 @@ async fn a_handle_has_the_fence_of_its_hold_and_the_time_of_its_node() {
     let (before, day) = (fenced.now(), Duration::from_secs(86_400));
     nodes.advance(day).await.unwrap();
     assert!(fenced.now() >= before + day);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_machine_that_hangs_in_a_command_is_a_problem() {
+    let nodes = start(1).await;
+    let texts = std::sync::Arc::clone(&*nodes[0].latest().await.unwrap());
+    let (locked, is_locked) = tokio::sync::oneshot::channel();
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    std::thread::spawn(move || {
+        let _reading = texts.read();
+        locked.send(()).unwrap();
+        released.recv()
+    });
+    is_locked.await.unwrap();
+    let is_slow = |status: &Status| status.problems.iter().any(|problem| problem.kind == ProblemKind::SlowApply);
+    let watch = async {
+        status(nodes.node(0), "a slow machine", is_slow).await;
+        drop(release);
+    };
+    assert_eq!(tokio::join!(nodes[0].submit("text".to_owned()), watch).0, Ok(1));
+    status(nodes.node(0), "the end of the problem", |status| !is_slow(status)).await;
 }

@@ -30,7 +30,7 @@ pub(super) fn command(
         Body::Statements(statements) => execute(&mut work, &statements),
         Body::Migrate { number, sql } => migrate(&mut work, number, &sql),
         Body::Typed { name, version, bytes } => {
-            let mut backend = AtEntry { work: &mut work, index: cx.index() };
+            let mut backend = AtEntry { work: &mut work, index: Index(cx.recovery_base() + cx.index().0) };
             let mut tx = Transaction::new(&mut backend, version, cx.wall_time());
             let handler = build.commands.get(name.as_str()).filter(|handler| version <= handler.version);
             let unknown = || format!("this build does not have version {version} of it");

@@ -163,7 +163,7 @@ impl Backend for Recorder<'_, '_> {
     fn index(&self) -> Index {
         let next = |connection: &Guarded| {
             let applied = self.file.with(|it| it.bookmark()).map_err(Fault::passing)?.index();
-            Ok(schema::last_index(connection)?.max(applied.0) + 1)
+            Ok(schema::last_index(connection)?.max(self.file.cluster().recovery_base() + applied.0) + 1)
         };
         Index(self.index.get_or_init(|| self.work.own(next)).clone().unwrap_or(0))
     }

@@ -75,8 +75,8 @@ fn is_allowed(state: &State, Sender { id: from, generation, .. }: Sender, run: &
     }
 }
 
-fn propose(now: Instant, state: &mut State, run: Run) -> ForwardOutcome {
-    let (header, is_full) = (run.header(), state.is_full());
+fn propose(now: Instant, state: &mut State, mut run: Run) -> ForwardOutcome {
+    let (header, is_full) = (*run.header(), state.is_full());
     // Check the leadership first. The other refusals also tell the sender that no earlier copy was appended, and only
     // the leader of this term knows that.
     let leads = |raft: &&mut Raft| raft.term() == header.term && raft.role() == Role::Leader;
@@ -84,6 +84,15 @@ fn propose(now: Instant, state: &mut State, run: Run) -> ForwardOutcome {
     // While its storage is full, this node refuses commands from peers, as it refuses its own.
     if header.kind == RunKind::Command && is_full {
         return ForwardOutcome::Overloaded;
+    }
+    if header.kind == RunKind::Machine
+        && let Some(stand_in) = MachineEntry::decode(&run.payload()).ok().and_then(|it| state.builds.replacement(&it))
+    {
+        // An odd node repeats its announcement forever. One stand-in is enough (rule 57).
+        if state.builds.before(&stand_in) == stand_in.readable.as_ref() {
+            return ForwardOutcome::Overloaded;
+        }
+        run = Run::single(header, stand_in.encode());
     }
     match raft.propose(now, run) {
         Ok(_) => ForwardOutcome::Appended,

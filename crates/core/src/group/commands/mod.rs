@@ -6,8 +6,9 @@
 //!
 //! Reading order: `proposals` (from submit to outcome), `pending` (its batches), `sent` (forwards without an answer),
 //! `received` (the leader's answers), `forwarding` (the two ends of a forward), `registration` (the session, and what
-//! this build can read).
+//! this build can read), `first_commands` (a machine that other nodes lack).
 
+mod first_commands;
 mod forwarding;
 mod pending;
 mod proposals;
@@ -15,6 +16,7 @@ mod received;
 mod registration;
 mod sent;
 
+pub(super) use first_commands::FirstCommands;
 pub(super) use forwarding::{forward, on_forward};
 pub(super) use pending::Origin;
 pub(super) use proposals::Proposals;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::proposals::Proposals;
+use crate::format::FORMAT_RAISED;
 use crate::group::context::Context;
 use crate::group::state::{ASK_AGAIN, State};
 use crate::machine::{BUILT_IN, MachineEntry, REGISTERS_WITHIN, SessionEntry};
@@ -80,7 +81,8 @@ impl Registration {
             let may_go = |entry| self.announces_from(entry, state).is_some_and(|from| from <= cx.now);
             let at = self.unannounced.iter().position(|(entry, asked)| may_go(entry) && is_due(asked))?;
             let (entry, asked) = &mut self.unannounced[at];
-            (asked, RunKind::Machine, entry.encode())
+            let format = entry.format.or(state.awaits_base.then_some(FORMAT_RAISED));
+            (asked, RunKind::Machine, MachineEntry { format, ..entry.clone() }.encode())
         };
         let forward = proposals.next_forward();
         *asked = Some(Asked { at: cx.now, forward, is_appended: false });

@@ -60,7 +60,7 @@ impl Tenures {
 
     /// Begins the tenure, makes it longer, or ends it. `is_ending`: the node stops, or transfers the leadership.
     pub(crate) fn update(&mut self, cx: &mut Context, state: &mut State, is_ending: bool) {
-        let next = state.raft.as_ref().and_then(|raft| self.next(cx.now, raft, is_ending));
+        let next = self.next(cx.now, state, is_ending);
         let before = std::mem::replace(&mut self.current, next);
         if before == next {
             return;
@@ -71,24 +71,25 @@ impl Tenures {
             (self.ends_by, self.has_no_tasks) = (None, false);
         }
         let Some(before) = before.filter(|_| next.is_none()) else { return };
-        let leadership = state.raft.as_ref().and_then(Raft::leadership);
-        if leadership.is_some_and(|leadership| leadership.opening == before.token) {
+        if state.raft.as_ref().is_some_and(|raft| raft.leadership().is_some() && raft.term() == before.term) {
             sometimes(Situation::TenureRanOut);
             state.feed(cx.now, raft::Input::Resign { is_final: false });
         }
     }
 
-    fn next(&self, now: Instant, raft: &Raft, is_ending: bool) -> Option<Tenure> {
+    fn next(&self, now: Instant, state: &State, is_ending: bool) -> Option<Tenure> {
+        let raft = state.raft.as_ref()?;
         let Leadership { opening, heard, .. } = raft.leadership()?;
         let until = heard? + raft.options().election_timeout_max;
         let has_ended = |current: Tenure| current.until <= now && !(mutant!(TenureRevived) && now < until);
         match self.current {
             // A task may have seen the end. Or this node has lost the leadership and won it again.
-            Some(current) if has_ended(current) || current.token != opening => None,
+            Some(current) if has_ended(current) || current.term != raft.term() => None,
             Some(current) => Some(Tenure { until: until.max(current.until), is_ending, ..current }),
             None => {
-                let may_begin = self.begins(raft)? <= now && now < until && !is_ending;
-                may_begin.then_some(Tenure { term: raft.term(), token: opening, until, is_ending: false })
+                let may_begin = self.begins(raft)? <= now && now < until && !is_ending && !state.awaits_base;
+                let token = Index(state.builds.era.base + opening.0);
+                may_begin.then_some(Tenure { term: raft.term(), token, until, is_ending: false })
             }
         }
     }

@@ -103,6 +103,9 @@ impl Host {
         match bytes {
             Ok(bytes) => {
                 if index > self.snapshot_at {
+                    for usage in self.usage.values_mut() {
+                        self.usage_changed |= usage.forget_through(self.snapshot_at);
+                    }
                     (self.snapshot_at, self.snapshot_bytes) = (index, bytes);
                 }
                 // A snapshot from before the conversion leaves Postcard commands in the log.
@@ -212,6 +215,7 @@ impl Host {
 
     fn restore_states(&mut self, baseline: &Baseline) -> Result<(), MachineError> {
         self.unclaimed.clear();
+        self.usage.clear();
         let applied = baseline.last.index;
         if applied <= FOUNDING {
             self.replicated = Replicated { applied, ..Replicated::default() };

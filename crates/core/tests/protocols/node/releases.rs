@@ -137,8 +137,8 @@ fn the_snapshot_after_the_conversion_is_demanded_again_if_it_fails() {
 fn no_fenced_command_is_sent_while_a_node_cannot_apply_it() {
     let mut host = Host::formed();
     let mut outcomes = |without_fences: &[NodeId], codec| {
-        let builds =
-            Box::new(Builds { versions: Vec::new(), without_fences: without_fences.to_vec(), has_disks: false });
+        let mut builds = Box::<Builds>::default();
+        builds.without_fences = without_fences.to_vec();
         let applied = Input::Applied(Applied { builds: Some(builds), ..Applied::default() });
         let commands = Commands::one(CommandKind { machine: MachineId(2), codec, version: 1 }, b"");
         turn(&mut host.node, host.now, [applied, Input::Submit { request: RequestId(1), commands }]);

@@ -15,6 +15,7 @@ use slimcluster_core::random::Random;
 use slimcluster_core::{ClusterUuid, Durability};
 
 use super::mishap::Mishap;
+use super::numbers::Numbers;
 use crate::checkers::Verdict;
 use crate::load::register_machine::{Append, Appended, Change};
 use crate::run::options::RunOptions;
@@ -71,6 +72,9 @@ pub(crate) struct Fleet {
     pub(super) pods: Vec<Pod>,
     /// The appends that each cluster has acknowledged.
     pub(super) acknowledged: BTreeMap<ClusterUuid, BTreeSet<u64>>,
+    pub(super) numbers: Numbers,
+    /// The clients send nothing.
+    pub(super) is_quiet: bool,
     pub(super) warnings: Vec<String>,
     /// A cut is a firewall that refuses connections.
     pub(super) rejects: bool,
@@ -91,6 +95,8 @@ impl Fleet {
             network: Network::new(PODS_MAX, stream(plan.seed, Concern::Network, 0), plan.swarm.network),
             pods: Vec::new(),
             acknowledged: BTreeMap::new(),
+            numbers: Numbers::default(),
+            is_quiet: false,
             warnings: Vec::new(),
             rejects: false,
             schedule,
@@ -218,6 +224,9 @@ impl Fleet {
     /// A client sends an append to a random node. The number of the request is that of the append.
     fn write(&mut self) -> Verdict {
         self.schedule.push(self.now + self.rng.below(2 * WRITE_EVERY), Event::Write);
+        if self.is_quiet {
+            return Ok(());
+        }
         let open = self.pods.iter().enumerate().filter_map(|(place, pod)| Some((place, pod.steady.machine()?)));
         let Some(&(pod, machine)) = self.rng.pick(&open.collect::<Vec<_>>()) else { return Ok(()) };
         self.stats.operations += 1;
@@ -260,7 +269,22 @@ impl Fleet {
         if let Some(at) = steady.plan_step(self.now) {
             self.schedule.push(at, Event::Wake(endpoint));
         }
-        outputs.into_iter().for_each(|output| self.carry_out(endpoint, output));
+        for output in outputs {
+            self.check_numbers(endpoint.place, &output)?;
+            self.carry_out(endpoint, output);
+        }
+        Ok(())
+    }
+
+    fn check_numbers(&mut self, pod: usize, output: &Output) -> Verdict {
+        if let Output::Submitted { outcomes, .. } = output
+            && let [Outcome::Committed { id, index, .. }] = outcomes[..]
+            && let Some(Status { uuid: Some(uuid), leader: Some(leader), .. }) = self.status(pod)
+        {
+            self.numbers.on_seen(uuid, "term", leader.term.0)?;
+            self.numbers.on_seen(uuid, "session", id.session.0)?;
+            self.numbers.on_seen(uuid, "token", self.pods[pod].steady.recovery_base() + index.0)?;
+        }
         Ok(())
     }
 

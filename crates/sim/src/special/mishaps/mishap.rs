@@ -11,6 +11,7 @@ pub enum Mishap {
     /// All data is lost, and the operator restores a backup on one node or on several.
     Restore,
     /// A node has the seeds of a namesake for a moment. Then new nodes start, also at addresses of the namesake.
+    /// Or a node of another program joins a cluster that has had no command yet.
     WrongSeeds,
     /// Any nodes of a cluster in memory crash, several times.
     CrashesInMemory,

@@ -5,11 +5,12 @@
 //! and times, which says what must hold afterwards. Clients write to all nodes all the time.
 //!
 //! Reading order: `mishap` (the list), `fleet` (the machines, the network and the clock), `goals` (what a script can
-//! wait for), `operator` (recovery and backups), `play` (the scripts).
+//! wait for), `operator` (recovery and backups), `numbers` (ids after a recovery), `play` (the scripts).
 
 mod fleet;
 mod goals;
 pub(crate) mod mishap;
+mod numbers;
 mod operator;
 mod play;
 

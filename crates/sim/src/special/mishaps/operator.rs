@@ -12,9 +12,8 @@ use crate::checkers::{Verdict, Violation};
 use crate::run::parameters::CLUSTER_ID;
 use crate::world::clock::SECOND;
 use crate::world::disk::SimDisk;
+use crate::world::node::steady::EPOCH;
 
-/// The wall clock at the start of a world.
-const EPOCH: u64 = 1_800_000_000 * SECOND;
 const BACKUP: &str = "backup";
 
 impl Fleet {
@@ -57,7 +56,8 @@ impl Fleet {
         self.trace.event(self.now, [41, pod as u64, 0], || format!("p{pod} becomes the only voter"));
         let pod = &mut self.pods[pod];
         let id = pod.steady.fresh_ids().node;
-        make_only_voter(&mut wal, id, &pod.name, WallTime(EPOCH + self.now)).map_err(|error| pod.steady.broken(error))
+        let uuid = make_only_voter(&mut wal, id, &pod.name, WallTime(EPOCH + self.now));
+        uuid.inspect(|uuid| self.numbers.on_recovered(*uuid)).map_err(|error| pod.steady.broken(error))
     }
 
     /// Waits until only the cluster `winner` runs. Each node of another one must stop or join it. The operator then

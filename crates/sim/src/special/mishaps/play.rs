@@ -21,6 +21,7 @@ impl Simulation for Fleet {
         match self.mishap {
             Mishap::Recovery => self.recovery(nodes),
             Mishap::Restore => self.restore_backup(nodes),
+            Mishap::WrongSeeds if self.rng.chance(1, 4) => self.stray_program(nodes),
             Mishap::WrongSeeds => self.wrong_seeds(nodes),
             Mishap::CrashesInMemory => self.crashes_in_memory(nodes),
             Mishap::PartitionInMemory => self.partition_in_memory(nodes),
@@ -105,6 +106,13 @@ impl Fleet {
         self.run_for(10 * SECOND)?;
         let backup = self.back_up(0)?;
         pods.iter().for_each(|&pod| self.wipe(pod));
+        if self.rng.chance(1, 3) {
+            // The same backup has been restored before.
+            self.restore(0, &backup)?;
+            self.start(&[0], SECOND);
+            self.serve(&[0], &kept)?;
+            self.wipe(0);
+        }
         let (order, count) = (self.shuffled(&pods), 1 + self.rng.below(nodes as u64) as usize);
         let mut winner: Option<ClusterUuid> = None;
         for &pod in &order[..count] {
@@ -147,6 +155,36 @@ impl Fleet {
         self.pods[heir].steady.address = std::mem::replace(&mut self.pods[crashed].steady.address, address);
         self.start(&clusters.concat(), 3 * SECOND);
         clusters.iter().zip(&kept).try_for_each(|(pods, kept)| self.serve(pods, kept).map(drop))
+    }
+
+    fn stray_program(&mut self, nodes: usize) -> Verdict {
+        let seeds = (0..nodes).collect();
+        let settings = Settings { node_count: nodes, durability: Durability::Fsync, seeds, follows_pods: false };
+        let pods = self.add(nodes, &settings);
+        let stray = self.add(1, &settings)[0];
+        self.pods[stray].steady.program = "another program";
+        self.is_quiet = true;
+        self.start(&pods, 2 * SECOND);
+        self.wait("a cluster forms", 60 * SECOND, |fleet| {
+            pods.iter().find(|&&pod| !fleet.has_entries(pod)).map(|pod| format!("p{pod} has no entries"))
+        })?;
+        self.start(&[stray], 15 * SECOND);
+        self.run_for(45 * SECOND)?;
+        let Some(id) = self.node(stray).map(|node| node.id()) else { return Ok(()) };
+        if self.rng.chance(1, 2) {
+            self.end(stray, false);
+        }
+        self.is_quiet = false;
+        self.wait("an odd node stops no other", 20 * SECOND, |fleet| {
+            let reports = |pod: usize| {
+                fleet.status(pod).is_some_and(|it| it.problems.iter().any(|it| it.kind == ProblemKind::BuildsDiffer))
+            };
+            let works = |pod: usize| fleet.pods[pod].served > 0 && reports(pod);
+            pods.iter().find(|&&pod| !works(pod)).map(|pod| format!("p{pod} serves or reports nothing"))
+        })?;
+        self.end(stray, false);
+        self.change(pods[0], Change::Remove(id))?;
+        self.serve(&pods, &[]).map(drop)
     }
 
     fn crashes_in_memory(&mut self, nodes: usize) -> Verdict {

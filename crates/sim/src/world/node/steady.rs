@@ -32,7 +32,12 @@ const UNBOUNDED: Budget = Budget { entries_max: usize::MAX, bytes_max: usize::MA
 /// Small segments for small logs. The change to a new segment is not tested here.
 const SEGMENT_BYTES: u64 = 32 * 1024;
 
+/// The wall clock at the start of a world.
+pub(crate) const EPOCH: u64 = 1_800_000_000_000_000;
+
 pub(crate) struct SteadyNode {
+    /// The name of the state machine in memory. A node with another name runs another program.
+    pub program: &'static str,
     pub endpoint: Endpoint,
     pub address: SocketAddr,
     pub disk: SimDisk,
@@ -53,6 +58,7 @@ struct Process {
     host: Host,
     state: Typed<Registers>,
     machine: Option<MachineId>,
+    base: u64,
     on_disk: Option<DiskCopy>,
     began: u64,
     inbox: VecDeque<Input>,
@@ -65,6 +71,7 @@ impl SteadyNode {
         // This disk has no faults, so its random numbers decide nothing.
         let state_disk = SimDisk::new(Random::new(0));
         SteadyNode {
+            program: MACHINE,
             endpoint: Endpoint { place, start: 0 },
             address,
             disk,
@@ -83,6 +90,11 @@ impl SteadyNode {
     /// `None` until the node can submit commands.
     pub fn machine(&self) -> Option<MachineId> {
         self.process.as_ref()?.machine
+    }
+
+    /// The number that state machines add to their ids and tokens.
+    pub fn recovery_base(&self) -> u64 {
+        self.process.as_ref().map_or(0, |process| process.base)
     }
 
     pub fn on_disk(&self) -> Option<&DiskCopy> {
@@ -126,7 +138,7 @@ impl SteadyNode {
         let mut host =
             Host::new(identity.node, identity.generation, Arc::new(wal.snapshots()), parameters.snapshot_after);
         let state = Typed::new();
-        host.register(MACHINE, Box::new(state.clone())).map_err(|error| self.broken(error))?;
+        host.register(self.program, Box::new(state.clone())).map_err(|error| self.broken(error))?;
         // The nodes of a second cluster have no such machine.
         let on_disk = (parameters.has_disk_machine && parameters.mishap.is_some())
             .then(|| DiskCopy::new(&mut host, &self.state_disk, parameters, self.rng.fork(1)));
@@ -144,6 +156,7 @@ impl SteadyNode {
             host,
             state,
             machine: None,
+            base: 0,
             on_disk,
             began: now,
             inbox,
@@ -213,7 +226,7 @@ impl Process {
     fn step(&mut self, now: u64, is_disk_stuck: bool, outputs: &mut Vec<Output>) -> Result<(), String> {
         let time = Instant::from_micros(now - self.began);
         loop {
-            self.node.begin_turn(time, WallTime(0));
+            self.node.begin_turn(time, WallTime(EPOCH + now));
             self.inbox.drain(..).for_each(|input| self.node.handle(input));
             self.node.end_turn();
             while let Some(output) = self.node.poll_output() {
@@ -275,6 +288,7 @@ impl Process {
                 self.inbox.extend(self.host.end_snapshot(snapshot.write()).map(Input::SnapshotTaken));
             }
             let Some(applied) = self.host.step(UNBOUNDED) else { return };
+            self.base = applied.builds.as_ref().map_or(self.base, |builds| builds.era.base);
             let named = applied.machines.iter().find(|(name, _)| name == MACHINE);
             self.machine = named.map(|(_, machine)| *machine).or(self.machine);
             self.on_disk.iter_mut().for_each(|copy| copy.on_applied(&applied));

@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use crate::driver::hooks::ApplyObserver;
 use crate::driver::shared::{AppliedState, Shared};
 use crate::driver::threads::ends_within;
+use crate::format::KnownFormat;
 
 pub(super) enum Job {
     Restore(Baseline),
@@ -247,8 +248,9 @@ impl<O: ApplyObserver> Work<O> {
     }
 
     fn publish(&self, applier: &mut Applier<O>, mut applied: Applied) {
-        if let Some(versions) = applied.builds.as_mut().map(|builds| std::mem::take(&mut builds.versions)) {
-            self.shared.change_versions(|known| known.update(versions));
+        if let Some(builds) = &mut applied.builds {
+            self.shared.format.store(Arc::new(KnownFormat { era: builds.era, older: builds.without_format() }));
+            self.shared.change_versions(|known| known.update(std::mem::take(&mut builds.versions)));
         }
         let published = self.shared.applied.borrow().index;
         // At the first slice, the state comes from a snapshot, so the conversion is old.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use slimcluster_core::LogId;
 use slimcluster_core::machine::disk::{Backlog, Bookmark, Replica, Trouble};
@@ -23,6 +23,8 @@ const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// A database may compile a large command recursively. An overflow would end every node.
 /// Only the used part of a stack takes memory.
 const STACK_BYTES: usize = 256 << 20;
+/// A step that holds up commands for this long is a problem.
+const SLOW_STEP: Duration = Duration::from_secs(5);
 const END_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A machine that has finished its commands gets this time more to put its files in order.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(4);
@@ -87,7 +89,10 @@ impl DiskThread {
         while !self.is_stopping.load(Ordering::Relaxed) && !matches!(replica.trouble(), Some(Trouble::Failed(_))) {
             // This must be noted before a slow command, or else local reads would wait for that one.
             self.shown_before(shared);
-            let Some(step) = replica.step(clock.now()) else {
+            self.news().busy_since = Some(Instant::now());
+            let step = replica.step(clock.now());
+            self.news().busy_since = None;
+            let Some(step) = step else {
                 self.look_for_need();
                 let _ = woken.recv_timeout(replica.poll_timeout().since(clock.now()));
                 continue;
@@ -160,8 +165,17 @@ impl DiskThread {
             (_, Some(hindrance)) => Some(format!("this node needs a newer state of {name:?}. {hindrance}")),
             _ => None,
         };
-        let problem = text.map(|text| Problem::new(ProblemKind::StateOnDisk, text));
+        let problem = text.map(|text| Problem::new(ProblemKind::StateOnDisk, text)).or_else(|| self.slowness(&news));
         (problem.iter().chain(&news.difference).chain(&news.reported).cloned().collect(), news.receiving)
+    }
+
+    /// A machine may report the cause itself, with a better remedy.
+    fn slowness(&self, news: &News) -> Option<Problem> {
+        news.busy_since.filter(|since| since.elapsed() >= SLOW_STEP)?;
+        let applied = self.standing.borrow().readable?.index();
+        let is_explained = news.reported.iter().any(|problem| problem.kind.stops_writes());
+        let text = format!("{:?} has applied none of its waiting commands for seconds", self.name);
+        (applied < self.backlog.last().index && !is_explained).then(|| Problem::new(ProblemKind::SlowApply, text))
     }
 
     pub(super) fn stop(&self) {

@@ -5,6 +5,7 @@ use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
 
 use slimcluster_core::node::io::Status;
 use slimcluster_core::{Durability, Index, NodeId};
@@ -40,6 +41,8 @@ pub(crate) struct News {
     pub receiving: Option<Receiving>,
     /// Why the transfer of an image does not go on.
     pub hindrance: Option<String>,
+    /// When the thread has begun its present step.
+    pub busy_since: Option<Instant>,
     pub difference: Option<Problem>,
     /// The problems that the machine has reported through its handle, at most one of each kind.
     pub reported: Vec<Problem>,

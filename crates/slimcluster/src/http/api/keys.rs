@@ -61,6 +61,7 @@ pub(super) async fn put(
     Parameters(conditions): Parameters<Conditions>,
     Content(value): Content,
 ) -> Result<Response> {
+    super::locks::check_not_reserved("key", &key)?;
     write(&cluster, &key, conditions, Some(value)).await
 }
 

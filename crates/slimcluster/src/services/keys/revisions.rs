@@ -4,7 +4,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use slimcluster_core::Index;
-use slimcluster_core::coordination::{Command, Coordination, Keys};
+use slimcluster_core::coordination::{Command, Coordination, Keys, needed_base};
 use slimcluster_core::node::io;
 use tokio::time::Instant;
 
@@ -33,8 +33,13 @@ impl Replicated<Coordination> {
     pub(super) async fn rebase(&self) -> Result<(), io::Refused> {
         let (shared, keys) = (self.cluster().shared(), &self.cluster().services().keys);
         self.attachment.machine_id(shared.deadline()).await?;
-        let base = keys.revision_base();
-        if base == 0 || self.read_applied(|state| state.keys().base() >= base) == Ok(true) {
+        let (of_recovery, of_uuid) = (self.cluster().recovery_base(), keys.revision_base());
+        if (of_recovery, of_uuid) == (0, 0) {
+            return Ok(());
+        }
+        let present = self.read_applied(|state| state.keys().base()).map_err(|_| io::Refused::Failed)?;
+        let base = needed_base(present, of_recovery, of_uuid);
+        if present >= base {
             return Ok(());
         }
         let refused_at = || keys.rebase_refused.lock().unwrap_or_else(PoisonError::into_inner);

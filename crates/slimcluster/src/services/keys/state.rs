@@ -18,7 +18,7 @@ pub(in crate::services) struct KeyState {
 }
 
 impl KeyState {
-    /// The base that the revisions must have. It is 0 unless the cluster was recovered.
+    /// The base that follows from the uuid. It is 0 unless the cluster was recovered.
     pub fn revision_base(&self) -> u64 {
         self.revision_base.load(Ordering::SeqCst)
     }

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use serde_json::Value;
 use slimcluster::disk::OnDisk;
 use slimcluster::{Cluster, ClusterBuilder, MemoryNetwork, NodeId, Raft, Replicated, Serialization, WallTime};
-use slimcluster_core::format::{FORMAT_FENCED, FORMAT_FIRST, FORMAT_MAX};
+use slimcluster_core::format::{FORMAT_FENCED, FORMAT_FIRST, FORMAT_MAX, FORMAT_RAISED};
 use slimcluster_core::types::StoreId;
 use slimcluster_wal::backup::Backup;
 use slimcluster_wal::{FreshIds, StdDisk, make_only_voter};
@@ -221,7 +221,7 @@ async fn every_backup_is_restored_whole_with_its_locks_and_schedules() {
             let notes = archive.notes.lock().unwrap().last().unwrap().clone();
             assert_eq!(serde_json::to_value(&**notes.latest().await.unwrap()).unwrap(), expected);
             kill(joined).await;
-            assert_eq!(archive.version("n2"), version, "{}: the snapshot brings its version", archive.name);
+            assert_eq!(archive.version("n2"), FORMAT_RAISED, "{}: the new base needs this version", archive.name);
         }
         kill(nodes).await;
     })

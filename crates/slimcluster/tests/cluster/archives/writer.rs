@@ -65,6 +65,8 @@ async fn main() {
         }
         save("memos.json", &serde_json::to_vec(&**all[0].latest().await.unwrap()).unwrap());
     }
+    #[cfg(not(unraised))]
+    nodes[0].0.use_format_6().await.unwrap();
     shop::trade(&nodes).await;
     save("shop.json", shop::state(&nodes[0].1).await.to_string().as_bytes());
     #[cfg(not(machines_only))]

@@ -1,0 +1,81 @@
+//! Holds back the first commands of a state machine while they would stop nodes that lack it (rule 57).
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::pending::Origin;
+use super::proposals::Proposals;
+use crate::group::context::Context;
+use crate::group::state::State;
+use crate::machine::Builds;
+use crate::node::io::MemberState;
+use crate::proposal::{Commands, Refused};
+use crate::sorted::VecMap;
+use crate::{Instant, MachineId, NodeId};
+
+/// Nodes that start together attach their state machines at about the same time.
+const OTHERS_ATTACH_WITHIN: Duration = Duration::from_secs(2);
+/// A batch counts with this size beside its commands.
+const BATCH_BYTES: usize = 256;
+
+#[derive(Default)]
+pub(crate) struct FirstCommands {
+    /// The nodes that lack each machine.
+    awaited: VecMap<MachineId, Vec<NodeId>>,
+    /// Each batch with the end of its wait.
+    waiting: VecDeque<(Instant, Origin, Commands)>,
+    bytes: usize,
+}
+
+impl FirstCommands {
+    pub(crate) fn on_builds(&mut self, own: NodeId, builds: &Builds) {
+        self.awaited = builds.awaited_by(own);
+        self.awaited.retain(|_, nodes| !nodes.is_empty());
+    }
+
+    /// Passes the batch on, now or later. The batches of one machine keep their order.
+    pub(crate) fn submit(&mut self, cx: &Context, proposals: &mut Proposals, origin: Origin, commands: Commands) {
+        let machine = commands.kind().machine;
+        if !self.awaited.contains_key(&machine) && self.waiting.iter().all(|(.., it)| it.kind().machine != machine) {
+            return proposals.submit(cx.now, origin, commands);
+        }
+        let bytes = self.bytes + commands.bytes() + BATCH_BYTES;
+        if cx.options.consensus.as_ref().is_none_or(|consensus| bytes > consensus.proposals.pending_bytes_max) {
+            return proposals.refuse(origin, &commands, Refused::Overloaded);
+        }
+        self.bytes = bytes;
+        self.waiting.push_back((cx.now + OTHERS_ATTACH_WITHIN, origin, commands));
+    }
+
+    /// Passes on or refuses the batches whose wait is over.
+    pub(crate) fn release(&mut self, cx: &Context, state: &State, proposals: &mut Proposals) {
+        while let Some((until, _, commands)) = self.waiting.front() {
+            let awaited = self.awaited.get(&commands.kind().machine).into_iter().flatten();
+            let nodes: Vec<NodeId> = awaited.copied().filter(|node| may_run(cx, *node)).collect();
+            if !nodes.is_empty() && cx.now < *until {
+                return;
+            }
+            let Some((_, origin, commands)) = self.waiting.pop_front() else { return };
+            self.bytes -= commands.bytes() + BATCH_BYTES;
+            match state.caught_up {
+                _ if nodes.is_empty() => proposals.submit(cx.now, origin, commands),
+                Some(_) => proposals.refuse(origin, &commands, Refused::Unreadable(nodes)),
+                None => proposals.refuse(origin, &commands, Refused::NoLeader),
+            }
+        }
+    }
+
+    /// `None` if no batch waits.
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.waiting.front().map(|(until, ..)| *until)
+    }
+
+    pub(crate) fn shut_down(&mut self, proposals: &mut Proposals, reason: &Refused) {
+        self.bytes = 0;
+        self.waiting.drain(..).for_each(|(_, origin, commands)| proposals.refuse(origin, &commands, reason.clone()));
+    }
+}
+
+fn may_run(cx: &Context, node: NodeId) -> bool {
+    cx.reaches(node) || cx.members.gossiped(node).is_some_and(|member| member.state <= MemberState::Suspect)
+}

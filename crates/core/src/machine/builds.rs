@@ -1,0 +1,176 @@
+//! The builds of all nodes, and which of them are *odd*: the cluster must not wait for these (rule 57).
+//!
+//! A command is refused while some node cannot read it. That is right during a deployment. But a node of another
+//! program never learns the command, and a node that went back too late cannot follow the log anyway. The leader gives
+//! such a node a *stand-in*: an announcement in its name that copies that of another node. Every release then admits
+//! the same commands, and only the odd node stops applying.
+
+#[cfg(test)]
+mod tests;
+
+use super::entry::MachineEntry;
+use super::readable::{MARK_RAISED, ReadableCommands};
+use super::replicated::{BUILT_IN, Named, REGISTERS_WITHIN};
+use super::usage::Usage;
+use super::versions::Versions;
+use crate::format::{Era, FORMAT_RAISED};
+use crate::raft::Configuration;
+use crate::sorted::VecMap;
+use crate::{LogTime, MachineId, NodeId};
+
+/// The names of the library's own state machines begin with this.
+const LIBRARY: &str = "slimcluster/";
+
+/// The builds of all nodes, as the applied log states them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Builds {
+    pub versions: Vec<Versions>,
+    /// The nodes that cannot apply fenced commands.
+    pub without_fences: Vec<NodeId>,
+    /// This node has a machine on disk, which must know how far the log is durable.
+    pub has_disks: bool,
+    pub era: Era,
+    /// No node has announced anything since the founding or the last recovery.
+    pub(crate) is_empty: bool,
+    pub(super) configuration: Configuration,
+    /// The nodes whose builds count when a command is admitted.
+    pub(super) counted: Vec<NodeId>,
+    /// When each node has joined, if this process has applied that entry.
+    pub(super) arrivals: VecMap<NodeId, LogTime>,
+    pub(super) built_in: Named,
+    /// All other machines.
+    pub(super) machines: Vec<MachineBuilds>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct MachineBuilds {
+    pub(super) id: MachineId,
+    pub(super) named: Named,
+    pub(super) usage: Usage,
+    /// The application of this node has the machine.
+    pub(super) is_registered: bool,
+}
+
+/// Stand-ins.
+impl Builds {
+    /// The entries that give each odd node a current stand-in, and take it from all others.
+    pub(crate) fn corrections(&self) -> Vec<MachineEntry> {
+        let mut entries = Vec::new();
+        for machine in &self.machines {
+            for &node in &self.counted {
+                let own = machine.named.build_of(node);
+                let readable = self.stand_in(machine, node, own).or_else(|| own.cloned());
+                if readable.as_ref() != machine.named.readable_by.get(&node) {
+                    entries.push(MachineEntry { name: machine.named.name.clone(), node, readable, format: None });
+                }
+            }
+        }
+        entries
+    }
+
+    /// The entry that must take the place of this announcement, if that would hold up the other nodes.
+    pub(crate) fn replacement(&self, entry: &MachineEntry) -> Option<MachineEntry> {
+        let stand_in = self.stand_in(self.machine(&entry.name)?, entry.node, entry.readable.as_ref())?;
+        Some(MachineEntry { readable: Some(stand_in), ..entry.clone() })
+    }
+
+    /// The announcement or stand-in that `entry` would replace.
+    pub(crate) fn before(&self, entry: &MachineEntry) -> Option<&ReadableCommands> {
+        self.machine(&entry.name)?.named.readable_by.get(&entry.node)
+    }
+
+    /// The name of each node with a stand-in, and that of the machine.
+    pub(crate) fn stand_ins(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.configuration.nodes().iter().filter_map(|node| {
+            let machine = self.machines.iter().find(|machine| machine.has_stand_in(node.id))?;
+            Some((node.name.as_str(), machine.named.name.as_str()))
+        })
+    }
+
+    /// Returns `None` unless `node` is odd with this `build`.
+    fn stand_in(
+        &self,
+        machine: &MachineBuilds,
+        node: NodeId,
+        build: Option<&ReadableCommands>,
+    ) -> Option<ReadableCommands> {
+        let is_odd = match build {
+            Some(build) => !machine.usage.is_read_by(build),
+            // If this node lacks the machine too, the program may have dropped it.
+            None if machine.named.is_used() => machine.is_registered || machine.has_stand_in(node),
+            None => self.is_stray(machine, node),
+        };
+        let others = self.nodes().filter(|other| is_odd && *other != node);
+        let models = others.filter_map(|other| machine.named.build_of(other));
+        let model = models.filter(|model| machine.usage.is_read_by(model)).max_by_key(|model| model.version)?;
+        Some(model.to_stand_in())
+    }
+
+    /// Whether `node` lacks a machine that is not used yet, and no deployment explains that.
+    fn is_stray(&self, machine: &MachineBuilds, node: NodeId) -> bool {
+        let has_it = |other: NodeId| other != node && machine.is_on(other);
+        let arrival = self.arrivals.get(&node).zip(machine.usage.known_since);
+        let is_new = arrival.is_some_and(|(arrival, known_since)| *arrival + REGISTERS_WITHIN >= known_since);
+        let is_new_learner = is_new && self.configuration.voters().all(has_it);
+        self.configuration.is_quorum(has_it)
+            && (machine.has_stand_in(node) || is_new_learner || self.runs_another_program(node))
+    }
+
+    /// Whether `node` has state machines, and most voters have only other ones.
+    fn runs_another_program(&self, node: NodeId) -> bool {
+        let has_any = |node: NodeId| self.machines.iter().any(|machine| machine.is_on(node));
+        let shares = |other: NodeId| self.machines.iter().any(|machine| machine.is_on(node) && machine.is_on(other));
+        has_any(node) && self.configuration.is_quorum(|voter| has_any(voter) && !shares(voter))
+    }
+
+    fn machine(&self, name: &str) -> Option<&MachineBuilds> {
+        self.machines.iter().find(|machine| machine.named.name == name)
+    }
+
+    fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.configuration.nodes().iter().map(|node| node.id)
+    }
+}
+
+/// First uses.
+impl Builds {
+    /// The unused machines whose first command `own` must not send, each with the nodes that would stop at it.
+    ///
+    /// Admission overlooks a node that is new or has no machine, because the copies of a program attach their machines
+    /// at different times. So a machine of the application is held back only on a node that may be odd itself.
+    pub(crate) fn awaited_by(&self, own: NodeId) -> VecMap<MachineId, Vec<NodeId>> {
+        let is_held_back = |machine: &&MachineBuilds| {
+            let is_on_no_voter = !self.configuration.voters().any(|voter| machine.is_on(voter));
+            !machine.named.is_used()
+                && (machine.named.name.starts_with(LIBRARY) || is_on_no_voter || self.runs_another_program(own))
+        };
+        let awaited = |machine: &MachineBuilds| {
+            let would_stop = |node: &NodeId| !machine.is_on(*node) && !self.is_stray(machine, *node);
+            (machine.id, self.nodes().filter(would_stop).collect())
+        };
+        self.machines.iter().filter(is_held_back).map(awaited).collect()
+    }
+
+    /// The nodes that have not said that they read format 6.
+    pub fn without_format(&self) -> Vec<NodeId> {
+        let reads = |node| self.built_in.build_of(node).is_some_and(|build| build.codecs.contains(&MARK_RAISED));
+        self.nodes().filter(|node| !reads(*node)).collect()
+    }
+
+    /// The entry by which `own` raises the log to format 6. Returns `None` if that is needless or too early.
+    pub(crate) fn raising_entry(&self, own: NodeId) -> Option<MachineEntry> {
+        let readable = Some(self.built_in.build_of(own)?.clone());
+        let entry = MachineEntry { name: BUILT_IN.to_owned(), node: own, readable, format: Some(FORMAT_RAISED) };
+        (!self.era.is_raised && self.without_format().is_empty()).then_some(entry)
+    }
+}
+
+impl MachineBuilds {
+    fn is_on(&self, node: NodeId) -> bool {
+        self.named.build_of(node).is_some()
+    }
+
+    fn has_stand_in(&self, node: NodeId) -> bool {
+        self.named.readable_by.get(&node).is_some_and(ReadableCommands::is_stand_in)
+    }
+}

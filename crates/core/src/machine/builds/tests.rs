@@ -1,0 +1,111 @@
+//! The nodes 1 to 3 vote, and the others are learners.
+
+use super::*;
+use crate::machine::CODEC_MESSAGE_PACK;
+use crate::raft::{ConfiguredNode, Standing};
+use crate::{Durability, Index};
+
+const LONG_AGO: LogTime = LogTime(0);
+const NOW: LogTime = LogTime(60_000_000);
+
+fn build(version: u32, variants: &[&str]) -> ReadableCommands {
+    ReadableCommands { version, variants: variants.iter().map(|name| (*name).to_owned()).collect(), codecs: Vec::new() }
+}
+
+/// Each letter of a program is a machine that was named just now. `q` belongs to the library.
+fn cluster(programs: &[&str]) -> Builds {
+    let nodes = || (1..).map(NodeId).zip(programs);
+    let configured = nodes().map(|(id, _)| ConfiguredNode {
+        id,
+        name: format!("n{}", id.0),
+        durability: Durability::Fsync,
+        standing: if id.0 <= 3 { Standing::Voter } else { Standing::Learner },
+    });
+    let machines = (0..).zip(["a", "b", "slimcluster/q"]).map(|(id, name)| {
+        let holders = nodes().filter(|(_, program)| program.contains(&name[name.len() - 1..]));
+        let readable_by = holders.map(|(node, _)| (node, build(2, &["New", "Old"]))).collect();
+        let named = Named { name: name.to_owned(), readable_by, ..Named::default() };
+        let mut usage = Usage::default();
+        usage.known_since = Some(NOW);
+        MachineBuilds { id: MachineId(id), named, usage, is_registered: true }
+    });
+    Builds {
+        configuration: Configuration::new(configured.collect()).unwrap(),
+        counted: nodes().filter(|(_, program)| !program.is_empty()).map(|(node, _)| node).collect(),
+        arrivals: nodes().map(|(node, _)| (node, LONG_AGO)).collect(),
+        machines: machines.collect(),
+        ..Builds::default()
+    }
+}
+
+/// Applies the corrections, and returns the stand-ins.
+fn corrected(builds: &mut Builds) -> Vec<(&str, &str)> {
+    for entry in builds.corrections() {
+        let machine = builds.machines.iter_mut().find(|machine| machine.named.name == entry.name).unwrap();
+        match entry.readable {
+            Some(readable) => machine.named.readable_by.insert(entry.node, readable),
+            None => machine.named.readable_by.remove(&entry.node),
+        };
+    }
+    assert_eq!(builds.corrections(), []);
+    builds.stand_ins().collect()
+}
+
+#[test]
+fn a_deployment_is_awaited_but_another_program_is_not() {
+    assert_eq!(corrected(&mut cluster(&["ab", "ab", "a"])), []);
+    assert_eq!(corrected(&mut cluster(&["ab", "ab", "ab", "a"])), []);
+    assert_eq!(corrected(&mut cluster(&["a", "a", "q"])), [("n3", "a")]);
+    assert_eq!(corrected(&mut cluster(&["q", "q", "q", "a"])), [("n4", "slimcluster/q")]);
+}
+
+#[test]
+fn a_new_learner_is_odd_if_it_lacks_what_all_voters_have() {
+    for (third, expected) in [("aq", &[("n4", "a")][..]), ("q", &[])] {
+        let mut builds = cluster(&["aq", "aq", third, "q"]);
+        builds.arrivals.insert(NodeId(4), NOW);
+        assert_eq!(corrected(&mut builds), expected);
+    }
+}
+
+#[test]
+fn a_stand_in_follows_the_other_nodes_up_and_back() {
+    let mut builds = cluster(&["ab", "ab", "ab", "q"]);
+    corrected(&mut builds);
+    builds.machines[0].named.readable_by.insert(NodeId(1), build(3, &[]));
+    corrected(&mut builds);
+    assert_eq!(builds.machines[0].named.readable_by.get(&NodeId(4)), Some(&build(3, &[]).to_stand_in()));
+    builds.machines[0].named.readable_by.retain(|node, _| node.0 > 2);
+    assert_eq!(corrected(&mut builds), [("n4", "b")]);
+}
+
+#[test]
+fn a_build_is_odd_only_if_it_cannot_read_commands_that_the_log_has() {
+    let mut builds = cluster(&["a", "a", "a"]);
+    let replaced = |builds: &Builds| {
+        [None, Some(build(1, &["New", "Old"])), Some(build(2, &["Old"])), Some(build(3, &["New"]))].map(|readable| {
+            builds
+                .replacement(&MachineEntry { name: "a".to_owned(), node: NodeId(3), readable, format: None })
+                .is_some()
+        })
+    };
+    assert_eq!(replaced(&builds), [false; 4]);
+    builds.machines[0].named.touched = true;
+    builds.machines[0].usage.note(Index(9), CODEC_MESSAGE_PACK, 2, Some(b"New"));
+    assert_eq!(replaced(&builds), [true, true, true, false]);
+    builds.machines[0].usage.forget_through(Index(9));
+    assert_eq!(replaced(&builds), [true, false, false, false]);
+}
+
+#[test]
+fn a_first_command_waits_for_the_nodes_that_it_would_stop() {
+    let awaited = |programs: &[&str], own, machine| {
+        let all = cluster(programs).awaited_by(NodeId(own));
+        all.get(&MachineId(machine)).into_iter().flatten().map(|node| node.0).collect::<Vec<_>>()
+    };
+    assert_eq!(awaited(&["q", "q", ""], 1, 2), [3]);
+    assert_eq!(awaited(&["q", "q", "q", "a"], 1, 2), [0; 0]);
+    assert_eq!(awaited(&["", "", "", "a"], 4, 0), [1, 2, 3]);
+    assert_eq!(awaited(&["q", "q", "a"], 3, 0), [1, 2]);
+    assert_eq!(awaited(&["a", "", ""], 1, 0), [0; 0], "the other copies attach it later");
+}

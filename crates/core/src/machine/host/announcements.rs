@@ -1,0 +1,114 @@
+//! The machine entries of the log: the host applies them, and compares them with its own build.
+
+use super::Host;
+use crate::format::{self, FORMAT_CONVERTED, FORMAT_RAISED, LogFormat};
+use crate::machine::builds::{Builds, MachineBuilds};
+use crate::machine::entry::MachineEntry;
+use crate::machine::outcome::Waiting;
+use crate::machine::readable::ReadableCommands;
+use crate::machine::replicated::BUILT_IN;
+use crate::mutants::mutant;
+use crate::raft::Configuration;
+use crate::run::EntryRef;
+use crate::sorted::VecMap;
+use crate::{LogTime, MachineId, RunHeader};
+
+impl Host {
+    pub(super) fn on_machine(&mut self, header: &RunHeader, entry: &EntryRef<'_>) -> Result<(), Waiting> {
+        self.readable_changed = true;
+        if let Some(name) = MachineEntry::name_of_postcard_machine(entry.payload) {
+            self.replicated.name_postcard_machine(name, entry.index);
+            return Ok(());
+        }
+        let announced =
+            MachineEntry::decode(entry.payload).map_err(|error| self.halt(entry.index, error.to_string()))?;
+        if let Some(Err(unknown)) = announced.format.map(format::check) {
+            return Err(self.halt(entry.index, format!("the log after it {unknown}")));
+        }
+        if announced.format == Some(FORMAT_RAISED) {
+            self.replicated.raise_format(header.wall_time);
+        }
+        if self.is_configured(announced.node) {
+            self.replicated.announce(announced, entry.index, header.log_time);
+            self.note_machines(header.log_time);
+        }
+        // Postcard has no names, so its commands are read wrongly once the application changes its types. After this
+        // snapshot, nobody reads them again.
+        self.is_demanded |= self.replicated.format == LogFormat::Converted { at: entry.index };
+        Ok(())
+    }
+
+    /// Compares this build with what the log says about it. Returns what the log must still say. `agreed` gets the
+    /// machines on which both agree.
+    pub(super) fn compare_announcements(&self, agreed: &mut Vec<(String, MachineId)>) -> Vec<MachineEntry> {
+        let announced: VecMap<&str, (MachineId, &ReadableCommands)> = self
+            .replicated
+            .machines
+            .iter()
+            .filter_map(|(id, named)| Some((named.name.as_str(), (*id, named.build_of(self.owner)?))))
+            .collect();
+        let format = (self.replicated.format == LogFormat::Postcard).then_some(FORMAT_CONVERTED);
+        let entry = |name: &str, readable| MachineEntry { name: name.to_owned(), node: self.owner, readable, format };
+        let mut unannounced = Vec::new();
+        for (name, (_, readable)) in self.registered.iter() {
+            match announced.get(name.as_str()) {
+                Some((id, announced))
+                    if **announced == *readable
+                        || mutant!(RollbackUnannounced) && announced.version > readable.version =>
+                {
+                    agreed.push((name.clone(), *id));
+                }
+                _ => unannounced.push(entry(name, Some(readable.clone()))),
+            }
+        }
+        // A machine whose state waits in the snapshot or on disk may still be registered.
+        let on_disk = self.replicated.needs_on_disk();
+        let is_here = |name: &str| {
+            self.registered.contains_key(name)
+                || self.unclaimed.contains_key(name)
+                || on_disk.iter().any(|(known, _)| known == name)
+        };
+        let gone = announced.keys().filter(|name| !is_here(name));
+        unannounced.extend(gone.map(|name| entry(name, None)));
+        unannounced
+    }
+
+    /// The configuration has just taken the place of `before`.
+    pub(super) fn note_arrivals(&mut self, before: &Configuration, now: LogTime) {
+        let configuration = &self.baseline.configuration;
+        self.arrivals.retain(|node, _| configuration.contains(*node));
+        for node in configuration.nodes().iter().filter(|node| !before.contains(node.id)) {
+            self.arrivals.insert(node.id, now);
+        }
+        self.note_machines(now);
+    }
+
+    fn note_machines(&mut self, now: LogTime) {
+        for id in self.replicated.machines.keys() {
+            self.usage.get_or_default(*id).known_since.get_or_insert(now);
+        }
+    }
+
+    pub(super) fn builds(&self) -> Builds {
+        let replicated = &self.replicated;
+        let others = replicated.machines.iter().filter(|(_, named)| named.name != BUILT_IN);
+        let machines = others.map(|(id, named)| MachineBuilds {
+            id: *id,
+            named: named.clone(),
+            usage: self.usage.get(id).cloned().unwrap_or_default(),
+            is_registered: self.registered.contains_key(&named.name),
+        });
+        Builds {
+            versions: replicated.versions(),
+            without_fences: replicated.nodes_without_fences(),
+            has_disks: !self.disks.is_empty(),
+            era: replicated.era,
+            is_empty: replicated.has_no_builds(),
+            configuration: self.baseline.configuration.clone(),
+            counted: replicated.nodes.keys().copied().collect(),
+            arrivals: self.arrivals.clone(),
+            built_in: replicated.machines.values().find(|named| named.name == BUILT_IN).cloned().unwrap_or_default(),
+            machines: machines.collect(),
+        }
+    }
+}

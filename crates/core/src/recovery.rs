@@ -1,0 +1,45 @@
+//! Ids and tokens never repeat, although the log goes back when a cluster is recovered or restored (rule 50).
+//!
+//! Such a number is a count plus the *base*, which is 0 until the first recovery. The lost entries are unknown, and one
+//! backup may be restored twice. So only the date can give a base above all lost numbers.
+
+use crate::WallTime;
+
+/// Lua writes numbers from here on with an exponent, and so rounds them.
+pub const NUMBERS_END: u64 = 100_000_000_000_000;
+
+/// The start of 2026.
+const FIRST_DATE: WallTime = WallTime(1_767_225_600_000_000);
+/// Each second between two recoveries leaves room for 50,000 numbers.
+const MICROS_PER_NUMBER: u64 = 20;
+/// The date reaches this base in 2083.
+const BASE_END: u64 = NUMBERS_END / 10 * 9;
+const STEP_WITH_A_WRONG_DATE: u64 = 1_000_000_000;
+
+/// The base after a recovery at `now`.
+pub fn next_base(before: u64, now: WallTime) -> u64 {
+    let by_date = now.0.saturating_sub(FIRST_DATE.0) / MICROS_PER_NUMBER;
+    if before < by_date && by_date < BASE_END { by_date } else { before.saturating_add(STEP_WITH_A_WRONG_DATE) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000;
+
+    #[test]
+    fn a_backup_that_is_restored_twice_gets_two_bases() {
+        let now = 1_800_000_000 * SECOND;
+        let in_backup = next_base(0, WallTime(now));
+        let later = [1, 2].map(|seconds| next_base(in_backup, WallTime(now + seconds * SECOND)) - in_backup);
+        assert_eq!((in_backup, later), (1_638_720_000_000, [50_000, 100_000]));
+    }
+
+    #[test]
+    fn a_wrong_date_gives_neither_a_lower_base_nor_a_huge_one() {
+        for date in [0, FIRST_DATE.0 + SECOND, 4_102_444_800 * SECOND, u64::MAX] {
+            assert_eq!(next_base(7_000_000, WallTime(date)), 1_007_000_000);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The facts about format 6 that the other crates of this project need.
+
+use std::time::{Duration, Instant};
+
+use slimcluster_core::NodeId;
+use slimcluster_core::format::Era;
+
+use crate::driver::Request;
+use crate::{Cluster, Refused};
+
+const ASK_AGAIN: Duration = Duration::from_millis(50);
+/// A node that has just joined announces its build within this time.
+const ANNOUNCED_WITHIN: Duration = Duration::from_secs(1);
+
+/// The format of the applied log.
+#[derive(Default)]
+pub(crate) struct KnownFormat {
+    pub era: Era,
+    /// The nodes that do not read format 6.
+    pub older: Vec<NodeId>,
+}
+
+impl Cluster {
+    /// [`ApplyContext::recovery_base`](crate::ApplyContext::recovery_base) at the last entry that this node applied.
+    #[doc(hidden)]
+    pub fn recovery_base(&self) -> u64 {
+        self.shared().format.load().era.base
+    }
+
+    /// Raises the log to format 6, unless it has that. This ends the way back to release 164c04a1.
+    ///
+    /// # Errors
+    /// [`Refused::Unreadable`] names the nodes with an older build.
+    #[doc(hidden)]
+    pub async fn use_format_6(&self) -> Result<(), Refused> {
+        let shared = self.shared();
+        let begin = Instant::now();
+        loop {
+            let format = shared.format.load_full();
+            if format.era.is_raised {
+                return Ok(());
+            } else if !format.older.is_empty() && begin.elapsed() >= ANNOUNCED_WITHIN {
+                return Err(Refused::Unreadable { nodes: shared.names_of(&format.older) });
+            } else if begin.elapsed() >= shared.settings.request_timeout {
+                return Err(Refused::NoLeader { reason: self.status().why_no_leader() });
+            }
+            shared.inbox.push(Request::RaiseFormat).map_err(|_| Refused::ShuttingDown)?;
+            tokio::time::sleep(ASK_AGAIN).await;
+        }
+    }
+}
