@@ -1,7 +1,7 @@
 //! The HTTP API where users meet it: behind proxies, with browsers, and with too many or wrong clients.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::Value;
 

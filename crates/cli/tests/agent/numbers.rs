@@ -126,7 +126,7 @@ impl sqlite::Command for Numbered {
     const NAME: &'static str = "numbered";
     type Reply = u64;
 
-    fn apply(self, tx: &mut Transaction<'_>) -> sqlite::Result<u64> {
+    fn apply(self, tx: &mut Transaction<'_>) -> Result<u64, sqlite::SqlError> {
         Ok(tx.index().0)
     }
 }

@@ -227,7 +227,7 @@ fn a_command_applies_once_and_its_copies_get_the_first_reply() {
 #[test]
 fn the_outcomes_in_a_snapshot_keep_their_order_if_a_command_was_refused() {
     let mut sessions = session::Sessions::default();
-    let id = sessions.open(Index(2), OWNER, Generation(1)).unwrap();
+    let id = sessions.open(SessionId(2), OWNER, Generation(1)).unwrap();
     let session = sessions.get_mut(id).unwrap();
     session.refuse(1, 1);
     session.record(2, 1, Index(4), crate::storage::Reply::from_slice(&[1]));

@@ -75,7 +75,7 @@ async fn a_handle_has_the_fence_of_its_hold_and_the_time_of_its_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_machine_that_hangs_in_a_command_is_a_problem() {
     let nodes = start(1).await;
-    let texts = std::sync::Arc::clone(&*nodes[0].latest().await.unwrap());
+    let texts = std::sync::Arc::clone(nodes[0].latest().await.unwrap());
     let (locked, is_locked) = tokio::sync::oneshot::channel();
     let (release, released) = std::sync::mpsc::channel::<()>();
     std::thread::spawn(move || {
