@@ -45,7 +45,8 @@ fn continue_alone(mut wal: Wal, states: &[StateOnDisk], name: &str, directory: &
     Ok(format!(
         "{directory} is now the only voter of the cluster {uuid}.\n\
          Start a node with it first, then the others with empty directories. They join by themselves.\n\
-         Each node of the former cluster stops when it meets this one, even if that cluster still works.\n"
+         Each node of the former cluster stops when it meets this one, even if that cluster still works.\n\
+         To stay on release 164c04a1, start all nodes with it: a later build writes a format that it cannot read.\n"
     ))
 }
 

@@ -71,12 +71,12 @@ fn a_watch_begins_anew_after_each_restore() {
 
 #[test]
 fn an_id_of_another_cluster_gets_the_present_keys() {
-    let mut agent = started(&[("EPHEMERAL", "true")]);
+    let mut agent = started(&[("EPHEMERAL", "true"), ("DATA", "")]);
     put(&agent, "old");
     let full = agent.ask("GET /v1/watch?full_ids=true", &[], "").event().1.unwrap();
     put(&agent, "later");
     assert_eq!(names(&mut continued(&agent, &full)), ["put later"]);
-    agent.start(&[("EPHEMERAL", "true")]).unwrap();
+    agent.start(&[("EPHEMERAL", "true"), ("DATA", "")]).unwrap();
     (0..10).for_each(|_| _ = put(&agent, "new"));
     for id in [&full, "999999", "garbage"] {
         assert_eq!(names(&mut continued(&agent, id)), ["compacted", "put new"], "{id}");

@@ -156,7 +156,7 @@ fn errors_of_queues() {
         QueueError::TooLarge { bytes: 2, bytes_max: 1 }, QueueError::Full { bytes_max: 1 }, QueueError::AllFull,
         QueueError::TooManyQueues, QueueError::Read(ReadError::Behind),
     }
-    check! { book, kept, UNKNOWN; QueueError::NoReply }
+    check! { book, kept, UNKNOWN; QueueError::NoReply, QueueError::PartlyCleared { cleared: 1, reason: text() } }
     check! { book, kept, None; QueueError::Replicate(ReplicateError::NoConsensus) }
     book.assert_all_checked();
 }

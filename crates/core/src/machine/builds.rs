@@ -14,7 +14,6 @@ use super::replicated::{BUILT_IN, Named, REGISTERS_WITHIN};
 use super::usage::Usage;
 use super::versions::Versions;
 use crate::format::{Era, FORMAT_RAISED};
-use crate::raft::Configuration;
 use crate::sorted::VecMap;
 use crate::{LogTime, MachineId, NodeId};
 
@@ -32,14 +31,22 @@ pub struct Builds {
     pub era: Era,
     /// No node has announced anything since the founding or the last recovery.
     pub(crate) is_empty: bool,
-    pub(super) configuration: Configuration,
-    /// The nodes whose builds count when a command is admitted.
-    pub(super) counted: Vec<NodeId>,
-    /// When each node has joined, if this process has applied that entry.
-    pub(super) arrivals: VecMap<NodeId, LogTime>,
+    pub(super) nodes: Vec<KnownNode>,
     pub(super) built_in: Named,
     /// All other machines.
     pub(super) machines: Vec<MachineBuilds>,
+}
+
+/// A voter or a learner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct KnownNode {
+    pub(super) id: NodeId,
+    pub(super) name: String,
+    pub(super) is_voter: bool,
+    /// Its build counts when a command is admitted.
+    pub(super) is_counted: bool,
+    /// When it has joined, if this process has applied that entry.
+    pub(super) arrival: Option<LogTime>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,7 +64,7 @@ impl Builds {
     pub(crate) fn corrections(&self) -> Vec<MachineEntry> {
         let mut entries = Vec::new();
         for machine in &self.machines {
-            for &node in &self.counted {
+            for node in self.nodes.iter().filter(|node| node.is_counted).map(|node| node.id) {
                 let own = machine.named.build_of(node);
                 let readable = self.stand_in(machine, node, own).or_else(|| own.cloned());
                 if readable.as_ref() != machine.named.readable_by.get(&node) {
@@ -81,7 +88,7 @@ impl Builds {
 
     /// The name of each node with a stand-in, and that of the machine.
     pub(crate) fn stand_ins(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.configuration.nodes().iter().filter_map(|node| {
+        self.nodes.iter().filter_map(|node| {
             let machine = self.machines.iter().find(|machine| machine.has_stand_in(node.id))?;
             Some((node.name.as_str(), machine.named.name.as_str()))
         })
@@ -109,26 +116,33 @@ impl Builds {
     /// Whether `node` lacks a machine that is not used yet, and no deployment explains that.
     fn is_stray(&self, machine: &MachineBuilds, node: NodeId) -> bool {
         let has_it = |other: NodeId| other != node && machine.is_on(other);
-        let arrival = self.arrivals.get(&node).zip(machine.usage.known_since);
-        let is_new = arrival.is_some_and(|(arrival, known_since)| *arrival + REGISTERS_WITHIN >= known_since);
-        let is_new_learner = is_new && self.configuration.voters().all(has_it);
-        self.configuration.is_quorum(has_it)
-            && (machine.has_stand_in(node) || is_new_learner || self.runs_another_program(node))
+        let arrival = self.nodes.iter().find(|known| known.id == node).and_then(|known| known.arrival);
+        let is_new = arrival.zip(machine.usage.known_since).is_some_and(|(at, since)| at + REGISTERS_WITHIN >= since);
+        let is_new_learner = is_new && self.voters().all(has_it);
+        self.is_majority(has_it) && (machine.has_stand_in(node) || is_new_learner || self.runs_another_program(node))
     }
 
     /// Whether `node` has state machines, and most voters have only other ones.
     fn runs_another_program(&self, node: NodeId) -> bool {
         let has_any = |node: NodeId| self.machines.iter().any(|machine| machine.is_on(node));
         let shares = |other: NodeId| self.machines.iter().any(|machine| machine.is_on(node) && machine.is_on(other));
-        has_any(node) && self.configuration.is_quorum(|voter| has_any(voter) && !shares(voter))
+        has_any(node) && self.is_majority(|voter| has_any(voter) && !shares(voter))
     }
 
     fn machine(&self, name: &str) -> Option<&MachineBuilds> {
         self.machines.iter().find(|machine| machine.named.name == name)
     }
 
+    fn is_majority(&self, belongs: impl Fn(NodeId) -> bool) -> bool {
+        2 * self.voters().filter(|voter| belongs(*voter)).count() > self.voters().count()
+    }
+
+    fn voters(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.iter().filter(|node| node.is_voter).map(|node| node.id)
+    }
+
     fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.configuration.nodes().iter().map(|node| node.id)
+        self.nodes.iter().map(|node| node.id)
     }
 }
 
@@ -140,7 +154,7 @@ impl Builds {
     /// at different times. So a machine of the application is held back only on a node that may be odd itself.
     pub(crate) fn awaited_by(&self, own: NodeId) -> VecMap<MachineId, Vec<NodeId>> {
         let is_held_back = |machine: &&MachineBuilds| {
-            let is_on_no_voter = !self.configuration.voters().any(|voter| machine.is_on(voter));
+            let is_on_no_voter = !self.voters().any(|voter| machine.is_on(voter));
             !machine.named.is_used()
                 && (machine.named.name.starts_with(LIBRARY) || is_on_no_voter || self.runs_another_program(own))
         };

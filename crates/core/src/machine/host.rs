@@ -297,7 +297,7 @@ impl Host {
 
     fn note_applied(&mut self, run: Run, applied: &mut Applied) -> Result<(), Waiting> {
         if run.kind() == RunKind::Configuration {
-            let before = self.baseline.configuration.clone();
+            let before = self.baseline.clone();
             self.baseline.advance(&run).map_err(|error| self.halt(run.last(), error.to_string()))?;
             self.note_arrivals(&before, run.header().log_time);
             // Forget the nodes that were removed. Their commands can no longer be applied.

@@ -55,7 +55,7 @@ fn patience(kind: ProblemKind) -> Option<Duration> {
     use ProblemKind::*;
     let seconds = match kind {
         Stopped | VoterStopped | SnapshotFailed | OtherCluster => return None,
-        Overloaded | OlderBuild | KeysFull | Migration | SlowStatement => 0,
+        Overloaded | OlderBuild | KeysFull | MemoryLow | MemoryFull | Migration | SlowStatement => 0,
         VoterUnfit => 15,
         NoCluster | Behind | VoterBehind => 30,
         FewVoters => 60,

@@ -1,4 +1,4 @@
-//! Asks the allocator of glibc about freed memory, which it keeps for ever. Other allocators return it by themselves.
+//! Asks the allocator of glibc about freed memory, which it keeps forever. Other allocators return it by themselves.
 //!
 //! This is the only unsafe code of the crate.
 

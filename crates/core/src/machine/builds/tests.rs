@@ -1,9 +1,8 @@
 //! The nodes 1 to 3 vote, and the others are learners.
 
 use super::*;
+use crate::Index;
 use crate::machine::CODEC_MESSAGE_PACK;
-use crate::raft::{ConfiguredNode, Standing};
-use crate::{Durability, Index};
 
 const LONG_AGO: LogTime = LogTime(0);
 const NOW: LogTime = LogTime(60_000_000);
@@ -15,11 +14,12 @@ fn build(version: u32, variants: &[&str]) -> ReadableCommands {
 /// Each letter of a program is a machine that was named just now. `q` belongs to the library.
 fn cluster(programs: &[&str]) -> Builds {
     let nodes = || (1..).map(NodeId).zip(programs);
-    let configured = nodes().map(|(id, _)| ConfiguredNode {
+    let known = nodes().map(|(id, program)| KnownNode {
         id,
         name: format!("n{}", id.0),
-        durability: Durability::Fsync,
-        standing: if id.0 <= 3 { Standing::Voter } else { Standing::Learner },
+        is_voter: id.0 <= 3,
+        is_counted: !program.is_empty(),
+        arrival: Some(LONG_AGO),
     });
     let machines = (0..).zip(["a", "b", "slimcluster/q"]).map(|(id, name)| {
         let holders = nodes().filter(|(_, program)| program.contains(&name[name.len() - 1..]));
@@ -29,13 +29,7 @@ fn cluster(programs: &[&str]) -> Builds {
         usage.known_since = Some(NOW);
         MachineBuilds { id: MachineId(id), named, usage, is_registered: true }
     });
-    Builds {
-        configuration: Configuration::new(configured.collect()).unwrap(),
-        counted: nodes().filter(|(_, program)| !program.is_empty()).map(|(node, _)| node).collect(),
-        arrivals: nodes().map(|(node, _)| (node, LONG_AGO)).collect(),
-        machines: machines.collect(),
-        ..Builds::default()
-    }
+    Builds { nodes: known.collect(), machines: machines.collect(), ..Builds::default() }
 }
 
 /// Applies the corrections, and returns the stand-ins.
@@ -63,7 +57,7 @@ fn a_deployment_is_awaited_but_another_program_is_not() {
 fn a_new_learner_is_odd_if_it_lacks_what_all_voters_have() {
     for (third, expected) in [("aq", &[("n4", "a")][..]), ("q", &[])] {
         let mut builds = cluster(&["aq", "aq", third, "q"]);
-        builds.arrivals.insert(NodeId(4), NOW);
+        builds.nodes[3].arrival = Some(NOW);
         assert_eq!(corrected(&mut builds), expected);
     }
 }

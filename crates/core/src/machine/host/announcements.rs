@@ -2,15 +2,15 @@
 
 use super::Host;
 use crate::format::{self, FORMAT_CONVERTED, FORMAT_RAISED, LogFormat};
-use crate::machine::builds::{Builds, MachineBuilds};
+use crate::machine::builds::{Builds, KnownNode, MachineBuilds};
 use crate::machine::entry::MachineEntry;
 use crate::machine::outcome::Waiting;
 use crate::machine::readable::ReadableCommands;
 use crate::machine::replicated::BUILT_IN;
 use crate::mutants::mutant;
-use crate::raft::Configuration;
 use crate::run::EntryRef;
 use crate::sorted::VecMap;
+use crate::storage::Baseline;
 use crate::{LogTime, MachineId, RunHeader};
 
 impl Host {
@@ -73,11 +73,11 @@ impl Host {
         unannounced
     }
 
-    /// The configuration has just taken the place of `before`.
-    pub(super) fn note_arrivals(&mut self, before: &Configuration, now: LogTime) {
+    /// The configuration has just taken the place of that in `before`.
+    pub(super) fn note_arrivals(&mut self, before: &Baseline, now: LogTime) {
         let configuration = &self.baseline.configuration;
         self.arrivals.retain(|node, _| configuration.contains(*node));
-        for node in configuration.nodes().iter().filter(|node| !before.contains(node.id)) {
+        for node in configuration.nodes().iter().filter(|node| !before.configuration.contains(node.id)) {
             self.arrivals.insert(node.id, now);
         }
         self.note_machines(now);
@@ -98,15 +98,21 @@ impl Host {
             usage: self.usage.get(id).cloned().unwrap_or_default(),
             is_registered: self.registered.contains_key(&named.name),
         });
+        let configuration = &self.baseline.configuration;
+        let nodes = configuration.nodes().iter().map(|node| KnownNode {
+            id: node.id,
+            name: node.name.clone(),
+            is_voter: configuration.is_voter(node.id),
+            is_counted: replicated.nodes.contains_key(&node.id),
+            arrival: self.arrivals.get(&node.id).copied(),
+        });
         Builds {
             versions: replicated.versions(),
             without_fences: replicated.nodes_without_fences(),
             has_disks: !self.disks.is_empty(),
             era: replicated.era,
             is_empty: replicated.has_no_builds(),
-            configuration: self.baseline.configuration.clone(),
-            counted: replicated.nodes.keys().copied().collect(),
-            arrivals: self.arrivals.clone(),
+            nodes: nodes.collect(),
             built_in: replicated.machines.values().find(|named| named.name == BUILT_IN).cloned().unwrap_or_default(),
             machines: machines.collect(),
         }
