@@ -29,7 +29,10 @@ impl Client<'_> {
     }
 
     fn claim(&mut self, ttl_ms: u64, wait_ms: u64, max: u64) -> Vec<Value> {
-        let body = json!({ "owner": "w1", "ttl_ms": ttl_ms, "wait_ms": wait_ms, "max": max });
+        self.claim_with(&json!({ "owner": "w1", "ttl_ms": ttl_ms, "wait_ms": wait_ms, "max": max }))
+    }
+
+    fn claim_with(&mut self, body: &Value) -> Vec<Value> {
         serde_json::from_value(self.call("POST /claim", &[], body.to_string()).json()).unwrap()
     }
 
@@ -206,6 +209,20 @@ fn an_expired_claim_goes_to_the_next_client_and_a_poisonous_job_dies_alone() {
 }
 
 #[test]
+fn without_trials_an_expired_claim_costs_only_its_attempt() {
+    let nodes = start();
+    let mut caller = Caller::new(nodes.iter().next().unwrap().http());
+    let mut mails = Client { caller: &mut caller, queue: "mails" };
+    mails.push(&[], "slow");
+    let (began, mut attempts) = (Instant::now(), Vec::new());
+    while attempts.len() < 4 {
+        attempts.extend(mails.claim(1_000, 500, 1).iter().map(|job| job["attempt"].clone()));
+        assert!(began.elapsed() < 3 * PATIENCE, "{attempts:?}");
+    }
+    assert_eq!(attempts, [1, 2, 3, 4]);
+}
+
+#[test]
 fn a_job_takes_clients_down_three_times_and_its_neighbour_survives() {
     let nodes = start();
     let mut caller = Caller::new(nodes.iter().next().unwrap().http());
@@ -216,8 +233,8 @@ fn a_job_takes_clients_down_three_times_and_its_neighbour_survives() {
     let (began, mut crashes) = (Instant::now(), 0);
     while mails.counts() != [0, 0, 0, 1, 1] {
         // The client has a second thread, which dies with the first one.
-        let mut jobs = mails.claim(2_000, 500, 9);
-        jobs.extend(mails.claim(2_000, 500, 9));
+        let body = json!({ "owner": "w1", "ttl_ms": 2_000, "wait_ms": 500, "max": 9, "trials": true });
+        let jobs = [mails.claim_with(&body), mails.claim_with(&body)].concat();
         if jobs.iter().any(|job| job["payload"] == "poison") {
             crashes += 1;
         } else if let Some(job) = jobs.first() {

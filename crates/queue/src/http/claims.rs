@@ -36,6 +36,8 @@ struct ClaimBody {
     ttl_ms: Whole,
     wait_ms: Option<Whole>,
     max: Option<Whole>,
+    #[serde(default)]
+    trials: bool,
 }
 
 #[derive(Deserialize)]
@@ -116,7 +118,7 @@ pub(super) async fn claim(
     long_wait: LongWait,
     body: Content,
 ) -> Result<Response> {
-    let ClaimBody { owner, ttl_ms, wait_ms, max } = body.parse(r#"{"owner":"worker-1","ttl_ms":30000}"#)?;
+    let ClaimBody { owner, ttl_ms, wait_ms, max, trials } = body.parse(r#"{"owner":"worker-1","ttl_ms":30000}"#)?;
     check_name("the owner", &owner, KEY_BYTES_MAX)?;
     let ttl = millis("ttl_ms", ttl_ms, &TTL_MS)?;
     let wait = millis("wait_ms", wait_ms.unwrap_or(Whole(0)), &WAIT_MS)?;
@@ -126,7 +128,7 @@ pub(super) async fn claim(
     // A claim is a write, so a client asks for one only if a job is there.
     let mut can_start = |queues: &dyn Backlogs| queues.get(&queue.name).is_some_and(Backlog::can_start);
     let has_job = queue.site.home.read_local(&mut can_start) == Ok(true) || queue.read(Backlog::can_start).await?;
-    let mut jobs = if has_job { take(&queue, command.clone()).await? } else { Vec::new() };
+    let mut jobs = if has_job { take(&queue, command.clone(), trials).await? } else { Vec::new() };
     if jobs.is_empty() && !wait.is_zero() {
         let not_waiting = |reason| refused(StatusCode::SERVICE_UNAVAILABLE, format_args!("no job is ready: {reason}"));
         let mut closing = Box::pin(long_wait.begin(queue.cluster()).map_err(not_waiting)?);
@@ -145,7 +147,7 @@ pub(super) async fn claim(
                 () = &mut closing => break,
                 found = turn => found?,
             }
-            jobs = take(&queue, command.clone()).await?;
+            jobs = take(&queue, command.clone(), trials).await?;
         }
     }
     let views = jobs.iter().map(|Claimed { id, token, attempt, content, .. }| {

@@ -11,12 +11,13 @@
 //! its count in `refusals` stays until the job is dead.
 
 use super::backlog::Backlog;
-use super::claims::{CLAIM_HAS_ENDED, WORKER_HAS_DIED};
+use super::claims::WORKER_HAS_DIED;
 use super::command::{Command, Ended, Ending, Offer};
 use super::record::{JobId, Record};
 use super::workers::WorkerId;
 use crate::limits::AT_ONCE;
 
+#[cfg(feature = "http")]
 const CRASHES_MAX: u16 = 3;
 
 impl Record {
@@ -41,13 +42,15 @@ impl Backlog {
         no_slots.into_iter().chain(verdicts.chunks(AT_ONCE).map(|some| Command::Report(some.to_vec()))).collect()
     }
 
-    /// The claim of a client expires within `apply`. So the next holder gives the verdict, instead of running the job.
-    pub(super) fn verdict_after_expiry(&self, id: JobId, job: &Record) -> Option<Ending> {
+    /// The claim of a client expires within `apply`. So the next claim that asks for trials gives the verdict.
+    #[cfg(feature = "http")]
+    pub fn verdict_after_expiry(&self, id: JobId) -> Option<Ending> {
+        let job = self.jobs.get(&id)?;
         let is_due = match job.is_suspect() {
             true => job.attempt > CRASHES_MAX,
             false => job.was_lost && (CRASHES_MAX..job.attempts).contains(&job.attempt),
         };
-        let cause = is_due.then(|| self.errors.get(&id))??.strip_prefix(CLAIM_HAS_ENDED)?;
+        let cause = is_due.then(|| self.errors.get(&id))??.strip_prefix(super::claims::CLAIM_HAS_ENDED)?;
         (!cause.ends_with(WORKER_HAS_DIED)).then(|| ending_of(job, cause))
     }
 

@@ -10,7 +10,6 @@ use slimcluster::{LogTime, WallTime};
 
 use super::backlog::Backlog;
 use super::claims::Holder;
-use super::command::Ending;
 use super::record::{Content, JobId, Record, Stage};
 use super::workers::WorkerId;
 use crate::QueueError;
@@ -133,8 +132,6 @@ pub(crate) struct Claimed {
     pub content: Content,
     pub was_lost: bool,
     pub is_suspect: bool,
-    /// The holder must report this ending instead of running the job.
-    pub verdict: Option<Box<Ending>>,
 }
 
 impl Claimed {
@@ -198,7 +195,6 @@ impl Backlog {
             content: job.content.clone(),
             was_lost: job.was_lost,
             is_suspect: job.is_suspect(),
-            verdict: self.verdict_after_expiry(id, job).map(Box::new),
         })
     }
 

@@ -46,9 +46,6 @@ pub(super) async fn run(setup: Arc<Setup>, worker: WorkerId, job: Claimed, hold:
 
 /// Lets a job begin that was lost before. The log must know of that before the job can kill the process.
 async fn admit(setup: &Setup, worker: WorkerId, job: &Claimed) -> Result<Permit, Ending> {
-    if let Some(verdict) = &job.verdict {
-        return Err(Ending::clone(verdict));
-    }
     let permit = setup.trials.permit(worker, job.is_on_trial()).await?;
     let reply = insist(setup, Command::Begin(job.id, job.token), None).await;
     if reply == Some(Reply::Done) { Ok(permit) } else { Err(Ending::Returned) }
