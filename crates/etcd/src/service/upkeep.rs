@@ -1,5 +1,6 @@
 //! Attaches and opens the store, and keeps the node's view of the cluster current.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::node::{Node, Result, submit_error};
 use crate::proto::{Header, Refusal};
-use crate::store::{Command, Store};
+use crate::store::{Command, HISTORY_MIN, Store};
 
 /// Keeps the keys of etcd on a node that does not serve them. Every node of a cluster needs this or a server.
 ///
@@ -44,7 +45,22 @@ impl Node {
             drop(self.opened.send_replace(Ok(())));
             self.call_watchers().await;
         };
-        tokio::join!(self.follow_status(), serve);
+        tokio::join!(self.follow_status(), self.compact_without_memory(), serve);
+    }
+
+    /// The store compacts only by its own size, which may be above the memory limit. Kubernetes cannot help then,
+    /// because its compaction begins with a put.
+    async fn compact_without_memory(&self) {
+        let mut seen = SeenRevisions::default();
+        loop {
+            sleep(LOOK_EVERY).await;
+            let Ok((revision, compacted)) = self.local().map(|it| (it.revision, it.space.compacted)) else { continue };
+            let old = seen.note(Instant::now(), revision);
+            if let Some(old) = old.filter(|old| *old > compacted && self.check_memory().is_err()) {
+                // Another node may be faster. After any other failure, the next look tries again.
+                let _ = self.submit(Command::Compact(old)).await;
+            }
+        }
     }
 
     async fn open(&self, bytes_max: u64) -> Result<()> {
@@ -77,6 +93,19 @@ impl Node {
     }
 }
 
+/// Recent revisions, each with the time from which it is old enough for a compaction.
+#[derive(Default)]
+struct SeenRevisions(VecDeque<(Instant, i64)>);
+
+impl SeenRevisions {
+    /// Returns the latest revision that has become old enough since the last call.
+    fn note(&mut self, now: Instant, revision: i64) -> Option<i64> {
+        self.0.push_back((now + HISTORY_MIN, revision));
+        let old = self.0.partition_point(|(old_at, _)| *old_at <= now);
+        self.0.drain(..old).next_back().map(|(_, revision)| revision)
+    }
+}
+
 pub(super) fn header_of(cluster: &Cluster) -> Header {
     let (status, member_id) = (cluster.status(), short_id(cluster.node_id().0));
     let cluster_id = status.uuid.map_or(0, |uuid| short_id(uuid.0));
@@ -92,3 +121,17 @@ pub(super) fn short_id(id: u128) -> u64 {
 pub(super) const PAUSE: Duration = Duration::from_millis(250);
 /// Calls that need a leader fail only after this time without one.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_without_memory_keeps_ten_minutes_of_history() {
+        let (mut seen, start) = (SeenRevisions::default(), Instant::now());
+        let looks = [(0, 1), (5, 2), (599, 3), (605, 4), (1_200, 4)];
+        let old = looks.map(|(seconds, revision)| seen.note(start + Duration::from_secs(seconds), revision));
+        assert_eq!(old, [None, None, None, Some(2), Some(3)]);
+    }
+}

@@ -26,6 +26,6 @@ pub use check::{REQUEST_BYTES_MAX, check};
 pub use machine::{Command, Reply, Store};
 pub use payload::{PART_BYTES_MAX, Payload};
 pub use record::Record;
-pub use space::BYTES_MAX_DEFAULT;
+pub use space::{BYTES_MAX_DEFAULT, HISTORY_MIN};
 pub use span::Span;
 pub use txn::Trace;

@@ -135,7 +135,7 @@ impl Store {
 /// The tests of the library go up to a state of this size.
 pub const BYTES_MAX_DEFAULT: u64 = 1 << 30;
 /// Kubernetes compacts by itself, and needs up to ten minutes of history.
-const HISTORY_MIN: Duration = Duration::from_secs(600);
+pub const HISTORY_MIN: Duration = Duration::from_secs(600);
 const GRACE: Duration = Duration::from_secs(2);
 /// Commands wait during a step, which takes a few milliseconds. Tests get many steps from few keys.
 const SWEEPS_PER_STEP: usize = if cfg!(test) { 16 } else { 2_048 };
