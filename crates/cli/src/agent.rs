@@ -60,13 +60,13 @@ pub async fn serve(options: Options, own: OwnOptions, etcd: Port) -> slimcluster
     http.and(etcd)
 }
 
-fn of_etcd(error: StartError) -> StartError {
+pub fn of_etcd(error: StartError) -> StartError {
     let StartError::Address { address, problem } = error else { return with_variable(error) };
     StartError::Address { address, problem: format!("{problem}. The address comes from SLIMCLUSTER_ETCD") }
 }
 
 /// Names the agent's own settings by their variables. [`Options::serve`] prints the option if the user has typed it.
-fn with_variable(error: StartError) -> StartError {
+pub fn with_variable(error: StartError) -> StartError {
     let StartError::Option { option, value, problem } = error else { return error };
     let option = match option {
         "build_name" => "SLIMCLUSTER_BUILD",

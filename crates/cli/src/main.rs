@@ -313,7 +313,7 @@ fn status(Asked { node, json }: &Asked) -> Result<ExitCode, Failure> {
     match all[0].health(&all) {
         Health::Good => Ok(ExitCode::SUCCESS),
         Health::AtRisk => Ok(ExitCode::from(AT_RISK)),
-        Health::Failing => Err("the node does not work now, for the reason above".to_owned().into()),
+        Health::Failing => Err("the node refuses writes now, for the reason above".to_owned().into()),
     }
 }
 

@@ -16,7 +16,7 @@ const ANNOUNCED_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct KnownFormat {
     pub era: Era,
-    /// The nodes that do not read format 6.
+    /// The nodes that format 6 would stop.
     pub older: Vec<NodeId>,
 }
 
@@ -25,6 +25,11 @@ impl Cluster {
     #[doc(hidden)]
     pub fn recovery_base(&self) -> u64 {
         self.shared().format.load().era.base
+    }
+
+    #[doc(hidden)]
+    pub fn has_format_6(&self) -> bool {
+        self.shared().format.load().era.is_raised
     }
 
     /// Raises the log to format 6, unless it has that. This ends the way back to release 164c04a1.

@@ -163,7 +163,12 @@ impl Engine {
                 Err(Refused::NoLeader { .. } | Refused::Overloaded | Refused::Unreadable { .. }) if may_wait() => {
                     sleep(LOOK_EVERY).await;
                 }
-                Err(refused) => return Err(SubmitError::from(refused).into()),
+                Err(refused) => {
+                    if let Refused::Unreadable { nodes } = &refused {
+                        self.machine.report_refusal(nodes);
+                    }
+                    return Err(SubmitError::from(refused).into());
+                }
             }
         }
         Ok(self.local.stage() == Stage::Pages)

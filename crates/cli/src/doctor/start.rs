@@ -6,13 +6,14 @@ use std::process::ExitCode;
 
 use clap::ArgMatches;
 use slimcluster::{ClusterBuilder, StartError, settings};
-use slimcluster_options::Options;
+use slimcluster_options::{Options, with_options};
 use slimcluster_wal::file_system::{Caveat, caveat};
 
 use super::patient::{Patient, as_agent, stand_ins};
 use super::report::Report;
 use super::{data, machine};
 use crate::Command;
+use crate::agent::{of_etcd, with_variable};
 
 pub fn examine(patient: &Patient, given: &ArgMatches) -> ExitCode {
     let mut report = Report::default();
@@ -54,15 +55,12 @@ async fn start(given: &ArgMatches, report: &mut Report) -> Result<Vec<String>, S
     let http = std::net::TcpListener::bind(slimcluster::transport::bindable(options.http));
     let refused = |error| format!("{} cannot be bound: {error}; give another address with --http", options.http);
     report.add("http", http.as_ref().map(|_| format!("{} is free", options.http)).map_err(refused));
-    let etcd = etcd.bind(own.require_token).transpose();
+    let etcd = etcd.bind(own.require_token).map_err(of_etcd).transpose();
     if let Some(etcd) = &etcd {
-        report.add(
-            "etcd",
-            etcd.as_ref().map(|_| "clients of etcd can be served".to_owned()).map_err(ToString::to_string),
-        );
+        report.add("etcd", etcd.as_ref().map(|_| "clients of etcd can be served".to_owned()).map_err(with_options));
     }
-    let builder = own.add_to(options.builder().map_err(|error| error.to_string())?);
-    rehearse(builder, &options, report).await.map_err(|error| error.to_string())
+    let builder = own.add_to(options.builder().map_err(said)?);
+    rehearse(builder, &options, report).await.map_err(said)
 }
 
 async fn rehearse(builder: ClusterBuilder, options: &Options, report: &mut Report) -> Result<Vec<String>, StartError> {
@@ -82,11 +80,11 @@ async fn rehearse(builder: ClusterBuilder, options: &Options, report: &mut Repor
         Err(StartError::Address { address, problem }) => {
             report.add("ports", Err(format!("{address} cannot be bound: {problem}. Change the host, or give --port")));
         }
-        Err(error) => report.add("ports", Err(error.to_string())),
+        Err(error) => report.add("ports", Err(said(error))),
     }
     if let Some(advertised) = rehearsal.advertised {
         let text = |address| format!("other nodes must reach this one at {address}");
-        report.add("advertise", advertised.map(text).map_err(|error| error.to_string()));
+        report.add("advertise", advertised.map(text).map_err(said));
     }
     let mut finds_others = rehearsal.seeds.iter().any(|(_, found)| found.is_ok());
     if let Some((group, echo)) = rehearsal.multicast {
@@ -101,6 +99,11 @@ async fn rehearse(builder: ClusterBuilder, options: &Options, report: &mut Repor
         }
     }
     Ok(rehearsal.cluster_ids)
+}
+
+/// The words that the agent would print.
+fn said(error: StartError) -> String {
+    with_options(&with_variable(error))
 }
 
 fn is_group(address: &str) -> bool {

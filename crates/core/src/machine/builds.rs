@@ -20,6 +20,9 @@ use crate::{LogTime, MachineId, NodeId};
 /// The names of the library's own state machines begin with this.
 const LIBRARY: &str = "slimcluster/";
 
+/// The arrival of the nodes that have formed the cluster.
+pub(super) const FOUNDED: LogTime = LogTime(0);
+
 /// The builds of all nodes, as the applied log states them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Builds {
@@ -45,7 +48,7 @@ pub(super) struct KnownNode {
     pub(super) is_voter: bool,
     /// Its build counts when a command is admitted.
     pub(super) is_counted: bool,
-    /// When it has joined, if this process has applied that entry.
+    /// When it has joined, if this process has applied that entry, and the node has taken no machine back since.
     pub(super) arrival: Option<LogTime>,
 }
 
@@ -118,15 +121,28 @@ impl Builds {
         let has_it = |other: NodeId| other != node && machine.is_on(other);
         let arrival = self.nodes.iter().find(|known| known.id == node).and_then(|known| known.arrival);
         let is_new = arrival.zip(machine.usage.known_since).is_some_and(|(at, since)| at + REGISTERS_WITHIN >= since);
-        let is_new_learner = is_new && self.voters().all(has_it);
-        self.is_majority(has_it) && (machine.has_stand_in(node) || is_new_learner || self.runs_another_program(node))
+        // A cluster is formed with one build. Later, an old node may join while some voters are old, too.
+        let is_founder = arrival == Some(FOUNDED) && self.has_machines(node);
+        let came_without_it = is_new && !machine.is_on(node) && (is_founder || self.voters().all(has_it));
+        self.is_majority(has_it) && (machine.has_stand_in(node) || came_without_it || self.runs_another_program(node))
+    }
+
+    /// Whether `node` has announced no build that fits the data. A new node is like that until it has caught up.
+    pub(crate) fn cannot_follow(&self, node: NodeId) -> bool {
+        let is_needed = |machine: &&MachineBuilds| machine.is_registered && machine.named.is_used();
+        self.machines.iter().filter(is_needed).any(|machine| !machine.is_on(node))
+            || self.era.is_raised && !self.built_in.readable_by.is_empty() && !self.reads_format(node)
+            || self.runs_another_program(node)
+    }
+
+    fn has_machines(&self, node: NodeId) -> bool {
+        self.machines.iter().any(|machine| machine.is_on(node))
     }
 
     /// Whether `node` has state machines, and most voters have only other ones.
     fn runs_another_program(&self, node: NodeId) -> bool {
-        let has_any = |node: NodeId| self.machines.iter().any(|machine| machine.is_on(node));
         let shares = |other: NodeId| self.machines.iter().any(|machine| machine.is_on(node) && machine.is_on(other));
-        has_any(node) && self.is_majority(|voter| has_any(voter) && !shares(voter))
+        self.has_machines(node) && self.is_majority(|voter| self.has_machines(voter) && !shares(voter))
     }
 
     fn machine(&self, name: &str) -> Option<&MachineBuilds> {
@@ -159,16 +175,25 @@ impl Builds {
                 && (machine.named.name.starts_with(LIBRARY) || is_on_no_voter || self.runs_another_program(own))
         };
         let awaited = |machine: &MachineBuilds| {
-            let would_stop = |node: &NodeId| !machine.is_on(*node) && !self.is_stray(machine, *node);
+            let would_stop =
+                |node: &NodeId| !machine.is_on(*node) && !self.is_stray(machine, *node) && !self.cannot_follow(*node);
             (machine.id, self.nodes().filter(would_stop).collect())
         };
         self.machines.iter().filter(is_held_back).map(awaited).collect()
     }
 
-    /// The nodes that have not said that they read format 6.
+    /// Whether `node` is a voter that has worked. It may be down only for a restart.
+    pub(crate) fn is_known_voter(&self, node: NodeId) -> bool {
+        self.voters().any(|voter| voter == node) && self.built_in.build_of(node).is_some()
+    }
+
+    /// The nodes that format 6 would stop.
     pub fn without_format(&self) -> Vec<NodeId> {
-        let reads = |node| self.built_in.build_of(node).is_some_and(|build| build.codecs.contains(&MARK_RAISED));
-        self.nodes().filter(|node| !reads(*node)).collect()
+        self.nodes().filter(|node| !self.reads_format(*node) && !self.cannot_follow(*node)).collect()
+    }
+
+    fn reads_format(&self, node: NodeId) -> bool {
+        self.built_in.build_of(node).is_some_and(|build| build.codecs.contains(&MARK_RAISED))
     }
 
     /// The entry by which `own` raises the log to format 6. Returns `None` if that is needless or too early.

@@ -64,7 +64,7 @@ kinds! {
     /// The thread that runs this node stands still.
     Stalled = "stalled", true, "Check that the log output of the process is read, and that no plug-in blocks";
     /// A state machine is missing on this node, or has failed.
-    StateMachine = "state_machine", true, "Deploy a build that can apply the command";
+    StateMachine = "state_machine", true, "Deploy a build that can apply the command. If this is another program, correct its seeds";
     /// This node needs seconds to apply a command.
     SlowApply = "slow_apply", true, "Look for a state machine that blocks, or for a long read that holds its lock";
     /// This node lacks entries that the cluster has committed.
@@ -108,7 +108,7 @@ kinds! {
     OutboxBlocked = "outbox_blocked", false, "Make room in the queue, or correct the row; the jobs then follow by themselves";
     /// A node runs another program, or a build that is too old for the data. It cannot work, but the others do.
     BuildsDiffer = "builds_differ", false,
-        "Start the current build there. If it is another program, stop it, and correct its seeds and its cluster name";
+        "Start the current build there. If it is another program, stop it, remove it, and correct its seeds";
     /// This node will soon refuse new data, because it is near its memory limit.
     MemoryLow = "memory_low", false, "Delete data, or give the node more memory";
     /// New data is refused, because this node or a voter is near its memory limit.

@@ -141,7 +141,8 @@ async fn a_client_is_admitted_only_if_etcd_admits_it_and_a_refusal_names_the_cau
         ("middle-v1", "ca", "", ""),
         ("middle-expired", "ca", "-days -1", CA),
         ("middle-usage", "ca", "", &format!("{CA} keyUsage=digitalSignature")),
-        ("middle-policy", "ca", "", &format!("{CA} policyConstraints=requireExplicitPolicy:0")),
+        ("middle-policy", "ca", "", &format!("{CA} policyConstraints=critical,requireExplicitPolicy:0")),
+        ("middle-hint", "ca", "", &format!("{CA} policyConstraints=requireExplicitPolicy:0")),
         ("middle-deep", "root-short", "", CA),
     ] {
         files.make(name, P256, issuer, options, extensions);
@@ -188,6 +189,7 @@ async fn a_client_is_admitted_only_if_etcd_admits_it_and_a_refusal_names_the_cau
         ("root-sha1", "-sha1", "signed with sha1", false),
         ("root-small", "", "RSA with 1024 bits", false),
         ("root-p224", "", "secp224r1", false),
+        ("middle-hint", "", "", true),
         ("middle-policy", "", "policy constraints", false),
     ] {
         for extensions in [HOST, "", CA, "extendedKeyUsage=anyExtendedKeyUsage"] {

@@ -9,7 +9,7 @@ use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::{CertificateError, DistinguishedName, Error};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
-use x509_cert::der::oid::db::rfc5280::{ID_CE_NAME_CONSTRAINTS, ID_CE_POLICY_CONSTRAINTS};
+use x509_cert::der::oid::db::rfc5280::ID_CE_NAME_CONSTRAINTS;
 
 use super::certificate::{Algorithm, Certificate, Purpose, refusal};
 use super::{curves, pem};
@@ -91,10 +91,8 @@ impl Search<'_> {
     }
 
     fn confirm(&self, chain: &[&Certificate], root: &Certificate) -> Result<(), Error> {
-        if let Some(bound) = chain.iter().find(|it| it.has(ID_CE_POLICY_CONSTRAINTS)) {
-            return Err(refusal(format!(
-                "{bound} has policy constraints, which are not supported; put it into the CA file"
-            )));
+        if let Some(bound) = chain.iter().find(|it| it.has_critical_policy_constraints()) {
+            return Err(refusal(format!("{bound} has critical policy constraints; put it into the CA file")));
         }
         let (own, between) = (chain[0], &chain[1..]);
         if own.is_old() || own.is_authority() || chain.iter().any(|it| it.names_any_purpose()) {

@@ -8,7 +8,6 @@ use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use slimcluster::{ApplyContext, LogTime, WallTime};
 
-use super::command::is_default;
 use crate::limits::ITEM_BYTES;
 
 /// The number of a job in its queue. A later job has a higher one.
@@ -70,26 +69,34 @@ pub(super) struct Record {
     pub refusals: u8,
     /// A holder of this job has died. The job may have been the cause.
     pub was_lost: bool,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "Stamp::is_unsaved")]
     pub pushed: Stamp,
     /// The start of the last attempt.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "Stamp::is_unsaved")]
     pub started: Stamp,
 }
 
-/// Seconds since 1970, or 0 before format 6: release 164c04a1 refuses a job with unknown fields.
+/// Seconds since 2020, or 0 if they are unknown. No decision may depend on them.
+///
+/// Before format 6 the number is negative, and snapshots leave it out: release 164c04a1 refuses unknown fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Stamp(u32);
+pub(super) struct Stamp(i32);
 
 impl Stamp {
+    const FIRST_SECOND: u64 = 1_577_836_800;
+
     pub fn of(cx: &ApplyContext) -> Stamp {
-        let seconds = if cx.has_format_6() { cx.wall_time().0 / 1_000_000 } else { 0 };
-        Stamp(seconds.try_into().unwrap_or_default())
+        let seconds = i32::try_from((cx.wall_time().0 / 1_000_000).saturating_sub(Self::FIRST_SECOND)).unwrap_or(0);
+        Stamp(if cx.has_format_6() { seconds } else { -seconds })
     }
 
     pub fn date(self) -> Option<SystemTime> {
-        (self.0 > 0).then(|| UNIX_EPOCH + Duration::from_secs(self.0.into()))
+        (self.0 != 0).then(|| UNIX_EPOCH + Duration::from_secs(Self::FIRST_SECOND + u64::from(self.0.unsigned_abs())))
+    }
+
+    fn is_unsaved(&self) -> bool {
+        self.0 <= 0
     }
 }
 

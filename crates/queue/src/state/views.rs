@@ -83,7 +83,7 @@ pub struct StoredJob<J> {
     pub owner: Option<String>,
     /// The job was cancelled while it ran. It is deleted when its holder has ended it.
     pub is_cancelled: bool,
-    /// The second of the push. Only a cluster with format 6 stores it, as [`Queue::clear`](crate::Queue::clear) says.
+    /// The second of the push. A restart may lose it, unless the cluster had format 6 then.
     pub pushed_at: Option<SystemTime>,
     /// When a waiting job became ready, or will become ready.
     pub ready_at: Option<SystemTime>,

@@ -30,6 +30,17 @@ async fn no_job_is_taken_while_a_node_has_no_queues() {
     assert_eq!(desk.finish(1).await, [2]);
 }
 
+#[tokio::test]
+async fn the_first_job_also_waits_for_a_voter_that_is_down() {
+    let mut test = TestCluster::start(3, |_| async { Ok(()) }).await.unwrap();
+    test.crash(2).await.unwrap();
+    test.ready().await.unwrap();
+    let attach = async |node| Queues::attach(test.node(node)).await.unwrap().queue::<u32>("jobs").unwrap();
+    let (queue, _second) = (attach(0).await, attach(1).await);
+    let error = queue.push(1).await.unwrap_err();
+    assert!(matches!(error, QueueError::Submit(SubmitError::NotCommitted(Refused::Unreadable { .. }))), "{error}");
+}
+
 /// The nodes attach the queues as long as the flag is set.
 async fn start_builds() -> (TestCluster<Option<Queue<u32>>>, Arc<AtomicBool>) {
     let has_queues = Arc::new(AtomicBool::new(true));

@@ -223,6 +223,13 @@ impl<M: DiskStateMachine> OnDisk<M> {
         names
     }
 
+    /// Shows in the health that a write was given up, because these nodes lack the machine.
+    #[doc(hidden)]
+    pub fn report_refusal(&self, nodes: &[String]) {
+        let text = format!("{} cannot read the commands of {:?}", nodes.join(", "), self.name());
+        self.thread.news().refusal = Some((Instant::now(), Problem::new(ProblemKind::OlderBuild, text)));
+    }
+
     /// The encoded fence that this handle would send now, or `None` if it has no hold.
     ///
     /// # Errors

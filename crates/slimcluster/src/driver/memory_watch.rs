@@ -143,7 +143,9 @@ impl MemoryWatch {
         if self.level < Level::Full {
             return Duration::from_micros(usage.room() / GROWTH_PER_MICROSECOND).clamp(PAUSE_MIN, PAUSE_MAX);
         }
-        if self.is_in_memory {
+        // The estimate may count a cache of the application as state. Only a snapshot corrects it.
+        let saved = stored.snapshot.map_or(0, |saved| saved.bytes);
+        if self.is_in_memory || usage.copies > saved.saturating_mul(2).max(ESTIMATE_CHECKED_FROM) {
             self.shorten_log(now, stored.snapshot);
         }
         TRIM_PAUSE_MIN
@@ -204,6 +206,7 @@ fn limit_text(usage: &Usage) -> String {
 }
 
 const FULL: &str = "full";
+const ESTIMATE_CHECKED_FROM: u64 = 4 << 20;
 /// Each change of the tag is gossip, and an event on every member.
 const FULL_MIN: Duration = Duration::from_secs(2);
 /// The limit of a running container can change.

@@ -51,9 +51,9 @@ impl Limits {
         let used = heap.used_of(resident);
         // The last snapshot may have data that was deleted since. A new one is no larger than this process.
         let (retained, copies) = (resident - used, copies.min(used));
-        let own = |origin, limit| Usage { origin, limit, unusable: 0, used, retained, copies };
+        let own = |origin, limit| Usage { origin, limit, unusable: 0, used, retained, copies, is_setting: false };
         let usages = self.0.iter().filter_map(|limit| match *limit {
-            Limit::Setting(bytes) => Some(own("its setting", bytes)),
+            Limit::Setting(bytes) => Some(Usage { is_setting: true, ..own("its setting", bytes) }),
             Limit::Cgroup(ref group) => {
                 Some(Usage { used: group.used()?.saturating_sub(retained), ..own("its cgroup", group.limit) })
             }
@@ -93,6 +93,6 @@ mod tests {
     fn the_limit_with_the_least_room_counts() {
         let addresses = Limit::Addresses { origin: "ulimit -v", counter: "VmSize:", bytes: 1000 << 20 };
         let usage = Limits(vec![Limit::Setting(500 << 20), addresses]).nearest(STATUS, Heap::default(), 0).unwrap();
-        assert_eq!((usage.origin, usage.room() >> 20), ("ulimit -v", 20));
+        assert_eq!((usage.origin, usage.room() >> 20), ("ulimit -v", 84));
     }
 }

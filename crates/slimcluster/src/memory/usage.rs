@@ -22,6 +22,8 @@ pub(crate) struct Usage {
     pub retained: u64,
     /// The room that snapshots will need.
     pub copies: u64,
+    /// The user has given this limit to the node.
+    pub is_setting: bool,
 }
 
 impl Usage {
@@ -45,7 +47,10 @@ impl Usage {
 
     /// The room for commands that are under way when the refusal begins, and for reads and deletes.
     fn margin(&self) -> u64 {
-        (self.usable() / 5).clamp(MARGIN_MIN, MARGIN_MAX)
+        // A program may fill its container with other things. To refuse its few keys would not help it.
+        let by_state =
+            if self.is_setting { u64::MAX } else { self.copies.saturating_mul(2).max(MARGIN_OF_SMALL_STATE) };
+        (self.usable() / 5).min(by_state).clamp(MARGIN_MIN, MARGIN_MAX)
     }
 
     fn usable(&self) -> u64 {
@@ -55,6 +60,7 @@ impl Usage {
 
 /// One large command, with its copies in the log and on the links.
 const MARGIN_MIN: u64 = 8 << 20;
+const MARGIN_OF_SMALL_STATE: u64 = 16 << 20;
 /// More than all queues of commands in a node.
 const MARGIN_MAX: u64 = 512 << 20;
 
@@ -85,7 +91,15 @@ mod tests {
             ("no memory", [0, 10, 0, 0, 0], Fine, Full),
         ] {
             let [limit, unusable, used, retained, copies] = numbers.map(|mib: u64| mib << 20);
-            assert_eq!(Usage { origin: "", limit, unusable, used, retained, copies }.level(before), expected, "{case}");
+            let usage = Usage { origin: "", limit, unusable, used, retained, copies, is_setting: true };
+            assert_eq!(usage.level(before), expected, "{case}");
         }
+    }
+
+    #[test]
+    fn a_small_state_may_grow_beside_a_large_cache() {
+        let (limit, used) = (512 << 20, 450 << 20);
+        let with = |copies| Usage { origin: "", limit, unusable: 0, used, retained: 0, copies, is_setting: false };
+        assert_eq!([4 << 20, 30 << 20].map(|copies| with(copies).level(Fine)), [Low, Full]);
     }
 }

@@ -71,3 +71,12 @@ async fn a_node_that_has_stopped_in_order_answers_local_queries_without_a_majori
     cluster.restart(0).await.unwrap();
     assert_eq!(cluster[0].local().query_one("SELECT cents FROM accounts", ()).await, Ok(7));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_that_waits_for_another_program_shows_in_the_health() {
+    let test = TestCluster::start(2, |_| async { Ok(()) }).await.unwrap();
+    let _other = Database::builder("other").attach(test.node(1)).await.unwrap();
+    let _own = builder().attach(test.node(0)).await.unwrap();
+    let text = wait_for_problem(test.node(0), ProblemKind::OlderBuild, true).await.unwrap();
+    assert!(text.starts_with(test.node(1).node_name()), "{text}");
+}

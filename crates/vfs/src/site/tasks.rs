@@ -112,6 +112,7 @@ async fn wait_for_builds(site: &Site) -> Result<(), PageError> {
             return Ok(());
         }
         if site.now().since(began) >= SUBMIT_FOR {
+            site.machine.report_refusal(&nodes);
             return Err(PageError::Unavailable(site.with_problems(Refused::Unreadable { nodes })));
         }
         sleep(PAUSE).await;

@@ -51,7 +51,8 @@ impl FirstCommands {
     pub(crate) fn release(&mut self, cx: &Context, state: &State, proposals: &mut Proposals) {
         while let Some((until, _, commands)) = self.waiting.front() {
             let awaited = self.awaited.get(&commands.kind().machine).into_iter().flatten();
-            let nodes: Vec<NodeId> = awaited.copied().filter(|node| may_run(cx, *node)).collect();
+            let counts = |node: &NodeId| may_run(cx, *node) || state.builds.is_known_voter(*node);
+            let nodes: Vec<NodeId> = awaited.copied().filter(counts).collect();
             if !nodes.is_empty() && cx.now < *until {
                 return;
             }

@@ -123,7 +123,8 @@ impl View<'_> {
                     may_pass: true,
                 });
             } else if self.heirs(None).all(|(heir, _)| heir != id) {
-                let reason = format!("{name} cannot vote: it never votes, is stopping, or has another kind of storage");
+                let reason =
+                    format!("{name} cannot vote: it never votes, is stopping, or has another storage or program");
                 return Err(ChangeRefusal { reason, may_pass: true });
             }
         }

@@ -40,9 +40,12 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, gives_vote_since: Option<
         let (liveness, intent) = (liveness(node.id), if restarts { Intent::Restarts } else { Intent::Stays });
         known.insert(node.id, Known { name, durability, may_vote: false, liveness, is_caught_up, intent });
     }
+    // The operator will stop an odd node, so no majority may need it (rule 57). But in memory, a voter that stops needs
+    // any heir. And if this node has halted, no new one can announce its build.
+    let is_odd = |id| !cx.is_in_memory() && !state.cannot_apply(cx.now) && state.builds.cannot_follow(id);
     for (id, hello) in bootstrap.formed_with() {
         if let Some(known) = known.get_mut(&id) {
-            known.may_vote = hello.may_vote;
+            known.may_vote = hello.may_vote && !is_odd(id);
             if hello.is_leaving && known.intent == Intent::Stays {
                 known.intent = Intent::Leaves;
             }

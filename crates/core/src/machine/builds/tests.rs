@@ -103,3 +103,24 @@ fn a_first_command_waits_for_the_nodes_that_it_would_stop() {
     assert_eq!(awaited(&["q", "q", "a"], 3, 0), [1, 2]);
     assert_eq!(awaited(&["a", "", ""], 1, 0), [0; 0], "the other copies attach it later");
 }
+
+#[test]
+fn a_founder_is_odd_if_it_lacks_what_the_others_have_begun_with() {
+    let mut builds = cluster(&["aq", "aq", "q"]);
+    builds.machines[0].usage.known_since = Some(FOUNDED);
+    assert_eq!(corrected(&mut builds), [("n3", "a")]);
+}
+
+#[test]
+fn a_node_that_cannot_follow_delays_no_first_use() {
+    let mut builds = cluster(&["aq", "aq", ""]);
+    let current = ReadableCommands { codecs: vec![MARK_RAISED], ..ReadableCommands::default() };
+    builds.built_in.readable_by = [1, 2].map(|node| (NodeId(node), current.clone())).into_iter().collect();
+    let awaited = |builds: &Builds| {
+        [builds.without_format().len(), builds.awaited_by(NodeId(1)).get(&MachineId(2)).unwrap().len()]
+    };
+    assert_eq!(awaited(&builds), [1, 1]);
+    assert_eq!(awaited(&Builds { era: Era { is_raised: true, base: 0 }, ..builds.clone() }), [0, 0]);
+    builds.machines[0].named.touched = true;
+    assert_eq!(awaited(&builds), [0, 0]);
+}

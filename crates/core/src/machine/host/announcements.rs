@@ -28,6 +28,10 @@ impl Host {
         if announced.format == Some(FORMAT_RAISED) {
             self.replicated.raise_format(header.wall_time);
         }
+        if announced.readable.is_none() {
+            // The node has gone back to an older build, so it has come with the right program.
+            self.arrivals.remove(&announced.node);
+        }
         if self.is_configured(announced.node) {
             self.replicated.announce(announced, entry.index, header.log_time);
             self.note_machines(header.log_time);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::{Host, guarded};
 use crate::format::LogFormat;
+use crate::machine::builds::FOUNDED;
 use crate::machine::outcome::Unblocked;
 use crate::machine::replicated::{Named, Replicated};
 use crate::machine::snapshot::{
@@ -216,9 +217,11 @@ impl Host {
     fn restore_states(&mut self, baseline: &Baseline) -> Result<(), MachineError> {
         self.unclaimed.clear();
         self.usage.clear();
+        self.arrivals.clear();
         let applied = baseline.last.index;
         if applied <= FOUNDING {
             self.replicated = Replicated { applied, ..Replicated::default() };
+            self.arrivals = baseline.configuration.nodes().iter().map(|node| (node.id, FOUNDED)).collect();
             return Ok(());
         }
         let snapshot = self.snapshots.open(applied).map_err(|error| snapshot::unreadable(io::Error::other(error)))?;

@@ -41,6 +41,8 @@ pub struct Bootstrap {
     retired: VecSet<NodeId>,
     /// In `Fresh`: the set to promise, and since when it has not changed.
     pub(super) settling: Option<(Configuration, Instant)>,
+    /// In memory: the last set that all its members have seen, so that one of them may have promised it.
+    seen_before: Option<Configuration>,
     /// In `JoinOnly` with state in memory: since when no node of the cluster answers.
     alone_since: Option<Instant>,
     is_alone: bool,
@@ -74,6 +76,7 @@ impl Bootstrap {
             missing: VecMap::new(),
             retired: VecSet::new(),
             settling: None,
+            seen_before: None,
             alone_since: None,
             is_alone: false,
             majority_formed: false,
@@ -421,9 +424,25 @@ impl Bootstrap {
             return Ok(());
         }
         let set = Configuration::new(nodes).map_err(|error| error.to_string())?;
+        if let Some((seen, _)) = before.as_ref().filter(|(seen, _)| self.options.is_ephemeral() && self.all_see(seen)) {
+            self.seen_before = Some(seen.clone());
+        }
+        let set = self.seen_before.clone().filter(|seen| self.is_half_promised(seen)).unwrap_or(set);
         let unchanged = before.as_ref().filter(|(settled, _)| *settled == set);
         self.settling = Some((set, unchanged.map_or(self.now, |(_, since)| *since)));
         Ok(())
+    }
+
+    /// Whether a peer has promised `set`, and all other members still can. A surplus node that comes in this moment
+    /// must not change the set, because that peer would wait for 30 s.
+    fn is_half_promised(&self, set: &Configuration) -> bool {
+        let promised = Claim::Promised { uuid: self.uuid_of(set) };
+        let can_promise = |peer: &Hello| peer.claim == promised || matches!(peer.claim, Claim::Fresh { .. });
+        self.peers.values().any(|peer| peer.claim == promised)
+            && set
+                .nodes()
+                .iter()
+                .all(|it| it.id == self.identity.node || self.peers.get(&it.id).is_some_and(can_promise))
     }
 
     /// The linked cluster that the seeds belong to, or any linked cluster if they belong to none. Another cluster may

@@ -182,6 +182,11 @@ impl Fleet {
             let works = |pod: usize| fleet.pods[pod].served > 0 && reports(pod);
             pods.iter().find(|&&pod| !works(pod)).map(|pod| format!("p{pod} serves or reports nothing"))
         })?;
+        self.change(pods[0], Change::KeepVoters(nodes as u32 + 1))?;
+        self.run_for(3 * SECOND)?;
+        self.wait("an odd node gets no vote", 0, |fleet| {
+            fleet.voters(&[pods[0], stray]).contains(&stray).then(|| format!("p{stray} votes"))
+        })?;
         self.end(stray, false);
         self.change(pods[0], Change::Remove(id))?;
         self.serve(&pods, &[]).map(drop)

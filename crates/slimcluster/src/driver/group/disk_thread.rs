@@ -25,6 +25,8 @@ const BACKLOG_BYTES_MAX: usize = 64 << 20;
 const STACK_BYTES: usize = 256 << 20;
 /// A step that holds up commands for this long is a problem.
 const SLOW_STEP: Duration = Duration::from_secs(5);
+/// A caller that tries again and again is refused within this time.
+const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(8);
 const END_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A machine that has finished its commands gets this time more to put its files in order.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(4);
@@ -166,7 +168,8 @@ impl DiskThread {
             _ => None,
         };
         let problem = text.map(|text| Problem::new(ProblemKind::StateOnDisk, text)).or_else(|| self.slowness(&news));
-        (problem.iter().chain(&news.difference).chain(&news.reported).cloned().collect(), news.receiving)
+        let refusal = news.refusal.iter().filter(|(at, _)| at.elapsed() < REFUSAL_SHOWN_FOR).map(|(_, it)| it);
+        (problem.iter().chain(refusal).chain(&news.difference).chain(&news.reported).cloned().collect(), news.receiving)
     }
 
     /// A machine may report the cause itself, with a better remedy.

@@ -43,6 +43,8 @@ pub(crate) struct News {
     pub hindrance: Option<String>,
     /// When the thread has begun its present step.
     pub busy_since: Option<Instant>,
+    /// A refusal that the log has not seen, and when it was last given.
+    pub refusal: Option<(Instant, Problem)>,
     pub difference: Option<Problem>,
     /// The problems that the machine has reported through its handle, at most one of each kind.
     pub reported: Vec<Problem>,
