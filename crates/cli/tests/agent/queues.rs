@@ -191,10 +191,10 @@ fn an_expired_claim_goes_to_the_next_client_and_a_poisonous_job_dies_alone() {
     }
 
     let user = User::new(&nodes);
-    let words = |line: &str| user.prints(0, line).split_whitespace().collect::<Vec<_>>().join(" ");
+    let words = |line: &str| words_of(&user.prints(0, line));
     assert!(words("queues").ends_with("FINISHED SIZE mails runs 0 0 - 0 0 1 1 0.0 MiB"), "{}", words("queues"));
     let dead = "ID KEY STATE ATTEMPTS PUSHED READY STARTED EXPIRES OWNER ERROR \
-        1 - dead 1 - - - - - the claim has ended, because w1 did not extend it";
+        1 - dead 1 N ago - N ago - - the claim has ended, because w1 did not extend it";
     assert_eq!(words("queues dead mails"), dead);
     assert_eq!(words("queues jobs mails"), dead);
     assert!(user.fails(2, "queues pause mail").starts_with("there is no queue \"mail\""));
@@ -249,16 +249,16 @@ fn a_job_takes_clients_down_three_times_and_its_neighbour_survives() {
 fn an_operator_pages_releases_retries_and_clears() {
     let nodes = start();
     let (mut caller, user) = (Caller::new(nodes.iter().next().unwrap().http()), User::new(&nodes));
-    let words = |line: &str| user.prints(0, line).split_whitespace().collect::<Vec<_>>().join(" ");
+    let words = |line: &str| words_of(&user.prints(0, line));
     let mut mails = Client { caller: &mut caller, queue: "mails" };
     for (key, delay) in [("a", "0"), ("b%26", "9000000"), ("b%26", "9000000")] {
         mails.push(&[("key", key), ("delay_ms", delay)], "");
     }
     mails.claim(9_000_000, 0, 1);
     for (line, end) in [
-        ("jobs mails --state running", "ERROR 1 a running 1 - - - in 2h w1 -"),
-        ("jobs mails --key b& --limit 1", "ERROR 2 b& delayed 0 - in 2h - - - - more jobs follow: add --after 2"),
-        ("jobs mails --limit 1 --after 2", "ERROR 3 b& delayed 0 - in 2h - - - -"),
+        ("jobs mails --state running", "ERROR 1 a running 1 N ago - N ago in 2h w1 -"),
+        ("jobs mails --key b& --limit 1", "ERROR 2 b& delayed 0 N ago in 2h - - - - more jobs follow: add --after 2"),
+        ("jobs mails --limit 1 --after 2", "ERROR 3 b& delayed 0 N ago in 2h - - - -"),
         ("release mails 1", "the job is released"),
         ("retry mails 2", "retried 1 job"),
         ("clear mails --state ready --key b&", "cleared 1 job"),
@@ -268,4 +268,11 @@ fn an_operator_pages_releases_retries_and_clears() {
         assert!(printed.ends_with(end), "{line}: {printed}");
     }
     assert!(user.fails(1, "queues release mails 1").contains("job 1 does not run"));
+}
+
+/// Joins the words by single spaces. Each age becomes `N`, because it depends on the speed of the machine.
+fn words_of(text: &str) -> String {
+    let words: Vec<&str> = text.split_whitespace().collect();
+    let word = |at: usize| if words.get(at + 1) == Some(&"ago") { "N" } else { words[at] };
+    (0..words.len()).map(word).collect::<Vec<_>>().join(" ")
 }
