@@ -193,6 +193,13 @@ impl SimDisk {
         state.files.iter().any(|(id, content)| content.is_wounded() && !is_given_up(*id))
     }
 
+    /// Whether a store that is not given up has a durable file of this name without a wound.
+    pub(crate) fn has_sound(&self, file: &str) -> bool {
+        let state = self.state();
+        let named = state.names.durable_list().filter(|(name, _)| name.ends_with(file) && !name.contains('/'));
+        named.filter_map(|(_, id)| state.files.get(&id)).any(|content| !content.is_wounded())
+    }
+
     /// The beginning of the file names of each store that is not given up: none, `2.` and so on.
     pub fn stores(&self) -> BTreeSet<String> {
         let state = self.state();

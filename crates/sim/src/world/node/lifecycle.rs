@@ -165,6 +165,10 @@ impl World {
             // An empty store accepts any cluster id.
             return Ok(());
         }
+        if self.is_repairing(place) && !self.places[place].disk.has_sound("identity") {
+            // No file names the cluster any more, and an open would finish the new store with the wrong id.
+            return Ok(());
+        }
         let nobody = FreshIds { node: NodeId(0), store: StoreId(0) };
         match Wal::open(self.places[place].disk.mount(), self.wal_options(), OTHER_CLUSTER_ID, nobody) {
             Err(WalError::OtherCluster { found, expected, .. })
