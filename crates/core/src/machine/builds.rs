@@ -135,6 +135,13 @@ impl Builds {
             || self.runs_another_program(node)
     }
 
+    /// Whether the program of `node` is still unknown, although most voters have announced theirs.
+    pub(crate) fn is_unannounced(&self, node: NodeId) -> bool {
+        self.built_in.build_of(node).is_none()
+            && !self.has_machines(node)
+            && self.is_majority(|voter| self.has_machines(voter))
+    }
+
     fn has_machines(&self, node: NodeId) -> bool {
         self.machines.iter().any(|machine| machine.is_on(node))
     }

@@ -42,7 +42,8 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, gives_vote_since: Option<
     }
     // The operator will stop an odd node, so no majority may need it (rule 57). But in memory, a voter that stops needs
     // any heir. And if this node has halted, no new one can announce its build.
-    let is_odd = |id| !cx.is_in_memory() && !state.cannot_apply(cx.now) && state.builds.cannot_follow(id);
+    let may_be_odd = |id| state.builds.cannot_follow(id) || state.builds.is_unannounced(id);
+    let is_odd = |id| !cx.is_in_memory() && !state.cannot_apply(cx.now) && may_be_odd(id);
     for (id, hello) in bootstrap.formed_with() {
         if let Some(known) = known.get_mut(&id) {
             known.may_vote = hello.may_vote && !is_odd(id);

@@ -124,3 +124,12 @@ fn a_node_that_cannot_follow_delays_no_first_use() {
     builds.machines[0].named.touched = true;
     assert_eq!(awaited(&builds), [0, 0]);
 }
+
+#[test]
+fn a_learner_is_unannounced_until_the_log_has_any_of_its_machines() {
+    let mut builds = cluster(&["a", "a", "a", "", "b"]);
+    assert_eq!([4, 5].map(|node| builds.is_unannounced(NodeId(node))), [true, false]);
+    builds.built_in.readable_by.insert(NodeId(4), build(1, &[]));
+    assert!(!builds.is_unannounced(NodeId(4)), "a build without machines may be the way back");
+    assert!(!cluster(&["", "", "", ""]).is_unannounced(NodeId(4)));
+}

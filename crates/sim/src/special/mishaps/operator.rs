@@ -37,7 +37,8 @@ impl Fleet {
         let write = || -> Result<Backup, Box<dyn std::error::Error>> {
             let snapshot = wal.snapshots().open(baseline.last.index)?;
             let head = Head { cluster_id: CLUSTER_ID.to_owned(), name, uuid, founders, baseline };
-            let frames: Vec<_> = backup::encode(&head, snapshot, Vec::new())?.1.collect::<Result<_, _>>()?;
+            let frames: Vec<_> =
+                backup::encode(&head, snapshot, Vec::new())?.1.into_iter().flatten().collect::<Result<_, _>>()?;
             disk.create(BACKUP)?.write_at(&frames.concat(), 0)?;
             Ok(Backup::read(disk, BACKUP, BACKUP.to_owned())?)
         };

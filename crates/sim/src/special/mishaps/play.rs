@@ -168,6 +168,11 @@ impl Fleet {
         self.wait("a cluster forms", 60 * SECOND, |fleet| {
             pods.iter().find(|&&pod| !fleet.has_entries(pod)).map(|pod| format!("p{pod} has no entries"))
         })?;
+        let is_vote_missing = self.rng.chance(1, 2);
+        if is_vote_missing {
+            self.run_for(3 * SECOND)?;
+            self.change(pods[0], Change::KeepVoters(nodes as u32 + 1))?;
+        }
         self.start(&[stray], 15 * SECOND);
         self.run_for(45 * SECOND)?;
         let Some(id) = self.node(stray).map(|node| node.id()) else { return Ok(()) };
