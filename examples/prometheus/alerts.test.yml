@@ -46,3 +46,16 @@ tests:
             exp_annotations:
               summary: n1 reports voter_silent
               description: "`slimcluster status` names the remedy."
+  - name: backups are old or overdue, but not because one node is behind
+    interval: 1m
+    input_series:
+      - { series: 'slimcluster_backup_age_seconds{instance="n1", backup="old"}', values: 93600+60x10 }
+      - { series: 'slimcluster_backup_due_seconds{instance="n1", backup="overdue"}', values: 7200+60x10 }
+      - { series: 'slimcluster_backup_age_seconds{instance="n1", backup="good"}', values: 86400+60x10 }
+      - { series: 'slimcluster_backup_age_seconds{instance="n2", backup="good"}', values: 172800+60x10 }
+    promql_expr_test:
+      - expr: count by (backup) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{backup="old"}', value: 1 }
+          - { labels: '{backup="overdue"}', value: 1 }

@@ -87,3 +87,14 @@ groups:
         annotations:
           summary: A job of the queue {{ $labels.queue }} has been ready for 15 minutes
           description: Check with `slimcluster queues` that it is not paused, and has enough slots.
+      # 26 hours suit the nightly schedule. Raise them for a rarer one.
+      - alert: SlimClusterBackupIsOld
+        expr: >
+          min without (instance, pod) (slimcluster_backup_age_seconds) > 26 * 3600
+          or min without (instance, pod) (slimcluster_backup_due_seconds) > 2 * 3600
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.backup }} has no recent backup"
+          description: "`slimcluster status` names the reason and the remedy."

@@ -83,6 +83,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("crates/vfs", &["slimcluster", "slimcluster-pages"]),
     ("crates/outbox", &["slimcluster", "slimcluster-queue", "slimcluster-sqlite", "slimcluster-vfs"]),
     ("crates/etcd", &["slimcluster", "slimcluster-sim"]),
+    ("crates/backup", &["slimcluster", "slimcluster-core", "slimcluster-seal", "slimcluster-wal"]),
     ("crates/options", &["slimcluster", "slimcluster-quic"]),
     ("examples/counter", &["slimcluster", "slimcluster-options"]),
     ("examples/cache", &["slimcluster", "slimcluster-options"]),
@@ -90,12 +91,19 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("examples/kv", &["slimcluster", "slimcluster-options"]),
     ("examples/rooms", &["slimcluster", "slimcluster-options"]),
     ("examples/servers", &["slimcluster"]),
-    ("examples/sql", &["slimcluster", "slimcluster-options", "slimcluster-sqlite"]),
+    ("examples/sql", &["slimcluster", "slimcluster-backup", "slimcluster-options", "slimcluster-sqlite"]),
     (
         "examples/webhooks",
-        &["slimcluster", "slimcluster-options", "slimcluster-outbox", "slimcluster-queue", "slimcluster-sqlite"],
+        &[
+            "slimcluster",
+            "slimcluster-backup",
+            "slimcluster-options",
+            "slimcluster-outbox",
+            "slimcluster-queue",
+            "slimcluster-sqlite",
+        ],
     ),
-    ("bench", &["slimcluster", "slimcluster-queue", "slimcluster-sqlite"]),
+    ("bench", &["slimcluster", "slimcluster-backup", "slimcluster-queue", "slimcluster-sqlite"]),
 ];
 /// Only `slimcluster` and the packages above it may use these crates, even in tests.
 const RUNTIMES: &[&str] = &["tokio", "async-std", "smol", "futures", "hyper", "axum", "tower", "mio", "socket2"];

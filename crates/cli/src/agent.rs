@@ -4,7 +4,8 @@ use axum::Router;
 use axum::http::StatusCode;
 use clap::Args;
 use slimcluster::settings::{self, unless_empty};
-use slimcluster::{ClusterBuilder, StartError};
+use slimcluster::{ClusterBuilder, Error, StartError};
+use slimcluster_backup::Backups;
 use slimcluster_options::Options;
 use slimcluster_queue::Queues;
 
@@ -25,9 +26,35 @@ pub struct OwnOptions {
     /// The size of each queue, for pushes through this node; 512MiB by default.
     #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_QUEUE_BYTES_MAX"), value_parser = settings::memory)]
     queue_bytes_max: Option<u64>,
+    /// Makes backups in this folder, or in s3://BUCKET/PREFIX. Their key is in SLIMCLUSTER_BACKUP_KEY.
+    #[arg(long, value_name = "PLACE", env = unless_empty("SLIMCLUSTER_BACKUP"))]
+    backup: Option<String>,
+    /// A file with the key of the backups.
+    #[arg(long, value_name = "FILE", env = unless_empty("SLIMCLUSTER_BACKUP_KEY_FILE"), hide_env_values = true)]
+    backup_key_file: Option<String>,
+    /// When a backup is due; "0 3 * * *" by default.
+    #[arg(long, value_name = "CRON", env = unless_empty("SLIMCLUSTER_BACKUP_SCHEDULE"))]
+    backup_schedule: Option<String>,
+    /// How many backups stay; 7 by default.
+    #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_BACKUP_KEEP"))]
+    backup_keep: Option<String>,
+    /// If all nodes start without data, they restore the newest backup after this much silence, such as 60s.
+    #[arg(long, value_name = "TIME", env = unless_empty("SLIMCLUSTER_BACKUP_RESTORE_AFTER"))]
+    backup_restore_after: Option<String>,
 }
 
 impl OwnOptions {
+    pub fn backups(&self) -> Result<Option<Backups>, StartError> {
+        Backups::from_variables(|name| match name {
+            "SLIMCLUSTER_BACKUP" => self.backup.clone(),
+            "SLIMCLUSTER_BACKUP_SCHEDULE" => self.backup_schedule.clone(),
+            "SLIMCLUSTER_BACKUP_KEY_FILE" => self.backup_key_file.clone(),
+            "SLIMCLUSTER_BACKUP_KEEP" => self.backup_keep.clone(),
+            "SLIMCLUSTER_BACKUP_RESTORE_AFTER" => self.backup_restore_after.clone(),
+            _ => settings::variable(name),
+        })
+    }
+
     pub fn add_to(&self, builder: ClusterBuilder) -> ClusterBuilder {
         let builder = self.build.iter().cloned().fold(builder, ClusterBuilder::build_name);
         let builder = self.memory_limit.into_iter().fold(builder, ClusterBuilder::memory_limit);
@@ -40,7 +67,17 @@ impl OwnOptions {
 pub async fn serve(options: Options, own: OwnOptions, etcd: Port) -> slimcluster::Result<()> {
     // Bind first, because a node that has joined would have to leave again.
     let etcd = etcd.bind(own.require_token).map_err(of_etcd)?;
-    let cluster = own.add_to(options.builder()?).start().await.map_err(with_variable)?;
+    let node = own.add_to(options.builder()?);
+    let started = match own.backups()? {
+        Some(backups) => backups.start(node).await,
+        None => node.start().await.map_err(Error::from),
+    };
+    let cluster =
+        started.map_err(|error| if let Error::Start(it) = error { with_variable(it).into() } else { error })?;
+    if cluster.is_stopped() {
+        // A signal has ended the wait for a restore.
+        return Ok(());
+    }
     // An agent without consensus has no queues.
     let api = if cluster.has_consensus() {
         own.queue_bytes_max.into_iter().fold(Queues::attach(&cluster).await?, Queues::with_bytes_max).api_router()

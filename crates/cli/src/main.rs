@@ -5,7 +5,7 @@
 //! live), [`keys`] (keys and locks), [`queues`], [`log`] (a data directory), [`key`] (the cluster's key and tokens),
 //! [`agent`] (a node with the HTTP API), [`etcd`] (its port for clients of etcd), [`dev`] (several copies of a
 //! program), [`kubernetes`] (manifests), [`doctor`] (checks of a machine), [`recover`] (a lost quorum, and backups),
-//! [`convert`] (an old database), [`values`] (parsers of options).
+//! [`convert`] (an old database), [`sql`] (the shell), [`values`] (parsers of options).
 
 mod agent;
 mod convert;
@@ -20,6 +20,8 @@ mod log;
 mod node;
 mod queues;
 mod recover;
+mod sql;
+mod tables;
 mod text;
 mod top;
 mod values;
@@ -58,7 +60,7 @@ enum Command {
         #[command(flatten)]
         options: Box<Options>,
         #[command(flatten)]
-        own: agent::OwnOptions,
+        own: Box<agent::OwnOptions>,
         #[command(flatten)]
         etcd: Box<etcd::Port>,
     },
@@ -83,26 +85,17 @@ enum Command {
         #[arg(long, env = unless_empty("SLIMCLUSTER_KEY_FILE"), conflicts_with = "key", value_parser = values::path())]
         key_file: Option<PathBuf>,
     },
-    /// Saves the state of a running cluster in a file.
-    Backup {
-        /// The file. It is replaced only by a complete backup.
-        #[arg(value_parser = values::path())]
-        file: PathBuf,
-        #[command(flatten)]
-        node: Node,
-    },
+    /// Opens a shell for a database of a running cluster. It only reads, unless you give --write.
+    Sql(sql::Options),
+    /// Saves the state of a running cluster in a file, or lists and verifies scheduled backups.
+    ///
+    /// Scheduled backups need their key in SLIMCLUSTER_BACKUP_KEY or SLIMCLUSTER_BACKUP_KEY_FILE.
+    Backup(recover::BackupOptions),
     /// Creates the data directory of one node from a backup. The other nodes then join it with empty directories.
     ///
     /// The restored cluster takes the place of the original one: each original node that it reaches stops. To try a
     /// backup, use another network or another key.
-    Restore {
-        /// The file that `slimcluster backup` has written.
-        #[arg(value_parser = values::path())]
-        file: PathBuf,
-        /// The new data directory.
-        #[arg(value_parser = values::path())]
-        directory: PathBuf,
-    },
+    Restore(recover::RestoreOptions),
     /// Takes one state machine on disk out of a backup. For a database, the result is a file that `sqlite3` opens.
     Extract {
         /// The file that `slimcluster backup` has written. For a database of slimcluster-vfs, this may also be the data
@@ -274,12 +267,13 @@ fn run(command: Command, given: &ArgMatches) -> Result<ExitCode, Failure> {
         Command::Ask(question) => return ask(question),
         Command::Dev(options) => return Ok(dev::run(options)?),
         Command::Agent { options, own, etcd } => {
-            return Ok(options.serve(|options| agent::serve(options, own, *etcd)));
+            return Ok(options.serve(|options| agent::serve(options, *own, *etcd)));
         }
         Command::ImportEtcd(options) => etcd::import(*options)?.into_bytes(),
         Command::Doctor(patient) => return Ok(doctor::examine(&patient, given)),
-        Command::Backup { file, node } => recover::backup(&node, &file)?.into_bytes(),
-        Command::Restore { file, directory } => recover::restore(&file, &directory)?.into_bytes(),
+        Command::Sql(options) => sql::run(options).map(|()| Vec::new())?,
+        Command::Backup(options) => recover::backup(options)?.into_bytes(),
+        Command::Restore(options) => recover::restore(options)?.into_bytes(),
         Command::Extract { backup, machine, file } => recover::extract(&backup, &machine, &file)?.into_bytes(),
         Command::Recover { directories, dry_run } => recover::recover(&directories, dry_run)?.into_bytes(),
         Command::K8s(wanted) => kubernetes::manifest(&wanted).into_bytes(),

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use slimcluster::settings::unless_empty;
 use ureq::http::{Request, Response};
-use ureq::{Agent, Body, Timeout};
+use ureq::{Agent, AsSendBody, Body, Timeout};
 
 use crate::text::printable;
 use crate::values;
@@ -147,12 +147,9 @@ impl Node {
         let answer = self.open(method, path, body, Some(patience)).and_then(|answer| {
             let revision = answer.headers().get("x-revision").and_then(|value| value.to_str().ok()?.parse().ok());
             let (status, mut read) = (answer.status().as_u16(), Vec::new());
-            // A proxy says 503, too, if the node dies after the change.
-            let is_refused =
-                answer.headers().get("slimcluster-outcome").is_some_and(|outcome| outcome == "not-applied");
-            let may_be_applied = method != "GET" && status >= 502 && !is_refused;
+            let may_be_applied = method != "GET" && leaves_doubt(&answer);
             let mut body = answer.into_body().into_reader().take(ANSWER_BYTES_MAX);
-            body.read_to_end(&mut read).map_err(|error| self.failed(method, &error.into()))?;
+            body.read_to_end(&mut read).map_err(|error| self.failed(method != "GET", &error.into()))?;
             Ok(Answer { status, revision, body: read, may_be_applied })
         });
         drop(done);
@@ -169,14 +166,29 @@ impl Node {
         body: &[u8],
         within: Option<Duration>,
     ) -> Result<Response<Body>, Failure> {
+        self.request(method, path, body, within).map_err(|error| self.failed(method != "GET", &error))
+    }
+
+    /// Posts a body of any size, and opens the lines of JSON that answer it.
+    pub fn upload(&self, path: &str, body: impl AsSendBody, is_change: bool) -> Result<Body, Failure> {
+        let answer = self.request("POST", path, body, None).map_err(|error| self.failed(is_change, &error))?;
+        self.body_of(answer, path, "application/x-ndjson", is_change)
+    }
+
+    fn request(
+        &self,
+        method: &str,
+        path: &str,
+        body: impl AsSendBody,
+        within: Option<Duration>,
+    ) -> Result<Response<Body>, ureq::Error> {
         let config = Agent::config_builder().http_status_as_error(false).timeout_connect(Some(CONNECTS_WITHIN));
         let agent = config.timeout_global(within).proxy(None).build().new_agent();
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.url));
         if let Some(token) = &self.token {
             request = request.header("authorization", format!("Bearer {token}"));
         }
-        let request = request.body(body).map_err(|error| format!("{}: {error}", self.url))?;
-        agent.run(request).map_err(|error| self.failed(method, &error))
+        agent.run(request.body(body)?)
     }
 
     /// Opens a stream of server-sent events, each with its name and data. It fails after `silence` without a line.
@@ -222,27 +234,33 @@ impl Node {
 
     /// Opens a long answer of this media type.
     pub fn stream(&self, path: &str, kind: &str, within: Option<Duration>) -> Result<Body, Failure> {
-        let (head, mut body) = self.open("GET", path, b"", within)?.into_parts();
+        self.body_of(self.open("GET", path, b"", within)?, path, kind, false)
+    }
+
+    fn body_of(&self, answer: Response<Body>, path: &str, kind: &str, is_change: bool) -> Result<Body, Failure> {
+        let may_be_applied = is_change && leaves_doubt(&answer);
+        let (head, mut body) = answer.into_parts();
         if head.status == 200 && body.mime_type() == Some(kind) {
             return Ok(body);
         }
         let body = body.read_to_vec().unwrap_or_default();
-        Err(self.refused(&Answer { status: head.status.as_u16(), revision: None, body, may_be_applied: false }, path))
+        Err(self.refused(&Answer { status: head.status.as_u16(), revision: None, body, may_be_applied }, path))
     }
 
     fn silent(&self) -> String {
         format!("{}: no answer in time; does the node stand still, or is it overloaded?", self.url)
     }
 
-    fn failed(&self, method: &str, error: &ureq::Error) -> Failure {
+    fn failed(&self, is_change: bool, error: &ureq::Error) -> Failure {
         let is_unsent = match error {
+            ureq::Error::Http(error) => return format!("{}: {error}", self.url).into(),
             ureq::Error::Io(error) => {
                 matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NetworkUnreachable)
             }
             ureq::Error::Timeout(phase) => matches!(phase, Timeout::Resolve | Timeout::Connect),
             other => matches!(other, ureq::Error::HostNotFound | ureq::Error::ConnectionFailed),
         };
-        let is_unknown = method != "GET" && !is_unsent;
+        let is_unknown = is_change && !is_unsent;
         let reason = match error {
             _ if is_unknown => format!("{}: {error}; the change may have been applied, or may still be", self.url),
             ureq::Error::Timeout(_) => self.silent(),
@@ -250,6 +268,11 @@ impl Node {
         };
         Failure { reason: printable(&reason), is_unknown }
     }
+}
+
+/// Whether a change may have been applied. A proxy says 503, too, if the node dies after the change.
+fn leaves_doubt(answer: &Response<Body>) -> bool {
+    answer.status().as_u16() >= 502 && answer.headers().get("slimcluster-outcome").is_none_or(|it| it != "not-applied")
 }
 
 /// Asks all nodes at the same time.

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::deployment::{self, MachineView};
 use crate::node::{Failure, Node, ask_all};
+use crate::tables::Tables;
 use crate::text::{age, mebibytes, number, printable, table};
 
 /// The answer to `GET /cluster`. Fields that a later version adds are ignored.
@@ -52,6 +53,8 @@ pub struct ClusterView {
     keys_heard: Vec<String>,
     #[serde(default)]
     members: Vec<MemberView>,
+    #[serde(default)]
+    pub tables: Tables,
 }
 
 /// The result of `status`.
@@ -249,6 +252,7 @@ impl ClusterView {
         text += &deployment::builds(expected.map(|member| (&*member.name, member.build.as_deref())));
         text += &deployment::verdicts(&self.machines(all));
         text += &task_counts(all);
+        text += &self.tables.backups();
         let own = self.complaints();
         text.extend(own.iter().map(|complaint| printable(complaint) + "\n"));
         if self.health(all) == Health::AtRisk && all.iter().all(|view| view.complaints().is_empty()) && own.is_empty() {

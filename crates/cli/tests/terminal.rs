@@ -1,4 +1,4 @@
-//! `slimcluster dev` and `slimcluster top`, driven through a terminal. The copies are agents.
+//! `slimcluster dev`, `top` and `sql`, driven through a terminal. The copies are agents.
 
 use std::io::{Read as _, Write as _};
 use std::num::NonZero;
@@ -29,6 +29,10 @@ struct Terminal {
 
 impl Terminal {
     fn start(arguments: &[&str]) -> Self {
+        Terminal::of(Command::new(SLIMCLUSTER).args(arguments))
+    }
+
+    fn of(command: &mut Command) -> Self {
         let outside = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
         grantpt(&outside).unwrap();
         unlockpt(&outside).unwrap();
@@ -38,8 +42,7 @@ impl Terminal {
         tcsetwinsize(&inside, Winsize { ws_row: LINES.get(), ws_col: COLUMNS.get(), ws_xpixel: 0, ws_ypixel: 0 })
             .unwrap();
         let inside = || Stdio::from(inside.try_clone().unwrap());
-        let mut command = Command::new(SLIMCLUSTER);
-        let process = command.args(arguments).stdin(inside()).stdout(inside()).stderr(inside()).spawn().unwrap();
+        let process = command.stdin(inside()).stdout(inside()).stderr(inside()).spawn().unwrap();
         let keys = std::fs::File::from(outside);
         let (tell, output) = channel();
         let mut shown = keys.try_clone().unwrap();
@@ -169,4 +172,25 @@ fn keys_reach_the_node_behind_a_script_and_a_failed_start_ends_nothing() {
     dev.press("k", "cannot be started");
     dev.press("q", "all copies stop");
     assert!(dev.process.wait().unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sql_shell_goes_on_after_an_error_and_remembers_its_statements() {
+    let setup = |cluster| async move { Ok(slimcluster_vfs::attach(&cluster, "shop").await?) };
+    let nodes = slimcluster::testing::TestCluster::start(1, setup).await.unwrap();
+    let address = nodes.node(0).serve_ops("127.0.0.1:0", nodes.node(0).admin_router()).await.unwrap();
+    let home = tempfile::tempdir().unwrap();
+    let first = [("nonsense;\r", "syntax error\nshop>"), ("SELECT 6\r", "...>"), ("* 7 a;\r", "42\nshop>")];
+    for steps in [&first[..], &[("\x1b[A\r", "42\nshop>")]] {
+        let mut command = Command::new(SLIMCLUSTER);
+        command.args(["sql", "--url", &address.to_string()]).env("HOME", home.path()).env("TERM", "xterm");
+        let mut shell = Terminal::of(&mut command);
+        let mut screen = vt100::Parser::new(LINES, COLUMNS, 0);
+        for (keys, text) in [("", "shop>")].iter().chain(steps) {
+            shell.keys.write_all(keys.as_bytes()).unwrap();
+            shell.shows(&mut screen, &[text]);
+        }
+        shell.keys.write_all(b"\x04").unwrap();
+        assert!(shell.process.wait().unwrap().success());
+    }
 }

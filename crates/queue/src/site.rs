@@ -30,12 +30,15 @@ impl Site {
         let shown = Arc::clone(&home);
         let table = home.cluster().show_table(table(), move || rows(&*shown));
         let own_machine = own_machine.map(|machine| (machine, AtomicBool::new(false)));
-        Arc::new(Site {
+        Arc::new_cyclic(|_site| Site {
             home,
             #[cfg(feature = "http")]
             name: name.into(),
             own_machine,
             keeper,
+            #[cfg(feature = "http")]
+            _table: crate::http::page::add_actions(table, _site.clone()),
+            #[cfg(not(feature = "http"))]
             _table: table,
         })
     }

@@ -77,8 +77,9 @@ impl Cluster {
         Cluster { handle: Arc::new(handle) }
     }
 
-    /// A handle that does not keep the node running.
-    pub(crate) fn unowned(&self) -> Self {
+    /// Returns a handle that does not keep the node running, for a task in the background.
+    #[must_use]
+    pub fn unowned(&self) -> Self {
         if !self.handle.is_owner {
             return self.clone();
         }

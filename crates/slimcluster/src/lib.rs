@@ -52,6 +52,8 @@ mod guides {}
 // `replicated` are the handles that the services build on.
 mod any_error;
 mod cluster;
+#[cfg(feature = "http")]
+mod command_status;
 mod descriptors;
 #[cfg_attr(
     not(feature = "http"),
@@ -60,11 +62,10 @@ mod descriptors;
 mod driver;
 mod error;
 mod excerpt;
+mod export;
 mod extension_error;
 mod format;
 mod memory;
-#[cfg(feature = "http")]
-mod operations;
 mod own_server;
 mod readiness;
 mod replicated;
@@ -104,6 +105,7 @@ pub use error::{
     BoxError, ChangeError, LeaveError, ReadError, Refused, ReplicateError, StartError, SubmitError, TransferError,
 };
 pub use events::{Event, EventKind, Events};
+pub use export::Export;
 pub use extension_error::ExtensionError;
 pub use replicated::{Emitted, EventError, EventPosition, Found, Replicated, Subscriber};
 pub use serialization::{Json, Protobuf, Serialization};

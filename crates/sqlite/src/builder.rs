@@ -13,7 +13,7 @@ use crate::conversion::Conversion;
 use crate::engine::Engine;
 use crate::migrations::Migrations;
 use crate::writer::Terms;
-use crate::{Command, Database, Result, events, health};
+use crate::{Command, Database, Result, events, health, shell};
 
 /// The migrations and the commands of one build. [`Database::builder`] creates it.
 #[must_use]
@@ -84,7 +84,9 @@ impl DatabaseBuilder {
         engine.spawn(health::watch(Arc::clone(&engine)));
         engine.spawn(health::watch_progress(Arc::clone(&engine)));
         let migrations = Migrations::start(&engine);
-        Ok(Database { machine, engine, migrations, conversion, is_local: false, terms: Terms::default() })
+        let database = Database { machine, engine, migrations, conversion, is_local: false, terms: Terms::default() };
+        shell::offer(&database);
+        Ok(database)
     }
 
     pub(crate) fn numbered(mut self, number: u64, sql: String) -> Self {

@@ -47,6 +47,7 @@ mod migrations;
 mod queries;
 mod readers;
 mod rows;
+mod shell;
 mod sql;
 mod statement;
 mod statements;

@@ -5,8 +5,10 @@
 
 use std::cell::RefCell;
 use std::ffi::CStr;
+use std::path::Path;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use slimcluster::disk::{DiskStateMachine, OnDisk};
@@ -14,6 +16,7 @@ use slimcluster::{Cluster, WallTime};
 use slimcluster_pages::{Command, Connection, Intent, Kind, Mark, PageError, Pages, Patience};
 use tokio::runtime::Handle;
 
+pub use crate::ffi::RawConnection;
 use crate::session::{Journal, PageFile};
 use crate::site::{Site, block_on, lock};
 pub use crate::transfer::checked_source;
@@ -27,6 +30,28 @@ const TEMPORARY_BYTES_MAX: u64 = 4 << 30;
 
 thread_local! {
     static ENTERED: RefCell<Option<(DirectFile, WallTime)>> = const { RefCell::new(None) };
+}
+
+pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The caller's own kind of database, as far as the shell and the metrics must know it.
+pub trait Wrapper: Send + Sync {
+    /// Whether the pages are the whole database.
+    fn has_pages(&self) -> bool;
+
+    /// Fails unless a shell may use the pages now.
+    fn prepare(&self, writes: bool) -> Boxed<'_, slimcluster::Result<()>>;
+
+    /// Adds the functions that the caller's own connections have.
+    fn equip(&self, connection: RawConnection<'_>);
+
+    /// An error is its reason, and whether the import may have happened.
+    fn import<'a>(&'a self, file: &'a Path) -> Boxed<'a, Result<(), (String, bool)>>;
+}
+
+/// The names of the node and of the database whose file this thread has entered.
+pub fn entered_names() -> Option<(String, String)> {
+    DirectFile::entered(|file, _| (file.cluster().node_name().to_owned(), file.site().name().to_owned()))
 }
 
 /// A database whose state machine belongs to the caller. It does not keep the node running.
@@ -57,8 +82,11 @@ impl Attached {
     }
 
     pub fn open(&self) -> DirectFile {
-        let file = Mutex::new(PageFile::new(&self.0));
-        DirectFile(Arc::new(Shared { site: Arc::clone(&self.0), file, bytes_max: 0.into(), writes: 0.into() }))
+        DirectFile::new(&self.0)
+    }
+
+    pub fn set_wrapper(&self, wrapper: Weak<dyn Wrapper>) {
+        self.0.wrapper.get_or_init(|| wrapper);
     }
 }
 
@@ -83,6 +111,11 @@ impl Drop for Entered {
 }
 
 impl DirectFile {
+    pub(crate) fn new(site: &Arc<Site>) -> Self {
+        let file = Mutex::new(PageFile::new(site));
+        DirectFile(Arc::new(Shared { site: Arc::clone(site), file, bytes_max: 0.into(), writes: 0.into() }))
+    }
+
     /// `now` becomes the time of SQL.
     pub fn enter(&self, now: WallTime) -> Entered {
         Entered(ENTERED.replace(Some((self.clone(), now))))
@@ -99,6 +132,7 @@ impl DirectFile {
         if intent != Intent::Read {
             block_on(file.connection.reserve(patience))?;
         }
+        file.start.set(Some(since));
         Ok(is_unchanged)
     }
 
@@ -154,7 +188,9 @@ impl DirectFile {
 
     /// Drops the writes that are not committed.
     pub fn end(&self) {
-        self.with(|it| block_on(it.end()));
+        let mut file = self.lock();
+        file.start.set(None);
+        block_on(file.connection.end());
     }
 
     pub(crate) fn entered<T>(work: impl FnOnce(&DirectFile, WallTime) -> T) -> Option<T> {

@@ -25,7 +25,7 @@
 mod guide {}
 
 // A call of SQLite goes through `ffi` to a `session`, and from there to `slimcluster-pages`, which has the decisions
-// that safety rests on. `site` connects that crate to the node.
+// that safety rests on. `site` connects that crate to the node, and `shell` answers `slimcluster sql`.
 mod address;
 mod database_file;
 #[doc(hidden)]
@@ -36,6 +36,7 @@ mod failure;
 mod ffi;
 mod options;
 mod session;
+mod shell;
 mod site;
 mod transfer;
 

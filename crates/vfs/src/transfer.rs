@@ -159,6 +159,11 @@ pub(crate) fn export(site: &Site, reads: Reads, path: &Path) -> Result<(), Error
     fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(at(folder))
 }
 
+/// A reader of a file in WAL mode leaves these behind.
+pub(crate) fn remove_companions(path: &Path) {
+    COMPANIONS.into_iter().chain(["-shm"]).for_each(|suffix| drop(fs::remove_file(with_suffix(path, suffix))));
+}
+
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     OsString::from_iter([path.as_os_str(), suffix.as_ref()]).into()
 }

@@ -1,21 +1,23 @@
 //! A backup is one file: a frame that describes the cluster and a snapshot, then a frame for each of its pieces.
 //! The images of the state machines on disk follow, in frames of the same size.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
 use slimcluster_core::ClusterUuid;
-use slimcluster_core::format::FORMAT_FIRST;
+use slimcluster_core::format::{self, FORMAT_FIRST, UnknownFormat};
 use slimcluster_core::machine::disk::{DiskError, Image, Incoming as _};
 use slimcluster_core::machine::version_of_snapshot;
 use slimcluster_core::raft::Configuration;
 use slimcluster_core::snapshots::{PIECE_BYTES, Received, Snapshot, SnapshotStore as _};
 use slimcluster_core::storage::{Baseline, Identity, Phase, StorageError};
 
-use crate::device::{Directory, StoreFile};
+use crate::device::Directory;
 use crate::mutants::Planted;
 use crate::stores::Stores;
 use crate::{Disk, FreshIds, MachineFiles, Options, StdDisk, Wal, WalError, frame};
@@ -49,15 +51,20 @@ pub enum BackupError {
     Store(#[from] WalError),
     #[error("cannot write the state of {name:?}: {reason}")]
     Image { name: String, reason: String },
+    #[error("{path} {format}")]
+    Version { path: String, format: UnknownFormat },
 }
 
-/// The size of a backup, and its bytes frame by frame. Each step reads from the storage. `images` are those of the
-/// machines on disk at the snapshot, with their names.
+/// The frames of the head and the snapshot, or those of one image. Each step reads from the storage.
+pub type Section = Box<dyn Iterator<Item = Result<Bytes, StorageError>> + Send>;
+
+/// The size of a backup, and its sections. `images` are those of the machines on disk at the snapshot, with their
+/// names.
 pub fn encode(
     head: &Head,
     snapshot: Arc<dyn Snapshot>,
     images: Vec<(String, Arc<dyn Image>)>,
-) -> Result<(u64, impl Iterator<Item = Result<Bytes, StorageError>> + use<>), StorageError> {
+) -> Result<(u64, Vec<Section>), StorageError> {
     let record = HeadRecord {
         cluster_id: head.cluster_id.clone(),
         name: head.name.clone(),
@@ -75,14 +82,15 @@ pub fn encode(
     let bytes = head.len() as u64 + of_snapshot + of_images.sum::<u64>();
 
     let pieces = (0..=whole).map(move |piece| Ok(frame::encode(PIECE, &snapshot.read(piece)?)?.freeze()));
-    let images = images.into_iter().flat_map(|(_, image)| {
-        pieces_of(image.bytes()).map(move |(offset, length)| {
+    let images = images.into_iter().map(|(_, image)| -> Section {
+        Box::new(pieces_of(image.bytes()).map(move |(offset, length)| {
             let mut piece = vec![0; length];
             image.read(offset, &mut piece).map_err(|error| StorageError::Failed(error.to_string()))?;
             Ok(frame::encode(IMAGE, &piece)?.freeze())
-        })
+        }))
     });
-    Ok((bytes, std::iter::once(Ok(head)).chain(pieces).chain(images)))
+    let first: Section = Box::new(std::iter::once(Ok(head)).chain(pieces));
+    Ok((bytes, std::iter::once(first).chain(images).collect()))
 }
 
 /// The offset and the length of each piece of an image.
@@ -93,14 +101,17 @@ fn pieces_of(bytes: u64) -> impl Iterator<Item = (u64, usize)> {
 /// Gets the bytes of the backup that are read so far, and its size. Each pass over the file begins at 0.
 pub type Progress = Box<dyn Fn(u64, u64)>;
 
-/// A file that holds a complete backup.
+/// Reads the body of the frame with this magic at this offset. Returns `None` if no valid one is there.
+type Frames = Box<dyn Fn([u8; 8], u64) -> Result<Option<Vec<u8>>, BackupError>>;
+
+/// A file or a stream that holds a backup.
 pub struct Backup {
     pub head: Head,
     path: String,
-    file: StoreFile,
+    frames: Frames,
     first_piece: u64,
     images: Vec<ImageRecord>,
-    progress: Progress,
+    progress: Box<dyn Fn(u64)>,
 }
 
 /// A piece of a backup.
@@ -136,12 +147,32 @@ impl Backup {
 
     fn read_with(disk: Arc<dyn Disk>, name: &str, path: String, progress: Progress) -> Result<Backup, BackupError> {
         let file = Directory::new(disk, Planted::default()).open(name)?;
-        let body = frame::read(&file, HEAD, 0)?.unwrap_or_default();
-        let Some((head, images)) = decode(&body) else { return Err(BackupError::Broken { path, offset: 0 }) };
-        let first_piece = (frame::HEADER_BYTES + body.len()) as u64;
-        let backup = Backup { head, path, file, first_piece, images, progress };
+        let size = file.len()?;
+        let mut backup = Backup::read_head(path, Box::new(move |magic, at| Ok(frame::read(&file, magic, at)?)))?;
+        backup.progress = Box::new(move |offset| progress(offset, size));
         backup.read_pieces(|_, _| Ok(()))?;
         Ok(backup)
+    }
+
+    /// Reads only the head. One later call may read the rest, and finds damage on its way.
+    pub fn stream(stream: impl Read + 'static, path: String) -> Result<Backup, BackupError> {
+        let stream = RefCell::new(stream);
+        let name = path.clone();
+        let next = move |magic, _| {
+            let frame = frame::read_next(&mut *stream.borrow_mut(), magic);
+            let frame = frame.map_err(|source| BackupError::Open { path: name.clone(), source })?;
+            let Some((version, body)) = frame else { return Ok(None) };
+            format::check(version).map_err(|format| BackupError::Version { path: name.clone(), format })?;
+            Ok(Some(body))
+        };
+        Backup::read_head(path, Box::new(next))
+    }
+
+    fn read_head(path: String, frames: Frames) -> Result<Backup, BackupError> {
+        let body = frames(HEAD, 0)?.unwrap_or_default();
+        let Some((head, images)) = decode(&body) else { return Err(BackupError::Broken { path, offset: 0 }) };
+        let first_piece = (frame::HEADER_BYTES + body.len()) as u64;
+        Ok(Backup { head, path, frames, first_piece, images, progress: Box::new(drop) })
     }
 
     /// The names of the state machines on disk.
@@ -190,12 +221,12 @@ impl Backup {
     }
 
     fn read_pieces(&self, mut take: impl FnMut(Part<'_>, &[u8]) -> Result<(), BackupError>) -> Result<(), BackupError> {
-        let (size, mut offset) = (self.file.len()?, self.first_piece);
+        let mut offset = self.first_piece;
         let mut next = |magic, is_right: &dyn Fn(&[u8]) -> bool| {
-            let piece = frame::read(&self.file, magic, offset)?.filter(|piece| is_right(piece));
+            let piece = (self.frames)(magic, offset)?.filter(|piece| is_right(piece));
             let piece = piece.ok_or_else(|| BackupError::Broken { path: self.path.clone(), offset })?;
             offset += (frame::HEADER_BYTES + piece.len()) as u64;
-            (self.progress)(offset, size);
+            (self.progress)(offset);
             Ok::<_, BackupError>(piece)
         };
         let mut received = Received::default();

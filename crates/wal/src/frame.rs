@@ -3,6 +3,8 @@
 //! The checksum covers everything but itself. The layout is the same in every format version, so that a file of a newer
 //! version does not look damaged.
 
+use std::io::{self, Read};
+
 use bytes::{BufMut, BytesMut};
 use slimcluster_core::format::FORMAT_FIRST;
 
@@ -44,28 +46,48 @@ pub(crate) fn read_with_version(
     offset: u64,
 ) -> Result<Option<(u32, Vec<u8>)>, WalError> {
     let mut window = Window::new(file, file.len()?, 4096);
-    let Some(head) = window.bytes(offset, HEADER_BYTES)? else {
+    let Some(header) = window.bytes(offset, HEADER_BYTES)?.and_then(|bytes| Header::parse(bytes, magic)) else {
         return Ok(None);
     };
-    let covered = crc32c::crc32c(head.get(..16).unwrap_or_default());
-    let mut fields = Fields(head);
-    let (Some(found), Some(version), Some(length), Some(crc)) =
-        (fields.take::<8>(), fields.u32(), fields.u32(), fields.u32())
-    else {
+    let Some(body) = window.bytes(offset + HEADER_BYTES as u64, header.length)?.filter(|body| header.fits(body)) else {
         return Ok(None);
     };
-    if found != magic || length as usize > FILE_BYTES_MAX {
-        return Ok(None);
-    }
-    let Some(body) = window.bytes(offset + HEADER_BYTES as u64, length as usize)? else {
-        return Ok(None);
-    };
-    if crc32c::crc32c_append(covered, body) != crc {
-        return Ok(None);
-    }
     // Check the version last, because damage must not look like a newer format.
-    file.check_version(version)?;
-    Ok(Some((version, body.to_vec())))
+    file.check_version(header.version)?;
+    Ok(Some((header.version, body.to_vec())))
+}
+
+/// The version and the body of the next frame of a stream, or `None` if it is not valid.
+pub(crate) fn read_next(stream: &mut dyn Read, magic: [u8; 8]) -> io::Result<Option<(u32, Vec<u8>)>> {
+    let mut read = |length: usize| {
+        let mut bytes = Vec::with_capacity(length);
+        Read::take(&mut *stream, length as u64).read_to_end(&mut bytes).map(|_| bytes)
+    };
+    let Some(header) = Header::parse(&read(HEADER_BYTES)?, magic) else { return Ok(None) };
+    let body = read(header.length)?;
+    Ok(header.fits(&body).then_some((header.version, body)))
+}
+
+struct Header {
+    version: u32,
+    length: usize,
+    crc: u32,
+    /// The checksum of the fields before `crc`.
+    covered: u32,
+}
+
+impl Header {
+    fn parse(bytes: &[u8], magic: [u8; 8]) -> Option<Header> {
+        let covered = crc32c::crc32c(bytes.get(..16)?);
+        let mut fields = Fields(bytes);
+        let found = fields.take::<8>()?;
+        let header = Header { version: fields.u32()?, length: fields.u32()? as usize, crc: fields.u32()?, covered };
+        (found == magic && header.length <= FILE_BYTES_MAX).then_some(header)
+    }
+
+    fn fits(&self, body: &[u8]) -> bool {
+        body.len() == self.length && crc32c::crc32c_append(self.covered, body) == self.crc
+    }
 }
 
 /// For a file that the store can do without: a failed read counts as a missing frame. But a frame of a newer build

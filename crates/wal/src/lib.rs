@@ -59,6 +59,7 @@ mod inspect;
 mod recovery;
 mod replay;
 mod scan;
+pub mod staging;
 mod states;
 
 pub use disk::{Disk, DiskFile};

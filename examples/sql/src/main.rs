@@ -80,7 +80,7 @@ fn with_consistency(db: Database, options: Option<String>) -> Result<Database, R
 
 #[tokio::main]
 async fn serve(options: Options) -> slimcluster::Result<()> {
-    let cluster = options.builder()?.start().await?;
+    let cluster = slimcluster_backup::start(options.builder()?).await?;
     let db = Database::builder("main").attach(&cluster).await?;
     let app = Router::new()
         .route("/sql/execute", post(execute))

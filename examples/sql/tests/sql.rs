@@ -92,6 +92,28 @@ fn start() -> (Nodes, Vec<SocketAddr>) {
 }
 
 #[test]
+fn slow_reads_and_writes_are_logged_without_their_values() {
+    let (mut nodes, all) = start();
+    ok(execute(all[0], json!([{ "sql": "CREATE TABLE t (a, b, c)" }])));
+    let log = || std::fs::read_to_string(nodes.dir().join("n1.log")).unwrap();
+    let count = "WITH n(i) AS (VALUES (1) UNION ALL SELECT i FROM n LIMIT ?) SELECT count(*), 'secret', ? FROM n";
+    for prefix in ["", "INSERT INTO t "] {
+        // The work grows until it is slow on this machine.
+        let is_logged = (18..28).any(|power| {
+            let statement = json!({ "sql": format!("{prefix}{count}"), "params": [1 << power, "secret"] });
+            match prefix {
+                "" => post(all[0], LOCAL, &statement.to_string()),
+                _ => execute(all[0], json!([statement])),
+            };
+            log().contains(&format!("s: {prefix}WITH n(i) AS (VALUES (?)"))
+        });
+        assert!(is_logged && !log().contains("secret"), "{}", log());
+    }
+    nodes.kill_all();
+    nodes.remove_data();
+}
+
+#[test]
 fn every_node_keeps_the_contract() {
     let (mut nodes, all) = start();
     ok(execute(all[0], json!([{ "sql": "CREATE TABLE t (id INTEGER PRIMARY KEY, v UNIQUE)" }])));

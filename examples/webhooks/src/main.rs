@@ -4,7 +4,7 @@ use slimcluster_options::{Options, Program};
 
 #[tokio::main]
 async fn serve(options: Options) -> slimcluster::Result<()> {
-    let cluster = options.builder()?.start().await?;
+    let cluster = slimcluster_backup::start(options.builder()?).await?;
     let app = webhooks::start(&cluster).await.map_err(std::io::Error::other)?;
     cluster.serve(options.http, app.merge(cluster.ops_router()).merge(cluster.admin_router())).await
 }

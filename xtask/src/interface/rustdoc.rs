@@ -12,8 +12,9 @@ use serde_json::Value;
 use super::Result;
 
 /// The libraries with promises.
-pub const GUARDED: [&str; 9] = [
+pub const GUARDED: [&str; 10] = [
     "slimcluster",
+    "slimcluster_backup",
     "slimcluster_etcd",
     "slimcluster_options",
     "slimcluster_outbox",

@@ -21,6 +21,7 @@ pub fn offers(programs: &Programs) -> Result<Vec<(String, Offer)>> {
     let paths = &paths_in_the_code() | &listed_paths()?;
     agent(&mut session, &paths)?;
     data_directory(&mut session)?;
+    backups(&mut session)?;
     two_nodes(&mut session)?;
     examples(&mut session, &paths)?;
     failures(&mut session)?;
@@ -180,6 +181,26 @@ fn data_directory(session: &mut Session<'_>) -> Result<()> {
         session.command("no directory", &format!("{TOOL} log {verb} missing"), &[])?;
     }
     Ok(())
+}
+
+fn backups(session: &mut Session<'_>) -> Result<()> {
+    std::fs::create_dir(session.folder.join("place"))?;
+    std::fs::write(session.folder.join("backup-key"), "0123456789abcdef".repeat(4))?;
+    let mut node = session.start(AGENT, "backed-up", "--nodes 1 --backup place --backup-key-file backup-key")?;
+    node.wait("GET /metrics", |answer| answer.body.contains("slimcluster_backup_kept{backup=\"place\"} 1"))?;
+    session.metrics(&node)?;
+    for words in ["backup --list place --json", "backup --verify place --json", "restore place from-place --force"] {
+        session.command(
+            "a good backup",
+            &format!("{TOOL} {words}"),
+            &[("SLIMCLUSTER_BACKUP_KEY_FILE", "backup-key")],
+        )?;
+    }
+    session.command(
+        "a wrong key",
+        "slimcluster backup --verify place --json",
+        &[("SLIMCLUSTER_BACKUP_KEY", &"12".repeat(32))],
+    )
 }
 
 /// Asks for the changes that need another member.

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use clap::ArgMatches;
 use slimcluster::{ClusterBuilder, StartError, settings};
+use slimcluster_backup::{BackupError, Backups};
 use slimcluster_options::{Options, with_options};
 use slimcluster_wal::file_system::{Caveat, caveat};
 
@@ -59,8 +60,18 @@ async fn start(given: &ArgMatches, report: &mut Report) -> Result<Vec<String>, S
     if let Some(etcd) = &etcd {
         report.add("etcd", etcd.as_ref().map(|_| "clients of etcd can be served".to_owned()).map_err(with_options));
     }
+    if let Some(backups) = own.backups().map_err(said)? {
+        report.add("backups", last_backup(&backups).await.map_err(|error| error.to_string()));
+    }
     let builder = own.add_to(options.builder().map_err(said)?);
     rehearse(builder, &options, report).await.map_err(said)
+}
+
+async fn last_backup(backups: &Backups) -> Result<String, BackupError> {
+    Ok(match backups.list().await?.pop() {
+        Some(newest) => format!("the newest one is {}, and the key opens it", newest.contents?.name),
+        None => "their place can be read, and has none yet".to_owned(),
+    })
 }
 
 async fn rehearse(builder: ClusterBuilder, options: &Options, report: &mut Report) -> Result<Vec<String>, StartError> {

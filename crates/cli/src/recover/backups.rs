@@ -1,25 +1,99 @@
 //! `slimcluster backup` and `restore`.
 
 use std::io::Read as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::Args;
+use serde_json::json;
 use slimcluster_wal::StdDisk;
 use slimcluster_wal::backup::Backup;
 use tempfile::NamedTempFile;
 
-use super::{cannot, continue_alone, folder_of, fresh_ids, progress, said};
+use super::{cannot, continue_alone, folder_of, fresh_ids, persist, places, progress, said};
 use crate::node::{Failure, Node};
+use crate::values;
 
 /// A scheduled backup must not hang forever.
 const BACKED_UP_WITHIN: Duration = Duration::from_secs(3_600);
 const STEP_BYTES: u64 = 4 << 20;
 
-pub fn backup(node: &Node, file: &Path) -> Result<String, Failure> {
-    let unwritten = |error| cannot("write", file, error);
-    let folder = folder_of(file);
-    let mut new = NamedTempFile::new_in(folder).map_err(unwritten)?;
+#[derive(Args)]
+pub struct BackupOptions {
+    /// The file. It is replaced only by a complete backup. With --list or --verify, this is the place of scheduled
+    /// backups: a folder or s3://BUCKET/PREFIX, and SLIMCLUSTER_BACKUP by default.
+    #[arg(value_parser = values::path(), required_unless_present_any = ["list", "verify"])]
+    file: Option<PathBuf>,
+    /// Lists the backups in a place. Exit code 1 if one lacks a part, or needs another key.
+    #[arg(long, groups = ["stored", "shown"])]
+    list: bool,
+    /// Reads every byte of the backups in a place, or of one file. Exit code 1 unless all are good.
+    #[arg(long, groups = ["stored", "shown"])]
+    verify: bool,
+    /// Writes the file from the newest backup in this place, and asks no node.
+    #[arg(long, value_name = "PLACE", group = "stored", value_parser = values::path())]
+    from: Option<PathBuf>,
+    /// Only the backup with this name or number.
+    #[arg(long, requires = "stored")]
+    name: Option<String>,
+    /// Prints JSON, for scripts.
+    #[arg(long, requires = "shown")]
+    json: bool,
+    #[command(flatten)]
+    node: Node,
+}
+
+#[derive(Args)]
+pub struct RestoreOptions {
+    /// The file that `slimcluster backup` has written, or the place of scheduled backups.
+    #[arg(value_parser = values::path())]
+    file: PathBuf,
+    /// The new data directory.
+    #[arg(value_parser = values::path())]
+    directory: PathBuf,
+    /// The name or the number of a backup in the place; the newest one by default.
+    #[arg(long)]
+    name: Option<String>,
+    /// Restores from a place although its cluster may live.
+    #[arg(long)]
+    force: bool,
+}
+
+pub fn backup(BackupOptions { file, list, verify, from, name, json, node }: BackupOptions) -> Result<String, Failure> {
+    match (file, from) {
+        (Some(file), _) if verify && file.is_file() => Ok(verify_file(&file, json)?),
+        (Some(file), Some(place)) => Ok(places::fetch(&place, name.as_deref(), &file)?),
+        (Some(file), None) if !list && !verify => save(&node, &file),
+        (place, _) => Ok(places::list(place.as_deref(), name.as_deref(), verify, json).map(|()| String::new())?),
+    }
+}
+
+pub fn restore(RestoreOptions { file, directory, name, force }: RestoreOptions) -> Result<String, String> {
+    match places::is_place(&file) || name.is_some() {
+        true => places::restore(&file, name, &directory, force),
+        false => restore_file(&file, &directory),
+    }
+}
+
+fn verify_file(file: &Path, as_json: bool) -> Result<String, String> {
+    let head = Backup::open_with(file, progress("verified")).map_err(said)?.head;
+    let name = file.display().to_string();
+    let index = head.baseline.last.index.0;
+    Ok(match as_json {
+        true => {
+            format!("{}\n", json!([{ "name": name, "error": null, "cluster_id": head.cluster_id, "index": index }]))
+        }
+        false => format!("{name} is good, and holds the state of {:?} after entry {index}\n", head.cluster_id),
+    })
+}
+
+fn save(node: &Node, file: &Path) -> Result<String, Failure> {
+    if places::is_place(file) {
+        let remedy = "name a file. `slimcluster run slimcluster/backup` lets the nodes write to their place now";
+        return Err(format!("cannot write {}: {remedy}", file.display()).into());
+    }
+    let mut new = NamedTempFile::new_in(folder_of(file)).map_err(|error| cannot("write", file, error))?;
     let body = node.stream("/admin/backup", "application/octet-stream", Some(BACKED_UP_WITHIN))?;
     let (total, show) = (body.content_length().unwrap_or(0), progress("received"));
     let (mut body, mut bytes) = (body.into_reader(), 0);
@@ -31,15 +105,13 @@ pub fn backup(node: &Node, file: &Path) -> Result<String, Failure> {
         }
         show(bytes, total);
     }
-    new.as_file().sync_all().map_err(unwritten)?;
     let head = Backup::open_with(new.path(), progress("verified")).map_err(said)?.head;
-    new.persist(file).map_err(|error| unwritten(error.error))?;
-    std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(unwritten)?;
+    persist(new, file)?;
     let (file, index) = (file.display(), head.baseline.last.index);
     Ok(format!("{file} holds the state of {:?} after entry {index}, in {bytes} bytes\n", head.cluster_id))
 }
 
-pub fn restore(file: &Path, directory: &Path) -> Result<String, String> {
+fn restore_file(file: &Path, directory: &Path) -> Result<String, String> {
     let backup = Backup::open_with(file, progress("read")).map_err(said)?;
     let disk = StdDisk::open(directory).map_err(|error| cannot("open", directory, error))?;
     let wal = backup.restore(Arc::new(disk), fresh_ids()?).map_err(said)?;

@@ -2,6 +2,7 @@
 
 mod backups;
 mod extraction;
+mod places;
 mod replay;
 mod survivors;
 
@@ -16,12 +17,18 @@ use slimcluster_core::types::StoreId;
 use slimcluster_core::{NodeId, WallTime};
 use slimcluster_wal::backup::Progress;
 use slimcluster_wal::{FreshIds, StateOnDisk, Wal};
+use tempfile::NamedTempFile;
 
-pub use backups::{backup, restore};
+pub use backups::{BackupOptions, RestoreOptions, backup, restore};
 pub use extraction::extract;
 pub use survivors::recover;
 
 const SHOW_EVERY: Duration = Duration::from_secs(2);
+const NEXT_STEPS: &str = "\
+Start a node with it first, then the others with empty directories. They join by themselves.
+Each node of the former cluster stops when it meets this one, even if that cluster still works.
+To stay on release 164c04a1, start all nodes with it: a later build writes a format that it cannot read.
+";
 
 fn folder_of(file: &Path) -> &Path {
     file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
@@ -42,12 +49,15 @@ fn progress(verb: &'static str) -> Progress {
 fn continue_alone(mut wal: Wal, states: &[StateOnDisk], name: &str, directory: &str) -> Result<String, String> {
     let now = WallTime(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let uuid = slimcluster_wal::recover(&mut wal, states, NodeId(random()?), name, now).map_err(said)?;
-    Ok(format!(
-        "{directory} is now the only voter of the cluster {uuid}.\n\
-         Start a node with it first, then the others with empty directories. They join by themselves.\n\
-         Each node of the former cluster stops when it meets this one, even if that cluster still works.\n\
-         To stay on release 164c04a1, start all nodes with it: a later build writes a format that it cannot read.\n"
-    ))
+    Ok(format!("{directory} is now the only voter of the cluster {uuid}.\n{NEXT_STEPS}"))
+}
+
+/// Replaces `file` durably.
+fn persist(new: NamedTempFile, file: &Path) -> Result<(), String> {
+    let persisted = new.as_file().sync_all().and_then(|()| Ok(new.persist(file)?));
+    persisted
+        .and_then(|_| std::fs::File::open(folder_of(file))?.sync_all())
+        .map_err(|error| cannot("write", file, error))
 }
 
 fn fresh_ids() -> Result<FreshIds, String> {

@@ -1,5 +1,6 @@
 //! The HTTP API of `slimcluster agent`, and the other commands, as users of three real processes see them.
 
+mod backups;
 mod commands;
 mod contract;
 mod conversion;
@@ -20,15 +21,20 @@ mod nodes;
 // `notes.rs` and `shop.rs` are links to the state machines that the archives hold.
 mod notes;
 mod numbers;
+mod page;
 mod porcupine;
 mod queues;
+mod restores;
+mod s3;
 mod settings;
+mod shell;
 #[expect(dead_code, reason = "the tests of the archives need more of it")]
 mod shop;
 mod single;
 mod states;
 
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use http::Client;
@@ -57,6 +63,22 @@ fn start_with(options: impl FnOnce(Nodes) -> Nodes) -> Nodes {
         std::thread::sleep(LOOK_INTERVAL);
     }
     nodes
+}
+
+/// Returns the output of a success, or all that a failure with exit code 1 has said.
+fn output_of(command: &mut Command) -> Result<String, String> {
+    let output = command.output().unwrap();
+    let [out, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    match output.status.code() {
+        Some(0) => Ok(out),
+        Some(1) => Err(out + &error),
+        other => panic!("{other:?}: {out}{error}"),
+    }
+}
+
+#[track_caller]
+fn assert_says(text: impl AsRef<str>, expected: &str) {
+    assert!(text.as_ref().contains(expected), "{expected:?} is not in {:?}", text.as_ref());
 }
 
 /// Stops the process where it is, or lets it go on.

@@ -1,33 +1,11 @@
-// Opens the page about a cluster of three copies of `jobs`, and kills its leader. The copies run under `slimcluster dev`,
-// whose standard input takes the keys. SCREENSHOTS=FOLDER saves the pictures for the documentation.
+// Opens the page about a cluster of three copies of `jobs`, and kills its leader.
 import assert from 'node:assert/strict';
-import { execFileSync, spawn } from 'node:child_process';
-import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
-import { fileURLToPath } from 'node:url';
 import test from 'node:test';
-import { chromium } from 'playwright-core';
-
-const built = name => fileURLToPath(new URL(`../../../../target/debug/${name}`, import.meta.url));
-const executablePath = execFileSync('sh', ['-c', 'command -v chromium']).toString().trim();
-const FIRST_PORT = 28_081;
-const address = copy => `http://127.0.0.1:${FIRST_PORT + copy - 1}`;
-/** Generous: only a hang exceeds it. */
-const PATIENCE = 40_000;
-/** They keep the browser from connecting to anything else. */
-const QUIET = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync'];
+import { PATIENCE, assertUsable, openPage, screenshot, sees, startCopies } from './setup.mjs';
 
 test('an operator sees and changes the cluster', { timeout: 180_000 }, async t => {
-  const dev = spawn(built('slimcluster'), ['dev', '--http-port', String(FIRST_PORT), '--', built('jobs')], { stdio: ['pipe', 'ignore', 'inherit'], env: { ...process.env, SLIMCLUSTER_BUILD: '1.4.2' } });
-  const ended = new Promise(done => dev.on('exit', done));
-  t.after(async () => { dev.stdin.write('q'); await ended; });
-  const browser = await chromium.launch({ executablePath, args: QUIET });
-  t.after(() => browser.close());
-
-  const leader = await until('a leader', async () => {
-    const views = await Promise.all([1, 2, 3].map(copy => fetch(`${address(copy)}/cluster`).then(answer => answer.json())));
-    return views.every(view => view.leader && view.members.length === 3) && Number(views[0].leader.slice(1));
-  });
+  const { dev, address, leader } = await startCopies(t, 'jobs', 28_081, { SLIMCLUSTER_BUILD: '1.4.2' });
   const own = (leader % 3) + 1;
   const post = (path, body) => fetch(`${address(own)}${path}`, { method: 'POST', body });
   const acquired = await post('/v1/locks/import/acquire', JSON.stringify({ owner: 'worker-7', ttl_ms: 600_000 }));
@@ -36,15 +14,8 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
   const load = setInterval(() => post('/mails/ada').catch(() => {}), 20);
   t.after(() => clearInterval(load));
 
-  const context = await browser.newContext({ viewport: { width: 1280, height: 900 } });
-  const page = await context.newPage();
-  page.setDefaultTimeout(PATIENCE);
-  const errors = [];
-  page.on('pageerror', error => errors.push(error.message));
-  page.on('console', message => message.type() === 'error' && errors.push(message.text()));
+  const { context, page, errors, row } = await openPage(t);
   await page.goto(`${address(own)}/cluster/ui`);
-  const row = (table, text) => page.locator(`#${table} tbody tr`, { hasText: text });
-  const sees = (where, text) => where.filter({ hasText: text }).first().waitFor();
   const state = page.getByRole('status');
 
   await t.test('it shows nodes, tasks, locks and queues', async () => {
@@ -53,8 +24,11 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
     await sees(row('nodes', `n${leader}`), '1.4.2');
     await sees(row('tasks', 'mails'), `n${leader}`);
     await sees(row('locks', 'import'), 'worker-7');
-    await sees(page.locator('#table-queue thead'), 'Oldest seconds');
-    await sees(row('table-queue', 'mails').locator('td').nth(5), /^24$/);
+    await sees(row('table-queue', 'mails').locator('[data-name=running]'), /^\d+ of 24$/);
+    assert.equal(await row('locks', 'slimcluster/').count() + await row('library-locks').locator('visible=true').count(), 0);
+    await page.getByText('Locks of the library').click();
+    await sees(row('library-locks'), 'slimcluster/');
+    await page.getByText('Locks of the library').click();
   });
 
   await t.test('it shows the death of the leader and the next one', async () => {
@@ -74,7 +48,7 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
       await page.setViewportSize({ width, height: 900 });
       await page.emulateMedia({ colorScheme });
       await assertUsable(page, `${width} pixels, ${colorScheme}`);
-      if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/dashboard-${width}.png`, fullPage: true });
+      await screenshot(page, width);
     }
     await page.setViewportSize({ width: 1280, height: 900 });
   });
@@ -91,7 +65,7 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
     await sees(large.locator('#machines tbody tr'), /^<i>flags<\/i>2 on n1, n2 · 1 on n3.*you can still go back/);
     assert.equal(await large.locator('td b, td i').count(), 0, 'the texts of users stay text');
     const height = await large.evaluate(() => document.documentElement.scrollHeight);
-    if (process.env.SCREENSHOTS) await large.screenshot({ path: `${process.env.SCREENSHOTS}/dashboard-600-tasks.png`, fullPage: true });
+    await screenshot(large, '600-tasks');
     assert(height <= 2 * 900, `the page has ${height} pixels`);
     await assertUsable(large, '600 tasks');
 
@@ -139,7 +113,7 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
       });
       await field.fill(token);
       await end();
-      assert.equal(await page.evaluate(() => answered.then(() => sessionStorage.getItem('token'))), 'kept');
+      assert.equal(await page.evaluate(() => window.answered.then(() => sessionStorage.getItem('token'))), 'kept');
     }
     await sees(state, 'works, tolerates');
   });
@@ -152,13 +126,6 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
     await sees(state, 'works, tolerates');
   });
 });
-
-async function assertUsable(page, what) {
-  assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${what}: the page is too wide`);
-  await page.evaluate(readFileSync(new URL('node_modules/axe-core/axe.min.js', import.meta.url), 'utf8'));
-  const found = await page.evaluate(() => axe.run());
-  assert.deepEqual(found.violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`), [], what);
-}
 
 /** Serves the page and the pictures of a node, with 600 tasks, 100 locks and a state machine added. Returns its URL. */
 async function serveEnlarged(t, node) {
@@ -195,12 +162,4 @@ async function serveEnlarged(t, node) {
   await new Promise(done => server.listen(0, '127.0.0.1', done));
   t.after(() => { ended.abort(); server.close(); server.closeAllConnections(); });
   return `http://127.0.0.1:${server.address().port}`;
-}
-
-async function until(what, look) {
-  for (const began = Date.now(); Date.now() - began < PATIENCE; await new Promise(done => setTimeout(done, 100))) {
-    const seen = await look().catch(() => false);
-    if (seen) return seen;
-  }
-  throw new Error(`there is no ${what}`);
 }

@@ -113,6 +113,10 @@ kinds! {
     MemoryLow = "memory_low", false, "Delete data, or give the node more memory";
     /// New data is refused, because this node or a voter is near its memory limit.
     MemoryFull = "memory_full", true, "Delete data, or give that node more memory";
+    /// A backup that is due has failed on this node, or the node cannot reach the place of the backups.
+    BackupFailed = "backup_failed", false, "The node tries again by itself, and the older backups stay as they are";
+    /// This node has no data, and waits to join its cluster or to restore it from a backup.
+    Restoring = "restoring", true, "If all disks are lost, start all nodes with empty directories and the same settings";
 }
 
 impl Problem {

@@ -1,10 +1,13 @@
 //! The routes under `/v1/queues`, for services in other languages. `openapi.json` describes them.
 //!
 //! Handlers only translate: limits and guarantees are those of the Rust API. `push` adds jobs, `claims` has the routes
-//! of workers, `taking` chooses their jobs, and `operations` has the routes of operators.
+//! of workers, `taking` chooses their jobs, and `operations` has the routes of operators. `page` and `history` feed
+//! the page about the cluster.
 
 mod claims;
+mod history;
 mod operations;
+pub(crate) mod page;
 mod push;
 mod taking;
 

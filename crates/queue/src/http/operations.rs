@@ -126,11 +126,15 @@ fn counts_view(name: &str, counts: &Counts) -> Value {
     })
 }
 
-fn job_view(job: &StoredJob<()>) -> Value {
+pub(super) fn job_view(job: &StoredJob<()>) -> Value {
+    job_view_with(job, job.bytes())
+}
+
+pub(super) fn job_view_with(job: &StoredJob<()>, payload: &[u8]) -> Value {
     let millis = |date: Option<SystemTime>| date.map(|date| wall_time(date).0 / 1_000);
     json!({
         "id": job.id, "key": job.key, "state": job.state, "attempt": job.attempt, "error": job.error,
-        "owner": job.owner, "cancelled": job.is_cancelled, "payload": Payload::of(job.bytes()),
+        "owner": job.owner, "cancelled": job.is_cancelled, "payload": Payload::of(payload),
         "pushed_at_ms": millis(job.pushed_at), "ready_at_ms": millis(job.ready_at),
         "started_at_ms": millis(job.started_at), "expires_at_ms": millis(job.expires_at),
     })

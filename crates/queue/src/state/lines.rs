@@ -207,6 +207,13 @@ impl Lines {
         true
     }
 
+    /// The jobs in all lanes from this seat on, each with its seat.
+    #[cfg(feature = "http")]
+    pub fn seats_from(&self, (line, seat): (u64, u64)) -> impl Iterator<Item = (JobId, (u64, u64))> {
+        let seats = self.seats.iter_from(&Seat(LineId(line), seat));
+        seats.map(|(Seat(line, seat), ())| (JobId(seat & ((1 << ID_BITS) - 1)), (line.0, *seat)))
+    }
+
     fn head(&self, id: LineId, lane: usize) -> Option<JobId> {
         let (Seat(line, seat), ()) = self.seats.iter_from(&Seat::new(id, lane, JobId(0))).next()?;
         (*line == id && seat >> ID_BITS == lane as u64).then_some(JobId(seat & ((1 << ID_BITS) - 1)))

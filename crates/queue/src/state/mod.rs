@@ -21,6 +21,8 @@
 //! all of them.
 
 mod backlog;
+#[cfg(feature = "http")]
+mod browse;
 mod census;
 mod claims;
 mod command;
@@ -40,6 +42,8 @@ mod workers;
 mod tests;
 
 pub(crate) use backlog::Backlog;
+#[cfg(feature = "http")]
+pub(crate) use browse::Cursor;
 pub(crate) use command::{BackOff, Command, Due, Ended, Ending, Offer, Push, Reply, is_default};
 pub(crate) use duplicates::FOREVER;
 pub use filter::JobFilter;

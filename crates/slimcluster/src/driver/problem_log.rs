@@ -50,11 +50,11 @@ impl ProblemLog {
     }
 }
 
-/// How long a problem may last in a healthy cluster. `None`: it is intended, or the core has warned of it.
+/// How long a problem may last in a healthy cluster. `None`: it is intended, or its source has logged it.
 fn patience(kind: ProblemKind) -> Option<Duration> {
     use ProblemKind::*;
     let seconds = match kind {
-        Stopped | VoterStopped | SnapshotFailed | OtherCluster => return None,
+        Stopped | VoterStopped | SnapshotFailed | OtherCluster | Restoring => return None,
         Overloaded | OlderBuild | KeysFull | MemoryLow | MemoryFull | Migration | SlowStatement => 0,
         VoterUnfit => 15,
         NoCluster | Behind | VoterBehind => 30,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{OriginalUri, Query, Request};
+use axum::extract::{OriginalUri, Path, Query, Request};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -15,6 +15,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::access::Access;
+use super::actions::act;
 use super::answers;
 use super::backup::backup;
 use super::client::{SendError, ask};
@@ -55,6 +56,8 @@ impl Cluster {
     /// * `POST /admin/convert?name=DATABASE`: moves a database of release 164c04a1 to the present engine, with no way
     ///   back. 200 when that is done, 202 while it runs, 409, 503 or 504. It is safe to ask again.
     /// * `GET /admin/backup`: a file for `slimcluster restore`, with every write that was acknowledged before.
+    /// * `POST /admin/slimcluster/TABLE/ACTION?name=ROW`: the [actions](crate::metrics::ShownTable::with_actions) on a
+    ///   queue or a database, for the page and for `slimcluster sql`. 404 if this node has no such row.
     /// * `POST /admin/drain?name=NAME`: like [`Cluster::drain`] on that node. 200, or 409 with the reason.
     /// * `POST /admin/snapshot?name=NAME`: that node saves its state now. 200 with the log position and the size, or
     ///   202 if that takes longer than [`request_timeout`](crate::ClusterBuilder::request_timeout).
@@ -76,6 +79,8 @@ impl Cluster {
             moved.transfer_leadership(&to).await.map(|()| Json(json!({ "leader": to })))
         };
         let drain = || async move { drained.drain().await.map(|()| Json(json!({ "drained": drained.node_name() }))) };
+        let acting = self.clone();
+        let action = |Path((table, action)), Query(Name { name }), body| act(acting, table, action, name, body);
         let this = self.clone();
         let routes = Router::new()
             .route("/admin/drain", post(drain))
@@ -85,6 +90,7 @@ impl Cluster {
             .route("/admin/run", post(|Query(Name { name })| async move { run(&scheduled, &name).await }))
             .route("/admin/convert", post(|Query(Name { name })| async move { convert(&converted, &name).await }))
             .route("/admin/backup", get(|| backup(copied)))
+            .route("/admin/slimcluster/{table}/{action}", post(action))
             .route("/admin/transfer", post(transfer))
             .route("/admin/remove", post(remove));
         self.guard(routes, Access::Operators)

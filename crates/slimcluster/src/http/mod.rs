@@ -43,11 +43,12 @@
 // * `serve` has the order of a stop, and `server` speaks to the clients, with the limits of `http2`. `connections`
 //   decides by their `turn` which clients lose their connection; `streams` limits long answers.
 // * `ops` has the health checks and metrics, and `page` the page for people. `ops_port` gives them a port of their own.
-// * `admin` and `backup` have the routes for operators, and `api` those for services in other languages. `access`
-//   decides who may use them, by the `tokens` of the node. `input` reads their requests.
+// * `admin`, `actions` and `backup` have the routes for operators, and `api` those for services in other languages.
+//   `access` decides who may use them, by the `tokens` of the node. `input` reads their requests.
 // * `limit` is the tower layer with a rate limit.
 
 mod access;
+mod actions;
 mod admin;
 mod answers;
 mod api;

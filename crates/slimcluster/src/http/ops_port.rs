@@ -65,6 +65,15 @@ impl Cluster {
         tokio::spawn(boxed(serve_until(listener, app, async move { shared.wait_stopped().await })));
         Ok(bound)
     }
+
+    /// For `slimcluster-backup`: answers health checks while a restore keeps the program from serving.
+    #[doc(hidden)]
+    pub async fn serve_ops_until(&self, address: &str, until: impl Future<Output = ()>) -> io::Result<()> {
+        let listener = bind(&address, async {}).await?;
+        let starting = || async { super::answers::not_applied("this node waits for its cluster: /readyz says why") };
+        serve_until(listener, self.unowned().ops_router().fallback(starting), until).await;
+        Ok(())
+    }
 }
 
 /// The address at which the peers of a node at `own` reach a listener at `bound`, if they can.

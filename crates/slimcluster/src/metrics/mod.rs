@@ -3,13 +3,15 @@
 //! [`Cluster::metrics`]: crate::Cluster::metrics
 
 // `collect` reads the numbers from the node, `data` has their types, and `text` writes them for Prometheus.
-// `table` lets other crates add numbers.
+// `table` lets other crates add numbers, and `action` lets them answer operators.
 
+mod action;
 mod collect;
 mod data;
 mod table;
 mod text;
 
+pub use action::{Action, ActionAnswer};
 pub use data::{Histogram, Metric, Metrics, Sample, Value};
 pub(crate) use table::Sources;
 pub use table::{ShownTable, Table};

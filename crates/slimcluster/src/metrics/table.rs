@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use crate::Cluster;
+use super::{Action, ActionAnswer};
+use crate::{Cluster, Result};
 
 /// The name and the columns of a table for [`Cluster::show_table`]. Prometheus needs names of ASCII letters, digits and
 /// `_`, and help texts of one line.
@@ -32,9 +34,12 @@ pub struct ShownTable {
 /// The name of a row, and one value for each column.
 type Row = (String, Vec<u64>);
 
+type Answering = Pin<Box<dyn Future<Output = Result<ActionAnswer>> + Send>>;
+
 struct Source {
     table: Table,
     rows: Box<dyn Fn() -> Vec<Row> + Send + Sync>,
+    actions: OnceLock<Box<dyn Fn(Action) -> Answering + Send + Sync>>,
 }
 
 #[derive(Default)]
@@ -82,7 +87,7 @@ impl Cluster {
         table: Table,
         rows: impl Fn() -> Vec<(String, Vec<u64>)> + Send + Sync + 'static,
     ) -> ShownTable {
-        let source = Arc::new(Source { table, rows: Box::new(rows) });
+        let source = Arc::new(Source { table, rows: Box::new(rows), actions: OnceLock::new() });
         self.sources().push(Arc::clone(&source));
         ShownTable { cluster: self.unowned(), source }
     }
@@ -102,8 +107,33 @@ impl Cluster {
         tables.into_values()
     }
 
+    /// Returns `None` if no table with actions has this row.
+    #[cfg(feature = "http")]
+    pub(crate) fn act(&self, table: &str, action: Action) -> Option<Answering> {
+        let sources = self.sources().clone();
+        let has_row = |source: &Source| (source.rows)().iter().any(|(name, _)| *name == action.row);
+        let mut fitting = sources.iter().filter(|source| source.table.name == table && has_row(source));
+        let handler = fitting.find_map(|source| source.actions.get())?;
+        Some(handler(action))
+    }
+
     fn sources(&self) -> MutexGuard<'_, Vec<Arc<Source>>> {
         self.services().tables.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ShownTable {
+    /// Lets `handler` answer the requests of operators about the rows of this table. `Cluster::admin_router` has the
+    /// route, and checks the token. The page and `slimcluster sql` reach queues and databases in this way.
+    ///
+    /// The future must read the body before it returns. It is dropped if the client leaves. Only the first handler of
+    /// a table counts.
+    pub fn with_actions<F>(self, handler: impl Fn(Action) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<ActionAnswer>> + Send + 'static,
+    {
+        self.source.actions.get_or_init(|| Box::new(move |action| Box::pin(handler(action))));
+        self
     }
 }
 

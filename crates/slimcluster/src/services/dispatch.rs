@@ -83,6 +83,7 @@ impl LoopHooks for ServicesOnLoop {
 
     fn add_problems(&mut self, now: Instant, status: &mut Status) {
         self.keys.add_problems(now, &self.services.keys, status);
+        self.services.reported.add_to(status);
     }
 
     fn before_view(&mut self, node: &Node) {

@@ -26,6 +26,7 @@ pub(crate) mod locks;
 mod messages;
 mod owner;
 pub(crate) mod rates;
+mod reported;
 mod shards;
 mod state;
 pub(crate) mod tasks;

@@ -5,6 +5,7 @@ use super::locks::LockState;
 use super::messages::Topics;
 use super::owner::ProcessOwner;
 use super::rates::Budgets;
+use super::reported::Reported;
 use super::shards::Tables;
 use super::tasks::TaskState;
 use crate::metrics::Sources;
@@ -21,5 +22,6 @@ pub(crate) struct Services {
     pub(super) shards: Tables,
     pub(super) budgets: Budgets,
     pub(super) topics: Topics,
+    pub(super) reported: Reported,
     pub(crate) tables: Sources,
 }

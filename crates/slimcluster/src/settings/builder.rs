@@ -40,6 +40,7 @@ use crate::transport::Transport;
 /// # Ok(())
 /// # }
 /// ```
+#[derive(Clone)]
 #[must_use = "nothing runs before start()"]
 pub struct ClusterBuilder {
     settings: Settings,
@@ -318,6 +319,26 @@ impl ClusterBuilder {
     }
 }
 
+/// For `slimcluster-backup`, which restores a cluster instead of founding a new one.
+#[doc(hidden)]
+impl ClusterBuilder {
+    pub fn wal_directory(&self) -> Option<PathBuf> {
+        self.settings.consensus.as_ref().and(self.plug_ins.storage.as_ref()?.wal_directory()).map(PathBuf::from)
+    }
+
+    /// The value of `SLIMCLUSTER_HTTP`.
+    pub fn http_address(&self) -> Option<String> {
+        self.deployment.as_ref()?.http.clone()
+    }
+
+    /// Lets the node only join. Returns the number of nodes with which it would have founded a cluster.
+    pub fn forbid_founding(&mut self) -> Option<usize> {
+        let only_joins = self.deployment.as_ref().is_some_and(|given| given.joins || given.never_votes);
+        let raft = self.settings.consensus.as_mut()?;
+        (std::mem::take(&mut raft.may_found) && !only_joins).then_some(raft.node_count)
+    }
+}
+
 impl fmt::Debug for ClusterBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClusterBuilder")
@@ -327,6 +348,7 @@ impl fmt::Debug for ClusterBuilder {
     }
 }
 
+#[derive(Clone)]
 enum KeySource {
     /// Where the text came from, and the text.
     Text(&'static str, String),

@@ -10,10 +10,12 @@ use super::values::has_content;
 use crate::error::StartError;
 
 /// The values that an operator has given in variables.
+#[derive(Clone)]
 pub(super) struct Deployment {
     /// The cluster id, without spaces and quotes.
     pub cluster: String,
     pub data: Option<PathBuf>,
+    pub http: Option<String>,
     pub is_ephemeral: bool,
     pub joins: bool,
     pub never_votes: bool,

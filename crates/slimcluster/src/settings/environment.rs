@@ -73,7 +73,9 @@ pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) ->
     if serialization.as_deref() == Some("json") {
         builder = builder.serialization(Serialization::Json);
     }
-    variables.advertised(builder.of_variables(Deployment { cluster: tidy, data, is_ephemeral, joins, never_votes }))
+    let http = variables.get("SLIMCLUSTER_HTTP");
+    let deployment = Deployment { cluster: tidy, data, http, is_ephemeral, joins, never_votes };
+    variables.advertised(builder.of_variables(deployment))
 }
 
 /// Warns of variables that are probably not meant as they stand. Release 4a616ad0 accepted them, so they are no errors.
@@ -198,7 +200,8 @@ pub(super) const BUILD: &str = "SLIMCLUSTER_BUILD";
 pub(super) const REQUIRE_TOKEN: &str = "SLIMCLUSTER_REQUIRE_TOKEN";
 const MEMORY_LIMIT: &str = "SLIMCLUSTER_MEMORY_LIMIT";
 /// The variables of nodes and of the command `slimcluster`, without their prefix.
-const KNOWN: &str = "ADVERTISE BIND BUILD CLUSTER DATA EPHEMERAL ETCD ETCD_ADVERTISE ETCD_BYTES_MAX ETCD_CERT \
+const KNOWN: &str = "ADVERTISE BACKUP BACKUP_KEEP BACKUP_KEY BACKUP_KEY_FILE BACKUP_RESTORE_AFTER BACKUP_SCHEDULE \
+                     BIND BUILD CLUSTER DATA EPHEMERAL ETCD ETCD_ADVERTISE ETCD_BYTES_MAX ETCD_CERT \
                      ETCD_CLIENT_CA ETCD_FROM_USER ETCD_KEY ETCD_USER HTTP JOIN KEY KEY_FILE LEASES MEMORY_LIMIT \
                      MULTICAST NAME NODES NO_VOTE PORT QUEUE_BYTES_MAX REPLACE_AFTER REQUIRE_TOKEN SEEDS \
                      SERIALIZATION SNAPSHOT_BYTES SQL_SKIP TOKEN TRANSPORT URL";

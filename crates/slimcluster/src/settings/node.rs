@@ -15,6 +15,7 @@ use crate::time::Time;
 use crate::transport::{IpTransport, Transport};
 
 /// The builder fills this value, the start reads it, and the running node keeps it.
+#[derive(Clone)]
 pub(crate) struct Settings {
     pub cluster_id: String,
     /// The id without the spaces or quotes that its variable has. The storage may have this one.
@@ -40,6 +41,7 @@ pub(crate) struct Settings {
 
 /// The parts that an application can replace. They may own resources, so a stopped node must not keep them, as it keeps
 /// its [`Settings`].
+#[derive(Clone)]
 pub(crate) struct PlugIns {
     pub transport: Arc<dyn Transport>,
     pub storage: Option<Arc<dyn Storage>>,

@@ -1,5 +1,6 @@
 //! The trait that opens a storage.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use slimcluster_core::snapshots::SnapshotStore;
@@ -21,6 +22,12 @@ pub trait Storage: Send + Sync + 'static {
 
     /// The kind and place of the storage, for messages.
     fn describe(&self) -> String;
+
+    /// The directory, if this is a [`Wal`](super::Wal). Only such a storage can be restored from a backup.
+    #[doc(hidden)]
+    fn wal_directory(&self) -> Option<&Path> {
+        None
+    }
 }
 
 /// The options for [`Storage::open`].

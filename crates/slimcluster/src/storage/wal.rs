@@ -56,6 +56,10 @@ impl Storage for Wal {
     fn describe(&self) -> String {
         format!("the directory {}", self.directory.display())
     }
+
+    fn wal_directory(&self) -> Option<&Path> {
+        Some(&self.directory)
+    }
 }
 
 /// Opens the log of [`Wal`] on any disk, such as one that fails in tests. Needs the feature `contract`.

@@ -16,7 +16,7 @@ use crate::sql::connection::{PagedFile, equip};
 use crate::sql::limits::{self, Caller, Limits};
 use crate::sql::results::{self, Limit};
 use crate::sql::versions::{self, Checked as _};
-use crate::sql::{Fault, text};
+use crate::sql::{Fault, slow_log, text};
 use crate::{Rows, SqlError, SqlErrorKind, Value, statements};
 
 #[derive(Clone)]
@@ -114,7 +114,11 @@ impl View<'_> {
                 return Err(not_allowed("a query cannot write: execute this statement").into());
             }
             results::bind(&mut statement, params)?;
-            results::collect(&mut statement, limit)
+            match limit {
+                // A stream is as slow as its reader.
+                Limit::Parts(_) => results::collect(&mut statement, limit),
+                _ => slow_log::timed(sql, || results::collect(&mut statement, limit)),
+            }
         });
         result.map_err(|failure| limits::explain(failure, None))
     }

@@ -6,6 +6,7 @@ use std::ptr;
 use std::sync::OnceLock;
 
 use rusqlite::{Connection, ffi};
+use slimcluster_vfs::direct::RawConnection;
 
 /// SQLite's own allocator.
 struct Allocator {
@@ -89,6 +90,11 @@ unsafe extern "C" fn free(block: *mut c_void) {
 pub(crate) fn forget_last_rowid(connection: &Connection) {
     // SAFETY: The handle is that of an open connection of this thread.
     unsafe { ffi::sqlite3_set_last_insert_rowid(connection.handle(), 0) }
+}
+
+pub(crate) fn add_functions(connection: &RawConnection<'_>) -> rusqlite::Result<()> {
+    // SAFETY: The connection is open during this call, and rusqlite does not close a borrowed one.
+    super::functions::add(&unsafe { Connection::from_handle(connection.as_ptr()) }?)
 }
 
 /// Whether the text ends with the semicolon after a statement.

@@ -1,6 +1,6 @@
 //! The work with SQLite that queries and writes have in common.
 //!
-//! Reading order: `connection`, `limits`, `results`, `fault`, `text`, `functions`, `versions`, `ffi`.
+//! Reading order: `connection`, `limits`, `results`, `fault`, `text`, `slow_log`, `functions`, `versions`, `ffi`.
 
 pub(crate) mod connection;
 pub(crate) mod fault;
@@ -9,6 +9,7 @@ pub(crate) mod ffi;
 mod functions;
 pub(crate) mod limits;
 pub(crate) mod results;
+pub(crate) mod slow_log;
 pub(crate) mod text;
 pub(crate) mod versions;
 

@@ -6,7 +6,7 @@ use rusqlite::ErrorCode;
 
 use super::rules::{self, Guarded};
 use crate::sql::results::{self, Limit, RESULT_BYTES_MAX};
-use crate::sql::{Failure, Fault, ffi, limits, text, versions};
+use crate::sql::{Failure, Fault, ffi, limits, slow_log, text, versions};
 use crate::{Executed, SqlError, SqlErrorKind, Statement, Value};
 
 pub(super) struct Work<'a> {
@@ -61,7 +61,7 @@ impl<'a> Work<'a> {
         let before = connection.total_changes();
         let result = versions::prepare_one(connection, sql).and_then(|mut statement| {
             results::bind(&mut statement, params)?;
-            results::collect(&mut statement, Limit::Whole)
+            slow_log::timed(sql, || results::collect(&mut statement, Limit::Whole))
         });
         let returned = result.map_err(|failure| self.judge(failure))?;
         // After other statements, SQLite still names the changes of an earlier one.

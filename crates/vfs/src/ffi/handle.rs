@@ -1,4 +1,4 @@
-//! A connection of this crate's own, for an import.
+//! A connection of this crate's own.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::os::unix::ffi::OsStrExt as _;
@@ -7,14 +7,14 @@ use std::ptr;
 
 use libsqlite3_sys::*;
 
-pub(crate) struct Handle(*mut sqlite3);
+pub(crate) struct Handle(pub(super) *mut sqlite3);
 
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct SqliteError {
     /// The primary code.
     pub code: c_int,
-    message: String,
+    pub message: String,
 }
 
 impl SqliteError {
@@ -58,7 +58,7 @@ impl Handle {
         })
     }
 
-    fn check(&self, code: c_int) -> Result<(), SqliteError> {
+    pub(super) fn check(&self, code: c_int) -> Result<(), SqliteError> {
         // SAFETY: the function takes null too, and always returns a C string.
         let message = || unsafe { CStr::from_ptr(sqlite3_errmsg(self.0)) }.to_string_lossy().into_owned();
         match code & 0xff {

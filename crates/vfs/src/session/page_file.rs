@@ -6,7 +6,7 @@ use std::sync::Arc;
 use slimcluster_pages::Connection;
 
 use crate::Failure;
-use crate::site::Site;
+use crate::site::{Site, TransactionStart};
 
 // Parts of the header of a database: <https://www.sqlite.org/fileformat.html#the_database_header>.
 const HEADER_BYTES: usize = 100;
@@ -19,13 +19,15 @@ const ROLLBACK_JOURNAL: [u8; 2] = [1, 1];
 pub(crate) struct PageFile {
     pub connection: Connection,
     pub is_cache_outdated: bool,
+    pub start: TransactionStart,
     /// The header that SQLite has last read or written.
     header: Option<[u8; HEADER_BYTES]>,
 }
 
 impl PageFile {
     pub fn new(site: &Site) -> Self {
-        PageFile { connection: Connection::new(Arc::clone(&site.pages)), is_cache_outdated: false, header: None }
+        let connection = Connection::new(Arc::clone(&site.pages));
+        PageFile { connection, is_cache_outdated: false, start: site.gauges.add_connection(), header: None }
     }
 
     /// Returns how many bytes lie within the file. The rest of `buffer` gets zeros.

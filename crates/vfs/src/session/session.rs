@@ -101,6 +101,7 @@ impl Session {
             };
             self.file.is_cache_outdated |= !begun.map_err(|error| self.refuse(first, error))?;
             migration.iter_mut().for_each(Step::count_time);
+            self.file.start.set(Some(first.since));
             self.transaction = Some(Transaction { first, writer: None, kind: None, migration });
             Ok(())
         })
@@ -177,6 +178,7 @@ impl Session {
     pub fn end(&mut self) {
         if let Some(transaction) = self.transaction.take() {
             self.forecast.learn(&self.site.upgrades, transaction.first.statement, transaction.writer);
+            self.file.start.set(None);
             block_on(self.file.connection.end());
         }
     }

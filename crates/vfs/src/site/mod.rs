@@ -3,9 +3,11 @@
 //! A driver blocks its thread during a commit, and that may be the only thread of the program. So no work of a site
 //! runs on the program's runtime.
 //!
-//! Reading order: `site`, `machine`, `log`, `tasks` (the commands and the checkpoints), `background` (their thread).
+//! Reading order: `site`, `machine`, `log`, `tasks` (the commands and the checkpoints), `background` (their thread),
+//! `figures` (the metrics).
 
 mod background;
+mod figures;
 mod log;
 mod machine;
 #[allow(clippy::module_inception)]
@@ -13,5 +15,6 @@ mod site;
 mod tasks;
 
 pub(crate) use background::block_on;
+pub(crate) use figures::TransactionStart;
 pub(crate) use machine::Machine;
 pub(crate) use site::{Site, lock};

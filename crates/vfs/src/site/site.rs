@@ -3,19 +3,23 @@
 use std::fmt::Display;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use slimcluster::disk::{DiskStateMachine, OnDisk};
 use slimcluster::{Cluster, ProblemKind, ReadError};
 use slimcluster_pages::{Command, Connection, Host as _, Instant, PageError, Pages, WriterId};
+use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::background::Background;
+use super::figures::Gauges;
 use super::log::{Log, Marked};
 use super::tasks::{self, Signals};
 use crate::address::{self, Reads};
+use crate::direct::Wrapper;
 use crate::session::{Migrations, Upgrades};
+use crate::shell::SHELLS_MAX;
 use crate::{Cause, Error, Failure, Options};
 
 /// A program ends if its first statements fail. So these wait while people start the other copies.
@@ -34,6 +38,9 @@ pub(crate) struct Site {
     pub migrations: Migrations,
     pub upgrades: Upgrades,
     pub marked: Marked,
+    pub gauges: Gauges,
+    pub shells: Arc<Semaphore>,
+    pub wrapper: OnceLock<Weak<dyn Wrapper>>,
     /// Does not keep the node running.
     pub(super) machine: Box<dyn Log>,
     pub(super) signals: Arc<Signals>,
@@ -73,6 +80,9 @@ impl Site {
             migrations,
             upgrades,
             marked: Marked::default(),
+            gauges: Gauges::default(),
+            shells: Arc::new(Semaphore::new(SHELLS_MAX)),
+            wrapper: OnceLock::new(),
             machine: Box::new(machine.unowned()),
             signals,
             path,
@@ -82,7 +92,7 @@ impl Site {
             has_insisted,
             last_failure,
         });
-        site.background.runtime.spawn(tasks::run(Arc::clone(&site)));
+        site.background.runtime.spawn(tasks::run(Arc::clone(&site), tasks::show(&site)));
         Ok((site, machine))
     }
 
@@ -136,6 +146,19 @@ impl Site {
         let caught_up = self.machine.catch_up(reads).await;
         caught_up
             .map_err(|error| self.pages.trouble().unwrap_or_else(|| PageError::Unavailable(self.with_problems(error))))
+    }
+
+    pub fn wrapper(&self) -> Option<Arc<dyn Wrapper>> {
+        self.wrapper.get()?.upgrade()
+    }
+
+    /// Unlike a program at its start, a person does not wait minutes for a majority.
+    pub async fn prepare_for_shell(&self, writes: bool) -> slimcluster::Result<()> {
+        self.catch_up(Reads::Linearizable).await.map_err(Failure::of)?;
+        match self.wrapper() {
+            Some(wrapper) => wrapper.prepare(writes).await,
+            None => Ok(()),
+        }
     }
 
     /// A reader of the whole file. This blocks.

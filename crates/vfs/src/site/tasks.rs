@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use slimcluster::metrics::Table;
+use slimcluster::metrics::ShownTable;
 use slimcluster::{Refused, SubmitError};
-use slimcluster_pages::{Command, Figures, Host, Instant, PageError};
+use slimcluster_pages::{Command, Host, Instant, PageError};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::Site;
+use super::{Site, figures};
+use crate::shell;
 
 /// A command is tried again for this time, which covers several elections.
 const SUBMIT_FOR: Duration = Duration::from_secs(3);
@@ -43,11 +44,21 @@ impl Host for Signals {
     }
 }
 
-/// Keeps the site alive until the node has stopped.
-pub(super) async fn run(site: Arc<Site>) {
-    let (name, pages) = (site.machine.name().to_owned(), Arc::clone(&site.pages));
-    let _shown = site.cluster().show_table(table(), move || vec![(name.clone(), row(pages.figures()))]);
-    let tasks = [tokio::spawn(send_commands(Arc::clone(&site))), tokio::spawn(run_checkpoints(Arc::clone(&site)))];
+/// Shows the database to operators.
+pub(super) fn show(site: &Arc<Site>) -> ShownTable {
+    let [of_rows, of_shells] = [site; 2].map(Arc::clone);
+    let rows = move || vec![(of_rows.name().to_owned(), figures::row(&of_rows))];
+    let shown = site.cluster().show_table(figures::table(), rows);
+    shown.with_actions(move |action| shell::answer(Arc::clone(&of_shells), action))
+}
+
+/// Keeps the site alive and shown until the node has stopped.
+pub(super) async fn run(site: Arc<Site>, _shown: ShownTable) {
+    let tasks = [
+        tokio::spawn(send_commands(Arc::clone(&site))),
+        tokio::spawn(run_checkpoints(Arc::clone(&site))),
+        tokio::spawn(figures::follow_migrations(Arc::clone(&site))),
+    ];
     site.cluster().stopping().await;
     site.pages.on_stopping();
     site.cluster().stopped().await;
@@ -126,17 +137,4 @@ async fn run_checkpoints(site: Arc<Site>) {
         // The store takes the remaining steps itself when it needs their result, and reports their errors.
         let _ = site.background.run_blocking(move || while pages.step_checkpoint() {}).await;
     }
-}
-
-fn table() -> Table {
-    Table::new("database", "Databases")
-        .gauge("bytes", "The size of the database.")
-        .gauge("writing", "Whether this copy is the one that may write now.")
-        .gauge("waiting_writers", "The connections of this copy that wait for the write lock.")
-        .counter("commits", "The transactions that this copy has committed.")
-        .counter("failed_commits", "The commits of this copy that have failed, or whose outcome is unknown.")
-}
-
-fn row(figures: Figures) -> Vec<u64> {
-    vec![figures.bytes, figures.has_token.into(), figures.waiting_writers, figures.commits, figures.failed_commits]
 }

@@ -231,7 +231,7 @@ impl Node {
 }
 
 /// Returns a free port that this process has not used, below the range for outgoing connections.
-fn free_port() -> Result<u16, String> {
+pub fn free_port() -> Result<u16, String> {
     static GIVEN: AtomicU32 = AtomicU32::new(0);
     for _ in 0..1_000 {
         let at = std::process::id() * 20 + GIVEN.fetch_add(1, Ordering::Relaxed);

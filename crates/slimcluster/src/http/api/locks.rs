@@ -106,7 +106,7 @@ pub(super) async fn list(State(cluster): State<Cluster>, _: NoParameters) -> Res
         return Ok(answers::not_applied("the leader did not tell the time"));
     };
     let view = |HeldLock { name, owner, token, until }| json!({ "name": name, "owner": owner, "token": token, "remaining_ms": until.since(now).as_millis() as u64 });
-    Ok(Json(locks.held(usize::MAX)?.into_iter().map(view).collect::<Value>()).into_response())
+    Ok(Json(locks.held(usize::MAX, |_| true)?.into_iter().map(view).collect::<Value>()).into_response())
 }
 
 fn check_names(lock: &str, owner: &str) -> std::result::Result<(), Invalid> {

@@ -25,12 +25,18 @@ use super::streams::{self, Closing};
 use crate::services::locks::HeldLock;
 use crate::{Cluster, EventKind, NodeId};
 
+/// The scripts form one module.
 const PAGE: &str = concat!(
     include_str!("page.html"),
     "<style>",
     include_str!("page.css"),
     "</style>\n<script type=\"module\">",
-    include_str!("page.js"),
+    include_str!("parts.js"),
+    include_str!("actions.js"),
+    include_str!("cluster.js"),
+    include_str!("tables.js"),
+    include_str!("queue.js"),
+    include_str!("live.js"),
     "</script>\n</html>\n"
 );
 /// The page contains everything that it needs, and other sites cannot show it in a frame.
@@ -127,8 +133,11 @@ async fn view_of(id: NodeId, address: String) -> Option<Value> {
     // Another node may have the address by now.
     let mut view: Value =
         serde_json::from_slice(answer.body()).ok().filter(|view: &Value| view["node"]["id"] == id.to_string())?;
-    // The page shows the members and the tables as this node sees them.
-    view.as_object_mut()?.retain(|name, _| name != "members" && name != "tables");
+    // The page shows the members and the tables as this node sees them. But each copy of a database has its own numbers.
+    view.as_object_mut()?.remove("members");
+    if let Some(Value::Array(tables)) = view.get_mut("tables") {
+        tables.retain(|table| table["name"] == "database");
+    }
     view["round_trip_us"] = (began.elapsed().as_micros() as u64).into();
     Some(view)
 }
@@ -148,9 +157,12 @@ fn notes(cluster: &Cluster) -> Vec<Value> {
 
 /// The locks that this node knows, or `None` without consensus.
 fn locks(cluster: &Cluster) -> Option<Vec<Value>> {
-    let held = cluster.client_locks().ok()?.held(LOCKS_MAX).ok()?;
+    let locks = cluster.client_locks().ok()?;
+    // The many locks of shards and tasks must not push those of the service off the page.
+    let some = |of_library| locks.held(LOCKS_MAX, |name| name.starts_with("slimcluster/") == of_library).ok();
+    let held = some(false)?.into_iter().chain(some(true)?);
     let view = |HeldLock { name, owner, token, .. }| json!({ "name": name, "owner": owner, "token": token });
-    Some(held.into_iter().map(view).collect())
+    Some(held.map(view).collect())
 }
 
 fn millis(at: SystemTime) -> u64 {

@@ -84,8 +84,10 @@ impl ClientLocks {
     }
 
     /// The first `count_max` locks that are held, as this node knows them.
-    pub fn held(&self, count_max: usize) -> Result<Vec<HeldLock>, ReadError> {
-        let held: Vec<Held> = self.state.read_local(|state| state.all_held().take(count_max).collect())?;
+    pub fn held(&self, count_max: usize, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<HeldLock>, ReadError> {
+        let held: Vec<Held> = self
+            .state
+            .read_local(|state| state.all_held().filter(|held| is_wanted(&held.lock)).take(count_max).collect())?;
         Ok(held.into_iter().map(|held| self.described(held)).collect())
     }
 

@@ -68,6 +68,13 @@ impl Cluster {
         Ok(running)
     }
 
+    /// For `slimcluster-backup`, which refuses a wrong schedule before the node starts.
+    #[doc(hidden)]
+    pub fn check_cron(cron: &str) -> Result<(), String> {
+        let times = Times::read(cron, WallTime(0) + UNIX_EPOCH.elapsed().unwrap_or_default());
+        times.map(drop).map_err(|problem| format!("{problem}; for example, \"0 3 * * *\" is every day at 03:00 UTC"))
+    }
+
     /// The last and the next run of a schedule, as far as this node knows.
     #[cfg(feature = "http")]
     pub(crate) fn runs_of(&self, name: &str, times: &Times) -> [Option<WallTime>; 2] {

@@ -1,9 +1,8 @@
-const $ = id => document.getElementById(id);
+// The view of the whole cluster.
+
 const HOUR = 3_600_000;
 /** Five minutes. */
 const SAMPLES_MAX = 300;
-/** By then, the node has stopped or stands still. */
-const SILENT_MS = 5_000;
 const COLOURS = 6;
 /** The node sends no more. */
 const LOCKS_MAX = 100;
@@ -14,60 +13,14 @@ const samples = [];
 /** The changes of the leader by their time. They outlive a restart of the node that serves this page. */
 const leaders = new Map();
 const colours = new Map();
-let heard = 0;
 /** The tasks and locks of the last picture, for the filter. */
 let work;
 
-const number = value => value.toLocaleString('en');
 const colour = name => {
   if (!colours.has(name)) colours.set(name, colours.size % COLOURS);
   return `var(--c${colours.get(name)})`;
 };
-const age = seconds => {
-  const [unit, size] = [['d', 86_400], ['h', 3_600], ['min', 60]].find(([, size]) => seconds >= size) ?? ['s', 1];
-  return `${Math.floor(seconds / size)} ${unit}`;
-};
-const element = (name, text = '', kind = '') => {
-  const made = document.createElement(name);
-  made.textContent = text;
-  made.className = kind;
-  return made;
-};
-
-/** Changes nothing that is the same already, so that focus and selection stay. */
-function show(where, text, kind) {
-  if (where.textContent !== text) where.textContent = text;
-  if (kind !== undefined && where.className !== kind) where.className = kind;
-}
-
-/** Makes the children of `parent` match `items`, and keeps the elements of those that were there. */
-function list(parent, items, key, create, update) {
-  const old = new Map([...parent.children].map(child => [child.dataset.key, child]));
-  items.forEach((item, at) => {
-    const id = String(key(item));
-    const child = old.get(id) ?? create(item);
-    old.delete(id);
-    child.dataset.key = id;
-    update(child, item);
-    if (parent.children[at] !== child) parent.insertBefore(child, parent.children[at] ?? null);
-  });
-  old.forEach(child => child.remove());
-}
-
-function rows(table, items, key, cells, nothing) {
-  const body = $(table).tBodies[0];
-  const columns = $(table).tHead.rows[0].cells.length;
-  const all = items.length ? items : [null];
-  list(body, all, item => (item ? key(item) : ''), () => element('tr'), (row, item) => {
-    const texts = (item ? cells(item) : [nothing]).map((text, at) => ({ at, text: [text].flat() }));
-    list(row, texts, ({ at }) => at, () => element('td'), (cell, { text: [text, kind = ''] }) => {
-      cell.colSpan = item ? 1 : columns;
-      show(cell, text, item ? kind : 'none');
-    });
-  });
-}
-
-function render({ now, nodes, events, locks }) {
+function showCluster({ now, nodes, events, locks }) {
   const own = nodes[0];
   const members = own.members;
   const alive = members.filter(member => member.state === 'alive');
@@ -159,11 +112,7 @@ function showNodes(own, nodes, commit) {
     state.append(element('span'), element('small'));
     row.cells[5].append(element('span'), element('small'));
     for (const [text, path, why] of ACTIONS) {
-      const button = element('button', text);
-      button.type = 'button';
-      button.setAttribute('aria-label', `${text} ${member.name}`);
-      button.onclick = () => act(text, member, path, why);
-      row.cells[8].append(button);
+      row.cells[8].append(button(text, `${text} ${member.name}`, () => actOn(text, member, path, why)));
     }
     return row;
   };
@@ -219,33 +168,14 @@ function filtered(table, items, texts, more = '') {
 function showWork({ nodes, locks }) {
   showTasks(nodes);
   const cells = lock => [lock.name, lock.owner, String(lock.token)];
-  const found = filtered('locks', locks ?? [], cells, locks?.length === LOCKS_MAX ? ', and perhaps more' : '');
-  const nothing = locks === null ? 'The locks need the operator token.' : locks.length ? NO_MATCH : 'Nobody holds a lock.';
-  rows('locks', found, lock => lock.token + lock.name, cells, nothing);
-  showTables(nodes[0].tables ?? []);
-}
-
-/** The tables that the application or another crate adds, such as the queues. */
-function showTables(tables) {
-  const shown = tables.filter(table => table.rows.length);
-  const create = ({ name, title, columns }) => {
-    const [section, heading, count] = [element('section'), element('h2', `${title} `), element('span')];
-    const [box, table] = [element('div'), element('table')];
-    [count.id, table.id, box.className, box.tabIndex] = [`table-${name}-count`, `table-${name}`, 'long', 0];
-    const words = column => column[0].toUpperCase() + column.slice(1).replaceAll('_', ' ');
-    table.createTHead().insertRow().append(...['name', ...columns].map(column => element('th', words(column))));
-    table.createTBody();
-    section.setAttribute('aria-label', title);
-    heading.append(count);
-    box.append(table);
-    section.append(heading, box);
-    return section;
-  };
-  list($('tables'), shown, table => table.name, create, () => {});
-  for (const table of shown) {
-    const found = filtered(`table-${table.name}`, table.rows, row => [row.name]);
-    rows(`table-${table.name}`, found, row => row.name, row => [row.name, ...row.values.map(value => number(value))], NO_MATCH);
+  for (const table of ['locks', 'library-locks']) {
+    const some = (locks ?? []).filter(lock => lock.name.startsWith('slimcluster/') === (table !== 'locks'));
+    const found = filtered(table, some, cells, some.length === LOCKS_MAX ? ', and perhaps more' : '');
+    const nothing = locks === null ? 'The locks need the operator token.' : some.length ? NO_MATCH : 'The service holds no lock.';
+    rows(table, found, lock => lock.token + lock.name, cells, nothing);
+    if (table !== 'locks') $(table).closest('details').hidden = !some.length;
   }
+  showTables(nodes);
 }
 
 function showTasks(nodes) {
@@ -271,12 +201,10 @@ function showTasks(nodes) {
 function showSchedules(tasks) {
   $('schedules').closest('section').hidden = !tasks.length;
   const create = ({ name }) => {
-    const [row, button] = [element('tr'), element('button', 'Run now')];
-    button.type = 'button';
-    button.setAttribute('aria-label', `Run now: ${name}`);
-    button.onclick = () => act('Run', { name }, 'run', 'runs once on the leader, beside its due times.');
+    const row = element('tr');
+    const run = () => actOn('Run', { name }, 'run', 'runs once on the leader, beside its due times.');
     [0, 1, 2, 3].forEach(() => row.insertCell());
-    row.insertCell().append(button);
+    row.insertCell().append(button('Run now', `Run now: ${name}`, run));
     return row;
   };
   const date = text => text?.replace('T', ' ').replace(/([+-]\d\d:\d\d)$/, ' $1') ?? '-';
@@ -313,7 +241,7 @@ function showPace(now) {
   const pace = pairs.map(([a, b]) => [b.now, Math.max(0, ((b.commit - a.commit) * 1000) / (b.now - a.now))]);
   const latest = Math.round(pace.at(-1)?.[1] ?? 0);
   show($('rate'), `${number(latest)} per second`);
-  draw($('pace'), [{ name: 'committed', points: pace, colour: 'var(--c0)' }], now, `${number(latest)} entries per second now`);
+  draw($('pace'), [{ name: 'committed', points: pace, colour: 'var(--c0)' }], samples[0].now, now, `${number(latest)} entries per second now`);
 }
 
 function showLags(now) {
@@ -324,42 +252,7 @@ function showLags(now) {
     points: samples.flatMap(({ now, lags }) => lags.filter(lag => lag.name === name).map(({ lag }) => [now, lag])),
   }));
   const told = samples.at(-1).lags.map(({ name, lag }) => `${name} ${number(lag)}`);
-  draw($('lags'), lines, now, `Not applied yet: ${told.join(', ')}`);
-}
-
-function draw(where, lines, now, label) {
-  if (!where.firstChild) {
-    where.innerHTML = '<p class="legend"></p><svg viewBox="0 0 1000 100" preserveAspectRatio="none"></svg>';
-  }
-  const [legend, svg] = where.children;
-  const from = samples[0].now;
-  const top = Math.max(1, ...lines.flatMap(({ points }) => points.map(([, value]) => value)));
-  const place = ([at, value]) => `${(((at - from) / Math.max(1, now - from)) * 1000).toFixed(1)},${(98 - (value / top) * 96).toFixed(1)}`;
-  list(legend, [{ name: `up to ${number(Math.round(top))}` }, ...lines.filter(() => lines.length > 1)], line => line.name, ({ name, colour }) => {
-    const entry = element('span', name);
-    if (colour) {
-      const mark = element('i');
-      mark.style.background = colour;
-      entry.prepend(mark);
-    }
-    return entry;
-  }, () => {});
-  while (svg.children.length < lines.length) svg.append(document.createElementNS('http://www.w3.org/2000/svg', 'path'));
-  [...svg.children].forEach((path, at) => {
-    path.setAttribute('d', lines[at]?.points.length ? `M${lines[at].points.map(place).join('L')}` : '');
-    path.style.stroke = lines[at]?.colour;
-  });
-  where.setAttribute('aria-label', label);
-  axis(where, now - from);
-}
-
-function axis(where, length) {
-  if (!where.nextElementSibling) {
-    const made = element('div', '', 'axis');
-    made.append(element('span'), element('span', 'now'));
-    where.after(made);
-  }
-  show(where.nextElementSibling.firstChild, `${age(length / 1000)} ago`);
+  draw($('lags'), lines, samples[0].now, now, `Not applied yet: ${told.join(', ')}`);
 }
 
 /** The text of the button, its route, the explanation, and whether it is about lost nodes, too. */
@@ -369,82 +262,7 @@ const ACTIONS = [
   ['Remove', 'remove', 'leaves the cluster permanently. If it runs, it stops. Another node gets its vote, if there is one.', true],
 ];
 
-const headers = () => {
-  const token = sessionStorage.getItem('token');
-  return token ? { authorization: `Bearer ${token}` } : {};
-};
-
-function ask({ title, text, yes, field = false, error = '' }) {
-  show($('ask-title'), title);
-  show($('ask-text'), text);
-  show($('ask-error'), error);
-  show($('ask-yes'), yes);
-  $('ask-field').hidden = !field;
-  const input = $('ask-field').lastElementChild;
-  input.value = '';
-  $('ask').returnValue = '';
-  $('ask').showModal();
-  return new Promise(done => {
-    $('ask').onclose = () => done($('ask').returnValue && (field ? input.value.trim() : 'yes'));
-  });
+function actOn(verb, { name, id }, path, why) {
+  const target = encodeURIComponent(path === 'remove' ? id : name);
+  return act({ title: `${verb} ${name}?`, text: `${name} ${why}`, yes: verb }, `${path}?name=${target}`);
 }
-
-async function askToken(error) {
-  const text = 'The command "slimcluster token" prints it. This tab keeps it until you close it.';
-  const token = await ask({ title: 'Operator token', text, yes: 'Use it', field: true, error });
-  if (token) sessionStorage.setItem('token', token);
-  return token;
-}
-
-async function act(text, { name, id }, path, why) {
-  let agreed = await ask({ title: `${text} ${name}?`, text: `${name} ${why}`, yes: text });
-  while (agreed) {
-    const target = encodeURIComponent(path === 'remove' ? id : name);
-    const answer = await fetch(`../admin/${path}?name=${target}`, { method: 'POST', headers: headers() }).catch(error => error);
-    if (answer.ok) return;
-    const told = answer.status ? (await answer.text()).trim() : 'the node does not answer';
-    const missing = 'the service does not offer this: merge cluster.admin_router() into its router';
-    if (answer.status === 401) {
-      agreed = await askToken(sessionStorage.getItem('token') ? 'The node refuses this token.' : '');
-    } else {
-      const error = answer.status === 404 && !told ? missing : told;
-      agreed = await ask({ title: `${text} ${name}?`, text: `${name} ${why}`, yes: 'Try again', error });
-    }
-  }
-}
-
-/** `EventSource` cannot send the token. */
-async function watch() {
-  const stopped = new AbortController();
-  const silence = setInterval(() => Date.now() - heard > SILENT_MS && stopped.abort(), 1000);
-  heard = Date.now();
-  let problem = 'this node does not answer';
-  try {
-    const answer = await fetch('live', { headers: headers(), signal: stopped.signal });
-    if (answer.status === 503) problem = 'this node takes no more viewers';
-    const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
-    watching = stopped;
-    for (let text = '', part; !(part = await reader.read()).done; ) {
-      const messages = (text + part.value).split('\n\n');
-      text = messages.pop();
-      const data = messages.at(-1)?.match(/^data: ?(.*)$/m);
-      if (data) render(JSON.parse(data[1]));
-      heard = Date.now();
-    }
-  } catch (error) {
-    if (error instanceof TypeError || error.name === 'AbortError') console.info(error.message);
-    else console.error(error);
-  }
-  clearInterval(silence);
-  show($('state'), `${problem}: trying again`, 'bad');
-  setTimeout(watch, 1000);
-}
-
-let watching;
-// Cancel is no submit button, because Enter in the field presses the first one.
-$('ask-no').onclick = () => $('ask').close();
-$('filter').oninput = () => work && showWork(work);
-$('token').onclick = async () => {
-  if (await askToken()) watching?.abort();
-};
-watch();

@@ -1,41 +1,84 @@
-//! The requests of operators that only the HTTP routes offer: the status of a command, snapshots and backups.
+//! The whole state of a cluster at one moment, as the bytes of a backup.
 
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
+use bytes::Bytes;
 use slimcluster_core::machine::disk::{Backlog, DiskError, Image};
-use slimcluster_core::machine::{CommandStatus, last_commands_on_disk};
+use slimcluster_core::machine::last_commands_on_disk;
 use slimcluster_core::snapshots::Snapshot;
-use slimcluster_core::{CommandId, Index, LogId};
-use slimcluster_wal::backup::Head;
+use slimcluster_core::{Index, LogId};
+use slimcluster_wal::backup::{Head, Section, encode};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use crate::ProblemKind;
-use crate::cluster::Cluster;
 use crate::driver::{Refusal, Request};
 use crate::storage::SnapshotStore;
+use crate::{Cluster, ProblemKind, ReplicateError, Result};
 
+/// Enough for some gigabytes on a slow disk.
+const SAVED_WITHIN: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// A machine that has made no image after this many looks is busy, or past the command. The backup begins again.
 const LOOKS_FOR_IMAGE: u32 = 8;
 /// A machine makes its next image only after it has given up an unused one.
 const IMAGES_END_WITHIN: Duration = Duration::from_millis(4_500);
 
+/// The bytes of a file for `slimcluster restore`.
+///
+/// Until they are read or dropped, each database keeps the old content of the pages that change.
+#[non_exhaustive]
+pub struct Export {
+    /// The last entry of the log that the state includes.
+    pub index: Index,
+    /// The size of the file.
+    pub bytes: u64,
+    sections: Vec<Section>,
+}
+
+impl Export {
+    /// The file in sections: the state in memory, and then each machine on disk. Each step of a section blocks, to read
+    /// about 256 KiB. An unchanged part of a machine gives the same piece at the same place of its section.
+    pub fn into_sections(self) -> Vec<impl Iterator<Item = io::Result<Bytes>> + Send> {
+        self.sections.into_iter().map(|section| section.map(|piece| piece.map_err(io::Error::other))).collect()
+    }
+}
+
+impl fmt::Debug for Export {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Export").field("index", &self.index).field("bytes", &self.bytes).finish_non_exhaustive()
+    }
+}
+
 /// The whole state at one entry of the log.
-pub(crate) struct Saved {
-    pub head: Head,
-    pub snapshot: Arc<dyn Snapshot>,
-    pub images: Vec<(String, Arc<dyn Image>)>,
+struct Saved {
+    head: Head,
+    snapshot: Arc<dyn Snapshot>,
+    images: Vec<(String, Arc<dyn Image>)>,
 }
 
 impl Cluster {
-    /// The status of a command of any node. Returns `None` if this node cannot answer now.
-    pub(crate) async fn command_status(&self, id: CommandId) -> Option<CommandStatus> {
-        let (answer, status) = oneshot::channel();
-        self.shared().inbox.push(Request::CommandStatus { id, answer }).ok()?;
-        status.await.ok()
+    /// Saves the state of all machines at one entry of the log, with every write that was acknowledged before the call.
+    /// `slimcluster-backup` and `GET /admin/backup` build on this.
+    ///
+    /// During a deployment, the old build may be unable to read a state that the new one has saved.
+    ///
+    /// # Errors
+    /// The node has no consensus, cannot read, or cannot save its state now.
+    pub async fn export(&self) -> Result<Export> {
+        if !self.has_consensus() {
+            return Err(ReplicateError::NoConsensus.into());
+        }
+        self.catch_up().await?;
+        let late = |_| Err("this node cannot save its state now; its log says why".to_owned());
+        let saved = timeout(SAVED_WITHIN, self.saved()).await.unwrap_or_else(late);
+        let Saved { head, snapshot, images } = saved.map_err(io::Error::other)?;
+        let index = head.baseline.last.index;
+        let encoded = spawn_blocking(move || encode(&head, snapshot, images)).await.map_err(io::Error::other)?;
+        let (bytes, sections) = encoded.map_err(io::Error::other)?;
+        Ok(Export { index, bytes, sections })
     }
 
     /// Lets the node save its state, without waiting for the result.
@@ -44,7 +87,7 @@ impl Cluster {
     }
 
     /// Waits for a snapshot of the present state, and for images of the machines on disk at the same entry.
-    pub(crate) async fn saved(&self) -> Result<Saved, String> {
+    async fn saved(&self) -> Result<Saved, String> {
         loop {
             let disks = self.shared().disks.all();
             let problems = self.status().problems;

@@ -1,0 +1,36 @@
+//! Backups that make themselves: by a schedule, encrypted and incremental, in a folder or on S3.
+//!
+//! ```no_run
+//! # async fn example() -> slimcluster::Result<()> {
+//! // SLIMCLUSTER_BACKUP=s3://backups/shop SLIMCLUSTER_BACKUP_KEY=...
+//! let cluster = slimcluster_backup::start(slimcluster::Cluster::from_env()?).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! [`Backups`] has the settings, and the calls that list, verify and restore.
+
+#![warn(missing_docs)]
+
+/// Compiles the examples of the book.
+#[cfg(doctest)]
+#[doc = include_str!("../guide.md")]
+mod guide {}
+
+// From the top: `start` and `tools` are the calls of users, with their `settings`. `scheduling` and `restoring` work
+// beside a node, on a `thread` of their own. `repository` turns backups into objects, and `place` stores these.
+mod error;
+mod place;
+mod repository;
+mod restoring;
+mod scheduling;
+mod settings;
+mod start;
+mod thread;
+mod tools;
+
+pub use error::BackupError;
+pub use repository::{Contents, StoredBackup};
+pub use settings::Backups;
+pub use start::start;
+pub use tools::Restore;

@@ -1,0 +1,178 @@
+//! A folder as a place. It is never created, because a missing one often means that a volume is not mounted.
+
+use std::fs::{self, File, Metadata, ReadDir};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures_util::future::LocalBoxFuture;
+use tokio::sync::Semaphore;
+
+use super::contract::{OBJECT_BYTES_MAX, Object, Place, UNFINISHED, in_time};
+use crate::error::{BackupError, Result};
+
+/// A call to a silent file server keeps its thread.
+const CALLS_MAX: usize = 8;
+/// Each step of a list has its own time limit.
+const LISTED_AT_ONCE: usize = 256;
+
+pub(super) struct Folder {
+    root: PathBuf,
+    calls: Arc<Semaphore>,
+}
+
+impl Folder {
+    pub fn new(root: &Path) -> Self {
+        Folder { root: root.to_owned(), calls: Arc::new(Semaphore::new(CALLS_MAX)) }
+    }
+
+    /// Gives `work` the full path, on a thread that may block.
+    async fn call<T: Send + 'static>(
+        &self,
+        path: &str,
+        bytes: u64,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let root = self.root.clone();
+        let path = root.join(path);
+        let call = async {
+            let permit = Arc::clone(&self.calls).acquire_owned().await;
+            crate::thread::blocking(move || {
+                let _permit = permit;
+                fs::metadata(&root).map_err(|error| explained(&root, &error))?;
+                work(&path).map_err(|error| explained(&path, &error))
+            })
+            .await
+        };
+        in_time(&self.root.display(), bytes, call).await?
+    }
+}
+
+impl Place for Folder {
+    fn put<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(self.call(path, bytes.len() as u64, move |path| {
+            let mut unfinished = path.as_os_str().to_owned();
+            unfinished.push(UNFINISHED);
+            // A full disk needs the space.
+            write(unfinished.as_ref(), path, &bytes).inspect_err(|_| drop(fs::remove_file(&unfinished)))
+        }))
+    }
+
+    fn get<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<Option<(Vec<u8>, u32)>>> {
+        Box::pin(async move {
+            let open = |path: &Path| if_present(File::open(path).and_then(|file| Ok((file.metadata()?, file))));
+            let Some((facts, file)) = self.call(path, 0, open).await? else { return Ok(None) };
+            let length = facts.len().min(OBJECT_BYTES_MAX);
+            let mut bytes = Vec::with_capacity(length as usize);
+            self.call(path, length, move |_| {
+                (&file).take(length).read_to_end(&mut bytes)?;
+                drop_cache(&file);
+                Ok(Some((bytes, version(&facts))))
+            })
+            .await
+        })
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> LocalBoxFuture<'a, Result<Vec<Object>>> {
+        Box::pin(async move {
+            let mut objects = Vec::new();
+            let mut folders = vec![folder.to_owned()];
+            while let Some(folder) = folders.pop() {
+                let mut rest = self.call(&folder, 0, |path| if_present(fs::read_dir(path))).await?;
+                while let Some(entries) = rest {
+                    let some;
+                    (some, rest) = self.call(&folder, 0, |_| next_entries(entries)).await?;
+                    for (name, facts) in some {
+                        let path = format!("{folder}/{name}");
+                        match facts.is_dir() {
+                            true => folders.push(path),
+                            false => objects.push(Object { path, bytes: facts.len(), version: version(&facts) }),
+                        }
+                    }
+                }
+            }
+            Ok(objects)
+        })
+    }
+
+    fn delete<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<()>> {
+        let is_nested = path.matches('/').count() > 1;
+        Box::pin(self.call(path, 0, move |path| {
+            if_present(fs::remove_file(path))?;
+            if is_nested {
+                // This fails while the folder has other files.
+                let _ = fs::remove_dir(parent(path));
+            }
+            Ok(())
+        }))
+    }
+}
+
+fn write(unfinished: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    create_folder(parent(path))?;
+    let mut file = File::create(unfinished)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    drop_cache(&file);
+    fs::rename(unfinished, path)?;
+    sync_folder(parent(path))
+}
+
+fn create_folder(folder: &Path) -> io::Result<()> {
+    if folder.try_exists()? {
+        return Ok(());
+    }
+    create_folder(parent(folder))?;
+    fs::create_dir_all(folder)?;
+    sync_folder(parent(folder))
+}
+
+/// Some network file systems cannot sync a folder, and need not.
+fn sync_folder(folder: &Path) -> io::Result<()> {
+    match File::open(folder)?.sync_all() {
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
+        result => result,
+    }
+}
+
+/// A check must read the medium, and a backup must not push the database out of the cache.
+fn drop_cache(_file: &File) {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::fs::fadvise(_file, 0, None, rustix::fs::Advice::DontNeed);
+}
+
+type Entries = Vec<(String, Metadata)>;
+
+/// Also returns the rest, if there may be more.
+fn next_entries(mut entries: ReadDir) -> io::Result<(Entries, Option<ReadDir>)> {
+    let mut some = Vec::new();
+    while some.len() < LISTED_AT_ONCE {
+        let Some(entry) = entries.next().transpose()? else { return Ok((some, None)) };
+        some.extend(entry.file_name().into_string().ok().zip(if_present(entry.metadata())?));
+    }
+    Ok((some, Some(entries)))
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."))
+}
+
+fn version(facts: &Metadata) -> u32 {
+    crc32c::crc32c([facts.mtime(), facts.mtime_nsec()].map(i64::to_le_bytes).as_flattened())
+}
+
+fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    result.map(Some).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(None) } else { Err(error) })
+}
+
+fn explained(path: &Path, error: &io::Error) -> BackupError {
+    let remedy = match error.kind() {
+        ErrorKind::NotFound => "create the folder of the backups, or mount it",
+        ErrorKind::NotADirectory => "name a folder for the backups",
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "make room, or delete the oldest files in backups/",
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => "let this user read and write the folder",
+        _ => "check the disk or the file server",
+    };
+    BackupError::Place(format!("{}: {error}; {remedy}", path.display()))
+}

@@ -1,0 +1,12 @@
+//! The place of the backups: objects with paths, in a `folder` or on `s3`. `contract` says what both promise.
+
+mod address;
+mod contract;
+mod folder;
+#[cfg(feature = "s3")]
+mod s3;
+#[cfg(feature = "s3")]
+mod s3_client;
+
+pub(crate) use address::Address;
+pub(crate) use contract::{Object, Place, UNFINISHED};

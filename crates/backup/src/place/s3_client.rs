@@ -1,0 +1,120 @@
+//! Builds the client of a bucket from the variables of AWS.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Setting};
+use object_store::client::{HttpClient, HttpConnector};
+use object_store::path::Path;
+use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+use rustls::{ClientConfig, RootCertStore};
+use slimcluster::{BoxError, settings};
+
+const CONNECTS_WITHIN: Duration = Duration::from_secs(5);
+/// The retries end before the store counts as silent, so that the error has its answer.
+const RETRIED_FOR: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub(crate) struct Bucket {
+    name: String,
+    pub(super) prefix: Path,
+    pub variables: BTreeMap<String, String>,
+}
+
+impl Bucket {
+    /// Reads `BUCKET/PREFIX`.
+    pub(super) fn parse(text: &str) -> Result<Bucket, String> {
+        let (name, prefix) = text.split_once('/').unwrap_or((text, ""));
+        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
+        if name.is_empty() || !name.chars().all(is_plain) || prefix.contains(['?', '#', '$', '{']) {
+            return Err("give only s3://BUCKET/PREFIX. AWS_ENDPOINT_URL and AWS_ACCESS_KEY_ID name the rest".to_owned());
+        }
+        let prefix = Path::parse(prefix).map_err(|error| format!("{error}; give s3://BUCKET/PREFIX"))?;
+        let all = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        Ok(Bucket { name: name.to_owned(), prefix, variables: all.filter(|(it, _)| it.starts_with("AWS_")).collect() })
+    }
+
+    pub(super) fn client(&self) -> Result<AmazonS3, BoxError> {
+        let mut builder = AmazonS3Builder::new();
+        for name in self.variables.keys() {
+            if let (Ok(setting), Some(value)) = (name.to_ascii_lowercase().parse(), self.variable(name)) {
+                check_value(name, setting, value)?;
+                builder = builder.with_config(setting, value);
+            }
+        }
+        let given = |setting| builder.get_config_value(&setting);
+        let endpoint = given(Setting::S3Endpoint).or_else(|| given(Setting::Endpoint));
+        // Without keys, the client asks for the role of the machine or the pod. Other servers must not get that.
+        let is_amazon = endpoint.as_ref().is_none_or(|url| url.trim_end_matches('/').ends_with(".amazonaws.com"));
+        if !is_amazon && given(Setting::AccessKeyId).or(given(Setting::StsEndpoint)).is_none() {
+            return Err("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for this endpoint".into());
+        }
+        let roots = self.roots()?;
+        if roots.is_empty() && endpoint.is_none_or(|url| url.starts_with("https")) {
+            return Err("this system has no root certificates: install them, or name a file in AWS_CA_BUNDLE".into());
+        }
+        // The default of the process belongs to the program, which may choose it later.
+        #[allow(deprecated, reason = "the other provider compiles C, and the objects are encrypted before TLS")]
+        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
+        let http =
+            reqwest::Client::builder().tls_backend_preconfigured(tls).connect_timeout(CONNECTS_WITHIN).build()?;
+        let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
+        let builder = builder.with_retry(RetryConfig { backoff, max_retries: 10, retry_timeout: RETRIED_FOR });
+        // Not every server has the request that deletes many objects.
+        let builder = builder.with_bucket_name(&self.name).with_disable_bulk_delete(true);
+        Ok(builder.with_http_connector(Connector(http)).build()?)
+    }
+
+    fn variable(&self, name: &str) -> Option<&str> {
+        self.variables.get(name).map(|value| settings::clean(value)).filter(|value| !value.is_empty())
+    }
+
+    fn roots(&self) -> Result<RootCertStore, String> {
+        let found = match self.variable("AWS_CA_BUNDLE") {
+            Some(file) => rustls_native_certs::load_certs_from_paths(Some(&settings::path(file)?), None),
+            None => rustls_native_certs::load_native_certs(),
+        };
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(found.certs);
+        match self.variable("AWS_CA_BUNDLE").filter(|_| roots.is_empty()) {
+            Some(file) => Err(format!("AWS_CA_BUNDLE {file:?} has no certificate: name a PEM file")),
+            None => Ok(roots),
+        }
+    }
+}
+
+/// The client panics at values that fit into no header or URL.
+fn check_value(name: &str, setting: Setting, value: &str) -> Result<(), String> {
+    let has_only = |signs: &str| value.chars().all(|letter| letter.is_ascii_alphanumeric() || signs.contains(letter));
+    let is_url = || {
+        let has_scheme = value.starts_with("http://") || value.starts_with("https://");
+        has_scheme && has_only(":/.-_[]") && reqwest::Url::parse(value).is_ok() && !value.contains(":///")
+    };
+    let remedy = match setting {
+        Setting::Endpoint | Setting::S3Endpoint if !is_url() => "give only a URL, such as https://s3.example.org:9000",
+        Setting::Region | Setting::DefaultRegion if !has_only("-_.") => "give a name such as eu-central-1",
+        Setting::AccessKeyId | Setting::Token if !value.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            "remove its spaces, line breaks and other special characters"
+        }
+        _ => return Ok(()),
+    };
+    Err(format!("{name} is malformed: {remedy}"))
+}
+
+impl fmt::Display for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(format!("s3://{}/{}", self.name, self.prefix).trim_end_matches('/'))
+    }
+}
+
+#[derive(Debug)]
+struct Connector(reqwest::Client);
+
+impl HttpConnector for Connector {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.0.clone()))
+    }
+}

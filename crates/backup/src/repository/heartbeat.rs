@@ -1,0 +1,92 @@
+//! A leader with a majority keeps changing one object. So a restore notices a living cluster even from another network.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::cipher::random;
+use super::manifest::unix_seconds;
+use super::objects::Repository;
+use crate::error::{BackupError, Result};
+
+const PATH: &str = "heartbeat";
+/// A cluster counts as gone after this many missing heartbeats.
+const MISSED: u32 = 4;
+/// Each heartbeat is a request that S3 charges for.
+const PAUSE_MAX: Duration = Duration::from_secs(15);
+/// No working clock is this wrong.
+const LONG_AGO_SECONDS: u64 = 600;
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Heartbeat {
+    node: String,
+    time: u64,
+    pause_ms: u64,
+    nonce: u32,
+}
+
+/// The time for which the heartbeat has not changed.
+pub(crate) struct Silence {
+    last: Option<Vec<u8>>,
+    since: Instant,
+}
+
+impl Heartbeat {
+    /// The time between two heartbeats.
+    pub fn pause(restore_after: Option<Duration>) -> Duration {
+        restore_after.map_or(PAUSE_MAX, |silence| PAUSE_MAX.min(silence / MISSED))
+    }
+
+    /// Returns the silence after this heartbeat.
+    pub async fn write(repository: &Repository, node: &str, pause: Duration) -> Result<Silence> {
+        let nonce = u32::from_le_bytes(random()?);
+        let heartbeat =
+            Heartbeat { node: node.to_owned(), time: unix_seconds(), pause_ms: pause.as_millis() as u64, nonce };
+        let bytes = serde_json::to_vec(&heartbeat).map_err(BackupError::local)?;
+        repository.place.put(PATH, bytes.clone()).await?;
+        Ok(Silence { last: Some(bytes), since: Instant::now() })
+    }
+}
+
+impl Silence {
+    pub async fn begin(repository: &Repository) -> Result<Silence> {
+        let last = repository.place.get(PATH).await?.map(|(bytes, _)| bytes);
+        Ok(Silence { last, since: Instant::now() })
+    }
+
+    /// Waits until the cluster counts as gone. Unlike a node at its start, this trusts the date of an old heartbeat.
+    pub async fn confirm(repository: &Repository) -> Result<Silence> {
+        let silence = Silence::begin(repository).await?;
+        let is_old = silence.heartbeat().is_some_and(|it| unix_seconds().saturating_sub(it.time) > LONG_AGO_SECONDS);
+        while !is_old && !silence.has_lasted(Duration::ZERO) {
+            sleep(LOOK_EVERY).await;
+            silence.check(repository).await?;
+        }
+        Ok(silence)
+    }
+
+    /// Fails if the silence has ended.
+    pub async fn check(&self, repository: &Repository) -> Result<()> {
+        let now = Silence::begin(repository).await?;
+        if now.last == self.last {
+            return Ok(());
+        }
+        let node = now.heartbeat().map(|heartbeat| heartbeat.node).unwrap_or_default();
+        Err(BackupError::Refused(format!(
+            "the cluster lives: its node {node:?} writes heartbeats to {}. Join that cluster, or stop it first",
+            repository.address
+        )))
+    }
+
+    /// Whether the silence is this long, and longer than the pauses of the last writer.
+    pub fn has_lasted(&self, time: Duration) -> bool {
+        let pause = self.heartbeat().map_or(PAUSE_MAX, |it| PAUSE_MAX.min(Duration::from_millis(it.pause_ms)));
+        self.since.elapsed() >= if self.last.is_some() { time.max(MISSED * pause) } else { time }
+    }
+
+    fn heartbeat(&self) -> Option<Heartbeat> {
+        serde_json::from_slice(self.last.as_ref()?).ok()
+    }
+}

@@ -1,0 +1,107 @@
+//! Reads and writes the encrypted objects of a place.
+
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use slimcluster_seal::Key;
+
+use super::cipher::{decrypt, digest, encrypt};
+use super::manifest::{Chunk, Manifest, Name};
+use crate::error::{BackupError, Result};
+use crate::place::Place;
+
+/// This many chunks are on their way, which hides the latency of S3.
+pub(super) const TRANSFERS: usize = 4;
+
+pub(crate) struct Repository {
+    pub(super) place: Box<dyn Place>,
+    /// The place, for people.
+    pub address: String,
+    keys: Vec<Key>,
+}
+
+/// A decrypted object.
+struct Opened {
+    bytes: Vec<u8>,
+    version: u32,
+    has_current_key: bool,
+}
+
+impl Repository {
+    /// The first key encrypts.
+    pub fn new(place: Box<dyn Place>, address: String, keys: Vec<Key>) -> Self {
+        Repository { place, address, keys }
+    }
+
+    /// The oldest backup comes first.
+    pub async fn names(&self) -> Result<Vec<Name>> {
+        let objects = self.place.list("backups").await?;
+        let mut names: Vec<Name> = objects.iter().filter_map(|object| Name::of_manifest(&object.path)).collect();
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// The backup with this name or number, or the newest one.
+    pub async fn find(&self, wanted: Option<&str>) -> Result<Manifest> {
+        let is_meant = |name: &Name| wanted.is_none_or(|it| it == name.as_str() || it.parse() == Ok(name.number));
+        let name = self.names().await?.into_iter().rfind(is_meant).ok_or_else(|| {
+            BackupError::Refused(match wanted {
+                Some(name) => {
+                    format!("{} has no backup {name:?}: `slimcluster backup --list` names them", self.address)
+                }
+                None => format!("{} has no backup: name the place that the nodes had", self.address),
+            })
+        })?;
+        Ok(self.manifest(&name).await?.0)
+    }
+
+    /// The checked chunks of a backup, in order.
+    pub fn download(&self, manifest: &Manifest) -> impl Stream<Item = Result<Vec<u8>>> {
+        let chunks = stream::iter(&manifest.chunks).map(async |chunk| {
+            let bytes = self.get(&chunk.path).await?.bytes;
+            let is_listed = digest(&bytes) == chunk.digest;
+            if is_listed { Ok(bytes) } else { Err(BackupError::damaged(&chunk.path, "differs from its manifest")) }
+        });
+        chunks.buffered(TRANSFERS)
+    }
+
+    /// Also returns whether the backup has the key that encrypts now.
+    pub(super) async fn manifest(&self, name: &Name) -> Result<(Manifest, bool)> {
+        let path = name.manifest_path();
+        let opened = self.get(&path).await?;
+        let manifest =
+            serde_json::from_slice(&opened.bytes).map_err(|_| BackupError::damaged(&path, "is malformed"))?;
+        Ok((manifest, opened.has_current_key))
+    }
+
+    /// Writes an object and reads it back. Returns its version.
+    pub(super) async fn put(&self, path: &str, bytes: &[u8]) -> Result<u32> {
+        let mut copy = Vec::with_capacity(bytes.len() + super::cipher::OVERHEAD_BYTES);
+        copy.extend_from_slice(bytes);
+        self.place.put(path, encrypt(&self.keys[0], path, copy)?).await?;
+        self.version_if_equal(path, bytes).await?.ok_or_else(|| {
+            BackupError::Place(format!("{}/{path} differs from what was written: check the store", self.address))
+        })
+    }
+
+    /// Reads a chunk back. Returns `None` if it is missing or damaged.
+    pub(super) async fn check(&self, chunk: &Chunk, bytes: &[u8], now: u64) -> Result<Option<Chunk>> {
+        let version = self.version_if_equal(&chunk.path, bytes).await?;
+        Ok(version.map(|version| Chunk { version, checked: now, ..chunk.clone() }))
+    }
+
+    pub(super) async fn delete(&self, paths: &[String]) -> Result<()> {
+        stream::iter(paths).map(|path| self.place.delete(path)).buffer_unordered(TRANSFERS).try_collect().await
+    }
+
+    async fn version_if_equal(&self, path: &str, bytes: &[u8]) -> Result<Option<u32>> {
+        match self.get(path).await {
+            Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => Err(error),
+            opened => Ok(opened.ok().filter(|opened| opened.bytes == bytes).map(|opened| opened.version)),
+        }
+    }
+
+    async fn get(&self, path: &str) -> Result<Opened> {
+        let (sealed, version) = self.place.get(path).await?.ok_or_else(|| BackupError::damaged(path, "is missing"))?;
+        let (bytes, key) = decrypt(&self.keys, path, sealed)?;
+        Ok(Opened { bytes, version, has_current_key: key == self.keys[0].name() })
+    }
+}

@@ -1,0 +1,18 @@
+//! Brings a cluster back from a backup.
+//!
+//! A node without data first starts as one that only joins. If its cluster lives, that is all. Otherwise one of the
+//! empty nodes restores the newest backup and restarts, and the others join it. That needs all of these:
+//!
+//! * As many empty nodes see each other as would found a cluster, and they see no other member.
+//! * The heartbeat in the place has been silent.
+//! * The node has written a heartbeat itself, and nobody has replaced it. That stops a second group of empty nodes.
+//!
+//! Reading order: `choice` (who restores), `waiting` (the place), `startup` (the node), `download` (the files).
+
+mod choice;
+mod download;
+mod startup;
+mod waiting;
+
+pub(crate) use download::stage;
+pub(crate) use startup::start;

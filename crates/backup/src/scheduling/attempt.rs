@@ -1,0 +1,94 @@
+//! One backup of this node's state, under the lock.
+
+use std::io;
+
+use futures_util::{StreamExt as _, stream};
+use slimcluster::{Cluster, Kv, MachineVersions};
+
+use super::progress::{Keys, Progress, Record};
+use crate::error::{BackupError, Result};
+use crate::repository::{Made, Origin, Repository, Section, Source};
+use crate::thread::blocking;
+
+/// About 2 MiB. Smaller chunks cost more requests, and larger ones send more unchanged pages.
+const PIECES_PER_CHUNK: usize = 8;
+
+struct Attempt<'a> {
+    cluster: &'a Cluster,
+    /// Its writes are applied only while this node has the lock.
+    fenced: Kv,
+    keys: &'a Keys,
+    before: Record,
+    request: u64,
+}
+
+pub(super) async fn run(
+    cluster: &Cluster,
+    fenced: Kv,
+    keys: &Keys,
+    progress: Progress,
+    repository: &Repository,
+    keep: usize,
+) -> Result<()> {
+    let request = match progress.request {
+        Some((revision, _)) => revision,
+        None => keys.request(&fenced).await.map_err(BackupError::local)?,
+    };
+    let status = cluster.status();
+    let origin = Origin {
+        cluster_id: cluster.cluster_id().to_owned(),
+        uuid: status.uuid.ok_or_else(|| BackupError::local("this node has no cluster"))?.0,
+        voters: status.voters.len().max(status.voters_wanted),
+        node: cluster.node_name().to_owned(),
+    };
+    let attempt = Attempt { cluster, fenced, keys, before: progress.record, request };
+    repository.back_up(&attempt, origin, attempt.before.last.as_ref().map(|last| last.name.as_str()), keep).await
+}
+
+/// A backup saves the state. If a new build did that during a deployment, the old one could not come back.
+pub(super) fn check_way_back(cluster: &Cluster) -> Result<()> {
+    let is_ahead = |machine: &&MachineVersions| {
+        let own = machine.nodes.iter().find(|node| node.id == cluster.node_id());
+        machine.can_go_back && own.and_then(|own| own.version) > Some(machine.in_force)
+    };
+    match cluster.status().machines.iter().find(is_ahead) {
+        Some(MachineVersions { name, .. }) => Err(BackupError::Refused(format!(
+            "it would end the way back to the old version of {name:?}: finish the deployment, or take it back"
+        ))),
+        None => Ok(()),
+    }
+}
+
+impl Source for Attempt<'_> {
+    async fn confirm(&self) -> Result<()> {
+        self.keys.write(&self.fenced, &self.before).await.map(drop).map_err(BackupError::local)
+    }
+
+    async fn export(&self) -> Result<(u64, Vec<Section>)> {
+        check_way_back(self.cluster)?;
+        let export = self.cluster.export().await.map_err(BackupError::local)?;
+        Ok((export.index.0, export.into_sections().into_iter().map(in_chunks).collect()))
+    }
+
+    async fn record(&self, made: &Made) -> Result<()> {
+        let record = Record { last: Some(made.clone()), served: self.request };
+        self.keys.write(&self.fenced, &record).await.map_err(BackupError::local)?;
+        let Made { name, bytes, sent_bytes, .. } = made;
+        let node = self.cluster.node_name();
+        tracing::info!(node, "the backup {name} is written and checked: {sent_bytes} of its {bytes} bytes were new");
+        Ok(())
+    }
+}
+
+fn in_chunks(pieces: impl Iterator<Item = io::Result<impl AsRef<[u8]>>> + Send + 'static) -> Section {
+    let chunks = stream::try_unfold(pieces, |mut pieces| {
+        blocking(move || {
+            let mut chunk = Vec::new();
+            for piece in pieces.by_ref().take(PIECES_PER_CHUNK) {
+                chunk.extend_from_slice(piece.map_err(BackupError::local)?.as_ref());
+            }
+            Ok((!chunk.is_empty()).then_some((chunk, pieces)))
+        })
+    });
+    chunks.boxed_local()
+}

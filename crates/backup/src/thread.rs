@@ -1,0 +1,41 @@
+//! Encryption keeps a core busy, and a folder may hang. So this crate never works on the runtime of the program.
+
+use tokio::sync::oneshot;
+
+use crate::error::{BackupError, Result};
+
+/// Runs `work` on a new thread, with a runtime of its own.
+pub(crate) fn spawn(work: impl AsyncFnOnce() + Send + 'static) -> Result<()> {
+    let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().thread_name("backup").build() {
+        Ok(runtime) => {
+            runtime.block_on(work());
+            runtime.shutdown_background();
+        }
+        Err(error) => tracing::error!("backups cannot run: {error}"),
+    };
+    std::thread::Builder::new().name("backup".to_owned()).spawn(run).map(drop).map_err(BackupError::local)
+}
+
+/// Like [`spawn`], and returns the result. Dropping the future ends the work.
+pub(crate) async fn run<T: Send + 'static>(work: impl AsyncFnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    let (mut answer, answered) = oneshot::channel();
+    spawn(async move || {
+        tokio::select! {
+            result = work() => drop(answer.send(result)),
+            () = answer.closed() => {}
+        }
+    })?;
+    answered.await.map_err(|_| BackupError::local("the thread for backups has ended; the log says why"))?
+}
+
+/// Lets the service go first, before this thread and those that it starts. Only Linux has priorities for threads.
+pub(crate) fn lower_priority() {
+    if cfg!(target_os = "linux") {
+        // A sandbox may refuse this.
+        let _ = rustix::process::nice(10);
+    }
+}
+
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(BackupError::local)?
+}

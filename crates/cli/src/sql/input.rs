@@ -1,0 +1,108 @@
+//! The lines of the shell come from its arguments, from standard input, or from a person.
+
+use std::io::{self, IsTerminal as _, Read as _};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use clap::Args;
+use rustyline::error::ReadlineError;
+use rustyline::{Behavior, Config, DefaultEditor};
+use signal_hook::consts::SIGINT;
+use signal_hook::flag;
+
+use super::import::{decoded, import};
+use super::output::Format;
+use super::remote::Remote;
+use super::shell::Shell;
+use crate::node::{Failure, Node};
+use crate::values;
+
+/// In the home directory.
+const HISTORY_FILE: &str = ".slimcluster_sql_history";
+const HISTORY_MAX: usize = 1_000;
+
+#[derive(Args)]
+pub struct Options {
+    /// The name of the database. It may be left out if the node has only one, and no SQL follows.
+    database: Option<String>,
+    /// Statements, or a command such as .schema. Without them, the shell reads standard input.
+    sql: Option<String>,
+    /// Allows statements that change the database.
+    #[arg(long)]
+    write: bool,
+    /// The form of the results.
+    #[arg(long, default_value = "table", ignore_case = true)]
+    format: Format,
+    /// Imports a SQLite file into an empty database, or runs a script, or adds the rows of a CSV file.
+    #[arg(long, value_name = "FILE", value_parser = values::path(), conflicts_with = "sql")]
+    import: Option<PathBuf>,
+    /// The table for the rows of CSV; the name of the file by default.
+    #[arg(long, value_name = "NAME", requires = "import")]
+    table: Option<String>,
+    #[command(flatten)]
+    node: Node,
+}
+
+pub fn run(options: Options) -> Result<(), Failure> {
+    let remote = Remote::open(options.node, options.database, options.write)?;
+    if let Some(file) = &options.import {
+        crate::print((import(&remote, file, options.table.as_deref())? + "\n").as_bytes());
+        return Ok(());
+    }
+    let is_interactive = options.sql.is_none() && io::stdin().is_terminal();
+    let mut shell = Shell::new(remote, options.format, is_interactive);
+    if is_interactive {
+        converse(&mut shell).map_err(|error| format!("the terminal does not work: {error}"))?;
+        shell.forget_statement();
+    } else {
+        shell.take(&options.sql.map_or_else(standard_input, Ok)?)?;
+    }
+    shell.finish()
+}
+
+fn standard_input() -> Result<String, String> {
+    let mut bytes = Vec::new();
+    io::stdin().read_to_end(&mut bytes).map_err(|error| format!("cannot read standard input: {error}"))?;
+    decoded(bytes)
+}
+
+fn converse(shell: &mut Shell) -> Result<(), ReadlineError> {
+    let is_interrupted = Arc::clone(&shell.remote.is_interrupted);
+    // The first Ctrl-C ends a statement. The second one ends a shell whose node is silent.
+    flag::register_conditional_default(SIGINT, Arc::clone(&is_interrupted))?;
+    flag::register(SIGINT, Arc::clone(&is_interrupted))?;
+    let config = Config::builder().max_history_size(HISTORY_MAX)?.history_ignore_space(true);
+    // The prompt must stay out of a file with the results.
+    let behavior = if io::stdout().is_terminal() { Behavior::Stdio } else { Behavior::PreferTerm };
+    let mut editor = DefaultEditor::with_config(config.behavior(behavior).build())?;
+    let history = std::env::home_dir().unwrap_or_default().join(HISTORY_FILE);
+    // The shell also works without a home directory.
+    let _ = editor.load_history(&history);
+    let access = if shell.remote.may_write { "may write" } else { "only reads" };
+    eprintln!("This shell {access}. .help lists its commands.");
+    let mut entry = String::new();
+    while !shell.has_quit {
+        let line = match editor.readline(&shell.prompt()) {
+            Ok(line) => line + "\n",
+            Err(ReadlineError::Interrupted) => {
+                shell.forget_statement();
+                entry.clear();
+                continue;
+            }
+            Err(ReadlineError::Eof) => break,
+            Err(error) => return Err(error),
+        };
+        is_interrupted.store(false, Ordering::Relaxed);
+        if let Err(failure) = shell.take(&line) {
+            eprintln!("{}", failure.reason);
+            shell.forget_statement();
+        }
+        entry += &line;
+        if shell.is_between_statements() {
+            editor.add_history_entry(std::mem::take(&mut entry).trim_end())?;
+            let _ = editor.append_history(&history);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,14 @@
+//! `slimcluster sql`: a shell for a database of a running cluster. The SQL runs on the node, so this program has no
+//! SQLite.
+//!
+//! Reading order: `input` (options and the terminal), `shell` (lines), `statements` (their ends), `remote` (requests),
+//! `output`, `import`.
+
+mod import;
+mod input;
+mod output;
+mod remote;
+mod shell;
+mod statements;
+
+pub use input::{Options, run};

@@ -1,0 +1,46 @@
+//! The tables in the answer to `GET /cluster`.
+
+use serde::Deserialize;
+
+use crate::text::{age, mebibytes, printable};
+
+#[derive(Debug, Default, Deserialize)]
+pub struct Tables(Vec<Table>);
+
+#[derive(Debug, Deserialize)]
+struct Table {
+    name: String,
+    columns: Vec<String>,
+    rows: Vec<Row>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Row {
+    name: String,
+    values: Vec<u64>,
+}
+
+impl Tables {
+    pub fn databases(&self) -> Vec<String> {
+        self.rows("database").map(|(_, row)| row.name.clone()).collect()
+    }
+
+    /// A line for `status`, if the node makes backups.
+    pub fn backups(&self) -> String {
+        let line = |(table, row): (&Table, &Row)| {
+            let value = |name: &str| row.values.get(table.columns.iter().position(|it| it == name)?).copied();
+            let last = match value("kept")? {
+                0 => "none yet".to_owned(),
+                kept => format!("{} old, {}, {kept} kept", age(value("age_seconds")?), mebibytes(value("bytes")?)),
+            };
+            let due = value("due_seconds").filter(|due| *due > 0).map(|due| format!("; one is due for {}", age(due)));
+            Some(format!("backup: {last} in {}{}\n", printable(&row.name), due.unwrap_or_default()))
+        };
+        self.rows("backup").filter_map(line).collect()
+    }
+
+    fn rows(&self, name: &str) -> impl Iterator<Item = (&Table, &Row)> {
+        let tables = self.0.iter().filter(move |table| table.name == name);
+        tables.flat_map(|table| table.rows.iter().map(move |row| (table, row)))
+    }
+}

@@ -1,0 +1,102 @@
+//! A real S3 server on loopback: SeaweedFS, which `.ci/run` installs.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::Instant;
+
+use tempfile::TempDir;
+
+use super::http::Client;
+use super::nodes::free_port;
+use super::{LOOK_INTERVAL, PATIENCE};
+
+const USERS: &str = r#"{"identities": [{"name": "shop", "credentials": [{"accessKey": "shop", "secretKey": "secret"}],
+                        "actions": ["Read", "Write", "List"]}]}"#;
+
+/// It has the bucket `backups`.
+pub struct Server {
+    process: Child,
+    pub address: SocketAddr,
+    filer: SocketAddr,
+    _folder: TempDir,
+}
+
+impl Server {
+    /// Returns `None` if the program is missing, unless `S3_REQUIRED` is set.
+    pub fn start() -> Option<Server> {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("users.json"), USERS).unwrap();
+        let mut command = Command::new("weed");
+        command.args("-logdir=. server -dir=. -ip=127.0.0.1 -s3 -s3.config=users.json -s3.port.iceberg=0".split(' '));
+        command.args([
+            "-master.volumeSizeLimitMB=64",
+            "-volume.max=32",
+            "-volume.minFreeSpace=0",
+            "-master.peers=none",
+        ]);
+        let [_, _, filer, address] = ["master", "volume", "filer", "s3"].map(|part| {
+            let port = free_port().unwrap();
+            command.args([format!("-{part}.port={port}"), format!("-{part}.port.grpc={}", free_port().unwrap())]);
+            SocketAddr::from(([127, 0, 0, 1], port))
+        });
+        let Ok(process) = command.current_dir(&folder).stdout(Stdio::null()).stderr(Stdio::null()).spawn() else {
+            assert!(std::env::var_os("S3_REQUIRED").is_none(), "there is no `weed`");
+            // The test harness would hide `eprintln!`.
+            writeln!(io::stderr(), "S3 is left out, because SeaweedFS is not installed").unwrap();
+            return None;
+        };
+        let server = Server { process, address, filer, _folder: folder };
+        let began = Instant::now();
+        while TcpStream::connect(address).is_err() || !server.put("first", "1") {
+            assert!(began.elapsed() < 3 * PATIENCE, "SeaweedFS does not start");
+            thread::sleep(LOOK_INTERVAL);
+        }
+        Some(server)
+    }
+
+    /// The server closes idle connections, so each call has its own.
+    pub fn put(&self, path: &str, text: &str) -> bool {
+        Client::new(self.filer, PATIENCE)
+            .send("PUT", &format!("/buckets/backups/{path}"), text)
+            .is_ok_and(|answer| answer.status == 201)
+    }
+
+    /// A proxy that asks its first clients to slow down, as S3 does under load.
+    pub fn behind_busy_proxy(&self, refusals: usize) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (proxy, address) = (listener.local_addr().unwrap(), self.address);
+        thread::spawn(move || {
+            for (count, mut client) in listener.incoming().flatten().enumerate() {
+                if count < refusals {
+                    let _ = client.read(&mut [0; 4_096]);
+                    let _ =
+                        client.write_all(b"HTTP/1.1 503 Slow Down\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+                    continue;
+                }
+                let server = TcpStream::connect(address).unwrap();
+                for (mut from, mut to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)]
+                {
+                    thread::spawn(move || io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Write)));
+                }
+            }
+        });
+        proxy
+    }
+}
+
+pub fn variables(address: SocketAddr, secret: &str) -> [(&'static str, String); 4] {
+    [
+        ("AWS_ENDPOINT_URL_S3", format!("http://{address}")),
+        ("AWS_ACCESS_KEY_ID", "shop".to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", secret.to_owned()),
+        ("AWS_SESSION_TOKEN", String::new()),
+    ]
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}

@@ -1,0 +1,52 @@
+//! The last hour of each queue, for the charts of the page. Each node keeps its own, in memory.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+pub(super) const SAMPLE_EVERY: Duration = Duration::from_secs(10);
+/// An hour, in 8 KiB.
+const SAMPLES_MAX: usize = 360;
+
+/// The jobs that have finished so far, the attempts that have failed, and the jobs that are ready.
+pub(super) type Sample = [u64; 3];
+
+#[derive(Default)]
+pub(super) struct History(Mutex<BTreeMap<String, VecDeque<Sample>>>);
+
+impl History {
+    /// Forgets all other queues.
+    pub fn add(&self, queues: Vec<(String, Sample)>) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut before = std::mem::take(&mut *all);
+        for (name, sample) in queues {
+            let mut samples = before.remove(&name).unwrap_or_default();
+            if samples.len() == SAMPLES_MAX {
+                samples.pop_front();
+            }
+            samples.push_back(sample);
+            all.insert(name, samples);
+        }
+    }
+
+    pub fn view(&self, queue: &str) -> Value {
+        let samples = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(queue).cloned().unwrap_or_default();
+        json!({ "every_ms": SAMPLE_EVERY.as_millis() as u64, "samples": samples })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_last_hour_of_existing_queues_stays() {
+        let history = History::default();
+        history.add(vec![("removed".to_owned(), [0; 3])]);
+        (0..400).for_each(|count| history.add(vec![("mails".to_owned(), [count; 3])]));
+        assert_eq!(history.view("mails")["samples"][0], json!([40, 40, 40]));
+        assert_eq!(history.view("removed")["samples"], json!([]));
+    }
+}

@@ -1,0 +1,147 @@
+//! The actions behind the page's view of a queue. They work without the routes under `/v1`.
+
+use std::marker::PhantomData;
+use std::sync::{Arc, Weak};
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use slimcluster::metrics::{Action, ActionAnswer, ShownTable};
+use slimcluster::{ExtensionError, Result, WallTime};
+
+use super::history::{History, SAMPLE_EVERY};
+use super::operations::{job_view, job_view_with};
+use crate::limits::LISTED_MAX;
+use crate::site::Site;
+use crate::state::{Backlog, Command, Cursor, Reply};
+use crate::{JobFilter, JobId, JobState, Queue, StoredJob};
+
+const JOBS_SHOWN: usize = 25;
+/// The page asks every second, and a payload may have 1 MiB.
+const PAYLOAD_BYTES_SHOWN: usize = 200;
+const BODY_BYTES_MAX: usize = 8 << 10;
+
+/// The body of all actions.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Asked {
+    id: Option<JobId>,
+    state: Option<JobState>,
+    key: Option<String>,
+    /// The `next` of the list before. It is a text, because JavaScript would round its numbers.
+    from: Option<String>,
+}
+
+/// Lasts as long as the site.
+pub(crate) fn add_actions(table: ShownTable, site: Weak<Site>) -> ShownTable {
+    let history = Arc::<History>::default();
+    tokio::spawn(take_samples(site.clone(), Arc::clone(&history)));
+    table.with_actions(move |action| answer(site.upgrade(), Arc::clone(&history), action))
+}
+
+async fn take_samples(site: Weak<Site>, history: Arc<History>) {
+    loop {
+        tokio::time::sleep(SAMPLE_EVERY).await;
+        let Some(site) = site.upgrade() else { return };
+        // A node that has not caught up yet has no sample.
+        let _ = site.home.read_local(&mut |queues| {
+            let counts = queues.all().into_iter().map(|(name, queue)| (name.to_owned(), queue.counts(WallTime(0))));
+            history.add(counts.map(|(name, it)| (name, [it.finished, it.failed, it.ready])).collect());
+            true
+        });
+    }
+}
+
+async fn answer(site: Option<Arc<Site>>, history: Arc<History>, mut action: Action) -> Result<ActionAnswer> {
+    let site = site.ok_or_else(|| ExtensionError::not_applied(404, "the program has dropped this queue"))?;
+    let queue = Queue::<()> { site, name: action.row.as_str().into(), bytes_max: None, payloads: PhantomData };
+    let mut body = Vec::new();
+    while let Some(piece) = action.body.recv().await.filter(|_| body.len() <= BODY_BYTES_MAX) {
+        body.extend(piece.map_err(invalid)?);
+    }
+    let Asked { id, state, key, from } = serde_json::from_slice(&body).map_err(invalid)?;
+    if !["jobs", "job"].contains(&action.name.as_str()) {
+        let node = queue.site.home.cluster().node_name();
+        let job = id.map(tracing::field::display);
+        let state = state.map(tracing::field::debug);
+        tracing::info!(node, queue = queue.name(), job, state, "an operator asks for {:?}", action.name);
+    }
+    let id = || id.ok_or_else(|| invalid("give the `id` of a job"));
+    let state = || state.ok_or_else(|| invalid("give the `state` of the jobs"));
+    let filter = || state().map(|state| JobFilter { state: Some(state), key: key.clone() });
+    let changed = |is_done| match is_done {
+        true => Ok(json!({ "changed": 1 })),
+        false => Err(ExtensionError::not_applied(409, "the job has changed its state meanwhile, so nothing was done")),
+    };
+    let answer = match action.name.as_str() {
+        "jobs" => {
+            let mut view = if key.is_some() {
+                search(&queue, &filter()?, from).await?
+            } else {
+                list(&queue, state()?, from).await?
+            };
+            view["history"] = history.view(queue.name());
+            view
+        }
+        "job" => json!(queue.job(id()?).await?.as_ref().map(job_view)),
+        "retry" => changed(queue.retry(id()?).await?)?,
+        "release" => changed(queue.release(id()?).await?)?,
+        "cancel" => changed(queue.cancel(id()?).await?)?,
+        "delete" => changed(queue.delete(id()?).await?)?,
+        "retry-dead" => json!({ "changed": retry_dead(&queue, key).await? }),
+        "clear" => json!({ "changed": queue.clear(&filter()?).await? }),
+        "pause" => queue.pause().await.map(|()| json!({ "paused": true }))?,
+        "resume" => queue.resume().await.map(|()| json!({ "paused": false }))?,
+        other => return Err(invalid(format_args!("{other:?} is no action on a queue")).into()),
+    };
+    Ok(ActionAnswer::Whole(format!("{answer}\n").into_bytes()))
+}
+
+async fn list(queue: &Queue<()>, state: JobState, from: Option<String>) -> Result<Value> {
+    let from: Cursor = from.map_or(Ok(Cursor::default()), |text| serde_json::from_str(&text)).map_err(invalid)?;
+    let read = |backlog: &Backlog| {
+        let (ids, next) = backlog.browse(state, from, JOBS_SHOWN);
+        (ids.into_iter().filter_map(|id| backlog.job(id)).collect::<Vec<_>>(), next, backlog.worker_views())
+    };
+    let (jobs, next, workers) = queue.read(read).await?;
+    Ok(json!({ "jobs": previews(&jobs), "next": next.map(|next| json!(next).to_string()), "workers": workers }))
+}
+
+/// No index has the keys, so this may look at the whole queue.
+async fn search(queue: &Queue<()>, filter: &JobFilter, from: Option<String>) -> Result<Value> {
+    let after = from.map(|text| text.parse::<u64>()).transpose().map_err(invalid)?;
+    let page = queue.page(filter, after.map(JobId::from), JOBS_SHOWN).await?;
+    let next = page.jobs.last().filter(|_| page.has_more).map(|job| job.id.to_string());
+    Ok(json!({ "jobs": previews(&page.jobs), "next": next, "workers": queue.read(Backlog::worker_views).await? }))
+}
+
+/// Goes through the dead jobs once, even if new ones keep dying.
+async fn retry_dead(queue: &Queue<()>, key: Option<String>) -> Result<u64> {
+    let filter = JobFilter { state: Some(JobState::Dead), key };
+    let dead = queue.counts().await?.dead;
+    let mut retried = 0;
+    let mut after = None;
+    while retried < dead {
+        let jobs = queue.find(&filter, after, LISTED_MAX).await;
+        let partly = |error| ExtensionError::unknown(504, format!("only some jobs may be retried: {error}"));
+        let ids: Vec<JobId> = jobs.map_err(partly)?.iter().map(|job| job.id).collect();
+        let Some(last) = ids.last() else { break };
+        after = Some(*last);
+        for reply in queue.site.home.submit_all(queue.name(), ids.into_iter().map(Command::Retry).collect()).await {
+            retried += u64::from(reply.map_err(partly)? == Reply::Done);
+        }
+    }
+    Ok(retried)
+}
+
+fn previews(jobs: &[StoredJob<()>]) -> Value {
+    let preview = |job: &StoredJob<()>| {
+        let beginning = String::from_utf8_lossy(&job.bytes()[..job.bytes().len().min(PAYLOAD_BYTES_SHOWN)]);
+        let rest = if job.bytes().len() > PAYLOAD_BYTES_SHOWN { "…" } else { "" };
+        job_view_with(job, format!("{beginning}{rest}").as_bytes())
+    };
+    jobs.iter().map(preview).collect()
+}
+
+fn invalid(reason: impl std::fmt::Display) -> ExtensionError {
+    ExtensionError::not_applied(400, format!("the request is refused: {reason}"))
+}

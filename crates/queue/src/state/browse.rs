@@ -1,0 +1,79 @@
+//! Lists the jobs of one state from the index of that state. So a list costs the same in a queue of any size.
+
+use serde::{Deserialize, Serialize};
+use slimcluster::{LogTime, WallTime};
+
+use super::backlog::Backlog;
+use super::claims::Holder;
+use super::record::JobId;
+use super::views::JobState;
+
+/// One list looks at no more jobs or claims than this.
+const LOOKED_AT_MAX: usize = 1_024;
+
+/// The keys at which a list continues. Only the delayed jobs have a second index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cursor([(u64, u64); 2]);
+
+/// A worker, or an HTTP client that has jobs.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct WorkerView {
+    name: String,
+    /// A client has none.
+    slots: Option<u32>,
+    running: usize,
+    drained: bool,
+}
+
+/// A job, the number of its index, and its key there.
+type Item = (JobId, usize, (u64, u64));
+
+impl Backlog {
+    /// Delayed jobs come by their due times, ready ones by key and priority, and the others by their ids.
+    pub fn browse(&self, state: JobState, mut cursor: Cursor, limit: usize) -> (Vec<JobId>, Option<Cursor>) {
+        let from = JobId(cursor.0[0].1);
+        let items: &mut dyn Iterator<Item = Item> = match state {
+            JobState::Delayed => &mut self.by_due_time(cursor),
+            JobState::Ready if self.ready.count() == 0 => return (Vec::new(), None),
+            JobState::Ready => &mut self.lines.seats_from(cursor.0[0]).map(|(id, seat)| (id, 0, seat)),
+            JobState::Running => &mut self.claims.iter_from(&from).map(|(id, _)| (*id, 0, (0, id.0))),
+            JobState::Dead => &mut self.dead.iter_from(&from).map(|(id, ())| (*id, 0, (0, id.0))),
+        };
+        let mut found = Vec::new();
+        for (looked_at, (id, index, (high, low))) in items.enumerate() {
+            if found.len() == limit || looked_at == LOOKED_AT_MAX {
+                return (found, Some(cursor));
+            }
+            // An ordered job has its seat also while it is delayed.
+            found.extend(self.jobs.get(&id).filter(|job| job.state() == state).map(|_| id));
+            cursor.0[index] = (high, low.saturating_add(1));
+        }
+        (found, None)
+    }
+
+    pub fn worker_views(&self) -> Vec<WorkerView> {
+        let mut clients = std::collections::BTreeMap::<&str, usize>::new();
+        for ((_, id), ()) in self.expiries.iter().take(LOOKED_AT_MAX) {
+            if let Some(Holder::Client { owner, .. }) = self.claims.get(id).map(|claim| &claim.holder) {
+                *clients.entry(owner).or_default() += 1;
+            }
+        }
+        let view = |name: &str, slots, running, drained| WorkerView { name: name.to_owned(), slots, running, drained };
+        let workers = self.workers.present();
+        let workers =
+            workers.map(|(_, it)| view(&it.offer.node, Some(it.offer.slots), it.holds.len(), it.offer.is_reserve));
+        workers.chain(clients.into_iter().map(|(name, running)| view(name, None, running, false))).collect()
+    }
+
+    fn by_due_time(&self, Cursor([delayed, dated]): Cursor) -> impl Iterator<Item = Item> {
+        let mut delayed = self.delayed.iter_from(&(LogTime(delayed.0), JobId(delayed.1))).peekable();
+        let mut dated = self.dated.iter_from(&(WallTime(dated.0), JobId(dated.1))).peekable();
+        std::iter::from_fn(move || {
+            let date = dated.peek().map(|((date, _), ())| *date);
+            match delayed.next_if(|((at, _), ())| date.is_none_or(|date| self.wall + at.since(self.now) <= date)) {
+                Some(((at, id), ())) => Some((*id, 0, (at.0, id.0))),
+                None => dated.next().map(|((date, id), ())| (*id, 1, (date.0, id.0))),
+            }
+        })
+    }
+}

@@ -1,0 +1,34 @@
+//! The request of an operator about one row of a table, such as a queue or a database, and its answer.
+
+use std::{fmt, io};
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+
+/// A request to `POST /admin/slimcluster/TABLE/ACTION?name=ROW`. See
+/// [`ShownTable::with_actions`](super::ShownTable::with_actions).
+#[non_exhaustive]
+pub struct Action {
+    /// The name of the action.
+    pub name: String,
+    /// The name of the row.
+    pub row: String,
+    /// The body of the request, piece by piece. If the client has cut it off, the last item is an error.
+    pub body: mpsc::Receiver<io::Result<Bytes>>,
+}
+
+/// The answer to an [`Action`]: lines of JSON.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum ActionAnswer {
+    /// All lines.
+    Whole(Vec<u8>),
+    /// The lines in pieces. The channel closes when the client has gone, or the node stops.
+    Streamed(mpsc::Receiver<Vec<u8>>),
+}
+
+impl fmt::Debug for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Action").field("name", &self.name).field("row", &self.row).finish_non_exhaustive()
+    }
+}

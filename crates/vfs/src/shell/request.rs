@@ -1,0 +1,123 @@
+//! Receives one request of a shell, and runs it on a thread of its own.
+
+use std::io::{self, BufReader, Read, Write as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use slimcluster::metrics::{Action, ActionAnswer};
+use slimcluster::{BoxError, ExtensionError};
+use tempfile::NamedTempFile;
+use tokio::sync::{mpsc, oneshot};
+
+use super::script::{self, Mode, Stop};
+use crate::session::Journal;
+use crate::site::Site;
+use crate::{Cause, Error, transfer};
+
+/// Each running request has a thread, and keeps an old version of the database.
+pub(crate) const SHELLS_MAX: usize = 8;
+/// SQLite compiles nested SQL recursively. Only the used part of a stack takes memory.
+const STACK_BYTES: usize = 256 << 20;
+/// An empty line keeps a proxy waiting, and lets the shell notice Ctrl-C.
+const EMPTY_LINE_EVERY: Duration = Duration::from_millis(250);
+
+enum Upload {
+    Script(Mode, Script),
+    File(NamedTempFile),
+}
+
+/// A large script goes to the disk of the database.
+struct Script {
+    file: Journal,
+    read: u64,
+}
+
+pub(crate) async fn answer(site: Arc<Site>, mut action: Action) -> slimcluster::Result<ActionAnswer> {
+    let refused = |status, reason: String| ExtensionError::not_applied(status, reason);
+    let mode = match action.name.as_str() {
+        "read" => Some(Mode::Read),
+        "write" => Some(Mode::Write),
+        "import" => Some(Mode::Import),
+        "fill" => None,
+        other => return Err(refused(400, format!("{other:?} is unknown: give read, write, import or fill")).into()),
+    };
+    let busy = |_| refused(503, format!("this node runs the SQL of {SHELLS_MAX} shells already: ask another node"));
+    let slot = Arc::clone(&site.shells).try_acquire_owned().map_err(busy)?;
+    site.prepare_for_shell(mode != Some(Mode::Read)).await?;
+
+    let (lines, answer) = mpsc::channel(2);
+    let (report, received) = oneshot::channel();
+    let work = move || {
+        let upload = match receive(&site, mode, &mut action) {
+            Ok(upload) => upload,
+            Err(error) => return drop(report.send(Err(error))),
+        };
+        // The body also ends if the client leaves.
+        if report.send(Ok(())).is_err() {
+            return;
+        }
+        site.background.runtime.spawn(send_empty_lines(lines.downgrade()));
+        let outcome = match upload {
+            Upload::Script(mode, script) => script::run(&site, mode, BufReader::new(script), &lines),
+            Upload::File(file) => fill(&site, &file).map(|()| 0),
+        };
+        drop(slot);
+        let last = match outcome {
+            Ok(changes) => json!({ "changes": changes }),
+            Err(Stop { reason, is_unknown }) => json!({ "error": reason, "unknown": is_unknown }),
+        };
+        let _ = lines.blocking_send(format!("{last}\n").into_bytes());
+    };
+    std::thread::Builder::new().name("sql-shell".to_owned()).stack_size(STACK_BYTES).spawn(work)?;
+    let received = received.await.map_err(io::Error::other)?;
+    received.map_err(|error| refused(400, format!("the upload is refused, and nothing has run: {error}")))?;
+    Ok(ActionAnswer::Streamed(answer))
+}
+
+fn receive(site: &Arc<Site>, mode: Option<Mode>, action: &mut Action) -> Result<Upload, BoxError> {
+    let no_room = |error: io::Error| format!("{error}; the node needs room for the file in its TMPDIR");
+    let mut upload = match mode {
+        Some(mode) => Upload::Script(mode, Script { file: Journal::new(Arc::clone(site)), read: 0 }),
+        None => Upload::File(NamedTempFile::new().map_err(no_room)?),
+    };
+    let bytes_max = site.options.limits.transaction_bytes_max;
+    let mut bytes = 0;
+    while let Some(piece) = action.body.blocking_recv().transpose()? {
+        match &mut upload {
+            _ if bytes > bytes_max => return Err(format!("it has more than {bytes_max} bytes; split it").into()),
+            Upload::Script(_, script) => script.file.write(bytes, &piece)?,
+            Upload::File(file) => file.write_all(&piece).map_err(no_room)?,
+        }
+        bytes += piece.len() as u64;
+    }
+    Ok(upload)
+}
+
+fn fill(site: &Site, file: &NamedTempFile) -> Result<(), Stop> {
+    let filled = match site.wrapper() {
+        Some(wrapper) => site.background.block_on(wrapper.import(file.path())),
+        None => match transfer::import(site, file.path()) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err((Error::NotEmpty.to_string(), false)),
+            Err(error) => Err((error.to_string(), matches!(error, Error::Failed(it) if it.cause() == Cause::Unknown))),
+        },
+    };
+    transfer::remove_companions(file.path());
+    let path = file.path().to_string_lossy();
+    filled.map_err(|(reason, is_unknown)| Stop { reason: reason.replace(&*path, "the file"), is_unknown })
+}
+
+async fn send_empty_lines(lines: mpsc::WeakSender<Vec<u8>>) {
+    while lines.upgrade().map(|lines| lines.try_send(b"\n".to_vec())).is_some() {
+        tokio::time::sleep(EMPTY_LINE_EVERY).await;
+    }
+}
+
+impl Read for Script {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.file.read(self.read, buffer).map_err(io::Error::other)?;
+        self.read += length as u64;
+        Ok(length)
+    }
+}
