@@ -100,6 +100,8 @@ enum System {
     Sql,
     /// The same with one voter. Further nodes are learners.
     SqlAlone,
+    /// Three voters with a database, and backups in a folder.
+    SqlBackedUp,
     /// SlimCluster, with a database that only gets inserts.
     Inserter,
     /// The same code with the crates of a release.
@@ -161,8 +163,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             Axum => node::obey(number, ceiling::Plain::default()).await,
             Openraft => openraft_node::run(layout, number, &folder).await,
             Openraft09 => openraft_node::old::run().await,
-            System::Sql => sql::inside::run(number, &folder, 3).await,
-            System::SqlAlone => sql::inside::run(number, &folder, 1).await,
+            System::Sql => sql::inside::run(number, &folder, 3, None).await,
+            System::SqlBackedUp => sql::inside::run(number, &folder, 3, Some(sql::backup::settings(&folder)?)).await,
+            System::SqlAlone => sql::inside::run(number, &folder, 1, None).await,
             System::Inserter => sql::inserter::run(number, &folder).await,
             System::Sqlite => sql::bare::run(&folder).await,
             Etcd | System::Agent | System::Hiqlite | System::ReleasedInserter => {

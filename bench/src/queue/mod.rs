@@ -6,6 +6,7 @@ pub mod inside;
 mod outside;
 mod postgresql;
 mod rabbitmq;
+mod view;
 mod waiting;
 
 use std::time::Duration;
@@ -59,6 +60,8 @@ enum Case {
     Clear,
     /// The log entries of idle workers, beside those of one lock.
     Idle,
+    /// The requests of the page's view of a queue, with a thousand jobs and with a million.
+    View,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -79,6 +82,7 @@ pub async fn run(plan: &Plan) -> Result<()> {
             Case::Fairness => waiting::fairness(plan).await?,
             Case::Backlog => waiting::backlog(plan).await?,
             Case::Clear => waiting::clear(plan).await?,
+            Case::View => view::run(plan).await?,
             Case::Idle => waiting::idle().await?,
         }
     }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use slimcluster::prelude::*;
+use slimcluster_backup::Backups;
 use slimcluster_sqlite::Database;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
@@ -31,6 +32,8 @@ pub enum Order {
     Fill { rows: u32 },
     /// Repeats a linearizable query until it succeeds. The answer is the largest id, which is the number of rows.
     LastId,
+    /// Gives the rows with these ids new bodies of the same size.
+    Change { first: u64, last: u64 },
     /// Local queries. The answer is the [`load::Figures`].
     Query { clients: usize, seconds: u64 },
     /// Starts inserts at a fixed rate. They do not wait for each other, so a stall delays all inserts of its time.
@@ -60,16 +63,15 @@ struct Steady {
 }
 
 /// The first `voters` nodes form the cluster. Later nodes join it as learners.
-pub async fn run(number: u16, folder: &Path, voters: u16) -> Result<()> {
+pub async fn run(number: u16, folder: &Path, voters: u16, backups: Option<Backups>) -> Result<()> {
     let founders = Raft::initial_names((1..=voters).map(|number| format!("n{number}")));
-    let cluster = Cluster::builder("bench")
+    let node = Cluster::builder("bench")
         .node_name(format!("n{number}"))
         .seeds((1..=voters).map(|number| node::peer_address(number).to_string()))
         .consensus(if number <= voters { founders } else { Raft::nodes(voters.into()).never_votes() })
         .transport(IpTransport::port(node::peer_address(number).port()))
-        .storage(Wal::at(folder))
-        .start()
-        .await?;
+        .storage(Wal::at(folder));
+    let cluster = if let Some(backups) = backups { backups.start(node).await? } else { node.start().await? };
     let database = Database::builder("main").migration(1, CREATE).attach(&cluster).await?;
     node::obey(number, Sql { cluster, database, steady: Arc::default() }).await
 }
@@ -91,6 +93,10 @@ impl Node for Sql {
         Ok(match order {
             Order::Fill { rows } => json!(self.fill(rows).await?),
             Order::LastId => json!(self.last_id().await?),
+            Order::Change { first, last } => {
+                let update = "UPDATE events SET body = hex(randomblob(length(body) / 2)) WHERE id BETWEEN ? AND ?";
+                json!(self.database.within(Duration::from_secs(300)).execute(update, (first, last)).await?.changes)
+            }
             Order::Query { clients, seconds } => {
                 let reader = |number| Reader { database: self.database.local(), ids: Ids::new(number) };
                 json!(load::run((0..clients).map(reader).collect(), Work::Get, seconds).await)
@@ -109,7 +115,7 @@ impl Node for Sql {
     }
 
     async fn serve(self, address: SocketAddr, app: axum::Router) -> std::result::Result<(), String> {
-        let app = app.merge(self.cluster.ops_router());
+        let app = app.merge(self.cluster.ops_router()).merge(self.cluster.admin_router());
         self.cluster.serve(address.to_string(), app).await.map_err(|error| error.to_string())
     }
 }

@@ -41,7 +41,7 @@ pub async fn run(plan: &Plan) -> Result<Goal> {
     })
 }
 
-fn mib(bytes: u64) -> f64 {
+pub fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
@@ -58,7 +58,7 @@ fn size_row(cluster: &mut Cluster, number: u16, memory_mib: u64) -> Result<Row> 
 }
 
 /// Inserts rows until the table has `data_mib`.
-fn fill(cluster: &mut Cluster, data_mib: u32) -> Result<Row> {
+pub fn fill(cluster: &mut Cluster, data_mib: u32) -> Result<Row> {
     let wanted = (u64::from(data_mib) << 20) / BODY_BYTES as u64;
     let missing = wanted.saturating_sub(order(cluster, VOTER, Order::LastId)?) as u32;
     let (began, mut disk_bytes_max, mut log_bytes_max) = (Instant::now(), 0, 0);

@@ -1,5 +1,6 @@
 //! The cases of `slimcluster-sqlite`. Each round of a comparison starts its systems anew.
 
+pub mod backup;
 pub mod bare;
 mod files;
 pub mod inserter;
@@ -45,7 +46,7 @@ pub struct Plan {
     /// How long each measurement takes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// The data of the case `large`, in MiB. The disk must have room for 2.5 times as much.
+    /// The data of the cases `large` and `backup`, in MiB. The disk must have room for five times as much.
     #[arg(long, default_value_t = 5 << 10, value_parser = clap::value_parser!(u32).range(10..1 << 20))]
     mib: u32,
 }
@@ -58,6 +59,8 @@ enum Case {
     Queries,
     /// A large database: memory, disk, the start after SIGKILL, and a new node that is killed half way.
     Large,
+    /// Backups of a large database on three voters: memory, the latency of writes, and the bytes that are sent.
+    Backup,
 }
 
 /// One line of the summary.
@@ -75,6 +78,7 @@ pub async fn run(plan: &Plan) -> Result<()> {
         goals.extend(match case {
             Case::Inserts => inserts::run(plan).await?,
             Case::Queries => queries(plan).await?,
+            Case::Backup => backup::run(plan).await?,
             Case::Large => vec![large::run(plan).await?],
         });
     }
