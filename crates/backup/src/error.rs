@@ -31,7 +31,8 @@ impl BackupError {
     }
 
     pub(crate) fn damaged(path: &str, how: &str) -> Self {
-        let remedy = "take another backup. `slimcluster backup --verify` finds the good ones";
+        let remedy =
+            "find a good backup with `slimcluster backup --verify`, and give its --name to `slimcluster restore`";
         BackupError::Damaged(format!("{path} {how}: {remedy}"))
     }
 }

@@ -1,16 +1,22 @@
-//! The calls of operators. They need no node, and only read the place.
+//! The calls of operators. They need no node, and change no backup.
 
 use std::io::Write;
 use std::path::PathBuf;
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
+use futures_util::future::try_join_all;
 use slimcluster_wal::backup::BackupError::NotEmpty;
 use slimcluster_wal::staging;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use crate::error::{BackupError, Result};
-use crate::repository::{Catalog, Contents, Silence, StoredBackup};
+use crate::repository::{Catalog, Contents, Manifest, Repository, Silence, StoredBackup};
 use crate::{Backups, restoring, thread};
+
+const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
 /// The choices of one [`Backups::restore`].
 #[derive(Clone, Debug)]
@@ -76,7 +82,7 @@ impl Backups {
     /// If the cluster has written a heartbeat in the last ten minutes, the call first waits up to a minute for another.
     ///
     /// # Errors
-    /// [`BackupError::Refused`] if the directory has data or the cluster lives, or like [`Backups::read`].
+    /// [`BackupError::Refused`] if the directory has data or the cluster may live, or like [`Backups::read`].
     pub async fn restore(&self, Restore { directory, name, is_forced }: Restore) -> Result<Contents> {
         let repository = self.open()?;
         thread::run(async move || {
@@ -84,7 +90,7 @@ impl Backups {
             if !staging::is_blank(&directory).map_err(BackupError::local)? {
                 return Err(BackupError::Refused(NotEmpty { directory: directory.display().to_string() }.to_string()));
             }
-            let silence = if is_forced { None } else { Some(Silence::confirm(&repository).await?) };
+            let silence = if is_forced { None } else { Some(confirm_loss(&repository, &manifest).await?) };
             let staged = restoring::stage(&repository, &manifest, &directory, &manifest.origin.node).await?;
             if let Some(silence) = silence {
                 silence.check(&repository).await?;
@@ -94,4 +100,17 @@ impl Backups {
         })
         .await
     }
+}
+
+/// Nodes with expired credentials write no heartbeat, so this also tries their last known ports.
+async fn confirm_loss(repository: &Repository, chosen: &Manifest) -> Result<Silence> {
+    let newest = repository.find(None).await;
+    let is_closed = async |address: &String| match timeout(ANSWERS_WITHIN, TcpStream::connect(address)).await {
+        Ok(Ok(_)) => Err(BackupError::Refused(format!(
+            "the cluster lives: its address {address} answers. Stop all nodes, or give --force if they have no data"
+        ))),
+        _ => Ok(()),
+    };
+    try_join_all(newest.as_ref().unwrap_or(chosen).origin.addresses.iter().map(is_closed)).await?;
+    Silence::confirm(repository).await
 }

@@ -1,6 +1,7 @@
 //! The whole state of a cluster at one moment, as the bytes of a backup.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -14,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use crate::driver::{Refusal, Request};
+use crate::driver::{DiskThread, Refusal, Request};
 use crate::storage::SnapshotStore;
 use crate::{Cluster, ProblemKind, ReplicateError, Result};
 
@@ -25,10 +26,13 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const LOOKS_FOR_IMAGE: u32 = 8;
 /// A machine makes its next image only after it has given up an unused one.
 const IMAGES_END_WITHIN: Duration = Duration::from_millis(4_500);
+/// A peer asks 40 times before it turns to the next node. So after this many, it has found no other source.
+const UNSERVED_MAX: u64 = 100;
 
 /// The bytes of a file for `slimcluster restore`.
 ///
-/// Until they are read or dropped, each database keeps the old content of the pages that change.
+/// Until they are read or dropped, each database keeps the old content of the pages that change. Reading fails if
+/// another node needs a newer state of a machine from this one.
 #[non_exhaustive]
 pub struct Export {
     /// The last entry of the log that the state includes.
@@ -106,7 +110,7 @@ impl Cluster {
             let (mut images, count) = (Vec::new(), needs.len());
             for (name, last) in needs {
                 let disk = disks.get(&name).ok_or_else(|| format!("this node has not attached {name:?}"))?;
-                images.extend(image_at(&disk.backlog, last).await.map(|image| (name, image)));
+                images.extend(image_at(disk, last).await.map(|image| (name, image)));
             }
             if images.len() == count {
                 return Ok(Saved { head, snapshot, images });
@@ -131,20 +135,24 @@ impl Cluster {
     }
 }
 
-async fn image_at(backlog: &Arc<Backlog>, last: LogId) -> Option<Arc<dyn Image>> {
+async fn image_at(disk: &DiskThread, last: LogId) -> Option<Arc<dyn Image>> {
     for _ in 0..LOOKS_FOR_IMAGE {
-        if let Some(image) = backlog.image_at(last) {
-            return Some(Arc::new(Watched { backlog: Arc::clone(backlog), image }));
+        if let Some(image) = disk.backlog.image_at(last) {
+            let unserved = Arc::clone(&disk.unserved);
+            let unserved_max = unserved.load(Ordering::Relaxed) + UNSERVED_MAX;
+            return Some(Arc::new(Watched { backlog: Arc::clone(&disk.backlog), image, unserved, unserved_max }));
         }
         sleep(LOOK_EVERY).await;
     }
     None
 }
 
-/// An image whose damage the replica hears of.
+/// An image whose damage the replica hears of. A machine has only one, so it gives way to a peer that needs a newer.
 struct Watched {
     backlog: Arc<Backlog>,
     image: Arc<dyn Image>,
+    unserved: Arc<AtomicU64>,
+    unserved_max: u64,
 }
 
 impl Image for Watched {
@@ -153,6 +161,9 @@ impl Image for Watched {
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        if self.unserved.load(Ordering::Relaxed) > self.unserved_max {
+            return Err(DiskError::Failed("another node needs this state first, so try again later".to_owned()));
+        }
         self.backlog.read(&self.image, offset, buffer)
     }
 }

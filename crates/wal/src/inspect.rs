@@ -96,7 +96,7 @@ pub(crate) fn files_of_store(directory: &Directory) -> Result<Vec<String>, WalEr
     Ok(names)
 }
 
-fn inspect_store(directory: &Directory, visit: &mut dyn FnMut(Seen<'_>)) -> Result<Inspection, WalError> {
+pub(crate) fn inspect_store(directory: &Directory, visit: &mut dyn FnMut(Seen<'_>)) -> Result<Inspection, WalError> {
     let names = files_of_store(directory)?;
     let mut ends: Vec<(u64, u64)> = Vec::new();
     let found = recovery::find(directory, &names, 0, &mut |seen| {

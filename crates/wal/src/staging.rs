@@ -13,10 +13,11 @@ use slimcluster_core::storage::Phase;
 use crate::backup::BackupError;
 use crate::device::Directory;
 use crate::identity::IdentityFile;
+use crate::inspect::inspect_store;
 use crate::machine_files::unless_missing;
 use crate::mutants::Planted;
 use crate::stores::{self, Stores};
-use crate::{Disk, StdDisk};
+use crate::{Disk, StdDisk, snapshots};
 
 const GROWING: &str = "restore.incoming";
 const WHOLE: &str = "restore.import";
@@ -28,13 +29,13 @@ pub struct Staging {
     store: u32,
 }
 
-/// Whether no store of the directory has been part of a cluster. One that cannot be read counts as such a part. This
-/// first completes or deletes an interrupted restore.
+/// Whether no store of the directory has data of a cluster. One that cannot be read counts as data. This first
+/// completes or deletes an interrupted restore.
 pub fn is_blank(directory: &Path) -> Result<bool, BackupError> {
     let locked = Stores::lock(open(directory)?)?;
     move_up(directory).map_err(at(directory))?;
     clear(&directory.join(GROWING))?;
-    Ok(has_no_cluster(&Stores::of(&locked.next)?))
+    Ok(has_no_data(&Stores::of(&locked.next)?))
 }
 
 impl Staging {
@@ -55,11 +56,11 @@ impl Staging {
         open(&self.directory.join(GROWING))
     }
 
-    /// Makes the new store that of the directory, unless that has become part of a cluster.
+    /// Makes the new store that of the directory, unless that has got data meanwhile.
     pub fn commit(self) -> Result<(), BackupError> {
         let directory = &self.directory;
         let stores = Stores::lock(open(directory)?)?;
-        if !has_no_cluster(&stores) || stores.next.store != self.store {
+        if !has_no_data(&stores) || stores.next.store != self.store {
             return Err(BackupError::NotEmpty { directory: directory.display().to_string() });
         }
         stores.in_use.iter().try_for_each(stores::give_up)?;
@@ -75,9 +76,18 @@ impl Drop for Staging {
     }
 }
 
-fn has_no_cluster(stores: &Stores) -> bool {
-    let phase = |store| IdentityFile::read(store).map(|file| file.identity.phase);
-    stores.in_use.iter().all(|store| matches!(phase(store), Ok(Phase::Fresh | Phase::JoinOnly { .. })))
+fn has_no_data(stores: &Stores) -> bool {
+    stores.in_use.iter().all(|store| match IdentityFile::read(store).map(|file| file.identity.phase) {
+        Ok(Phase::Fresh | Phase::JoinOnly { .. }) => true,
+        Ok(Phase::Formed { .. }) => has_only_founding(store),
+        _ => false,
+    })
+}
+
+/// Without a snapshot, the log is short enough to read.
+fn has_only_founding(store: &Directory) -> bool {
+    store.list().is_ok_and(|names| names.iter().all(|name| snapshots::index(name).is_none()))
+        && inspect_store(store, &mut |_| {}).is_ok_and(|found| found.log.last().index.0 <= 1)
 }
 
 /// Deletes a folder, unless another restore works in it.

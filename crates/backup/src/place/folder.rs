@@ -170,7 +170,7 @@ fn explained(path: &Path, error: &io::Error) -> BackupError {
     let remedy = match error.kind() {
         ErrorKind::NotFound => "create the folder of the backups, or mount it",
         ErrorKind::NotADirectory => "name a folder for the backups",
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "make room, or delete the oldest files in backups/",
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "make room for one more backup",
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => "let this user read and write the folder",
         _ => "check the disk or the file server",
     };

@@ -11,6 +11,7 @@ use super::objects::Repository;
 use crate::error::{BackupError, Result};
 
 const PATH: &str = "heartbeat";
+const PROBE: &str = "probe";
 /// A cluster counts as gone after this many missing heartbeats.
 const MISSED: u32 = 4;
 /// Each heartbeat is a request that S3 charges for.
@@ -58,6 +59,12 @@ impl Silence {
 
     /// Waits until the cluster counts as gone. Unlike a node at its start, this trusts the date of an old heartbeat.
     pub async fn confirm(repository: &Repository) -> Result<Silence> {
+        repository.place.put(PROBE, PROBE.into()).await.map_err(|error| {
+            let doubt = "the place takes no writes, so a living cluster would have no heartbeat";
+            BackupError::Refused(format!("{doubt}. If all its nodes are stopped, give --force. {error}"))
+        })?;
+        // It does no harm if it stays.
+        let _ = repository.place.delete(PROBE).await;
         let silence = Silence::begin(repository).await?;
         let is_old = silence.heartbeat().is_some_and(|it| unix_seconds().saturating_sub(it.time) > LONG_AGO_SECONDS);
         while !is_old && !silence.has_lasted(Duration::ZERO) {
@@ -80,10 +87,14 @@ impl Silence {
         )))
     }
 
-    /// Whether the silence is this long, and longer than the pauses of the last writer.
     pub fn has_lasted(&self, time: Duration) -> bool {
+        self.since.elapsed() >= self.needed(time)
+    }
+
+    /// This time, or more if the last writer has made long pauses.
+    pub fn needed(&self, time: Duration) -> Duration {
         let pause = self.heartbeat().map_or(PAUSE_MAX, |it| PAUSE_MAX.min(Duration::from_millis(it.pause_ms)));
-        self.since.elapsed() >= if self.last.is_some() { time.max(MISSED * pause) } else { time }
+        if self.last.is_some() { time.max(MISSED * pause) } else { time }
     }
 
     fn heartbeat(&self) -> Option<Heartbeat> {

@@ -30,6 +30,9 @@ pub(crate) struct Origin {
     pub cluster_id: String,
     pub uuid: u128,
     pub voters: usize,
+    /// The ports of the voters, for nodes and for HTTP.
+    #[serde(default)]
+    pub addresses: Vec<String>,
     pub node: String,
 }
 

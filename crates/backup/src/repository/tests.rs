@@ -134,12 +134,23 @@ impl World {
         Repository::new(Box::new(Simulated { objects: Arc::clone(&self.objects), is_faulty }), "place".to_owned(), keys)
     }
 
-    /// Takes the lock from its holder. Returns how many chunks were sent.
-    async fn back_up(&self, state: &str) -> Result<u64> {
+    /// Also returns the name of the recorded backup.
+    fn take_lock<'a>(&'a self, state: &'a str) -> (Holder<'a>, Origin, Option<String>) {
         self.holder.update(|token| token + 1);
         let holder = Holder { world: self, token: self.holder.get(), state };
-        let origin = Origin { cluster_id: "shop".to_owned(), uuid: self.uuid, voters: 3, node: "n1".to_owned() };
-        let parent = self.recorded.borrow().as_ref().map(|(made, _)| made.name.clone());
+        let origin =
+            Origin { cluster_id: "shop".into(), uuid: self.uuid, voters: 3, addresses: vec![], node: "n1".into() };
+        (holder, origin, self.recorded.borrow().as_ref().map(|(made, _)| made.name.clone()))
+    }
+
+    async fn clean_up(&self) -> Result<()> {
+        let (holder, origin, last) = self.take_lock("");
+        self.repository(self.is_faulty).clean_up(&holder, &origin, &last.unwrap_or_default(), self.keep).await
+    }
+
+    /// Returns how many chunks were sent.
+    async fn back_up(&self, state: &str) -> Result<u64> {
+        let (holder, origin, parent) = self.take_lock(state);
         self.repository(self.is_faulty).back_up(&holder, origin, parent.as_deref(), self.keep).await?;
         Ok(self.recorded.borrow().as_ref().unwrap().0.sent_bytes)
     }
@@ -179,7 +190,7 @@ async fn the_recorded_backup_stays_whole_beside_former_holders_of_the_lock() {
             let delay = world.objects().rng.random_range(0..8_000);
             sleep(Duration::from_millis(turn * 6_000 + delay)).await;
             let state: String = (0..3).map(|_| world.objects().rng.random_range('a'..'f')).collect();
-            let result = world.back_up(&state).await;
+            let result = if turn % 4 == 3 { world.clean_up().await } else { world.back_up(&state).await.map(drop) };
             let recorded = world.recorded.borrow().clone();
             if let Some((made, state)) = recorded {
                 assert_eq!(world.state_of(&made.name).await, Ok(state), "seed {seed}");
@@ -264,4 +275,27 @@ async fn only_a_restored_cluster_continues_the_backups_and_the_last_one_before_i
     world.uuid = FOUNDED;
     assert!(world.back_up("f").await.unwrap_err().to_string().contains("of a restored copy"));
     assert_eq!(world.states().await, "b d e");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_backup_outlasts_a_short_trouble_and_old_ones_can_go_later() {
+    let mut world = World::new(0, 9);
+    world.back_up_all("a b").await;
+    world.objects().count_max = 100;
+    let state = "c".repeat(120);
+    let healed = async {
+        sleep(Duration::from_secs(60)).await;
+        world.objects().count_max = usize::MAX;
+    };
+    assert_eq!(tokio::join!(world.back_up(&state), healed).0, Ok(120));
+    world.keep = 2;
+    world.clean_up().await.unwrap();
+    assert_eq!(world.states().await, format!("b {state}"));
+}
+
+#[tokio::test]
+async fn the_silence_of_a_full_place_proves_nothing() {
+    let world = World::new(0, 1);
+    world.objects().count_max = 0;
+    assert!(matches!(Silence::confirm(&world.repository(false)).await, Err(BackupError::Refused(_))));
 }

@@ -1,12 +1,14 @@
 //! Makes one backup, and removes those that it replaces.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::stream::LocalBoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
 
-use super::catalog::Catalog;
+use super::catalog::{Catalog, Entry};
 use super::cipher::digest;
 use super::manifest::{Chunk, Manifest, Name, Origin, unix_seconds};
 use super::objects::{Repository, TRANSFERS};
@@ -14,6 +16,8 @@ use crate::error::{BackupError, Result};
 
 /// A medium may lose bits unnoticed. So a shared chunk is read again after a week.
 const TRUSTED_SECONDS: u64 = 7 * 86_400;
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+const RETRIED_FOR_MAX: Duration = Duration::from_secs(180);
 
 /// The chunks of one section of an export.
 pub(crate) type Section = LocalBoxStream<'static, Result<Vec<u8>>>;
@@ -68,7 +72,7 @@ impl Repository {
                 tracing::warn!("{}/{} of older backups is damaged, so it is sent again", self.address, chunk.path);
             }
             let path = name.chunk_path(number);
-            let version = self.put(&path, &bytes).await?;
+            let version = self.put_chunk(&path, &bytes, number).await?;
             Ok::<_, BackupError>(Chunk { path, bytes: bytes.len() as u64, digest, checked: time, version })
         };
         let chunks = stream::iter(sections).flatten().enumerate().map(store).buffered(TRANSFERS).try_collect().await?;
@@ -80,12 +84,36 @@ impl Repository {
         let kept = catalog.count_whole_without(&outdated) as u64 + 1;
         let made = Made { name: contents.name, time, bytes: contents.bytes, sent_bytes: contents.sent_bytes, kept };
         source.record(&made).await?;
+        self.remove(&catalog, &outdated, &manifest.chunks).await
+    }
 
+    /// Repeats the last step of the `recorded` backup.
+    pub async fn clean_up(&self, source: &impl Source, origin: &Origin, recorded: &str, keep: usize) -> Result<()> {
+        let catalog = Catalog::read(self).await?;
+        catalog.check_owner(&self.address, origin)?;
+        source.confirm().await?;
+        let mut outdated = catalog.outdated(keep + 1, origin.uuid);
+        outdated.retain(|entry| Name::parse(recorded).is_some_and(|recorded| entry.name < recorded));
+        self.remove(&catalog, &outdated, &[]).await
+    }
+
+    async fn remove(&self, catalog: &Catalog, outdated: &[&Entry], new: &[Chunk]) -> Result<()> {
         let removed = async {
             self.delete(&outdated.iter().map(|entry| entry.name.manifest_path()).collect::<Vec<_>>()).await?;
-            self.delete(&catalog.garbage(&outdated, &manifest.chunks)).await
+            self.delete(&catalog.garbage(outdated, new)).await
         };
-        removed.await.map_err(|error| BackupError::Place(format!("{name} is good, but old backups stay: {error}")))
+        removed.await.map_err(|error| BackupError::Place(format!("the new one is good, but old ones stay: {error}")))
+    }
+
+    /// A short trouble must not cost the work of hours. But a place that fails from the beginning is reported at once.
+    async fn put_chunk(&self, path: &str, bytes: &[u8], number: usize) -> Result<u32> {
+        let deadline = Instant::now() + RETRIED_FOR_MAX.min(Duration::from_secs(number as u64));
+        loop {
+            match self.put(path, bytes).await {
+                Err(BackupError::Place(_)) if Instant::now() + RETRY_AFTER < deadline => sleep(RETRY_AFTER).await,
+                result => return result,
+            }
+        }
     }
 
     /// A backup with a new key shares nothing, so that the old key can go with the old backups.

@@ -9,7 +9,7 @@ use slimcluster_wal::staging::{self, Staging};
 use tokio::time::timeout;
 
 use super::choice::{ONLY_JOINS, TAG, UNKNOWN};
-use super::waiting::Waiting;
+use super::waiting::{Waiting, has_no_backup};
 use crate::settings::{RESTORE_AFTER, refused};
 use crate::{BackupError, Backups, thread};
 
@@ -29,9 +29,9 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
     let repository = backups.open()?;
     let checked = directory.clone();
     let starts_as_usual = thread::run(async move || {
-        let has_no_backup = async { repository.names().await.is_ok_and(|names| names.is_empty()) };
+        let is_new = async { has_no_backup(&repository).await == Ok(true) };
         let is_blank = staging::is_blank(&checked).map_err(BackupError::local)?;
-        Ok(!is_blank || timeout(FIRST_LOOK_MAX, has_no_backup).await == Ok(true))
+        Ok(!is_blank || timeout(FIRST_LOOK_MAX, is_new).await == Ok(true))
     });
     if starts_as_usual.await? {
         return Ok(node.start().await?);
@@ -52,7 +52,7 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
         let mut status = cluster.watch_status();
         tokio::select! {
             biased;
-            _ = status.wait_for(has_cluster) => Ok(Outcome::Continue),
+            _ = status.wait_for(has_joined) => Ok(Outcome::Continue),
             staged = restored => staged.map(Outcome::Restart),
         }
     };
@@ -70,8 +70,9 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
     Ok(node.start().await?)
 }
 
-pub(super) fn has_cluster(status: &Status) -> bool {
-    !matches!(status.stage, Stage::Forming { .. })
+/// A node that meets a leader without a majority belongs to its cluster, but gets no entry beyond the founding.
+pub(super) fn has_joined(status: &Status) -> bool {
+    status.commit_index.0 > 1 || matches!(status.stage, Stage::WaitingForMachine { .. } | Stage::Stopped { .. })
 }
 
 /// Without answers, Kubernetes would end a long restore again and again.

@@ -48,6 +48,7 @@ impl Waiting {
         let Some(manifest) = newest? else { return Ok(None) };
 
         let silence = Silence::begin(repository).await?;
+        let needed = silence.needed(self.silence);
         loop {
             sleep(LOOK_EVERY).await;
             let has_lasted = silence.has_lasted(self.silence);
@@ -55,7 +56,7 @@ impl Waiting {
                 None if has_lasted => break,
                 // Before that, the last report may still be true: that the cluster lives.
                 _ if !silence.has_lasted(Duration::ZERO) => {}
-                None => self.report(&format!("a restore needs {:?} without a heartbeat of the cluster", self.silence)),
+                None => self.report(&format!("a restore needs {needed:?} without a heartbeat of the cluster")),
                 Some(obstacle) => self.report(&obstacle),
             }
         }
@@ -78,7 +79,7 @@ impl Waiting {
     }
 
     async fn newest(&self) -> Result<Option<Manifest>> {
-        if self.repository.names().await?.is_empty() {
+        if has_no_backup(&self.repository).await? {
             return Ok(None);
         }
         let manifest = self.repository.find(None).await?;
@@ -120,6 +121,14 @@ impl Waiting {
     }
 }
 
+pub(super) async fn has_no_backup(repository: &Repository) -> Result<bool> {
+    let is_empty = repository.names().await?.is_empty();
+    if is_empty {
+        tracing::warn!("{} has no backup, so this node may found an empty cluster", repository.address);
+    }
+    Ok(is_empty)
+}
+
 /// The random end of the name. All tags of a node share 256 bytes.
 fn tag_of(manifest: &Manifest) -> &str {
     manifest.name.rsplit('-').next().unwrap_or_default()
@@ -129,7 +138,7 @@ impl Drop for Waiting {
     fn drop(&mut self) {
         self.cluster.report_problem(ProblemKind::Restoring, None);
         // A node that has joined has data. The tag of the node that restores stays until its restart.
-        if super::startup::has_cluster(&self.cluster.status()) {
+        if super::startup::has_joined(&self.cluster.status()) {
             let _ = self.cluster.tag(TAG, "");
         }
     }

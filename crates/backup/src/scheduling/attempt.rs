@@ -22,6 +22,7 @@ struct Attempt<'a> {
     request: u64,
 }
 
+/// If no backup is due, this only removes the old ones.
 pub(super) async fn run(
     cluster: &Cluster,
     fenced: Kv,
@@ -30,19 +31,25 @@ pub(super) async fn run(
     repository: &Repository,
     keep: usize,
 ) -> Result<()> {
+    let is_due = progress.is_due();
     let request = match progress.request {
         Some((revision, _)) => revision,
         None => keys.request(&fenced).await.map_err(BackupError::local)?,
     };
     let status = cluster.status();
+    let voters = cluster.members().into_iter().filter(|member| status.voters.contains(&member.name));
     let origin = Origin {
+        addresses: voters.flat_map(|member| member.http.into_iter().chain([member.address.to_string()])).collect(),
         cluster_id: cluster.cluster_id().to_owned(),
         uuid: status.uuid.ok_or_else(|| BackupError::local("this node has no cluster"))?.0,
         voters: status.voters.len().max(status.voters_wanted),
         node: cluster.node_name().to_owned(),
     };
     let attempt = Attempt { cluster, fenced, keys, before: progress.record, request };
-    repository.back_up(&attempt, origin, attempt.before.last.as_ref().map(|last| last.name.as_str()), keep).await
+    match attempt.before.last.as_ref().map(|last| last.name.as_str()) {
+        Some(last) if !is_due => repository.clean_up(&attempt, &origin, last, keep).await,
+        last => repository.back_up(&attempt, origin, last, keep).await,
+    }
 }
 
 /// A backup saves the state. If a new build did that during a deployment, the old one could not come back.

@@ -20,6 +20,7 @@ const LEADER_WAITS: Duration = Duration::from_secs(3);
 /// The pause after a failure doubles between these two. A new request ends it.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(900);
+const HEARTBEATS_PER_LIST: u64 = 8;
 
 struct Tasks {
     cluster: Cluster,
@@ -73,7 +74,7 @@ impl Tasks {
                 self.report(|failures| failures.backup = None);
             }
             let rests = failed.as_ref().is_some_and(|(then, at)| *then == progress && at.elapsed() < pause);
-            if !progress.is_due() || rests || !self.works() {
+            if !(progress.is_due() || failed.is_some()) || rests || !self.works() {
                 continue;
             }
             if let Err(error) = self.take_turn(&progress).await {
@@ -81,6 +82,9 @@ impl Tasks {
                 failed = Some((self.keys.local(&kv), Instant::now()));
                 tracing::warn!(node = self.cluster.node_name(), "the backup has failed: {error}");
                 self.report(|failures| failures.backup = Some(format!("the backup has failed: {error}")));
+            } else if failed.take().is_some() {
+                pause = Duration::ZERO;
+                self.report(|failures| failures.backup = None);
             }
         }
     }
@@ -109,7 +113,7 @@ impl Tasks {
 
     async fn write_heartbeats(&self) {
         let pause = Heartbeat::pause(self.backups.restore_after);
-        loop {
+        for count in 0_u64.. {
             // Only a leader with a majority can read.
             while !self.cluster.is_leader() || self.keys.latest(&self.cluster.kv()).await.is_err() {
                 if self.failures.borrow().heartbeat.is_some() {
@@ -117,11 +121,26 @@ impl Tasks {
                 }
                 sleep(LOOK_EVERY).await;
             }
-            let error = Heartbeat::write(&self.repository, self.cluster.node_name(), pause).await.err();
+            let mut error = Heartbeat::write(&self.repository, self.cluster.node_name(), pause).await.err();
+            if error.is_none() && (count % HEARTBEATS_PER_LIST == 0 || self.failures.borrow().heartbeat.is_some()) {
+                error = self.find_last_backup().await.err();
+            }
             let text = error.map(|error| format!("the place of the backups does not work: {error}"));
             self.report(|failures| failures.heartbeat = text);
             sleep(pause).await;
         }
+    }
+
+    /// Notices a folder that the nodes do not share, or that was mounted, unmounted or emptied.
+    async fn find_last_backup(&self) -> Result<()> {
+        let before = self.keys.local(&self.cluster.kv());
+        let Some(last) = before.record.last.as_ref().filter(|_| !before.is_due()) else { return Ok(()) };
+        let is_there = self.repository.names().await?.iter().any(|name| name.as_str() == last.name);
+        if is_there || self.keys.local(&self.cluster.kv()) != before {
+            return Ok(());
+        }
+        let remedy = format!("check that all nodes share it, and then give `slimcluster run {NAME}`");
+        Err(BackupError::Place(format!("{} lacks the last backup, {}: {remedy}", self.repository.address, last.name)))
     }
 
     fn report(&self, change: impl FnOnce(&mut Failures)) {

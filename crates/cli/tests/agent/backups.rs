@@ -15,14 +15,19 @@ fn cli_with(key: &str, folder: &Path, line: &str) -> Result<String, String> {
     output_of(Command::new(AGENT).args(line.split(' ')).current_dir(folder).env("SLIMCLUSTER_BACKUP_KEY", key))
 }
 
+fn wait_for(nodes: &Nodes, what: &str, is_true: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !is_true() {
+        assert!(began.elapsed() < 2 * PATIENCE, "missing: {what}\n{}", nodes.last_words());
+        std::thread::sleep(LOOK_INTERVAL);
+    }
+}
+
 /// Waits until each of these nodes answers with this text.
 fn sees(nodes: &Nodes, names: &str, path: &str, text: &str) {
-    let began = Instant::now();
     for node in nodes.iter().filter(|node| names.contains(node.name())) {
-        while !Client::new(node.http(), PATIENCE).call("GET", path).is_ok_and(|answer| answer.body.contains(text)) {
-            assert!(began.elapsed() < 2 * PATIENCE, "{path} lacks {text:?}\n{}", nodes.last_words());
-            std::thread::sleep(LOOK_INTERVAL);
-        }
+        let answer = || Client::new(node.http(), PATIENCE).call("GET", path);
+        wait_for(nodes, text, || answer().is_ok_and(|answer| answer.body.contains(text)));
     }
 }
 
@@ -54,17 +59,23 @@ fn agents_back_up_report_their_trouble_and_come_back() {
     sees(&nodes, "n1 n2 n3", "/cluster", r#""problems":[]"#);
     assert_says(cli(&format!("status {url}")).unwrap(), "s old, 0.0 MiB, 2 kept in ");
     assert_eq!(cli("backup --verify place").unwrap().matches(" good\n").count(), 2);
-    assert_says(cli("restore place new").unwrap_err(), "the cluster lives");
+    assert_says(cli("restore place new").unwrap_err(), "the cluster lives: its address");
 
-    // A survivor has more than the backup.
-    nodes.kill_all();
-    assert_says(cli("restore place n1 --force").unwrap_err(), "holds data of a node");
+    cli(&format!("transfer n3 {url}")).unwrap();
+    fs::rename(folder.join("place/backups"), folder.join("hidden")).unwrap();
+    let complains = |node: &Node| node.view().is_some_and(|view| view.to_string().contains("lacks the last backup"));
+    wait_for(&nodes, "a complaint of the leader", || nodes.iter().any(complains));
+    fs::rename(folder.join("hidden"), folder.join("place/backups")).unwrap();
+
+    // A survivor has more than the backup. The empty nodes may meet it while it still leads, and get no data.
+    nodes.iter_mut().take(2).try_for_each(Node::kill).unwrap();
     ["n1", "n2"].iter().for_each(|name| fs::remove_dir_all(folder.join(name)).unwrap());
-    nodes.iter_mut().try_for_each(Node::start).unwrap();
+    nodes.iter_mut().take(2).try_for_each(Node::start).unwrap();
     sees(&nodes, "n1 n2", "/cluster", "n3 does not wait for a restore");
     sees(&nodes, "n1 n2", "/livez", "ok");
 
     nodes.kill_all();
+    assert_says(cli("restore place n3 --force").unwrap_err(), "holds data of a node");
     fs::remove_dir_all(folder.join("n3")).unwrap();
     nodes.iter_mut().try_for_each(Node::start).unwrap();
     sees(&nodes, "n1 n2 n3", "/v1/kv/colour", "confidential");
@@ -96,7 +107,7 @@ fn stored_backups_open_and_a_damaged_one_is_refused() {
         fs::write(&chunk, damaged).unwrap();
         assert_eq!(cli("backup --list place").is_ok(), is_listed_as_whole);
         assert_says(cli("backup --verify place").unwrap_err(), "1 of 2 backups cannot be restored");
-        assert_says(cli("restore place new").unwrap_err(), "take another backup");
+        assert_says(cli("restore place new").unwrap_err(), "find a good backup");
         assert!(cli("backup half --from place").is_err() && !folder.path().join("half").exists());
     }
     assert_says(cli("restore place new --name 1").unwrap(), "holds the backup 000001-");

@@ -180,3 +180,32 @@ async fn nothing_is_restored_beside_a_living_cluster_and_only_one_of_two_groups_
     let problem = || empty.status().problems.into_iter().find(|problem| problem.kind == ProblemKind::BackupFailed);
     until("the refusal of the place", || problem().is_some_and(|it| it.text.contains("of another cluster"))).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_export_gives_way_to_a_node_that_has_no_other_source() {
+    let data = tempfile::tempdir().unwrap();
+    let network = MemoryNetwork::new();
+    let start = async |number, raft| {
+        let node = shop::node(&network, data.path(), number, Serialization::Protobuf);
+        let cluster = node.consensus(raft).start().await.unwrap();
+        (Database::builder("shop").migration(1, SCHEMA).attach(&cluster).await.unwrap(), cluster)
+    };
+    let (db, cluster) = start(1, Raft::nodes(1).snapshot_after(64 << 10)).await;
+    db.migrated().await.unwrap();
+    let export = cluster.export().await.unwrap();
+    for _ in 0..8 {
+        db.execute("INSERT INTO photos VALUES (randomblob(1000000))", ()).await.unwrap();
+    }
+    let (joined, _node) = start(2, Raft::nodes(1).never_founds()).await;
+    let mut pieces = export.into_sections().into_iter().flatten();
+    while pieces.next().expect("an error before the end").is_ok() {
+        sleep(Duration::from_secs(1)).await;
+    }
+    drop(pieces);
+    let copied = async {
+        while joined.query_one::<u64>("SELECT count(*) FROM photos", ()).await.ok() != Some(9) {
+            sleep(LOOK_INTERVAL).await;
+        }
+    };
+    timeout(2 * PATIENCE, copied).await.unwrap();
+}

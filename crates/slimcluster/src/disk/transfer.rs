@@ -53,14 +53,17 @@ pub(super) fn start(
 ) -> Result<(), MessageError> {
     let (topic, clock) = (format!("slimcluster/image/{name}"), cluster.shared().pulse.clock);
     let backlog = Arc::clone(&thread.backlog);
+    let unserved = Arc::clone(&thread.unserved);
     // The node owns the handler, so the handler must not own the node.
     let (shared, pace) = (Arc::downgrade(cluster.shared()), Arc::new(Mutex::new(Pace::default())));
     cluster.answer(&topic, move |peer, bytes| {
         let (backlog, pace) = (Arc::clone(&backlog), Arc::clone(&pace));
         let commit = Index(shared.upgrade().map_or(0, |shared| shared.commit_index.load(Ordering::Relaxed)));
         let serve = move || Some(backlog.serve(clock.now(), &PieceRequest::decode(bytes).ok()?).encode_to_vec());
+        let unserved = Arc::clone(&unserved);
         async move {
             let response = spawn_blocking(serve).await.ok().flatten().unwrap_or_default();
+            unserved.fetch_add(response.is_empty().into(), Ordering::Relaxed);
             let pace = || pace.lock().unwrap_or_else(PoisonError::into_inner);
             let pause = pace().pause(Instant::now(), peer, commit);
             if let Some(pause) = pause {

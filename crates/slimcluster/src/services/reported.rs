@@ -12,7 +12,10 @@ impl Reported {
     pub fn add_to(&self, status: &mut Status) {
         let reported = self.0.load();
         if !reported.is_empty() {
-            status.problems = status.problems.iter().chain(reported.iter()).cloned().collect();
+            // The reason of a restore says better why there is no cluster.
+            let restores = reported.iter().any(|problem| problem.kind == ProblemKind::Restoring);
+            let own = status.problems.iter().filter(|problem| !restores || problem.kind != ProblemKind::NoCluster);
+            status.problems = own.chain(reported.iter()).cloned().collect();
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The thread of one state machine on disk. It runs the [`Replica`], and publishes the results of each step.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::JoinHandle;
@@ -38,6 +38,8 @@ pub(crate) struct DiskThread {
     pub wakers: Arc<Wakers>,
     /// Says that the replica needs an image of a peer.
     pub needs_image: Notify,
+    /// Counts the requests of peers that have got no image.
+    pub unserved: Arc<AtomicU64>,
     pub is_stopping: Arc<AtomicBool>,
     name: String,
     shown_before: OnceLock<LogId>,
@@ -67,6 +69,7 @@ impl DiskThread {
             Arc::new(Backlog::new(BACKLOG_BYTES_MAX, Box::new(move || by_backlog.try_send(()).unwrap_or(()))));
         let (answers, standing, wakers, needs_image, is_stopping, news, thread, shown_before) = Default::default();
         let disk = Arc::new(DiskThread {
+            unserved: Arc::default(),
             backlog,
             answers,
             standing,

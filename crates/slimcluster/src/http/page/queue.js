@@ -90,7 +90,7 @@ async function loadJobs(wanted) {
 }
 
 function showJobs(wanted, { jobs, next }, problem) {
-  const nothing = next ? 'No such job is on this page.' : 'There is no such job.';
+  const nothing = next ? 'No such job is on this page.' : `There is no such job.${/^\d+$/.test(wanted.key) ? ` For an id, give #${wanted.key}.` : ''}`;
   show($('jobs-note'), problem ?? (jobs.length ? '' : nothing), problem ? 'warn' : 'none');
   $('jobs').hidden = !jobs.length;
   [$('previous-page').hidden, $('next-page').hidden] = [!wanted.pages.length, !next];
