@@ -124,6 +124,9 @@ impl Node {
                 let router = if path.starts_with("/v1") { "api_router" } else { "admin_router" };
                 format!("{url} does not serve this: its program must merge cluster.{router}() into its router")
             }
+            413 if text.lines().count() != 1 => {
+                format!("{url} refuses a request of this size: raise the limit of the proxy, or ask a node directly")
+            }
             _ if answer.may_be_applied && status != 504 => {
                 let said = text.lines().next().filter(|line| line.len() == text.len()).unwrap_or("no reason");
                 format!("{url}{path} answers {status} ({said}); the change may have been applied, or may still be")

@@ -2,8 +2,9 @@
 //! SQLite.
 //!
 //! Reading order: `input` (options and the terminal), `shell` (lines), `statements` (their ends), `remote` (requests),
-//! `output`, `import`.
+//! `output`, `import`, `csv_file`.
 
+mod csv_file;
 mod import;
 mod input;
 mod output;

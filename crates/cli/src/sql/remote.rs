@@ -16,6 +16,8 @@ pub struct Remote {
     node: Node,
     pub database: String,
     pub may_write: bool,
+    /// Each request has a new connection, so it begins with these pragmas.
+    pub settings: Vec<u8>,
     /// Ctrl-C sets this.
     pub is_interrupted: Arc<AtomicBool>,
 }
@@ -64,7 +66,7 @@ impl Remote {
                 return Err(printable(&format!("{problem}first name one of {}", known.join(", "))).into());
             }
         };
-        let remote = Remote { node, database, may_write, is_interrupted: Arc::default() };
+        let remote = Remote { node, database, may_write, settings: Vec::new(), is_interrupted: Arc::default() };
         remote.send(remote.action(), "", &mut |_| Ok(())).map_err(|failure| failure.reason)?;
         Ok(remote)
     }

@@ -33,8 +33,6 @@ pub struct Shell {
     is_interactive: bool,
     splitter: Splitter,
     lines: u64,
-    /// Each request has a new connection, so it begins with the settings so far.
-    settings: Vec<u8>,
     /// The request with the statements since `BEGIN`.
     transaction: Option<Vec<u8>>,
 }
@@ -42,16 +40,7 @@ pub struct Shell {
 impl Shell {
     pub fn new(remote: Remote, format: Format, is_interactive: bool) -> Self {
         let splitter = Splitter::default();
-        Shell {
-            remote,
-            has_quit: false,
-            format,
-            is_interactive,
-            splitter,
-            lines: 0,
-            settings: Vec::new(),
-            transaction: None,
-        }
+        Shell { remote, has_quit: false, format, is_interactive, splitter, lines: 0, transaction: None }
     }
 
     pub fn prompt(&self) -> String {
@@ -88,11 +77,18 @@ impl Shell {
 
     fn statement(&mut self, statement: &Statement) -> Result<(), Failure> {
         let kind = statement.kind();
-        let is_in_transaction = self.transaction.is_some() || kind == Kind::Begin;
-        let mut body = self.transaction.take().unwrap_or_else(|| self.settings.clone());
+        let begins = self.transaction.is_none() && matches!(kind, Kind::Begin | Kind::Savepoint);
+        let is_in_transaction = self.transaction.is_some() || begins;
+        if is_in_transaction {
+            statement.check_for_transaction()?;
+        }
+        let mut body = self.transaction.take().unwrap_or_else(|| self.remote.settings.clone());
+        if begins && kind == Kind::Savepoint {
+            add_step(&mut body, &json!({ "sql": "BEGIN" }));
+        }
         add_step(&mut body, &json!({ "sql": statement.sql, "line": (!self.is_interactive).then_some(statement.line) }));
         if is_in_transaction && !matches!(kind, Kind::Commit | Kind::Rollback) {
-            if kind == Kind::Begin && self.is_interactive {
+            if begins && self.is_interactive {
                 eprintln!("The next statements run together, at COMMIT or ROLLBACK.");
             }
             self.transaction = Some(body);
@@ -102,7 +98,7 @@ impl Shell {
         let changes = self.remote.send(self.remote.action(), &body[..], &mut |part| printer.take(part));
         let printed = printer.end_result();
         match (changes?, kind) {
-            (_, Kind::Setting) => self.settings = body,
+            (_, Kind::Setting) => self.remote.settings = body,
             (0, _) => {}
             (changes, Kind::Rollback) => eprintln!("rows changed and rolled back: {}", number(changes)),
             (changes, _) => eprintln!("rows changed: {}", number(changes)),
@@ -126,6 +122,7 @@ impl Shell {
             ["import", file] | ["import", file, _] => {
                 vec![import(&self.remote, &settings::path(file)?, words.get(2).copied())?]
             }
+            ["import", ..] => return Err("give .import FILE [TABLE], without options".to_owned().into()),
             ["mode", name] => {
                 self.format = Format::from_str(name, true)
                     .map_err(|_| format!("{name:?} is no mode: give table, csv or json"))?;

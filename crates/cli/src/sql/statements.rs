@@ -12,6 +12,7 @@ pub struct Statement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Begin,
+    Savepoint,
     Commit,
     Rollback,
     /// It may change the connection for later statements.
@@ -84,9 +85,10 @@ impl Splitter {
 
 impl Statement {
     pub fn kind(&self) -> Kind {
-        let words: Vec<&str> = self.words.iter().map(String::as_str).collect();
+        let words = self.words();
         match words[..] {
             ["begin", ..] => Kind::Begin,
+            ["savepoint", ..] => Kind::Savepoint,
             ["commit" | "end", ..] => Kind::Commit,
             ["rollback", ..] if !words.contains(&"to") => Kind::Rollback,
             ["pragma", "foreign_keys" | "legacy_alter_table" | "recursive_triggers", "=" | "(", ..] => Kind::Setting,
@@ -94,9 +96,27 @@ impl Statement {
         }
     }
 
-    /// Whether a [`Kind::Setting`] may switch foreign keys off.
-    pub fn switches_keys_off(&self) -> bool {
-        self.words[1] == "foreign_keys" && !self.words.iter().any(|word| ["on", "1", "true", "yes"].contains(&&**word))
+    /// Within a transaction, SQLite ignores a pragma that switches foreign keys off. A later `DROP` would delete rows.
+    pub fn check_for_transaction(&self) -> Result<(), String> {
+        match self.words()[..] {
+            ["pragma", "foreign_keys", "=" | "(", value, ..] if !["on", "1", "true", "yes"].contains(&value) => {
+                Err(format!("line {} has no effect in a transaction: move it to the beginning", self.line))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub fn writes_schema(&self) -> bool {
+        self.words().starts_with(&["pragma", "writable_schema"])
+    }
+
+    /// The first words, without the schema of a pragma.
+    fn words(&self) -> Vec<&str> {
+        let mut words: Vec<&str> = self.words.iter().map(String::as_str).collect();
+        if let ["pragma", _, ".", ..] = words[..] {
+            words.drain(1..3);
+        }
+        words
     }
 
     fn is_trigger(&self) -> bool {

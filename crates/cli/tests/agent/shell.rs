@@ -112,21 +112,31 @@ async fn an_import_is_whole_or_changes_nothing() {
         ("items.csv", b"id,name\n1,\"a\n2,b\n", "line 2 opens a quote"),
         ("items.csv", b"id,name\n1,caf\xe9\n", "line 2 is not UTF-8"),
         ("items.csv", b"name,Name\na,b\n", "column 2 needs a name"),
+        ("items.csv", b"name;price\na;1,5\n", "line 2 has \"1,5\" in the numeric column"),
+        ("items.csv", b"name\n\"Weird\" Al\n", "line 2 has text after a closing quote"),
+        ("a.sql", b"PRAGMA writable_schema=ON;", "make a SQLite file"),
+        ("items.csv", b"name,\na,\nb,c\n", "line 3 has 2 cells"),
+        ("a.sql", b"INSERT INTO items (name) VALUES ('a');\r-- hides\rnonsense", "CR alone"),
         ("a.sql", b"BEGIN; INSERT INTO items (name) VALUES ('a');", "BEGIN without COMMIT"),
         ("a.sql", b"BEGIN; INSERT INTO items (name) VALUES ('a'); COMMIT;\nnonsense", "line 2: near"),
     ] {
         assert_says(shell.import(name, content).unwrap_err(), expected);
         assert_eq!(shell.items(), "id,name,price\n");
     }
-    shell.import("items.csv", "\u{feff}Name;price\r\n\"'); --\n\";1.5\r\n;\r\n-x;\r\n''=y;-2").unwrap();
+    shell.import("items.csv", "\u{feff}Name;price\r\n\"'); --\n\";1.5\r\n; 0\r\n;\r\n \r\n-x;\r\n''=y;-2").unwrap();
     let exported = shell.items();
-    assert_eq!(exported, "id,name,price\n1,\"'); --\n\",1.5\n2,\"\",\n3,'-x,\n4,''=y,-2.0\n");
+    assert_eq!(exported, "id,name,price\n1,\"'); --\n\",1.5\n2,\"\",0.0\n3,'-x,\n4,''=y,-2.0\n");
     let dump =
         "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE a (b REFERENCES c); INSERT INTO a VALUES (1);
                 CREATE TABLE c (id PRIMARY KEY); INSERT INTO c VALUES (1); DELETE FROM items; COMMIT;";
     shell.import("dump", dump).unwrap();
     assert_eq!(shell.import("items.csv", &exported).unwrap(), "rows imported: 4\n");
     assert_eq!(shell.items(), exported);
+
+    shell.run("shop --write", "CREATE TABLE files (name TEXT, content BLOB)").unwrap();
+    shell.import("files.csv", "name,content\n\"\",x'00ff'\n,x'no'\n").unwrap();
+    let files = shell.run("shop --format=json", "SELECT * FROM files").unwrap().replace('\n', "");
+    assert_eq!(files, r#"[{"name":"","content":{"hex":"00ff"}},{"name":null,"content":"x'no'"}]"#);
 
     let source = Connection::open(shell.folder.path().join("old.db")).unwrap();
     source.execute_batch("PRAGMA journal_mode = WAL; CREATE TABLE t AS SELECT zeroblob(3000000) a").unwrap();
@@ -151,4 +161,19 @@ async fn the_metrics_show_migrations_and_a_long_write_that_ends_with_its_shell()
     running.wait().unwrap();
     until("its end", || shell.metric("oldest_transaction_seconds", "shop") == 0).await;
     assert_eq!(shell.items(), "id,name,price\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_row_is_lost_to_a_forgotten_pragma_or_savepoint() {
+    let shell = Shell::start().await;
+    let write = |sql: &str| shell.run("shop --write", sql);
+    write("CREATE TABLE parts (item REFERENCES items ON DELETE CASCADE)").unwrap();
+    write("INSERT INTO items VALUES (4, 'tea', 1); INSERT INTO parts VALUES (4)").unwrap();
+    let rebuild = "DELETE FROM items; INSERT INTO items VALUES (4, 'tea', 1);";
+    std::fs::write(shell.folder.path().join("rebuild.sql"), rebuild).unwrap();
+    write("PRAGMA foreign_keys = OFF;\n.import rebuild.sql").unwrap();
+    write(&format!("PRAGMA main.foreign_keys = 0; {rebuild}")).unwrap();
+    write("SAVEPOINT a; DELETE FROM parts; ROLLBACK TO a; RELEASE a; COMMIT").unwrap();
+    assert_says(write(&format!("BEGIN; PRAGMA foreign_keys = OFF; {rebuild} COMMIT")).unwrap_err(), "has no effect");
+    assert_eq!(shell.run("shop --format=csv", "SELECT * FROM parts").unwrap(), "item\n4\n");
 }

@@ -49,6 +49,9 @@ struct Step {
 struct Output<'a> {
     lines: Option<&'a Sender<Vec<u8>>>,
     unsent: Vec<u8>,
+    site: &'a Site,
+    began: Instant,
+    is_cut: bool,
 }
 
 /// Returns the number of changed rows.
@@ -56,7 +59,8 @@ pub(super) fn run(site: &Site, mode: Mode, mut steps: impl BufRead, lines: &Send
     let began = Instant::now();
     let is_unwanted: &dyn Fn() -> bool = &|| lines.is_closed() || began.elapsed() > TIME_MAX;
     let connection = OperatorConnection::new(open(site, mode).map_err(explained)?, &is_unwanted);
-    let mut output = Output { lines: (mode != Mode::Import).then_some(lines), unsent: Vec::new() };
+    let mut output =
+        Output { lines: (mode != Mode::Import).then_some(lines), unsent: Vec::new(), site, began, is_cut: false };
     let mut statement = None;
     let mut changes = 0;
     while let Some(Step { sql, params, line }) = next_step(&mut steps)? {
@@ -75,6 +79,9 @@ pub(super) fn run(site: &Site, mode: Mode, mut steps: impl BufRead, lines: &Send
         result.map_err(stopped)?;
         let (total, last) = connection.changes();
         changes += if total == total_before { 0 } else { last as u64 };
+    }
+    if output.is_cut {
+        return Err(Stop { is_unknown: mode != Mode::Read, ..too_slow() });
     }
     if connection.is_in_transaction() {
         return Err(Stop::new("the transaction has no COMMIT, so it is rolled back"));
@@ -131,8 +138,11 @@ impl Output<'_> {
     fn flush(&mut self) {
         let piece = std::mem::take(&mut self.unsent);
         if let Some(lines) = self.lines.filter(|_| !piece.is_empty()) {
-            // If the client has gone, SQLite ends the statement soon.
-            let _ = lines.blocking_send(piece);
+            // If the client has gone or the time is over, SQLite ends the statement soon.
+            let time_left = TIME_MAX.saturating_sub(self.began.elapsed());
+            let sent = self.site.background.block_on(lines.send_timeout(piece, time_left));
+            self.lines = sent.ok().map(|()| lines);
+            self.is_cut = self.lines.is_none();
         }
     }
 }
