@@ -37,7 +37,10 @@ pub async fn run(plan: &Plan) -> Result<()> {
             for turn in 0..2 * REQUESTS {
                 let path = format!("/admin/slimcluster/queue/jobs?name={}", SIZES[turn % 2]);
                 let began = Instant::now();
-                client.call(Method::POST, &path, format!(r#"{{"state": "{state}"}}"#).into()).await?;
+                client
+                    .call(Method::POST, &path, format!(r#"{{"state": "{state}"}}"#).into())
+                    .await
+                    .map_err(|error| error.to_string())?;
                 micros[turn % 2].push(began.elapsed().as_secs_f64() * 1e6);
             }
             let [small, large] = micros.map(median);

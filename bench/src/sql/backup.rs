@@ -35,13 +35,16 @@ pub fn settings(data: &Path) -> Result<Backups> {
     Ok(Backups::new(&place(data).to_string_lossy(), &"5".repeat(64))?.schedule("@yearly"))
 }
 
-pub async fn run(plan: &Plan) -> Result<Vec<Goal>> {
+pub(super) async fn run(plan: &Plan) -> Result<Vec<Goal>> {
     let mut cluster = Cluster::start(System::SqlBackedUp).await?;
     fill(&mut cluster, plan.mib)?;
     let size = plan.mib as usize;
     let mut table = Table::new(["data_mib", "backup"]);
-    for _ in 0..plan.rounds {
-        ["backups", "chunks"].iter().try_for_each(|name| fs::remove_dir_all(place(&cluster.data(1)).join(name)))?;
+    for round in 0..plan.rounds {
+        // Deleting them would keep the disk busy while the latencies without a backup are measured.
+        for folder in ["backups", "chunks"].map(|name| place(&cluster.data(1)).join(name)) {
+            fs::rename(&folder, folder.with_extension(round.to_string()))?;
+        }
         table.add(size, "first", back_up(&mut cluster).await?);
         let rows: u64 = order(&mut cluster, 1, Order::LastId)?;
         order::<u64>(&mut cluster, 1, Order::Change { first: rows / 2, last: rows / 2 + rows / 100 })?;
@@ -88,7 +91,10 @@ async fn back_up(cluster: &mut Cluster) -> Result<Row> {
     let manifests_before = manifests();
     order::<()>(cluster, leader, Order::BeginSteady)?;
     let began = Instant::now();
-    connect(leader, 1).await?[0].call(Method::POST, "/admin/run?name=slimcluster/backup", Bytes::new()).await?;
+    connect(leader, 1).await?[0]
+        .call(Method::POST, "/admin/run?name=slimcluster/backup", Bytes::new())
+        .await
+        .map_err(|error| error.to_string())?;
     while manifests() == manifests_before {
         if began.elapsed() > BACKUP_MAX {
             return Err("the backup does not end".into());

@@ -16,6 +16,8 @@ use crate::error::{BackupError, Result};
 const CALLS_MAX: usize = 8;
 /// Each step of a list has its own time limit.
 const LISTED_AT_ONCE: usize = 256;
+/// If the log is on the same disk, its sync waits for all that is on its way.
+const SYNCED_BYTES: usize = 256 << 10;
 
 pub(super) struct Folder {
     root: PathBuf,
@@ -112,8 +114,7 @@ impl Place for Folder {
 fn write(unfinished: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     create_folder(parent(path))?;
     let mut file = File::create(unfinished)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
+    bytes.chunks(SYNCED_BYTES).try_for_each(|piece| file.write_all(piece).and_then(|()| file.sync_data()))?;
     drop_cache(&file);
     fs::rename(unfinished, path)?;
     sync_folder(parent(path))

@@ -71,8 +71,9 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
 }
 
 /// A node that meets a leader without a majority belongs to its cluster, but gets no entry beyond the founding.
+/// With a leader, the program must go on, because a snapshot may need its machines.
 pub(super) fn has_joined(status: &Status) -> bool {
-    status.commit_index.0 > 1 || matches!(status.stage, Stage::WaitingForMachine { .. } | Stage::Stopped { .. })
+    status.commit_index.0 > 1 || !matches!(status.stage, Stage::Forming { .. } | Stage::WaitingForLeader { .. })
 }
 
 /// Without answers, Kubernetes would end a long restore again and again.

@@ -1,9 +1,11 @@
 //! One backup of this node's state, under the lock.
 
 use std::io;
+use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use slimcluster::{Cluster, Kv, MachineVersions};
+use tokio::time::{Instant, sleep};
 
 use super::progress::{Keys, Progress, Record};
 use crate::error::{BackupError, Result};
@@ -12,6 +14,10 @@ use crate::thread::blocking;
 
 /// About 2 MiB. Smaller chunks cost more requests, and larger ones send more unchanged pages.
 const PIECES_PER_CHUNK: usize = 8;
+/// At full speed, a backup takes cores and disk from the log. So it pauses after each chunk while commands flow.
+const PAUSE: Duration = Duration::from_millis(25);
+/// Commands flow for this long after a commit. So the renewals of locks alone hardly slow a backup down.
+const BUSY_FOR: Duration = Duration::from_millis(100);
 
 struct Attempt<'a> {
     cluster: &'a Cluster,
@@ -74,7 +80,7 @@ impl Source for Attempt<'_> {
     async fn export(&self) -> Result<(u64, Vec<Section>)> {
         check_way_back(self.cluster)?;
         let export = self.cluster.export().await.map_err(BackupError::local)?;
-        Ok((export.index.0, export.into_sections().into_iter().map(in_chunks).collect()))
+        Ok((export.index.0, export.into_sections().into_iter().map(|it| paced(in_chunks(it), self.cluster)).collect()))
     }
 
     async fn record(&self, made: &Made) -> Result<()> {
@@ -96,6 +102,25 @@ fn in_chunks(pieces: impl Iterator<Item = io::Result<impl AsRef<[u8]>>> + Send +
             }
             Ok((!chunk.is_empty()).then_some((chunk, pieces)))
         })
+    });
+    chunks.boxed_local()
+}
+
+fn paced(chunks: Section, cluster: &Cluster) -> Section {
+    let cluster = cluster.unowned();
+    let mut seen = cluster.status().commit_index;
+    let mut busy_until = Instant::now();
+    let chunks = chunks.then(move |chunk| {
+        let commit = cluster.status().commit_index;
+        if std::mem::replace(&mut seen, commit) != commit {
+            busy_until = Instant::now() + BUSY_FOR;
+        }
+        async move {
+            if Instant::now() < busy_until {
+                sleep(PAUSE).await;
+            }
+            chunk
+        }
     });
     chunks.boxed_local()
 }

@@ -1,5 +1,7 @@
 //! Turns a CSV file into the statements of one transaction.
 
+use std::io::Read as _;
+
 use serde_json::json;
 
 use super::output::looks_like_formula;
