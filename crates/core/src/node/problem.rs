@@ -116,7 +116,7 @@ kinds! {
     /// A backup that is due has failed on this node, or the node cannot reach the place of the backups.
     BackupFailed = "backup_failed", false, "The node tries again by itself, and the older backups stay as they are";
     /// This node has no data, and waits to join its cluster or to restore it from a backup.
-    Restoring = "restoring", true, "If all disks are lost, start all nodes with empty directories and the same settings";
+    Restoring = "restoring", true, "The node goes on by itself as soon as it can";
 }
 
 impl Problem {
