@@ -44,7 +44,7 @@ impl Server {
         let Ok(process) = command.current_dir(&folder).stdout(Stdio::null()).stderr(Stdio::null()).spawn() else {
             assert!(std::env::var_os("S3_REQUIRED").is_none(), "there is no `weed`");
             // The test harness would hide `eprintln!`.
-            writeln!(io::stderr(), "S3 is left out, because SeaweedFS is not installed").unwrap();
+            io::stderr().write_all(b"S3 is left out, because SeaweedFS is not installed\n").unwrap();
             return None;
         };
         let server = Server { process, address, filer, _folder: folder };
