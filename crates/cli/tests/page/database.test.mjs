@@ -8,7 +8,7 @@ import { assertUsable, built, openPage, screenshot, sees, startCopies, until } f
 
 test('an operator sees the numbers of all copies of a database, and the last backup', { timeout: 180_000 }, async t => {
   const place = mkdtempSync(`${tmpdir()}/${'backups'.repeat(12)}`);
-  const { address } = await startCopies(t, 'sql', 28_101, { SLIMCLUSTER_BACKUP: place, SLIMCLUSTER_BACKUP_KEY: '0123456789abcdef'.repeat(4) });
+  const { address } = await startCopies(t, 'sql', 18_101, { SLIMCLUSTER_BACKUP: place, SLIMCLUSTER_BACKUP_KEY: '0123456789abcdef'.repeat(4) });
   t.after(() => rmSync(place, { recursive: true }));
   const { page, errors } = await openPage(t);
   const cell = (table, name) => page.locator(`#table-${table} [data-name="${name}"]`);

@@ -5,7 +5,7 @@ import test from 'node:test';
 import { PATIENCE, assertUsable, openPage, screenshot, sees, startCopies } from './setup.mjs';
 
 test('an operator sees and changes the cluster', { timeout: 180_000 }, async t => {
-  const { dev, address, leader } = await startCopies(t, 'jobs', 28_081, { SLIMCLUSTER_BUILD: '1.4.2' });
+  const { dev, address, leader } = await startCopies(t, 'jobs', 18_081, { SLIMCLUSTER_BUILD: '1.4.2' });
   const own = (leader % 3) + 1;
   const post = (path, body) => fetch(`${address(own)}${path}`, { method: 'POST', body });
   const acquired = await post('/v1/locks/import/acquire', JSON.stringify({ owner: 'worker-7', ttl_ms: 600_000 }));

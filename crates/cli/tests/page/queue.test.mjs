@@ -8,7 +8,7 @@ const KEY = { SLIMCLUSTER_KEY: '0123456789abcdef'.repeat(4) };
 const LONG = `<b>&#?${'W'.repeat(94)}`;
 
 test('an operator works with a queue', { timeout: 240_000 }, async t => {
-  const { address } = await startCopies(t, 'jobs', 28_091, KEY);
+  const { address } = await startCopies(t, 'jobs', 18_091, KEY);
   const token = execFileSync(built('slimcluster'), ['token'], { env: KEY }).toString().trim();
   const post = async (queue, path, body) => {
     const answer = await fetch(`${address(1)}/v1/queues/${encodeURIComponent(queue)}/${path}`, { method: 'POST', body: JSON.stringify(body) });
