@@ -136,6 +136,9 @@ impl Holder {
     pub fn poll_timeout(&self) -> Option<Instant> {
         let has_work = self.has_presence() || self.own_locks.has_predecessor;
         let check = has_work.then_some(self.next_check);
+        if self.waiters.is_empty() && self.moving.is_none() {
+            return check;
+        }
         let end = self.ends_by.filter(|_| !self.waiters.is_empty());
         let loss = if self.holds() { self.until() } else { None };
         earliest([check, loss, end, self.next_move()])

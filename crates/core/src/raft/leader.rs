@@ -26,8 +26,10 @@ use crate::{Index, Instant, LogId, LogTime, NodeId, Opening, Run, RunHeader, Run
 pub(super) struct Leader {
     /// All other nodes of the configuration, voters and learners, and removed nodes that still answer.
     pub(super) peers: VecMap<NodeId, Progress>,
-    /// The latest round of messages to all peers. Each heartbeat and each batch of reads begins a new round.
+    /// The latest round of messages. Each heartbeat and each batch of reads begins a new round.
     round: u64,
+    /// The latest round that all peers must get. Later ones are only for the quick peers.
+    round_for_all: u64,
     /// The rounds that no quorum has answered yet, and when they began.
     unheard: VecDeque<(u64, Instant)>,
     /// When the last round began that a quorum has answered.
@@ -61,6 +63,7 @@ impl Leader {
         let mut leader = Leader {
             peers: peers.map(|node| (node.id, Progress::new(last.index.next(), floor, state.now))).collect(),
             round: 1,
+            round_for_all: 1,
             unheard: VecDeque::from([(1, state.now)]),
             heard: None,
             has_ended_tenure: false,
@@ -211,6 +214,7 @@ impl Leader {
         }
         self.heartbeat_due = state.now + state.options.heartbeat_interval;
         self.begin_round(state.now);
+        self.round_for_all = self.round;
         (self.settled_before, self.committed) = (self.committed, self.committed.max(state.commit()));
         self.forget_removed_peers(state);
         let patience = state.options.election_timeout_min.max(state.options.heartbeat_interval * 4);
@@ -263,22 +267,30 @@ impl Leader {
         // Reads wait until `opening` is committed (paper 8).
         let has_opened = state.commit() >= self.opening || mutant!(ReadBeforeOwnCommit);
         sometimes_if(self.reads.wants_round() && !has_opened, Situation::ReadWaitedForNoop);
-        if self.reads.wants_round() && has_opened {
+        let begins_reads = self.reads.wants_round() && has_opened;
+        if begins_reads {
             mutant!(ReadJoinsEarlierRound skips self.begin_round(state.now));
-            self.reads.begin(self.round, state.commit());
+            self.reads.begin(state.now, self.round, state.commit());
+        } else if self.reads.widen(state.now) {
+            self.round_for_all = self.round;
         }
         let urgent = self.news.look(state.now, state.commit(), state.log.last().index, state.log.configured_at().index);
-        // A successor must know all commits.
-        let urgent = if self.transfer.is_some() { state.commit() } else { urgent };
+        // A successor must know all commits, and so must a peer whose read waits for them.
+        let urgent = if self.transfer.is_some() || begins_reads { state.commit() } else { urgent };
         for (&to, progress) in self.peers.iter_mut() {
-            replicate(state, to, progress, self.round, urgent);
+            replicate(state, to, progress, self.round);
+            if progress.lacks_news(if progress.is_quick { self.round } else { self.round_for_all }, urgent) {
+                send(state, to, progress, self.round, progress.match_index(), Vec::new());
+            }
         }
         let heard = |round: u64| {
             let has_heard =
                 |id: NodeId| id == state.id || self.peers.get(&id).is_some_and(|peer| peer.round() >= round);
             quorum::reached(state.log.configuration(), has_heard) || mutant!(ReadWithoutRound)
         };
-        while let Some((_, began)) = self.unheard.front().filter(|(round, _)| heard(*round)) {
+        let mut last_heard = None;
+        while let Some((round, began)) = self.unheard.front().filter(|(round, _)| heard(*round)) {
+            last_heard = Some(*round);
             self.heard = Some(if mutant!(TenureFromAnswer) { state.now } else { *began });
             self.unheard.pop_front();
         }
@@ -288,11 +300,17 @@ impl Leader {
                 state.read_ready(id, index);
             }
         }
-        Ok(())
+        if let Some(round) = last_heard {
+            for (&id, progress) in self.peers.iter_mut() {
+                progress.is_quick = progress.round() >= round && state.log.configuration().is_voter(id);
+            }
+        }
+        // Reads that arrived during the confirmed round need the next one now. No further answer may come.
+        if self.reads.wants_round() && has_opened { self.flush(state) } else { Ok(()) }
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        self.news.deadline().map_or(self.heartbeat_due, |due| due.min(self.heartbeat_due))
+        self.news.deadline().into_iter().chain(self.reads.deadline()).fold(self.heartbeat_due, Instant::min)
     }
 
     pub(super) fn last(&self, state: &State) -> LogId {
@@ -373,9 +391,8 @@ pub(super) enum Refusal {
     Fatal(Fatal),
 }
 
-/// Sends the entries or the probe that the peer may get now. Then sends an empty message if the peer lacks the latest
-/// round, or the commit index `urgent`.
-fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64, urgent: Index) {
+/// Sends the entries or the probe that the peer may get now.
+fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64) {
     let last = state.log.last().index;
     progress.raise_floor(state.log.base().index.next());
     loop {
@@ -398,9 +415,6 @@ fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64,
         };
         send(state, to, progress, round, next.prev(), runs);
         progress.pause();
-    }
-    if progress.lacks_news(round, urgent) {
-        send(state, to, progress, round, progress.match_index(), Vec::new());
     }
 }
 

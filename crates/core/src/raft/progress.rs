@@ -37,6 +37,8 @@ pub(super) struct Progress {
     /// How often the window was considered lost since the peer last had all entries. Each loss doubles the next wait.
     windows_lost: u32,
     pub(super) fitness: Fitness,
+    /// The peer belongs to the first quorum that has answered the last round.
+    pub(super) is_quick: bool,
     /// Until this time, the peer certainly refuses other candidates.
     pub(super) bound_until: Instant,
 }
@@ -90,6 +92,7 @@ impl Progress {
             commit_sent: Index(0),
             windows_lost: 0,
             fitness: Fitness::Fit,
+            is_quick: true,
             bound_until: Instant::ZERO,
         }
     }

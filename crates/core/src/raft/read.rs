@@ -3,9 +3,17 @@
 //!
 //! Answers to earlier rounds or leaders confirm nothing. Only one round for reads is under way at a time. It serves all
 //! reads that waited when it began.
+//!
+//! Such a round goes only to the voters that were the first to answer the last one. That saves half of the messages.
+//! The other peers get it if the quorum is still missing after [`WIDEN_AFTER`].
+
+use std::time::Duration;
 
 use super::io::ReadId;
-use crate::Index;
+use crate::{Index, Instant};
+
+/// Longer than a round trip in a data centre. A read loses this time once when a peer fails.
+const WIDEN_AFTER: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Reads {
@@ -19,6 +27,8 @@ struct Asked {
     round: u64,
     index: Index,
     reads: Vec<ReadId>,
+    /// When all peers must get the round, unless they have it.
+    widen_at: Option<Instant>,
 }
 
 impl Reads {
@@ -35,8 +45,18 @@ impl Reads {
     }
 
     /// Begins a round for all waiting reads. `index` is the commit index.
-    pub(super) fn begin(&mut self, round: u64, index: Index) {
-        self.asked = Some(Asked { round, index, reads: std::mem::take(&mut self.waiting) });
+    pub(super) fn begin(&mut self, now: Instant, round: u64, index: Index) {
+        self.asked =
+            Some(Asked { round, index, reads: std::mem::take(&mut self.waiting), widen_at: Some(now + WIDEN_AFTER) });
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.asked.as_ref()?.widen_at
+    }
+
+    /// Returns true once, when the round must go to all peers.
+    pub(super) fn widen(&mut self, now: Instant) -> bool {
+        self.asked.as_mut().is_some_and(|asked| asked.widen_at.take_if(|at| *at <= now).is_some())
     }
 
     /// The confirmed reads and their index. `is_answered(n)` says whether a quorum has answered round n or a later one.
@@ -61,13 +81,13 @@ mod tests {
         let mut reads = Reads::default();
         reads.push(ReadId(1));
         assert!(reads.wants_round());
-        reads.begin(7, Index(3));
+        reads.begin(Instant::ZERO, 7, Index(3));
         reads.push(ReadId(2));
         assert!(!reads.wants_round());
         assert_eq!(reads.confirmed(|round| round <= 6), None);
         assert_eq!(reads.confirmed(|round| round <= 7), Some((vec![ReadId(1)], Index(3))));
         assert!(reads.wants_round());
-        reads.begin(8, Index(4));
+        reads.begin(Instant::ZERO, 8, Index(4));
         reads.push(ReadId(3));
         assert_eq!(reads.len(), 2);
         assert_eq!(reads.drain(), [ReadId(2), ReadId(3)]);
