@@ -29,7 +29,7 @@ pub fn has_sqlite_wal(folder: &Path) -> bool {
 
 fn is_log(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    name.starts_with("log-") || name == "spare-segment"
+    name.starts_with("log-") || name.starts_with("spare-segment")
 }
 
 fn all(folder: &Path) -> Vec<PathBuf> {

@@ -246,6 +246,11 @@ impl StoreFile {
         Ok(())
     }
 
+    /// Like [`StoreFile::clear`] at the end of the file, but leaves the zeros unwritten if the disk allows that.
+    pub fn allocate(&self, start: u64, end: u64) -> Result<(), WalError> {
+        if start < end && self.file.allocate(start, end) { self.sync() } else { self.clear(start, end) }
+    }
+
     pub fn sync(&self) -> Result<(), WalError> {
         let mut result = self.file.sync();
         if mutant!(self.planted, FailedSyncRetried) && result.is_err() {

@@ -61,6 +61,12 @@ pub trait DiskFile: Send + Sync {
     /// Writes at most `bytes.len()` bytes and returns how many it wrote. Grows the file if necessary.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize>;
 
+    /// Grows the file from `start` to `end` with zeros that have their space, but are not written. Returns false if the
+    /// disk cannot do that.
+    fn allocate(&self, _start: u64, _end: u64) -> bool {
+        false
+    }
+
     /// Makes the file's bytes and length durable (fdatasync). After an error the state of both is unknown.
     fn sync(&self) -> io::Result<()>;
 

@@ -10,7 +10,7 @@
 //! * `identity` names the node and its cluster. Each change replaces it: new file, sync, rename, directory sync.
 //! * `hardstate` holds Raft's term and vote in two slots. Each write goes to the older slot.
 //! * `log-N` are the segments: preallocated files of records. Each record names its own segment and offset.
-//! * `spare-segment` is the file of a freed segment, which becomes the next one.
+//! * `spare-segment` and `spare-segment-N` are the files of freed segments, which become later ones.
 //! * `snapshot-N` holds the state of the state machines after entry N.
 //! * `beginning` says where the log begins, if its oldest segments were deleted.
 //! * `peers` holds the addresses of the other nodes, so that a node can restart without seeds.

@@ -264,8 +264,8 @@ fn keep(
     };
     let names = directory.list()?;
     snapshots::delete_unfinished(&directory, &names)?;
-    if names.iter().any(|name| name == spare::NAME) {
-        directory.remove(spare::NAME)?;
+    for name in names.iter().filter(|name| spare::NAMES.contains(&name.as_str())) {
+        directory.remove(name)?;
     }
     if !mutant!(directory.planted, RecoverySyncSkipped) {
         hard_state.file().sync()?;
@@ -306,7 +306,7 @@ fn keep(
         link: end.link,
         current,
         next,
-        has_spare: false,
+        spares: spare::Spares::default(),
         closed,
         shared: Arc::new(shared),
         kept,

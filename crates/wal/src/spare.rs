@@ -1,6 +1,6 @@
-//! The spare is the file of a freed segment, which becomes the next segment. That saves filling a new file with zeros.
+//! A spare is the file of a freed segment, which becomes a later segment. That saves filling a new file with zeros.
 //!
-//! The store can always do without it. So any thread that finds the disk full deletes the spare.
+//! The store can always do without them. So any thread that finds the disk full deletes the spares.
 
 use slimcluster_core::situations::{Situation, sometimes};
 
@@ -8,19 +8,46 @@ use crate::device::{Directory, StoreFile, is_missing, lacks_space};
 use crate::error::WalError;
 use crate::segment;
 
-pub(crate) const NAME: &str = "spare-segment";
+/// A snapshot frees up to three segments, unless the state is very large.
+pub(crate) const NAMES: [&str; 3] = ["spare-segment", "spare-segment-2", "spare-segment-3"];
+/// With less free space, only one spare stays. A database on the same disk cannot delete the spares.
+const FREE_BYTES_MIN: u64 = 1 << 30;
 
-/// Makes a segment the spare, or removes it if there is no space for the new name. The caller syncs the directory.
-pub(crate) fn keep(directory: &Directory, segment: &str) -> Result<(), WalError> {
-    match directory.rename(segment, NAME) {
-        Err(error) if lacks_space(&error) => directory.remove(segment),
-        renamed => renamed,
+/// The names of the spares that were kept. A full disk may have deleted their files since.
+#[derive(Default)]
+pub(crate) struct Spares(Vec<&'static str>);
+
+impl Spares {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Makes a segment a spare. Removes it if there are enough, or if there is no space for the new name. The caller
+    /// syncs the directory.
+    pub fn keep(&mut self, directory: &Directory, segment: &str) -> Result<(), WalError> {
+        let may_stay = self.is_empty() || directory.may_have_room(FREE_BYTES_MIN);
+        let Some(name) = NAMES.get(self.0.len()).filter(|_| may_stay) else { return directory.remove(segment) };
+        match directory.rename(segment, name) {
+            Err(error) if lacks_space(&error) => directory.remove(segment),
+            renamed => renamed.map(|()| self.0.push(name)),
+        }
+    }
+
+    /// Makes a spare a segment. Returns `None` if there is no spare any more. The caller syncs the directory.
+    pub fn take(&mut self, directory: &Directory, segment: &str) -> Result<Option<StoreFile>, WalError> {
+        while let Some(name) = self.0.last() {
+            let taken = reuse(directory, name, segment)?;
+            self.0.pop();
+            if taken.is_some() {
+                return Ok(taken);
+            }
+        }
+        Ok(None)
     }
 }
 
-/// Makes the spare a segment. Returns `None` if there is no spare any more. The caller syncs the directory.
-pub(crate) fn take(directory: &Directory, segment: &str) -> Result<Option<StoreFile>, WalError> {
-    let taken = directory.open(NAME).and_then(|file| {
+fn reuse(directory: &Directory, spare: &str, segment: &str) -> Result<Option<StoreFile>, WalError> {
+    let taken = directory.open(spare).and_then(|file| {
         // The old header would contradict the new name. The old records can stay, because each names its segment.
         file.write_zeros(0, segment::HEADER_BYTES as u64)?;
         file.sync()?;
@@ -31,15 +58,15 @@ pub(crate) fn take(directory: &Directory, segment: &str) -> Result<Option<StoreF
             sometimes(Situation::SegmentReused);
             Ok(Some(file))
         }
-        Err(error) if is_missing(&error) || lacks_space(&error) => directory.give_up(NAME).map(|()| None),
+        Err(error) if is_missing(&error) || lacks_space(&error) => directory.give_up(spare).map(|()| None),
         Err(error) => Err(error),
     }
 }
 
-/// Deletes the spare if the disk had no space for a call, so that the next attempt may succeed.
+/// Deletes the spares if the disk had no space for a call, so that the next attempt may succeed.
 pub(crate) fn make_room(directory: &Directory, error: &WalError) {
     if lacks_space(error) {
         // If this fails, the next full disk or the next open tries again.
-        let _ = directory.give_up(NAME);
+        let _ = NAMES.iter().try_for_each(|name| directory.give_up(name));
     }
 }

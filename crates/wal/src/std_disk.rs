@@ -188,6 +188,11 @@ impl DiskFile for StdFile {
         self.0.write_at(bytes, offset)
     }
 
+    #[cfg(target_os = "linux")]
+    fn allocate(&self, start: u64, end: u64) -> bool {
+        rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), start, end - start).is_ok()
+    }
+
     fn sync(&self) -> io::Result<()> {
         self.0.sync_data()
     }

@@ -31,9 +31,12 @@ pub(crate) fn split(full: &str) -> Option<(u32, &str)> {
     let numbered = full.split_once('.').and_then(|(store, name)| Some((number(store)?, name)));
     let (store, name) = numbered.filter(|(store, name)| full_name(*store, name) == full).unwrap_or((1, full));
     let stem = name.strip_suffix(".new").unwrap_or(name);
-    let names = [identity::NAME, hard_state::NAME, peers::NAME, snapshots::BEGINNING, spare::NAME, MACHINES];
-    (names.contains(&stem) || segment::number(stem).is_some() || snapshots::index(stem).is_some())
-        .then_some((store, name))
+    let names = [identity::NAME, hard_state::NAME, peers::NAME, snapshots::BEGINNING, MACHINES];
+    (names.contains(&stem)
+        || spare::NAMES.contains(&stem)
+        || segment::number(stem).is_some()
+        || snapshots::index(stem).is_some())
+    .then_some((store, name))
 }
 
 /// The folder for the state machines on disk, within the directory. It names the store, so that a new store never
@@ -65,8 +68,10 @@ impl Stores {
     pub fn of(directory: &Directory) -> Result<Stores, WalError> {
         let names = directory.list_all()?;
         // An older build leaves these behind when it gives a store up.
-        let files =
-            names.iter().filter_map(|name| split(name)).filter(|(_, name)| ![spare::NAME, MACHINES].contains(name));
+        let files = names
+            .iter()
+            .filter_map(|name| split(name))
+            .filter(|(_, name)| *name != MACHINES && !spare::NAMES.contains(name));
         let present: BTreeSet<u32> = files.map(|(store, _)| store).collect();
         let folder = |name: &String| number(name.strip_prefix(GIVEN_UP)?.split('/').next()?);
         let given_up: BTreeSet<u32> = names.iter().filter_map(folder).collect();

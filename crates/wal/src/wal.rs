@@ -25,6 +25,8 @@ use crate::{
 
 /// The next segment is filled with zeros in steps of at least 1 MiB. Such a step takes 1-2 ms.
 const PREPARE_BYTES_MIN: u64 = 1 << 20;
+/// Written zeros save each sync a change of the file system's metadata. From this size of a batch on, they cost more.
+const LARGE_BATCH_BYTES: u64 = 128 << 10;
 /// The write buffer keeps at most this capacity between batches, so that a large batch does not hold memory forever.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 
@@ -41,6 +43,7 @@ pub enum Space {
 pub struct Wal {
     pub(crate) parts: Parts,
     buffer: BytesMut,
+    last_batch_bytes: u64,
     full: Option<String>,
 }
 
@@ -58,8 +61,7 @@ pub(crate) struct Parts {
     pub link: Link,
     pub current: Current,
     pub next: Option<Next>,
-    /// A freed segment was kept as the [`spare`]. A full disk may have deleted it since.
-    pub has_spare: bool,
+    pub spares: spare::Spares,
     /// The segments before the current one, oldest first.
     pub closed: VecDeque<Closed>,
     pub shared: Arc<Shared>,
@@ -85,21 +87,18 @@ impl Parts {
         let is_usual = length == segment::length(self.current.number + 1, self.options.segment_bytes);
         // A reader that still has the file would mistake new records for damage.
         if file.is_some_and(|file| !file.is_shared()) && wants_spare && is_usual {
-            spare::keep(&self.directory, &segment::name(number))?;
-            self.has_spare = true;
+            self.spares.keep(&self.directory, &segment::name(number))?;
         } else {
             self.directory.remove(&segment::name(number))?;
         }
         self.directory.sync()
     }
 
-    /// Makes the spare file the next segment, or else creates an empty file. The caller syncs the directory.
+    /// Makes a spare file the next segment, or else creates an empty file. The caller syncs the directory.
     fn begin_next(&mut self) -> Result<Next, WalError> {
         let number = self.current.number + 1;
         let name = segment::name(number);
-        let spare = if self.has_spare { spare::take(&self.directory, &name)? } else { None };
-        self.has_spare = false;
-        Ok(match spare {
+        Ok(match self.spares.take(&self.directory, &name)? {
             Some(file) => Next { number, length: file.len()?, file },
             None => Next { number, length: 0, file: self.directory.create(&name)? },
         })
@@ -121,7 +120,7 @@ pub(crate) struct Closed {
     pub after: Index,
 }
 
-/// The segment after the current one. Its first `length` bytes are written and synced.
+/// The segment after the current one. Its first `length` bytes have their space, and are synced.
 pub(crate) struct Next {
     pub number: u64,
     pub file: StoreFile,
@@ -172,7 +171,7 @@ impl Wal {
     }
 
     pub(crate) fn assemble(parts: Parts) -> Wal {
-        Wal { parts, buffer: BytesMut::new(), full: None }
+        Wal { parts, buffer: BytesMut::new(), last_batch_bytes: 0, full: None }
     }
 
     /// Makes the batch durable, in order. All its runs share one sync. A new term or vote takes another sync, and a new
@@ -223,8 +222,8 @@ impl Wal {
         let length = segment::length(current.number + 1, self.parts.options.segment_bytes);
         let done = self.parts.next.as_ref().map_or(0, |next| next.length);
         if self.full.is_some() {
-            // Each attempt fills the disk for other programs, so skip the hopeless ones. The spare needs no space.
-            if self.parts.has_spare || self.parts.directory.may_have_room(length) {
+            // Each attempt fills the disk for other programs, so skip the hopeless ones. A spare needs no space.
+            if !self.parts.spares.is_empty() || self.parts.directory.may_have_room(length) {
                 let result = self.extend_next(length);
                 self.poison_on_error(result)?;
             }
@@ -308,7 +307,7 @@ impl Wal {
         }
         let begun = snapshots::write_beginning(&self.parts.directory, baseline, 0);
         // On a full disk, the next snapshot may need the space.
-        let wants_spare = !self.parts.has_spare && self.full.is_none();
+        let wants_spare = self.full.is_none();
         let result = begun.and_then(|()| self.parts.free_oldest(wants_spare));
         self.poison_on_error(result)?;
         Ok(self.parts.is_oldest_covered(baseline))
@@ -457,6 +456,7 @@ impl Wal {
         let current = &mut self.parts.current;
         current.file.write_all(&writer.buffer, start)?;
         current.file.sync()?;
+        self.last_batch_bytes = size;
         current.used = start + writer.buffer.len() as u64;
         self.parts.link = Link { crc: writer.last_crc(), batch: self.parts.link.next_batch(), complete: true };
         if writer.buffer.capacity() <= BUFFER_BYTES_MAX {
@@ -554,7 +554,11 @@ impl Wal {
         let parts = &mut self.parts;
         let is_new = parts.next.is_none();
         let Next { number, file, length } = parts.next.take().map_or_else(|| parts.begin_next(), Ok)?;
-        file.clear(length, goal)?;
+        if self.last_batch_bytes >= LARGE_BATCH_BYTES {
+            file.allocate(length, goal)?;
+        } else {
+            file.clear(length, goal)?;
+        }
         if is_new {
             if !mutant!(parts.directory.planted, SegmentNameNotSynced) {
                 parts.directory.sync()?;

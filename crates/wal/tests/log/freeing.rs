@@ -112,7 +112,7 @@ fn a_log_without_its_beginning_is_recovered_after_a_crash_at_any_call() {
     }
 }
 
-/// Frees the log, and writes into the file of its first segment.
+/// Frees the log, and writes into the file of a freed segment.
 fn reuse(wal: &mut Wal, author: &mut Author, baseline: &Baseline) -> Result<(), WalError> {
     free_log(wal, baseline)?;
     wal.write(&[runs(&[author.append(&[&[5; 2_700]])])])
@@ -121,7 +121,8 @@ fn reuse(wal: &mut Wal, author: &mut Author, baseline: &Baseline) -> Result<(), 
 #[test]
 fn a_file_is_used_again_and_its_old_records_count_neither_as_entries_nor_as_a_torn_write() {
     let (disk, mut author, mut wal, baselines) = filled();
-    let old = disk.contents(FIRST_SEGMENT);
+    free_log(&mut wal, &baselines[0]).unwrap();
+    let old = disk.contents(&disk.names().into_iter().rfind(|name| name.starts_with(SPARE)).unwrap());
     reuse(&mut wal, &mut author, &baselines[0]).unwrap();
     let newest = disk.names().into_iter().rfind(|name| name.starts_with("log-")).unwrap();
     let (rest, old_rest) = (&disk.contents(&newest)[3_200..], &old[3_200..]);
@@ -144,7 +145,7 @@ fn a_file_that_is_used_again_is_recovered_after_a_power_loss_at_any_call() {
         for disk in (0..20).map(|_| loss.any(&mut random)).chain([copy.fork()]) {
             let is_written = open(&disk.fork()).unwrap().1.log.last() == author.log.last();
             check(&disk, if is_written { &author } else { &before }, &baselines);
-            assert!(!disk.names().contains(&SPARE.to_owned()));
+            assert!(!disk.names().iter().any(|name| name.starts_with(SPARE)));
         }
     }
 }
@@ -187,7 +188,7 @@ fn a_rename_of_the_spare_without_space_is_no_failure() {
     let before = disk.calls();
     reuse(&mut wal, &mut author, &baselines[0]).unwrap();
     let is_of_the_spare = |(operation, name): &(Operation, Arc<str>)| {
-        *operation == Operation::Rename && [SPARE, FIRST_SEGMENT].contains(&&**name)
+        *operation == Operation::Rename && (name.starts_with(SPARE) || &**name == FIRST_SEGMENT)
     };
     let calls = disk.state().calls[before..].to_vec();
     let renames: Vec<usize> = (1..=calls.len()).filter(|call| is_of_the_spare(&calls[call - 1])).collect();
@@ -201,10 +202,25 @@ fn a_rename_of_the_spare_without_space_is_no_failure() {
 }
 
 #[test]
+fn three_freed_segments_are_used_again_before_the_log_creates_a_file() {
+    let (disk, mut author, mut wal, baselines) = filled();
+    free_log(&mut wal, &baselines[1]).unwrap();
+    let files = disk.names().len();
+    for spares in [2, 1, 0] {
+        wal.write(&[runs(&[author.append(&[&[5; 2_700]])])]).unwrap();
+        assert_eq!(disk.names().iter().filter(|name| name.starts_with(SPARE)).count(), spares);
+        assert_eq!(disk.names().len(), files);
+    }
+    drop(wal);
+    assert_eq!(open(&disk).unwrap().1.log.last(), author.log.last());
+}
+
+#[test]
 fn a_snapshot_gets_the_space_of_the_spare() {
     let (disk, author, mut wal, baselines) = filled();
     free_log(&mut wal, &baselines[0]).unwrap();
-    let others = disk.names().into_iter().filter(|name| name != SPARE).map(|name| disk.contents(&name).len());
+    let others =
+        disk.names().into_iter().filter(|name| !name.starts_with(SPARE)).map(|name| disk.contents(&name).len());
     // A snapshot begins with 64 KiB for its baseline.
     let quota = others.sum::<usize>() + (64 << 10) + 2_000;
     disk.state().quota = Some(quota);

@@ -158,3 +158,22 @@ fn speed_of_group_commit() {
     author.check(&wal).unwrap();
     println!("and read back one by one in {:?}", started.elapsed());
 }
+
+#[test]
+fn a_segment_that_is_prepared_after_large_batches_has_its_space_and_opens_again() {
+    use std::os::unix::fs::MetadataExt as _;
+
+    let root = tempfile::tempdir().unwrap();
+    let options = || Options { segment_bytes: 1 << 20, ..Options::default() };
+    let (mut wal, _) = open_at(root.path(), options()).unwrap();
+    let mut author = Author::default();
+    for _ in 0..4 {
+        wal.write(&[runs(&[author.append(&[&vec![7; 300_000]])])]).unwrap();
+        wal.prepare_segment().unwrap();
+    }
+    drop(wal);
+    let second = fs::metadata(root.path().join("log-0000000000000002")).unwrap();
+    assert_eq!(second.len(), 1 << 20);
+    assert!(second.blocks() * 512 >= second.len());
+    author.check(&open_at(root.path(), options()).unwrap().0).unwrap();
+}
