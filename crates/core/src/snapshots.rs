@@ -21,6 +21,12 @@ pub const LOG_PER_SNAPSHOT: u64 = 4;
 pub(crate) const LINK_BYTES: usize = 8;
 const DATA_BYTES: u64 = (PIECE_BYTES - LINK_BYTES) as u64;
 
+/// The bytes of log between two snapshots. With four times the state, snapshots add a quarter to the writes of the log.
+/// The interval stays between `bytes_min` and `bytes_max`, unless the state is larger.
+pub fn interval(state_bytes: u64, bytes_min: u64, bytes_max: u64) -> u64 {
+    state_bytes.saturating_mul(4).min(bytes_max).max(bytes_min).max(state_bytes)
+}
+
 /// Writes and reads snapshots. Any thread may call the methods, and they block.
 pub trait SnapshotStore: Send + Sync {
     /// Writes a piece of the snapshot at `index`. The pieces come in order. Piece 0 begins a new snapshot, and the

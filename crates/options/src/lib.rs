@@ -103,8 +103,8 @@ pub struct Options {
     #[arg(long, env = unless_empty("SLIMCLUSTER_SERIALIZATION"), default_value = "protobuf")]
     #[arg(value_parser = Words(&["json", "protobuf"]))]
     pub serialization: String,
-    /// The state is saved after this many bytes of log, or after its own size if that is more; 64MiB by default, at
-    /// most 256MiB.
+    /// The state is saved after this many bytes of log, or after its own size if that is more; at most 256MiB. By
+    /// default, 64MiB to 128MiB, by the size of the state.
     #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_SNAPSHOT_BYTES"), value_parser = settings::bytes)]
     pub snapshot_bytes: Option<u64>,
     /// This node never forms a cluster; it only joins one.

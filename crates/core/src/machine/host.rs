@@ -2,12 +2,14 @@
 
 mod announcements;
 mod snapshots;
+mod spacing;
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::spacing::{Rank, Spacing};
 use super::disk::{Disks, Needs};
 use super::entry::SessionEntry;
 use super::fenced::{CODEC_FENCED, Fences};
@@ -47,11 +49,9 @@ pub struct Host {
     /// The last entry that these states cover.
     restored_at: Index,
     snapshots: Arc<dyn SnapshotStore>,
-    snapshot_after: u64,
+    spacing: Spacing,
     /// The last entry that a snapshot covers. 0 if that snapshot is damaged.
     snapshot_at: Index,
-    /// The size of this snapshot.
-    snapshot_bytes: u64,
     /// A snapshot has begun and not ended yet.
     is_writing: bool,
     /// That snapshot is written, but a machine on disk has not synced its commands yet.
@@ -60,8 +60,6 @@ pub struct Host {
     unfetched: Needs,
     /// A snapshot from another node: its index, and the pieces that have arrived.
     receiving: Option<(Index, Received)>,
-    /// The bytes of log since the last snapshot began.
-    grown: u64,
     /// The node needs a snapshot to free its log, or to replace a damaged one.
     is_demanded: bool,
     /// Describes the last restore, snapshot or change of the configuration.
@@ -104,14 +102,12 @@ impl Host {
             unclaimed: VecMap::new(),
             restored_at: Index(0),
             snapshots,
-            snapshot_after,
+            spacing: Spacing::new(snapshot_after),
             snapshot_at: Index(0),
-            snapshot_bytes: 0,
             is_writing: false,
             unsynced: None,
             unfetched: Needs::new(),
             receiving: None,
-            grown: 0,
             is_demanded: false,
             baseline: Baseline::default(),
             newest: None,
@@ -306,7 +302,11 @@ impl Host {
             applied.closed = self.own_session.filter(|own| !self.replicated.sessions.is_open(*own));
             self.readable_changed = true;
         }
-        self.grown += run.encoded_len() as u64;
+        self.spacing.add(run.last(), run.count(), run.encoded_len() as u64, || {
+            let others = self.baseline.configuration.nodes().iter().filter(|node| node.id != self.owner);
+            let position = others.clone().filter(|node| node.id < self.owner).count() as u64;
+            Rank { position, nodes: others.count() as u64 + 1 }
+        });
         self.newest = Some(run);
         Ok(())
     }

@@ -74,11 +74,11 @@ impl MemoryState {
 pub(super) fn start(shared: &Arc<Shared>, durability: Durability) -> io::Result<()> {
     let (node, now) = (&shared.settings.node_name, Instant::now());
     let is_in_memory = durability == Durability::Ephemeral;
-    let snapshot_after = shared.settings.consensus.as_ref().map_or(0, |raft| raft.snapshot_after);
+    let spacing = shared.settings.consensus.as_ref().map_or(0..=0, |raft| raft.snapshot_after..=raft.snapshot_spacing);
     let mut watch = MemoryWatch {
         shared: Arc::clone(shared),
         is_in_memory,
-        copies: Copies::new(is_in_memory, snapshot_after),
+        copies: Copies::new(is_in_memory, spacing),
         limits: Limits::find(shared.settings.memory_limit),
         heap: Heap::default(),
         level: Level::Fine,

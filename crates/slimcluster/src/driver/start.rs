@@ -173,6 +173,9 @@ async fn open<H: Hooks>(
             let snapshot_after = settings.consensus.as_ref().map_or(u64::MAX, |raft| raft.snapshot_after);
             let snapshot_after = snapshot_after.min(memory_watch::snapshot_after_max(&shared, store.durability));
             let mut host = Host::new(own, generation, Arc::clone(&store.snapshots), snapshot_after);
+            if let Some(raft) = settings.consensus.as_ref().filter(|_| store.durability != Durability::Ephemeral) {
+                host.space_snapshots_up_to(raft.snapshot_spacing);
+            }
             let observer = hooks.observer(&shared, &mut host, own, generation);
             let observer = observer.map_err(|error| StartError::State(error.to_string()))?;
             Some(Workers::start(store, host, observer, &shared).map_err(StartError::Thread)?)

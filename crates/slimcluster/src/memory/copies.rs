@@ -3,19 +3,24 @@
 //! A node that restores the leader's snapshot has two states for a moment. A storage in memory also keeps up to three
 //! snapshots. Only a snapshot tells the size of the state, so the growth since the last one is an estimate.
 
+use std::ops::RangeInclusive;
+
+use slimcluster_core::snapshots::interval;
 use slimcluster_core::storage::StoredSnapshot;
 
 pub(crate) struct Copies {
     count: u64,
-    snapshot_after: u64,
+    /// The bounds of the log between two snapshots.
+    spacing: RangeInclusive<u64>,
     snapshot: Option<StoredSnapshot>,
     /// The least usage since that snapshot.
     used_min: u64,
 }
 
 impl Copies {
-    pub fn new(is_in_memory: bool, snapshot_after: u64) -> Self {
-        Copies { count: if is_in_memory { 3 } else { 1 }, snapshot_after, snapshot: None, used_min: 0 }
+    pub fn new(is_in_memory: bool, spacing: RangeInclusive<u64>) -> Self {
+        let spacing = if is_in_memory { *spacing.start()..=*spacing.start() } else { spacing };
+        Copies { count: if is_in_memory { 3 } else { 1 }, spacing, snapshot: None, used_min: 0 }
     }
 
     pub fn bytes(&mut self, snapshot: Option<StoredSnapshot>, log_bytes: u64, used: u64) -> u64 {
@@ -23,7 +28,8 @@ impl Copies {
         self.snapshot = snapshot;
         let saved = snapshot.map_or(0, |saved| saved.bytes);
         // Growth beyond the new part of the log belongs to the application, and needs no copy.
-        let grown = (used - self.used_min).min(log_bytes).min(self.snapshot_after.max(saved));
+        let grown =
+            (used - self.used_min).min(log_bytes).min(interval(saved, *self.spacing.start(), *self.spacing.end()));
         saved.saturating_add(grown).saturating_mul(self.count)
     }
 }
@@ -35,8 +41,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_small_state_grows_by_at_most_the_shortest_interval() {
+        let mut copies = Copies::new(false, 64..=128);
+        let saved = Some(StoredSnapshot { index: Index(9), bytes: 1 });
+        assert_eq!([10, 210].map(|used| copies.bytes(saved, 190, used)), [1, 65]);
+    }
+
+    #[test]
     fn only_growth_that_came_through_the_log_needs_a_copy() {
-        let mut copies = Copies::new(false, 64);
+        let mut copies = Copies::new(false, 64..=64);
         for (step, saved, log, used, expected) in [
             ("the application fills a cache", None, 4, 500, 4),
             ("data arrives", None, 50, 550, 50),
@@ -48,6 +61,6 @@ mod tests {
             let snapshot = saved.map(|bytes| StoredSnapshot { index: Index(1), bytes });
             assert_eq!(copies.bytes(snapshot, log, used), expected, "{step}");
         }
-        assert_eq!(Copies::new(true, 64).bytes(None, 10, 20), 30);
+        assert_eq!(Copies::new(true, 64..=64).bytes(None, 10, 20), 30);
     }
 }

@@ -14,6 +14,8 @@ pub struct Raft {
     pub(crate) initial_names: Option<Vec<String>>,
     pub(crate) options: raft::Options,
     pub(crate) snapshot_after: u64,
+    /// On a disk, the interval of snapshots grows with the state up to this size.
+    pub(crate) snapshot_spacing: u64,
     pub(crate) may_found: bool,
     pub(crate) may_vote: bool,
     pub(crate) replace_after: Duration,
@@ -21,6 +23,8 @@ pub struct Raft {
 }
 
 const SNAPSHOT_AFTER: u64 = 64 << 20;
+/// With this interval, a data directory stays within 512 MiB plus six times the state.
+const SNAPSHOT_SPACING: u64 = 128 << 20;
 /// Enough for a restart of the machine.
 const REPLACE_AFTER: Duration = Duration::from_secs(60);
 /// A shorter pause of a process or of the network must not cost a voter.
@@ -37,6 +41,7 @@ impl Raft {
             initial_names: None,
             options: raft::Options::lan(),
             snapshot_after: SNAPSHOT_AFTER,
+            snapshot_spacing: SNAPSHOT_SPACING,
             may_found: true,
             may_vote: true,
             replace_after: REPLACE_AFTER,
@@ -108,11 +113,13 @@ impl Raft {
     }
 
     /// A node saves the state of its state machines when its log has grown by this many bytes, or by the size of the
-    /// last saved state if that is more. After a restart, it applies only the rest of the log. Default: 64 MiB, at most
-    /// 256 MiB.
+    /// last saved state if that is more. After a restart, it applies only the rest of the log. The limit is 256 MiB.
+    ///
+    /// The default on a disk is four times the state, but at least 64 and at most 128 MiB. In memory, it is 64 MiB.
     #[must_use]
     pub fn snapshot_after(mut self, bytes: u64) -> Self {
         self.snapshot_after = bytes.min(SNAPSHOT_AFTER_MAX);
+        self.snapshot_spacing = self.snapshot_after;
         self
     }
 

@@ -26,12 +26,14 @@ use crate::{Index, MachineId, Run};
 const FOUNDING: Index = Index(1);
 
 impl Host {
+    /// Lets the log between two snapshots grow to four times the size of the state, up to `bytes_max`.
+    pub fn space_snapshots_up_to(&mut self, bytes_max: u64) {
+        self.spacing.bytes_max = bytes_max;
+    }
+
     /// Whether [`Host::begin_snapshot`] returns a snapshot.
     pub fn is_snapshot_due(&self) -> bool {
-        let after = self.snapshot_after.max(self.snapshot_bytes);
-        // The nodes write their snapshots at different times, so that the cluster never pauses as a whole.
-        let later = after / 1_024 * (self.owner.0 % 256) as u64;
-        let is_due = self.is_demanded || self.grown > after.saturating_add(later) && self.is_build_in_force();
+        let is_due = self.is_demanded || self.spacing.is_due() && self.is_build_in_force();
         let applied = self.replicated.applied;
         let last = self.newest.as_ref().map_or(self.baseline.last.index, Run::last);
         let is_between_entries = last == applied && self.passed <= applied;
@@ -59,7 +61,8 @@ impl Host {
         if !self.is_snapshot_due() {
             return None;
         }
-        (self.grown, self.is_demanded, self.is_writing) = (0, false, true);
+        self.spacing.restart();
+        (self.is_demanded, self.is_writing) = (false, true);
         let (sources, is_frozen) = match self.freeze() {
             Ok((sources, is_frozen)) => (Ok(sources), is_frozen),
             Err(error) => (Err(error), false),
@@ -107,7 +110,7 @@ impl Host {
                     for usage in self.usage.values_mut() {
                         self.usage_changed |= usage.forget_through(self.snapshot_at);
                     }
-                    (self.snapshot_at, self.snapshot_bytes) = (index, bytes);
+                    (self.snapshot_at, self.spacing.state_bytes) = (index, bytes);
                 }
                 // A snapshot from before the conversion leaves Postcard commands in the log.
                 self.is_demanded =
@@ -204,7 +207,8 @@ impl Host {
         }
         let applied = baseline.last.index;
         (self.baseline, self.newest, self.snapshot_at) = (baseline, None, applied);
-        (self.grown, self.waiting, self.passed) = (0, None, applied);
+        self.spacing.restart();
+        (self.waiting, self.passed) = (None, applied);
         (self.readable_changed, self.is_restored) = (true, true);
         while self.queue.front().is_some_and(|run| run.last() <= applied) {
             self.queue.pop_front();
@@ -226,7 +230,7 @@ impl Host {
         }
         let snapshot = self.snapshots.open(applied).map_err(|error| snapshot::unreadable(io::Error::other(error)))?;
         let Contents { replicated, mut states, bytes } = snapshot::read(PieceReader::new(snapshot), applied)?;
-        (self.replicated, self.snapshot_bytes, self.restored_at) = (replicated, bytes, applied);
+        (self.replicated, self.spacing.state_bytes, self.restored_at) = (replicated, bytes, applied);
         self.own_session = self.replicated.sessions.of(self.owner, self.generation).or(self.own_session);
         for (id, named) in self.replicated.machines.iter() {
             let state = states.remove(id);

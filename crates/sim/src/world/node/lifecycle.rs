@@ -121,6 +121,7 @@ impl World {
         self.checkers.on_opened(endpoint, recovered)?;
         let snapshots = Arc::new(opened.0.snapshots());
         let mut host = Host::new(identity.node, identity.generation, snapshots, self.parameters.snapshot_after);
+        host.space_snapshots_up_to(self.parameters.snapshot_after.saturating_mul(2));
         let address = self.places[place].address;
         let options = self.node_options(place);
         let broken = |reason: String| Violation::of("recovery", format!("n{}: {reason}", place + 1));
