@@ -14,27 +14,34 @@ use super::timings::Timings;
 #[derive(Default)]
 pub(super) struct Answers {
     pub submits: Submits,
-    pub reads: Requests<ReadAnswer>,
+    /// The flag says that a lease may answer.
+    pub reads: Requests<(ReadAnswer, bool)>,
     pub changes: Pending<Result<(), Unchanged>>,
-    /// The commands and reads that were answered since [`Answers::take_count`].
-    count: usize,
+    answered: Answered,
+}
+
+/// The callers of single commands and of reads that have got their answers. Lease reads gain nothing from a batch, and
+/// do not count.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Answered {
+    pub commands: usize,
+    pub reads: usize,
 }
 
 impl Answers {
     pub fn on_submitted(&mut self, request: RequestId, outcomes: Vec<Outcome>, commits: &Timings) {
-        self.count += outcomes.len();
-        self.submits.answer(request, outcomes, commits);
+        self.answered.commands += self.submits.answer(request, outcomes, commits);
     }
 
     pub fn on_read_ready(&mut self, request: RequestId, index: Result<Index, Refused>) {
-        if let Some(answer) = self.reads.take(request) {
-            self.count += answer.readers();
+        if let Some((answer, by_lease)) = self.reads.take(request) {
+            self.answered.reads += if by_lease { 0 } else { answer.readers() };
             answer.send(index);
         }
     }
 
-    pub fn take_count(&mut self) -> usize {
-        std::mem::take(&mut self.count)
+    pub fn take_answered(&mut self) -> Answered {
+        std::mem::take(&mut self.answered)
     }
 }
 
@@ -125,16 +132,19 @@ impl Submits {
         RequestId(first)
     }
 
-    fn answer(&mut self, RequestId(request): RequestId, outcomes: Vec<Outcome>, commits: &Timings) {
+    /// Returns how many callers of single commands have got an answer.
+    fn answer(&mut self, RequestId(request): RequestId, outcomes: Vec<Outcome>, commits: &Timings) -> usize {
         let Some((&first, (callers, missing, arrived))) = self.batches.range_mut(..=request).next_back() else {
-            return;
+            return 0;
         };
+        let singles = if matches!(callers, Callers::Each(_)) { outcomes.len() } else { 0 };
         commits.add(arrived.elapsed(), outcomes.len() as u64);
         *missing = missing.saturating_sub(outcomes.len());
         callers.answer((request - first) as usize, outcomes, *missing == 0);
         if *missing == 0 {
             self.batches.remove(&first);
         }
+        singles
     }
 }
 

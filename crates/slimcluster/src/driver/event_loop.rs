@@ -62,9 +62,9 @@ impl<O: ApplyObserver> EventLoop<O> {
             if self.shared.pulse.beat(now, deadline) {
                 self.shared.changes.send_modify(|count| *count += 1);
             }
-            gather.on_answered(now, answers.take_count());
-            sleeper.wait(&self.shared.inbox, deadline).await;
-            gather.wait(|| self.clock.now(), || self.shared.inbox.count_waiting());
+            let (threshold, gathered_by) = gather.after_turn(now, work.taken, answers.take_answered()).unzip();
+            self.shared.inbox.set_threshold(threshold.unwrap_or_default());
+            sleeper.wait(&self.shared.inbox, deadline.into_iter().chain(gathered_by).min()).await;
         };
         self.shared.pulse.beat(self.clock.now(), None);
         let held = self.end(end, &mut services).await;
@@ -92,7 +92,7 @@ impl<O: ApplyObserver> EventLoop<O> {
         }
         for (by_lease, answer) in [false, true].into_iter().zip(&mut work.reads) {
             if let Some(answer) = answer.take() {
-                self.node.handle(Input::Read { request: answers.reads.add(answer), by_lease });
+                self.node.handle(Input::Read { request: answers.reads.add((answer, by_lease)), by_lease });
             }
         }
         for (request, arrived) in work.requests.drain(..) {

@@ -1,86 +1,116 @@
 //! Lets callers that got their answers together come back together.
 //!
-//! Such callers often send their next requests at once, some microseconds apart. If the loop took the first ones
-//! immediately, the others would need their own messages, and would wait for two syncs of the disk.
+//! Such callers often send their next requests at once, some microseconds apart. Each batch costs messages and a sync
+//! on every node, as much as ten HTTP requests do. So the first requests stay in the inbox while more keep arriving.
+//! The loop goes on with its other work meanwhile. A single caller never waits.
 
 use std::time::Duration;
 
 use slimcluster_core::Instant;
 
-use super::sleeper::Crowding;
+use super::answers::Answered;
+use super::inbox::{Taken, Threshold};
 
 /// A larger batch gains more from an early start than from further commands.
-const EXPECTED_MAX: usize = 512;
-/// The loop waits for at most this time after the answers, and no longer than the pause for the next request.
-const WAIT_MAX: Duration = Duration::from_micros(400);
-const PAUSE_MAX: Duration = Duration::from_micros(50);
+const CALLERS_MAX: usize = 512;
+const WAIT_MAX: Duration = Duration::from_millis(2);
+/// Few callers get little time.
+const WAIT_PER_EXPECTED: Duration = Duration::from_micros(40);
+/// The callers may never come back. So only arrivals, in this wait and the last one, extend this time.
+const WAIT_FOR_FIRST: Duration = Duration::from_micros(300);
+const WAIT_PER_ARRIVED: Duration = Duration::from_micros(100);
 
 #[derive(Default)]
 pub(super) struct Gather {
+    began: Instant,
+    /// The callers that wait in the inbox, and those that may still come back.
     expected: usize,
-    until: Instant,
-    crowding: Crowding,
+    /// The callers that the loop has taken since `began`.
+    taken: usize,
+    /// The callers that have arrived during the last wait.
+    arrived_before: usize,
+    expects_reads: bool,
 }
 
 impl Gather {
-    pub fn on_answered(&mut self, now: Instant, requests: usize) {
-        if requests > 0 {
-            let earlier = if now < self.until { self.expected } else { 0 };
-            (self.expected, self.until) = ((earlier + requests).min(EXPECTED_MAX), now + WAIT_MAX);
-        }
-    }
-
-    /// Gives the core to the callers while their requests keep arriving. Returns at once if none has arrived yet.
-    pub fn wait(&mut self, clock: impl Fn() -> Instant, count_arrived: impl Fn() -> usize) {
-        if self.expected < 2 {
-            return;
-        }
-        let (mut arrived, mut now) = (count_arrived(), clock());
-        if arrived == 0 && now < self.until {
-            return;
-        }
-        let (expected, mut last_at) = (std::mem::take(&mut self.expected), now);
-        while arrived < expected && now < self.until.min(last_at + PAUSE_MAX) && !self.crowding.lasts_at(now) {
-            std::thread::yield_now();
-            let offered = std::mem::replace(&mut now, clock());
-            self.crowding.on_core_returned(now, now.since(offered));
-            if std::mem::replace(&mut arrived, count_arrived()) < arrived {
-                last_at = now;
+    /// Returns what the inbox should wait for, and when to ask again.
+    pub fn after_turn(&mut self, now: Instant, taken: Taken, answered: Answered) -> Option<(Threshold, Instant)> {
+        let was_waiting = self.expected > 1;
+        self.expected = self.expected.saturating_sub(taken.callers);
+        self.taken += taken.callers;
+        if self.expected < 2 || self.end(taken.left) <= now {
+            let arrived_before = if was_waiting { self.taken + taken.left } else { self.arrived_before };
+            *self = Gather { began: now, arrived_before, ..Gather::default() };
+            if taken.left > 0 {
+                // New answers must not make these requests wait again.
+                return None;
             }
         }
+        self.expected += answered.commands + answered.reads;
+        self.expects_reads |= answered.reads > 1;
+        let threshold = Threshold { callers: self.expected.min(CALLERS_MAX), is_for_reads: self.expects_reads };
+        (self.expected > 1).then(|| (threshold, self.end(taken.left)))
+    }
+
+    fn end(&self, waiting: usize) -> Instant {
+        let expected = (self.taken + self.expected).min(CALLERS_MAX) as u32;
+        let arrived = (self.taken + waiting + self.arrived_before).min(CALLERS_MAX) as u32;
+        self.began + WAIT_MAX.min(WAIT_PER_EXPECTED * expected).min(WAIT_FOR_FIRST + WAIT_PER_ARRIVED * arrived)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-
     use super::*;
 
-    /// How many µs the loop waits after it has answered `answered` requests. Each look takes 10 µs.
-    fn waited(answered: usize, arrived_at: impl Fn(u64) -> u64) -> u64 {
-        let (mut gather, looks) = (Gather::default(), Cell::new(0));
-        gather.on_answered(Instant::ZERO, answered);
-        let clock = || Instant::ZERO + Duration::from_micros(10 * looks.replace(looks.get() + 1));
-        let waited = || 10 * looks.get().saturating_sub(1);
-        gather.wait(clock, || arrived_at(waited()) as usize);
-        waited()
+    /// Returns the callers to wait for, and the end of the wait in microseconds.
+    fn turn(gather: &mut Gather, micros: u64, [callers, left, commands]: [usize; 3]) -> Option<(usize, u64)> {
+        let answered = Answered { commands, reads: 0 };
+        let (threshold, end) = gather.after_turn(Instant::from_micros(micros), Taken { callers, left }, answered)?;
+        Some((threshold.callers, end.as_micros()))
     }
 
     #[test]
-    fn the_loop_waits_until_the_callers_are_back() {
-        assert_eq!(waited(64, |micros| 1 + micros / 2), 130);
+    fn a_single_caller_never_waits() {
+        let mut gather = Gather::default();
+        for micros in 0..10 {
+            assert_eq!(turn(&mut gather, micros, [0, 0, 1]), None);
+        }
     }
 
     #[test]
-    fn the_wait_ends_at_a_pause_and_at_its_limit() {
-        assert_eq!(waited(64, |micros| 1 + micros.min(20)), 70);
-        assert_eq!(waited(64, |micros| 1 + micros / 20), 400);
+    fn the_wait_ends_when_all_callers_are_back() {
+        let mut gather = Gather::default();
+        assert_eq!(turn(&mut gather, 0, [0, 0, 4]), Some((4, 160)));
+        assert_eq!(turn(&mut gather, 10, [0, 2, 3]), Some((7, 280)));
+        assert_eq!(turn(&mut gather, 20, [7, 0, 0]), None);
     }
 
     #[test]
-    fn a_lone_caller_and_other_work_never_wait() {
-        assert_eq!(waited(1, |_| 1), 0);
-        assert_eq!(waited(64, |_| 0), 0);
+    fn the_wait_is_long_only_if_the_callers_have_come_back_the_last_time() {
+        let mut gather = Gather::default();
+        assert_eq!(turn(&mut gather, 0, [0, 0, 64]), Some((64, 300)));
+        assert_eq!(turn(&mut gather, 300, [0, 1, 0]), Some((64, 400)));
+        assert_eq!(turn(&mut gather, 400, [0, 1, 0]), None);
+        assert_eq!(turn(&mut gather, 1_000, [1, 0, 64]), Some((64, 1_400)));
+        assert_eq!(turn(&mut gather, 1_300, [64, 0, 0]), None);
+        assert_eq!(turn(&mut gather, 2_000, [0, 0, 64]), Some((64, 4_000)));
+    }
+
+    #[test]
+    fn steady_answers_and_arrivals_hold_no_request_beyond_the_limit() {
+        let mut gather = Gather::default();
+        let released = (0..100).find(|step| turn(&mut gather, 100 * *step as u64, [0, 5 * step, 50]).is_none());
+        assert_eq!(released, Some(20));
+    }
+
+    #[test]
+    fn one_reader_does_not_wait_for_many_writers() {
+        let mut gather = Gather::default();
+        let holds_reads = [1, 1, 2].map(|reads| {
+            let wait = gather.after_turn(Instant::ZERO, Taken::default(), Answered { commands: 64, reads });
+            wait.unwrap().0.is_for_reads
+        });
+        assert_eq!(holds_reads, [false, false, true]);
     }
 }

@@ -147,6 +147,22 @@ pub(super) struct Work {
     pub reads: [Option<ReadAnswer>; 2],
     /// Each request has the time of its arrival. A batch has that of its first command.
     pub requests: Vec<(Request, Instant)>,
+    pub taken: Taken,
+}
+
+/// How many callers a turn has taken from the queue, and how many it has left there.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Taken {
+    pub callers: usize,
+    pub left: usize,
+}
+
+/// Single commands stay in the queue, and do not wake the loop, until this many callers wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Threshold {
+    pub callers: usize,
+    /// Reads stay, too.
+    pub is_for_reads: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -163,6 +179,7 @@ struct Queue {
     load: Load,
     /// The last batch of single commands. The next one is probably as large.
     last_batch: Load,
+    threshold: Threshold,
     closed: bool,
     /// Something has arrived that is not in this queue.
     is_woken: bool,
@@ -172,7 +189,28 @@ struct Queue {
 
 impl Queue {
     fn has_work(&self) -> bool {
-        self.is_woken || !self.requests.is_empty() || !self.reports.is_empty() || self.reads.iter().any(Option::is_some)
+        self.is_woken || !self.reports.is_empty() || self.are_requests_due() || self.are_reads_due()
+    }
+
+    fn are_requests_due(&self) -> bool {
+        match self.requests.front() {
+            Some((Request::Submit { callers: Callers::Each(_), .. }, _)) if self.requests.len() == 1 => {
+                self.callers() >= self.threshold.callers || self.load.bytes >= GATHERED_BYTES_MAX
+            }
+            first => first.is_some(),
+        }
+    }
+
+    fn are_reads_due(&self) -> bool {
+        let [by_quorum, by_lease] = &self.reads;
+        let Threshold { callers, is_for_reads } = self.threshold;
+        by_lease.is_some() || by_quorum.is_some() && (!is_for_reads || self.callers() >= callers)
+    }
+
+    /// How many commands, reads and other requests wait, without the lease reads.
+    fn callers(&self) -> usize {
+        let [by_quorum, _] = &self.reads;
+        self.load.count + by_quorum.as_ref().map_or(0, ReadAnswer::readers)
     }
 
     /// Counts more load, unless that would exceed the limits, divided by `parts`.
@@ -189,9 +227,9 @@ impl Queue {
     }
 }
 
-/// Wakes the loop without the lock, because the loop needs it next.
+/// Wakes the loop if it has work. Releases the lock first, because the loop needs it next.
 fn wake(mut queue: MutexGuard<'_, Queue>) {
-    let waker = queue.waker.take();
+    let waker = if queue.waker.is_some() && queue.has_work() { queue.waker.take() } else { None };
     drop(queue);
     waker.into_iter().for_each(Waker::wake);
 }
@@ -207,6 +245,8 @@ pub(crate) struct Inbox {
 const QUEUE_MAX: Load = Load { count: 65_536, bytes: 64 << 20 };
 /// A turn takes no further request once it has this much. So the leader sends its heartbeats during a flood, too.
 const TURN_MAX: Load = Load { count: 4_096, bytes: 2 << 20 };
+/// A batch of this size waits for no further callers.
+const GATHERED_BYTES_MAX: usize = 256 << 10;
 /// A longer command is a batch by itself, so that it is never copied under the lock.
 const COPIED_BYTES_MAX: usize = 32 << 10;
 
@@ -242,7 +282,7 @@ impl Inbox {
         {
             callers.push(Some(answer));
             *last_batch = Load { count: commands.count(), bytes: commands.bytes() };
-            // The first command of the batch has woken the loop.
+            wake(queue);
             return Ok(());
         }
         let Load { count, bytes } = std::mem::take(last_batch);
@@ -279,9 +319,14 @@ impl Inbox {
         let mut queue = self.lock();
         queue.is_woken = false;
         std::mem::swap(&mut work.reports, &mut queue.reports);
-        std::mem::swap(&mut work.reads, &mut queue.reads);
+        let callers = queue.callers();
+        let are_requests_due = queue.are_requests_due();
+        if queue.are_reads_due() {
+            std::mem::swap(&mut work.reads, &mut queue.reads);
+        }
         let mut taken = Load::default();
-        while taken.count < TURN_MAX.count
+        while are_requests_due
+            && taken.count < TURN_MAX.count
             && taken.bytes < TURN_MAX.bytes
             && let Some((request, arrived)) = queue.requests.pop_front()
         {
@@ -290,6 +335,8 @@ impl Inbox {
             taken = Load { count: taken.count + count.max(1), bytes: taken.bytes + bytes };
             work.requests.push((request, arrived));
         }
+        let left = queue.callers();
+        work.taken = Taken { callers: callers - left, left };
     }
 
     /// Wakes the loop for something that is not in this queue.
@@ -313,10 +360,8 @@ impl Inbox {
         self.lock().waker = None;
     }
 
-    /// How many commands, reads and other requests wait.
-    pub(super) fn count_waiting(&self) -> usize {
-        let queue = self.lock();
-        queue.load.count + queue.reads.iter().flatten().map(ReadAnswer::readers).sum::<usize>()
+    pub(super) fn set_threshold(&self, threshold: Threshold) {
+        self.lock().threshold = threshold;
     }
 
     pub(super) fn has_work(&self) -> bool {
@@ -350,6 +395,35 @@ mod tests {
         let (inbox, clock) = (Inbox::default(), Clock::start());
         Sleeper::new(clock).wait(&inbox, Some(clock.now() + Duration::from_millis(5))).await;
         assert!(inbox.lock().waker.is_none());
+    }
+
+    #[test]
+    fn commands_below_the_threshold_hold_up_neither_reads_nor_other_requests() {
+        let inbox = Inbox::default();
+        inbox.set_threshold(Threshold { callers: 3, is_for_reads: false });
+        let submit = |bytes| inbox.submit(KIND, &mut vec![1; bytes], oneshot::channel().0).unwrap();
+        let take = || {
+            let mut work = Work::default();
+            inbox.take(&mut work);
+            (work.taken.callers, work.taken.left)
+        };
+        submit(1);
+        let _read = inbox.read(false).unwrap();
+        assert_eq!(take(), (1, 1));
+        let _by_lease = [(); 3].map(|()| inbox.read(true).unwrap());
+        assert!(inbox.has_work());
+        assert_eq!(take(), (0, 1));
+        assert!(inbox.poll_work(&Context::from_waker(Waker::noop())).is_pending());
+        submit(1);
+        assert!(inbox.lock().waker.is_some());
+        submit(1);
+        assert!(inbox.lock().waker.is_none(), "the last caller wakes the loop");
+        assert_eq!(take(), (3, 0));
+        submit(GATHERED_BYTES_MAX);
+        assert_eq!(take(), (1, 0));
+        submit(1);
+        inbox.push(Request::Shutdown).unwrap();
+        assert_eq!(take(), (1, 0));
     }
 
     #[test]

@@ -18,8 +18,8 @@
 //! * `start` creates the thread and the node. If a step fails, nothing is left behind.
 //!   `stop` lets the servers of the application end before the node.
 //! * `inbox` is the only queue from other threads into the loop; `shared` is what these threads see of the node.
-//! * `event_loop` runs the turns, by the time of `clock`; `sleeper` waits between them, and `pulse` shows a stall.
-//!   `gather` delays a turn briefly while answered callers come back.
+//! * `event_loop` runs the turns, by the time of `clock`; `sleeper` waits between them with `timer`, and `pulse` shows
+//!   a stall. `gather` lets requests wait briefly for a larger batch.
 //! * `hooks` has the traits that the services implement.
 //! * `answers` are the application's pending requests; `refusals` turns the refusals of the core into errors.
 //! * `net` has the sockets. Its tasks reach the loop through `arrivals`.
@@ -48,6 +48,7 @@ mod sleeper;
 mod start;
 mod stop;
 mod threads;
+mod timer;
 mod timings;
 
 pub(crate) use answers::{Callers, Pending};

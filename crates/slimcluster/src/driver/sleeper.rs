@@ -4,20 +4,17 @@
 //! looks for it again and again (it spins). Between two looks, it offers its core to other threads.
 
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::time::Duration;
 
 use slimcluster_core::Instant;
-use tokio::time::{Sleep, sleep};
 
 use super::clock::Clock;
 use super::inbox::Inbox;
+use super::timer::Timer;
 
 pub(super) struct Sleeper {
     clock: Clock,
-    timer: Pin<Box<Sleep>>,
-    /// Setting the timer may take a system call, and the deadline seldom changes.
-    set_to: Option<Instant>,
+    timer: Timer,
     pace: Pace,
     /// With fewer than two cores, spinning would take processor time from the application.
     has_cores: bool,
@@ -26,7 +23,7 @@ pub(super) struct Sleeper {
 impl Sleeper {
     pub fn new(clock: Clock) -> Self {
         let has_cores = std::thread::available_parallelism().is_ok_and(|cores| cores.get() >= 2);
-        Sleeper { clock, has_cores, timer: Box::pin(sleep(Duration::ZERO)), set_to: None, pace: Pace::default() }
+        Sleeper { clock, has_cores, timer: Timer::new(clock), pace: Pace::default() }
     }
 
     /// Waits for work or for the deadline. The socket tasks run meanwhile, even if there is work already.
@@ -36,7 +33,7 @@ impl Sleeper {
             return;
         }
         let began = self.clock.now();
-        if !self.spin(inbox, began + SPIN_MAX).await {
+        if !self.spin(inbox, deadline.into_iter().fold(began + SPIN_MAX, Instant::min)).await {
             self.sleep(inbox, deadline).await;
         }
         let now = self.clock.now();
@@ -63,15 +60,10 @@ impl Sleeper {
     }
 
     async fn sleep(&mut self, inbox: &Inbox, deadline: Option<Instant>) {
-        if let Some(deadline) = deadline
-            && (self.set_to.replace(deadline) != Some(deadline) || self.timer.is_elapsed())
-        {
-            self.timer.as_mut().reset(self.clock.at(deadline));
-        }
         tokio::select! {
             biased;
             () = poll_fn(|cx| inbox.poll_work(cx)) => {}
-            () = &mut self.timer, if deadline.is_some() => {}
+            () = self.timer.sleep_until(deadline.unwrap_or_default()), if deadline.is_some() => {}
         }
         // A later wake-up would end a `yield_now` before the sockets are read.
         inbox.forget_waker();
@@ -99,16 +91,16 @@ impl Pace {
 /// A busy thread keeps an offered core for milliseconds, but a thread that wakes would get it at once. So the loop
 /// does not offer its core on a crowded machine, and loses at most 5 % of its time by trying again.
 #[derive(Default)]
-pub(super) struct Crowding {
+struct Crowding {
     until: Instant,
 }
 
 impl Crowding {
-    pub fn lasts_at(&self, now: Instant) -> bool {
+    fn lasts_at(&self, now: Instant) -> bool {
         now < self.until
     }
 
-    pub fn on_core_returned(&mut self, now: Instant, away: Duration) {
+    fn on_core_returned(&mut self, now: Instant, away: Duration) {
         if away > AWAY_MAX {
             self.until = now + (20 * away).min(Duration::from_secs(2));
         }

@@ -1,6 +1,4 @@
 //! Asks the allocator of glibc about freed memory, which it keeps forever. Other allocators return it by themselves.
-//!
-//! This is the only unsafe code of the crate.
 
 /// The bytes that the allocator has taken from the system. Both are 0 if it does not say.
 #[derive(Clone, Copy, Debug, Default)]
