@@ -94,8 +94,8 @@ struct ClaimedView<'a> {
 
 /// The clients that wait for a job of one queue stand in a row. So a new job causes one claim on each node, however
 /// many clients wait.
-#[derive(Clone, Default)]
-pub(super) struct Waiters(Arc<Mutex<HashMap<Arc<str>, Weak<Row>>>>);
+#[derive(Default)]
+pub(super) struct Waiters(Mutex<HashMap<Arc<str>, Weak<Row>>>);
 
 type Row = tokio::sync::Mutex<()>;
 
@@ -112,7 +112,7 @@ impl Waiters {
 }
 
 pub(super) async fn claim(
-    State(api): State<Api>,
+    State(api): State<Arc<Api>>,
     Named { queue, .. }: Named,
     _: NoParameters,
     long_wait: LongWait,
@@ -124,11 +124,16 @@ pub(super) async fn claim(
     let wait = millis("wait_ms", wait_ms.unwrap_or(Whole(0)), &WAIT_MS)?;
     let max = check_range("max", max.map_or(1, |max| max.0), &(1..=LISTED_MAX as u64))? as usize;
     let (command, until) = (Command::Claim { owner, ttl, max }, Instant::now() + wait);
+    let take = || async {
+        let jobs = take(&queue, command.clone(), trials).await;
+        jobs.inspect(|jobs| api.pauses.on_claimed(&queue.name, Instant::now(), jobs.len(), max))
+    };
 
+    api.pauses.wait(&queue, max, until).await;
     // A claim is a write, so a client asks for one only if a job is there.
     let mut can_start = |queues: &dyn Backlogs| queues.get(&queue.name).is_some_and(Backlog::can_start);
     let has_job = queue.site.home.read_local(&mut can_start) == Ok(true) || queue.read(Backlog::can_start).await?;
-    let mut jobs = if has_job { take(&queue, command.clone(), trials).await? } else { Vec::new() };
+    let mut jobs = if has_job { take().await? } else { Vec::new() };
     if jobs.is_empty() && !wait.is_zero() {
         let not_waiting = |reason| refused(StatusCode::SERVICE_UNAVAILABLE, format_args!("no job is ready: {reason}"));
         let mut closing = Box::pin(long_wait.begin(queue.cluster()).map_err(not_waiting)?);
@@ -139,6 +144,7 @@ pub(super) async fn claim(
                 if first.is_none() {
                     first = Some(row.lock().await);
                 }
+                api.pauses.wait(&queue, max, until).await;
                 queue.site.home.wait_for(&mut can_start).await
             };
             tokio::select! {
@@ -147,7 +153,7 @@ pub(super) async fn claim(
                 () = &mut closing => break,
                 found = turn => found?,
             }
-            jobs = take(&queue, command.clone(), trials).await?;
+            jobs = take().await?;
         }
     }
     let views = jobs.iter().map(|Claimed { id, token, attempt, content, .. }| {

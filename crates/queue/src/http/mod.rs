@@ -1,13 +1,14 @@
 //! The routes under `/v1/queues`, for services in other languages. `openapi.json` describes them.
 //!
 //! Handlers only translate: limits and guarantees are those of the Rust API. `push` adds jobs, `claims` has the routes
-//! of workers, `taking` chooses their jobs, and `operations` has the routes of operators. `page` and `history` feed
-//! the page about the cluster.
+//! of workers, `taking` chooses their jobs, and `pauses` lets their batches fill. `operations` has the routes of
+//! operators. `page` and `history` feed the page about the cluster.
 
 mod claims;
 mod history;
 mod operations;
 pub(crate) mod page;
+mod pauses;
 mod push;
 mod taking;
 
@@ -59,15 +60,19 @@ impl Queues {
             .route("/v1/queues/{queue}/jobs/{id}/cancel", post(operations::cancel))
             .route("/v1/queues/{queue}/jobs/{id}/retry", post(operations::retry))
             .route("/v1/queues/{queue}/jobs/{id}/release", post(operations::release))
-            .with_state(Api { queues: self.clone(), waiters: claims::Waiters::default() });
+            .with_state(Arc::new(Api {
+                queues: self.clone(),
+                waiters: claims::Waiters::default(),
+                pauses: pauses::Pauses::default(),
+            }));
         self.site.home.cluster().api_router_with(routes, include_str!("openapi.json"))
     }
 }
 
-#[derive(Clone)]
 struct Api {
     queues: Queues,
     waiters: claims::Waiters,
+    pauses: pauses::Pauses,
 }
 
 /// The queue and the job in the path. The id is 0 on the routes without one.
@@ -76,10 +81,10 @@ struct Named {
     id: JobId,
 }
 
-impl FromRequestParts<Api> for Named {
+impl FromRequestParts<Arc<Api>> for Named {
     type Rejection = Response;
 
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Response> {
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Response> {
         #[derive(Deserialize)]
         struct Names {
             queue: String,

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -34,7 +36,7 @@ pub(super) struct ClearQuery {
     key: Option<String>,
 }
 
-pub(super) async fn list(State(api): State<Api>, _: NoParameters) -> Result<Response> {
+pub(super) async fn list(State(api): State<Arc<Api>>, _: NoParameters) -> Result<Response> {
     let now = wall_time(SystemTime::now());
     let read = |queues: &dyn Backlogs| -> BTreeMap<String, Counts> {
         queues.all().into_iter().map(|(name, queue)| (name.to_owned(), queue.counts(now))).collect()

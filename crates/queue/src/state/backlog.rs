@@ -169,6 +169,12 @@ impl Backlog {
         !self.is_paused && self.lines.has_next()
     }
 
+    /// The jobs that wait for a slot or for their key.
+    #[cfg(feature = "http")]
+    pub fn count_ready(&self) -> usize {
+        self.ready.count() as usize
+    }
+
     /// The size with which this queue counts. A line without a job waits for the end of its rate's period.
     pub(super) fn bytes(&self) -> u64 {
         let resting = self.lines.len().saturating_sub(self.jobs.len()) as u64;

@@ -3,16 +3,23 @@
 //! A proxy on the same host connects from a loopback address, as a local client does. So a node can only guess which
 //! of the two it has, and `require_token` turns the guess off.
 
+use std::convert::Infallible;
+use std::future::{Ready, ready};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
 
 use axum::Router;
 use axum::extract::{ConnectInfo, Request};
-use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
+use axum::routing::Route;
+use axum::routing::future::RouteFuture;
+use futures_util::future::Either;
 use http::header::{AUTHORIZATION, HOST, ORIGIN, WWW_AUTHENTICATE};
 use http::uri::Authority;
 use http::{HeaderName, StatusCode, Version};
+use tower::Service;
+use tower::layer::layer_fn;
 
 use super::answers;
 use crate::Cluster;
@@ -44,16 +51,7 @@ impl Cluster {
     /// Refuses and counts the requests that have no access.
     pub(super) fn guard<S: Clone + Send + Sync + 'static>(&self, routes: Router<S>, access: Access) -> Router<S> {
         let cluster = self.unowned();
-        routes.route_layer(from_fn(move |request: Request, next: Next| {
-            let denial = access.check(&cluster, &request).err();
-            cluster.tokens().refusals.fetch_add(u64::from(denial.is_some()), Ordering::Relaxed);
-            async move {
-                match denial {
-                    None => next.run(request).await,
-                    Some(denial) => denial.into_response(),
-                }
-            }
-        }))
+        routes.route_layer(layer_fn(move |route| Guarded { cluster: cluster.clone(), access, route }))
     }
 
     /// Warns once if a proxy in front of this node could let strangers in. `listens` is one of its addresses.
@@ -68,6 +66,32 @@ impl Cluster {
                 );
             });
         }
+    }
+}
+
+/// A route behind the check. `from_fn` of axum would allocate several times for each request.
+#[derive(Clone)]
+struct Guarded {
+    cluster: Cluster,
+    access: Access,
+    route: Route,
+}
+
+impl Service<Request> for Guarded {
+    type Response = Response;
+    type Error = Infallible;
+    type Future = Either<RouteFuture<Infallible>, Ready<Result<Response, Infallible>>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Service::<Request>::poll_ready(&mut self.route, cx)
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        let Err(denial) = self.access.check(&self.cluster, &request) else {
+            return Either::Left(self.route.call(request));
+        };
+        self.cluster.tokens().refusals.fetch_add(1, Ordering::Relaxed);
+        Either::Right(ready(Ok(denial.into_response())))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The handle of a replicated state machine, and the submit of one command.
 
 use std::fmt;
+use std::sync::Arc;
 
 use slimcluster_core::CommandId;
 use slimcluster_core::machine::Typed;
@@ -39,19 +40,20 @@ use crate::{Hold, StateMachine};
 /// # }
 /// ```
 pub struct Replicated<S: StateMachine> {
-    pub(crate) attachment: Attachment,
-    pub(super) machine: Typed<S>,
+    // A web framework clones its state several times for each request, so a clone must touch few counters.
+    pub(crate) attachment: Arc<Attachment>,
+    pub(super) machine: Arc<Typed<S>>,
     pub(super) codec: CommandCodec<S>,
 }
 
 impl<S: StateMachine> Replicated<S> {
     pub(crate) fn new(attachment: Attachment, machine: Typed<S>, codec: CommandCodec<S>) -> Self {
-        Replicated { attachment, machine, codec }
+        Replicated { attachment: Arc::new(attachment), machine: Arc::new(machine), codec }
     }
 
     pub(crate) fn fenced_by(&self, hold: Hold) -> Self {
         let mut fenced = self.clone();
-        fenced.attachment.hold = Some(hold);
+        Arc::make_mut(&mut fenced.attachment).hold = Some(hold);
         fenced
     }
 
