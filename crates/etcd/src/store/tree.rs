@@ -207,11 +207,14 @@ fn child_at<T: Item>(children: &[Child<T>], before: impl Fn(&T) -> bool) -> usiz
 }
 
 /// A comparison follows a pointer. A scan waits for several of these loads at once, and so beats a binary search. It
-/// begins at the end, where the history is mostly read.
+/// begins at the end, where the history is mostly read, and first looks only at every fourth entry.
 fn position<E>(entries: &[E], before: impl Fn(&E) -> bool) -> usize {
-    entries.iter().rposition(before).map_or(0, |last| last + 1)
+    let Some(group) = entries.chunks(STRIDE).rposition(|group| before(&group[0])) else { return 0 };
+    let second = group * STRIDE + 1;
+    second + entries[second..].iter().take(STRIDE - 1).filter(|entry| before(entry)).count()
 }
 
+const STRIDE: usize = 4;
 /// Tests get deep trees from few keys.
 const WIDTH_MAX: usize = if cfg!(test) { 8 } else { 32 };
 const WIDTH_MIN: usize = WIDTH_MAX / 4;
