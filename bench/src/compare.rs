@@ -32,7 +32,7 @@ pub struct Plan {
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// How long each measurement takes.
-    #[arg(long, default_value_t = 2)]
+    #[arg(long, default_value_t = 3)]
     seconds: u64,
     /// Leaves out all other systems.
     #[arg(long, value_delimiter = ',')]

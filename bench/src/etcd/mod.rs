@@ -43,10 +43,10 @@ pub struct Plan {
     /// How often each round kills the leader.
     #[arg(long, default_value = "5")]
     kills: NonZero<u32>,
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// How long each measurement takes.
-    #[arg(long, default_value_t = 2, value_parser = value_parser!(u64).range(1..))]
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
     seconds: u64,
     /// Measures only `agent` or only `etcd`.
     #[arg(long, hide_possible_values = true)]

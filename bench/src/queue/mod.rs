@@ -34,7 +34,7 @@ pub struct Plan {
     /// How many pushers there are at a time. Each pushes its next job when it has the answer to the last one.
     #[arg(long, value_delimiter = ',', default_value = "1,64,256")]
     clients: Vec<usize>,
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// How long each measurement takes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
