@@ -15,7 +15,7 @@ use crate::System;
 use crate::clients::{Http, Outside};
 use crate::etcd::agent;
 use crate::etcd::client::Etcd;
-use crate::load::{self, Figures, Work};
+use crate::load::{self, Figures, Workload};
 use crate::node::{self, Layout, Order};
 use crate::servers::empty_folder;
 
@@ -170,7 +170,7 @@ impl Cluster {
     }
 
     /// Runs the clients in this process if `is_outside`, else in the leader's process. Clients of etcd always run here.
-    pub async fn measure(&mut self, clients: usize, work: Work, seconds: u64, is_outside: bool) -> Result<Figures> {
+    pub async fn measure(&mut self, clients: usize, work: Workload, seconds: u64, is_outside: bool) -> Result<Figures> {
         if is_outside || self.system.speaks_etcd() {
             return Ok(load::run(self.connect(self.leader, clients).await?, work, seconds).await);
         }

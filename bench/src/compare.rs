@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use crate::System;
 use crate::cluster::{Cluster, Result, status, until};
 use crate::growth::{self, COMMANDS_PER_GIB};
-use crate::load::{Client as _, KEYS, Put, Work};
+use crate::load::{Client as _, KEYS, Put, Workload};
 use crate::node::Layout;
 use crate::table::{Row, Table, percentile};
 
@@ -40,15 +40,15 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub fn puts(&self) -> Work {
-        Work::Put { bytes: self.bytes.into(), keys: self.keys }
+    pub fn puts(&self) -> Workload {
+        Workload::Put { bytes: self.bytes.into(), keys: self.keys }
     }
 
     /// The number of clients and their work, so that `in_flight` requests wait at a time.
-    fn load(system: System, in_flight: usize, work: Work) -> (usize, Work) {
+    fn load(system: System, in_flight: usize, work: Workload) -> (usize, Workload) {
         match (system, work) {
-            (System::SubmitAll, Work::Put { bytes, keys }) => {
-                (in_flight / COMMANDS_PER_CALL as usize, Work::PutAll { bytes, keys, commands: COMMANDS_PER_CALL })
+            (System::SubmitAll, Workload::Put { bytes, keys }) => {
+                (in_flight / COMMANDS_PER_CALL as usize, Workload::PutAll { bytes, keys, commands: COMMANDS_PER_CALL })
             }
             _ => (in_flight, work),
         }
@@ -90,11 +90,11 @@ async fn with_costs(cluster: &mut Cluster, measure: impl AsyncFnOnce(&mut Cluste
 }
 
 /// Compares the first of the systems with the others.
-pub async fn throughput(plan: &Plan, systems: &[System], layout: Layout, work: Work, is_outside: bool) -> Result<()> {
+pub async fn throughput(plan: &Plan, systems: &[System], layout: Layout, work: Workload, is_outside: bool) -> Result<()> {
     let mut table = Table::default();
     for system in plan.turns(systems) {
         let mut cluster = Cluster::start_as(system, layout).await?;
-        if matches!(work, Work::Get) {
+        if matches!(work, Workload::Get) {
             cluster.measure(256, plan.puts(), 1, is_outside).await?;
         } else if matches!(system, System::Slimcluster | System::SubmitAll) && layout == Layout::Durable {
             // A log that has run for a while uses its files again. The ceiling and openraft begin with a complete file.

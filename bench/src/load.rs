@@ -49,18 +49,18 @@ pub trait Client: Send + 'static {
 
 /// The request that each client repeats.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub enum Work {
+pub enum Workload {
     Put { bytes: usize, keys: u32 },
     PutAll { bytes: usize, keys: u32, commands: u32 },
     Get,
 }
 
-impl Work {
-    pub const USUAL: Work = Work::Put { bytes: 256, keys: KEYS };
+impl Workload {
+    pub const USUAL: Workload = Workload::Put { bytes: 256, keys: KEYS };
 
     /// How much one request counts in the figures. Only the latencies are those of whole requests.
     fn weight(self) -> u32 {
-        if let Work::PutAll { commands, .. } = self { commands } else { 1 }
+        if let Workload::PutAll { commands, .. } = self { commands } else { 1 }
     }
 }
 
@@ -82,16 +82,16 @@ struct Tally {
     answered: u64,
 }
 
-pub async fn run<C: Client>(clients: Vec<C>, work: Work, seconds: u64) -> Figures {
+pub async fn run<C: Client>(clients: Vec<C>, work: Workload, seconds: u64) -> Figures {
     measure(async { tokio::time::sleep(Duration::from_secs(seconds)).await }, clients, work).await.1
 }
 
 /// Keeps the clients busy until `event` ends. It begins after a warm-up.
 pub async fn run_during<T, C: Client>(event: impl Future<Output = T>, clients: Vec<C>) -> (T, Figures) {
-    measure(event, clients, Work::USUAL).await
+    measure(event, clients, Workload::USUAL).await
 }
 
-async fn measure<T, C: Client>(event: impl Future<Output = T>, clients: Vec<C>, work: Work) -> (T, Figures) {
+async fn measure<T, C: Client>(event: impl Future<Output = T>, clients: Vec<C>, work: Workload) -> (T, Figures) {
     let begin = Instant::now() + WARM_UP;
     let end = Arc::new(OnceLock::new());
     let each = clients.into_iter().enumerate().map(|(number, client)| {
@@ -120,7 +120,7 @@ async fn measure<T, C: Client>(event: impl Future<Output = T>, clients: Vec<C>, 
 /// Notes the latencies of the requests that succeed between `begin` and `end`.
 async fn keep_busy(
     mut client: impl Client,
-    work: Work,
+    work: Workload,
     first_key: u32,
     begin: Instant,
     end: Arc<OnceLock<Instant>>,
@@ -129,11 +129,11 @@ async fn keep_busy(
     let put = |key, bytes| Put { key, value: Bytes::from_static(&VALUE[..bytes]) };
     for key in (first_key..).step_by(work.weight() as usize).map(|number| number % KEYS) {
         let result = match work {
-            Work::Put { bytes, keys } => client.put(put(key % keys, bytes)).await,
-            Work::PutAll { bytes, keys, commands } => {
+            Workload::Put { bytes, keys } => client.put(put(key % keys, bytes)).await,
+            Workload::PutAll { bytes, keys, commands } => {
                 client.put_all((key..key + commands).map(|key| put(key % keys, bytes))).await
             }
-            Work::Get => client.get(key).await,
+            Workload::Get => client.get(key).await,
         };
         if result.is_ok() {
             tally.answered += 1;

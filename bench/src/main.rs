@@ -31,7 +31,7 @@ use std::path::PathBuf;
 use clap::{Parser, ValueEnum};
 
 use compare::{Plan, throughput};
-use load::Work;
+use load::Workload;
 use node::Layout;
 
 #[derive(Parser)]
@@ -114,7 +114,6 @@ enum System {
     Applying,
     Axum,
     Openraft,
-    Openraft09,
     /// The program `slimcluster agent`, with the protocol of etcd.
     Agent,
     Etcd,
@@ -122,7 +121,7 @@ enum System {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    use System::{Applying, Axum, Ceiling, Etcd, Openraft, Openraft09, Queue, Slimcluster, SubmitAll};
+    use System::{Applying, Axum, Ceiling, Etcd, Openraft, Queue, Slimcluster, SubmitAll};
     match Args::parse() {
         Args::Durable(plan) => {
             let systems = [Slimcluster, Ceiling, Applying, Openraft, Etcd];
@@ -136,9 +135,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             throughput(&plan, &[Slimcluster, Ceiling, Applying, Openraft], Layout::Memory, plan.puts(), false).await
         }
         Args::OneProcess(plan) => {
-            throughput(&plan, &[Slimcluster, Openraft, Openraft09], Layout::OneProcess, plan.puts(), false).await
+            throughput(&plan, &[Slimcluster, Openraft], Layout::OneProcess, plan.puts(), false).await
         }
-        Args::Reads(plan) => throughput(&plan, &[Slimcluster, Openraft, Etcd], Layout::Durable, Work::Get, false).await,
+        Args::Reads(plan) => throughput(&plan, &[Slimcluster, Openraft, Etcd], Layout::Durable, Workload::Get, false).await,
         Args::Recovery(plan) => compare::recovery(&plan).await,
         Args::Idle(plan) => compare::idle(&plan).await,
         Args::FailOver(plan) => compare::fail_over(&plan).await,
@@ -162,7 +161,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             Applying => ceiling::run(layout, number, &folder, true).await,
             Axum => node::obey(number, ceiling::Plain::default()).await,
             Openraft => openraft_node::run(layout, number, &folder).await,
-            Openraft09 => openraft_node::old::run().await,
             System::Sql => sql::inside::run(number, &folder, 3, None).await,
             System::SqlBackedUp => sql::inside::run(number, &folder, 3, Some(sql::backup::settings(&folder)?)).await,
             System::SqlAlone => sql::inside::run(number, &folder, 1, None).await,

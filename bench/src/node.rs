@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use crate::load::{self, Client, Put, Work};
+use crate::load::{self, Client, Put, Workload};
 use crate::{queue, sql};
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub enum Order {
     /// The answer is the [`load::Figures`].
     Load {
         clients: usize,
-        work: Work,
+        work: Workload,
         seconds: u64,
     },
     /// The node holds or awaits the same lock as the others, until it ends.

@@ -15,13 +15,13 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use load::{Client, Put, Work};
+use load::{Client, Put, Workload};
 
 /// A part of the orders of the benchmark.
 #[derive(Deserialize)]
 enum Order {
     AreYouLeader,
-    Load { clients: usize, work: Work, seconds: u64 },
+    Load { clients: usize, work: Workload, seconds: u64 },
 }
 
 #[derive(Clone)]

@@ -20,10 +20,10 @@ use clap::{ValueEnum, value_parser};
 use crate::System;
 use crate::cluster::{Cluster, Result};
 use crate::compare::turns;
-use crate::load::Work;
+use crate::load::Workload;
 use crate::table::Table;
 
-/// The same value as that of [`Work::USUAL`].
+/// The same value as that of [`Workload::USUAL`].
 const VALUE: Bytes = Bytes::from_static(&[b'x'; 256]);
 
 #[derive(clap::Args)]
@@ -91,8 +91,8 @@ async fn measure(plan: &Plan) -> Result<()> {
         for &system in &turns {
             let mut cluster = Cluster::start(system).await?;
             let rows = match part {
-                Part::Puts => rates::measure(plan, &mut cluster, Work::USUAL).await?,
-                Part::Reads => rates::measure(plan, &mut cluster, Work::Get).await?,
+                Part::Puts => rates::measure(plan, &mut cluster, Workload::USUAL).await?,
+                Part::Reads => rates::measure(plan, &mut cluster, Workload::Get).await?,
                 Part::Watchers => watchers::measure(plan, &cluster).await?,
                 Part::FailOver => fail_over::measure(plan, &mut cluster).await?,
                 Part::Keys => keys::measure(plan, &mut cluster).await?,

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::{Plan, keys};
 use crate::cluster::{Cluster, Result, own_processor_time};
-use crate::load::{KEYS, Work};
+use crate::load::{KEYS, Workload};
 use crate::table::Row;
 
-pub async fn measure(plan: &Plan, cluster: &mut Cluster, work: Work) -> Result<Vec<(usize, Row)>> {
+pub async fn measure(plan: &Plan, cluster: &mut Cluster, work: Workload) -> Result<Vec<(usize, Row)>> {
     keys::fill(cluster, 0..KEYS, |key| key.to_string()).await?;
     let mut rows = Vec::new();
     for clients in &plan.clients {

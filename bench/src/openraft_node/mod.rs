@@ -2,7 +2,6 @@
 
 mod log;
 mod network;
-pub mod old;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -32,7 +32,7 @@ const SLOW: char = 's';
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Order {
     /// Starts the worker of this node.
-    Work,
+    Workload,
     /// Creates the queue with a first job, and waits for all three workers. They do nothing before it exists.
     Open,
     /// The answer is the [`super::Rate`].
@@ -87,7 +87,7 @@ impl Jobs {
     pub async fn obey(&self, order: Order, store: &Replicated<Store>) -> Result<Value> {
         let began = Instant::now();
         Ok(match order {
-            Order::Work => json!(self.work()?),
+            Order::Workload => json!(self.work()?),
             Order::Open => {
                 self.queue.push(payload("")).await?;
                 while self.queue.counts().await?.slots < u64::from(3 * SLOTS) || self.unfinished().await? > 0 {

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use crate::System;
 use crate::cluster::{Cluster, Result};
 use crate::growth::{self, COMMANDS_PER_GIB};
-use crate::load::Work;
+use crate::load::Workload;
 use crate::node;
 use crate::table::{Row, Table};
 use flow::{Flow, Rate};
@@ -100,7 +100,7 @@ async fn warm_cluster() -> Result<Cluster> {
 async fn working_cluster() -> Result<Cluster> {
     let mut cluster = warm_cluster().await?;
     for number in 1..=3 {
-        cluster.order::<()>(number, node::Order::Queue(Order::Work))?;
+        cluster.order::<()>(number, node::Order::Queue(Order::Workload))?;
     }
     order::<()>(&mut cluster, Order::Open)?;
     Ok(cluster)
@@ -126,7 +126,7 @@ async fn inside(plan: &Plan) -> Result<()> {
     for _ in 0..plan.rounds {
         let mut cluster = working_cluster().await?;
         for &clients in &plan.clients {
-            let got = cluster.measure(clients, Work::USUAL, plan.seconds, false).await?;
+            let got = cluster.measure(clients, Workload::USUAL, plan.seconds, false).await?;
             let (per_second, p50_ms, p99_ms, errors) = (got.per_second, got.p50_ms, got.p99_ms, got.errors);
             table.add(clients, "commands", row(&Rate { per_second, p50_ms, p99_ms, errors, backlog: 0 }));
             table.add(clients, "jobs", row(&order(&mut cluster, Order::Flow { clients, seconds: plan.seconds })?));

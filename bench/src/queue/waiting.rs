@@ -9,7 +9,7 @@ use super::inside::{Keys, Order, PAYLOAD_BYTES};
 use super::{Plan, order, working_cluster};
 use crate::System;
 use crate::cluster::{Cluster, Result, status, until};
-use crate::load::Work;
+use crate::load::Workload;
 use crate::node;
 use crate::table::{Table, median, percentile};
 
@@ -76,7 +76,7 @@ pub async fn backlog(plan: &Plan) -> Result<()> {
         for jobs in [MILLION / 10, MILLION] {
             let mut cluster = working_cluster().await?;
             // These commands fill the buffers and caches of the log, which must not count as memory of the jobs.
-            cluster.measure(1_024, Work::Put { bytes: PAYLOAD_BYTES, keys: 1 }, 0, false).await?;
+            cluster.measure(1_024, Workload::Put { bytes: PAYLOAD_BYTES, keys: 1 }, 0, false).await?;
             let empty = resident_bytes(&mut cluster).await?;
             let (mut push_s, mut work_s, mut bytes_per_job) = (0.0, 0.0, 0.0);
             for pass in 0..MILLION / jobs {

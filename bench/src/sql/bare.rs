@@ -14,7 +14,7 @@ use super::QUERIED_ROWS;
 use super::inside::Ids;
 use super::schema::{BODY, CREATE, INSERT, SELECT};
 use crate::cluster::Result;
-use crate::load::{self, Client, Put, WARM_UP, Work};
+use crate::load::{self, Client, Put, WARM_UP, Workload};
 use crate::node;
 
 /// The usual settings of a service with its own file.
@@ -75,7 +75,7 @@ async fn obey(order: Order, writer: &mut Connection, path: &Path) -> Result<Valu
                 (0..clients.min(THREADS_MAX)).map(|_| open_reader(path)).collect::<rusqlite::Result<Vec<_>>>()?;
             let pool = Arc::new(Pool { room: Semaphore::new(idle.len()), idle: Mutex::new(idle) });
             let clients = (0..clients).map(|number| Task { pool: Arc::clone(&pool), ids: Ids::new(number) });
-            json!(load::run(clients.collect(), Work::Get, seconds).await)
+            json!(load::run(clients.collect(), Workload::Get, seconds).await)
         }
     })
 }

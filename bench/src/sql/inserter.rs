@@ -12,7 +12,7 @@ use slimcluster_sqlite::Database;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::schema::{BODY, CREATE, INSERT};
-use crate::load::{self, Client, Put, Work};
+use crate::load::{self, Client, Put, Workload};
 
 const CREATE_INDEXED: &str = "CREATE TABLE events (id INTEGER PRIMARY KEY, body TEXT NOT NULL, tag BLOB UNIQUE)";
 const INSERT_INDEXED: &str = "INSERT INTO events (body, tag) VALUES (?1, ?2)";
@@ -55,7 +55,7 @@ pub async fn run(number: u16, folder: &Path) -> Result<(), Box<dyn Error>> {
             }
             Order::Insert { has_index, clients, seconds } => {
                 let clients = vec![Inserter { database: database.clone(), has_index }; clients];
-                json!(load::run(clients, Work::USUAL, seconds).await)
+                json!(load::run(clients, Workload::USUAL, seconds).await)
             }
             Order::Count => json!(database.query_one::<u64>("SELECT count(*) FROM events", ()).await?),
         };

@@ -8,7 +8,7 @@ use super::inserter::Order;
 use super::{Goal, OWN, Plan, files, row};
 use crate::System;
 use crate::cluster::{Cluster, HIQLITE_PROGRAM, Result};
-use crate::load::{Figures, Work};
+use crate::load::{Figures, Workload};
 use crate::table::{Row, Table};
 
 const RELEASE: &str = "164c04a1";
@@ -59,7 +59,7 @@ async fn compare(plan: &Plan, shape: Shape) -> Result<Table<&'static str>> {
             }
             if plan.hiqlite && shape == Shape::Rising {
                 let mut cluster = Cluster::start(System::Hiqlite).await?;
-                table.add(clients, "hiqlite", row(&cluster.measure(clients, Work::USUAL, plan.seconds, false).await?));
+                table.add(clients, "hiqlite", row(&cluster.measure(clients, Workload::USUAL, plan.seconds, false).await?));
             }
         }
         sides.reverse();

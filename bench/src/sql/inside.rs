@@ -16,7 +16,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use super::QUERIED_ROWS;
 use super::schema::{BODY, CREATE, INSERT, SELECT};
 use crate::cluster::Result;
-use crate::load::{self, Client, Put, Work};
+use crate::load::{self, Client, Put, Workload};
 use crate::node::{self, Node};
 use crate::table::percentile;
 
@@ -99,7 +99,7 @@ impl Node for Sql {
             }
             Order::Query { clients, seconds } => {
                 let reader = |number| Reader { database: self.database.local(), ids: Ids::new(number) };
-                json!(load::run((0..clients).map(reader).collect(), Work::Get, seconds).await)
+                json!(load::run((0..clients).map(reader).collect(), Workload::Get, seconds).await)
             }
             Order::BeginSteady => {
                 let (end, ended) = oneshot::channel();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
-use crate::load::{CREATE_EVENTS, Work};
+use crate::load::{CREATE_EVENTS, Workload};
 use crate::node::{OTHER_DATABASE, Order, State};
 use crate::servers::{Servers, empty_folder};
 use crate::standby;
@@ -74,7 +74,7 @@ impl Cluster {
             cluster.copies.rotate_left(leader + usize::from(system == System::Follower));
         }
         for copy in &mut cluster.copies {
-            copy.order::<()>(&Order::Connect { count: 1, work: Work::Insert })?;
+            copy.order::<()>(&Order::Connect { count: 1, work: Workload::Insert })?;
         }
         cluster.copies[0].order::<()>(&Order::Execute(CREATE_EVENTS.to_owned()))?;
         Ok(cluster)

@@ -42,7 +42,7 @@ pub fn insert_events(first: u64, last: u64) -> String {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Work {
+pub enum Workload {
     Insert,
     Query,
     LocalQuery,
@@ -122,11 +122,11 @@ impl Client {
         on_either!(self, connection => sqlx::query_scalar(SELECT).bind(id).fetch_one(connection).await)
     }
 
-    async fn repeat(mut self, work: Work, began: Instant, time: Duration) -> (Client, Samples) {
+    async fn repeat(mut self, work: Workload, began: Instant, time: Duration) -> (Client, Samples) {
         let mut samples = Samples::default();
         loop {
             let sent = Instant::now();
-            let outcome = if work == Work::Insert { self.insert().await } else { self.query().await.map(drop) };
+            let outcome = if work == Workload::Insert { self.insert().await } else { self.query().await.map(drop) };
             match outcome {
                 Ok(()) => samples.nanos.push(sent.elapsed().as_nanos() as u64),
                 Err(error) => {
@@ -143,7 +143,7 @@ impl Client {
 }
 
 /// Each client repeats its operation until `time` is over, and runs it at least once.
-pub async fn run(clients: &mut Vec<Client>, work: Work, time: Duration) -> Samples {
+pub async fn run(clients: &mut Vec<Client>, work: Workload, time: Duration) -> Samples {
     let began = Instant::now();
     let tasks: JoinSet<_> = clients.drain(..).map(|client| client.repeat(work, began, time)).collect();
     let samples: Vec<Samples>;

@@ -9,7 +9,7 @@ use slimcluster::{Cluster, IpTransport, Raft, Wal};
 
 use crate::cluster::Result;
 use crate::costs;
-use crate::load::{self, Client, Work};
+use crate::load::{self, Client, Workload};
 
 /// With this variable, the copy uses the database at that URL and starts no node.
 pub const OTHER_DATABASE: &str = "BENCH_DATABASE_URL";
@@ -20,11 +20,11 @@ pub enum Order {
     /// Replaces the connections.
     Connect {
         count: usize,
-        work: Work,
+        work: Workload,
     },
     /// The answer is the [`load::Samples`].
     Run {
-        work: Work,
+        work: Workload,
         time: Duration,
     },
     Execute(String),
@@ -65,7 +65,7 @@ pub async fn run(number: u16, data: &Path) -> Result<()> {
                     client.close().await?;
                 }
                 for _ in 0..count {
-                    clients.push(Client::connect(if work == Work::LocalQuery { &local_url } else { &url }).await?);
+                    clients.push(Client::connect(if work == Workload::LocalQuery { &local_url } else { &url }).await?);
                 }
                 json!(())
             }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::cluster::System::{self, File, Follower, Leader, Postgresql};
 use crate::cluster::{Cluster, Result};
 use crate::goals::Goals;
-use crate::load::{self, BODY_BYTES, Samples, Work};
+use crate::load::{self, BODY_BYTES, Samples, Workload};
 use crate::node::{Order, State};
 use crate::table::{Row, Table, percentile};
 use crate::{Plan, costs};
@@ -14,7 +14,7 @@ const ALL: [System; 4] = [Leader, Follower, Postgresql, File];
 const OURS: [System; 2] = [Leader, Follower];
 const HEADINGS: [&str; 2] = ["connections", "system"];
 const WARM_UP: Duration = Duration::from_millis(500);
-const ONE_COMMIT: Order = Order::Run { work: Work::Insert, time: Duration::ZERO };
+const ONE_COMMIT: Order = Order::Run { work: Workload::Insert, time: Duration::ZERO };
 /// The row `kill` fails after this time without a commit.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The size of the transactions that fill the large database. Each rewrites most of the random index.
@@ -25,7 +25,7 @@ pub async fn commits(plan: &Plan, goals: &mut Goals) -> Result<()> {
     for system in plan.turns(&ALL) {
         let mut cluster = Cluster::start(system).await?;
         for &count in &plan.connections {
-            table.add(count, system.name(), under_load(plan, &mut cluster, 1, count, Work::Insert)?);
+            table.add(count, system.name(), under_load(plan, &mut cluster, 1, count, Workload::Insert)?);
         }
     }
     table.print_medians();
@@ -42,9 +42,9 @@ pub async fn spread(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let (mut table, own) = (Table::new(HEADINGS), "three copies");
     for system in plan.turns(&[Leader, Postgresql, File]) {
         let mut cluster = Cluster::start(system).await?;
-        table.add(1, system.name(), under_load(plan, &mut cluster, 1, 1, Work::Insert)?);
+        table.add(1, system.name(), under_load(plan, &mut cluster, 1, 1, Workload::Insert)?);
         let name = if system == Leader { own } else { system.name() };
-        table.add(30, name, under_load(plan, &mut cluster, 3, 10, Work::Insert)?);
+        table.add(30, name, under_load(plan, &mut cluster, 3, 10, Workload::Insert)?);
     }
     table.print_medians();
     goals.at_least(1.0, "commits, 10 on each copy / PostgreSQL", ratio(&table, 30, own, Postgresql.name()));
@@ -83,9 +83,9 @@ pub async fn queries(plan: &Plan, goals: &mut Goals) -> Result<()> {
         let mut cluster = Cluster::start(system).await?;
         cluster.order::<()>(1, &Order::Execute(load::create_items()))?;
         for &count in &plan.connections {
-            table.add(count, system.name(), under_load(plan, &mut cluster, 1, count, Work::Query)?);
+            table.add(count, system.name(), under_load(plan, &mut cluster, 1, count, Workload::Query)?);
             if OURS.contains(&system) {
-                table.add(count, local(system), under_load(plan, &mut cluster, 1, count, Work::LocalQuery)?);
+                table.add(count, local(system), under_load(plan, &mut cluster, 1, count, Workload::LocalQuery)?);
             }
         }
     }
@@ -108,7 +108,7 @@ pub async fn kill(plan: &Plan, goals: &mut Goals) -> Result<()> {
     for system in plan.turns(&OURS) {
         let mut cluster = Cluster::start(system).await?;
         let mut writer = cluster.copies.remove(0);
-        writer.send(&Order::Run { work: Work::Insert, time: PATIENCE })?;
+        writer.send(&Order::Run { work: Workload::Insert, time: PATIENCE })?;
         // The random part moves the kill against the timers of the nodes.
         tokio::time::sleep(WARM_UP.mul_f64(1.0 + 2.0 * fastrand::f64())).await;
         let (began, mut errors) = (Instant::now(), 0.0);
@@ -177,7 +177,7 @@ fn grow(cluster: &mut Cluster, from_mib: u32, to_mib: u32, transaction_mib: u32)
 }
 
 /// Measures `count` connections on each of the first `copies` copies.
-fn under_load(plan: &Plan, cluster: &mut Cluster, copies: usize, count: usize, work: Work) -> Result<Row> {
+fn under_load(plan: &Plan, cluster: &mut Cluster, copies: usize, count: usize, work: Workload) -> Result<Row> {
     cluster.order::<()>(copies, &Order::Connect { count, work })?;
     measure(plan, cluster, |cluster, time| {
         Ok(cluster.order(copies, &Order::Run { work, time })?.into_iter().fold(Samples::default(), Samples::merge))
