@@ -15,7 +15,7 @@ use interface::Mode;
 
 const USAGE: &str = "\
 usage: cargo xtask check    formatting, lints, documentation, public items, repository rules; writes nothing
-       cargo xtask fix      formats the code, rewrites the golden scripts and the README's program, lists new interfaces
+       cargo xtask fix      formats the code, rewrites golden scripts, pictures and the README's program, lists interfaces
        cargo xtask record   runs the demo and draws docs/demo.svg
        cargo xtask interface [libraries | programs] [--add] [--built-in FOLDER]
                             compares the interface with compatibility/interface; --add lists what is new, and
@@ -58,9 +58,10 @@ fn fix() -> bool {
     let formatted = cargo(&["fmt", "--all"], &[]);
     let shown = show_program().map_err(|error| eprintln!("{}: {error}", rules::README)).is_ok();
     let rewritten = cargo(&["test", "--package", "slimcluster-core", "--quiet"], &[("UPDATE_GOLDENFILES", "1")]);
+    let drawn = cargo(&["run", "--package", "slimcluster-sim", "--", "pictures", "docs/pictures"], &[]);
     let listed = interface::libraries(Mode::Add) & interface::programs(Mode::Add, None);
     println!("rewritten; read the difference before you commit it");
-    formatted && shown && rewritten && listed
+    formatted && shown && rewritten && drawn && listed
 }
 
 fn show_program() -> io::Result<()> {

@@ -22,20 +22,29 @@ const NAMES: &[&str] = &["Manager", "Helper", "Util"];
 /// Code that a folder may not contain. `crates/core/clippy.toml` forbids the other impure types and functions.
 const FORBIDDEN: &[(&str, &[&str])] = &[
     ("crates/core/src/", &["fs::", "env::", "process::", "thread::", "async ", "println!", "eprintln!"]),
-    ("crates/core/src/raft/", &["swim::", "node::", "machine::", "wire::"]),
-    ("crates/core/src/swim/", &["raft::", "node::", "machine::", "wire::"]),
-    ("crates/core/src/machine/", &["raft::", "swim::", "node::"]),
-    ("crates/core/src/coordination/", &["raft::", "swim::", "node::", "group::"]),
-    ("crates/core/src/group/", &["Node ", "Node,", "Node;", "Node}", "Node::", "Node)"]),
-    ("crates/core/src/node/bootstrap/", &["group::"]),
-    ("crates/core/src/node/members/", &["group::"]),
-    ("crates/core/src/node/peers/", &["group::", "members::"]),
+    ("crates/core/src/raft/", &["swim::", "machine::", "wire::"]),
+    ("crates/core/src/swim/", &["raft::", "machine::", "wire::"]),
+    ("crates/core/src/machine/", &["raft::", "swim::"]),
+    ("crates/core/src/coordination/", &["raft::", "swim::"]),
+    ("crates/core/src/raft/", ABOVE_PROTOCOLS),
+    ("crates/core/src/swim/", ABOVE_PROTOCOLS),
+    ("crates/core/src/machine/", ABOVE_PROTOCOLS),
+    ("crates/core/src/coordination/", ABOVE_PROTOCOLS),
+    ("crates/core/src/bootstrap/", &["node::", "group::", "context::"]),
+    ("crates/core/src/members/", &["node::", "group::", "context::"]),
+    ("crates/core/src/peers/", &["node::", "group::", "context::", "members::"]),
+    ("crates/core/src/context.rs", &["node::", "group::"]),
+    ("crates/core/src/group/", &["node::", "cx.set_", "links_mut", "membership_mut", "bootstrap_mut"]),
+    ("crates/slimcluster/src/http/server/", &["forwarding::", "routes::"]),
+    ("crates/slimcluster/src/http/forwarding/", &["routes::"]),
     ("crates/etcd/src/store/", &["async ", "tokio::", "watch::", "service::", "server::"]),
     ("crates/etcd/src/watch/", &["service::", "server::"]),
     ("crates/etcd/src/service/", &["server::"]),
     ("crates/slimcluster/src/services/", &["http::"]),
     ("crates/slimcluster/src/settings/", &["http::", "services::", "driver::", "cluster::"]),
 ];
+const ABOVE_PROTOCOLS: &[&str] =
+    &["node::", "group::", "crate::context", "crate::io", "outbox::", "peers::", "members::", "bootstrap::"];
 
 const DRIVER: &str = "crates/slimcluster/src/driver/";
 /// The modules, types, inputs and outputs of the services. Each word also forbids the longer names that it begins.
@@ -141,6 +150,7 @@ pub fn check(tree: &Tree) -> Vec<String> {
         driver_names_no_service,
         http_only_translates,
         packages,
+        pins,
         sizes,
         names,
         comments,
@@ -198,6 +208,17 @@ fn packages(tree: &Tree) -> Vec<String> {
                 found.push(format!("{path}: the package must not depend on `{name}`"));
             }
         }
+    }
+    found
+}
+
+/// The guard of the interface does not see hidden items, so a crate works only with those of its own release.
+fn pins(tree: &Tree) -> Vec<String> {
+    let mut found = Vec::new();
+    for (path, text) in tree.iter().filter(|(path, _)| path.ends_with("Cargo.toml")) {
+        let ours = text.lines().filter(|line| line.starts_with("slimcluster") && line.contains("version = "));
+        let loose = ours.filter(|line| !line.contains("version = \"="));
+        found.extend(loose.map(|line| format!("{path}: the version must be exact in `{line}`")));
     }
     found
 }
@@ -287,12 +308,14 @@ fn citations(tree: &Tree) -> Vec<String> {
     found
 }
 
-/// The book consists of the folder `docs`, so its pages link only to each other and to the web.
+/// The pages of the book link only to each other, to source files and to the web.
 fn links(tree: &Tree) -> Vec<String> {
     let mut found = Vec::new();
     for (path, text) in tree.iter().filter(|(path, _)| path.starts_with("docs/")) {
         let targets = text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
         let pages = targets.filter(|target| target.starts_with("../") || target.ends_with(".md"));
+        let is_source = |page: &str| page.ends_with(".rs") && tree.contains_key(page.trim_start_matches("../"));
+        let pages = pages.filter(|page| !is_source(page));
         let lost = pages.filter(|page| !page.contains("://") && !tree.contains_key(&format!("docs/{page}")));
         found.extend(lost.map(|page| format!("{path} links to {page}, which is no page of the book")));
     }
@@ -321,6 +344,14 @@ mod tests {
     fn this_repository_keeps_its_rules() {
         let found = check(&repository());
         assert!(found.is_empty(), "\n{}", found.join("\n"));
+    }
+
+    #[test]
+    fn the_pictures_of_the_book_show_the_present_code() {
+        for picture in slimcluster_sim::special::pictures::draw().unwrap() {
+            let shown = std::fs::read_to_string(Path::new(crate::ROOT).join("docs/pictures").join(&picture.file));
+            assert!(shown.is_ok_and(|shown| shown == picture.svg), "{} is old: run `cargo xtask fix`", picture.file);
+        }
     }
 
     /// Counts the violations in a repository that consists of this file.
@@ -354,13 +385,14 @@ mod tests {
         assert_eq!(violations(layers, leader, "use std::fs;\nfs::read(path);"), 1);
         assert_eq!(violations(layers, leader, "// See `swim::Member`.\nuse super::my_node::Node;"), 0);
         assert_eq!(violations(layers, leader, "#[cfg(test)]\nmod tests {\n    use crate::wire::Codec;"), 0);
-        assert_eq!(violations(layers, "crates/core/src/group/a.rs", "impl Node {\nfn a(id: NodeId) {}"), 1);
+        assert_eq!(violations(layers, "crates/core/src/group/a.rs", "use crate::node::Node;\ncx.links_mut();"), 2);
         assert_eq!(violations(layers, "crates/slimcluster/src/settings/a.rs", "use crate::driver::Shared;"), 1);
 
         assert_eq!(violations(packages, "crates/wal/Cargo.toml", "slimcluster-sim.workspace = true"), 1);
         assert_eq!(violations(packages, "crates/wal/Cargo.toml", "tokio-util = \"1\""), 1);
         assert_eq!(violations(packages, "bench/Cargo.toml", "slimcluster = \"1\"\ntokio = \"1\""), 0);
 
+        assert_eq!(violations(pins, "Cargo.toml", r#"slimcluster = { path = "a", version = "0.1.0" }"#), 1);
         assert_eq!(violations(sizes, "a.rs", &"\n".repeat(FILE_LINES_MAX + 1)), 1);
         assert_eq!(violations(names, "a.rs", "struct LogManager;"), 1);
         assert_eq!(violations(names, "a/utils.rs", ""), 1);

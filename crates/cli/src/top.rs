@@ -18,7 +18,7 @@ use crate::node::{Failure, Node};
 use crate::text::{age, number, printable, table};
 use crate::view::{ClusterView, Health, tasks};
 
-/// How long a key may wait. The stream brings news once a second.
+/// How long a key may wait. The stream brings an update once a second.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const TRY_EVERY: Duration = Duration::from_secs(1);
 /// A node that misses five pictures stands still.
@@ -66,11 +66,11 @@ pub fn run(node: &Node) -> Result<(), Failure> {
     }
     // Wrong addresses and tokens get their message before the screen changes.
     drop(node.events(LIVE, SILENCE_MAX, |_| ())?);
-    let (tell, news) = channel();
+    let (tell, updates) = channel();
     let node = node.clone();
     spawn(move || watch(&node, &tell));
     let mut terminal = ratatui::try_init().map_err(|error| format!("the terminal: {error}"))?;
-    let shown = show(&mut terminal, &news);
+    let shown = show(&mut terminal, &updates);
     ratatui::restore();
     shown.map_err(|error| format!("the terminal: {error}").into())
 }
@@ -106,10 +106,10 @@ fn follow(node: &Node, take: impl Fn(Picture, &str) -> bool) -> Result<(), Failu
     Err(format!("{} has ended the connection", node.url()).into())
 }
 
-fn show(terminal: &mut ratatui::DefaultTerminal, news: &Receiver<Result<Picture, String>>) -> io::Result<()> {
+fn show(terminal: &mut ratatui::DefaultTerminal, updates: &Receiver<Result<Picture, String>>) -> io::Result<()> {
     let mut screen = Screen::default();
     loop {
-        news.try_iter().for_each(|news| screen.hear(news));
+        updates.try_iter().for_each(|update| screen.hear(update));
         terminal.draw(|frame| screen.draw(frame))?;
         if event::poll(LOOK_EVERY)?
             && let Event::Key(key) = event::read()?
@@ -123,8 +123,8 @@ fn show(terminal: &mut ratatui::DefaultTerminal, news: &Receiver<Result<Picture,
 }
 
 impl Screen {
-    fn hear(&mut self, news: Result<Picture, String>) {
-        let picture = match news {
+    fn hear(&mut self, update: Result<Picture, String>) {
+        let picture = match update {
             Ok(picture) if !picture.nodes.is_empty() => picture,
             Ok(_) => return,
             Err(problem) => return self.problem = Some(problem),

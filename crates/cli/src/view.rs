@@ -267,9 +267,9 @@ impl ClusterView {
         for other in all.iter().filter(|other| other.node.name != self.node.name) {
             // All nodes repeat what the leader says about the voters.
             let is_news = |complaint: &String| !own.contains(complaint) || other.waiting.is_some();
-            let news =
+            let reasons =
                 other.complaints().into_iter().filter(is_news).chain(other.drained.then(|| "drained".to_owned()));
-            text.extend(news.map(|why| printable(&format!("{}: {why}", other.node.name)) + "\n"));
+            text.extend(reasons.map(|why| printable(&format!("{}: {why}", other.node.name)) + "\n"));
         }
         for (name, damage) in all.iter().filter_map(|view| Some((&view.node.name, view.damage.as_ref()?))) {
             text += &(printable(&format!("{name}: {damage}")) + "\n");

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use slimcluster_core::bootstrap::BootstrapOptions;
+use slimcluster_core::io::{CommandBuffer, CommandKind, Input, LinkId, Meta, Outcome, Output, RequestId, Role};
 use slimcluster_core::machine::{ApplyContext, Budget, CODEC_MESSAGE_PACK, Host, StateMachine, Typed, decode_reply};
-use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{CommandBuffer, CommandKind, Input, LinkId, Meta, Outcome, Output, RequestId, Role};
 use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions};
 use slimcluster_core::snapshots::MemorySnapshots;
 use slimcluster_core::storage::Recovered;

@@ -9,16 +9,27 @@
 //!
 //! `docs/rules.md` has the safety rules.
 //!
-//! Reading order: [`time`] and [`types`] (newtypes), [`run`] (log entries), [`storage`] (durable data),
-//! [`mod@format`] (its versions), [`raft`], [`swim`], [`machine`], [`coordination`], [`wire`], `group` (one Raft
-//! log with all that belongs to it), [`node`] (the process that hosts it), [`write_queue`] (writes to the storage).
+//! Reading order, from the bottom to the top:
+//!
+//! 1. Data: [`time`], [`types`] (newtypes), [`run`] (log entries), [`storage`], [`mod@format`] (its versions).
+//! 2. Protocols: [`raft`], [`swim`], [`machine`], [`coordination`], [`wire`].
+//! 3. The parts of a process: [`io`], `options`, `outbox`, [`peers`], `members`, [`bootstrap`]. `context` holds them.
+//! 4. `group` (one Raft log), [`node`] (the process that hosts it), [`write_queue`] (writes to the storage).
 
+pub mod bootstrap;
+mod context;
 pub mod coordination;
 pub mod format;
 mod group;
+pub mod io;
 pub mod machine;
+mod members;
 pub mod mutants;
 pub mod node;
+mod options;
+mod outbox;
+pub mod peers;
+mod problem;
 mod proposal;
 pub mod raft;
 pub mod random;
@@ -31,6 +42,7 @@ pub mod storage;
 pub mod swim;
 pub mod time;
 pub mod types;
+mod warnings;
 pub mod wire;
 pub mod write_queue;
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::node::io::Input;
+use crate::io::Input;
 use crate::storage::{Baseline, KnownPeer, StorageError, StorageWriter, Stored, Write};
 use crate::{Instant, Run};
 

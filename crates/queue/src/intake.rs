@@ -58,7 +58,7 @@ pub fn cluster(queues: &Queues) -> &Cluster {
 
 impl JobText {
     pub fn for_queue<J, P: Serialize + DeserializeOwned>(queue: &Queue<J>, job: NewJob<P>) -> Result<Self, QueueError> {
-        if !queue.site.has_own_machine() {
+        if !queue.service.has_own_machine() {
             return Err(QueueError::option("the queue", queue.name(), "an outbox needs a queue from Queues::queue"));
         }
         JobText::new(queue.name(), job, queue.bytes_max)
@@ -108,7 +108,7 @@ impl Intake {
     pub async fn push(&self, rows: &[Pending]) -> (usize, Option<QueueError>) {
         let mut queued = 0;
         let all = async {
-            self.queue.site.check_memory()?;
+            self.queue.service.check_memory()?;
             while queued < rows.len() {
                 for reply in self.submit_all(self.next_commands(&rows[queued..])?).await {
                     Pushed::from_reply(reply?)?;

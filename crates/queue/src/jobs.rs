@@ -8,9 +8,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use slimcluster::{ApplyContext, LogTime, Replicated, StateMachine, WallTime};
 
-use crate::home::{InMachine, Look};
-use crate::site::Site;
+use crate::service::QueueService;
 use crate::state::{Backlog, Command, Counts, JobId, Reply, StoredJob};
+use crate::store::{InMachine, Look};
 use crate::{NewJob, Pushed, Queue, QueueError};
 
 /// A queue as a field of your state machine. So one command can change your state and push a job: both happen, or none.
@@ -108,13 +108,13 @@ impl<J: 'static> Queue<J> {
     ) -> Result<Self, QueueError> {
         let full_name = format!("{}/{name}", machine.name());
         let own_name = full_name.clone();
-        let home = InMachine {
+        let store = InMachine {
             machine: machine.clone(),
             find: move |state: &S, look: Look<'_>| look(&(own_name.as_str(), &jobs(state).backlog)),
             command: move |_: &str, wrapped| command(QueueCommand(wrapped)),
             reply: move |wrapped| reply(wrapped).map(|reply| reply.0),
         };
-        Queue::new(name, || Site::new(Arc::new(home), &full_name, None))
+        Queue::new(name, || QueueService::new(Arc::new(store), &full_name, None))
     }
 }
 

@@ -26,23 +26,23 @@
 #[doc = include_str!("../guide.md")]
 mod guide {}
 
-// From the top: `http`; the handles `queues`, `queue` with `operations`, and `jobs`; `worker` and `keeper`, which run
-// in the background; `site` and `home`, through which all of them reach the log; `state`, which decides.
+// From the top: `http`; the handles `queues`, `queue` with `operations`, and `jobs`; `worker` and `rescuer`, which run
+// in the background; `service` and `store`, through which all of them reach the log; `state`, which decides.
 mod error;
-mod home;
 #[cfg(feature = "http")]
 mod http;
 #[doc(hidden)]
 pub mod intake;
 mod jobs;
-mod keeper;
 mod limits;
 mod new_job;
 mod operations;
 mod queue;
 mod queues;
-mod site;
+mod rescuer;
+mod service;
 mod state;
+mod store;
 mod worker;
 
 pub use error::QueueError;

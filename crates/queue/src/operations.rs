@@ -178,7 +178,7 @@ impl<J> Queue<J> {
                 is_complete = queues.get(&self.name).is_none_or(|queue| queue.fill(&mut page, filter));
                 true
             };
-            self.site.home.wait_for(&mut fill).await?;
+            self.service.store.wait_for(&mut fill).await?;
             tokio::task::yield_now().await;
         }
         Ok(page)
@@ -195,6 +195,6 @@ impl<J> Queue<J> {
 
     /// This ends the way back, so call it only if a job will change.
     async fn allow_new_commands(&self) -> Result<(), QueueError> {
-        Ok(self.site.home.cluster().use_format_6().await.map_err(SubmitError::from)?)
+        Ok(self.service.store.cluster().use_format_6().await.map_err(SubmitError::from)?)
     }
 }

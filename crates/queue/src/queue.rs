@@ -12,7 +12,7 @@ use slimcluster::{Cluster, Task, TaskError};
 use crate::error::{QueueError, check_name};
 use crate::limits::NAME_BYTES_MAX;
 use crate::new_job::{NewJob, Pushed, wall_time};
-use crate::site::Site;
+use crate::service::QueueService;
 use crate::state::{Backlog, Command, Reply};
 
 /// A schedule repeats a due time only until its run has succeeded.
@@ -23,7 +23,7 @@ const DUE_TIME_KEPT: Duration = Duration::from_secs(86_400);
 /// Payloads are stored as JSON, so other languages can push and read them, and a new build can add fields with
 /// `#[serde(default)]`.
 pub struct Queue<J> {
-    pub(crate) site: Arc<Site>,
+    pub(crate) service: Arc<QueueService>,
     pub(crate) name: Arc<str>,
     pub(crate) bytes_max: Option<u64>,
     pub(crate) payloads: PhantomData<fn(J) -> J>,
@@ -53,7 +53,7 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
         let mut commands = Vec::new();
         let encode = |job: NewJob<J>| job.encoded(self.bytes_max).map(|push| commands.push(Command::Push(push)));
         let checked: Vec<Result<(), QueueError>> = jobs.into_iter().map(Into::into).map(encode).collect();
-        let mut replies = self.site.push_all(&self.name, commands).await.into_iter();
+        let mut replies = self.service.push_all(&self.name, commands).await.into_iter();
         let mut next = || Pushed::from_reply(replies.next().unwrap_or(Err(QueueError::NoReply))?);
         checked.into_iter().map(|checked| checked.and_then(|()| next())).collect()
     }
@@ -89,9 +89,9 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
 }
 
 impl<J> Queue<J> {
-    pub(crate) fn new(name: &str, site: impl FnOnce() -> Arc<Site>) -> Result<Self, QueueError> {
+    pub(crate) fn new(name: &str, service: impl FnOnce() -> Arc<QueueService>) -> Result<Self, QueueError> {
         check_name("the queue name", name, NAME_BYTES_MAX)?;
-        Ok(Queue { site: site(), name: name.into(), bytes_max: None, payloads: PhantomData })
+        Ok(Queue { service: service(), name: name.into(), bytes_max: None, payloads: PhantomData })
     }
 
     /// The name of the queue.
@@ -101,7 +101,7 @@ impl<J> Queue<J> {
 
     /// The node that this handle belongs to.
     pub fn cluster(&self) -> &Cluster {
-        self.site.home.cluster()
+        self.service.store.cluster()
     }
 
     /// Returns a handle whose pushes are refused when the queue would exceed this size. The default is 512 MiB. All
@@ -112,7 +112,7 @@ impl<J> Queue<J> {
     }
 
     pub(crate) async fn submit(&self, command: Command) -> Result<Reply, QueueError> {
-        self.site.submit(&self.name, command).await
+        self.service.submit(&self.name, command).await
     }
 
     /// Returns false for a conflict.
@@ -128,13 +128,13 @@ impl<J> Queue<J> {
         &self,
         read: impl Fn(&Backlog) -> T + Send + Sync,
     ) -> Result<T, QueueError> {
-        Ok(self.site.home.read(|queues| queues.get(&self.name).map(&read)).await?.unwrap_or_default())
+        Ok(self.service.store.read(|queues| queues.get(&self.name).map(&read)).await?.unwrap_or_default())
     }
 }
 
 impl<J> Clone for Queue<J> {
     fn clone(&self) -> Self {
-        Queue { site: Arc::clone(&self.site), name: Arc::clone(&self.name), ..*self }
+        Queue { service: Arc::clone(&self.service), name: Arc::clone(&self.name), ..*self }
     }
 }
 

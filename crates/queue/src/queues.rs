@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use slimcluster::{Cluster, MessagePack, Replicated};
 
-use crate::home::{InMachine, Look};
 use crate::intake::WithReceipts;
-use crate::site::Site;
+use crate::service::QueueService;
 use crate::state::{Command, Machine};
+use crate::store::{InMachine, Look};
 use crate::{Queue, QueueError};
 
 /// The queues of a cluster. Clones are cheap.
@@ -16,7 +16,7 @@ use crate::{Queue, QueueError};
 /// The node shows its queues in the metrics and on the page as long as this handle or one of its queues exists.
 #[derive(Clone)]
 pub struct Queues {
-    pub(crate) site: Arc<Site>,
+    pub(crate) service: Arc<QueueService>,
     pub(crate) plain: Replicated<Machine>,
     pub(crate) with_receipts: Replicated<Machine>,
     bytes_max: Option<u64>,
@@ -38,15 +38,15 @@ impl Queues {
         let with_receipts = cluster.replicate_with::<Machine, _>(Machine::NAME, WithReceipts).await?;
         // JSON would write each byte of a payload as a number.
         let machine = cluster.replicate_with::<Machine, _>(Machine::NAME, MessagePack).await?;
-        let home = InMachine {
+        let store = InMachine {
             machine: machine.clone(),
             find: |state: &Machine, look: Look<'_>| look(state),
             command: |queue: &str, command: Command| (queue.to_owned(), command),
             reply: Some,
         };
-        let site = Site::new(Arc::new(home), "queues", Some(machine.clone()));
+        let service = QueueService::new(Arc::new(store), "queues", Some(machine.clone()));
         Ok(Queues {
-            site,
+            service,
             plain: machine,
             with_receipts,
             bytes_max: None,
@@ -67,13 +67,13 @@ impl Queues {
     /// # Errors
     /// [`QueueError::Option`] unless the name has 1 to 128 bytes.
     pub fn queue<J>(&self, name: &str) -> Result<Queue<J>, QueueError> {
-        let queue = Queue::new(name, || Arc::clone(&self.site))?;
+        let queue = Queue::new(name, || Arc::clone(&self.service))?;
         Ok(self.bytes_max.into_iter().fold(queue, Queue::with_bytes_max))
     }
 }
 
 impl fmt::Debug for Queues {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Queues").field(self.site.home.cluster()).finish()
+        f.debug_tuple("Queues").field(self.service.store.cluster()).finish()
     }
 }

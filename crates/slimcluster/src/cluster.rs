@@ -6,8 +6,8 @@ use std::fmt;
 use std::sync::{Arc, PoisonError};
 
 use slimcluster_core::NodeId;
+use slimcluster_core::io::{Change, Unchanged};
 use slimcluster_core::machine::{CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, MessagePack, Typed};
-use slimcluster_core::node::io::{Change, Unchanged};
 use slimcluster_core::swim::TagError;
 use tokio::sync::oneshot;
 

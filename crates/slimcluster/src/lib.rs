@@ -117,7 +117,7 @@ pub use settings::builder::ClusterBuilder;
 pub use settings::consensus::Raft;
 pub use settings::membership::{Membership, StaticMembers, Swim};
 pub use slimcluster_core::machine::{ApplyContext, Codec, CodecError, MessagePack, StateEvent, StateMachine};
-pub use slimcluster_core::node::peers::topics::Unanswered;
+pub use slimcluster_core::peers::topics::Unanswered;
 pub use slimcluster_core::swim::TagError;
 pub use slimcluster_core::{ClusterUuid, CommandId, Durability, Index, LogTime, NodeId, Term, WallTime};
 pub use status::{

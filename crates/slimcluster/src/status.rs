@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-use slimcluster_core::node::io;
+use slimcluster_core::io;
 use slimcluster_core::{ClusterUuid, Index, NodeId, Term};
 
 use crate::versions::MachineVersions;
 
-pub use slimcluster_core::node::io::{MemberState, Problem, ProblemKind, Receiving, Role, Stage};
+pub use slimcluster_core::io::{MemberState, Problem, ProblemKind, Receiving, Role, Stage};
 pub use slimcluster_core::storage::{StoredLog, StoredSnapshot};
 
 /// A member of the cluster, as this node sees it.

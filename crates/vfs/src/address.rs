@@ -5,14 +5,14 @@ use std::ffi::CStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-use crate::site::{Site, lock};
+use crate::replica::{Replica, lock};
 use crate::{Cause, Failure};
 
 /// No such directory exists. So an address that has lost its `vfs` fails, and creates no local file.
 pub(crate) const FOLDER: &str = "/slimcluster-vfs/";
 
 /// A path is never used again, so that the pool of a stopped node cannot reach the database of another one.
-static SITES: Mutex<BTreeMap<String, Weak<Site>>> = Mutex::new(BTreeMap::new());
+static REPLICAS: Mutex<BTreeMap<String, Weak<Replica>>> = Mutex::new(BTreeMap::new());
 
 /// How new the version of a reader must be. Each kind is a VFS, because sqlx passes on no other parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,15 +34,15 @@ impl Reads {
     }
 }
 
-/// Gives a site its path. That is its name, with a number if another node of this process had the name before.
-pub(crate) fn register(name: &str, site: impl FnOnce(String) -> Site) -> Arc<Site> {
-    let (mut sites, mut path) = (lock(&SITES), format!("{FOLDER}{name}"));
-    if sites.contains_key(&path) {
-        path = format!("{path}.{}", sites.len());
+/// Gives a replica its path. That is its name, with a number if another node of this process had the name before.
+pub(crate) fn register(name: &str, replica: impl FnOnce(String) -> Replica) -> Arc<Replica> {
+    let (mut replicas, mut path) = (lock(&REPLICAS), format!("{FOLDER}{name}"));
+    if replicas.contains_key(&path) {
+        path = format!("{path}.{}", replicas.len());
     }
-    let site = Arc::new(site(path.clone()));
-    sites.insert(path, Arc::downgrade(&site));
-    site
+    let replica = Arc::new(replica(path.clone()));
+    replicas.insert(path, Arc::downgrade(&replica));
+    replica
 }
 
 /// With `cache=shared`, connections to an equal path would share their locks, and so read outdated versions.
@@ -51,10 +51,10 @@ pub(crate) fn with_unique_end(path: &str) -> String {
     format!("{path}~{}", CONNECTIONS.fetch_add(1, Ordering::Relaxed))
 }
 
-pub(crate) fn find(path: &str) -> Result<Arc<Site>, Failure> {
+pub(crate) fn find(path: &str) -> Result<Arc<Replica>, Failure> {
     let path = path.split_once('~').map_or(path, |(path, _)| path);
     let stopped = || Failure::new(Cause::Unavailable, format!("the node of {path:?} has stopped"));
     let remedy = "after slimcluster_vfs::attach, give url() to sqlx and sea-orm, and uri() to diesel and rusqlite";
     let unknown = || Failure::new(Cause::Refused, format!("{path:?} is no attached database: {remedy}"));
-    lock(&SITES).get(path).ok_or_else(unknown)?.upgrade().ok_or_else(stopped)
+    lock(&REPLICAS).get(path).ok_or_else(unknown)?.upgrade().ok_or_else(stopped)
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use slimcluster::{Cluster, ProblemKind};
 
 use crate::address::Reads;
-use crate::site::Site;
+use crate::replica::Replica;
 use crate::{Error, Failure, Options, transfer};
 
 /// Attaches a SQLite database. All nodes that use the same name share it. Its files are in the data directory.
@@ -29,28 +29,28 @@ pub async fn attach(cluster: &Cluster, name: &str) -> Result<DatabaseFile, Error
 #[non_exhaustive]
 pub struct DatabaseFile {
     cluster: Cluster,
-    site: Arc<Site>,
+    replica: Arc<Replica>,
     reads: Reads,
 }
 
 impl DatabaseFile {
-    pub(crate) fn new(cluster: &Cluster, site: Arc<Site>) -> Self {
-        DatabaseFile { cluster: cluster.clone(), site, reads: Reads::Linearizable }
+    pub(crate) fn new(cluster: &Cluster, replica: Arc<Replica>) -> Self {
+        DatabaseFile { cluster: cluster.clone(), replica, reads: Reads::Linearizable }
     }
 
     /// The name that was passed to [`attach`].
     pub fn name(&self) -> &str {
-        self.site.name()
+        self.replica.name()
     }
 
     /// The address for sqlx and sea-orm. It works only in this process.
     pub fn url(&self) -> String {
-        format!("sqlite://{}", self.site.address(self.reads))
+        format!("sqlite://{}", self.replica.address(self.reads))
     }
 
     /// The address for diesel and rusqlite. It works only in this process.
     pub fn uri(&self) -> String {
-        format!("file:{}", self.site.address(self.reads))
+        format!("file:{}", self.replica.address(self.reads))
     }
 
     /// Returns a handle whose addresses read without asking other nodes. Such reads work without a majority, also after
@@ -77,8 +77,8 @@ impl DatabaseFile {
     /// # Errors
     /// The file is no sound database, the database has other data, or the transaction has failed.
     pub async fn import(&self, file: impl AsRef<Path>) -> Result<bool, Error> {
-        let (site, file) = (Arc::clone(&self.site), file.as_ref().to_owned());
-        self.site.background.run_blocking(move || transfer::import(&site, &file)).await?
+        let (replica, file) = (Arc::clone(&self.replica), file.as_ref().to_owned());
+        self.replica.background.run_blocking(move || transfer::import(&replica, &file)).await?
     }
 
     /// Writes the database of one moment into a new, ordinary SQLite file. Writers go on meanwhile.
@@ -86,21 +86,21 @@ impl DatabaseFile {
     /// # Errors
     /// The file exists or cannot be written, or the database cannot be read. No part of the file stays.
     pub async fn export(&self, file: impl AsRef<Path>) -> Result<(), Error> {
-        let (site, reads, file) = (Arc::clone(&self.site), self.reads, file.as_ref().to_owned());
-        self.site.background.run_blocking(move || transfer::export(&site, reads, &file)).await?
+        let (replica, reads, file) = (Arc::clone(&self.replica), self.reads, file.as_ref().to_owned());
+        self.replica.background.run_blocking(move || transfer::export(&replica, reads, &file)).await?
     }
 
     /// The last failure of any connection to this database in this process, for a message to people. A decision needs
     /// [`Cause::of_code`](crate::Cause::of_code), because another connection may have failed since.
     pub fn last_failure(&self) -> Option<Failure> {
-        self.site.last_failure()
+        self.replica.last_failure()
     }
 
     /// For `slimcluster-outbox`. The function does not keep the node running.
     #[doc(hidden)]
     pub fn reporter(&self) -> impl Fn(ProblemKind, Option<String>) + Send + Sync + use<> {
-        let site = Arc::clone(&self.site);
-        move |kind, text| site.report_problem(kind, text)
+        let replica = Arc::clone(&self.replica);
+        move |kind, text| replica.report_problem(kind, text)
     }
 
     /// For `slimcluster-outbox`: the address with linearizable reads, whatever this handle has.

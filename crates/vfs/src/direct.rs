@@ -17,8 +17,8 @@ use slimcluster_pages::{Command, Connection, Intent, Kind, Mark, PageError, Page
 use tokio::runtime::Handle;
 
 pub use crate::ffi::RawConnection;
+use crate::replica::{Replica, block_on, lock};
 use crate::session::{Journal, PageFile};
-use crate::site::{Site, block_on, lock};
 pub use crate::transfer::checked_source;
 use crate::{Cause, DatabaseFile, Error, Failure, Options};
 
@@ -51,12 +51,12 @@ pub trait Wrapper: Send + Sync {
 
 /// The names of the node and of the database whose file this thread has entered.
 pub fn entered_names() -> Option<(String, String)> {
-    DirectFile::entered(|file, _| (file.cluster().node_name().to_owned(), file.site().name().to_owned()))
+    DirectFile::entered(|file, _| (file.cluster().node_name().to_owned(), file.replica().name().to_owned()))
 }
 
 /// A database whose state machine belongs to the caller. It does not keep the node running.
 #[derive(Clone)]
-pub struct Attached(Arc<Site>);
+pub struct Attached(Arc<Replica>);
 
 impl Attached {
     /// The machine sets its flag if it finds pages in its files.
@@ -65,7 +65,9 @@ impl Attached {
         name: &str,
         machine: impl FnOnce(Arc<Pages>, Arc<AtomicBool>) -> M,
     ) -> Result<(Self, OnDisk<M>), Error> {
-        Site::start(cluster, name, Options::default(), machine).await.map(|(site, machine)| (Attached(site), machine))
+        Replica::start(cluster, name, Options::default(), machine)
+            .await
+            .map(|(replica, machine)| (Attached(replica), machine))
     }
 
     pub fn pages(&self) -> &Pages {
@@ -95,7 +97,7 @@ impl Attached {
 pub struct DirectFile(Arc<Shared>);
 
 struct Shared {
-    site: Arc<Site>,
+    replica: Arc<Replica>,
     file: Mutex<PageFile>,
     bytes_max: AtomicU64,
     writes: AtomicU64,
@@ -111,9 +113,9 @@ impl Drop for Entered {
 }
 
 impl DirectFile {
-    pub(crate) fn new(site: &Arc<Site>) -> Self {
-        let file = Mutex::new(PageFile::new(site));
-        DirectFile(Arc::new(Shared { site: Arc::clone(site), file, bytes_max: 0.into(), writes: 0.into() }))
+    pub(crate) fn new(replica: &Arc<Replica>) -> Self {
+        let file = Mutex::new(PageFile::new(replica));
+        DirectFile(Arc::new(Shared { replica: Arc::clone(replica), file, bytes_max: 0.into(), writes: 0.into() }))
     }
 
     /// `now` becomes the time of SQL.
@@ -124,7 +126,7 @@ impl DirectFile {
     /// Returns whether the file is as this connection has left it. A writer blocks for at most `wait`. It keeps the
     /// write lock without a limit.
     pub fn begin(&self, intent: Intent, wait: Duration) -> Result<bool, PageError> {
-        let since = self.0.site.now();
+        let since = self.0.replica.now();
         let patience = Patience { since, deadline: since + wait, hold_max: Duration::MAX };
         let mut file = self.lock();
         let is_unchanged = block_on(file.connection.begin(intent, patience, async { Ok(()) }))?;
@@ -155,7 +157,7 @@ impl DirectFile {
     }
 
     pub fn cluster(&self) -> &Cluster {
-        self.0.site.cluster()
+        self.0.replica.cluster()
     }
 
     /// How often the file was written.
@@ -176,13 +178,13 @@ impl DirectFile {
         submit: impl FnOnce(Command) -> F + Send + 'static,
     ) -> Result<(), PageError> {
         let note_bytes = note.len();
-        let number = self.0.site.marked.add(Box::new(move |mut command: Command| {
+        let number = self.0.replica.marked.add(Box::new(move |mut command: Command| {
             command.note = note.into();
             Box::pin(submit(command))
         }));
         let mark = Mark { number, note_bytes, callers };
         let result = self.with(|it| it.mark(mark).and_then(|()| block_on(it.commit(kind))));
-        self.0.site.marked.take(number);
+        self.0.replica.marked.take(number);
         result
     }
 
@@ -199,15 +201,15 @@ impl DirectFile {
 
     /// The rollback journal needs no limit, because it is never much larger than the database.
     pub(crate) fn temporary_file(&self, is_rollback_journal: bool) -> Journal {
-        let mut file = Journal::new(Arc::clone(&self.0.site));
+        let mut file = Journal::new(Arc::clone(&self.0.replica));
         if !is_rollback_journal && self.0.bytes_max.load(Ordering::Relaxed) < u64::MAX {
             file.bytes_max = TEMPORARY_BYTES_MAX;
         }
         file
     }
 
-    pub(crate) fn site(&self) -> &Arc<Site> {
-        &self.0.site
+    pub(crate) fn replica(&self) -> &Arc<Replica> {
+        &self.0.replica
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, PageFile> {

@@ -25,7 +25,7 @@
 mod guide {}
 
 // A call of SQLite goes through `ffi` to a `session`, and from there to `slimcluster-pages`, which has the decisions
-// that safety rests on. `site` connects that crate to the node, and `shell` answers `slimcluster sql`.
+// that safety rests on. `replica` connects that crate to the node, and `shell` answers `slimcluster sql`.
 mod address;
 mod database_file;
 #[doc(hidden)]
@@ -35,9 +35,9 @@ mod failure;
 #[allow(unsafe_code)]
 mod ffi;
 mod options;
+mod replica;
 mod session;
 mod shell;
-mod site;
 mod transfer;
 
 pub use database_file::{DatabaseFile, attach};

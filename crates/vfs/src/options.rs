@@ -5,7 +5,7 @@ use std::time::Duration;
 use slimcluster::Cluster;
 use slimcluster_pages::Limits;
 
-use crate::site::{Machine, Site};
+use crate::replica::{Machine, Replica};
 use crate::{DatabaseFile, Error};
 
 const HOLD_MIN: Duration = Duration::from_millis(100);
@@ -68,7 +68,7 @@ impl Options {
                 "transaction_bytes_max is {bytes}: give it at least {TRANSACTION_BYTES_MIN}"
             )));
         }
-        let (site, _) = Site::start(cluster, name, self, Machine::new).await?;
-        Ok(DatabaseFile::new(cluster, site))
+        let (replica, _) = Replica::start(cluster, name, self, Machine::new).await?;
+        Ok(DatabaseFile::new(cluster, replica))
     }
 }

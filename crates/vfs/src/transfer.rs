@@ -15,7 +15,7 @@ use tempfile::{NamedTempFile, TempDir};
 
 use crate::address::Reads;
 use crate::ffi::{Handle, SqliteError};
-use crate::site::Site;
+use crate::replica::Replica;
 use crate::{Error, Failure};
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
@@ -26,58 +26,58 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// An export syncs after each part, so that a sync of the log never waits behind much data.
 const PART_BYTES: usize = 4 << 20;
 
-pub(crate) fn import(site: &Site, path: &Path) -> Result<bool, Error> {
-    if !needs_import(site)? {
+pub(crate) fn import(replica: &Replica, path: &Path) -> Result<bool, Error> {
+    if !needs_import(replica)? {
         return Ok(false);
     }
-    if !path.exists() && site.cluster().members().len() > 1 && arrives_from_elsewhere(site, path)? {
+    if !path.exists() && replica.cluster().members().len() > 1 && arrives_from_elsewhere(replica, path)? {
         return Ok(false);
     }
     // The lock only saves work, and tells the others to wait. The transaction checks again that the database is empty.
-    let _importing = site.background.block_on(import_lock(site).acquire());
-    if !needs_import(site)? {
+    let _importing = replica.background.block_on(import_lock(replica).acquire());
+    if !needs_import(replica)? {
         return Ok(false);
     }
-    match copy_in(site, path) {
+    match copy_in(replica, path) {
         Ok(()) => Ok(true),
-        Err(error) => match needs_import(site) {
+        Err(error) => match needs_import(replica) {
             Ok(true) | Err(Error::Failed(_)) => Err(error),
             other => other,
         },
     }
 }
 
-fn import_lock(site: &Site) -> Lock {
-    site.cluster().lock(format!("slimcluster/import/{}", site.name()))
+fn import_lock(replica: &Replica) -> Lock {
+    replica.cluster().lock(format!("slimcluster/import/{}", replica.name()))
 }
 
 /// Often only one copy has the file. It needs the others for a majority, so they must not end with an error.
-fn arrives_from_elsewhere(site: &Site, path: &Path) -> Result<bool, Error> {
-    let node = site.cluster().node_name();
+fn arrives_from_elsewhere(replica: &Replica, path: &Path) -> Result<bool, Error> {
+    let node = replica.cluster().node_name();
     tracing::info!(node, "{} does not exist here, so this copy waits for the import of another one", path.display());
-    let (lock, mut seen) = (import_lock(site), site.now());
-    while site.now().since(seen) < OTHERS_BEGIN_WITHIN && !site.pages.is_imported() {
-        if site.background.block_on(lock.holders()).is_ok_and(|holders| !holders.is_empty()) {
-            seen = site.now();
+    let (lock, mut seen) = (import_lock(replica), replica.now());
+    while replica.now().since(seen) < OTHERS_BEGIN_WITHIN && !replica.pages.is_imported() {
+        if replica.background.block_on(lock.holders()).is_ok_and(|holders| !holders.is_empty()) {
+            seen = replica.now();
         }
         std::thread::sleep(LOOK_EVERY);
     }
-    Ok(!needs_import(site)?)
+    Ok(!needs_import(replica)?)
 }
 
-fn needs_import(site: &Site) -> Result<bool, Error> {
+fn needs_import(replica: &Replica) -> Result<bool, Error> {
     // A restarted copy knows this without a majority.
-    let reads = if site.snapshot(Reads::Local)?.bytes() > 0 { Reads::Local } else { Reads::Linearizable };
-    match site.snapshot(reads)?.bytes() {
-        _ if site.pages.is_imported() => Ok(false),
+    let reads = if replica.snapshot(Reads::Local)?.bytes() > 0 { Reads::Local } else { Reads::Linearizable };
+    match replica.snapshot(reads)?.bytes() {
+        _ if replica.pages.is_imported() => Ok(false),
         0 => Ok(true),
         _ => Err(Error::NotEmpty),
     }
 }
 
-fn copy_in(site: &Site, path: &Path) -> Result<(), Error> {
+fn copy_in(replica: &Replica, path: &Path) -> Result<(), Error> {
     let (source, _, _spare) = open_source(path)?;
-    let uri = format!("file:{}&import=1", site.address(Reads::Linearizable));
+    let uri = format!("file:{}&import=1", replica.address(Reads::Linearizable));
     let copied = Handle::open(uri.as_ref(), SQLITE_OPEN_READWRITE | SQLITE_OPEN_URI).and_then(|to| source.copy_to(&to));
     copied.map_err(|error| Failure::take_from_thread().map_or_else(|| at(path)(error), Error::Failed))
 }
@@ -142,7 +142,7 @@ fn copy_with_companions(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-pub(crate) fn export(site: &Site, reads: Reads, path: &Path) -> Result<(), Error> {
+pub(crate) fn export(replica: &Replica, reads: Reads, path: &Path) -> Result<(), Error> {
     // SQLite would apply an old companion to the new file.
     let mut taken = [""].into_iter().chain(COMPANIONS).map(|suffix| with_suffix(path, suffix));
     if let Some(taken) = taken.find(|path| path.exists()) {
@@ -150,7 +150,7 @@ pub(crate) fn export(site: &Site, reads: Reads, path: &Path) -> Result<(), Error
     }
     let folder = path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
     let mut new = NamedTempFile::new_in(folder).map_err(|error| at(folder)(error.kind()))?;
-    let (snapshot, mut part) = (site.snapshot(reads)?, vec![0; PART_BYTES]);
+    let (snapshot, mut part) = (replica.snapshot(reads)?, vec![0; PART_BYTES]);
     for offset in (0..snapshot.bytes()).step_by(PART_BYTES) {
         let length = snapshot.read(offset, &mut part).map_err(Failure::of)?;
         new.write_all(&part[..length]).and_then(|()| new.as_file().sync_data()).map_err(at(path))?;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use slimcluster_core::bootstrap::founding_uuid;
 use slimcluster_core::coordination::time_of_recovery;
 use slimcluster_core::machine::disk::DiskError;
-use slimcluster_core::node::bootstrap::founding_uuid;
 use slimcluster_core::raft::{ConfiguredNode, Standing};
 use slimcluster_core::recovery::next_base;
 use slimcluster_core::storage::{Identity, Phase, Write};

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use slimcluster_core::bootstrap::BootstrapOptions;
 use slimcluster_core::coordination::LockRequest;
+use slimcluster_core::io::{CommandBuffer, CommandKind, Input, LinkId, Meta, Output, RequestId};
 use slimcluster_core::machine::{Budget, CODEC_MESSAGE_PACK, Host};
-use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{CommandBuffer, CommandKind, Input, LinkId, Meta, Output, RequestId};
-use slimcluster_core::node::peers::message::{
+use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions, bootstrap};
+use slimcluster_core::peers::message::{
     Change, Forward, ForwardOutcome, ForwardResponse, Hello, Kind, PeerMessage, Piece,
 };
-use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions, bootstrap};
 use slimcluster_core::raft::{
     self, AppendEntries, AppendEntriesResponse, Configuration, ConfiguredNode, Conflict, PreVote, PreVoteResponse,
     RequestVote, RequestVoteResponse, Resign, Standing,

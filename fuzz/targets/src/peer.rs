@@ -4,8 +4,8 @@
 //! length in two bytes, and its contents. All other bytes are the log entries that the message carries.
 
 use bytes::Bytes;
-use slimcluster_core::node::bootstrap;
-use slimcluster_core::node::peers::message::{Hello, PeerMessage};
+use slimcluster_core::bootstrap;
+use slimcluster_core::peers::message::{Hello, PeerMessage};
 use slimcluster_core::raft::{self, AppendEntries};
 use slimcluster_core::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, is_plain};
 use slimcluster_core::types::COUNTER_MAX;

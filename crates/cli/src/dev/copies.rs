@@ -16,8 +16,7 @@ use tokio::time::timeout;
 /// A node needs up to ten seconds to stop in order.
 const STOPS_WITHIN: Duration = Duration::from_secs(12);
 
-/// News from a copy.
-pub enum News {
+pub enum CopyOutput {
     /// A line of the output of the copy with this number.
     Line(usize, String),
     /// All output of its process with this id has ended.
@@ -43,7 +42,7 @@ pub struct Instance {
     environment: Vec<(&'static str, OsString)>,
     /// The process, and the task that reads its output.
     process: Option<(Child, JoinHandle<()>)>,
-    news: Sender<News>,
+    output: Sender<CopyOutput>,
 }
 
 impl Instance {
@@ -54,7 +53,7 @@ impl Instance {
         seeds: &[SocketAddr],
         data: PathBuf,
         command: &[OsString],
-        news: Sender<News>,
+        output: Sender<CopyOutput>,
     ) -> Self {
         let name = format!("n{}", number + 1);
         let http = SocketAddr::from((Ipv4Addr::LOCALHOST, http));
@@ -80,7 +79,7 @@ impl Instance {
             command,
             environment,
             process: None,
-            news,
+            output,
         }
     }
 
@@ -95,10 +94,10 @@ impl Instance {
             format!("{} cannot be started: {error}; build it first, or give `-- cargo run`", program.display())
         })?;
         let (out, errors) = (process.stdout.take(), process.stderr.take());
-        let (number, id, news) = (self.number, process.id(), self.news.clone());
+        let (number, id, output) = (self.number, process.id(), self.output.clone());
         let output = tokio::spawn(async move {
-            tokio::join!(tell_lines(out, number, &news), tell_lines(errors, number, &news));
-            let _ = news.send(News::Silent(number, id)).await;
+            tokio::join!(tell_lines(out, number, &output), tell_lines(errors, number, &output));
+            let _ = output.send(CopyOutput::Silent(number, id)).await;
         });
         (self.process, self.state) = (Some((process, output)), State::Runs);
         Ok(())
@@ -165,12 +164,12 @@ impl Drop for Instance {
     }
 }
 
-async fn tell_lines(from: Option<impl AsyncRead + Unpin>, number: usize, news: &Sender<News>) {
+async fn tell_lines(from: Option<impl AsyncRead + Unpin>, number: usize, output: &Sender<CopyOutput>) {
     let Some(from) = from else { return };
     let mut lines = BufReader::new(from).split(b'\n');
     while let Ok(Some(line)) = lines.next_segment().await {
         let line = String::from_utf8_lossy(&line).trim_end().to_owned();
-        if news.send(News::Line(number, line)).await.is_err() {
+        if output.send(CopyOutput::Line(number, line)).await.is_err() {
             return;
         }
     }

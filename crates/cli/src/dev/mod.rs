@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, watch};
 use crate::node::{Node, ask_all};
 use crate::text::printable;
 use crate::view::ClusterView;
-use copies::{Instance, News, State};
+use copies::{CopyOutput, Instance, State};
 
 /// How often the copies are asked who leads.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -70,7 +70,7 @@ pub fn run(options: Options) -> Result<ExitCode, String> {
 }
 
 async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
-    let (news, mut heard) = mpsc::channel(LINES_WAITING);
+    let (output, mut heard) = mpsc::channel(LINES_WAITING);
     let cut = watch::Sender::new(Vec::new());
     let count = usize::from(options.nodes);
     let ports = free_ports(2 * count)?;
@@ -82,7 +82,7 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
         let used = |error| format!("port {http} cannot be used: {error}; give another --http-port");
         TcpListener::bind((Ipv4Addr::LOCALHOST, http)).map_err(used)?;
         let (data, command) = (data.join(format!("n{}", number + 1)), &options.command);
-        copies.push(Instance::new(number, (*port, http), &relays, data, command, news.clone()));
+        copies.push(Instance::new(number, (*port, http), &relays, data, command, output.clone()));
     }
     let relays: Vec<_> = relays.into_iter().zip(ports.iter().copied()).collect();
     relay::start(&relays, &cut).await.map_err(|error| format!("the network between the copies: {error}"))?;
@@ -106,7 +106,7 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
             return Err("no copy runs, and no key can start one".to_owned());
         }
         tokio::select! {
-            Some(news) = heard.recv() => dev.hear(news).await,
+            Some(output) = heard.recv() => dev.hear(output).await,
             key = keys.pressed.recv(), if has_keys => match key {
                 Some('q') => break,
                 // A copy cannot start while its program is rebuilt. The others keep running.
@@ -140,9 +140,9 @@ impl Dev {
         }
     }
 
-    async fn hear(&mut self, news: News) {
-        match news {
-            News::Line(number, line) => {
+    async fn hear(&mut self, output: CopyOutput) {
+        match output {
+            CopyOutput::Line(number, line) => {
                 let (name, colour) = (&self.copies[number].name, COLOURS[number % COLOURS.len()]);
                 let mut out = io::stdout().lock();
                 let _ = match self.has_colours {
@@ -150,8 +150,8 @@ impl Dev {
                     false => writeln!(out, "{name} │ {line}"),
                 };
             }
-            News::Silent(number, id) if self.copies[number].id() == id => self.bury(number).await,
-            News::Silent(..) => {}
+            CopyOutput::Silent(number, id) if self.copies[number].id() == id => self.bury(number).await,
+            CopyOutput::Silent(..) => {}
         }
     }
 
@@ -228,12 +228,12 @@ fn watch_leader(nodes: Vec<SocketAddr>) -> watch::Receiver<(Option<usize>, Strin
             let views = ask_all(&nodes, ClusterView::fetch);
             // A former leader may not know yet that there is another one.
             let leaders = (0..).zip(&views).filter_map(|(number, view)| Some((view.as_ref().ok()?.leads()?, number)));
-            let news = match leaders.max() {
+            let line = match leaders.max() {
                 Some(((term, name), number)) => (Some(number), format!("{} leads in term {term}", printable(name))),
                 None => (None, "there is no leader".to_owned()),
             };
             if views.iter().any(Result::is_ok) {
-                said.send_if_modified(|before| std::mem::replace(before, news.clone()) != news);
+                said.send_if_modified(|before| std::mem::replace(before, line.clone()) != line);
             }
             std::thread::sleep(LOOK_EVERY);
         }

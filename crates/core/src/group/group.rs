@@ -7,7 +7,6 @@ use smallvec::SmallVec;
 
 use super::commands::{self, FirstCommands, Origin, Proposals, ReceivedForwards, Registration};
 use super::configuration::{self, Changes, Departure};
-use super::context::Context;
 use super::health::Health;
 use super::leadership::{LeadershipTransfers, Tenures, TransferStep};
 use super::odd_nodes::OddNodes;
@@ -15,20 +14,21 @@ use super::readiness;
 use super::reads::Reads;
 use super::snapshots::{KeptSnapshots, SnapshotReceiver, SnapshotSender};
 use super::state::State;
+use crate::context::Context;
 use crate::coordination::{Client, Holder, LockRequest};
 use crate::format::FORMAT_CONVERTED;
+use crate::io::{Event, Lane, Output, RequestId, Role, Stage, Status};
 use crate::machine::{Applied, CODEC_FENCED, Waiting};
 use crate::mutants::mutant;
-use crate::node::io::{Event, Lane, Output, RequestId, Role, Stage, Status};
-use crate::node::peers::links::Sender;
-use crate::node::peers::message::{Change, ChangeRefusal, Forward, ForwardResponse, PeerMessage};
-use crate::node::problem::{Problem, ProblemKind};
-use crate::node::warnings::Subject;
+use crate::peers::links::Sender;
+use crate::peers::message::{Change, ChangeRefusal, Forward, ForwardResponse, PeerMessage};
+use crate::problem::{Problem, ProblemKind};
 use crate::proposal::{Commands, Outcome, Refused};
 use crate::raft::{self, LeaderInfo, Raft, RecoveredLog};
 use crate::snapshots::Received;
 use crate::storage::{Baseline, Fetched, StorageError, Write};
 use crate::time::earliest;
+use crate::warnings::Subject;
 use crate::{
     CommandId, GroupId, Index, Instant, LogId, LogTime, NodeId, Run, RunHeader, RunKind, Term, WallTime, WriteSeq,
 };
@@ -64,7 +64,7 @@ pub(crate) enum GroupEvent {
 impl Group {
     /// `snapshots` are those in the storage.
     pub(crate) fn new(id: GroupId, cx: &Context, snapshots: Vec<Baseline>) -> Self {
-        let consensus = cx.options.consensus.as_ref();
+        let consensus = cx.options().consensus.as_ref();
         let proposals = consensus.map(|consensus| consensus.proposals).unwrap_or_default();
         let election_timeout = consensus.map(|consensus| consensus.raft.election_timeout_max).unwrap_or_default();
         Group {
@@ -94,11 +94,11 @@ impl Group {
         baseline: Baseline,
         rng_seed: u64,
     ) -> Result<(), String> {
-        let Some(consensus) = &cx.options.consensus else { return Ok(()) };
+        let Some(consensus) = &cx.options().consensus else { return Ok(()) };
         self.state.applied = log.log.base().index;
-        let raft = Raft::new(consensus.raft.clone(), cx.id(), self.state.id, log, rng_seed, cx.now);
+        let raft = Raft::new(consensus.raft.clone(), cx.id(), self.state.id, log, rng_seed, cx.now());
         self.state.raft = Some(raft.map_err(|fatal| fatal.to_string())?);
-        cx.outbox.push(Output::Restore(baseline));
+        cx.output(Output::Restore(baseline));
         Ok(())
     }
 
@@ -123,8 +123,8 @@ impl Group {
         self.health.on_leader_changed();
         self.end_commands(&Refused::Failed);
         self.reads.shut_down(&Refused::Failed);
-        cx.outbox.event(Event::LeaderChanged(None));
-        cx.outbox.event(Event::ConsensusStopped(reason.clone()));
+        cx.event(Event::LeaderChanged(None));
+        cx.event(Event::ConsensusStopped(reason.clone()));
         self.state.failure = Some(reason);
     }
 
@@ -139,7 +139,7 @@ impl Group {
     pub(crate) fn submit(&mut self, cx: &Context, request: RequestId, commands: Commands) {
         let origin = Origin::Application(request);
         if let Some(raft) = &mut self.state.raft {
-            raft.on_own_command(cx.now);
+            raft.on_own_command(cx.now());
         }
         let older = &self.state.builds.without_fences;
         let is_too_new = commands.kind().codec == CODEC_FENCED && !older.is_empty();
@@ -164,15 +164,15 @@ impl Group {
 
     pub(crate) fn read(&mut self, cx: &mut Context, request: RequestId, by_lease: bool) {
         match self.refusal_unless_full(cx) {
-            Some(refused) => cx.outbox.push(Output::ReadReady { request, index: Err(refused) }),
-            None => self.reads.read(cx.now, request, by_lease),
+            Some(refused) => cx.output(Output::ReadReady { request, index: Err(refused) }),
+            None => self.reads.read(cx.now(), request, by_lease),
         }
     }
 
     pub(crate) fn acquire(&mut self, cx: &mut Context, waiter: u64, request: LockRequest) {
         match cx.is_stopping().then_some(Refused::ShuttingDown).or_else(|| readiness::refusal(cx, &self.state)) {
-            Some(refused) => cx.outbox.push(Output::LockRefused { waiter, refused }),
-            None => self.locks.holder.acquire(cx.now, waiter, request),
+            Some(refused) => cx.output(Output::LockRefused { waiter, refused }),
+            None => self.locks.holder.acquire(cx.now(), waiter, request),
         }
     }
 
@@ -209,13 +209,13 @@ impl Group {
         let (from, state) = (sender.id, &mut self.state);
         match message {
             PeerMessage::Raft { group, message } if group == state.id => {
-                state.feed(cx.now, raft::Input::Message { from, message });
+                state.feed(cx.now(), raft::Input::Message { from, message });
             }
             PeerMessage::Forward(forward) if forward.run.group() == state.id => {
                 commands::on_forward(cx, state, &mut self.received, sender, forward);
             }
             PeerMessage::ForwardResponse(response) if response.group == state.id => {
-                self.on_forward_response(cx.now, &response);
+                self.on_forward_response(cx.now(), &response);
             }
             PeerMessage::ReadIndex { group, id, by_lease } if group == state.id => {
                 self.reads.on_question(cx, state, from, id, by_lease);
@@ -236,8 +236,8 @@ impl Group {
             PeerMessage::ChangeRefused { group, change, reason, may_pass } if group == state.id => {
                 self.changes.on_refused(cx, state, from, &change, &ChangeRefusal { reason, may_pass });
             }
-            PeerMessage::Report(report) if report.group == state.id => self.health.on_report(cx.now, from, report),
-            _ => cx.outbox.count_drop("a message of an unknown group, or out of place on its link"),
+            PeerMessage::Report(report) if report.group == state.id => self.health.on_report(cx.now(), from, report),
+            _ => cx.count_drop("a message of an unknown group, or out of place on its link"),
         }
     }
 
@@ -303,10 +303,10 @@ impl Group {
             state.told_durable = builds.has_disks.then_some(Index(0));
             state.awaits_base = builds.is_empty && cx.was_recovered();
             self.first_commands.on_builds(cx.id(), &builds);
-            self.odd_nodes.on_builds(cx.now, &builds);
+            self.odd_nodes.on_builds(cx.now(), &builds);
             state.builds = builds;
         }
-        state.feed(cx.now, raft::Input::Applied(applied.through));
+        state.feed(cx.now(), raft::Input::Applied(applied.through));
         self.tenures.on_applied(applied.opened);
         self.locks.on_machines(&applied.machines);
         if let Some(entries) = applied.unannounced {
@@ -338,7 +338,7 @@ impl Group {
             Ok(baseline) => self.snapshots.on_taken(baseline),
             Err(reason) => {
                 self.receiver.on_failed();
-                self.snapshots.on_failed(cx.now, &self.state);
+                self.snapshots.on_failed(cx.now(), &self.state);
                 self.health.warn_of_problem(cx, Subject::Snapshot, Problem::new(ProblemKind::SnapshotFailed, reason));
             }
         }
@@ -386,8 +386,8 @@ impl Group {
             self.locks.holder.poll_timeout(),
             self.reads.poll_timeout(),
             self.snapshots.poll_timeout(),
-            self.changes.poll_timeout(cx.now),
-            self.tenures.poll_timeout(cx.now, &self.state),
+            self.changes.poll_timeout(cx.now()),
+            self.tenures.poll_timeout(cx.now(), &self.state),
         ])
     }
 
@@ -413,8 +413,8 @@ impl Group {
 
     /// Gives the log an entry for a deadline, and demands a snapshot if the storage needs one.
     pub(crate) fn look_after_log(&mut self, cx: &mut Context) {
-        if self.state.next_tick().is_some_and(|at| at <= cx.now) {
-            self.state.tick(cx.now);
+        if self.state.next_tick().is_some_and(|at| at <= cx.now()) {
+            self.state.tick(cx.now());
         }
         self.snapshots.handle_timeout(cx, &self.state);
     }
@@ -438,19 +438,26 @@ impl Group {
                     while let Some(peer) = raft.poll_copy(&message) {
                         peers.push(peer);
                     }
-                    cx.links.send_to_each(&peers, lane_of(&message), &PeerMessage::Raft { group, message });
+                    cx.send_to_each(&peers, lane_of(&message), &PeerMessage::Raft { group, message });
                 }
                 raft::Output::Write { seq, hard_state, begins_after, runs } => {
-                    cx.outbox.write_for_raft(Write { seq, group, identity: None, hard_state, begins_after, runs });
+                    cx.outbox_mut().write_for_raft(Write {
+                        seq,
+                        group,
+                        identity: None,
+                        hard_state,
+                        begins_after,
+                        runs,
+                    });
                 }
                 raft::Output::Fetch { first, last, bytes_max } => {
-                    cx.outbox.push(Output::Fetch { group, first, last, bytes_max });
+                    cx.output(Output::Fetch { group, first, last, bytes_max });
                 }
-                raft::Output::Apply(runs) => cx.outbox.push(Output::Apply(runs)),
+                raft::Output::Apply(runs) => cx.output(Output::Apply(runs)),
                 raft::Output::OfferSnapshot { to } => self.sender.offer(cx, &self.snapshots, to),
                 raft::Output::ReadReady { id, index } => self.reads.on_confirmed(cx, &self.state, id, Some(index)),
                 raft::Output::ReadFailed { id } => self.reads.on_confirmed(cx, &self.state, id, None),
-                raft::Output::LeaderChanged(leader) => return Some(self.on_leader_changed(cx.now, leader)),
+                raft::Output::LeaderChanged(leader) => return Some(self.on_leader_changed(cx.now(), leader)),
                 raft::Output::ConfigurationChanged => return Some(GroupEvent::ConfigurationChanged),
                 raft::Output::Fatal(fatal) => return Some(GroupEvent::Fatal(fatal.to_string())),
             }
@@ -474,21 +481,21 @@ impl Group {
     /// Passes on lock events, outcomes and confirmed reads. Returns true if the locks have made new commands.
     pub(crate) fn give_answers(&mut self, cx: &mut Context) -> bool {
         while let Some(event) = self.locks.holder.poll_event() {
-            cx.outbox.push(Output::Lock(event));
+            cx.output(Output::Lock(event));
         }
         self.first_commands.release(cx, &self.state, &mut self.proposals);
         let mut has_commands = false;
         while let Some((number, proposal)) = self.locks.poll_proposal() {
             has_commands = true;
             match self.refusal_unless_full(cx).map_or(proposal, Err) {
-                Ok(proposal) => self.proposals.submit(cx.now, Origin::Locks(number), proposal),
+                Ok(proposal) => self.proposals.submit(cx.now(), Origin::Locks(number), proposal),
                 Err(refused) => self.on_outcomes(cx, Origin::Locks(number), vec![Outcome::NotCommitted(refused)]),
             }
         }
         while let Some((origin, outcomes)) = self.proposals.poll_answer() {
             self.on_outcomes(cx, origin, outcomes);
         }
-        self.reads.flush(&mut cx.outbox);
+        self.reads.flush(cx.outbox_mut());
         has_commands
     }
 
@@ -497,16 +504,16 @@ impl Group {
             Origin::Application(request) => {
                 for outcome in &outcomes {
                     if let Outcome::NotCommitted(refused) = outcome {
-                        self.health.note_refusal(cx.now, &self.state, refused);
+                        self.health.note_refusal(cx.now(), &self.state, refused);
                     }
                 }
-                cx.outbox.push(Output::Submitted { request, outcomes });
+                cx.output(Output::Submitted { request, outcomes });
             }
             Origin::Locks(first) => {
-                let ended = (first..).zip(outcomes);
-                let refused = ended.filter_map(|(number, outcome)| self.locks.on_outcome(cx.now, number, outcome));
-                for (waiter, refused) in refused {
-                    cx.outbox.push(Output::LockRefused { waiter, refused });
+                for (number, outcome) in (first..).zip(outcomes) {
+                    if let Some((waiter, refused)) = self.locks.on_outcome(cx.now(), number, outcome) {
+                        cx.output(Output::LockRefused { waiter, refused });
+                    }
                 }
             }
         }
@@ -514,7 +521,7 @@ impl Group {
 
     /// Sends everything that waits for the leader, or appends it if this node leads. Returns false if nothing went out.
     pub(crate) fn ask_leader(&mut self, cx: &mut Context) -> bool {
-        self.state.judge_progress(cx.now);
+        self.state.judge_progress(cx.now());
         let Some(leader) = self.state.reachable_leader(cx) else { return false };
         let mut has_asked = false;
         while let Some((number, kind, payload)) = self.registration.poll_entry(cx, &self.state, &mut self.proposals) {
@@ -522,7 +529,7 @@ impl Group {
             self.forward(cx, leader.id, number, run);
             has_asked = true;
         }
-        for (number, run) in self.proposals.runs_for(cx.now, leader.term) {
+        for (number, run) in self.proposals.runs_for(cx.now(), leader.term) {
             self.forward(cx, leader.id, number, run);
             has_asked = true;
         }
@@ -532,12 +539,12 @@ impl Group {
     fn forward(&mut self, cx: &mut Context, leader: NodeId, number: u64, run: Run) {
         let forward = Forward { run, number, answered_below: self.proposals.answered_below().min(number) };
         if let Some(response) = commands::forward(cx, &mut self.state, leader, forward) {
-            self.on_forward_response(cx.now, &response);
+            self.on_forward_response(cx.now(), &response);
         }
     }
 
     pub(crate) fn keep_snapshot(&mut self, cx: &mut Context) {
-        let now = cx.now;
+        let now = cx.now();
         self.snapshots.maybe_keep(cx, &self.state, |index| self.sender.is_sending(index, now));
         if let Some(freed) = self.snapshots.maybe_free_log(cx, &mut self.state) {
             self.sender.forget_before(freed);
@@ -549,7 +556,7 @@ impl Group {
         let (Some(told), Some(raft)) = (&mut self.state.told_durable, &self.state.raft) else { return };
         let durable = raft.durable_index().min(raft.commit_index());
         if std::mem::replace(told, durable) < durable {
-            cx.outbox.push(Output::Durable(durable));
+            cx.output(Output::Durable(durable));
         }
     }
 
@@ -578,17 +585,17 @@ impl Group {
         let fitness = self.transfers.fitness(cx);
         let has_changed = self.raft().is_some_and(|raft| raft.fitness() != fitness);
         if has_changed {
-            self.state.feed(cx.now, raft::Input::Fitness(fitness));
+            self.state.feed(cx.now(), raft::Input::Fitness(fitness));
         }
         has_changed
     }
 
     pub(crate) fn is_health_due(&self, cx: &Context) -> bool {
-        self.health.is_due(cx.now, || self.is_ready(cx))
+        self.health.is_due(cx.now(), || self.is_ready(cx))
     }
 
     pub(crate) fn judge_health(&mut self, cx: &mut Context) {
-        self.odd_nodes.correct_log(cx.now, &mut self.state);
+        self.odd_nodes.correct_log(cx.now(), &mut self.state);
         self.health.judge(cx, &self.state, self.registration.is_announced(), &self.odd_nodes.problems);
     }
 
@@ -601,15 +608,15 @@ impl Group {
 impl Group {
     /// Refuses the waiters, and asks the application for the locks that it holds.
     pub(crate) fn stop_locks(&mut self, cx: &mut Context) {
-        for waiter in self.locks.holder.stop(cx.now) {
-            cx.outbox.push(Output::LockRefused { waiter, refused: Refused::ShuttingDown });
+        for waiter in self.locks.holder.stop(cx.now()) {
+            cx.output(Output::LockRefused { waiter, refused: Refused::ShuttingDown });
         }
     }
 
     /// Returns false while leader tasks run or locks are held. Both get the same 3 s.
     pub(crate) fn end_work(&mut self, cx: &mut Context) -> bool {
         let has_ended_tenure = self.tenures.end(cx, &mut self.state);
-        self.locks.holder.has_ended(cx.now) && has_ended_tenure
+        self.locks.holder.has_ended(cx.now()) && has_ended_tenure
     }
 
     pub(crate) fn must_give_vote(&self, cx: &Context) -> bool {

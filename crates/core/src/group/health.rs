@@ -6,16 +6,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::context::Context;
 use super::state::State;
+use crate::context::Context;
+use crate::io::{Lane, MemberState, Refused};
 use crate::mutants::mutant;
-use crate::node::io::{Lane, MemberState, Refused};
-use crate::node::peers::message::{Hindrance, PeerMessage, Report};
-use crate::node::problem::{Problem, ProblemKind};
-use crate::node::warnings::Subject;
+use crate::peers::message::{Hindrance, PeerMessage, Report};
+use crate::problem::{Problem, ProblemKind};
 use crate::raft::{Configuration, Fitness, Raft};
 use crate::situations::{Situation, sometimes};
 use crate::sorted::VecMap;
+use crate::warnings::Subject;
 use crate::{Index, Instant, NodeId};
 
 /// The node looks when it wakes anyway, for a heartbeat or an election.
@@ -105,7 +105,7 @@ impl Health {
 
     pub(super) fn warn_of_problem(&mut self, cx: &mut Context, subject: Subject, problem: Problem) {
         cx.warn_of(subject, problem.to_string());
-        self.note(cx.now, problem.kind, || problem.text);
+        self.note(cx.now(), problem.kind, || problem.text);
     }
 
     pub(super) fn note_refusal(&mut self, now: Instant, state: &State, refused: &Refused) {
@@ -130,10 +130,10 @@ impl Health {
 
     /// `is_announced`: the log says which commands this build can read.
     pub(super) fn judge(&mut self, cx: &mut Context, state: &State, is_announced: bool, of_builds: &[Problem]) {
-        self.next_look = cx.now + LOOK_EVERY;
+        self.next_look = cx.now() + LOOK_EVERY;
         self.read_report(state);
         self.judge_nodes(cx, state);
-        let now = cx.now;
+        let now = cx.now();
         self.recent.retain(|_, (until, _)| now < *until);
         let mut problems = self.own_problems(cx, state, is_announced);
         problems.extend_from_slice(of_builds);
@@ -154,13 +154,15 @@ impl Health {
         let Some((raft, leadership)) = state.raft.as_ref().and_then(|raft| Some((raft, raft.leadership()?))) else {
             return;
         };
-        let (now, timeout, configuration) = (cx.now, raft.options().election_timeout_max, raft.configuration());
+        let (now, timeout, configuration) = (cx.now(), raft.options().election_timeout_max, raft.configuration());
         self.leader_age = Some((leadership.elected, Duration::ZERO));
         self.disks.retain(|id, _| configuration.contains(*id));
         let mut hindered = Vec::new();
         for id in configuration.nodes().iter().map(|node| node.id) {
             let (answers, has, fitness) = match raft.peer(id) {
-                Some(peer) => (cx.links.is_up(id) && now.since(peer.contact) < timeout, peer.match_index, peer.fitness),
+                Some(peer) => {
+                    (cx.links().is_up(id) && now.since(peer.contact) < timeout, peer.match_index, peer.fitness)
+                }
                 None => (true, raft.durable_index(), raft.fitness()),
             };
             let disk = self.disks.get_or_insert_with(id, || Lag { awaited: None, is_behind: true });
@@ -181,7 +183,7 @@ impl Health {
         let report = Report { group: state.id, term: raft.term(), leads_for, hindered: hindered.clone() };
         let report = PeerMessage::Report(report);
         for node in configuration.nodes() {
-            cx.links.send(node.id, Lane::Control, &report);
+            cx.send(node.id, Lane::Control, &report);
         }
         (self.hindered, self.next_report) = (Some(hindered), now + REPORT_EVERY);
     }
@@ -198,7 +200,7 @@ impl Health {
         let patience = raft.options().election_timeout_max * BEHIND_AFTER_TIMEOUTS;
         // Apply stays close to the disk, so it is not to blame for entries that are not written.
         let due = raft.commit_index().min(raft.durable_index());
-        let applies_late = self.apply.is_behind(cx.now, state.applied, due, patience) && state.waiting.is_none();
+        let applies_late = self.apply.is_behind(cx.now(), state.applied, due, patience) && state.waiting.is_none();
         let has_leader = state.reachable_leader(cx).is_some();
         if has_leader && state.waiting.is_none() && !(state.caught_up.is_some() && is_announced) {
             problems.push(Problem::new(ProblemKind::Behind, "this node has not caught up with the leader yet"));
@@ -223,7 +225,7 @@ fn problems_of_voters(cx: &Context, configuration: &Configuration, hindered: &[(
         problems.push(Problem::new(ProblemKind::NoQuorum, "most voters do not store the leader's entries"));
     }
     for &(id, hindrance) in hindered.iter().filter(|(id, _)| configuration.is_voter(*id)) {
-        let member = cx.members.gossiped(id);
+        let member = cx.membership().gossiped(id);
         let has_stopped = member.is_some_and(|member| member.restarting || member.state == MemberState::Left);
         let (kind, text) = match hindrance {
             _ if has_stopped => (ProblemKind::VoterStopped, "has stopped"),

@@ -1,6 +1,6 @@
 //! A group is one Raft log on one node, with everything that goes into the log or comes out of it.
 //!
-//! The node lends the group a [`Context`], and the group never calls the node. If the node must act, a method returns a
+//! The node lends the group a `Context`, and the group never calls the node. If the node must act, a method returns a
 //! value that says so. The parts of the group are values, too. They share the [`state::State`], as the roles of Raft
 //! share theirs.
 //!
@@ -10,14 +10,13 @@
 //!  change, leave ──► configuration ─────────►└──────┘◄─── resignation ──────── leadership
 //! ```
 //!
-//! Reading order: `context`, `state`, `group` (dispatch), `commands`, `reads`, `snapshots`, `configuration`,
+//! Reading order: `state`, `group` (dispatch), `commands`, `reads`, `snapshots`, `configuration`,
 //! `leadership`, `odd_nodes`, `readiness` (whether this node can work), `health` (whether the cluster can).
 //!
 //! Deliberately absent: a map of groups. The formats name the group, but a node hosts only one.
 
 mod commands;
 mod configuration;
-mod context;
 #[expect(clippy::module_inception, reason = "the group itself, named as the chapter is")]
 mod group;
 mod health;
@@ -29,5 +28,4 @@ mod snapshots;
 mod state;
 
 pub(crate) use configuration::Departure;
-pub(crate) use context::{Activity, Context, uuid_of};
 pub(crate) use group::{Group, GroupEvent};

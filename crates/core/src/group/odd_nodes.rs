@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::state::State;
 use crate::machine::{Builds, MachineEntry};
 use crate::mutants::mutant;
-use crate::node::problem::{Problem, ProblemKind};
+use crate::problem::{Problem, ProblemKind};
 use crate::{Instant, Run, RunHeader, RunKind};
 
 /// A new node has this time to attach a machine. The commands would be refused after twice as long.

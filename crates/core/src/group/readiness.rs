@@ -1,11 +1,11 @@
 //! Whether this node can work for its application, and the reason if it cannot.
 
-use super::context::{Activity, Context};
 use super::state::State;
+use crate::context::{Activity, Context};
+use crate::io::{MemberState, Refused, Role, Stage};
 use crate::machine::Waiting;
-use crate::node::io::{MemberState, Refused, Role, Stage};
-use crate::node::options::ConsensusOptions;
-use crate::node::peers::releases::REMEDY;
+use crate::options::ConsensusOptions;
+use crate::peers::releases::REMEDY;
 use crate::raft::{self, ConfiguredNode, Raft, Standing};
 use crate::{Instant, NodeId};
 
@@ -14,9 +14,9 @@ const MEMBERS_KNOWN: Instant = Instant::from_micros(10_000_000);
 
 /// Why this node takes no commands of its application now.
 pub(super) fn refusal(cx: &Context, state: &State) -> Option<Refused> {
-    if state.failure.is_some() || cx.options.consensus.is_none() || state.cannot_apply(cx.now) {
+    if state.failure.is_some() || cx.options().consensus.is_none() || state.cannot_apply(cx.now()) {
         Some(Refused::Failed)
-    } else if cx.activity == Activity::Stops {
+    } else if cx.activity() == Activity::Stops {
         Some(Refused::ShuttingDown)
     } else if state.is_full() {
         Some(Refused::Overloaded)
@@ -42,11 +42,11 @@ fn awaits_its_vote(cx: &Context, state: &State) -> bool {
     if voters().any(|voter| voter.id == cx.id()) {
         return false;
     }
-    let may_vote = cx.options.consensus.as_ref().is_some_and(|ConsensusOptions { bootstrap, .. }| {
+    let may_vote = cx.options().consensus.as_ref().is_some_and(|ConsensusOptions { bootstrap, .. }| {
         bootstrap.may_vote && voters().next().is_some_and(|voter| voter.durability == bootstrap.durability)
     });
     let is_missing =
-        voters().count() < configuration.voters_wanted() || voters().any(|voter| voter.name == cx.options.name);
+        voters().count() < configuration.voters_wanted() || voters().any(|voter| voter.name == cx.options().name);
     may_vote && is_missing && configuration.voters_wanted() > 0
 }
 
@@ -76,12 +76,12 @@ pub(super) fn stage(cx: &Context, state: &State) -> Stage {
 
 /// Why there is no leader.
 pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String {
-    let (own, name, configuration) = (cx.id(), &cx.options.name, raft.configuration());
+    let (own, name, configuration) = (cx.id(), &cx.options().name, raft.configuration());
     let members = cx.members();
     let namesake =
         |id: NodeId, name: &str| members.iter().find(|m| m.id != id && m.name == name && m.state == MemberState::Alive);
     // Perhaps the other node has replaced this one.
-    if let Some(other) = namesake(own, name).filter(|other| other.address != cx.options.address) {
+    if let Some(other) = namesake(own, name).filter(|other| other.address != cx.options().address) {
         return format!(
             "another node is named {name:?}, at {}: waiting until it is known to be gone; if it runs, give each its own \
              name",
@@ -96,7 +96,7 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
     let missing: Vec<String> = missing
         .map(|node| match namesake(node.id, &node.name) {
             Some(_) => format!("{} (it runs, but without its data)", node.name),
-            None if cx.older.is_too_old(node.id) => format!("{} (it runs an older release)", node.name),
+            None if cx.is_too_old(node.id) => format!("{} (it runs an older release)", node.name),
             None => node.name.clone(),
         })
         .collect();
@@ -104,7 +104,7 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
         return "an election is under way".to_owned();
     }
     let (reached, missing) = (voters.len() - missing.len(), missing.join(", "));
-    if voters.iter().any(|node| cx.older.is_too_old(node.id)) {
+    if voters.iter().any(|node| cx.is_too_old(node.id)) {
         return format!("{reached} of {} voters in contact; missing: {missing}. To upgrade, {REMEDY}", voters.len());
     }
     let remedy = match (has_lost_the_majority(cx, state), cx.is_in_memory()) {
@@ -119,7 +119,7 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
 
 /// Whether so few voters are alive that there can be no leader. It would be useless to wait for one.
 pub(super) fn has_lost_the_majority(cx: &Context, state: &State) -> bool {
-    let Some(raft) = state.raft.as_ref().filter(|_| state.leader.is_none() && cx.now >= MEMBERS_KNOWN) else {
+    let Some(raft) = state.raft.as_ref().filter(|_| state.leader.is_none() && cx.now() >= MEMBERS_KNOWN) else {
         return false;
     };
     let members = cx.members();

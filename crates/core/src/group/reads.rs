@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::context::Context;
 use super::state::State;
+use crate::context::Context;
+use crate::io::{Lane, Output, Refused, RequestId};
 use crate::mutants::mutant;
-use crate::node::io::{Lane, Output, Refused, RequestId};
-use crate::node::outbox::Outbox;
-use crate::node::peers::message::PeerMessage;
+use crate::outbox::Outbox;
+use crate::peers::message::PeerMessage;
 use crate::raft::ReadId;
 use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant, NodeId};
@@ -91,12 +91,12 @@ impl Reads {
 
     /// Sends one question for all waiting reads, if one is due. Returns false if none is.
     pub(super) fn ask_leader(&mut self, cx: &mut Context, state: &mut State, leader: NodeId) -> bool {
-        let Some(id) = self.ask(cx.now) else { return false };
+        let Some(id) = self.ask(cx.now()) else { return false };
         let by_lease = self.waiting.iter().all(|waiting| waiting.by_lease);
         if leader == cx.id() {
             self.confirm(cx, state, Asker::Own(id), by_lease);
         } else {
-            cx.links.send(leader, Lane::Control, &PeerMessage::ReadIndex { group: state.id, id, by_lease });
+            cx.send(leader, Lane::Control, &PeerMessage::ReadIndex { group: state.id, id, by_lease });
         }
         true
     }
@@ -132,12 +132,12 @@ impl Reads {
         }
         let id = self.next_id;
         self.next_id += 1;
-        if by_lease && let Some(index) = state.raft.as_ref().and_then(|raft| raft.leased_index(cx.now)) {
+        if by_lease && let Some(index) = state.raft.as_ref().and_then(|raft| raft.leased_index(cx.now())) {
             sometimes(Situation::ReadByLease);
             self.answer(cx, state, asker, Some(index));
             return true;
         }
-        let is_taken = state.raft.as_mut().is_some_and(|raft| raft.read(cx.now, ReadId(id)).is_ok());
+        let is_taken = state.raft.as_mut().is_some_and(|raft| raft.read(cx.now(), ReadId(id)).is_ok());
         if is_taken {
             self.confirming.insert(id, asker);
         }
@@ -155,7 +155,7 @@ impl Reads {
         match asker {
             Asker::Own(id) => self.answered(id, index),
             Asker::Peer(peer, id) => {
-                cx.links.send(peer, Lane::Control, &PeerMessage::ReadIndexResponse { group: state.id, id, index });
+                cx.send(peer, Lane::Control, &PeerMessage::ReadIndexResponse { group: state.id, id, index });
             }
         }
     }

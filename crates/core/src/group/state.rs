@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::context::Context;
+use crate::context::Context;
 use crate::format::LogFormat;
 use crate::machine::{Builds, REGISTERS_WITHIN, Waiting};
 use crate::mutants::mutant;
@@ -33,7 +33,7 @@ pub(crate) struct State {
     pub(super) builds: Box<Builds>,
     /// The cluster was recovered, and its ids and tokens have no new base yet (rule 50).
     pub(super) awaits_base: bool,
-    /// The last [`Output::Durable`](crate::node::io::Output::Durable). `None` without a machine on disk.
+    /// The last [`Output::Durable`](crate::io::Output::Durable). `None` without a machine on disk.
     pub(super) told_durable: Option<Index>,
     /// The earliest deadline of the state machines.
     pub(super) deadline: Option<LogTime>,

@@ -17,7 +17,7 @@ use super::outcome::{Applied, CommandStatus, Waiting};
 use super::readable::{MARK_RAISED, ReadableCommands};
 use super::replicated::{BUILT_IN, Replicated};
 use super::slice::{Budget, Slice};
-use super::snapshot::{EncodedState, StoredState, Written};
+use super::snapshot::{EncodedState, StoredState};
 use super::state_machine::ApplyContext;
 use super::to_apply::{Progress, ToApply};
 use super::typed::{Machine, MachineError};
@@ -52,10 +52,7 @@ pub struct Host {
     spacing: Spacing,
     /// The last entry that a snapshot covers. 0 if that snapshot is damaged.
     snapshot_at: Index,
-    /// A snapshot has begun and not ended yet.
-    is_writing: bool,
-    /// That snapshot is written, but a machine on disk has not synced its commands yet.
-    unsynced: Option<Written>,
+    snapshot_stage: snapshots::Stage,
     /// The commands that the machines on disk need for a complete snapshot from another node.
     unfetched: Needs,
     /// A snapshot from another node: its index, and the pieces that have arrived.
@@ -104,8 +101,7 @@ impl Host {
             snapshots,
             spacing: Spacing::new(snapshot_after),
             snapshot_at: Index(0),
-            is_writing: false,
-            unsynced: None,
+            snapshot_stage: snapshots::Stage::Idle,
             unfetched: Needs::new(),
             receiving: None,
             is_demanded: false,

@@ -4,11 +4,12 @@
 
 use std::net::SocketAddr;
 
-use super::bootstrap;
-use super::peers::message::Hello;
-use super::problem::{Problem, ProblemKind};
-use crate::group::{Context, Group};
+use crate::bootstrap;
+use crate::context::Context;
+use crate::group::Group;
 use crate::mutants::mutant;
+use crate::peers::message::Hello;
+use crate::problem::{Problem, ProblemKind};
 use crate::situations::{Situation, sometimes};
 use crate::storage::Phase;
 use crate::{ClusterUuid, Instant, NodeId, swim};
@@ -47,7 +48,7 @@ impl Belonging {
     /// A node that only waits to join names none. Otherwise it would hide a living cluster from new nodes. Returns true
     /// if something has changed.
     pub(super) fn state_cluster(&mut self, cx: &mut Context, group: &Group) -> bool {
-        let Some(bootstrap) = &cx.bootstrap else { return false };
+        let Some(bootstrap) = cx.bootstrap() else { return false };
         let cluster = match &bootstrap.identity().phase {
             Phase::Formed { uuid, founders } if group.has_had_a_leader() || !founders.contains(cx.id()) => Some(*uuid),
             _ => None,
@@ -56,11 +57,11 @@ impl Belonging {
         let is_released = std::mem::replace(&mut self.is_bound, is_bound) && !is_bound && cx.is_in_memory();
         if is_released {
             // This node has ignored the greetings of other clusters, and may now join one of them.
-            cx.links.restart(cx.now);
+            cx.restart_links();
         }
         let has_changed = std::mem::replace(&mut self.stated, cluster) != cluster || is_released;
         if has_changed {
-            cx.members.feed_swim(cx.now, swim::Input::SetCluster(cluster));
+            cx.feed_swim(swim::Input::SetCluster(cluster));
         }
         has_changed
     }
@@ -73,7 +74,7 @@ impl Belonging {
 
 /// Whether this node has not chosen a cluster yet.
 pub(super) fn is_new(cx: &Context) -> bool {
-    cx.bootstrap.as_ref().is_some_and(|bootstrap| matches!(bootstrap.identity().phase, Phase::Fresh))
+    cx.bootstrap().is_some_and(|bootstrap| matches!(bootstrap.identity().phase, Phase::Fresh))
 }
 
 /// Tells a new node which clusters its seeds belong to.
@@ -81,9 +82,9 @@ pub(super) fn consult_seeds(cx: &mut Context) {
     if !is_new(cx) {
         return;
     }
-    if let (Some(bootstrap), Some(swim), false) = (&mut cx.bootstrap, cx.members.swim(), mutant!(SeedsIgnored)) {
-        let clusters = swim.clusters_of_seeds().or_else(|| (cx.now >= SEEDS_ANSWER_BY).then(Vec::new));
-        bootstrap.handle(cx.now, bootstrap::Input::Seeded(clusters));
+    if let Some(swim) = cx.membership().swim().filter(|_| !mutant!(SeedsIgnored)) {
+        let clusters = swim.clusters_of_seeds().or_else(|| (cx.now() >= SEEDS_ANSWER_BY).then(Vec::new));
+        cx.feed_bootstrap(bootstrap::Input::Seeded(clusters));
     }
 }
 
@@ -94,7 +95,7 @@ pub(super) fn foreign_cluster(cx: &Context, hello: &Hello) -> Option<ClusterUuid
 
 /// The problem that a node of a foreign cluster causes. `None` if this node has no cluster.
 pub(super) fn foreigner(cx: &Context, address: SocketAddr, theirs: ClusterUuid) -> Option<Problem> {
-    let (ours, name) = (cx.uuid()?, &cx.identity.cluster_id);
+    let (ours, name) = (cx.uuid()?, &cx.identity().cluster_id);
     let text = format!(
         "the node at {address} belongs to another cluster that is also named {name:?} ({theirs}, not {ours}); the two do \
          not mix"

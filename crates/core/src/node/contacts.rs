@@ -2,10 +2,11 @@
 
 use std::net::SocketAddr;
 
-use super::io::{Member, MemberState, Output};
-use super::peers::generations::Generations;
-use super::peers::topics::Topics;
-use crate::group::{Context, Group};
+use crate::context::Context;
+use crate::group::Group;
+use crate::io::{Member, MemberState, Output};
+use crate::peers::generations::Generations;
+use crate::peers::topics::Topics;
 use crate::sorted::VecSet;
 use crate::storage::KnownPeer;
 use crate::{NodeId, Nonce};
@@ -20,19 +21,19 @@ const PEERS_MAX: usize = 64;
 pub(super) fn update_targets(cx: &mut Context, group: &Group, topics: &Topics, recovered: Option<NodeId>) {
     let configuration = group.raft().into_iter().flat_map(|raft| raft.configuration().nodes());
     let configured: VecSet<NodeId> = configuration.map(|node| node.id).collect();
-    let mut targets: VecSet<NodeId> = cx.links.heard_from().take(PEERS_MAX).collect();
+    let mut targets: VecSet<NodeId> = cx.links().heard_from().take(PEERS_MAX).collect();
     targets.extend(configured.iter().copied().chain(recovered.filter(|_| group.raft().is_some())));
     // One link stays free for a node that wants to join.
-    targets.extend(topics.targets(cx.options.strangers_max.saturating_sub(1)));
-    if let (Some(swim), None, Some(_)) = (cx.members.swim(), group.leader(), &cx.options.consensus) {
+    targets.extend(topics.targets(cx.options().strangers_max.saturating_sub(1)));
+    if let (Some(swim), None, Some(_)) = (cx.membership().swim(), group.leader(), &cx.options().consensus) {
         let present = |m: &Member| matches!(m.state, MemberState::Alive | MemberState::Suspect);
         let members = swim.members().filter(|m| m.meta.consensus && present(m));
         targets.extend(members.map(|m| m.id).take(PEERS_MAX));
     }
     // A listed member without a link is found by the addresses of the list, or dials this node.
-    targets.extend(cx.members.listed().filter(|id| cx.links.is_up(*id)));
+    targets.extend(cx.membership().listed().filter(|id| cx.links().is_up(*id)));
     targets.remove(&cx.id());
-    cx.links.set_targets(targets, configured);
+    cx.links_mut().set_targets(targets, configured);
 }
 
 /// The peers that the storage has.
@@ -45,16 +46,16 @@ impl Remembered {
 
     pub(super) fn update(&mut self, cx: &mut Context, group: &Group, generations: &Generations) {
         // After consensus has stopped, the configuration is unknown. The next start needs all saved generations.
-        if cx.options.consensus.is_none() || group.has_failed() {
+        if cx.options().consensus.is_none() || group.has_failed() {
             return;
         }
         // Once a cluster exists, save only its configured nodes. Before that, save the peers that this node reached.
         // Strangers must not take their place, cause writes, or add unproven addresses.
         let is_needed = |id: NodeId| match group.raft() {
             Some(raft) => raft.configuration().contains(id),
-            None => cx.links.is_up(id),
+            None => cx.links().is_up(id),
         };
-        let known = cx.links.contacts().iter().filter(|(id, _)| **id != cx.id() && is_needed(**id));
+        let known = cx.links().contacts().iter().filter(|(id, _)| **id != cx.id() && is_needed(**id));
         let peers: Vec<KnownPeer> = known
             .map(|(&id, contact)| {
                 let (generation, nonce) = generations.latest(id).unwrap_or((contact.generation, Nonce(0)));
@@ -64,7 +65,7 @@ impl Remembered {
             .collect();
         if peers != self.0 {
             self.0.clone_from(&peers);
-            cx.outbox.push(Output::RememberPeers(peers));
+            cx.output(Output::RememberPeers(peers));
         }
     }
 }

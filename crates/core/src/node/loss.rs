@@ -9,9 +9,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::belonging::Verdict;
-use super::io::{Member, MemberState, Output};
 use crate::Instant;
-use crate::group::{Context, Group};
+use crate::context::Context;
+use crate::group::Group;
+use crate::io::{Member, MemberState, Output};
 use crate::mutants::mutant;
 use crate::raft::ConfiguredNode;
 use crate::situations::{Situation, sometimes};
@@ -61,13 +62,13 @@ impl Loss {
 
     /// Call this when consensus begins, and when the leader changes.
     pub(super) fn watch(&mut self, cx: &Context, group: &Group) {
-        self.leaderless_since = cx.now;
+        self.leaderless_since = cx.now();
         self.foreign.0.clear();
-        self.next_look = (cx.is_in_memory() && group.leader().is_none()).then(|| cx.now + LEADERLESS_MIN);
+        self.next_look = (cx.is_in_memory() && group.leader().is_none()).then(|| cx.now() + LEADERLESS_MIN);
     }
 
     pub(super) fn note_listed(&mut self, cx: &Context, addresses: &[SocketAddr]) {
-        if cx.is_in_memory() && addresses.contains(&cx.options.address) {
+        if cx.is_in_memory() && addresses.contains(&cx.options().address) {
             let Loss { listed, dropped, .. } = self;
             listed.iter().filter(|address| !addresses.contains(address)).for_each(|address| dropped.add(*address));
             dropped.0.retain(|address| !addresses.contains(address));
@@ -78,8 +79,8 @@ impl Loss {
     /// Discovery can drop only an address that it has listed. So this node asks as soon as a member has a new one.
     pub(super) fn note_arrival(&mut self, cx: &mut Context, address: SocketAddr) {
         self.dropped.0.retain(|dropped| *dropped != address);
-        if cx.is_in_memory() && cx.members.swim().is_some() && !self.listed.contains(&address) {
-            cx.outbox.push(Output::Discover);
+        if cx.is_in_memory() && cx.membership().swim().is_some() && !self.listed.contains(&address) {
+            cx.output(Output::Discover);
         }
     }
 
@@ -88,14 +89,14 @@ impl Loss {
     }
 
     pub(super) fn handle_timeout(&mut self, cx: &Context, group: &Group) -> Option<Verdict> {
-        self.next_look.take_if(|at| *at <= cx.now)?;
-        let (raft, consensus, uuid) = (group.raft()?, cx.options.consensus.as_ref()?, cx.uuid()?);
-        self.next_look = Some(cx.now + LOOK_EVERY);
+        self.next_look.take_if(|at| *at <= cx.now())?;
+        let (raft, consensus, uuid) = (group.raft()?, cx.options().consensus.as_ref()?, cx.uuid()?);
+        self.next_look = Some(cx.now() + LOOK_EVERY);
         if !group.has_data() {
-            let has_waited = cx.now.since(self.leaderless_since) >= consensus.bootstrap.release;
+            let has_waited = cx.now().since(self.leaderless_since) >= consensus.bootstrap.release;
             return has_waited.then_some(Verdict::JoinAnew(uuid));
         }
-        let (bootstrap, configuration, members) = (cx.bootstrap.as_ref()?, raft.configuration(), cx.members());
+        let (bootstrap, configuration, members) = (cx.bootstrap()?, raft.configuration(), cx.members());
         let with = |evidence: Evidence| {
             let voters = configuration.nodes().iter().filter(|node| configuration.is_voter(node.id));
             voters
@@ -123,7 +124,7 @@ impl Loss {
             let has_ended = member.state == MemberState::Left || !member.meta.consensus;
             return if has_ended { Evidence::Certain } else { Evidence::None };
         }
-        let address = cx.links.contacts().get(&voter.id).map(|contact| contact.address);
+        let address = cx.links().contacts().get(&voter.id).map(|contact| contact.address);
         let has_its_place = |other: &Member| other.name == voter.name || Some(other.address) == address;
         let Loss { dropped, foreign, .. } = self;
         if members.iter().any(|other| other.state == MemberState::Alive && has_its_place(other))
@@ -131,7 +132,7 @@ impl Loss {
             || mutant!(SilenceTakenForLoss)
         {
             Evidence::Certain
-        } else if cx.links.is_vacant(voter.id) {
+        } else if cx.links().is_vacant(voter.id) {
             Evidence::Refusal
         } else {
             Evidence::None

@@ -16,28 +16,23 @@
 //! The node collects the outputs of all parts when the host polls, not after each input. So messages that arrive
 //! together are answered together.
 //!
-//! Reading order: [`io`], `options`, `node` (turns and dispatch), `outbox` (outputs and the stream of writes),
-//! [`peers`], `members`, [`bootstrap`], `contacts` (which links are needed), `stopping`. The rest is about mishaps:
-//! `belonging` (other clusters), `loss` (a lost cluster in memory), `repair` (a damaged store), `problem`, `warnings`.
+//! Reading order: `node` (turns and dispatch), `contacts` (which links are needed), `stopping`. The rest is about
+//! mishaps: `belonging` (other clusters), `loss` (a lost cluster in memory), `repair` (a damaged store).
 //!
 //! Deliberately absent: sockets, retries of lost datagrams, host names (the driver resolves them) and the state
 //! machines themselves (their host applies commands on its own thread).
 
 mod belonging;
-pub mod bootstrap;
 mod contacts;
-pub mod io;
 mod loss;
-pub(crate) mod members;
 #[expect(clippy::module_inception, reason = "the node itself, named as the chapter is")]
 mod node;
-pub(crate) mod options;
-pub(crate) mod outbox;
-pub mod peers;
-pub(crate) mod problem;
 mod repair;
 mod stopping;
-pub(crate) mod warnings;
 
 pub use node::Node;
-pub use options::{ConsensusOptions, Membership, NodeOptions, ProposalOptions};
+
+pub use crate::options::{ConsensusOptions, Membership, NodeOptions, ProposalOptions};
+// Programs of earlier releases use these paths.
+#[doc(hidden)]
+pub use crate::{bootstrap, io, peers};

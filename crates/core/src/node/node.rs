@@ -5,29 +5,27 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 
 use super::belonging::{self, Belonging, Verdict};
-use super::bootstrap::{self, Bootstrap};
 use super::contacts::{self, Remembered};
-use super::io::{Change, Event, Input, Lane, LinkId, Member, Meta, Output, RequestId, Stage, Status};
 use super::loss::Loss;
-use super::members::{Discovery, Members, equal_names};
-use super::options::{ConsensusOptions, NodeOptions};
-use super::outbox::Outbox;
-use super::peers::generations::Generations;
-use super::peers::links::{Contact, LinkEvent, Links, Sender, WINDOW_BYTES};
-use super::peers::message::{Hello, PROTOCOL, PeerMessage};
-use super::peers::releases::OlderPeers;
-use super::peers::topics::Topics;
 use super::repair::Repair;
 use super::stopping::{Step, Stopping};
-use super::warnings::Subject;
-use crate::format::FORMAT_MAX;
-use crate::group::{Activity, Context, Departure, Group, GroupEvent, uuid_of};
+use crate::bootstrap::{self, Bootstrap};
+use crate::context::{Activity, Context};
+use crate::group::{Departure, Group, GroupEvent};
+use crate::io::{Change, Event, Input, Lane, LinkId, Member, Meta, Output, RequestId, Stage, Status};
+use crate::members::{Discovery, equal_names};
 use crate::mutants::mutant;
+use crate::options::{ConsensusOptions, NodeOptions};
+use crate::peers::generations::Generations;
+use crate::peers::links::{Contact, LinkEvent, Links, Sender, WINDOW_BYTES};
+use crate::peers::message::{Hello, PeerMessage};
+use crate::peers::topics::Topics;
 use crate::raft::{Configuration, Raft, RecoveredLog};
 use crate::random::Random;
 use crate::situations::{Situation, sometimes};
 use crate::storage::{Baseline, Identity, KnownPeer, Phase, Recovered};
 use crate::time::earliest;
+use crate::warnings::Subject;
 use crate::{ClusterUuid, GroupId, HardState, Instant, NodeId, Nonce, Term, WallTime, WriteSeq, swim};
 
 /// One node: its links, its members, its bootstrap, and its part in a Raft group.
@@ -47,10 +45,15 @@ pub struct Node {
     belonging: Belonging,
     loss: Loss,
     repair: Repair,
-    stopping: Option<Stopping>,
-    has_stopped: bool,
+    life: Life,
     /// Every public function that changes the node resets this first.
     rest: Option<Rest>,
+}
+
+enum Life {
+    Running,
+    Stopping(Stopping),
+    Stopped,
 }
 
 /// No part has anything to do until the next input or deadline, so the node need not ask them again.
@@ -66,43 +69,38 @@ impl Node {
         let Recovered { identity, hard_state, log, tail, mut snapshots, peers, damaged, .. } = recovered;
         options.meta.consensus = options.consensus.is_some();
         let mut rng = Random::new(rng_seed);
-        let links = Links::new(options.codec, options.strangers_max, rng.fork(1));
-        let members = Members::new(&options, &identity, &mut rng, now);
-        let (older, outbox, activity) = (OlderPeers::default(), Outbox::default(), Activity::Runs);
-        let cx = Context { now, identity, options, activity, bootstrap: None, links, older, members, outbox };
+        let cx = Context::new(options, identity, &mut rng, now);
         let mut node = Node {
             group: Group::new(GroupId::DEFAULT, &cx, snapshots.clone()),
             rng,
             generations: Generations::new(&peers),
             topics: Topics::new(cx.first_number()),
-            discovery: Discovery::new(&cx.options, now),
+            discovery: Discovery::new(cx.options(), now),
             remembered: Remembered(peers),
             belonging: Belonging::default(),
             loss: Loss::default(),
             repair: Repair::default(),
-            stopping: None,
-            has_stopped: false,
+            life: Life::Running,
             rest: None,
             cx,
         };
         for KnownPeer { id, name, address, generation, .. } in node.remembered.0.clone() {
-            node.cx.links.learn(now, id, Contact { name, address, generation });
+            node.cx.learn_contact(id, Contact { name, address, generation });
         }
         if !node.remembered.0.is_empty() {
-            node.cx.members.add_addresses(now, node.remembered.addresses(), &mut node.cx.links);
+            node.cx.add_addresses(node.remembered.addresses());
         }
-        damaged.into_iter().for_each(|damaged| node.repair.on_damaged(damaged, &mut node.cx.outbox));
-        if let Some(mut consensus) = node.cx.options.consensus.clone() {
+        damaged.into_iter().for_each(|damaged| node.repair.on_damaged(damaged, node.cx.outbox_mut()));
+        if let Some(mut consensus) = node.cx.options().consensus.clone() {
             if node.repair.forbids_founding() {
                 consensus.bootstrap.node_count = 0;
             }
-            if let Phase::Formed { .. } = &node.cx.identity.phase {
+            if let Phase::Formed { .. } = &node.cx.identity().phase {
                 let state = snapshots.pop().unwrap_or_else(|| log.baseline().clone());
                 node.start_group(RecoveredLog { hard_state, log, tail, applied: state.last.index }, state)?;
                 node.group.on_restarted(now);
             }
-            let identity = node.cx.identity.clone();
-            node.cx.bootstrap = Some(Bootstrap::new(consensus.bootstrap, identity, node.rng.next(), now));
+            node.cx.start_bootstrap(consensus.bootstrap, node.rng.next());
         }
         node.state_cluster();
         node.update_targets();
@@ -116,37 +114,28 @@ impl Node {
     pub fn begin_turn(&mut self, now: Instant, wall: WallTime) {
         let due = self.poll_timeout();
         self.rest = None;
-        let now = self.cx.now.max(now);
-        self.cx.now = now;
+        self.cx.advance_to(now);
         self.group.set_wall_time(wall);
         if let Some(due) = due {
-            self.cx.members.feed_swim(now, swim::Input::Lateness(now.since(due)));
+            self.cx.feed_swim(swim::Input::Lateness(self.cx.now().since(due)));
         }
     }
 
     pub fn handle(&mut self, input: Input) {
         self.rest = None;
-        if self.has_stopped {
+        if self.has_stopped() {
             return;
         }
-        let (now, cx, group) = (self.cx.now, &mut self.cx, &mut self.group);
+        let (now, cx, group) = (self.cx.now(), &mut self.cx, &mut self.group);
         match input {
-            Input::Datagram { from, bytes } => {
-                let taken = cx.members.on_datagram(now, &cx.identity, from, &bytes);
-                taken.unwrap_or_else(|reason| cx.outbox.count_drop(reason));
-            }
-            Input::Announcement { from, bytes } => {
-                let taken = cx.members.on_announcement(now, &cx.identity, from, &bytes, &mut cx.links);
-                taken.unwrap_or_else(|reason| cx.outbox.count_drop(reason));
-            }
+            Input::Datagram { from, bytes } => cx.on_datagram(from, &bytes),
+            Input::Announcement { from, bytes } => cx.on_announcement(from, &bytes),
             Input::Discovered(addresses) => self.on_discovered(addresses),
-            Input::Connected(link) => {
-                cx.links.handle_connected(link, hello(&cx.options, &cx.identity, cx.bootstrap.as_ref(), group.raft()));
-            }
-            Input::Accepted { link, from } => cx.links.handle_accepted(now, link, from),
-            Input::Opened(link) => cx.links.handle_opened(link),
+            Input::Connected(link) => cx.on_connected(link, group.raft()),
+            Input::Accepted { link, from } => cx.links_mut().handle_accepted(now, link, from),
+            Input::Opened(link) => cx.links_mut().handle_opened(link),
             Input::Frame { link, bytes } => self.on_frame(link, &bytes),
-            Input::Disconnected { link, is_refused, .. } => cx.links.handle_disconnected(now, link, is_refused),
+            Input::Disconnected { link, is_refused, .. } => cx.links_mut().handle_disconnected(now, link, is_refused),
             Input::Advertise(meta) => self.advertise(meta),
             Input::Message(input) => {
                 let own = cx.id();
@@ -155,7 +144,7 @@ impl Node {
 
             Input::Written(seq) => self.on_written(seq),
             Input::StorageFailed(reason) => self.fail(format!("storage failed: {reason}")),
-            Input::DamagedGivenUp => self.repair.on_given_up(&mut cx.outbox),
+            Input::DamagedGivenUp => self.repair.on_given_up(cx.outbox_mut()),
             Input::StorageFull(why) => group.on_storage_full(now, why),
             Input::Fetched(fetched) => group.on_fetched(now, fetched),
             Input::Applied(applied) => group.on_applied(cx, applied),
@@ -190,21 +179,21 @@ impl Node {
     /// Ends the turn. Deadlines are checked only now, because a heartbeat that has arrived must prevent an election.
     pub fn end_turn(&mut self) {
         self.rest = None;
-        if self.poll_timeout().is_some_and(|due| due <= self.cx.now) {
+        if self.poll_timeout().is_some_and(|due| due <= self.cx.now()) {
             self.handle_timeout();
         }
     }
 
     /// Returns `None` when this turn has no more outputs.
     pub fn poll_output(&mut self) -> Option<Output> {
-        if self.cx.outbox.len() == 0 && !self.has_stopped {
+        if self.cx.outbox().len() == 0 && !self.has_stopped() {
             if self.rest.is_none() {
                 self.rest = self.settle().then(|| Rest { until: self.find_deadline() });
             } else {
-                debug_assert!(self.settle() && self.cx.outbox.len() == 0, "a node at rest had work");
+                debug_assert!(self.settle() && self.cx.outbox().len() == 0, "a node at rest had work");
             }
         }
-        self.cx.outbox.pop()
+        self.cx.outbox_mut().pop()
     }
 
     /// When the next turn must begin if nothing arrives. This is never before the current turn, because the node
@@ -226,9 +215,9 @@ impl Node {
     }
 
     pub fn status(&self) -> Status {
-        let stage = match &self.cx.bootstrap {
+        let stage = match self.cx.bootstrap() {
             _ if self.group.has_failed() => None,
-            _ if self.has_stopped => Some(Stage::Stopped { reason: "the node was shut down".to_owned() }),
+            _ if self.has_stopped() => Some(Stage::Stopped { reason: "the node was shut down".to_owned() }),
             Some(bootstrap) if self.group.raft().is_none() => {
                 Some(Stage::Forming { waiting: self.repair.waiting().unwrap_or_else(|| bootstrap.waiting()) })
             }
@@ -243,18 +232,18 @@ impl Node {
 
     /// The newest snapshot in the storage, and the identity that says to which cluster it belongs.
     pub fn newest_snapshot(&self) -> Option<(&Identity, &Baseline)> {
-        Some((&self.cx.identity, self.group.newest_snapshot()?))
+        Some((self.cx.identity(), self.group.newest_snapshot()?))
     }
 
     /// The base that release 164c04a1 gives the revisions of keys in this cluster (rule 50).
     pub fn revision_base(&self) -> u64 {
-        let Identity { cluster_id, phase: Phase::Formed { uuid, founders }, .. } = &self.cx.identity else { return 0 };
+        let Identity { cluster_id, phase: Phase::Formed { uuid, founders }, .. } = self.cx.identity() else { return 0 };
         crate::coordination::revision_base(*uuid, bootstrap::founding_uuid(cluster_id, founders))
     }
 
     /// Counts refused inputs by reason.
     pub fn drops(&self) -> impl Iterator<Item = (&str, u64)> {
-        let drops = self.cx.outbox.drops().iter().chain(self.cx.links.drops.iter()).chain(self.topics.drops.iter());
+        let drops = self.cx.outbox().drops().iter().chain(self.cx.links().drops.iter()).chain(self.topics.drops.iter());
         drops.map(|(reason, count)| (reason.as_str(), *count))
     }
 
@@ -266,7 +255,7 @@ impl Node {
     /// The most bytes that the host may queue for one lane. If more are waiting, the peer has stopped reading, so its
     /// link is closed.
     pub fn lane_bytes_max(&self, lane: Lane) -> usize {
-        match (lane, &self.cx.options.consensus) {
+        match (lane, &self.cx.options().consensus) {
             // Enough for several seconds of votes, heartbeats and answers.
             (Lane::Control, _) => 4 << 20,
             // The last piece may exceed the window, and a head in JSON may be longer than it counts.
@@ -285,40 +274,40 @@ impl Node {
 /// The end of a turn.
 impl Node {
     fn find_deadline(&self) -> Option<Instant> {
-        if self.has_stopped {
-            return None;
-        }
         let cx = &self.cx;
+        let stop_deadline = match &self.life {
+            Life::Running => None,
+            Life::Stopping(stopping) => Some(stopping.deadline(cx.now())),
+            Life::Stopped => return None,
+        };
         let due = earliest([
             self.group.poll_timeout(cx),
-            cx.members.poll_timeout(),
-            cx.bootstrap.as_ref().and_then(Bootstrap::poll_timeout),
+            cx.membership().poll_timeout(),
+            cx.bootstrap().and_then(Bootstrap::poll_timeout),
             self.topics.poll_timeout(),
             self.discovery.poll_timeout(),
             self.loss.poll_timeout(),
-            self.stopping.as_ref().map(|stopping| stopping.deadline(cx.now)),
+            stop_deadline,
         ]);
         // Some parts return a time long ago to say "immediately".
-        cx.links.earliest_timeout(due).map(|due| due.max(cx.now))
+        cx.links().earliest_timeout(due).map(|due| due.max(cx.now()))
     }
 
     fn handle_timeout(&mut self) {
-        let (now, cx) = (self.cx.now, &mut self.cx);
+        let (now, cx) = (self.cx.now(), &mut self.cx);
         self.group.handle_timeout(now);
-        cx.members.handle_timeout(now, &cx.links, &mut cx.outbox);
-        cx.feed_bootstrap(bootstrap::Input::Timeout);
-        cx.links.handle_timeout(now);
+        cx.handle_timeout();
         self.topics.handle_timeout(now);
         if self.group.follow_up_changes(cx) {
             self.take_departures();
             self.group.reconcile(&self.cx);
         }
-        self.cx.outbox.extend(self.discovery.maybe_announce(now, &self.cx.identity, &mut self.rng));
+        self.cx.output_all(self.discovery.maybe_announce(now, self.cx.identity(), &mut self.rng));
         self.group.look_after_log(&mut self.cx);
         if let Some(verdict) = self.loss.handle_timeout(&self.cx, &self.group) {
             self.carry_out(verdict);
         }
-        self.cx.outbox.extend(self.discovery.maybe_resolve(now));
+        self.cx.output_all(self.discovery.maybe_resolve(now));
     }
 
     /// Lets each part act on what this turn has brought. Returns true if another call would do nothing: no step after
@@ -326,7 +315,7 @@ impl Node {
     fn settle(&mut self) -> bool {
         belonging::consult_seeds(&mut self.cx);
         self.drain_parts();
-        let outputs = self.cx.outbox.len();
+        let outputs = self.cx.outbox().len();
         let mut has_acted = self.group.ask_leader(&mut self.cx);
         has_acted |= self.drain_parts();
         self.group.keep_snapshot(&mut self.cx);
@@ -347,7 +336,7 @@ impl Node {
             self.drain_parts();
         }
         self.go_on_stopping();
-        !has_acted && self.cx.outbox.len() == outputs && self.stopping.is_none() && !belonging::is_new(&self.cx)
+        !has_acted && self.cx.outbox().len() == outputs && !self.is_stopping() && !belonging::is_new(&self.cx)
     }
 
     /// Passes outputs on between the parts until no part has more. Returns false if none had any.
@@ -361,19 +350,19 @@ impl Node {
 
     /// Takes the outputs of each part once. Returns false if there were none.
     fn pass_outputs_on(&mut self) -> bool {
-        let before = self.cx.outbox.len();
-        let mut is_busy = self.cx.links.has_events();
+        let before = self.cx.outbox().len();
+        let mut is_busy = self.cx.links().has_events();
         if is_busy {
             self.take_link_events();
         }
-        while let Some(output) = self.cx.members.poll_swim_output() {
+        while let Some(output) = self.cx.membership_mut().poll_swim_output() {
             is_busy = true;
             self.on_swim_output(output);
         }
-        if let Some(events) = self.cx.members.take_roster_events() {
+        if let Some(events) = self.cx.membership_mut().take_roster_events() {
             events.into_iter().for_each(|event| self.on_member_event(event));
         }
-        if self.cx.bootstrap.as_ref().is_some_and(Bootstrap::has_outputs) {
+        if self.cx.bootstrap().is_some_and(Bootstrap::has_outputs) {
             is_busy = true;
             self.take_bootstrap_outputs();
         }
@@ -383,12 +372,12 @@ impl Node {
             is_busy = true;
             self.on_group_event(event);
         }
-        self.cx.links.flush(&mut self.cx.outbox);
+        self.cx.flush_links();
         is_busy |= self.group.give_answers(&mut self.cx);
         while let Some(output) = self.topics.poll_output() {
-            self.cx.outbox.push(Output::Message(output));
+            self.cx.output(Output::Message(output));
         }
-        is_busy || self.cx.outbox.len() != before
+        is_busy || self.cx.outbox().len() != before
     }
 
     fn go_on_transferring_leadership(&mut self) {
@@ -414,73 +403,67 @@ impl Node {
         self.take_link_events();
         let (cx, raft) = (&mut self.cx, self.group.raft());
         let uuid = cx.uuid();
-        let own = || hello(&cx.options, &cx.identity, cx.bootstrap.as_ref(), raft);
         // A node whose consensus has stopped still knows the generations of its peers.
         let is_member = raft.is_some() || self.group.has_failed();
         let clash = |hello: &Hello| self.generations.clash(hello, uuid, raft).filter(|_| is_member);
         // Do this now: a heartbeat must reach Raft before `end_turn` checks the election timeout.
-        if let Some((sender, message)) =
-            cx.links.handle_frame(cx.now, link, bytes, own, self.group.format_needed(), clash)
-        {
-            cx.members.on_peer_message(cx.now, sender.id);
+        if let Some((sender, message)) = cx.on_frame(link, bytes, raft, self.group.format_needed(), clash) {
             self.on_peer_message(sender, message);
         }
         self.take_link_events();
     }
 
     fn take_link_events(&mut self) {
-        while let Some(event) = self.cx.links.poll_event() {
+        while let Some(event) = self.cx.links_mut().poll_event() {
             self.on_link_event(event);
         }
     }
 
     fn on_link_event(&mut self, event: LinkEvent) {
-        let (now, cx) = (self.cx.now, &mut self.cx);
+        let (now, cx) = (self.cx.now(), &mut self.cx);
         match event {
             LinkEvent::Up(hello) => {
-                cx.older.probe(now, &hello, &mut cx.links);
+                cx.probe_release(&hello);
                 self.meet(&hello);
-                self.topics.flush(hello.from, &mut self.cx.links);
+                self.topics.flush(hello.from, self.cx.links_mut());
                 self.group.on_link_up(now, hello.from);
                 self.show_to_bootstrap(&hello);
             }
             LinkEvent::Heard(hello) => {
                 self.meet(&hello);
-                if self.cx.links.is_up(hello.from) {
+                if self.cx.links().is_up(hello.from) {
                     self.show_to_bootstrap(&hello);
                 }
             }
             LinkEvent::Down(peer) => {
-                cx.older.on_link_lost(now, peer, &mut cx.links, &mut cx.outbox);
-                cx.members.on_link_lost(now, peer);
-                cx.feed_bootstrap(bootstrap::Input::PeerGone(peer));
+                cx.on_link_lost(peer);
                 self.topics.on_outbound_lost(peer);
                 self.group.on_link_lost(now, peer);
             }
             LinkEvent::Unheard(peer) => {
-                self.topics.on_inbound_lost(peer, &mut cx.links);
+                self.topics.on_inbound_lost(peer, cx.links_mut());
                 self.update_targets();
             }
             LinkEvent::Unreachable(peer) => {
-                cx.members.closed_port(peer).into_iter().for_each(|text| cx.warn_of(Subject::Refused, text));
+                cx.membership().closed_port(peer).into_iter().for_each(|text| cx.warn_of(Subject::Refused, text));
             }
-            LinkEvent::Room(peer) => self.topics.flush(peer, &mut cx.links),
+            LinkEvent::Room(peer) => self.topics.flush(peer, cx.links_mut()),
             LinkEvent::Warning(subject, text) => cx.warn_of(subject, text),
-            LinkEvent::TooOld(peer, reason) => cx.older.on_too_old(now, peer, reason, &mut cx.outbox),
+            LinkEvent::TooOld(peer, reason) => cx.on_too_old(peer, reason),
             LinkEvent::Outdated(proof) => self.on_outdated(&proof),
         }
     }
 
     fn meet(&mut self, hello: &Hello) {
         if self.generations.note(hello, self.cx.uuid(), self.group.raft()) {
-            self.group.on_peer_restarted(self.cx.now, hello.from, hello.last);
+            self.group.on_peer_restarted(self.cx.now(), hello.from, hello.last);
         }
         if let Some(verdict) = belonging::yield_to_recovered(&self.cx, &self.group, hello) {
             self.carry_out(verdict);
         }
         belonging::consult_seeds(&mut self.cx);
         let foreign = belonging::foreign_cluster(&self.cx, hello);
-        self.cx.members.on_greeting(self.cx.now, hello, foreign.is_some(), &self.cx.links);
+        self.cx.on_greeting(hello, foreign.is_some());
         if let Some(cluster) = foreign {
             self.on_foreigner(hello.address, cluster);
         }
@@ -500,7 +483,7 @@ impl Node {
             }
             // All other messages belong to a cluster. Raft may have a new id, while the links still have the old one.
             (_, Some(raft)) if has_proven && (raft.id() != self.cx.id() || self.generations.is_superseded(sender)) => {
-                self.cx.outbox.count_drop("a message from an outdated process, or to one");
+                self.cx.count_drop("a message from an outdated process, or to one");
             }
             (message, Some(_)) if has_proven => {
                 self.group.on_message(&mut self.cx, sender, message);
@@ -508,24 +491,24 @@ impl Node {
             }
             _ => {
                 sometimes(Situation::UnprovenDropped);
-                self.cx.outbox.count_drop("a message of a peer that has not proven this cluster");
+                self.cx.count_drop("a message of a peer that has not proven this cluster");
             }
         }
     }
 
     /// A peer has proved that this process runs on an old copy of its data directory.
     fn on_outdated(&mut self, proof: &str) {
-        let bootstrap = self.cx.bootstrap.as_mut().filter(|_| !mutant!(OutdatedIdKept));
+        let bootstrap = self.cx.bootstrap_mut().filter(|_| !mutant!(OutdatedIdKept));
         let Some(id) = bootstrap.and_then(Bootstrap::take_new_id) else { return };
         sometimes(Situation::OutdatedIdGivenUp);
-        self.group.rename(self.cx.now, id);
-        self.repair.on_copied(proof, &mut self.cx.outbox);
+        self.group.rename(self.cx.now(), id);
+        self.repair.on_copied(proof, self.cx.outbox_mut());
     }
 
     /// The first message to a peer or from it may need a new link.
     fn feed_topics(&mut self, feed: impl FnOnce(&mut Topics, &mut Links)) {
         let targets = self.topics.target_count();
-        feed(&mut self.topics, &mut self.cx.links);
+        feed(&mut self.topics, self.cx.links_mut());
         if self.topics.target_count() != targets {
             self.update_targets();
         }
@@ -546,18 +529,16 @@ impl Node {
         let cx = &mut self.cx;
         self.loss.note_listed(cx, &addresses);
         // SWIM recognises its own address by itself.
-        addresses.retain(|address| cx.members.swim().is_some() || *address != cx.options.address);
-        cx.members.add_addresses(cx.now, addresses, &mut cx.links);
+        addresses.retain(|address| cx.membership().swim().is_some() || *address != cx.options().address);
+        cx.add_addresses(addresses);
     }
 
     fn on_swim_output(&mut self, output: swim::Output) {
         let cx = &mut self.cx;
         match output {
-            swim::Output::Send { to, message, bytes_min } => {
-                cx.outbox.push(cx.members.datagram(cx.options.codec, &cx.identity, to, &message, bytes_min));
-            }
-            swim::Output::Discover => cx.outbox.push(Output::Discover),
-            swim::Output::GoodbyeAcknowledged => cx.members.on_goodbye_acknowledged(),
+            swim::Output::Send { to, message, bytes_min } => cx.send_datagram(to, &message, bytes_min),
+            swim::Output::Discover => cx.output(Output::Discover),
+            swim::Output::GoodbyeAcknowledged => cx.membership_mut().on_goodbye_acknowledged(),
             swim::Output::Foreigner { address, cluster } => self.on_foreigner(address, cluster),
             swim::Output::Successor(member) => {
                 if self.belonging.note_recovered(member) {
@@ -574,13 +555,13 @@ impl Node {
             && member.id != cx.id()
         {
             let contact = Contact { name: member.name.clone(), address: member.address, generation: member.generation };
-            cx.links.learn(cx.now, member.id, contact);
+            cx.learn_contact(member.id, contact);
         }
         match &event {
             Event::Left(member) | Event::Failed(member) | Event::Suspected(member) => {
-                self.group.on_member_gone(cx.now, member.id);
+                self.group.on_member_gone(cx.now(), member.id);
             }
-            Event::StatusChanged(member) if member.restarting => self.group.on_member_gone(cx.now, member.id),
+            Event::StatusChanged(member) if member.restarting => self.group.on_member_gone(cx.now(), member.id),
             Event::Joined(member) => {
                 equal_names(&cx.members(), member).into_iter().for_each(|text| cx.warn_of(Subject::Name, text));
             }
@@ -591,7 +572,7 @@ impl Node {
     }
 
     fn on_member_event(&mut self, event: Event) {
-        if let Some(event) = self.cx.members.unless_removed(event) {
+        if let Some(event) = self.cx.membership_mut().unless_removed(event) {
             self.pass_on_member_event(event);
         }
     }
@@ -602,15 +583,15 @@ impl Node {
             self.loss.note_arrival(cx, member.address);
         }
         if let Some(member) = event.member() {
-            self.topics.on_member(member, &mut cx.links);
+            self.topics.on_member(member, cx.links_mut());
         }
-        cx.outbox.extend(cx.members.unless_flapping(cx.now, event).map(Output::Event));
+        cx.report_unless_flapping(event);
         self.update_targets();
     }
 
     fn look_for_removed(&mut self) {
         let (cx, Some(raft)) = (&mut self.cx, self.group.raft().filter(|_| self.group.has_caught_up())) else { return };
-        for event in cx.members.newly_removed(raft, &cx.options, &cx.identity, cx.now) {
+        for event in cx.newly_removed(raft) {
             self.pass_on_member_event(event);
         }
     }
@@ -623,9 +604,8 @@ impl Node {
     }
 
     fn advertise(&mut self, meta: Meta) {
-        let cx = &mut self.cx;
-        cx.options.meta = Meta { consensus: cx.options.consensus.is_some() && !self.group.has_failed(), ..meta };
-        cx.members.advertise(cx.now, &cx.options.meta, &mut cx.links);
+        let consensus = self.cx.options().consensus.is_some() && !self.group.has_failed();
+        self.cx.advertise(Meta { consensus, ..meta });
     }
 }
 
@@ -638,19 +618,20 @@ impl Node {
     }
 
     fn on_bootstrap_message(&mut self, from: NodeId, message: bootstrap::Message) {
-        let Some(bootstrap) = &mut self.cx.bootstrap else { return };
+        let now = self.cx.now();
+        let Some(bootstrap) = self.cx.bootstrap_mut() else { return };
         bootstrap.set_has_leader(self.group.leader().is_some());
         if self.group.has_had_a_leader() {
-            bootstrap.handle(self.cx.now, bootstrap::Input::MajorityFormed);
+            bootstrap.handle(now, bootstrap::Input::MajorityFormed);
         }
-        bootstrap.handle(self.cx.now, bootstrap::Input::Message { from, message });
+        bootstrap.handle(now, bootstrap::Input::Message { from, message });
     }
 
     fn take_bootstrap_outputs(&mut self) {
-        while let Some(output) = self.cx.bootstrap.as_mut().and_then(Bootstrap::poll_output) {
+        while let Some(output) = self.cx.bootstrap_mut().and_then(Bootstrap::poll_output) {
             match output {
                 bootstrap::Output::Send { to, message } => {
-                    self.cx.links.send(to, Lane::Control, &PeerMessage::Bootstrap(message));
+                    self.cx.send(to, Lane::Control, &PeerMessage::Bootstrap(message));
                 }
                 bootstrap::Output::WriteIdentity(identity) => self.write_identity(identity),
                 bootstrap::Output::Formed { uuid, founders } => self.on_formed(uuid, founders),
@@ -664,53 +645,52 @@ impl Node {
         // A node that gives up its id has no entry after the founding, so no data is lost. Consensus stops immediately,
         // because its later writes would belong to the new id.
         if !matches!(identity.phase, Phase::Formed { .. })
-            && let Some(event) = self.group.end(self.cx.now)
+            && let Some(event) = self.group.end(self.cx.now())
         {
             self.on_group_event(event);
         }
-        self.cx.outbox.write_identity(self.group.id(), identity);
+        self.cx.outbox_mut().write_identity(self.group.id(), identity);
     }
 
     fn on_written(&mut self, seq: WriteSeq) {
-        let written = self.cx.outbox.on_written(seq);
+        let written = self.cx.outbox_mut().on_written(seq);
         if written.has_identity {
             self.cx.feed_bootstrap(bootstrap::Input::IdentityWritten);
         }
         if let Some(seq) = written.raft {
-            self.group.on_written(self.cx.now, seq);
+            self.group.on_written(self.cx.now(), seq);
         }
     }
 
     fn on_new_identity(&mut self, identity: Identity) {
         let cx = &mut self.cx;
-        cx.identity = identity;
         // A late refusal of the old id must not hit the new one.
-        cx.options.nonce = Nonce(self.rng.next());
+        cx.set_identity(identity, Nonce(self.rng.next()));
         self.group.locks().change_owner(cx.owner());
-        cx.outbox.push(Output::Renamed { node: cx.identity.node, generation: cx.identity.generation });
-        cx.links.restart(cx.now);
-        if cx.members.swim().is_some() {
-            self.topics.forget_members(&mut cx.links);
+        cx.output(Output::Renamed { node: cx.identity().node, generation: cx.identity().generation });
+        cx.restart_links();
+        if cx.membership().swim().is_some() {
+            self.topics.forget_members(cx.links_mut());
         }
-        cx.members.rename(&cx.options, &cx.identity, self.belonging.stated(), &mut self.rng, cx.now);
-        if cx.identity.phase != Phase::Fresh {
+        cx.restart_membership(self.belonging.stated(), &mut self.rng);
+        if cx.identity().phase != Phase::Fresh {
             // A node without seeds knows only these addresses.
-            cx.members.feed_swim(cx.now, swim::Input::Discovered(self.remembered.addresses()));
+            cx.feed_swim(swim::Input::Discovered(self.remembered.addresses()));
         }
         self.update_targets();
     }
 
     fn on_formed(&mut self, uuid: ClusterUuid, founders: Configuration) {
-        self.cx.identity.phase = Phase::Formed { uuid, founders };
-        let log = self.cx.identity.phase.founding_log(self.group.id());
+        self.cx.set_phase(Phase::Formed { uuid, founders });
+        let log = self.cx.identity().phase.founding_log(self.group.id());
         let (hard_state, state) = (HardState { term: Term(1), vote: None }, log.baseline().clone());
         let log = RecoveredLog { hard_state, log, tail: Vec::new(), applied: state.last.index };
         if let Err(reason) = self.start_group(log, state) {
             return self.fail(reason);
         }
         // Replace the earlier links: their greetings did not name a cluster yet.
-        self.cx.links.restart(self.cx.now);
-        self.cx.outbox.event(Event::Formed(uuid));
+        self.cx.restart_links();
+        self.cx.event(Event::Formed(uuid));
         self.update_targets();
         self.remember_peers();
     }
@@ -727,7 +707,7 @@ impl Node {
             GroupEvent::LeaderChanged(leader) => {
                 self.loss.watch(&self.cx, &self.group);
                 self.update_targets();
-                self.cx.outbox.event(Event::LeaderChanged(leader));
+                self.cx.event(Event::LeaderChanged(leader));
             }
             GroupEvent::ConfigurationChanged => {
                 self.update_targets();
@@ -738,7 +718,7 @@ impl Node {
     }
 
     fn carry_out(&mut self, verdict: Verdict) {
-        match (verdict, &mut self.cx.bootstrap) {
+        match (verdict, self.cx.bootstrap_mut()) {
             (Verdict::JoinAnew(uuid), Some(bootstrap)) => {
                 sometimes(Situation::EmptyNodeBeganAgain);
                 bootstrap.join_anew(uuid);
@@ -753,10 +733,10 @@ impl Node {
     /// Stops consensus on this node. The process continues.
     fn fail(&mut self, reason: String) {
         if !self.group.has_failed() {
-            self.cx.bootstrap = None;
+            self.cx.end_bootstrap();
             self.group.fail(&mut self.cx, reason);
             // The others learn that this node no longer votes, although its process answers.
-            self.advertise(self.cx.options.meta.clone());
+            self.advertise(self.cx.options().meta.clone());
         }
     }
 }
@@ -769,14 +749,14 @@ impl Node {
             self.set_leaving(true);
             self.group.leave(&self.cx, request);
         } else {
-            self.cx.outbox.extend(request.map(|request| Output::Changed { request, result: Ok(()) }));
+            self.cx.output_all(request.map(|request| Output::Changed { request, result: Ok(()) }));
             self.stop(true);
         }
     }
 
     /// Tells the peers whether this node wants to join again. They must hear that before it asks for a change.
     fn set_leaving(&mut self, is_leaving: bool) {
-        if let Some(bootstrap) = &mut self.cx.bootstrap {
+        if let Some(bootstrap) = self.cx.bootstrap_mut() {
             bootstrap.set_leaving(is_leaving);
         }
         self.drain_parts();
@@ -786,7 +766,7 @@ impl Node {
         while let Some(departure) = self.group.poll_departure() {
             match departure {
                 Departure::Ordered => {
-                    self.cx.outbox.warn("this node is about to leave, because an operator removes it".to_owned());
+                    self.cx.warn("this node is about to leave, because an operator removes it".to_owned());
                     self.leave(None);
                 }
                 Departure::Ended { request, result } => {
@@ -794,10 +774,10 @@ impl Node {
                         Ok(()) => self.stop(true),
                         Err(reason) => {
                             self.set_leaving(false);
-                            self.cx.outbox.warn(format!("this node does not leave: {reason}"));
+                            self.cx.warn(format!("this node does not leave: {reason}"));
                         }
                     }
-                    self.cx.outbox.extend(request.map(|request| Output::Changed { request, result }));
+                    self.cx.output_all(request.map(|request| Output::Changed { request, result }));
                 }
             }
         }
@@ -805,26 +785,31 @@ impl Node {
 
     /// Whether an orderly stop has begun.
     pub fn is_stopping(&self) -> bool {
-        self.stopping.is_some()
+        !matches!(self.life, Life::Running)
+    }
+
+    fn has_stopped(&self) -> bool {
+        matches!(self.life, Life::Stopped)
     }
 
     fn stop(&mut self, is_leaving: bool) {
-        let cx = &mut self.cx;
-        if self.stopping.is_none() {
-            (self.stopping, cx.activity) = (Some(Stopping::new(cx.now, &self.group)), Activity::EndsWork);
+        if !self.is_stopping() {
+            let cx = &mut self.cx;
+            self.life = Life::Stopping(Stopping::new(cx.now(), &self.group));
+            cx.set_activity(Activity::EndsWork);
             self.group.stop_locks(cx);
-            cx.members.say_goodbye(cx.now, &cx.options, is_leaving);
+            cx.say_goodbye(is_leaving);
         }
     }
 
     fn go_on_stopping(&mut self) {
-        if self.stopping.is_none() {
+        if !self.is_stopping() {
             return;
         }
         let has_ended_work = self.group.end_work(&mut self.cx);
         // The commands about locks must go out before the node refuses all others.
         self.drain_parts();
-        while let Some(stopping) = self.stopping.as_mut().filter(|_| !self.has_stopped)
+        while let Life::Stopping(stopping) = &mut self.life
             && let Some(step) = stopping.next_step(&mut self.cx, &self.group, &self.topics, has_ended_work)
         {
             match step {
@@ -833,40 +818,21 @@ impl Node {
                     self.group.give_vote_away(&self.cx);
                 }
                 Step::TransferLeadership => {
-                    self.group.transfer_leadership_before_stop(self.cx.now);
+                    self.group.transfer_leadership_before_stop(self.cx.now());
                     self.go_on_transferring_leadership();
                 }
                 Step::Resign => {
-                    self.group.resign(self.cx.now);
+                    self.group.resign(self.cx.now());
                     self.drain_parts();
                 }
                 Step::End => {
                     self.group.shut_down(&mut self.cx);
                     self.take_departures();
                     self.drain_parts();
-                    self.has_stopped = true;
-                    self.cx.outbox.push(Output::Stopped);
+                    self.life = Life::Stopped;
+                    self.cx.output(Output::Stopped);
                 }
             }
         }
-    }
-}
-
-/// The greeting of this node. The arguments are separate, because the links ask for it while they are borrowed.
-fn hello(options: &NodeOptions, identity: &Identity, bootstrap: Option<&Bootstrap>, raft: Option<&Raft>) -> Hello {
-    Hello {
-        cluster_id: identity.cluster_id.clone(),
-        uuid: uuid_of(identity, bootstrap),
-        from: identity.node,
-        to: None,
-        name: options.name.clone(),
-        address: options.address,
-        generation: identity.generation,
-        nonce: options.nonce,
-        last: raft.map(Raft::last).unwrap_or_default(),
-        meta: options.meta.clone(),
-        bootstrap: bootstrap.map(Bootstrap::hello),
-        format_max: Some(FORMAT_MAX),
-        protocol: PROTOCOL,
     }
 }

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use super::io::{Event, Output};
-use super::outbox::Outbox;
 use crate::NodeId;
-use crate::group::Context;
+use crate::context::Context;
+use crate::io::{Event, Output};
 use crate::mutants::mutant;
+use crate::outbox::Outbox;
 use crate::raft::Raft;
 use crate::situations::{Situation, sometimes};
 use crate::storage::Damaged;
@@ -65,12 +65,12 @@ impl Repair {
     pub(super) fn maybe_give_up(&mut self, cx: &mut Context, raft: Option<&Raft>) {
         let (Some(repair), Some(raft)) = (&mut self.under_way, raft) else { return };
         let Some(configuration) = raft.committed_configuration().filter(|_| !repair.is_ending) else { return };
-        let is_namesake = |id| configuration.get(id).is_some_and(|node| node.name == cx.options.name);
+        let is_namesake = |id| configuration.get(id).is_some_and(|node| node.name == cx.options().name);
         let is_old_self = |id: NodeId| id != raft.id() && (repair.former.contains(&id) || is_namesake(id));
         let is_needed = configuration.voters().any(is_old_self) && !mutant!(StoreGivenUpEarly);
         if configuration.contains(raft.id()) && !is_needed {
             repair.is_ending = true;
-            cx.outbox.push(Output::GiveUpDamaged);
+            cx.output(Output::GiveUpDamaged);
         }
     }
 

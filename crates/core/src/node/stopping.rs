@@ -6,9 +6,10 @@
 
 use std::time::Duration;
 
-use super::peers::topics::Topics;
 use crate::Instant;
-use crate::group::{Activity, Context, Group};
+use crate::context::{Activity, Context};
+use crate::group::Group;
+use crate::peers::topics::Topics;
 
 /// How long a stopping node waits for the outcomes of its application's requests before it gives up leadership.
 const DRAIN_FOR: Duration = Duration::from_millis(1_000);
@@ -48,17 +49,17 @@ impl Stopping {
         topics: &Topics,
         has_ended_work: bool,
     ) -> Option<Step> {
-        if has_ended_work && cx.activity == Activity::EndsWork {
-            cx.activity = Activity::Stops;
+        if has_ended_work && cx.activity() == Activity::EndsWork {
+            cx.set_activity(Activity::Stops);
             if group.must_give_vote(cx) {
                 return Some(Step::GiveVoteAway);
             }
         }
         if !has_ended_work || group.is_giving_vote() {
-            self.since = cx.now;
+            self.since = cx.now();
             return None;
         }
-        let waited = cx.now.since(self.since);
+        let waited = cx.now().since(self.since);
         if !self.has_tried_transfer && (group.is_idle() || waited >= DRAIN_FOR) {
             self.has_tried_transfer = true;
             return Some(Step::TransferLeadership);
@@ -68,7 +69,8 @@ impl Stopping {
             return Some(Step::Resign);
         }
         let has_sent_all = topics.is_idle() || waited >= DRAIN_FOR;
-        let is_done = self.has_resigned && !cx.members.awaits_goodbye() && has_sent_all && !cx.outbox.is_writing();
+        let is_done =
+            self.has_resigned && !cx.membership().awaits_goodbye() && has_sent_all && !cx.outbox().is_writing();
         (is_done || waited >= STOP_WITHIN).then_some(Step::End)
     }
 }

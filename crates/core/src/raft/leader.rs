@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::commit_news::CommitNews;
+use super::commit_notifier::CommitNotifier;
 use super::io::{DropReason, Fatal, Leadership, ProposeError, ReadError, ReadId};
 use super::leadership_transfer::LeadershipTransfer;
 use super::log::{Lookup, within};
@@ -45,7 +45,7 @@ pub(super) struct Leader {
     pub(super) settled_before: Index,
     /// When this leadership began, and the log's own time at that moment.
     began: (Instant, LogTime),
-    pub(super) news: CommitNews,
+    pub(super) commit_notifier: CommitNotifier,
     staged: Option<Staged>,
     /// (last index, bytes) of each run that this leader has appended, until the run is both committed and durable here.
     unsettled: VecDeque<(Index, usize)>,
@@ -77,7 +77,7 @@ impl Leader {
                 state.now,
                 if mutant!(LogTimeFromClock) { LogTime(state.now.as_micros()) } else { state.log.log_time() },
             ),
-            news: CommitNews::default(),
+            commit_notifier: CommitNotifier::default(),
             staged: None,
             unsettled: VecDeque::new(),
             unsettled_bytes: 0,
@@ -274,7 +274,12 @@ impl Leader {
         } else if self.reads.widen(state.now) {
             self.round_for_all = self.round;
         }
-        let urgent = self.news.look(state.now, state.commit(), state.log.last().index, state.log.configured_at().index);
+        let urgent = self.commit_notifier.look(
+            state.now,
+            state.commit(),
+            state.log.last().index,
+            state.log.configured_at().index,
+        );
         // A successor must know all commits, and so must a peer whose read waits for them.
         let urgent = if self.transfer.is_some() || begins_reads { state.commit() } else { urgent };
         for (&to, progress) in self.peers.iter_mut() {
@@ -310,7 +315,7 @@ impl Leader {
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        self.news.deadline().into_iter().chain(self.reads.deadline()).fold(self.heartbeat_due, Instant::min)
+        self.commit_notifier.deadline().into_iter().chain(self.reads.deadline()).fold(self.heartbeat_due, Instant::min)
     }
 
     pub(super) fn last(&self, state: &State) -> LogId {
@@ -373,7 +378,7 @@ impl Leader {
             sometimes_if(!is_own_term(state.commit().next()), Situation::OlderEntriesCommitted);
             sometimes_if(index > state.durable(), Situation::CommittedBeforeOwnDisk);
             state.commit_to(index)?;
-            self.news.on_commit(state.now);
+            self.commit_notifier.on_commit(state.now);
         }
         let settled = state.commit().min(state.durable());
         while let Some(&(last, bytes)) = self.unsettled.front()

@@ -63,7 +63,7 @@ impl Leader {
 
     /// Steps down now, even if there is no successor or it lacks entries.
     pub(super) fn resign(&mut self, state: &mut State, to: Option<NodeId>) -> Result<Transition, Fatal> {
-        self.news.on_resign();
+        self.commit_notifier.on_resign();
         self.flush(state)?;
         let successor = self.successor(state, to);
         for &to in self.peers.keys() {

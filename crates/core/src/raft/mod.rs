@@ -28,7 +28,7 @@
 //! * **Stickiness** (thesis 4.2.3): a voter in contact with a leader refuses to vote.
 //! * **Check-quorum** (thesis 6.2): a leader that loses contact with a quorum steps down.
 //! * **Pipelining.** The leader does not wait for acknowledgements before it sends more entries (`progress`).
-//! * **The commit index** travels with the next entries if these are likely to come at once (`commit_news`).
+//! * **The commit index** travels with the next entries if these are likely to come at once (`commit_notifier`).
 //! * **Rounds.** The leader sends heartbeats in numbered rounds. A follower answers a new round immediately, even if
 //!   its disk is slow. Answers from a quorum prove contact (check-quorum) and confirm reads (`read`).
 //! * **The hash chain.** A run has a hash of all entries before it. If two logs have different hashes at the same index
@@ -53,7 +53,7 @@ mod io;
 
 mod message;
 
-mod commit_news;
+mod commit_notifier;
 mod configuration;
 
 #[expect(clippy::module_inception, reason = "the chapter and its main type share the name of the protocol")]

@@ -105,7 +105,7 @@ impl Raft {
     /// Notes that this node's own application has sent a command, so that another one may follow.
     pub(crate) fn on_own_command(&mut self, now: Instant) {
         if let Part::Leader(leader) = &mut self.part {
-            leader.news.on_own_command(now);
+            leader.commit_notifier.on_own_command(now);
         }
     }
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::hex;
 use super::lists::{Field, Lists};
-use crate::node::bootstrap::{Claim, Hello, Message};
+use crate::bootstrap::{Claim, Hello, Message};
 use crate::raft::Configuration;
 use crate::storage::Abandoned;
 use crate::swim::{NAME_BYTES_MAX, is_plain};

@@ -14,11 +14,11 @@ use super::frame::{Assembled, FrameError, split};
 use super::lists::{Field, Lists};
 use super::report::ReportRecord;
 use super::{Codec, bootstrap, hex};
-use crate::node::io::Meta;
-use crate::node::peers::message::{
+use crate::io::Meta;
+use crate::peers::message::{
     self, Change, Forward, ForwardOutcome, ForwardResponse, Hello, PeerMessage, Piece, Refusal,
 };
-use crate::node::peers::topics::{PIECE_BYTES_MAX, TOPIC_BYTES_MAX, Unanswered};
+use crate::peers::topics::{PIECE_BYTES_MAX, TOPIC_BYTES_MAX, Unanswered};
 use crate::raft::{self, AppendEntries, AppendEntriesResponse, Conflict, Fitness, NODES_MAX};
 use crate::storage::Baseline;
 use crate::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, Tags, is_plain};

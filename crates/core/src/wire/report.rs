@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::hex;
-use crate::node::peers::message::{Hindrance, Report};
+use crate::peers::message::{Hindrance, Report};
 use crate::raft::NODES_MAX;
 use crate::{GroupId, NodeId, Term};
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use crate::samples::{assert_pinned, hex};
 use bytes::Bytes;
-use slimcluster_core::node::bootstrap;
-use slimcluster_core::node::io::Meta;
-use slimcluster_core::node::peers::message::{
+use slimcluster_core::bootstrap;
+use slimcluster_core::io::Meta;
+use slimcluster_core::peers::message::{
     Change, Forward, ForwardOutcome, ForwardResponse, Hello, Hindrance, Kind, PeerMessage, Piece, Refusal, Report,
 };
-use slimcluster_core::node::peers::topics::Unanswered;
+use slimcluster_core::peers::topics::Unanswered;
 use slimcluster_core::raft::{self, Configuration, ConfiguredNode, Standing};
 use slimcluster_core::storage::Baseline;
 use slimcluster_core::wire::{Assembler, Codec, decode_peer_message, encode_peer_message};

@@ -35,7 +35,7 @@ pub struct Routes {
 }
 
 /// A call that has not begun yet.
-type Work<'a> = BoxFuture<'a, Result<Answer>>;
+type PendingCall<'a> = BoxFuture<'a, Result<Answer>>;
 
 /// A `match` that also returns the path in gRPC, under which both encodings count.
 macro_rules! routes {
@@ -105,7 +105,7 @@ impl Routes {
     }
 
     /// A stream keeps its place among the calls, its deadline and its tally until it ends.
-    async fn run(&self, name: &'static str, work: Work<'_>, deadline: Deadline) -> Result<Answer> {
+    async fn run(&self, name: &'static str, work: PendingCall<'_>, deadline: Deadline) -> Result<Answer> {
         let (tally, permit) = (self.counts.begin(name), Arc::clone(&self.calls).try_acquire_owned());
         let answer = if permit.is_ok() { deadline.limit(work).await } else { Err(Refusal::TooManyRequests.into()) };
         let Ok(Answer::Many(chunks)) = answer else {
@@ -125,7 +125,7 @@ impl Routes {
     }
 
     #[rustfmt::skip]
-    fn dispatch<'a>(&'a self, path: &str, client: IpAddr, call: Call<'a>) -> Option<(&'static str, Work<'a>)> {
+    fn dispatch<'a>(&'a self, path: &str, client: IpAddr, call: Call<'a>) -> Option<(&'static str, PendingCall<'a>)> {
         let node = &self.node;
         routes! { path.strip_prefix("kv/").filter(|rest| rest.starts_with("lease/")).unwrap_or(path);
             "/etcdserverpb.KV/Range"               | "kv/range"               => call.unary(|it| node.range(it)),

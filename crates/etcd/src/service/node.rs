@@ -14,7 +14,7 @@ use tonic::Status;
 use super::upkeep::header_of;
 use crate::proto::{Done, Header, Refusal};
 use crate::store::{Command, PART_BYTES_MAX, Payload, Reply, Store};
-use crate::watch::Lobby;
+use crate::watch::Notifier;
 
 pub type Result<T> = std::result::Result<T, Status>;
 pub type Requests<T> = BoxStream<'static, Result<T>>;
@@ -23,8 +23,8 @@ pub type Responses<T> = BoxStream<'static, Result<Vec<T>>>;
 
 pub struct Node {
     pub(super) store: Replicated<Store>,
-    pub(super) lobby: Lobby,
-    /// The number of streams in the lobby.
+    pub(super) notifier: Notifier,
+    /// The number of streams in the notifier.
     pub(super) streams: watch::Sender<usize>,
     /// The ids and the term of each response.
     pub(super) header: watch::Sender<Header>,
@@ -45,7 +45,7 @@ impl Node {
         Node {
             header: watch::Sender::new(header_of(store.cluster())),
             store,
-            lobby: Lobby::default(),
+            notifier: Notifier::default(),
             streams: watch::Sender::default(),
             has_leader: watch::Sender::new(true),
             opened: watch::Sender::new(Err(Refusal::NoLeader.into())),

@@ -19,11 +19,12 @@ impl Node {
         self.streams.send_modify(|count| *count += 1);
         let mut ticks = interval_at(Instant::now() + PROGRESS_EVERY, PROGRESS_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let watching = Watching { stream: WatchStream::new(&self.lobby), node: self, requests: requests.fuse(), ticks };
+        let watching =
+            Watching { stream: WatchStream::new(&self.notifier), node: self, requests: requests.fuse(), ticks };
         stream::unfold(Box::new(watching), |mut watching| async { Some((watching.next().await, watching)) }).boxed()
     }
 
-    /// Shows each change to the lobby. While no stream is open, changes wake no task. Never returns.
+    /// Shows each change to the notifier. While no stream is open, changes wake no task. Never returns.
     pub(super) async fn call_watchers(&self) {
         let (mut streams, changed) = (self.streams.subscribe(), Notify::new());
         loop {
@@ -34,7 +35,7 @@ impl Node {
                 *self.streams.borrow() == 0
             });
             let advance = async {
-                while self.local().map(|store| self.lobby.advance(&store)).is_ok() {
+                while self.local().map(|store| self.notifier.advance(&store)).is_ok() {
                     changed.notified().await;
                 }
             };

@@ -11,14 +11,14 @@ use super::servers::{cancel, create, progress};
 use super::simulated::revision_of;
 use crate::proto::*;
 use crate::store::{Budget, Span, Store};
-use crate::watch::{Lobby, WatchStream};
+use crate::watch::{Notifier, WatchStream};
 
 pub struct Audience {
     events: Vec<Event>,
     /// The latest states of the replica. The node of the client is `lag` states behind.
     states: VecDeque<Store>,
     lag: usize,
-    lobby: Lobby,
+    notifier: Notifier,
     stream: WatchStream,
     /// The start revision of each is the position of the client.
     watchers: BTreeMap<i64, WatchCreateRequest>,
@@ -28,9 +28,9 @@ pub struct Audience {
 
 impl Default for Audience {
     fn default() -> Self {
-        let (events, states, lobby, watchers) = Default::default();
-        let stream = WatchStream::new(&lobby);
-        Audience { events, states, lag: 0, lobby, stream, watchers, last_id: 0, stalled_for: 0 }
+        let (events, states, notifier, watchers) = Default::default();
+        let stream = WatchStream::new(&notifier);
+        Audience { events, states, lag: 0, notifier, stream, watchers, last_id: 0, stalled_for: 0 }
     }
 }
 
@@ -46,7 +46,7 @@ impl Audience {
         self.lag = self.lag.saturating_sub(dice.below(2) as usize);
         let store = &self.states[self.lag].clone();
         if dice.one_in(2) {
-            self.lobby.advance(store);
+            self.notifier.advance(store);
         }
         self.stalled_for = (self.stalled_for - 1).max(dice.rarely(150, |dice| dice.below(200)));
         match dice.below(30) {
@@ -73,8 +73,8 @@ impl Audience {
     }
 
     fn reconnect(&mut self, dice: &mut Dice) {
-        (self.lag, self.lobby) = (dice.below(self.states.len() as u64) as usize, Lobby::default());
-        self.stream = WatchStream::new(&self.lobby);
+        (self.lag, self.notifier) = (dice.below(self.states.len() as u64) as usize, Notifier::default());
+        self.stream = WatchStream::new(&self.notifier);
         let store = &self.states[self.lag].clone();
         self.watchers.values().for_each(|watcher| self.stream.handle(store, &create(watcher.clone())));
         self.stream.handle(store, &progress());
@@ -83,7 +83,7 @@ impl Audience {
 
     /// No watcher starves: once the stream has no work, all have their events.
     fn drain(&mut self, store: &Store) {
-        self.lobby.advance(store);
+        self.notifier.advance(store);
         while futures_util::FutureExt::now_or_never(self.stream.work()).is_some() {
             self.read(store, 5_000);
         }

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-use super::lobby::Lobby;
+use super::notifier::Notifier;
 use super::watcher::Watcher;
 use crate::proto::{Header, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::store::{Budget, Store};
 
 // Invariant: no event after `horizon` was sent. A watcher that is not ready has all events up to `horizon`.
 pub struct WatchStream {
-    lobby: Lobby,
+    notifier: Notifier,
     id: u64,
-    bell: Arc<Notify>,
+    wake_up: Arc<Notify>,
     watchers: BTreeMap<i64, Watcher>,
     ready: VecDeque<i64>,
     next_id: i64,
@@ -25,20 +25,30 @@ pub struct WatchStream {
 }
 
 impl WatchStream {
-    pub fn new(lobby: &Lobby) -> Self {
-        let (id, bell) = lobby.lock().open();
+    pub fn new(notifier: &Notifier) -> Self {
+        let (id, wake_up) = notifier.lock().open();
         let (watchers, ready, out) = Default::default();
-        WatchStream { lobby: lobby.clone(), id, bell, watchers, ready, next_id: 0, horizon: 0, progress: None, out }
+        WatchStream {
+            notifier: notifier.clone(),
+            id,
+            wake_up,
+            watchers,
+            ready,
+            next_id: 0,
+            horizon: 0,
+            progress: None,
+            out,
+        }
     }
 
     /// Waits until [`WatchStream::poll`] may have work. Dropping the future loses nothing.
     pub async fn work(&self) {
-        self.bell.notified().await;
+        self.wake_up.notified().await;
     }
 
     /// A call of `poll` must follow.
     pub fn handle(&mut self, store: &Store, request: &WatchRequest) {
-        self.lobby.advance(store);
+        self.notifier.advance(store);
         if let Some(create) = &request.create_request {
             self.create(store, create);
         } else if let Some(cancel) = &request.cancel_request {
@@ -59,7 +69,8 @@ impl WatchStream {
         }
     }
 
-    /// Returns the next responses. `latest` reads the store of this node, which includes all that the lobby has seen.
+    /// Returns the next responses. `latest` reads the store of this node, which includes all that the notifier has
+    /// seen.
     pub fn poll<E>(
         &mut self,
         latest: impl FnOnce() -> Result<Store, E>,
@@ -70,24 +81,24 @@ impl WatchStream {
             self.read(&latest()?, &mut budget);
         }
         if !self.ready.is_empty() {
-            self.bell.notify_one();
+            self.wake_up.notify_one();
         } else if let Some((count, _)) = self.progress.filter(|_| self.may_report_progress()) {
             self.out.extend(std::iter::repeat_n(response(NO_WATCHER, self.horizon), count));
             self.progress = None;
-            // The lobby may have rung while the horizon stood still.
-            self.bell.notify_one();
+            // The notifier may have called while the horizon stood still.
+            self.wake_up.notify_one();
         }
         Ok(std::mem::take(&mut self.out))
     }
 
-    /// Moves the horizon to the revision of the lobby. It stands still while progress waits for the ready watchers,
+    /// Moves the horizon to the revision of the notifier. It stands still while progress waits for the ready watchers,
     /// because they might never all reach a moving one.
     fn catch_up(&mut self) {
         if self.may_report_progress() {
             return;
         }
         let called;
-        (self.horizon, called) = self.lobby.lock().take_called(self.id);
+        (self.horizon, called) = self.notifier.lock().take_called(self.id);
         for (id, from) in called {
             if let Some(watcher) = self.watchers.get_mut(&id) {
                 (watcher.next, watcher.is_ready) = (watcher.next.max(from), true);
@@ -117,7 +128,7 @@ impl WatchStream {
             if watcher.is_ready {
                 self.ready.push_back(id);
             } else {
-                self.lobby.lock().wait((self.id, id), watcher);
+                self.notifier.lock().wait((self.id, id), watcher);
             }
         }
     }
@@ -153,7 +164,7 @@ impl WatchStream {
         if id != 0 && self.watchers.contains_key(&id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream");
         }
-        if !self.lobby.lock().admit(watcher) {
+        if !self.notifier.lock().admit(watcher) {
             return Err("this node has too many watchers: cancel some, or use another node");
         }
         if id != 0 {
@@ -169,7 +180,7 @@ impl WatchStream {
     fn cancel(&mut self, id: i64, revision: i64, compact_revision: i64) {
         if let Some(watcher) = self.watchers.remove(&id) {
             self.ready.retain(|other| *other != id);
-            self.lobby.lock().dismiss((self.id, id), &watcher);
+            self.notifier.lock().dismiss((self.id, id), &watcher);
             self.out.push(WatchResponse { canceled: true, compact_revision, ..response(id, revision) });
         }
     }
@@ -177,8 +188,8 @@ impl WatchStream {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        self.watchers.iter().for_each(|(id, watcher)| self.lobby.lock().dismiss((self.id, *id), watcher));
-        self.lobby.lock().close(self.id);
+        self.watchers.iter().for_each(|(id, watcher)| self.notifier.lock().dismiss((self.id, *id), watcher));
+        self.notifier.lock().close(self.id);
     }
 }
 

@@ -11,7 +11,7 @@ pub(super) struct Watcher {
     pub end: Bytes,
     /// The client has all events before this revision.
     pub next: i64,
-    /// The watcher waits for its turn in the stream, not in the lobby.
+    /// The watcher waits for its turn in the stream, not in the notifier.
     pub is_ready: bool,
     /// The watcher has had no event since the last tick.
     pub is_quiet: bool,
@@ -45,7 +45,7 @@ impl Watcher {
         Span::new(&self.key, &self.end)
     }
 
-    /// The memory of this watcher, with its place in the lobby.
+    /// The memory of this watcher, with its place in the notifier.
     pub fn bytes(&self) -> usize {
         self.key.len() + self.end.len() + 512
     }

@@ -20,13 +20,13 @@ use crate::{Limits, Pages};
 #[derive(Default)]
 pub(crate) struct Checkpoints {
     /// A step holds this lock, so the store takes it only if it wants to wait.
-    work: Mutex<Work>,
+    progress: Mutex<Progress>,
     is_running: AtomicBool,
     has_failed: AtomicBool,
 }
 
 #[derive(Default)]
-struct Work {
+struct Progress {
     /// `None` until the first checkpoint after a start has written it anew.
     manifest: Option<Manifest>,
     running: Option<Checkpoint>,
@@ -60,8 +60,8 @@ impl Checkpoints {
     pub(super) fn begin(&self, version: Arc<Version>, journal: u64) {
         let staged = version.staged.as_ref().map(|staged| staged.complete().listing);
         let plan = Plan { position: version.position.clone(), journal, layers: Vec::new(), staged };
-        let mut work = lock(&self.work);
-        work.running = Some(Checkpoint { version, plan, phase: Phase::Save { file: None, next: 0 } });
+        let mut progress = lock(&self.progress);
+        progress.running = Some(Checkpoint { version, plan, phase: Phase::Save { file: None, next: 0 } });
         self.is_running.store(true, Ordering::Release);
     }
 
@@ -76,7 +76,7 @@ impl Checkpoints {
 
     /// Returns whether more steps follow.
     pub fn step(&self, pages: &Pages) -> Result<bool, DiskError> {
-        let Work { manifest, running, failure } = &mut *lock(&self.work);
+        let Progress { manifest, running, failure } = &mut *lock(&self.progress);
         let Some(checkpoint) = running else { return Ok(false) };
         let result = failure.clone().map_or_else(|| checkpoint.step(pages, manifest), Err);
         match &result {
@@ -92,7 +92,7 @@ impl Checkpoints {
 
     /// No step touches the files after this call.
     pub(super) fn close(&self) {
-        *lock(&self.work) = Work::default();
+        *lock(&self.progress) = Progress::default();
         self.has_failed.store(false, Ordering::Release);
         self.is_running.store(false, Ordering::Release);
     }

@@ -22,11 +22,22 @@ const QUIET_UPKEEPS: u32 = 5;
 
 pub struct Store {
     pages: Arc<Pages>,
-    open: Option<Open>,
-    /// The first checkpoint has met a full disk. The next attempt continues it: a new one would take more space.
-    opening: Option<Open>,
+    stage: Stage,
     /// The writers were told that the store cannot apply commands.
     has_trouble: bool,
+}
+
+enum Stage {
+    Closed,
+    /// The first checkpoint has met a full disk. The next attempt continues it: a new one would take more space.
+    Opening(Open),
+    Open(Open),
+}
+
+impl Stage {
+    fn as_open(&mut self) -> Option<&mut Open> {
+        if let Stage::Open(open) = self { Some(open) } else { None }
+    }
 }
 
 struct Open {
@@ -48,7 +59,7 @@ struct Running {
 
 impl Store {
     pub fn new(pages: Arc<Pages>) -> Self {
-        Store { pages, open: None, opening: None, has_trouble: false }
+        Store { pages, stage: Stage::Closed, has_trouble: false }
     }
 
     pub fn open(&mut self, folder: &Arc<dyn Folder>) -> Result<Bookmark, DiskError> {
@@ -57,7 +68,7 @@ impl Store {
             _ => self.shut(error.clone().into()),
         })?;
         self.pages.publish(&open.version, &[]);
-        self.open = Some(open);
+        self.stage = Stage::Open(open);
         self.with_open(|open, _| Bookmark::from_bytes(&open.version.position.bookmark))
     }
 
@@ -127,7 +138,7 @@ impl Store {
         let stopped = PageError::stopped();
         self.report(Some(stopped.clone()));
         self.pages.versions.close(stopped.clone());
-        let result = self.open.as_mut().map_or(Ok(()), |open| {
+        let result = self.stage.as_open().map_or(Ok(()), |open| {
             open.finish_checkpoint(&self.pages)?;
             if open.journal.end > 0 {
                 mutant!(ClosedWithoutCheckpoint skips open.begin_checkpoint(&self.pages)?);
@@ -139,16 +150,19 @@ impl Store {
     }
 
     fn try_open(&mut self, folder: &Arc<dyn Folder>) -> Result<Open, DiskError> {
-        let mut open = self.opening.take().map_or_else(|| Open::new(&self.pages, folder), Ok)?;
+        let mut open = match std::mem::replace(&mut self.stage, Stage::Closed) {
+            Stage::Opening(open) => open,
+            Stage::Closed | Stage::Open(_) => Open::new(&self.pages, folder)?,
+        };
         if let Err(error) = open.finish_checkpoint(&self.pages) {
-            self.opening = Some(open);
+            self.stage = Stage::Opening(open);
             return Err(error);
         }
         Ok(open)
     }
 
     fn with_open<T>(&mut self, work: impl FnOnce(&mut Open, &Pages) -> Result<T, DiskError>) -> Result<T, DiskError> {
-        let open = self.open.as_mut().ok_or_else(|| DiskError::Failed("the database is not open".to_owned()))?;
+        let open = self.stage.as_open().ok_or_else(|| DiskError::Failed("the database is not open".to_owned()))?;
         let result = open.version.main.damage.get().cloned().map_or_else(|| work(open, &self.pages), Err);
         match &result {
             Ok(_) => self.report(None),
@@ -161,7 +175,7 @@ impl Store {
     fn shut(&mut self, error: PageError) {
         self.refuse(error);
         self.pages.checkpoints.close();
-        (self.open, self.opening) = (None, None);
+        self.stage = Stage::Closed;
     }
 
     /// Ends all transactions. New ones get this error.

@@ -12,10 +12,10 @@ use crate::{Command, Kind, PageError, WriterId, patch};
 pub(crate) struct Outgoing {
     pub(super) writer: WriterId,
     pub serial: u64,
-    pub(super) work: Work,
+    pub(super) planned: Planned,
 }
 
-pub(super) enum Work {
+pub(super) enum Planned {
     Token(Action),
     Chunk { id: CommitId, before: u32, numbers: Vec<u32>, changes: Arc<Changes> },
     Commit(Group),
@@ -38,17 +38,17 @@ pub(super) struct Group {
 impl Outgoing {
     /// `committed` is the version that the pending commits build on.
     pub fn build(self, committed: &Pin) -> Result<Command, PageError> {
-        let mark = if let Work::Commit(group) = &self.work { group.mark } else { None };
-        let action = match self.work {
-            Work::Token(action) => action,
-            Work::Chunk { id, before, numbers, changes } => {
+        let mark = if let Planned::Commit(group) = &self.planned { group.mark } else { None };
+        let action = match self.planned {
+            Planned::Token(action) => action,
+            Planned::Chunk { id, before, numbers, changes } => {
                 let mut blocks = vec![ZEROS; numbers.len()];
                 for (number, block) in numbers.iter().zip(&mut blocks) {
                     changes.read(*number, block)?;
                 }
                 Action::Stage { id, before, numbers, blocks: blocks.into_flattened().into() }
             }
-            Work::Commit(group) => {
+            Planned::Commit(group) => {
                 let Group { after, id, bytes, is_import, pass, .. } = group;
                 Action::Commit(Commit { after, id, bytes, content: group.content(committed)?, is_import, pass })
             }

@@ -7,7 +7,7 @@ use slimcluster_core::Instant;
 use slimcluster_core::situations::{Situation, sometimes_if};
 
 use super::Answers;
-use super::outgoing::{Group, Work};
+use super::outgoing::{Group, Planned};
 use crate::answer::{Answer, Outcome};
 use crate::block::BlockMap;
 use crate::changes::{Blocks, Changes};
@@ -102,14 +102,14 @@ impl Pending {
     }
 
     /// The content of the next command.
-    pub fn next(&self) -> Option<(Work, Load)> {
+    pub fn next(&self) -> Option<(Planned, Load)> {
         let (first, (before, from)) = (self.transactions.front()?, self.staged);
         if let Blocks::Large(spill) = &first.changes.blocks {
             let numbers: Vec<u32> = spill.numbers_from(from).take(self.command_blocks_max).collect();
             if let Some(last) = numbers.last() {
                 let load = Load::Chunk { count: before + numbers.len() as u32, end: last + 1 };
                 return Some((
-                    Work::Chunk { id: first.id, before, numbers, changes: Arc::clone(&first.changes) },
+                    Planned::Chunk { id: first.id, before, numbers, changes: Arc::clone(&first.changes) },
                     load,
                 ));
             }
@@ -123,7 +123,7 @@ impl Pending {
             group.add(transaction.id, &transaction.changes, transaction.kind);
             count += 1;
         }
-        Some((Work::Commit(group), Load::Transactions(count)))
+        Some((Planned::Commit(group), Load::Transactions(count)))
     }
 
     pub fn on_accepted(&mut self, load: Load, answers: &mut Answers) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use slimcluster_core::Instant;
 
 use super::Answers;
-use super::outgoing::{Outgoing, Work};
+use super::outgoing::{Outgoing, Planned};
 use super::pending::{Load, Pending, Tip};
 use super::token::{Demand, Token};
 use super::write_lock::{Claim, LockId, Patience, WriteLock};
@@ -117,18 +117,18 @@ impl Writers {
         if !self.has_command(now) {
             return None;
         }
-        let for_token = || Some((Work::Token(self.token.next_action(now, self.demand())?), Load::Nothing));
-        let (mut work, load) = self.pending.next().or_else(for_token)?;
-        self.token.is_passing = match (&mut work, load) {
-            (Work::Commit(group), Load::Transactions(count)) if count == self.pending.count() => {
+        let for_token = || Some((Planned::Token(self.token.next_action(now, self.demand())?), Load::Nothing));
+        let (mut planned, load) = self.pending.next().or_else(for_token)?;
+        self.token.is_passing = match (&mut planned, load) {
+            (Planned::Commit(group), Load::Transactions(count)) if count == self.pending.count() => {
                 group.pass = self.token.pass_with_commit(now, self.demand());
                 group.pass.is_some()
             }
-            (work, _) => matches!(work, Work::Token(Action::Pass(_))),
+            (planned, _) => matches!(planned, Planned::Token(Action::Pass(_))),
         };
         self.serial += 1;
         self.sent = Some(Sent { serial: self.serial, at: now, load });
-        Some(Outgoing { writer: self.token.own, serial: self.serial, work })
+        Some(Outgoing { writer: self.token.own, serial: self.serial, planned })
     }
 
     pub fn on_applied(&mut self, now: Instant, ledger: &Ledger, verdicts: &[Verdict]) {

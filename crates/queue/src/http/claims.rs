@@ -132,7 +132,7 @@ pub(super) async fn claim(
     api.pauses.wait(&queue, max, until).await;
     // A claim is a write, so a client asks for one only if a job is there.
     let mut can_start = |queues: &dyn Backlogs| queues.get(&queue.name).is_some_and(Backlog::can_start);
-    let has_job = queue.site.home.read_local(&mut can_start) == Ok(true) || queue.read(Backlog::can_start).await?;
+    let has_job = queue.service.store.read_local(&mut can_start) == Ok(true) || queue.read(Backlog::can_start).await?;
     let mut jobs = if has_job { take().await? } else { Vec::new() };
     if jobs.is_empty() && !wait.is_zero() {
         let not_waiting = |reason| refused(StatusCode::SERVICE_UNAVAILABLE, format_args!("no job is ready: {reason}"));
@@ -145,7 +145,7 @@ pub(super) async fn claim(
                     first = Some(row.lock().await);
                 }
                 api.pauses.wait(&queue, max, until).await;
-                queue.site.home.wait_for(&mut can_start).await
+                queue.service.store.wait_for(&mut can_start).await
             };
             tokio::select! {
                 biased;

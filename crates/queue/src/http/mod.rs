@@ -33,8 +33,9 @@ impl Queues {
     /// `MACHINE/NAME`. Clients can then operate it, push to it and work for it, with the size limit of `queue`.
     #[must_use]
     pub fn also_serving<J>(mut self, queue: &Queue<J>) -> Self {
-        let name = Arc::clone(if queue.site.has_own_machine() { &queue.name } else { &queue.site.name });
-        let served = Queue { site: Arc::clone(&queue.site), name, bytes_max: queue.bytes_max, payloads: PhantomData };
+        let name = Arc::clone(if queue.service.has_own_machine() { &queue.name } else { &queue.service.name });
+        let served =
+            Queue { service: Arc::clone(&queue.service), name, bytes_max: queue.bytes_max, payloads: PhantomData };
         Arc::make_mut(&mut self.served).insert(Arc::clone(&served.name), served);
         self
     }
@@ -65,7 +66,7 @@ impl Queues {
                 waiters: claims::Waiters::default(),
                 pauses: pauses::Pauses::default(),
             }));
-        self.site.home.cluster().api_router_with(routes, include_str!("openapi.json"))
+        self.service.store.cluster().api_router_with(routes, include_str!("openapi.json"))
     }
 }
 

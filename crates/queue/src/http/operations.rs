@@ -41,7 +41,7 @@ pub(super) async fn list(State(api): State<Arc<Api>>, _: NoParameters) -> Result
     let read = |queues: &dyn Backlogs| -> BTreeMap<String, Counts> {
         queues.all().into_iter().map(|(name, queue)| (name.to_owned(), queue.counts(now))).collect()
     };
-    let mut all = api.queues.site.home.read(read).await?;
+    let mut all = api.queues.service.store.read(read).await?;
     for queue in api.queues.served.values() {
         all.insert(queue.name().to_owned(), queue.counts().await?);
     }

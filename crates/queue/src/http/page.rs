@@ -11,7 +11,7 @@ use slimcluster::{ExtensionError, Result, WallTime};
 use super::history::{History, SAMPLE_EVERY};
 use super::operations::{job_view, job_view_with};
 use crate::limits::LISTED_MAX;
-use crate::site::Site;
+use crate::service::QueueService;
 use crate::state::{Backlog, Command, Cursor, Reply};
 use crate::{JobFilter, JobId, JobState, Queue, StoredJob};
 
@@ -31,19 +31,19 @@ struct Asked {
     from: Option<String>,
 }
 
-/// Lasts as long as the site.
-pub(crate) fn add_actions(table: ShownTable, site: Weak<Site>) -> ShownTable {
+/// Lasts as long as the service.
+pub(crate) fn add_actions(table: ShownTable, service: Weak<QueueService>) -> ShownTable {
     let history = Arc::<History>::default();
-    tokio::spawn(take_samples(site.clone(), Arc::clone(&history)));
-    table.with_actions(move |action| answer(site.upgrade(), Arc::clone(&history), action))
+    tokio::spawn(take_samples(service.clone(), Arc::clone(&history)));
+    table.with_actions(move |action| answer(service.upgrade(), Arc::clone(&history), action))
 }
 
-async fn take_samples(site: Weak<Site>, history: Arc<History>) {
+async fn take_samples(service: Weak<QueueService>, history: Arc<History>) {
     loop {
         tokio::time::sleep(SAMPLE_EVERY).await;
-        let Some(site) = site.upgrade() else { return };
+        let Some(service) = service.upgrade() else { return };
         // A node that has not caught up yet has no sample.
-        let _ = site.home.read_local(&mut |queues| {
+        let _ = service.store.read_local(&mut |queues| {
             let counts = queues.all().into_iter().map(|(name, queue)| (name.to_owned(), queue.counts(WallTime(0))));
             history.add(counts.map(|(name, it)| (name, [it.finished, it.failed, it.ready])).collect());
             true
@@ -51,16 +51,16 @@ async fn take_samples(site: Weak<Site>, history: Arc<History>) {
     }
 }
 
-async fn answer(site: Option<Arc<Site>>, history: Arc<History>, mut action: Action) -> Result<ActionAnswer> {
-    let site = site.ok_or_else(|| ExtensionError::not_applied(404, "the program has dropped this queue"))?;
-    let queue = Queue::<()> { site, name: action.row.as_str().into(), bytes_max: None, payloads: PhantomData };
+async fn answer(service: Option<Arc<QueueService>>, history: Arc<History>, mut action: Action) -> Result<ActionAnswer> {
+    let service = service.ok_or_else(|| ExtensionError::not_applied(404, "the program has dropped this queue"))?;
+    let queue = Queue::<()> { service, name: action.row.as_str().into(), bytes_max: None, payloads: PhantomData };
     let mut body = Vec::new();
     while let Some(piece) = action.body.recv().await.filter(|_| body.len() <= BODY_BYTES_MAX) {
         body.extend(piece.map_err(invalid)?);
     }
     let Asked { id, state, key, from } = serde_json::from_slice(&body).map_err(invalid)?;
     if !["jobs", "job"].contains(&action.name.as_str()) {
-        let node = queue.site.home.cluster().node_name();
+        let node = queue.service.store.cluster().node_name();
         let job = id.map(tracing::field::display);
         let state = state.map(tracing::field::debug);
         tracing::info!(node, queue = queue.name(), job, state, "an operator asks for {:?}", action.name);
@@ -126,7 +126,7 @@ async fn retry_dead(queue: &Queue<()>, key: Option<String>) -> Result<u64> {
         let ids: Vec<JobId> = jobs.map_err(partly)?.iter().map(|job| job.id).collect();
         let Some(last) = ids.last() else { break };
         after = Some(*last);
-        for reply in queue.site.home.submit_all(queue.name(), ids.into_iter().map(Command::Retry).collect()).await {
+        for reply in queue.service.store.submit_all(queue.name(), ids.into_iter().map(Command::Retry).collect()).await {
             retried += u64::from(reply.map_err(partly)? == Reply::Done);
         }
     }

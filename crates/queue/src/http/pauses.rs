@@ -34,7 +34,7 @@ impl Pauses {
     pub async fn wait(&self, queue: &Queue<()>, max: usize, until: Instant) {
         let mut has_few = |queues: &dyn Backlogs| queues.get(&queue.name).is_some_and(|it| it.count_ready() < max);
         if let Some(end) = self.end(&queue.name, Instant::now(), max, until)
-            && queue.site.home.read_local(&mut has_few) == Ok(true)
+            && queue.service.store.read_local(&mut has_few) == Ok(true)
         {
             sleep_until(end).await;
         }

@@ -28,7 +28,11 @@ pub(super) async fn take(queue: &Queue<()>, command: Command, trials: bool) -> R
     let (queue, (answer, answered)) = (queue.clone(), oneshot::channel());
     tokio::spawn(async move {
         if let Err(Ok(jobs)) = answer.send(claim(&queue, command, trials).await) {
-            queue.site.home.submit_all(&queue.name, jobs.iter().map(|job| end(job, Ending::Returned)).collect()).await;
+            queue
+                .service
+                .store
+                .submit_all(&queue.name, jobs.iter().map(|job| end(job, Ending::Returned)).collect())
+                .await;
         }
     });
     answered.await.map_err(|_| SubmitError::NodeStopped)?
@@ -41,7 +45,7 @@ async fn claim(queue: &Queue<()>, command: Command, trials: bool) -> Result<Vec<
             return Ok(given);
         }
         // If this fails, the claims expire.
-        queue.site.home.submit_all(&queue.name, ends).await;
+        queue.service.store.submit_all(&queue.name, ends).await;
         if !given.is_empty() {
             return Ok(given);
         }
@@ -53,7 +57,7 @@ async fn claim(queue: &Queue<()>, command: Command, trials: bool) -> Result<Vec<
 async fn claim_once(queue: &Queue<()>, command: Command, trials: bool) -> Result<Taken, QueueError> {
     let Reply::Claimed(claims) = queue.submit(command).await? else { return Err(QueueError::NoReply) };
     let mut taken = None;
-    let read = queue.site.home.read_local(&mut |queues: &dyn Backlogs| {
+    let read = queue.service.store.read_local(&mut |queues: &dyn Backlogs| {
         taken = queues.get(&queue.name).map(|queue| choose(queue, &claims, trials));
         true
     });

@@ -60,12 +60,12 @@ impl Backlog {
     /// Gives jobs to an HTTP client. A job on trial is the only one of its answer.
     pub(super) fn claim(&mut self, owner: &str, ttl: Duration, max: usize) -> Vec<(JobId, u64)> {
         let (owner, until) = (Arc::<str>::from(owner), self.now + ttl);
-        let (mut claimed, mut bytes, mut has_trial) = (Vec::new(), 0, false);
-        while claimed.len() < max.min(AT_ONCE) && bytes < ANSWER_BYTES_MAX && !has_trial && !self.is_paused {
+        let (mut claimed, mut bytes, mut runs_alone) = (Vec::new(), 0, false);
+        while claimed.len() < max.min(AT_ONCE) && bytes < ANSWER_BYTES_MAX && !runs_alone && !self.is_paused {
             let Some((id, job)) = self.lines.next().and_then(|id| Some((id, self.jobs.get(&id)?))) else { break };
-            has_trial = job.is_on_trial(job.attempt.saturating_add(1));
+            runs_alone = job.must_run_alone(job.attempt.saturating_add(1));
             bytes += job.content.payload().len();
-            if !has_trial || claimed.is_empty() {
+            if !runs_alone || claimed.is_empty() {
                 claimed.push((id, self.start(id, Holder::Client { owner: Arc::clone(&owner), ttl, until })));
                 self.expiries.insert((until, id), ());
             }

@@ -120,7 +120,7 @@ pub(super) enum Order {
 
 impl Record {
     /// Whether the next start must show that this job, and no other, kills its process.
-    pub fn is_on_trial(&self, attempt: u16) -> bool {
+    pub fn must_run_alone(&self, attempt: u16) -> bool {
         self.was_lost && attempt >= self.attempts
     }
 }

@@ -135,7 +135,7 @@ pub(crate) struct Claimed {
 }
 
 impl Claimed {
-    pub fn is_on_trial(&self) -> bool {
+    pub fn must_run_alone(&self) -> bool {
         self.is_suspect || self.was_lost && self.attempt >= self.attempts
     }
 }

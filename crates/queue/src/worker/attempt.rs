@@ -7,8 +7,8 @@ use slimcluster::Hold;
 use tokio::task::JoinError;
 
 use super::handle::Setup;
+use super::isolation::Permit;
 use super::reports::insist;
-use super::trials::Permit;
 use crate::state::{Claimed, Command, Ending, Reply, WorkerId};
 
 /// Keep the permit until the log knows the end. Otherwise another job could kill the process before that.
@@ -22,15 +22,15 @@ pub(super) async fn run(setup: Arc<Setup>, worker: WorkerId, job: Claimed, hold:
                 Err(ending) => return ending,
             }
         }
-        let long_trial = async {
-            if let Some(Permit::Alone(trial)) = &mut permit {
-                Box::pin(trial.open_in_time(&hold)).await;
+        let long_run = async {
+            if let Some(Permit::Alone(run)) = &mut permit {
+                Box::pin(run.open_in_time(&hold)).await;
             }
             pending().await
         };
         tokio::select! {
             biased;
-            never = long_trial => never,
+            never = long_run => never,
             ending = (setup.handler)(job, hold.clone()) => ending,
             ending = time_is_up(&setup, &hold) => ending,
         }
@@ -46,7 +46,7 @@ pub(super) async fn run(setup: Arc<Setup>, worker: WorkerId, job: Claimed, hold:
 
 /// Lets a job begin that was lost before. The log must know of that before the job can kill the process.
 async fn admit(setup: &Setup, worker: WorkerId, job: &Claimed) -> Result<Permit, Ending> {
-    let permit = setup.trials.permit(worker, job.is_on_trial()).await?;
+    let permit = setup.isolation.permit(worker, job.must_run_alone()).await?;
     let reply = insist(setup, Command::Begin(job.id, job.token), None).await;
     if reply == Some(Reply::Done) { Ok(permit) } else { Err(Ending::Returned) }
 }

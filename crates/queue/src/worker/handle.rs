@@ -9,15 +9,15 @@ use slimcluster::Hold;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::isolation::Isolation;
 use super::job::{Job, JobError};
-use super::shift;
-use super::trials::Trials;
+use super::runner;
 use crate::Queue;
 use crate::error::{QueueError, check_range};
-use crate::home::Boxed;
 use crate::limits::{DELAY_MAX, SLOTS};
-use crate::site::Site;
+use crate::service::QueueService;
 use crate::state::{BackOff, Claimed, Ending};
+use crate::store::Boxed;
 
 /// The settings of a worker. A number of slots converts into them.
 #[derive(Clone, Copy, Debug)]
@@ -36,12 +36,12 @@ pub struct Worker {
     task: JoinHandle<()>,
 }
 
-/// The shifts and attempts of one worker share these values.
+/// The runners and attempts of one worker share these values.
 pub(super) struct Setup {
-    pub site: Arc<Site>,
+    pub service: Arc<QueueService>,
     pub queue: Arc<str>,
     pub work: Work,
-    pub trials: Arc<Trials>,
+    pub isolation: Arc<Isolation>,
     pub handler: Box<dyn Fn(Claimed, Hold) -> Boxed<'static, Ending> + Send + Sync>,
     pub stop: watch::Receiver<Option<Duration>>,
 }
@@ -112,10 +112,10 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
             })
         };
         let (work, (stop, is_stopped)) = (work.into().checked()?, watch::channel(None));
-        let (site, queue) = (Arc::clone(&self.site), Arc::clone(&self.name));
-        let trials = Trials::of(self.cluster().node_id());
-        let setup = Setup { site, queue, work, trials, handler: Box::new(handler), stop: is_stopped };
-        Ok(Worker { queue: Arc::clone(&self.name), stop, task: tokio::spawn(shift::run_all(Arc::new(setup))) })
+        let (service, queue) = (Arc::clone(&self.service), Arc::clone(&self.name));
+        let isolation = Isolation::of(self.cluster().node_id());
+        let setup = Setup { service, queue, work, isolation, handler: Box::new(handler), stop: is_stopped };
+        Ok(Worker { queue: Arc::clone(&self.name), stop, task: tokio::spawn(runner::run_all(Arc::new(setup))) })
     }
 }
 

@@ -7,7 +7,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
 
 use super::handle::Setup;
-use super::trials::Permit;
+use super::isolation::Permit;
 use crate::QueueError;
 use crate::limits::AT_ONCE;
 use crate::state::{Command, Ended, Reply};
@@ -27,9 +27,9 @@ pub(super) async fn send_all(setup: &Setup, mut ended: UnboundedReceiver<(Ended,
 
 /// Returns `None` if the node stops, or the fence is lost.
 pub(super) async fn insist(setup: &Setup, command: Command, fence: Option<&Hold>) -> Option<Reply> {
-    let (home, queue) = (&setup.site.home, &*setup.queue);
+    let (store, queue) = (&setup.service.store, &*setup.queue);
     loop {
-        match home.submit(queue, command.clone(), fence).await {
+        match store.submit(queue, command.clone(), fence).await {
             Ok(reply) => return Some(reply),
             Err(QueueError::Submit(
                 SubmitError::NodeStopped | SubmitError::NotCommitted(Refused::ShuttingDown | Refused::Lost),
@@ -38,7 +38,7 @@ pub(super) async fn insist(setup: &Setup, command: Command, fence: Option<&Hold>
                 SubmitError::Unknown { .. } | SubmitError::NotCommitted(Refused::NoLeader { .. } | Refused::Overloaded),
             )) => sleep(PAUSE).await,
             Err(error) => {
-                tracing::warn!(node = home.cluster().node_name(), queue, "a worker waits: {error}");
+                tracing::warn!(node = store.cluster().node_name(), queue, "a worker waits: {error}");
                 sleep(LONG_PAUSE).await;
             }
         }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
+use slimcluster_core::io::LinkId;
 use slimcluster_core::machine::Applied;
-use slimcluster_core::node::io::LinkId;
-use slimcluster_core::node::peers::message::PeerMessage;
+use slimcluster_core::peers::message::PeerMessage;
 use slimcluster_core::raft::{Configuration, Message, Raft, Role};
 use slimcluster_core::storage::{Phase, Recovered, Write};
 use slimcluster_core::wire::cluster_tag;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use slimcluster_core::node::bootstrap::{Claim, Message as BootstrapMessage};
-use slimcluster_core::node::peers::message::{Hello, PeerMessage};
+use slimcluster_core::bootstrap::{Claim, Message as BootstrapMessage};
+use slimcluster_core::peers::message::{Hello, PeerMessage};
 use slimcluster_core::raft::{AppendEntriesResponse, Message};
 use slimcluster_core::storage::{Identity, Phase};
 use slimcluster_core::{HardState, Index, NodeId, Term};

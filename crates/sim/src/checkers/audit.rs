@@ -2,7 +2,7 @@
 //! acknowledged entry may be missing.
 
 use bytes::Bytes;
-use slimcluster_core::node::io::{LinkId, Problem, ProblemKind};
+use slimcluster_core::io::{LinkId, Problem, ProblemKind};
 use slimcluster_core::situations::uncounted;
 use slimcluster_core::types::StoreId;
 use slimcluster_core::wire::{Assembler, decode_peer_message};

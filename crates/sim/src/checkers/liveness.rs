@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use slimcluster_core::node::io::{MemberState, Stage, Status};
+use slimcluster_core::io::{MemberState, Stage, Status};
 use slimcluster_core::raft::{Configuration, Raft, Role};
 use slimcluster_core::{Index, NodeId, Term};
 

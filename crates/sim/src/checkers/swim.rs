@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use slimcluster_core::io::Event;
 use slimcluster_core::node::Node;
-use slimcluster_core::node::io::Event;
 use slimcluster_core::swim::{Body, Key, Member, MemberState, Message, Update};
 use slimcluster_core::wire::decode_datagram;
 use slimcluster_core::{Instant, NodeId};

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use slimcluster_sim::RunOptions;
 use slimcluster_sim::run::parameters::Profile;
 
-use super::{replay, runs};
+use super::{pictures, replay, runs};
 
 /// Prints a line. Unlike `println!`, it does not panic if the reader has closed the pipe, as `head` does.
 macro_rules! say {
@@ -27,7 +27,8 @@ usage: slimcluster-sim seeds N [--base BASE] [--keep-going]       run N seeds; a
        slimcluster-sim situations [N] [--base BASE]               which situations N seeds reach, and how often
        slimcluster-sim mutants [--seeds N] [--only NAME] [--base BASE]   seeds until each missing safeguard is noticed
        slimcluster-sim membership [--seeds N]                     how quickly news spreads, and how often it is wrong
-BASE is a number or any other text, such as a commit, and names the first seed. All but `replay` and `membership`
+       slimcluster-sim pictures FOLDER                            draw the runs that the book shows
+BASE is a number or any other text, such as a commit, and names the first seed. All but `replay` and the last two
 take --threads N; all but `mutants`, which knows them of each mutant, take --profile NAME (the kind of world, else drawn by each
 seed) and, built with `--features mutants`, --mutant NAME (a safeguard to leave out).
 Exit code 0: all was good; 1: something failed; 2: it could not be tried.";
@@ -44,6 +45,7 @@ pub fn run(words: &[String]) -> Result<bool, String> {
         "situations" => runs::situations(&Arguments::of_runs(words, &["--base"], &[])?),
         "mutants" => runs::mutants(&Arguments::read(words, &["--seeds", "--only", "--base", "--threads"], &[])?),
         "membership" => runs::membership(&Arguments::read(words, &["--seeds"], &[])?),
+        "pictures" => pictures::write(&Arguments::read(words, &[], &[])?),
         "help" | "--help" | "-h" => {
             say!("{USAGE}");
             Ok(true)

@@ -2,9 +2,10 @@
 //!
 //! No library parses the arguments, because it would become a dependency of all tests that use this package.
 //!
-//! Reading order: `arguments` (selects the command), `runs` (many seeds), `replay` (one seed).
+//! Reading order: `arguments` (selects the command), `runs` (many seeds), `replay` (one seed), `pictures`.
 
 mod arguments;
+mod pictures;
 mod replay;
 mod runs;
 

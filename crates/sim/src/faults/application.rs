@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use slimcluster_core::Index;
-use slimcluster_core::node::io::Stage;
+use slimcluster_core::io::Stage;
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use slimcluster_core::node::io::{Change, Input, RequestId};
+use slimcluster_core::io::{Change, Input, RequestId};
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
 

@@ -7,11 +7,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use slimcluster_core::io::Refused;
 use slimcluster_core::machine::{
     ApplyContext, CODEC_MESSAGE_PACK, Codec as _, CodecError, Command, EncodedState, Machine, MachineError,
     MessagePack, ReadableCommands, StateMachine, Typed,
 };
-use slimcluster_core::node::io::Refused;
 use slimcluster_core::random::Random;
 use slimcluster_core::storage::Reply;
 use slimcluster_core::{Index, LogTime};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use slimcluster_core::io::Refused;
 use slimcluster_core::machine::{
     ApplyContext, Budget, CODEC_MESSAGE_PACK, Codec as _, Command, EncodedState, Host, Machine, MachineEntry,
     MachineError, MessagePack, ReadableCommands, SessionEntry, StateMachine, encode_reply,
 };
-use slimcluster_core::node::io::Refused;
 use slimcluster_core::random::Random;
 use slimcluster_core::snapshots::MemorySnapshots;
 use slimcluster_core::storage::{Baseline, Reply};
@@ -37,9 +37,9 @@ impl StateMachine for Sum {
 
 /// A machine that keeps the contexts of its commands. The tests need contexts, and only a host can create them.
 #[derive(Clone, Default)]
-struct Keeper(Arc<Mutex<Vec<ApplyContext>>>);
+struct ContextRecorder(Arc<Mutex<Vec<ApplyContext>>>);
 
-impl Machine for Keeper {
+impl Machine for ContextRecorder {
     fn readable(&self) -> ReadableCommands {
         ReadableCommands { version: 1, ..ReadableCommands::default() }
     }
@@ -70,19 +70,19 @@ fn contexts() -> Vec<ApplyContext> {
     };
     let open = SessionEntry::Open { node: NodeId(1), generation: Generation(1) };
     let block = Block { session: SessionId(2), first_number: 1, count: 4, acked_below: 1 };
-    let keeper = Keeper::default();
+    let recorder = ContextRecorder::default();
     let machine =
-        MachineEntry { name: "sum".to_owned(), node: NodeId(1), readable: Some(keeper.readable()), format: None };
+        MachineEntry { name: "sum".to_owned(), node: NodeId(1), readable: Some(recorder.readable()), format: None };
     let mut host = Host::new(NodeId(1), Generation(1), Arc::new(MemorySnapshots::default()), u64::MAX);
     host.restore(Baseline { last: LogId::new(Term(1), Index(1)), ..Baseline::default() }).unwrap();
-    host.register("sum", Box::new(keeper.clone())).unwrap();
+    host.register("sum", Box::new(recorder.clone())).unwrap();
     host.apply(vec![
         Run::single(header(RunKind::Session, 2), open.encode()),
         Run::single(header(RunKind::Machine, 3), machine.encode()),
         Run::commands(header(RunKind::Command, 4), vec![block], [&b"1"[..]; 4]).unwrap(),
     ]);
     host.step(Budget { entries_max: 9, bytes_max: 999 });
-    let contexts = std::mem::take(&mut *keeper.0.lock().unwrap());
+    let contexts = std::mem::take(&mut *recorder.0.lock().unwrap());
     assert_eq!(contexts.len(), 4);
     contexts
 }

@@ -1,6 +1,6 @@
 //! Commands that wait for the same step of a node become one batch, as in the driver.
 
-use slimcluster_core::node::io::{CommandBuffer, CommandKind, Commands, Input, RequestId};
+use slimcluster_core::io::{CommandBuffer, CommandKind, Commands, Input, RequestId};
 
 use super::workload::Wanted;
 use crate::checkers::{Verdict, Violation};

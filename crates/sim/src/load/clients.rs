@@ -1,6 +1,6 @@
 //! The load: the operations that clients send to the nodes, and the answers.
 
-use slimcluster_core::node::io::{CommandKind, Input, Outcome, Refused, RequestId};
+use slimcluster_core::io::{CommandKind, Input, Outcome, Refused, RequestId};
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::storage::Reply;
 use slimcluster_core::{CommandId, Index};

@@ -5,8 +5,8 @@
 //! workload for the user's state machine.
 
 use bytes::Bytes;
+use slimcluster_core::io::Refused;
 use slimcluster_core::machine::Machine;
-use slimcluster_core::node::io::Refused;
 use slimcluster_core::random::Random;
 use slimcluster_core::storage::Reply;
 use slimcluster_core::{CommandId, Index};

@@ -16,8 +16,8 @@ use super::trace::Detail;
 use crate::checkers::Violation;
 use crate::load::registers::RegisterLoad;
 use crate::load::workload::Workload;
+use crate::special::fleet::Fleet;
 use crate::special::gossip::Cluster;
-use crate::special::mishaps::Fleet;
 use crate::world::World;
 
 pub type Outcome = Result<Report, Box<Failure>>;
@@ -66,8 +66,8 @@ pub(crate) fn run_once(plan: &Plan, options: RunOptions, workload: Box<dyn Workl
     if plan.swarm.members > 0 {
         return run_in(Cluster::new(plan, options), plan, options, until);
     }
-    if let Some(mishap) = plan.swarm.mishap {
-        return run_in(Fleet::new(plan, mishap, options), plan, options, until);
+    if plan.swarm.mishap.is_some() {
+        return run_in(Fleet::new(plan, options), plan, options, until);
     }
     run_in(World::new(plan.clone(), workload, options), plan, options, until)
 }

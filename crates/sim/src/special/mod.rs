@@ -2,8 +2,15 @@
 //!
 //! * [`gossip`]: members that run only SWIM and messages, with one disturbance after the other;
 //! * [`mishaps`]: an operator recovers, restores, scales or makes a mistake;
-//! * [`membership`]: measures how quick and accurate SWIM is, with up to 1,000 members.
+//! * [`membership`]: measures how quick and accurate SWIM is, with up to 1,000 members;
+//! * [`pictures`]: the runs that the book shows.
+//!
+//! The mishaps and the pictures are scripts for a `fleet`. `numbers` checks its ids, and `recorder` notes its messages.
 
+pub(crate) mod fleet;
 pub mod gossip;
 pub mod membership;
 pub mod mishaps;
+mod numbers;
+pub mod pictures;
+mod recorder;

@@ -1,6 +1,6 @@
 //! The loop of a world: it moves the clock to the next event, and passes the event to the part that handles it.
 
-use slimcluster_core::node::io::{Input, LinkId};
+use slimcluster_core::io::{Input, LinkId};
 use slimcluster_core::situations::{Situation, sometimes};
 
 use super::clock::SECOND;

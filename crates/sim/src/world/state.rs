@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
-use slimcluster_core::node::io::Input;
+use slimcluster_core::io::Input;
 use slimcluster_core::random::Random;
 use slimcluster_core::{Index, NodeId, Term};
 

@@ -33,14 +33,14 @@ pub(super) fn start(cluster: &Cluster, name: &str, thread: &Arc<DiskThread>) -> 
                     None => return,
                 },
                 _ = ticks.tick() => {
-                    let own = thread.standing.borrow().readable;
+                    let own = thread.availability.borrow().readable;
                     for (peer, own) in peers(&cluster).into_iter().zip(own.iter().cycle()) {
                         // The next tick sends it again.
                         let _ = cluster.send(peer, &topic, own.to_bytes());
                     }
                     let names = |are_equal| cluster.shared().names_of(&comparison.peers(clock.now(), are_equal));
                     let [others, equals] = [false, true].map(names);
-                    thread.news().difference = difference(&name, others, equals);
+                    thread.health().difference = difference(&name, others, equals);
                 }
             }
         }

@@ -4,14 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use slimcluster_core::io::CommandKind;
 use slimcluster_core::machine::decode_reply;
 use slimcluster_core::machine::disk::{CODEC_DISK, Trouble};
-use slimcluster_core::node::io::CommandKind;
 use slimcluster_core::{LogId, MachineId};
 
 use super::erased::encode;
 use super::{Bookmark, DiskStateMachine};
-use crate::driver::{DiskThread, Standing};
+use crate::driver::{Availability, DiskThread};
 use crate::replicated::{Attachment, Patience, checked_version};
 use crate::time::until;
 use crate::{Cluster, CommandId, Found, Hold, Index, Problem, ProblemKind, ReadError, Refused, SubmitError, WallTime};
@@ -97,7 +97,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
 
     async fn attempt(&self, kind: CommandKind, mut bytes: Vec<u8>) -> Result<M::Reply, SubmitError> {
         let deadline = self.cluster().shared().deadline();
-        let refusal = match &self.thread.standing.borrow().trouble {
+        let refusal = match &self.thread.availability.borrow().trouble {
             Some(Trouble::Failed(reason)) => Some(Refused::Failed { reason: reason.clone() }),
             Some(_) => Some(Refused::Overloaded),
             None => self.thread.backlog.is_crowded().then_some(Refused::Overloaded),
@@ -177,7 +177,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
             // Each wait begins before its look, so that no change falls between them.
             let changed = self.attachment.wakers.state.notified();
             let running = self.attachment.check_running();
-            let is_readable = self.thread.standing.borrow().readable.is_some();
+            let is_readable = self.thread.availability.borrow().readable.is_some();
             if is_readable && let Some(value) = condition(self.reader.clone()).await?.value() {
                 return Ok(value);
             }
@@ -200,7 +200,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// Sets a problem in the status of this node, or clears it with `None`. A machine has at most one problem of each
     /// kind. The text should name the machine.
     pub fn report_problem(&self, kind: ProblemKind, text: Option<String>) {
-        let reported = &mut self.thread.news().reported;
+        let reported = &mut self.thread.health().reported;
         reported.retain(|problem| problem.kind != kind);
         reported.extend(text.map(|text| Problem::new(kind, text)));
         reported.sort_by_key(|problem| problem.kind);
@@ -227,7 +227,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     #[doc(hidden)]
     pub fn report_refusal(&self, nodes: &[String]) {
         let text = format!("{} cannot read the commands of {:?}", nodes.join(", "), self.name());
-        self.thread.news().refusal = Some((Instant::now(), Problem::new(ProblemKind::OlderBuild, text)));
+        self.thread.health().refusal = Some((Instant::now(), Problem::new(ProblemKind::OlderBuild, text)));
     }
 
     /// The encoded fence that this handle would send now, or `None` if it has no hold.
@@ -260,22 +260,22 @@ impl<M: DiskStateMachine> OnDisk<M> {
 
     /// Waits until the state can be read, and includes `command`.
     async fn reach(&self, command: LogId, deadline: Option<Instant>) -> Result<Bookmark, ReadError> {
-        let judge = |standing: &Standing| match (standing.readable, &standing.trouble) {
+        let judge = |availability: &Availability| match (availability.readable, &availability.trouble) {
             (Some(bookmark), _) if bookmark.last() >= command => Some(Ok(bookmark)),
             (_, Some(Trouble::Failed(reason))) => Some(Err(ReadError::Failed { reason: reason.clone() })),
-            _ => standing.has_ended.then_some(Err(ReadError::ShuttingDown)),
+            _ => availability.has_ended.then_some(Err(ReadError::ShuttingDown)),
         };
-        if let Some(result) = judge(&self.thread.standing.borrow()) {
+        if let Some(result) = judge(&self.thread.availability.borrow()) {
             return result;
         }
         let deadline = deadline.unwrap_or_else(|| self.cluster().shared().deadline());
-        let mut standing = self.thread.standing.subscribe();
-        let reached = until(deadline, standing.wait_for(|standing| judge(standing).is_some())).await;
-        reached.and_then(|standing| judge(&*standing.ok()?)).unwrap_or(Err(ReadError::Behind))
+        let mut availability = self.thread.availability.subscribe();
+        let reached = until(deadline, availability.wait_for(|availability| judge(availability).is_some())).await;
+        reached.and_then(|availability| judge(&*availability.ok()?)).unwrap_or(Err(ReadError::Behind))
     }
 
     fn failure(&self) -> Option<String> {
-        match &self.thread.standing.borrow().trouble {
+        match &self.thread.availability.borrow().trouble {
             Some(Trouble::Failed(reason)) => Some(reason.clone()),
             _ => None,
         }

@@ -151,8 +151,8 @@ impl Receiver {
     }
 
     fn show(&self, receiving: Option<Receiving>, hindrance: Option<String>) {
-        let mut news = self.thread.news();
-        (news.receiving, news.hindrance) = (receiving, hindrance);
+        let mut health = self.thread.health();
+        (health.receiving, health.hindrance) = (receiving, hindrance);
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use slimcluster_core::Index;
-use slimcluster_core::node::io::{Outcome, Refused, RequestId, Unchanged};
+use slimcluster_core::io::{Outcome, Refused, RequestId, Unchanged};
 use tokio::sync::{Notify, oneshot};
 
 use super::timings::Timings;

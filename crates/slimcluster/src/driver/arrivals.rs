@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use slimcluster_core::node::io::{Input, LinkId};
+use slimcluster_core::io::{Input, LinkId};
 
 use super::shared::Shared;
 use crate::transport::Stream;

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use slimcluster_core::Instant;
+use slimcluster_core::io::{Input, Output};
 use slimcluster_core::node::Node;
-use slimcluster_core::node::io::{Input, Output};
 use slimcluster_wal::backup::Head;
 
 use super::answers::{Answers, Callers};
@@ -15,7 +15,7 @@ use super::clock::Clock;
 use super::gather::Gather;
 use super::group::Workers;
 use super::hooks::{ApplyObserver, LoopHooks};
-use super::inbox::{Request, Work};
+use super::inbox::{Request, TurnInput};
 use super::net::Network;
 use super::publish::Publisher;
 use super::shared::Shared;
@@ -42,7 +42,7 @@ impl<O: ApplyObserver> EventLoop<O> {
     /// Runs the node until it has stopped and its threads have ended.
     pub async fn run(mut self, mut services: impl LoopHooks) {
         let mut publisher = Publisher::new(Arc::clone(&self.shared));
-        let (mut answers, mut work) = (Answers::default(), Work::default());
+        let (mut answers, mut work) = (Answers::default(), TurnInput::default());
         let mut stop_by = None;
         let (mut sleeper, mut gather) = (Sleeper::new(self.clock), Gather::default());
         let end = loop {
@@ -73,7 +73,7 @@ impl<O: ApplyObserver> EventLoop<O> {
 
     fn turn(
         &mut self,
-        work: &mut Work,
+        work: &mut TurnInput,
         publisher: &mut Publisher,
         answers: &mut Answers,
         services: &mut impl LoopHooks,

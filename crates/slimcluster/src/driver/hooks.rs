@@ -5,9 +5,9 @@
 use std::any::Any;
 use std::sync::Arc;
 
+use slimcluster_core::io::{Input, Output, Status};
 use slimcluster_core::machine::{Host, MachineError};
 use slimcluster_core::node::Node;
-use slimcluster_core::node::io::{Input, Output, Status};
 use slimcluster_core::{Generation, Index, Instant, NodeId};
 
 use super::arrivals::Arrivals;

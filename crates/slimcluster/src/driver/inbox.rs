@@ -10,8 +10,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use slimcluster_core::CommandId;
+use slimcluster_core::io::{self, Change, CommandBuffer, CommandKind, Input, Meta, Outcome};
 use slimcluster_core::machine::{CommandStatus, Machine};
-use slimcluster_core::node::io::{self, Change, CommandBuffer, CommandKind, Input, Meta, Outcome};
 use slimcluster_wal::backup::Head;
 use tokio::sync::oneshot;
 
@@ -141,7 +141,7 @@ impl From<Refusal> for io::Refused {
 
 /// The work of one turn.
 #[derive(Default)]
-pub(super) struct Work {
+pub(super) struct TurnInput {
     pub reports: Vec<Input>,
     /// The reads that need a quorum, and those that a lease may answer.
     pub reads: [Option<ReadAnswer>; 2],
@@ -315,7 +315,7 @@ impl Inbox {
     }
 
     /// Moves the work of the next turn into `work`, which must be empty. Both sides keep their memory.
-    pub(super) fn take(&self, work: &mut Work) {
+    pub(super) fn take(&self, work: &mut TurnInput) {
         let mut queue = self.lock();
         queue.is_woken = false;
         std::mem::swap(&mut work.reports, &mut queue.reports);
@@ -386,7 +386,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::driver::{Clock, sleeper::Sleeper};
+    use crate::driver::Clock;
+    use crate::driver::sleeper::Sleeper;
 
     const KIND: CommandKind = CommandKind { machine: slimcluster_core::MachineId(1), codec: 1, version: 1 };
 
@@ -403,7 +404,7 @@ mod tests {
         inbox.set_threshold(Threshold { callers: 3, is_for_reads: false });
         let submit = |bytes| inbox.submit(KIND, &mut vec![1; bytes], oneshot::channel().0).unwrap();
         let take = || {
-            let mut work = Work::default();
+            let mut work = TurnInput::default();
             inbox.take(&mut work);
             (work.taken.callers, work.taken.left)
         };
@@ -461,7 +462,7 @@ mod tests {
         for (count, bytes) in [(10 * TURN_MAX.count, 1), (20, TURN_MAX.bytes / 2)] {
             let inbox = Inbox::default();
             assert!((0..count).all(|_| inbox.submit(KIND, &mut vec![0; bytes], oneshot::channel().0).is_ok()));
-            let turns = std::iter::from_fn(|| inbox.has_work().then(|| inbox.take(&mut Work::default())));
+            let turns = std::iter::from_fn(|| inbox.has_work().then(|| inbox.take(&mut TurnInput::default())));
             assert_eq!(turns.count(), 10);
             assert_eq!(inbox.lock().load.count, 0);
         }
@@ -472,7 +473,7 @@ mod tests {
     fn reads_share_a_request_only_until_the_loop_takes_it() {
         let inbox = Inbox::default();
         let [first, second, by_lease] = [false, false, true].map(|by_lease| inbox.read(by_lease).unwrap());
-        inbox.take(&mut Work::default());
+        inbox.take(&mut TurnInput::default());
         assert!(Arc::ptr_eq(&first, &second) && !Arc::ptr_eq(&first, &by_lease));
         assert!(!Arc::ptr_eq(&first, &inbox.read(false).unwrap()));
     }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use slimcluster_core::Durability;
+use slimcluster_core::io::{Member, Status};
 use slimcluster_core::node::Node;
-use slimcluster_core::node::io::{Member, Status};
 use slimcluster_core::storage::Stored;
 
 use super::inbox::Request;

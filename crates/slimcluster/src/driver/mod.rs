@@ -23,7 +23,7 @@
 //! * `hooks` has the traits that the services implement.
 //! * `answers` are the application's pending requests; `refusals` turns the refusals of the core into errors.
 //! * `net` has the sockets. Its tasks reach the loop through `arrivals`.
-//! * `group` applies the log, and `disk` writes and reads it. `threads` starts and ends their threads.
+//! * `group` applies the log, and `log_threads` write and read it. `threads` starts and ends them.
 //! * `publish` turns events and status into snapshots and log lines; `problem_log` warns of problems that last.
 //!   `timings` counts the durations of commits and syncs.
 //! * `memory_watch` reports that the memory runs out, and tells the other nodes.
@@ -31,12 +31,12 @@
 mod answers;
 mod arrivals;
 mod clock;
-mod disk;
 mod event_loop;
 mod gather;
 mod group;
 mod hooks;
 mod inbox;
+mod log_threads;
 mod memory_watch;
 mod net;
 mod problem_log;
@@ -54,7 +54,7 @@ mod timings;
 pub(crate) use answers::{Callers, Pending};
 pub(crate) use arrivals::Arrivals;
 pub(crate) use clock::Clock;
-pub(crate) use group::{DiskThread, Standing, Traced, Wakers};
+pub(crate) use group::{Availability, DiskThread, Traced, Wakers};
 pub(crate) use hooks::{ApplyObserver, Hooks, LoopHooks};
 pub(crate) use inbox::{Inbox, Refusal, Request, Room, ServiceRequest};
 #[cfg(test)]

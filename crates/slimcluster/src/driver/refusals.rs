@@ -1,6 +1,6 @@
 //! Turns a refusal of the core into an error for the application, with the reason that the status knows.
 
-use slimcluster_core::node::io;
+use slimcluster_core::io;
 
 use super::shared::Shared;
 use crate::error::{ReadError, Refused};

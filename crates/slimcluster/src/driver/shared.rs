@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Instant, SystemTime};
 
 use arc_swap::ArcSwap;
+use slimcluster_core::io::Meta;
 use slimcluster_core::machine::{StateMachine, Typed};
-use slimcluster_core::node::io::Meta;
 use slimcluster_core::raft::Configuration;
 use slimcluster_core::storage::Stored;
 use slimcluster_core::{Index, LogTime, MachineId, NodeId};

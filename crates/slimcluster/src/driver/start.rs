@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use rand::TryRng;
 use rand::rngs::SysRng;
+use slimcluster_core::bootstrap::BootstrapOptions;
 use slimcluster_core::machine::Host;
-use slimcluster_core::node::bootstrap::BootstrapOptions;
 use slimcluster_core::node::{ConsensusOptions, Membership as CoreMembership, Node, NodeOptions, ProposalOptions};
 use slimcluster_core::storage::{Identity, LogSummary, Phase, Recovered};
 use slimcluster_core::types::StoreId;

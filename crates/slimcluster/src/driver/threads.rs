@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use slimcluster_core::node::io::Input;
+use slimcluster_core::io::Input;
 
 use super::shared::Shared;
 

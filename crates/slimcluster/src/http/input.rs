@@ -13,7 +13,7 @@ use serde::{Deserialize as _, Deserializer};
 use serde_json::Number;
 
 use super::answers;
-use super::streams::{Closing, Slot};
+use super::server::streams::{Closing, Slot};
 use crate::Cluster;
 use crate::excerpt::Excerpt;
 use crate::services::keys::VALUES_BYTES_MAX;

@@ -34,56 +34,30 @@
 
 // This folder only translates: it calls `Cluster` and the services, and builds no command and no request of the driver.
 //
-// * `to_leader` and `to_owner` are the tower layers that forward requests. Each has a `locator`, which finds the node;
-//   that of the leader is in `leader_view`.
-// * `delegate` decides what happens to a request, and `errand` brings it to another node. They use `client`
-//   (connections), `outgoing` and `headers` (the head), `payload`, `download` and `body` (the bodies), and `tunnel`
-//   (WebSockets).
-// * `answers` and `errors` create responses, and `grpc` translates them.
-// * `serve` has the order of a stop, and `server` speaks to the clients, with the limits of `http2`. `connections`
-//   decides by their `turn` which clients lose their connection; `streams` limits long answers.
-// * `ops` has the health checks and metrics, and `page` the page for people. `ops_port` gives them a port of their own.
-// * `admin`, `actions` and `backup` have the routes for operators, and `api` those for services in other languages.
-//   `access` decides who may use them, by the `tokens` of the node. `input` reads their requests.
+// * `server` speaks to the clients, `forwarding` brings their requests to another node, and `routes` has our routes.
 // * `limit` is the tower layer with a rate limit.
+//
+// These parts share the other files:
+//
+// * `client` has the connections to other nodes, and `http2` the limits of HTTP/2 on both sides.
+// * `headers`, `body` and `input` read requests. `answers` and `errors` create responses, and `grpc` translates them.
 
-mod access;
-mod actions;
-mod admin;
 mod answers;
-mod api;
-mod backup;
 mod body;
 mod client;
-mod connections;
-mod delegate;
-mod download;
-mod errand;
 mod errors;
+mod forwarding;
 mod grpc;
 mod headers;
 mod http2;
 pub mod input;
-mod leader_view;
 mod limit;
-mod locator;
-mod ops;
-mod ops_port;
-mod outgoing;
-mod page;
-mod payload;
-mod serve;
+mod routes;
 mod server;
-mod streams;
 #[cfg(test)]
 mod tests;
-mod to_leader;
-mod to_owner;
-mod tokens;
-mod tunnel;
-mod turn;
 
+pub use forwarding::to_leader::{DelegateToLeader, DelegateToLeaderService};
+pub use forwarding::to_owner::{DelegateToOwner, DelegateToOwnerService, path_param};
 pub use limit::{LimitRequests, LimitRequestsService};
-pub use to_leader::{DelegateToLeader, DelegateToLeaderService};
-pub use to_owner::{DelegateToOwner, DelegateToOwnerService, path_param};
-pub(crate) use tokens::Tokens;
+pub(crate) use routes::Tokens;

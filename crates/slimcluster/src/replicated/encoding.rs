@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use slimcluster_core::MachineId;
 use slimcluster_core::format::LogFormat;
+use slimcluster_core::io::CommandKind;
 use slimcluster_core::machine::{CODEC_JSON, Codec};
-use slimcluster_core::node::io::CommandKind;
 
 use crate::error::Refused;
 use crate::{Replicated, StateMachine};

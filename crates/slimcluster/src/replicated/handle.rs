@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use slimcluster_core::CommandId;
+use slimcluster_core::io::Outcome;
 use slimcluster_core::machine::Typed;
-use slimcluster_core::node::io::Outcome;
 
 use super::attachment::Attachment;
 use super::encoding::CommandCodec;

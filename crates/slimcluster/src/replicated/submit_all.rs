@@ -3,7 +3,7 @@
 use std::vec;
 
 use slimcluster_core::MachineId;
-use slimcluster_core::node::io::{CommandBuffer, Outcome};
+use slimcluster_core::io::{CommandBuffer, Outcome};
 use tokio::sync::oneshot;
 
 use crate::driver::{Callers, Request};

@@ -1,7 +1,7 @@
 //! The problems that other crates report about this node.
 
 use arc_swap::ArcSwap;
-use slimcluster_core::node::io::Status;
+use slimcluster_core::io::Status;
 
 use crate::{Cluster, Problem, ProblemKind};
 

@@ -13,8 +13,8 @@ use slimcluster::prelude::*;
 #[cfg(feature = "testing")]
 use slimcluster::testing::TestCluster;
 use slimcluster::{ClusterBuilder, Events, Leader, StatusWatch};
-use slimcluster_core::node::io::Meta;
-use slimcluster_core::node::peers::message::{Hello, PeerMessage};
+use slimcluster_core::io::Meta;
+use slimcluster_core::peers::message::{Hello, PeerMessage};
 use slimcluster_core::wire::{Codec, encode_peer_message, put_frame};
 use slimcluster_core::{Generation, LogId, Nonce};
 

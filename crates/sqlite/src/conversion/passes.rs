@@ -40,9 +40,9 @@ pub(super) async fn take_turn(conversion: &Arc<Conversion>) {
             if let Some(DiskError::Damaged(reason)) = error.downcast_ref() {
                 machine.report_damage(reason);
             }
-            let news = format!("the conversion tries again: {error}");
-            if lock(&conversion.news).replace(news.clone()).as_ref() != Some(&news) {
-                tracing::warn!(database = machine.name(), "{news}");
+            let progress = format!("the conversion tries again: {error}");
+            if lock(&conversion.progress).replace(progress.clone()).as_ref() != Some(&progress) {
+                tracing::warn!(database = machine.name(), "{progress}");
             }
             // The writes must have their time before the next node pauses them.
             tokio::time::sleep(Duration::from_secs(2)).await;
@@ -110,7 +110,7 @@ impl Copier {
             if self.file.with(|it| it.written()) >= PAGES_MAX || looked % LOOKED_MAX == 0 {
                 self.commit_and_go_on(note)?;
                 let sent = self.file.with(|it| it.bytes());
-                *lock(&self.conversion.news) = Some(format!("{} of {} MiB are sent", sent >> 20, bytes >> 20));
+                *lock(&self.conversion.progress) = Some(format!("{} of {} MiB are sent", sent >> 20, bytes >> 20));
             }
         }
         Ok(self.file.resize(bytes)?)

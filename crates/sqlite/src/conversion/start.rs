@@ -33,14 +33,14 @@ const IS_DUE: &[u8] = b"due";
 pub(crate) struct Conversion {
     pub(super) engine: Arc<Engine>,
     /// The progress or the hindrance, if this node converts.
-    pub(super) news: Mutex<Option<String>>,
+    pub(super) progress: Mutex<Option<String>>,
     is_due: AtomicBool,
 }
 
 impl Conversion {
     pub fn start(engine: &Arc<Engine>) -> Result<Arc<Self>, MessageError> {
-        let (news, is_due) = Default::default();
-        let conversion = Arc::new(Conversion { engine: Arc::clone(engine), news, is_due });
+        let (progress, is_due) = Default::default();
+        let conversion = Arc::new(Conversion { engine: Arc::clone(engine), progress, is_due });
         let _runtime = engine.attached.runtime().enter();
         let asked = Arc::clone(&conversion);
         engine.machine.cluster().answer(&conversion.topic(), move |_, question| {
@@ -138,7 +138,7 @@ impl Conversion {
             IS_DUE | IS_READY => self.objection().unwrap_or_default(),
             _ => match self.ask().await {
                 Ok(true) => "done".to_owned(),
-                Ok(false) => format!("running: {}", lock(&self.news).as_deref().unwrap_or("a node sends its file")),
+                Ok(false) => format!("running: {}", lock(&self.progress).as_deref().unwrap_or("a node sends its file")),
                 Err(Error::Sql(refusal)) => format!("refused: {refusal}"),
                 Err(error) => format!("unavailable: {error}"),
             },

@@ -3,7 +3,7 @@
 use slimcluster::disk::{Digest, DiskError};
 use slimcluster::{ApplyContext, Index};
 
-use super::work::{Broken, Work};
+use super::execution::{Broken, Execution};
 use crate::build::Build;
 use crate::command::Backend;
 use crate::machine::{Body, Done, ImportStep};
@@ -14,7 +14,7 @@ pub(crate) const IMPORT_RUNS: &str = "an import is not complete: wait for it, or
 
 /// Applies a command within its savepoint, and ends the savepoint.
 pub(super) fn command(
-    mut work: Work<'_>,
+    mut work: Execution<'_>,
     cx: &ApplyContext,
     build: &Build,
     body: Body,
@@ -53,7 +53,7 @@ pub(super) fn command(
 }
 
 struct AtEntry<'a, 'b> {
-    work: &'a mut Work<'b>,
+    work: &'a mut Execution<'b>,
     index: Index,
 }
 
@@ -67,7 +67,7 @@ impl Backend for AtEntry<'_, '_> {
     }
 }
 
-fn execute(work: &mut Work<'_>, statements: &[Statement]) -> Result<Done, SqlError> {
+fn execute(work: &mut Execution<'_>, statements: &[Statement]) -> Result<Done, SqlError> {
     let run = |(at, Statement { sql, params }): (usize, &Statement)| {
         let result = work.execute(sql, params).and_then(|executed| work.keep(executed));
         result.map_err(
@@ -77,7 +77,7 @@ fn execute(work: &mut Work<'_>, statements: &[Statement]) -> Result<Done, SqlErr
     statements.iter().enumerate().map(run).collect::<Result<_, _>>().map(Done::Statements)
 }
 
-fn migrate(work: &mut Work<'_>, number: u64, sql: &str) -> Result<Done, SqlError> {
+fn migrate(work: &mut Execution<'_>, number: u64, sql: &str) -> Result<Done, SqlError> {
     let number = Value::Integer(number.cast_signed());
     let next = "SELECT number, hash FROM _slimcluster_migrations WHERE number >= ? ORDER BY number LIMIT 1";
     match work.own(next, std::slice::from_ref(&number))?.optional::<(i64, String)>()? {
@@ -95,7 +95,7 @@ fn migrate(work: &mut Work<'_>, number: u64, sql: &str) -> Result<Done, SqlError
 }
 
 /// Drops everything but the tables of this crate. Only the rows of an unfinished import may be lost.
-fn begin_import(work: &mut Work<'_>, is_unfinished: bool, index: u64) -> Result<Done, SqlError> {
+fn begin_import(work: &mut Execution<'_>, is_unfinished: bool, index: u64) -> Result<Done, SqlError> {
     work.allow_import()?;
     let objects = "SELECT name, type FROM pragma_table_list WHERE schema = 'main' AND type <> 'shadow' ORDER BY name";
     let mut objects: Vec<(String, String)> = work.own(objects, &[])?.decode()?;
@@ -112,7 +112,7 @@ fn begin_import(work: &mut Work<'_>, is_unfinished: bool, index: u64) -> Result<
     Ok(Done::ImportBegun(index))
 }
 
-fn import_step(work: &mut Work<'_>, step: ImportStep) -> Result<Done, SqlError> {
+fn import_step(work: &mut Execution<'_>, step: ImportStep) -> Result<Done, SqlError> {
     work.allow_import()?;
     match step {
         ImportStep::Create { sql, .. } => drop(work.execute(&sql, &[])?),

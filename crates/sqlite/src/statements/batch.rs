@@ -6,7 +6,7 @@
 use slimcluster::disk::{Batch, DiskError};
 
 use super::apply;
-use super::work::{Broken, GROWTH_BYTES_MAX, Work};
+use super::execution::{Broken, Execution, GROWTH_BYTES_MAX};
 use super::writer::Writer;
 use crate::SqlError;
 use crate::build::SKIP_VARIABLE;
@@ -90,7 +90,7 @@ fn try_batch(writer: &Writer, local: &Local, batch: &mut Batch<'_, Machine>, pla
                 writer.mark_stale();
             }
             let is_patient = plan.is_patient || plan.proven.is_some();
-            let work = Work::begin(writer, cx, body.is_large(), is_patient);
+            let work = Execution::begin(writer, cx, body.is_large(), is_patient);
             let work = work.map_err(|broken| after_commands(count, broken))?;
             apply::command(work, cx, &local.build, body, digest).map_err(|broken| next_try(count, broken))
         });

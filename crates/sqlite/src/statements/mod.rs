@@ -16,13 +16,14 @@
 //! The file is in WAL mode without a sync for each commit: after a power loss, the log of the cluster brings the lost
 //! batches again. This crate makes all checkpoints itself. So the main file stands still while it serves as an image.
 //!
-//! Reading order: `replica`, `batch`, `apply`, `work`, `changes`, `writer`, `connection`, `rules`, `functions`,
+//! Reading order: `replica`, `batch`, `apply`, `execution`, `changes`, `writer`, `connection`, `rules`, `functions`,
 //! `leaks`, `files`, `vfs`, `import`.
 
 mod apply;
 mod batch;
 mod changes;
 mod connection;
+mod execution;
 mod files;
 mod functions;
 mod import;
@@ -31,7 +32,6 @@ mod replica;
 mod rules;
 #[allow(unsafe_code, reason = "rusqlite offers no layer between SQLite and its files")]
 mod vfs;
-mod work;
 mod writer;
 
 #[cfg(test)]

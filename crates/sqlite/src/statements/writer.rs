@@ -12,11 +12,11 @@ use slimcluster::disk::{Bookmark, Digest, DiskError};
 
 use super::changes::Changes;
 use super::connection::{bookmark, connect};
+use super::execution::Broken;
 use super::functions;
 use super::leaks::{self, Leaks};
 use super::rules::{Author, OWN_MARK, Rules};
 use super::vfs::{self, PAGE_BYTES};
-use super::work::Broken;
 use crate::sql::fault::{node_error, take_trouble};
 use crate::sql::ffi;
 use crate::sql::versions::Checked as _;

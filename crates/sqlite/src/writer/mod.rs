@@ -12,7 +12,7 @@
 //! 2. A call runs again only if its batch was certainly not committed.
 //! 3. A caller hears "not committed" only if no batch that can still commit has its call.
 //!
-//! Reading order: `call`, `queue`, `batch`, `commit`, `session`, `work`, `rules`, `script`, `schema`, `history`,
+//! Reading order: `call`, `queue`, `batch`, `commit`, `session`, `transaction`, `rules`, `script`, `schema`, `history`,
 //! `import`.
 
 mod batch;
@@ -25,7 +25,7 @@ mod rules;
 mod schema;
 mod script;
 mod session;
-mod work;
+mod transaction;
 
 pub(crate) use call::{Task, Terms};
 pub(crate) use import::Import;

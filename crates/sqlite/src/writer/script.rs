@@ -4,7 +4,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OptionalExtension as _};
 
 use super::rules::{Author, Guarded, Switch};
-use super::work::Work;
+use super::transaction::CallTransaction;
 use crate::sql::Fault;
 use crate::sql::text::{self, is_any_of};
 use crate::{Executed, SqlError, SqlErrorKind, Statement, Value};
@@ -44,7 +44,7 @@ pub(super) fn run_all(connection: &Guarded, texts: &[Statement]) -> Result<Vec<E
 }
 
 struct Script<'a> {
-    work: Work<'a>,
+    work: CallTransaction<'a>,
     count: usize,
     lacks_commit: bool,
     has_unchecked_keys: bool,
@@ -57,7 +57,7 @@ impl<'a> Script<'a> {
         // The rules see a pragma only when it is compiled.
         connection.set_prepared_statement_cache_capacity(0);
         Ok(Script {
-            work: Work::begin(connection)?,
+            work: CallTransaction::begin(connection)?,
             count: 0,
             lacks_commit: false,
             has_unchecked_keys: false,

@@ -15,7 +15,7 @@ use slimcluster_vfs::direct::DirectFile;
 use super::call::{Call, Task};
 use super::history::{self, Origin};
 use super::rules::Guarded;
-use super::work::Work;
+use super::transaction::CallTransaction;
 use super::{schema, script};
 use crate::command::Backend;
 use crate::events::{EVENTS_BYTES_MAX, Events, Recording};
@@ -79,7 +79,11 @@ impl Session {
         }
         let is_bare = matches!(&call.task, Task::Write(Body::Statements(all)) if is_one_change(all));
         let writes_before = self.pages.file.writes();
-        let mut work = if is_bare { Work::bare(&connection) } else { Work::begin(&connection).map_err(spoiled)? };
+        let mut work = if is_bare {
+            CallTransaction::bare(&connection)
+        } else {
+            CallTransaction::begin(&connection).map_err(spoiled)?
+        };
         let limits = limits();
         let effect = match &call.task {
             Task::Write(Body::Statements(all)) => work.execute_all(all).map(|all| (Done::Statements(all), None)),
@@ -113,7 +117,13 @@ impl Session {
         Ok(Done::Nothing)
     }
 
-    fn run_typed(&self, work: &mut Work<'_>, name: &str, command: &Bytes, now: WallTime) -> Result<Effect, SqlError> {
+    fn run_typed(
+        &self,
+        work: &mut CallTransaction<'_>,
+        name: &str,
+        command: &Bytes,
+        now: WallTime,
+    ) -> Result<Effect, SqlError> {
         let build = &self.local.build;
         let handler = build.commands.get(name).ok_or_else(|| SqlError::invalid(format!("{name:?} is no command")))?;
         let (results, bytes, index) = Default::default();
@@ -141,7 +151,7 @@ impl Session {
 
 /// Keeps the results that a typed command gets, because its events may need them.
 struct Recorder<'a, 'b> {
-    work: &'a mut Work<'b>,
+    work: &'a mut CallTransaction<'b>,
     file: &'a DirectFile,
     results: Vec<Result<Executed, SqlError>>,
     bytes: usize,

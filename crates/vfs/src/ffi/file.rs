@@ -79,14 +79,14 @@ impl File {
             Ok(Err(failure)) => failure,
             Err(_) => Failure::new(Cause::Unknown, "slimcluster-vfs has panicked: please report this"),
         };
-        let site = match &self.content {
-            Content::Database(session) => &session.site,
-            Content::Direct(file) => file.site(),
-            Content::Journal(journal) => &journal.site,
+        let replica = match &self.content {
+            Content::Database(session) => &session.replica,
+            Content::Direct(file) => file.replica(),
+            Content::Journal(journal) => &journal.replica,
         };
-        let failure = catch_unwind(AssertUnwindSafe(|| site.explain(failure.clone()))).unwrap_or(failure);
+        let failure = catch_unwind(AssertUnwindSafe(|| replica.explain(failure.clone()))).unwrap_or(failure);
         // This runs the program's own logger.
-        let _ = catch_unwind(AssertUnwindSafe(|| site.note(&failure)));
+        let _ = catch_unwind(AssertUnwindSafe(|| replica.note(&failure)));
         let code = failure.code(primary);
         failure.leave_on_thread();
         self.after_failure();

@@ -94,7 +94,7 @@ unsafe extern "C" fn open(
 }
 
 fn open_database(path: &str, vfs: &CStr, flags: c_int, is_set: impl Fn(&CStr) -> bool) -> Result<Content, Failure> {
-    let site = address::find(path)?;
+    let replica = address::find(path)?;
     if is_set(c"immutable") || is_set(c"nolock") {
         let reason = "with immutable or nolock, SQLite misses the commits of other copies: leave them out";
         return Err(Failure::new(Cause::Refused, reason));
@@ -105,7 +105,7 @@ fn open_database(path: &str, vfs: &CStr, flags: c_int, is_set: impl Fn(&CStr) ->
         _ => Purpose::ReadOnly,
     };
     let reads = Reads::ALL.into_iter().find(|reads| reads.vfs() == vfs).unwrap_or(Reads::Linearizable);
-    Ok(Content::Database(Box::new(Session::new(site, reads, purpose))))
+    Ok(Content::Database(Box::new(Session::new(replica, reads, purpose))))
 }
 
 fn open_journal(path: &str, flags: c_int) -> Result<Content, Failure> {
@@ -118,7 +118,7 @@ fn open_journal(path: &str, flags: c_int) -> Result<Content, Failure> {
 
 fn refuse(path: &str, failure: Failure) -> c_int {
     match address::find(path) {
-        Ok(site) => site.note(&failure),
+        Ok(replica) => replica.note(&failure),
         Err(_) => tracing::warn!("a statement fails: {failure}"),
     }
     let code = failure.code(SQLITE_CANTOPEN);

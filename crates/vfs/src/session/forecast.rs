@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use slimcluster_pages::Intent;
 
 use super::statement::{Sort, Statement};
-use crate::site::lock;
+use crate::replica::lock;
 
 /// A program that builds its SQL from values has no end of statements. A full table begins anew.
 const STATEMENTS_MAX: usize = 1_024;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use slimcluster_pages::File;
 
-use crate::site::Site;
+use crate::replica::Replica;
 use crate::{Cause, Failure};
 
 /// A larger journal moves into a temporary file.
@@ -14,7 +14,7 @@ const MEMORY_BYTES_MAX: u64 = 1 << 20;
 const FIRST_BYTES: usize = 32 << 10;
 
 pub(crate) struct Journal {
-    pub site: Arc<Site>,
+    pub replica: Arc<Replica>,
     pub bytes: u64,
     pub bytes_max: u64,
     memory: Vec<u8>,
@@ -22,8 +22,8 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    pub fn new(site: Arc<Site>) -> Self {
-        Journal { site, bytes: 0, bytes_max: u64::MAX, memory: Vec::with_capacity(FIRST_BYTES), file: None }
+    pub fn new(replica: Arc<Replica>) -> Self {
+        Journal { replica, bytes: 0, bytes_max: u64::MAX, memory: Vec::with_capacity(FIRST_BYTES), file: None }
     }
 
     /// Returns how many bytes lie within the journal. The rest of `buffer` gets zeros.
@@ -45,7 +45,7 @@ impl Journal {
             return Err(Failure::new(Cause::TooLarge, reason));
         }
         if end > MEMORY_BYTES_MAX && self.file.is_none() {
-            let file = self.site.pages.scratch_file().map_err(Failure::of)?;
+            let file = self.replica.pages.scratch_file().map_err(Failure::of)?;
             file.write(0, &self.memory).map_err(Failure::of)?;
             (self.memory, self.file) = (Vec::new(), Some(file));
         }

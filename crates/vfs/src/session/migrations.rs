@@ -12,7 +12,7 @@ use slimcluster_pages::{Instant, PageError};
 use tokio::time::{sleep, timeout};
 
 use super::statement::{Sort, Statement};
-use crate::site::{Site, lock};
+use crate::replica::{Replica, lock};
 
 /// The longest turn. A migration may hold up other writers for as long.
 pub(super) const TURN_MAX: Duration = Duration::from_secs(600);
@@ -39,7 +39,7 @@ struct State {
 
 /// A transaction within a turn.
 pub(super) struct Step {
-    site: Arc<Site>,
+    replica: Arc<Replica>,
     began: Instant,
     /// It shows that the migrations go on.
     pub is_progress: bool,
@@ -47,18 +47,18 @@ pub(super) struct Step {
 
 impl Migrations {
     /// Waits for the turn, if `first` begins migrations.
-    pub(super) async fn take_turn(site: &Arc<Site>, first: Statement) -> Result<(), PageError> {
-        let Migrations { state, gate } = &site.migrations;
+    pub(super) async fn take_turn(replica: &Arc<Replica>, first: Statement) -> Result<(), PageError> {
+        let Migrations { state, gate } = &replica.migrations;
         let is_new = |state: &State| state.known.len() < TURNS_MAX && !state.known.contains(&first.hash);
         if !first.is_about_migrations || first.sort == Sort::Change || !is_new(&lock(state)) {
             return Ok(());
         }
         let _alone = gate.lock().await;
-        let is_running = lock(state).ends.as_mut().map(|ends| *ends = site.now() + REST).is_some();
+        let is_running = lock(state).ends.as_mut().map(|ends| *ends = replica.now() + REST).is_some();
         if !is_running {
-            let guard = acquire(site).await?;
-            lock(state).ends = Some(site.now() + REST);
-            site.background.runtime.spawn(release_at_rest(Arc::clone(site), guard));
+            let guard = acquire(replica).await?;
+            lock(state).ends = Some(replica.now() + REST);
+            replica.background.runtime.spawn(release_at_rest(Arc::clone(replica), guard));
         }
         // A whole pool may have waited with the same statement.
         let mut state = lock(state);
@@ -69,12 +69,16 @@ impl Migrations {
     }
 
     /// Returns `None` outside a turn.
-    pub(super) fn step(site: &Arc<Site>, first: Statement) -> Option<Step> {
-        let mut state = lock(&site.migrations.state);
-        let (ends, began) = (state.ends?, site.now());
+    pub(super) fn step(replica: &Arc<Replica>, first: Statement) -> Option<Step> {
+        let mut state = lock(&replica.migrations.state);
+        let (ends, began) = (state.ends?, replica.now());
         (began < ends).then(|| {
             state.transactions += 1;
-            Step { site: Arc::clone(site), began, is_progress: first.is_about_migrations && first.sort == Sort::Change }
+            Step {
+                replica: Arc::clone(replica),
+                began,
+                is_progress: first.is_about_migrations && first.sort == Sort::Change,
+            }
         })
     }
 }
@@ -82,13 +86,13 @@ impl Migrations {
 impl Step {
     /// A long wait or a long write may belong to a migration. A long read does not count, since a service has many.
     pub fn count_time(&mut self) {
-        self.is_progress |= self.site.now().since(self.began) >= REST / 2;
+        self.is_progress |= self.replica.now().since(self.began) >= REST / 2;
     }
 }
 
 impl Drop for Step {
     fn drop(&mut self) {
-        let (mut state, now) = (lock(&self.site.migrations.state), self.site.now());
+        let (mut state, now) = (lock(&self.replica.migrations.state), self.replica.now());
         state.transactions -= 1;
         if self.is_progress {
             state.ends = state.ends.map(|_| now + REST);
@@ -96,8 +100,8 @@ impl Drop for Step {
     }
 }
 
-async fn acquire(site: &Site) -> Result<Guard, PageError> {
-    let lock = site.cluster().lock(format!("slimcluster/migrations/{}", site.name()));
+async fn acquire(replica: &Replica) -> Result<Guard, PageError> {
+    let lock = replica.cluster().lock(format!("slimcluster/migrations/{}", replica.name()));
     let acquired = async {
         loop {
             match lock.acquire().await {
@@ -114,11 +118,11 @@ async fn acquire(site: &Site) -> Result<Guard, PageError> {
     timeout(2 * TURN_MAX, acquired).await.unwrap_or_else(late).map_err(PageError::Unavailable)
 }
 
-async fn release_at_rest(site: Arc<Site>, guard: Guard) {
-    let began = site.now();
+async fn release_at_rest(replica: Arc<Replica>, guard: Guard) {
+    let began = replica.now();
     loop {
         sleep(LOOK_EVERY).await;
-        let (mut state, now) = (lock(&site.migrations.state), site.now());
+        let (mut state, now) = (lock(&replica.migrations.state), replica.now());
         let is_at_rest = state.transactions == 0 && state.ends <= Some(now);
         if is_at_rest || now.since(began) >= TURN_MAX || !guard.is_held() {
             state.ends = None;

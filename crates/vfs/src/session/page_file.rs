@@ -6,7 +6,7 @@ use std::sync::Arc;
 use slimcluster_pages::Connection;
 
 use crate::Failure;
-use crate::site::{Site, TransactionStart};
+use crate::replica::{Replica, TransactionStart};
 
 // Parts of the header of a database: <https://www.sqlite.org/fileformat.html#the_database_header>.
 const HEADER_BYTES: usize = 100;
@@ -25,9 +25,9 @@ pub(crate) struct PageFile {
 }
 
 impl PageFile {
-    pub fn new(site: &Site) -> Self {
-        let connection = Connection::new(Arc::clone(&site.pages));
-        PageFile { connection, is_cache_outdated: false, start: site.gauges.add_connection(), header: None }
+    pub fn new(replica: &Replica) -> Self {
+        let connection = Connection::new(Arc::clone(&replica.pages));
+        PageFile { connection, is_cache_outdated: false, start: replica.gauges.add_connection(), header: None }
     }
 
     /// Returns how many bytes lie within the file. The rest of `buffer` gets zeros.

@@ -11,7 +11,7 @@ use super::page_file::PageFile;
 use super::retry;
 use super::statement::{Sort, Statement};
 use crate::address::Reads;
-use crate::site::{Site, block_on};
+use crate::replica::{Replica, block_on};
 use crate::{Cause, Failure};
 
 /// A writer waits this long even without a `busy_timeout`, which diesel does not set. The token takes time to arrive.
@@ -32,7 +32,7 @@ pub(crate) enum Purpose {
 }
 
 pub(crate) struct Session {
-    pub site: Arc<Site>,
+    pub replica: Arc<Replica>,
     reads: Reads,
     purpose: Purpose,
     file: PageFile,
@@ -60,10 +60,10 @@ struct Attempt {
 }
 
 impl Session {
-    pub fn new(site: Arc<Site>, reads: Reads, purpose: Purpose) -> Self {
-        let file = PageFile::new(&site);
+    pub fn new(replica: Arc<Replica>, reads: Reads, purpose: Purpose) -> Self {
+        let file = PageFile::new(&replica);
         let (forecast, transaction, refused) = Default::default();
-        Session { site, reads, purpose, file, forecast, transaction, refused }
+        Session { replica, reads, purpose, file, forecast, transaction, refused }
     }
 
     pub fn is_reading(&self) -> bool {
@@ -80,22 +80,22 @@ impl Session {
         let retried = refused.zip(retry::take_deferred_sleep());
         let retried = retried.map(|(attempt, sleep)| Attempt { granted: attempt.granted + sleep, ..attempt });
         let intent = self.intent(statement, retried.is_some());
-        let (site, reads) = (Arc::clone(&self.site), self.reads);
-        site.background.block_on(async {
+        let (replica, reads) = (Arc::clone(&self.replica), self.reads);
+        replica.background.block_on(async {
             let needs_cluster = reads != Reads::Local || statement.sort != Sort::Query;
-            site.started(if needs_cluster { Reads::Linearizable } else { reads }).await;
+            replica.started(if needs_cluster { Reads::Linearizable } else { reads }).await;
             if needs_cluster {
-                Migrations::take_turn(&site, statement).await.map_err(Failure::of)?;
+                Migrations::take_turn(&replica, statement).await.map_err(Failure::of)?;
             }
             let first = retried.unwrap_or_else(|| self.attempt(statement));
-            let mut migration = Migrations::step(&site, statement);
+            let mut migration = Migrations::step(&replica, statement);
             let mut patience = self.patience(first, migration.is_some());
             if intent == Intent::MayWrite && statement.sort == Sort::Query {
                 patience.deadline = first.since + WAIT_OF_A_QUERY;
             }
             let begun = loop {
-                match self.file.connection.begin(intent, patience, site.catch_up(reads)).await {
-                    Err(PageError::Unavailable(_)) if migration.is_some() && may_wait(&site, first).await => {}
+                match self.file.connection.begin(intent, patience, replica.catch_up(reads)).await {
+                    Err(PageError::Unavailable(_)) if migration.is_some() && may_wait(&replica, first).await => {}
                     begun => break begun,
                 }
             };
@@ -132,7 +132,7 @@ impl Session {
         if !self.is_reading() {
             // SQLite looks at the page size when it opens a file, and again under its first lock.
             buffer.fill(0);
-            let reader = Connection::reader(Arc::clone(&self.site.pages));
+            let reader = Connection::reader(Arc::clone(&self.replica.pages));
             return Ok(reader.and_then(|reader| reader.read(offset, buffer)).unwrap_or(0));
         }
         self.file.read(offset, buffer)
@@ -155,7 +155,7 @@ impl Session {
     /// A *deaf* driver would not hear of a failure.
     pub fn commit(&mut self, is_deaf: bool) -> Result<(), Failure> {
         Failure::take_from_thread();
-        let _insists = is_deaf.then(|| self.site.insist());
+        let _insists = is_deaf.then(|| self.replica.insist());
         let kind = self.transaction()?.kind.take().ok_or_else(without_lock)?;
         block_on(self.file.connection.commit(kind)).map_err(Failure::of)
     }
@@ -163,7 +163,7 @@ impl Session {
     /// The commit of a deaf driver has failed, so its call will never return.
     pub fn give_up(&mut self) {
         self.end();
-        self.site.report_stuck();
+        self.replica.report_stuck();
     }
 
     /// Ends the writes. Reads may go on.
@@ -177,7 +177,7 @@ impl Session {
 
     pub fn end(&mut self) {
         if let Some(transaction) = self.transaction.take() {
-            self.forecast.learn(&self.site.upgrades, transaction.first.statement, transaction.writer);
+            self.forecast.learn(&self.replica.upgrades, transaction.first.statement, transaction.writer);
             self.file.start.set(None);
             block_on(self.file.connection.end());
         }
@@ -189,13 +189,13 @@ impl Session {
             Purpose::Import => Intent::WriteSettled,
             // Only a writer gets `BUSY`.
             Purpose::ReadWrite if is_retry => Intent::Write,
-            Purpose::ReadWrite => self.forecast.intent(&self.site.upgrades, first),
+            Purpose::ReadWrite => self.forecast.intent(&self.replica.upgrades, first),
         };
-        if intent == Intent::Write && !self.site.options.is_pipelined { Intent::WriteSettled } else { intent }
+        if intent == Intent::Write && !self.replica.options.is_pipelined { Intent::WriteSettled } else { intent }
     }
 
     fn attempt(&self, statement: Statement) -> Attempt {
-        Attempt { statement, since: self.site.now(), granted: Duration::ZERO }
+        Attempt { statement, since: self.replica.now(), granted: Duration::ZERO }
     }
 
     fn patience(&self, Attempt { since, granted, .. }: Attempt, is_migration: bool) -> Patience {
@@ -204,7 +204,7 @@ impl Session {
             _ if is_migration => (WAIT_OF_A_MIGRATION, TURN_MAX),
             _ => (WAIT_MIN, Duration::ZERO),
         };
-        Patience { since, deadline: since + granted.max(wait), hold_max: self.site.options.hold_max.max(hold) }
+        Patience { since, deadline: since + granted.max(wait), hold_max: self.replica.options.hold_max.max(hold) }
     }
 
     fn refuse(&mut self, attempt: Attempt, error: PageError) -> Failure {
@@ -221,9 +221,9 @@ impl Session {
 }
 
 /// Pauses before the next attempt of a migration. Returns false if there is none.
-async fn may_wait(site: &Site, attempt: Attempt) -> bool {
+async fn may_wait(replica: &Replica, attempt: Attempt) -> bool {
     tokio::time::sleep(PAUSE).await;
-    site.now().since(attempt.since) < WAIT_OF_A_MIGRATION && !site.cluster().is_stopped()
+    replica.now().since(attempt.since) < WAIT_OF_A_MIGRATION && !replica.cluster().is_stopped()
 }
 
 fn without_lock() -> Failure {

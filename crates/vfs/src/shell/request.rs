@@ -11,8 +11,8 @@ use tempfile::NamedTempFile;
 use tokio::sync::{mpsc, oneshot};
 
 use super::script::{self, Mode, Stop};
+use crate::replica::Replica;
 use crate::session::Journal;
-use crate::site::Site;
 use crate::{Cause, Error, transfer};
 
 /// Each running request has a thread, and keeps an old version of the database.
@@ -33,7 +33,7 @@ struct Script {
     read: u64,
 }
 
-pub(crate) async fn answer(site: Arc<Site>, mut action: Action) -> slimcluster::Result<ActionAnswer> {
+pub(crate) async fn answer(replica: Arc<Replica>, mut action: Action) -> slimcluster::Result<ActionAnswer> {
     let refused = |status, reason: String| ExtensionError::not_applied(status, reason);
     let mode = match action.name.as_str() {
         "read" => Some(Mode::Read),
@@ -43,13 +43,13 @@ pub(crate) async fn answer(site: Arc<Site>, mut action: Action) -> slimcluster::
         other => return Err(refused(400, format!("{other:?} is unknown: give read, write, import or fill")).into()),
     };
     let busy = |_| refused(503, format!("this node runs the SQL of {SHELLS_MAX} shells already: ask another node"));
-    let slot = Arc::clone(&site.shells).try_acquire_owned().map_err(busy)?;
-    site.prepare_for_shell(mode != Some(Mode::Read)).await?;
+    let slot = Arc::clone(&replica.shells).try_acquire_owned().map_err(busy)?;
+    replica.prepare_for_shell(mode != Some(Mode::Read)).await?;
 
     let (lines, answer) = mpsc::channel(2);
     let (report, received) = oneshot::channel();
     let work = move || {
-        let upload = match receive(&site, mode, &mut action) {
+        let upload = match receive(&replica, mode, &mut action) {
             Ok(upload) => upload,
             Err(error) => return drop(report.send(Err(error))),
         };
@@ -57,10 +57,10 @@ pub(crate) async fn answer(site: Arc<Site>, mut action: Action) -> slimcluster::
         if report.send(Ok(())).is_err() {
             return;
         }
-        site.background.runtime.spawn(send_empty_lines(lines.downgrade()));
+        replica.background.runtime.spawn(send_empty_lines(lines.downgrade()));
         let outcome = match upload {
-            Upload::Script(mode, script) => script::run(&site, mode, BufReader::new(script), &lines),
-            Upload::File(file) => fill(&site, &file).map(|()| 0),
+            Upload::Script(mode, script) => script::run(&replica, mode, BufReader::new(script), &lines),
+            Upload::File(file) => fill(&replica, &file).map(|()| 0),
         };
         drop(slot);
         let last = match outcome {
@@ -75,13 +75,13 @@ pub(crate) async fn answer(site: Arc<Site>, mut action: Action) -> slimcluster::
     Ok(ActionAnswer::Streamed(answer))
 }
 
-fn receive(site: &Arc<Site>, mode: Option<Mode>, action: &mut Action) -> Result<Upload, BoxError> {
+fn receive(replica: &Arc<Replica>, mode: Option<Mode>, action: &mut Action) -> Result<Upload, BoxError> {
     let no_room = |error: io::Error| format!("{error}; the node needs room for the file in its TMPDIR");
     let mut upload = match mode {
-        Some(mode) => Upload::Script(mode, Script { file: Journal::new(Arc::clone(site)), read: 0 }),
+        Some(mode) => Upload::Script(mode, Script { file: Journal::new(Arc::clone(replica)), read: 0 }),
         None => Upload::File(NamedTempFile::new().map_err(no_room)?),
     };
-    let bytes_max = site.options.limits.transaction_bytes_max;
+    let bytes_max = replica.options.limits.transaction_bytes_max;
     let mut bytes = 0;
     while let Some(piece) = action.body.blocking_recv().transpose()? {
         match &mut upload {
@@ -94,10 +94,10 @@ fn receive(site: &Arc<Site>, mode: Option<Mode>, action: &mut Action) -> Result<
     Ok(upload)
 }
 
-fn fill(site: &Site, file: &NamedTempFile) -> Result<(), Stop> {
-    let filled = match site.wrapper() {
-        Some(wrapper) => site.background.block_on(wrapper.import(file.path())),
-        None => match transfer::import(site, file.path()) {
+fn fill(replica: &Replica, file: &NamedTempFile) -> Result<(), Stop> {
+    let filled = match replica.wrapper() {
+        Some(wrapper) => replica.background.block_on(wrapper.import(file.path())),
+        None => match transfer::import(replica, file.path()) {
             Ok(true) => Ok(()),
             Ok(false) => Err((Error::NotEmpty.to_string(), false)),
             Err(error) => Err((error.to_string(), matches!(error, Error::Failed(it) if it.cause() == Cause::Unknown))),

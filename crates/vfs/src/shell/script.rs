@@ -13,7 +13,7 @@ use tokio::sync::mpsc::Sender;
 
 use crate::address::Reads;
 use crate::ffi::{Cell, Handle, OperatorConnection, Prepared, SqliteError};
-use crate::site::Site;
+use crate::replica::Replica;
 use crate::{Cause, Failure};
 
 /// A forgotten query must not keep a core and an old version forever.
@@ -49,18 +49,23 @@ struct Step {
 struct Output<'a> {
     lines: Option<&'a Sender<Vec<u8>>>,
     unsent: Vec<u8>,
-    site: &'a Site,
+    replica: &'a Replica,
     began: Instant,
     is_cut: bool,
 }
 
 /// Returns the number of changed rows.
-pub(super) fn run(site: &Site, mode: Mode, mut steps: impl BufRead, lines: &Sender<Vec<u8>>) -> Result<u64, Stop> {
+pub(super) fn run(
+    replica: &Replica,
+    mode: Mode,
+    mut steps: impl BufRead,
+    lines: &Sender<Vec<u8>>,
+) -> Result<u64, Stop> {
     let began = Instant::now();
     let is_unwanted: &dyn Fn() -> bool = &|| lines.is_closed() || began.elapsed() > TIME_MAX;
-    let connection = OperatorConnection::new(open(site, mode).map_err(explained)?, &is_unwanted);
+    let connection = OperatorConnection::new(open(replica, mode).map_err(explained)?, &is_unwanted);
     let mut output =
-        Output { lines: (mode != Mode::Import).then_some(lines), unsent: Vec::new(), site, began, is_cut: false };
+        Output { lines: (mode != Mode::Import).then_some(lines), unsent: Vec::new(), replica, began, is_cut: false };
     let mut statement = None;
     let mut changes = 0;
     while let Some(Step { sql, params, line }) = next_step(&mut steps)? {
@@ -87,18 +92,18 @@ pub(super) fn run(site: &Site, mode: Mode, mut steps: impl BufRead, lines: &Send
         return Err(Stop::new("the transaction has no COMMIT, so it is rolled back"));
     }
     if mode != Mode::Read && changes > 0 {
-        let node = site.cluster().node_name();
-        tracing::info!(node, database = site.name(), "the statements of an operator have changed {changes} rows");
+        let node = replica.cluster().node_name();
+        tracing::info!(node, database = replica.name(), "the statements of an operator have changed {changes} rows");
     }
     Ok(changes)
 }
 
-fn open(site: &Site, mode: Mode) -> Result<Handle, SqliteError> {
+fn open(replica: &Replica, mode: Mode) -> Result<Handle, SqliteError> {
     let access = if mode == Mode::Read { SQLITE_OPEN_READONLY } else { SQLITE_OPEN_READWRITE };
     let handle =
-        Handle::open(format!("file:{}", site.address(Reads::Linearizable)).as_ref(), access | SQLITE_OPEN_URI)?;
+        Handle::open(format!("file:{}", replica.address(Reads::Linearizable)).as_ref(), access | SQLITE_OPEN_URI)?;
     handle.run(c"PRAGMA foreign_keys = ON")?;
-    site.wrapper().inspect(|wrapper| wrapper.equip(handle.raw()));
+    replica.wrapper().inspect(|wrapper| wrapper.equip(handle.raw()));
     Ok(handle)
 }
 
@@ -140,7 +145,7 @@ impl Output<'_> {
         if let Some(lines) = self.lines.filter(|_| !piece.is_empty()) {
             // If the client has gone or the time is over, SQLite ends the statement soon.
             let time_left = TIME_MAX.saturating_sub(self.began.elapsed());
-            let sent = self.site.background.block_on(lines.send_timeout(piece, time_left));
+            let sent = self.replica.background.block_on(lines.send_timeout(piece, time_left));
             self.lines = sent.ok().map(|()| lines);
             self.is_cut = self.lines.is_none();
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use slimcluster_core::node::io::Input;
+use slimcluster_core::io::Input;
 use slimcluster_core::storage::{Identity, Write};
 use slimcluster_core::write_queue::Job;
 use slimcluster_core::{GroupId, Index, Instant, NodeId, Term, WriteQueue};

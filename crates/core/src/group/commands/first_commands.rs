@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::pending::Origin;
 use super::proposals::Proposals;
-use crate::group::context::Context;
+use crate::context::Context;
 use crate::group::state::State;
+use crate::io::MemberState;
 use crate::machine::Builds;
-use crate::node::io::MemberState;
 use crate::proposal::{Commands, Refused};
 use crate::sorted::VecMap;
 use crate::{Instant, MachineId, NodeId};
@@ -37,14 +37,14 @@ impl FirstCommands {
     pub(crate) fn submit(&mut self, cx: &Context, proposals: &mut Proposals, origin: Origin, commands: Commands) {
         let machine = commands.kind().machine;
         if !self.awaited.contains_key(&machine) && self.waiting.iter().all(|(.., it)| it.kind().machine != machine) {
-            return proposals.submit(cx.now, origin, commands);
+            return proposals.submit(cx.now(), origin, commands);
         }
         let bytes = self.bytes + commands.bytes() + BATCH_BYTES;
-        if cx.options.consensus.as_ref().is_none_or(|consensus| bytes > consensus.proposals.pending_bytes_max) {
+        if cx.options().consensus.as_ref().is_none_or(|consensus| bytes > consensus.proposals.pending_bytes_max) {
             return proposals.refuse(origin, &commands, Refused::Overloaded);
         }
         self.bytes = bytes;
-        self.waiting.push_back((cx.now + OTHERS_ATTACH_WITHIN, origin, commands));
+        self.waiting.push_back((cx.now() + OTHERS_ATTACH_WITHIN, origin, commands));
     }
 
     /// Passes on or refuses the batches whose wait is over.
@@ -53,13 +53,13 @@ impl FirstCommands {
             let awaited = self.awaited.get(&commands.kind().machine).into_iter().flatten();
             let counts = |node: &NodeId| may_run(cx, *node) || state.builds.is_known_voter(*node);
             let nodes: Vec<NodeId> = awaited.copied().filter(counts).collect();
-            if !nodes.is_empty() && cx.now < *until {
+            if !nodes.is_empty() && cx.now() < *until {
                 return;
             }
             let Some((_, origin, commands)) = self.waiting.pop_front() else { return };
             self.bytes -= commands.bytes() + BATCH_BYTES;
             match state.caught_up {
-                _ if nodes.is_empty() => proposals.submit(cx.now, origin, commands),
+                _ if nodes.is_empty() => proposals.submit(cx.now(), origin, commands),
                 Some(_) => proposals.refuse(origin, &commands, Refused::Unreadable(nodes)),
                 None => proposals.refuse(origin, &commands, Refused::NoLeader),
             }
@@ -78,5 +78,5 @@ impl FirstCommands {
 }
 
 fn may_run(cx: &Context, node: NodeId) -> bool {
-    cx.reaches(node) || cx.members.gossiped(node).is_some_and(|member| member.state <= MemberState::Suspect)
+    cx.reaches(node) || cx.membership().gossiped(node).is_some_and(|member| member.state <= MemberState::Suspect)
 }

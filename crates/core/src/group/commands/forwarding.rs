@@ -1,12 +1,12 @@
 //! The two ends of a forward: a node sends it to the leader, and the leader appends it or refuses it.
 
 use super::received::{Known, ReceivedForwards};
-use crate::group::context::Context;
+use crate::context::Context;
 use crate::group::state::State;
+use crate::io::Lane;
 use crate::machine::{MachineEntry, ReadableCommands, SessionEntry};
-use crate::node::io::Lane;
-use crate::node::peers::links::Sender;
-use crate::node::peers::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage};
+use crate::peers::links::Sender;
+use crate::peers::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage};
 use crate::raft::{ProposeError, Raft, Role};
 use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::swim::NAME_BYTES_MAX;
@@ -20,11 +20,11 @@ pub(crate) fn forward(
     forward: Forward,
 ) -> Option<ForwardResponse> {
     if leader != cx.id() {
-        cx.links.send(leader, Lane::Log, &PeerMessage::Forward(forward));
+        cx.send(leader, Lane::Log, &PeerMessage::Forward(forward));
         return None;
     }
     let Forward { run, number, .. } = forward;
-    Some(ForwardResponse { group: state.id, number, kind: run.kind(), outcome: propose(cx.now, state, run) })
+    Some(ForwardResponse { group: state.id, number, kind: run.kind(), outcome: propose(cx.now(), state, run) })
 }
 
 /// Handles the forward of a peer. Its entries are appended at most once, and only in their term.
@@ -38,27 +38,27 @@ pub(crate) fn on_forward(
     received.forget_absent(|| {
         // Also keep the answers to configured nodes without a link, because they repeat their forwards later.
         let configured = state.raft.iter().flat_map(|raft| raft.configuration().nodes());
-        configured.map(|node| node.id).chain(cx.links.heard_from()).collect()
+        configured.map(|node| node.id).chain(cx.links().heard_from()).collect()
     });
     let (number, kind) = (forward.number, forward.run.kind());
     let outcome = match received.look_up(sender.id, sender.nonce, &forward) {
-        Known::Expired => return cx.outbox.count_drop("an expired forward"),
+        Known::Expired => return cx.count_drop("an expired forward"),
         Known::Yes(outcome) => {
             sometimes(Situation::ForwardTakenOnce);
             outcome
         }
         Known::No if !is_allowed(state, sender, &forward.run) => {
-            return cx.outbox.count_drop("a forward that its sender may not make");
+            return cx.count_drop("a forward that its sender may not make");
         }
         Known::No => {
-            let outcome = propose(cx.now, state, forward.run.detached());
+            let outcome = propose(cx.now(), state, forward.run.detached());
             sometimes_if(outcome != ForwardOutcome::Appended, Situation::ForwardRefused);
             received.note(sender.id, number, outcome);
             outcome
         }
     };
     let response = ForwardResponse { group: state.id, number, kind, outcome };
-    cx.links.send(sender.id, Lane::Control, &PeerMessage::ForwardResponse(response));
+    cx.send(sender.id, Lane::Control, &PeerMessage::ForwardResponse(response));
 }
 
 fn is_allowed(state: &State, Sender { id: from, generation, .. }: Sender, run: &Run) -> bool {

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+use crate::io::RequestId;
 use crate::machine::CommandOutcome;
-use crate::node::io::RequestId;
 use crate::proposal::Commands;
 use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant, Term};

@@ -17,8 +17,8 @@ use super::pending::{Batch, Origin, Pending, Sent};
 use super::sent::{Forwarded, SentForwards};
 use crate::machine::{CommandOutcome, is_refusal};
 use crate::mutants::mutant;
-use crate::node::options::ProposalOptions;
-use crate::node::peers::message::ForwardOutcome;
+use crate::options::ProposalOptions;
+use crate::peers::message::ForwardOutcome;
 use crate::proposal::{CommandKind, Commands, Outcome, Refused};
 use crate::run::JOINED_BYTES_MAX;
 use crate::situations::{Situation, sometimes};
@@ -507,8 +507,8 @@ fn outcome_of(id: CommandId, index: Index, outcome: CommandOutcome) -> Outcome {
 mod tests {
     use super::super::received::{Known, ReceivedForwards, UNANSWERED_MAX};
     use super::*;
-    use crate::node::io::RequestId;
-    use crate::node::peers::message::Forward;
+    use crate::io::RequestId;
+    use crate::peers::message::Forward;
     use crate::proposal::CommandBuffer;
     use crate::storage::Reply;
     use crate::{MachineId, NodeId, Nonce};

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::node::peers::message::{Forward, ForwardOutcome};
+use crate::peers::message::{Forward, ForwardOutcome};
 use crate::sorted::VecMap;
 use crate::{NodeId, Nonce};
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::proposals::Proposals;
+use crate::context::Context;
 use crate::format::FORMAT_RAISED;
-use crate::group::context::Context;
 use crate::group::state::{ASK_AGAIN, State};
 use crate::machine::{BUILT_IN, MachineEntry, REGISTERS_WITHIN, SessionEntry};
-use crate::node::peers::message::ForwardOutcome;
+use crate::peers::message::ForwardOutcome;
 use crate::{Instant, RunKind};
 
 /// An appended entry is usually applied within this time.
@@ -73,19 +73,19 @@ impl Registration {
         state: &State,
         proposals: &mut Proposals,
     ) -> Option<(u64, RunKind, Bytes)> {
-        let is_due = |asked: &Option<Asked>| asked.is_none_or(|asked| asked.next() <= cx.now);
+        let is_due = |asked: &Option<Asked>| asked.is_none_or(|asked| asked.next() <= cx.now());
         let (asked, kind, payload) = if self.wants_session(proposals) && is_due(&self.session) {
-            let entry = SessionEntry::Open { node: cx.id(), generation: cx.identity.generation };
+            let entry = SessionEntry::Open { node: cx.id(), generation: cx.identity().generation };
             (&mut self.session, RunKind::Session, entry.encode())
         } else {
-            let may_go = |entry| self.announces_from(entry, state).is_some_and(|from| from <= cx.now);
+            let may_go = |entry| self.announces_from(entry, state).is_some_and(|from| from <= cx.now());
             let at = self.unannounced.iter().position(|(entry, asked)| may_go(entry) && is_due(asked))?;
             let (entry, asked) = &mut self.unannounced[at];
             let format = entry.format.or(state.awaits_base.then_some(FORMAT_RAISED));
             (asked, RunKind::Machine, MachineEntry { format, ..entry.clone() }.encode())
         };
         let forward = proposals.next_forward();
-        *asked = Some(Asked { at: cx.now, forward, is_appended: false });
+        *asked = Some(Asked { at: cx.now(), forward, is_appended: false });
         Some((forward, kind, payload))
     }
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::survey::view;
-use crate::group::context::Context;
+use crate::context::Context;
 use crate::group::leadership::LeadershipTransfers;
 use crate::group::readiness::{has_lost_the_majority, missing_voters};
 use crate::group::state::{ASK_AGAIN, State};
+use crate::io::{Lane, Output, RequestId, Unchanged};
 use crate::mutants::mutant;
-use crate::node::io::{Lane, Output, RequestId, Unchanged};
-use crate::node::peers::message::{Change, ChangeRefusal, PeerMessage};
+use crate::peers::message::{Change, ChangeRefusal, PeerMessage};
 use crate::raft::{Configuration, Raft};
 use crate::situations::{Situation, sometimes_if};
 use crate::{Instant, NodeId};
@@ -85,19 +85,19 @@ impl Changes {
     pub(crate) fn request(&mut self, cx: &mut Context, request: RequestId, change: Change) {
         if self.pending.len() >= PENDING_MAX {
             let result = Err(Unchanged::Unavailable("too many changes are waiting: try again later".to_owned()));
-            return cx.outbox.push(Output::Changed { request, result });
+            return cx.output(Output::Changed { request, result });
         }
-        self.add(cx.now, change, Purpose::Answer(request), FULFILLED_WITHIN);
+        self.add(cx.now(), change, Purpose::Answer(request), FULFILLED_WITHIN);
     }
 
     pub(crate) fn leave(&mut self, cx: &Context, request: Option<RequestId>) {
-        self.add(cx.now, Change::Remove(cx.id()), Purpose::Leave(request), REMOVED_WITHIN);
+        self.add(cx.now(), Change::Remove(cx.id()), Purpose::Leave(request), REMOVED_WITHIN);
     }
 
     /// This voter stops. Another node should take its vote first.
     pub(crate) fn give_vote_away(&mut self, cx: &Context) {
-        self.gives_vote_since = Some(cx.now);
-        self.add(cx.now, Change::Replace(cx.id()), Purpose::Stop, GIVEN_AWAY_WITHIN);
+        self.gives_vote_since = Some(cx.now());
+        self.add(cx.now(), Change::Replace(cx.id()), Purpose::Stop, GIVEN_AWAY_WITHIN);
     }
 
     pub(crate) fn is_giving_vote(&self) -> bool {
@@ -125,7 +125,7 @@ impl Changes {
         state: &mut State,
         transfers: &mut LeadershipTransfers,
     ) -> bool {
-        if self.next_look.is_none_or(|at| at > cx.now) {
+        if self.next_look.is_none_or(|at| at > cx.now()) {
             return false;
         }
         for mut pending in std::mem::take(&mut self.pending) {
@@ -151,21 +151,21 @@ impl Changes {
         if is_fulfilled(state, &pending.change) {
             return Some(Ok(()));
         }
-        if cx.now >= pending.until {
+        if cx.now() >= pending.until {
             let late = || match state.leader {
                 None => format!("there is no leader: {}", missing_voters(cx, state, raft)),
                 Some(_) => "the leader has not made the change yet, and may still make it".to_owned(),
             };
             return Some(Err(pending.reason.take().map_or_else(|| pending.unanswered(late()), Unchanged::Refused)));
         }
-        let leader = state.leader.filter(|_| pending.asked.is_none_or(|at| cx.now.since(at) >= ASK_AGAIN))?.id;
-        pending.asked = Some(cx.now);
+        let leader = state.leader.filter(|_| pending.asked.is_none_or(|at| cx.now().since(at) >= ASK_AGAIN))?.id;
+        pending.asked = Some(cx.now());
         if leader == cx.id() {
             let refusal = self.fulfil(cx, state, transfers, leader, &pending.change).err()?;
             return pending.refuse(refusal);
         }
         let message = PeerMessage::Change { group: state.id, change: pending.change.clone() };
-        let is_unknown = !cx.links.send(leader, Lane::Control, &message) && cx.links.is_up(leader);
+        let is_unknown = !cx.send(leader, Lane::Control, &message) && cx.links().is_up(leader);
         let reason = "the leader runs an older release, which cannot do this: upgrade it first";
         is_unknown.then(|| Err(Unchanged::Refused(reason.to_owned())))
     }
@@ -179,7 +179,7 @@ impl Changes {
         refusal: &ChangeRefusal,
     ) {
         if !state.is_led_by(from) {
-            return cx.outbox.count_drop("a refused change of a node that does not lead");
+            return cx.count_drop("a refused change of a node that does not lead");
         }
         for mut pending in std::mem::take(&mut self.pending) {
             match (pending.change == *change).then(|| pending.refuse(refusal.clone())).flatten() {
@@ -204,7 +204,7 @@ impl Changes {
 
     fn end(&mut self, cx: &mut Context, pending: &PendingChange, result: Result<(), Unchanged>) {
         match pending.purpose {
-            Purpose::Answer(request) => cx.outbox.push(Output::Changed { request, result }),
+            Purpose::Answer(request) => cx.output(Output::Changed { request, result }),
             Purpose::Leave(request) => self.departures.push_back(Departure::Ended { request, result }),
             Purpose::Stop => {
                 sometimes_if(result.is_ok(), Situation::VoteGivenAway);
@@ -226,8 +226,8 @@ impl Changes {
         if self.outlook.as_deref() != plan.outlook.as_deref() {
             self.outlook = plan.outlook.map(Into::into);
         }
-        change_to(cx.now, state, plan.next);
-        self.next_look = (!self.pending.is_empty() || state.leads()).then_some(cx.now + LOOK_EVERY);
+        change_to(cx.now(), state, plan.next);
+        self.next_look = (!self.pending.is_empty() || state.leads()).then_some(cx.now() + LOOK_EVERY);
     }
 
     pub(crate) fn on_request(
@@ -257,7 +257,7 @@ impl Changes {
             return self.on_refused(cx, state, asker, &change, &why);
         }
         let ChangeRefusal { reason, may_pass } = why;
-        cx.links.send(asker, Lane::Control, &PeerMessage::ChangeRefused { group: state.id, change, reason, may_pass });
+        cx.send(asker, Lane::Control, &PeerMessage::ChangeRefused { group: state.id, change, reason, may_pass });
     }
 
     /// Fulfils a request of the node `from`, or fails with the reason why this is impossible. Does nothing if this node
@@ -273,19 +273,15 @@ impl Changes {
         let Some(view) = view(cx, state, self.gives_vote_since) else { return Ok(()) };
         let next = view.fulfil(change)?;
         match *change {
-            Change::Lead(node) => transfers.begin_for(cx.now, state, from, node)?,
+            Change::Lead(node) => transfers.begin_for(cx.now(), state, from, node)?,
             Change::Remove(node) if node != from && view.is_present(node) => {
                 if node == cx.id() {
                     self.order_departure(cx);
                 } else {
-                    cx.links.send(
-                        node,
-                        Lane::Control,
-                        &PeerMessage::Change { group: state.id, change: change.clone() },
-                    );
+                    cx.send(node, Lane::Control, &PeerMessage::Change { group: state.id, change: change.clone() });
                 }
             }
-            _ => change_to(cx.now, state, next),
+            _ => change_to(cx.now(), state, next),
         }
         Ok(())
     }
@@ -306,7 +302,7 @@ pub(crate) fn must_give_vote(cx: &Context, state: &State) -> bool {
     };
     let has_learner = configuration.learners().next().is_some();
     let is_needed = !configuration.is_quorum(|voter| voter != own);
-    if cx.options.returns {
+    if cx.options().returns {
         return has_learner && is_needed && configuration.voters_wanted() > 0 && !mutant!(NeededVoteKept);
     }
     has_learner || cx.is_in_memory() && !has_lost_the_majority(cx, state) && configuration.voters().count() > 1

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::node::peers::message::{Change, ChangeRefusal};
+use crate::peers::message::{Change, ChangeRefusal};
 use crate::raft::{Configuration, ConfigurationError, ConfiguredNode, NODES_MAX, Standing};
 use crate::sorted::VecMap;
 use crate::{Durability, NodeId};

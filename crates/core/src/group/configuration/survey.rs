@@ -1,9 +1,9 @@
 //! Collects what Raft, the members and bootstrap say about each node, for the decisions of the leader.
 
 use super::reconcile::{Intent, Known, Liveness, View};
-use crate::group::context::Context;
+use crate::context::Context;
 use crate::group::state::State;
-use crate::node::io::{Member, MemberState};
+use crate::io::{Member, MemberState};
 use crate::raft::Role;
 use crate::sorted::VecMap;
 use crate::{Instant, NodeId};
@@ -12,16 +12,16 @@ use crate::{Instant, NodeId};
 /// another one to take its vote.
 pub(super) fn view<'a>(cx: &Context, state: &'a State, gives_vote_since: Option<Instant>) -> Option<View<'a>> {
     let raft = state.raft.as_ref().filter(|raft| raft.role() == Role::Leader && !raft.configuration().is_joint())?;
-    let consensus = cx.options.consensus.as_ref()?;
-    let bootstrap = cx.bootstrap.as_ref()?;
-    let restarts_since = gives_vote_since.filter(|_| cx.options.returns);
+    let consensus = cx.options().consensus.as_ref()?;
+    let bootstrap = cx.bootstrap()?;
+    let restarts_since = gives_vote_since.filter(|_| cx.options().returns);
     let members: VecMap<NodeId, _> = cx.members().into_iter().map(|member| (member.id, member)).collect();
     let is_alive = |id: NodeId| {
         let is_here = |m: &Member| m.state <= MemberState::Suspect && !m.restarting && m.meta.consensus;
         members.get(&id).is_some_and(is_here)
     };
     let liveness = |id: NodeId| {
-        let silent = raft.peer(id).map(|peer| cx.now.since(peer.contact)).unwrap_or_default();
+        let silent = raft.peer(id).map(|peer| cx.now().since(peer.contact)).unwrap_or_default();
         match members.get(&id) {
             Some(member) if member.state == MemberState::Left => Liveness::Left,
             _ if silent < consensus.raft.election_timeout_max => Liveness::Here,
@@ -43,7 +43,7 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, gives_vote_since: Option<
     // The operator will stop an odd node, so no majority may need it (rule 57). But in memory, a voter that stops needs
     // any heir. And if this node has halted, no new one can announce its build.
     let may_be_odd = |id| state.builds.cannot_follow(id) || state.builds.is_unannounced(id);
-    let is_odd = |id| !cx.is_in_memory() && !state.cannot_apply(cx.now) && may_be_odd(id);
+    let is_odd = |id| !cx.is_in_memory() && !state.cannot_apply(cx.now()) && may_be_odd(id);
     for (id, hello) in bootstrap.formed_with() {
         if let Some(known) = known.get_mut(&id) {
             known.may_vote = hello.may_vote && !is_odd(id);
@@ -58,8 +58,8 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, gives_vote_since: Option<
     }
     let own = cx.id();
     if let Some(own) = known.get_mut(&own) {
-        own.name.clone_from(&cx.options.name);
-        (own.liveness, own.intent) = match (gives_vote_since.is_some(), cx.options.returns) {
+        own.name.clone_from(&cx.options().name);
+        (own.liveness, own.intent) = match (gives_vote_since.is_some(), cx.options().returns) {
             (false, _) => (Liveness::Here, Intent::Stays),
             (true, true) => (Liveness::Here, Intent::Restarts),
             (true, false) => (Liveness::Left, Intent::Leaves),

@@ -12,10 +12,10 @@
 
 use std::time::Duration;
 
-use crate::group::context::Context;
+use crate::context::Context;
 use crate::group::state::State;
+use crate::io::{Output, Tenure};
 use crate::mutants::mutant;
-use crate::node::io::{Output, Tenure};
 use crate::raft::{self, Leadership, Raft};
 use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant, Term};
@@ -60,12 +60,12 @@ impl Tenures {
 
     /// Begins the tenure, makes it longer, or ends it. `is_ending`: the node stops, or transfers the leadership.
     pub(crate) fn update(&mut self, cx: &mut Context, state: &mut State, is_ending: bool) {
-        let next = self.next(cx.now, state, is_ending);
+        let next = self.next(cx.now(), state, is_ending);
         let before = std::mem::replace(&mut self.current, next);
         if before == next {
             return;
         }
-        cx.outbox.push(Output::Tenure(next));
+        cx.output(Output::Tenure(next));
         if before.is_none() {
             sometimes(Situation::TenureBegan);
             (self.ends_by, self.has_no_tasks) = (None, false);
@@ -73,7 +73,7 @@ impl Tenures {
         let Some(before) = before.filter(|_| next.is_none()) else { return };
         if state.raft.as_ref().is_some_and(|raft| raft.leadership().is_some() && raft.term() == before.term) {
             sometimes(Situation::TenureRanOut);
-            state.feed(cx.now, raft::Input::Resign { is_final: false });
+            state.feed(cx.now(), raft::Input::Resign { is_final: false });
         }
     }
 
@@ -116,12 +116,12 @@ impl Tenures {
     /// Ends the tenure of a leader that stops or transfers the leadership. Returns false while tasks still run.
     pub(crate) fn end(&mut self, cx: &mut Context, state: &mut State) -> bool {
         let Some(current) = self.current else { return true };
-        let ends_by = *self.ends_by.get_or_insert(cx.now + TASKS_END_WITHIN);
-        if current.until > cx.now && ends_by > cx.now && !self.has_no_tasks {
+        let ends_by = *self.ends_by.get_or_insert(cx.now() + TASKS_END_WITHIN);
+        if current.until > cx.now() && ends_by > cx.now() && !self.has_no_tasks {
             return false;
         }
         (self.current, self.ended) = (None, Some(current.term));
-        cx.outbox.push(Output::Tenure(None));
+        cx.output(Output::Tenure(None));
         // If a task does not end, the successor must wait as after a crash.
         state.raft.iter_mut().filter(|_| self.has_no_tasks).for_each(Raft::end_tenure);
         true

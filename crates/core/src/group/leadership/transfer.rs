@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use super::tenure::Tenures;
-use crate::group::context::Context;
+use crate::context::Context;
 use crate::group::state::State;
+use crate::io::{Output, RequestId, Unchanged};
 use crate::mutants::mutant;
-use crate::node::io::{Output, RequestId, Unchanged};
-use crate::node::peers::message::ChangeRefusal;
+use crate::peers::message::ChangeRefusal;
 use crate::raft::{self, Fitness, Raft};
 use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant, NodeId, Term};
@@ -110,13 +110,13 @@ impl LeadershipTransfers {
     pub(crate) fn watch_for_trouble(&mut self, cx: &mut Context, state: &State) {
         // A full leader still serves reads. A successor that needs this node's disk could not.
         let can_go = if state.is_full() { Raft::is_dispensable } else { Raft::has_successor };
-        if let Some(trouble) = self.lasting_trouble(cx.now, state)
-            && cx.now >= self.paused_until
+        if let Some(trouble) = self.lasting_trouble(cx.now(), state)
+            && cx.now() >= self.paused_until
             && state.raft.as_ref().is_some_and(can_go)
         {
             sometimes(Situation::UnfitLeaderHandedOver);
-            cx.outbox.warn(format!("this node hands the leadership over, because {trouble}"));
-            self.paused_until = cx.now + PAUSE;
+            cx.warn(format!("this node hands the leadership over, because {trouble}"));
+            self.paused_until = cx.now() + PAUSE;
             self.begin(state);
         }
     }
@@ -140,7 +140,7 @@ impl LeadershipTransfers {
 
     /// How well this node is suited to lead.
     pub(crate) fn fitness(&self, cx: &Context) -> Fitness {
-        if self.troubled_since.is_some() || cx.now < self.paused_until || cx.is_stopping() {
+        if self.troubled_since.is_some() || cx.now() < self.paused_until || cx.is_stopping() {
             Fitness::Unfit
         } else if self.is_drained {
             Fitness::Reluctant
@@ -158,8 +158,8 @@ impl LeadershipTransfers {
                         return TransferStep::None;
                     }
                     attempt.stage = Stage::Transfers;
-                    state.tick(cx.now);
-                    state.feed(cx.now, raft::Input::HandOver(wanted.map(|wanted| wanted.successor)));
+                    state.tick(cx.now());
+                    state.feed(cx.now(), raft::Input::HandOver(wanted.map(|wanted| wanted.successor)));
                     return TransferStep::Taken;
                 }
                 (Stage::Transfers, Some(leadership), _) if leadership.is_handing_over => return TransferStep::None,
@@ -171,7 +171,7 @@ impl LeadershipTransfers {
                 (Stage::Transfers, Some(_), None) if tenures.has_ended_in(attempt.term) && !cx.is_stopping() => {
                     attempt.stage = Stage::Campaigns;
                     self.answer_drains(cx, state);
-                    state.feed(cx.now, raft::Input::Reelect);
+                    state.feed(cx.now(), raft::Input::Reelect);
                     return TransferStep::Taken;
                 }
                 _ => self.attempt = None,
@@ -189,7 +189,7 @@ impl LeadershipTransfers {
                 || Unchanged::Refused("no other voter answers and can take over, so this node must lead".to_owned());
             let result = if state.leads() { Err(refused()) } else { Ok(()) };
             self.is_drained |= result.is_ok();
-            cx.outbox.push(Output::Changed { request, result });
+            cx.output(Output::Changed { request, result });
         }
     }
 }

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::context::Context;
 use crate::format::LogFormat;
-use crate::group::context::Context;
 use crate::group::state::State;
+use crate::io::Output;
 use crate::mutants::mutant;
-use crate::node::io::Output;
 use crate::raft::Raft;
 use crate::situations::{Situation, sometimes};
 use crate::storage::Baseline;
@@ -70,7 +70,7 @@ impl KeptSnapshots {
         let Some(taken) = &self.taken else { return };
         let is_durable = taken.last.index <= state.raft.as_ref().map(Raft::durable_index).unwrap_or_default();
         let is_needed = self.older().is_some_and(|older| is_sent(older.last.index)) && !state.is_full();
-        cx.outbox.extend(self.taken.take_if(|_| is_durable && !is_needed).map(Output::KeepSnapshot));
+        cx.output_all(self.taken.take_if(|_| is_durable && !is_needed).map(Output::KeepSnapshot));
     }
 
     /// The log after the older of two snapshots stays, so that a damaged snapshot costs nothing. If the storage is
@@ -82,7 +82,7 @@ impl KeptSnapshots {
             matches!(state.format, LogFormat::Converted { at } if older.is_none_or(|older| older.last.index < at));
         let covered = if state.is_full() || has_postcard { self.newest() } else { older }?;
         state.raft.as_mut()?.forget(covered).then(|| {
-            cx.outbox.push(Output::FreeLog(covered.clone()));
+            cx.output(Output::FreeLog(covered.clone()));
             covered.last.index
         })
     }
@@ -91,7 +91,7 @@ impl KeptSnapshots {
     pub(crate) fn on_kept(&mut self, cx: &mut Context, state: &mut State, baseline: Baseline) {
         if state.raft.as_mut().is_some_and(|raft| raft.begin_after(&baseline)) {
             sometimes(Situation::SnapshotInstalled);
-            mutant!(StateNotReplaced skips cx.outbox.push(Output::Restore(baseline.clone())));
+            mutant!(StateNotReplaced skips cx.output(Output::Restore(baseline.clone())));
             // The log after earlier snapshots is gone.
             self.kept.clear();
         }
@@ -109,9 +109,9 @@ impl KeptSnapshots {
     }
 
     pub(crate) fn handle_timeout(&mut self, cx: &mut Context, state: &State) {
-        if self.next_demand.is_some_and(|at| at <= cx.now) {
-            cx.outbox.push(Output::TakeSnapshot { damaged: None });
-            self.next_demand = state.is_full().then(|| cx.now + DEMAND_EVERY);
+        if self.next_demand.is_some_and(|at| at <= cx.now()) {
+            cx.output(Output::TakeSnapshot { damaged: None });
+            self.next_demand = state.is_full().then(|| cx.now() + DEMAND_EVERY);
         }
     }
 

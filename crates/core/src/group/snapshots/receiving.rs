@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::group::context::Context;
+use crate::context::Context;
 use crate::group::state::State;
-use crate::node::io::{Lane, Output, Receiving};
-use crate::node::peers::message::PeerMessage;
-use crate::node::warnings::Subject;
+use crate::io::{Lane, Output, Receiving};
+use crate::peers::message::PeerMessage;
 use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::snapshots::{PIECE_BYTES, Received};
 use crate::storage::Baseline;
+use crate::warnings::Subject;
 use crate::{Index, Instant, NodeId};
 
 /// If a piece takes longer than this, its sender is gone or a message was lost. The next offer continues the transfer.
@@ -28,12 +28,23 @@ struct Transfer {
     pieces: u64,
     /// The pieces of the whole snapshot. 0 until the first one arrives.
     of: u64,
-    /// The piece that the sender was asked for.
-    asked: Option<u64>,
-    /// Since when this node waits for the sender. `None` while it stores a piece or keeps the snapshot.
-    waits_since: Option<Instant>,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The host stores a piece, or counts those that it has.
+    Storing,
+    AwaitingPiece {
+        piece: u64,
+        since: Instant,
+    },
+    /// A machine on disk fetches its image first, or a piece was not stored.
+    Paused {
+        since: Instant,
+    },
     /// The storage was told to keep the snapshot.
-    is_ending: bool,
+    Keeping,
 }
 
 impl SnapshotReceiver {
@@ -49,23 +60,27 @@ impl SnapshotReceiver {
 
     pub(crate) fn on_offer(&mut self, cx: &mut Context, state: &State, from: NodeId, baseline: Baseline) {
         if !state.is_led_by(from) {
-            return cx.outbox.count_drop("a snapshot of a node that does not lead");
+            return cx.count_drop("a snapshot of a node that does not lead");
         }
-        let goes_on = self.0.as_ref().is_some_and(|Transfer { from, waits_since, .. }| {
-            waits_since.is_none_or(|at| cx.now.since(at) < PIECE_WITHIN && cx.links.is_up(*from))
+        let goes_on = self.0.as_ref().is_some_and(|transfer| match transfer.stage {
+            Stage::Storing | Stage::Keeping => true,
+            Stage::AwaitingPiece { since, .. } | Stage::Paused { since } => {
+                cx.now().since(since) < PIECE_WITHIN && cx.links().is_up(transfer.from)
+            }
         });
         if !goes_on && !has_committed(state, baseline.last.index) {
-            cx.outbox.push(Output::Receive { index: baseline.last.index, piece: None });
-            self.0 =
-                Some(Transfer { from, baseline, pieces: 0, of: 0, asked: None, waits_since: None, is_ending: false });
+            cx.output(Output::Receive { index: baseline.last.index, piece: None });
+            self.0 = Some(Transfer { from, baseline, pieces: 0, of: 0, stage: Stage::Storing });
         }
     }
 
     pub(crate) fn on_piece(&mut self, cx: &mut Context, from: NodeId, index: Index, piece: u64, of: u64, bytes: Bytes) {
         let Some(transfer) = &mut self.0 else { return };
-        if (transfer.from, transfer.baseline.last.index, transfer.asked) == (from, index, Some(piece)) {
-            (transfer.asked, transfer.waits_since, transfer.of) = (None, None, of);
-            cx.outbox.push(Output::Receive { index, piece: Some((piece, bytes)) });
+        let is_awaited = matches!(transfer.stage, Stage::AwaitingPiece { piece: asked, .. } if asked == piece);
+        if is_awaited && transfer.from == from && transfer.baseline.last.index == index {
+            transfer.of = of;
+            transfer.stage = Stage::Storing;
+            cx.output(Output::Receive { index, piece: Some((piece, bytes)) });
         }
     }
 
@@ -77,7 +92,8 @@ impl SnapshotReceiver {
         index: Index,
         stored: Result<Received, String>,
     ) {
-        let is_meant = |transfer: &&mut Transfer| transfer.baseline.last.index == index && !transfer.is_ending;
+        let is_meant =
+            |transfer: &&mut Transfer| transfer.baseline.last.index == index && transfer.stage != Stage::Keeping;
         let Some(transfer) = self.0.as_mut().filter(is_meant) else { return };
         match stored {
             // Meanwhile the entries have arrived one by one.
@@ -85,23 +101,26 @@ impl SnapshotReceiver {
             Ok(Received { pieces, awaits_disk: true, .. }) => {
                 sometimes(Situation::SnapshotAwaitedImage);
                 // The request only makes the sender keep this snapshot and the log after it. A later offer repeats it.
-                (transfer.pieces, transfer.waits_since) = (pieces, Some(cx.now));
+                transfer.pieces = pieces;
+                transfer.stage = Stage::Paused { since: cx.now() };
                 let request = PeerMessage::SnapshotRequest { group: state.id, index, piece: pieces - 1 };
-                cx.links.send(transfer.from, Lane::Control, &request);
+                cx.send(transfer.from, Lane::Control, &request);
             }
             Ok(Received { pieces, is_complete: true, .. }) => {
-                (transfer.pieces, transfer.waits_since, transfer.is_ending) = (pieces, None, true);
-                cx.outbox.push(Output::KeepSnapshot(transfer.baseline.clone()));
+                transfer.pieces = pieces;
+                transfer.stage = Stage::Keeping;
+                cx.output(Output::KeepSnapshot(transfer.baseline.clone()));
             }
             Ok(Received { pieces: piece, .. }) => {
                 sometimes_if(transfer.of == 0 && piece > 0, Situation::TransferContinued);
-                (transfer.pieces, transfer.asked, transfer.waits_since) = (piece, Some(piece), Some(cx.now));
+                transfer.pieces = piece;
+                transfer.stage = Stage::AwaitingPiece { piece, since: cx.now() };
                 let request = PeerMessage::SnapshotRequest { group: state.id, index, piece };
-                cx.links.send(transfer.from, Lane::Control, &request);
+                cx.send(transfer.from, Lane::Control, &request);
             }
             Err(reason) => {
                 // An offer after a pause tries again.
-                transfer.waits_since = Some(cx.now);
+                transfer.stage = Stage::Paused { since: cx.now() };
                 let text = format!("the snapshot at {index} from another node is not stored: {reason}");
                 cx.warn_of(Subject::Snapshot, text);
             }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::kept::KeptSnapshots;
-use crate::group::context::Context;
+use crate::context::Context;
 use crate::group::state::State;
-use crate::node::io::{Lane, Output};
-use crate::node::peers::message::PeerMessage;
-use crate::node::warnings::Subject;
+use crate::io::{Lane, Output};
+use crate::peers::message::PeerMessage;
 use crate::sorted::VecMap;
 use crate::storage::StorageError;
+use crate::warnings::Subject;
 use crate::{GroupId, Index, Instant, NodeId};
 
 /// A peer that asks for no piece for this time has probably failed permanently. A restart takes less time.
@@ -49,19 +49,19 @@ impl SnapshotSender {
     pub(crate) fn offer(&self, cx: &mut Context, snapshots: &KeptSnapshots, to: NodeId) {
         let begun = self.transfers.get(&to).and_then(|transfer| snapshots.at(transfer.index));
         if let Some(baseline) = begun.or(snapshots.newest()).cloned() {
-            cx.links.send(to, Lane::Control, &PeerMessage::SnapshotOffer { group: self.group, baseline });
+            cx.send(to, Lane::Control, &PeerMessage::SnapshotOffer { group: self.group, baseline });
         }
     }
 
     pub(crate) fn on_request(&mut self, cx: &mut Context, state: &State, from: NodeId, index: Index, piece: u64) {
         if !state.is_configured(from) {
-            return cx.outbox.count_drop("a request for a snapshot from outside the configuration");
+            return cx.count_drop("a request for a snapshot from outside the configuration");
         }
-        let before = self.transfers.insert(from, Transfer { index, asked: cx.now, is_reading: true });
+        let before = self.transfers.insert(from, Transfer { index, asked: cx.now(), is_reading: true });
         if before.is_some_and(|before| before.is_reading) {
-            return cx.outbox.count_drop("a request for a second piece of a snapshot at the same time");
+            return cx.count_drop("a request for a second piece of a snapshot at the same time");
         }
-        cx.outbox.push(Output::ReadPiece { to: from, index, piece });
+        cx.output(Output::ReadPiece { to: from, index, piece });
     }
 
     pub(crate) fn on_piece_read(
@@ -78,11 +78,7 @@ impl SnapshotSender {
         }
         match read {
             Ok((bytes, of)) => {
-                cx.links.send(
-                    to,
-                    Lane::Log,
-                    &PeerMessage::SnapshotPiece { group: self.group, index, piece, of, bytes },
-                );
+                cx.send(to, Lane::Log, &PeerMessage::SnapshotPiece { group: self.group, index, piece, of, bytes });
             }
             // The peer asks again.
             Err(StorageError::Full(_)) => {}
@@ -90,7 +86,7 @@ impl SnapshotSender {
             Err(StorageError::Failed(reason)) if snapshots.at(index).is_some() => {
                 snapshots.forget_damaged(index);
                 cx.warn_of(Subject::Snapshot, format!("the snapshot at {index} cannot be sent: {reason}"));
-                cx.outbox.push(Output::TakeSnapshot { damaged: Some(index) });
+                cx.output(Output::TakeSnapshot { damaged: Some(index) });
             }
             // Newer snapshots have replaced this one.
             Err(StorageError::Failed(_)) => {}

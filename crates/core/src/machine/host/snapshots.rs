@@ -25,6 +25,14 @@ use crate::{Index, MachineId, Run};
 /// The entry with the first configuration of the cluster.
 const FOUNDING: Index = Index(1);
 
+/// How far the host is with a snapshot of its own state.
+pub(super) enum Stage {
+    Idle,
+    Writing,
+    /// A machine on disk has not synced the commands that the snapshot covers.
+    AwaitingSync(Written),
+}
+
 impl Host {
     /// Lets the log between two snapshots grow to four times the size of the state, up to `bytes_max`.
     pub fn space_snapshots_up_to(&mut self, bytes_max: u64) {
@@ -37,7 +45,8 @@ impl Host {
         let applied = self.replicated.applied;
         let last = self.newest.as_ref().map_or(self.baseline.last.index, Run::last);
         let is_between_entries = last == applied && self.passed <= applied;
-        is_due && is_between_entries && applied > self.snapshot_at && !self.is_writing && self.halted.is_none()
+        let is_idle = matches!(self.snapshot_stage, Stage::Idle);
+        is_due && is_between_entries && applied > self.snapshot_at && is_idle && self.halted.is_none()
     }
 
     /// Whether all nodes know the versions of this build. Until then, an operator may go back to the old build, which
@@ -62,7 +71,8 @@ impl Host {
             return None;
         }
         self.spacing.restart();
-        (self.is_demanded, self.is_writing) = (false, true);
+        self.is_demanded = false;
+        self.snapshot_stage = Stage::Writing;
         let (sources, is_frozen) = match self.freeze() {
             Ok((sources, is_frozen)) => (Ok(sources), is_frozen),
             Err(error) => (Err(error), false),
@@ -98,11 +108,11 @@ impl Host {
     pub fn end_snapshot(&mut self, written: Written) -> Option<Result<Baseline, String>> {
         if written.bytes.is_ok() && !self.disks.have_synced(&written.needs) {
             sometimes(Situation::SnapshotAwaitedSync);
-            self.unsynced = Some(written);
+            self.snapshot_stage = Stage::AwaitingSync(written);
             return None;
         }
         let Written { baseline, bytes, .. } = written;
-        self.is_writing = false;
+        self.snapshot_stage = Stage::Idle;
         let index = baseline.last.index;
         match bytes {
             Ok(bytes) => {
@@ -131,11 +141,16 @@ impl Host {
             received.awaits_disk = false;
             return Some(Unblocked::Received(*index, *received));
         }
-        let written = self.unsynced.take()?;
+        let written = match std::mem::replace(&mut self.snapshot_stage, Stage::Idle) {
+            Stage::AwaitingSync(written) => written,
+            stage => {
+                self.snapshot_stage = stage;
+                return None;
+            }
+        };
         // The storage may have given it up for a newer one from another node.
         let newer = self.receiving.as_ref().map_or(Index(0), |(index, _)| *index).max(self.snapshot_at);
         if newer > written.baseline.last.index {
-            self.is_writing = false;
             return None;
         }
         self.end_snapshot(written).map(Unblocked::Taken)

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::samples::identity;
-use slimcluster_core::node::bootstrap::{Bootstrap, BootstrapOptions, Claim, Hello, Input, Message, Output};
+use slimcluster_core::bootstrap::{Bootstrap, BootstrapOptions, Claim, Hello, Input, Message, Output};
 use slimcluster_core::random::Random;
 use slimcluster_core::storage::{Identity, Phase};
 use slimcluster_core::{ClusterUuid, Durability, Instant, NodeId};

@@ -1,8 +1,8 @@
 //! Nodes that join and leave.
 
-use slimcluster_core::node::bootstrap::{self, Claim};
-use slimcluster_core::node::io::Input;
-use slimcluster_core::node::peers::message::{Change, Hello, PeerMessage};
+use slimcluster_core::bootstrap::{self, Claim};
+use slimcluster_core::io::Input;
+use slimcluster_core::peers::message::{Change, Hello, PeerMessage};
 use slimcluster_core::{Durability, GroupId, NodeId, Nonce};
 
 use super::support::{Host, SECOND, hello, ping};
@@ -14,7 +14,7 @@ fn greeting(number: u8) -> Hello {
 }
 
 /// Node 1 gets a link from the peer, and one to it.
-fn link_both_ways(host: &mut Host, peer: Hello) -> slimcluster_core::node::io::LinkId {
+fn link_both_ways(host: &mut Host, peer: Hello) -> slimcluster_core::io::LinkId {
     let to = peer.address;
     host.greet(peer.clone());
     host.wait(SECOND);

@@ -1,7 +1,7 @@
 //! Stores that are damaged, copied or rolled back.
 
-use slimcluster_core::node::io::{Event, Input, Meta, Role, Stage};
-use slimcluster_core::node::peers::message::{Hello, PeerMessage, Refusal};
+use slimcluster_core::io::{Event, Input, Meta, Role, Stage};
+use slimcluster_core::peers::message::{Hello, PeerMessage, Refusal};
 use slimcluster_core::storage::{Damaged, KnownPeer, Phase};
 use slimcluster_core::{Generation, Index, LogId, NodeId, Nonce, Term};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::support::{Host, SECOND, datagram, ping};
 use crate::samples::{CLUSTER, address, alive};
 use bytes::Bytes;
-use slimcluster_core::node::io::Input;
+use slimcluster_core::io::Input;
 use slimcluster_core::random::Random;
 use slimcluster_core::storage::Phase;
 use slimcluster_core::swim::{Body, Incarnation, Key, MemberState, Seq, Update};

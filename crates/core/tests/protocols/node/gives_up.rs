@@ -4,8 +4,8 @@
 use super::support::{Host, SECOND, hello};
 use crate::samples::{UUID, formed_by, header};
 use bytes::Bytes;
-use slimcluster_core::node::bootstrap::{Claim, Hello as BootstrapHello, Message};
-use slimcluster_core::node::peers::message::{Hello, PeerMessage};
+use slimcluster_core::bootstrap::{Claim, Hello as BootstrapHello, Message};
+use slimcluster_core::peers::message::{Hello, PeerMessage};
 use slimcluster_core::storage::Abandoned;
 use slimcluster_core::{Durability, HardState, Index, NodeId, Run, RunKind, Term};
 

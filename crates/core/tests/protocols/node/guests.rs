@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::support::{Host, SECOND, hello};
-use slimcluster_core::node::io::{Event, Input, LinkId};
-use slimcluster_core::node::peers::message::{Hello, PeerMessage};
+use slimcluster_core::io::{Event, Input, LinkId};
+use slimcluster_core::peers::message::{Hello, PeerMessage};
 use slimcluster_core::storage::Phase;
 use slimcluster_core::{Generation, NodeId, Nonce};
 

@@ -2,9 +2,9 @@
 
 use super::support::{Host, SECOND, hello, turn};
 use crate::samples::command;
+use slimcluster_core::io::{CommandKind, Commands, Input, Lane, LinkId, Output, RequestId, Role};
 use slimcluster_core::machine::{Applied, BUILT_IN, MachineEntry, ReadableCommands};
-use slimcluster_core::node::io::{CommandKind, Commands, Input, Lane, LinkId, Output, RequestId, Role};
-use slimcluster_core::node::peers::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage};
+use slimcluster_core::peers::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage};
 use slimcluster_core::raft::{AppendEntries, AppendEntriesResponse, Fitness, Message};
 use slimcluster_core::wire::{Assembler, decode_peer_message};
 use slimcluster_core::{GroupId, Index, LogId, MachineId, NodeId, Run, RunHeader, RunKind, Term};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use slimcluster_core::io::{self, Event, LinkId, RequestId, Stage};
 use slimcluster_core::node::Membership;
-use slimcluster_core::node::io::{self, Event, LinkId, RequestId, Stage};
-use slimcluster_core::node::peers::message::{Hello, Kind, PeerMessage};
-use slimcluster_core::node::peers::topics::{BYTES_MAX, Input, Output, Unanswered};
+use slimcluster_core::peers::message::{Hello, Kind, PeerMessage};
+use slimcluster_core::peers::topics::{BYTES_MAX, Input, Output, Unanswered};
 use slimcluster_core::storage::Phase;
 use slimcluster_core::wire::{Codec, encode_peer_message};
 use slimcluster_core::{Generation, NodeId};

@@ -7,11 +7,11 @@ use std::time::Duration;
 use super::support::{self, turn};
 use crate::samples::formed_by;
 use serde::{Deserialize, Serialize};
+use slimcluster_core::io::{CommandKind, Commands, Input, Outcome, Output, RequestId};
 use slimcluster_core::machine::{
     ApplyContext, Budget, CODEC_MESSAGE_PACK, Codec as _, Host, MessagePack, StateMachine, Typed,
 };
 use slimcluster_core::node::Node;
-use slimcluster_core::node::io::{CommandKind, Commands, Input, Outcome, Output, RequestId};
 use slimcluster_core::snapshots::MemorySnapshots;
 use slimcluster_core::storage::Write;
 use slimcluster_core::{Generation, Instant, MachineId, NodeId, RunKind};

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use slimcluster_core::bootstrap::BootstrapOptions;
+use slimcluster_core::io::{Event, Input, LinkId, Meta, Output, RequestId};
 use slimcluster_core::machine::Applied;
-use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{Event, Input, LinkId, Meta, Output, RequestId};
-use slimcluster_core::node::peers::message::{Hello, PeerMessage};
 use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions, peers::topics};
+use slimcluster_core::peers::message::{Hello, PeerMessage};
 use slimcluster_core::raft::{AppendEntriesResponse, Message, PreVoteResponse, RequestVoteResponse};
 use slimcluster_core::storage::{Phase, Recovered, Write};
 use slimcluster_core::swim::{Body, Update};

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use slimcluster_core::node::peers::message::{Hello, PeerMessage};
+use slimcluster_core::peers::message::{Hello, PeerMessage};
 use slimcluster_core::random::Random;
 use slimcluster_core::swim::{Body, Incarnation, Key, MemberState, Message, QUESTION_BYTES_MIN, Record, Seq, Update};
 use slimcluster_core::types::COUNTER_MAX;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use bytes::Bytes;
-use slimcluster_core::node::io::{Lane, LinkId};
+use slimcluster_core::io::{Lane, LinkId};
 use slimcluster_core::situations::{Situation, sometimes};
 
 use super::forge::Tape;

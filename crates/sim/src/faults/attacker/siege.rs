@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use slimcluster_core::node::io::{LinkId, Meta};
-use slimcluster_core::node::peers::message::{Hello, PeerMessage};
+use slimcluster_core::io::{LinkId, Meta};
+use slimcluster_core::peers::message::{Hello, PeerMessage};
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::wire::{Assembler, cluster_tag, decode_datagram, decode_peer_message};

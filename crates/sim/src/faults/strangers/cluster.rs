@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use slimcluster_core::NodeId;
+use slimcluster_core::io::{Event as NodeEvent, Stage};
 use slimcluster_core::node::Node;
-use slimcluster_core::node::io::{Event as NodeEvent, Stage};
-use slimcluster_core::node::peers::message::PeerMessage;
+use slimcluster_core::peers::message::PeerMessage;
 use slimcluster_core::situations::{Situation, sometimes};
 
 use crate::checkers::{Verdict, Violation};

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use slimcluster_core::Durability;
+use slimcluster_core::bootstrap::BootstrapOptions;
+use slimcluster_core::io::{Event as NodeEvent, Input, LinkId, MemberState, Output};
 use slimcluster_core::node::Node;
-use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{Event as NodeEvent, Input, LinkId, MemberState, Output};
-use slimcluster_core::node::peers::message::PeerMessage;
+use slimcluster_core::peers::message::PeerMessage;
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::wire::{Assembler, decode_peer_message};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use slimcluster_core::coordination::{Allowance, Coordination, Observer, Owner, Position, Schedule};
+use slimcluster_core::io::RequestId;
 use slimcluster_core::machine::{Host, Typed};
-use slimcluster_core::node::io::RequestId;
 use slimcluster_core::{Generation, Index, Instant, MachineId, NodeId, WallTime};
 
 use super::ledger::{LEDGER, Ledger};

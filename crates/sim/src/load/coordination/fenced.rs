@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use slimcluster_core::Index;
 use slimcluster_core::coordination::Fence;
+use slimcluster_core::io::{CommandKind, Commands, Input, Outcome};
 use slimcluster_core::machine::{CODEC_FENCED, CODEC_MESSAGE_PACK, Codec as _, MessagePack};
-use slimcluster_core::node::io::{CommandKind, Commands, Input, Outcome};
 
 use super::callers::Question;
 use super::ledger::Line;

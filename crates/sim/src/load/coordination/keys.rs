@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use slimcluster_core::Index;
 use slimcluster_core::coordination::{Command, Condition, Fence, Holder, KeyEvent, KeyWrite, Lifetime, Reply};
-use slimcluster_core::node::io::{Input, RequestId};
+use slimcluster_core::io::{Input, RequestId};
 use slimcluster_core::random::Random;
 
 use super::callers::{Callers, Question, REQUESTS};

@@ -2,7 +2,7 @@
 
 use slimcluster_core::Index;
 use slimcluster_core::coordination::{Coordination, Fence, LockEvent, LockRequest};
-use slimcluster_core::node::io::Input;
+use slimcluster_core::io::Input;
 
 use super::callers::Caller;
 use super::owners::SHARDS;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use slimcluster_core::coordination::{Limit, Reply};
-use slimcluster_core::node::io::Outcome;
+use slimcluster_core::io::Outcome;
 use slimcluster_core::{Index, WallTime};
 
 use super::fenced::Lines;

@@ -1,8 +1,8 @@
 //! Starts the callers of a process, sends their commands, and passes each outcome to the caller that waits for it.
 
 use slimcluster_core::coordination::{Command, Coordination};
+use slimcluster_core::io::{CommandKind, Commands, Input, Outcome, RequestId};
 use slimcluster_core::machine::{Applied, BUILT_IN, CODEC_MESSAGE_PACK, StateMachine as _};
-use slimcluster_core::node::io::{CommandKind, Commands, Input, Outcome, RequestId};
 
 use super::callers::{Callers, Question, REQUESTS};
 use super::ledger::LEDGER;

@@ -1,7 +1,7 @@
 //! The leader tasks of the application, and the check that only one node runs them.
 
 use slimcluster_core::coordination::Fence;
-use slimcluster_core::node::io::{Input, Tenure};
+use slimcluster_core::io::{Input, Tenure};
 
 use super::records::STEADY_FOR;
 use crate::checkers::{Verdict, Violation};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use slimcluster_core::io::{Input, Outcome, RequestId};
 use slimcluster_core::machine::disk::{Answer, is_deferred};
-use slimcluster_core::node::io::{Input, Outcome, RequestId};
 use slimcluster_core::storage::Reply;
 use slimcluster_core::{Index, LogId};
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use slimcluster_core::io::{CommandKind, Commands};
 use slimcluster_core::machine::disk::{
     Backlog, CODEC_DISK, Comparison, Deferred, DiskMachine, Fetch, Replica, Trouble,
 };
 use slimcluster_core::machine::{Applied, Host, ReadableCommands};
-use slimcluster_core::node::io::{CommandKind, Commands};
 use slimcluster_core::random::Random;
 use slimcluster_core::{Index, MachineId};
 

@@ -4,9 +4,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use slimcluster_core::io::Input;
 use slimcluster_core::machine::Host;
 use slimcluster_core::machine::disk::Trouble;
-use slimcluster_core::node::io::Input;
 use slimcluster_core::{Index, Instant};
 
 use super::copy::{DiskCopy, Users};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 
-use slimcluster_core::node::io::RequestId;
+use slimcluster_core::io::RequestId;
 use slimcluster_core::{Instant, LogId};
 use slimcluster_pages::{Host, PageError, Pages};
 

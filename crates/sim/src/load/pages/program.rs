@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
+use slimcluster_core::io::{Input, RequestId};
 use slimcluster_core::machine::disk::DiskMachine;
-use slimcluster_core::node::io::{Input, RequestId};
 use slimcluster_core::random::Random;
 use slimcluster_pages::{Pages, WriterId};
 

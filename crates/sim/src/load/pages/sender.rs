@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use slimcluster_core::Instant;
+use slimcluster_core::io::{Input, Outcome, RequestId};
 use slimcluster_core::machine::disk::is_deferred;
-use slimcluster_core::node::io::{Input, Outcome, RequestId};
 use slimcluster_pages::{Command, Host as _, PageError};
 
 use super::Program;

@@ -11,10 +11,10 @@
 //! A failure may depend on a coincidence that any change destroys. If a plan stays long, each candidate is also tried
 //! with other seeds. They keep the plan, but change all other random choices.
 //!
-//! Reading order: `trials` (runs candidates, and delta debugging), `passes` (the passes, and the result).
+//! Reading order: `search` (runs candidates, and delta debugging), `passes` (the passes, and the result).
 
 mod passes;
-mod trials;
+mod search;
 
 pub use passes::{SEEDS_COUNTED, Shrunk, shrink};
-pub use trials::Budget;
+pub use search::Budget;

@@ -2,7 +2,7 @@
 
 use toml::{Table, Value};
 
-use super::trials::{Budget, Trials};
+use super::search::{Budget, Search};
 use crate::faults::one_fault::{FaultClass, OneFault};
 use crate::load::workload::Workload;
 use crate::run::options::RunOptions;
@@ -28,29 +28,29 @@ pub fn shrink(
     workload: &(dyn Fn(&Plan) -> Box<dyn Workload> + Sync),
     budget: Budget,
 ) -> Shrunk {
-    let mut trials = Trials::new(failure, options, workload, budget);
+    let mut search = Search::new(failure, options, workload, budget);
     loop {
-        let before = trials.best.clone();
-        trials.fewer_nodes();
-        trials.earlier_end();
-        trials.fewer_classes();
-        trials.fewer_faults();
-        trials.fewer_acts();
-        trials.fewer_members();
-        trials.fewer_knobs();
-        trials.fewer_clients();
-        trials.earlier_faults();
-        trials.rounder_times();
-        if trials.spent() || trials.best == before && (trials.is_short() || trials.other_seeds > 0) {
+        let before = search.best.clone();
+        search.fewer_nodes();
+        search.earlier_end();
+        search.fewer_classes();
+        search.fewer_faults();
+        search.fewer_acts();
+        search.fewer_members();
+        search.fewer_knobs();
+        search.fewer_clients();
+        search.earlier_faults();
+        search.rounder_times();
+        if search.spent() || search.best == before && (search.is_short() || search.other_seeds > 0) {
             break;
         }
         // Some failures need a coincidence that any change destroys. Other seeds may bring other coincidences.
-        trials.other_seeds = if trials.best == before { OTHER_SEEDS } else { 0 };
+        search.other_seeds = if search.best == before { OTHER_SEEDS } else { 0 };
     }
-    Shrunk::of(failure, &trials, options, workload)
+    Shrunk::of(failure, &search, options, workload)
 }
 
-impl Trials<'_> {
+impl Search<'_> {
     fn is_short(&self) -> bool {
         self.best.to_text("").lines().count() <= LINES_MAX
     }
@@ -260,17 +260,17 @@ pub struct Shrunk {
 impl Shrunk {
     pub(super) fn of(
         original: &Failure,
-        trials: &Trials<'_>,
+        search: &Search<'_>,
         options: RunOptions,
         workload: &dyn Fn(&Plan) -> Box<dyn Workload>,
     ) -> Self {
-        let failure = match run_workload(&trials.best, options, workload) {
+        let failure = match run_workload(&search.best, options, workload) {
             Err(failure) => *failure,
             // The small plan failed before but passes now. So report the original failure.
             Ok(_) => original.clone(),
         };
-        let fails_with = trials.count(SEEDS_COUNTED);
-        Shrunk { failure, fails_with, found_by: original.seed, runs: trials.runs, complete: !trials.spent() }
+        let fails_with = search.count(SEEDS_COUNTED);
+        Shrunk { failure, fails_with, found_by: original.seed, runs: search.runs, complete: !search.spent() }
     }
 
     pub fn plan(&self) -> &Plan {

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use bytes::Bytes;
-use slimcluster_core::node::io::{Input, Meta, Output};
+use slimcluster_core::io::{Input, Meta, Output};
 use slimcluster_core::node::{Membership, Node, NodeOptions};
 use slimcluster_core::random::Random;
 use slimcluster_core::storage::{Identity, LogSummary, Phase, Recovered};

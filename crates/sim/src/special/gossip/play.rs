@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use slimcluster_core::NodeId;
+use slimcluster_core::io::{Input, Meta, RequestId};
 use slimcluster_core::node::Node;
-use slimcluster_core::node::io::{Input, Meta, RequestId};
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::swim::{MemberState, Tags};

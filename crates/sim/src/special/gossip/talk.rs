@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use slimcluster_core::NodeId;
-use slimcluster_core::node::io::{self, RequestId};
-use slimcluster_core::node::peers::topics::{BYTES_MAX, Input, Output};
+use slimcluster_core::io::{self, RequestId};
+use slimcluster_core::peers::topics::{BYTES_MAX, Input, Output};
 use slimcluster_core::random::Random;
 
 use super::Cluster;

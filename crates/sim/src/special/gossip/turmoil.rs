@@ -1,7 +1,7 @@
 //! The turmoil: an act that mixes the disturbances of all other acts. While it lasts, members may declare each other
 //! dead, but no member may return to an older claim about another. Afterwards all members must agree again.
 
-use slimcluster_core::node::io::Input;
+use slimcluster_core::io::Input;
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use slimcluster_core::node::io::{Member, MemberState, ProblemKind};
+use slimcluster_core::io::{Member, MemberState, ProblemKind};
 use slimcluster_core::{ClusterUuid, Index};
 
-use super::Fleet;
 use crate::checkers::{Verdict, Violation};
 use crate::load::on_disk::DiskCopy;
+use crate::special::fleet::Fleet;
 use crate::world::clock::{MILLISECOND, SECOND};
 
 /// A node in memory may wait for 30 s before it gives up a cluster, and a loss can take two such rounds.
@@ -70,10 +70,6 @@ impl Fleet {
             let stray = members.find(|member| !member.restarting && !ids.contains(&member.id));
             stray.map(|member| format!("lists {}", member.name))
         }
-    }
-
-    pub(super) fn uuid(&self, pod: usize) -> Option<ClusterUuid> {
-        self.status(pod)?.uuid
     }
 
     pub(super) fn members(&self, pod: usize) -> Vec<Member> {

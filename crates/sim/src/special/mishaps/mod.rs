@@ -4,15 +4,12 @@
 //! a backup, or have a namesake. So these worlds have no random faults. Each [`Mishap`] is a script with random choices
 //! and times, which says what must hold afterwards. Clients write to all nodes all the time.
 //!
-//! Reading order: `mishap` (the list), `fleet` (the machines, the network and the clock), `goals` (what a script can
-//! wait for), `operator` (recovery and backups), `numbers` (ids after a recovery), `play` (the scripts).
+//! Reading order: `mishap` (the list), `goals` (what a script can wait for), `operator` (recovery and backups), `play`
+//! (the scripts).
 
-mod fleet;
 mod goals;
 pub(crate) mod mishap;
-mod numbers;
 mod operator;
 mod play;
 
-pub(crate) use fleet::Fleet;
 pub use mishap::Mishap;

@@ -1,15 +1,15 @@
 //! What an operator does: the commands `recover`, `backup` and `restore`, changes of the voters, and orderly stops.
 
-use slimcluster_core::node::io::{Change, Input, RequestId, Stage};
+use slimcluster_core::io::{Change, Input, RequestId, Stage};
 use slimcluster_core::snapshots::SnapshotStore as _;
 use slimcluster_core::storage::Phase;
 use slimcluster_core::{ClusterUuid, WallTime};
 use slimcluster_wal::backup::{self, Backup, Head};
 use slimcluster_wal::{Wal, make_only_voter};
 
-use super::Fleet;
 use crate::checkers::{Verdict, Violation};
 use crate::run::parameters::CLUSTER_ID;
+use crate::special::fleet::Fleet;
 use crate::world::clock::SECOND;
 use crate::world::disk::SimDisk;
 use crate::world::node::steady::EPOCH;

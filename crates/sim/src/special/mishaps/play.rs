@@ -2,23 +2,24 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use slimcluster_core::node::io::{Change, MemberState, ProblemKind, Role};
+use slimcluster_core::io::{Change, MemberState, ProblemKind, Role};
 use slimcluster_core::{ClusterUuid, Durability};
 
-use super::Fleet;
-use super::fleet::Settings;
 use super::mishap::Mishap;
 use crate::checkers::{Verdict, Violation};
 use crate::run::simulation::Simulation;
 use crate::run::stats::Stats;
 use crate::run::trace::Trace;
+use crate::special::fleet::Fleet;
+use crate::special::fleet::Settings;
 use crate::world::clock::SECOND;
 
 impl Simulation for Fleet {
     /// A script is short, so it always runs to its end.
     fn run(&mut self, _: u64) -> Verdict {
         let nodes = self.plan.swarm.nodes;
-        match self.mishap {
+        let Some(mishap) = self.plan.swarm.mishap else { return Ok(()) };
+        match mishap {
             Mishap::Recovery => self.recovery(nodes),
             Mishap::Restore => self.restore_backup(nodes),
             Mishap::WrongSeeds if self.rng.chance(1, 4) => self.stray_program(nodes),
@@ -44,7 +45,7 @@ impl Simulation for Fleet {
             let configuration = self.node(pod).and_then(|node| node.raft()).map(|raft| raft.configuration());
             format!("p{pod}: {:?}; {members:?}; {configuration:?}", self.status(pod))
         };
-        (format!("{:?}; {:?}", self.mishap, self.stats), (0..self.pods.len()).map(describe).collect())
+        (format!("{:?}; {:?}", self.plan.swarm.mishap, self.stats), (0..self.pods.len()).map(describe).collect())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Frames. They are ordered and reliable while their connection lasts, unless this run has unreliable streams.
 
 use bytes::Bytes;
-use slimcluster_core::node::io::{Lane, LinkId};
+use slimcluster_core::io::{Lane, LinkId};
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::wire::FRAME_BYTES_MAX;
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use slimcluster_core::node::io::{Lane, LinkId};
+use slimcluster_core::io::{Lane, LinkId};
 use slimcluster_core::random::Random;
 use slimcluster_core::wire::FRAME_BYTES_MAX;
 

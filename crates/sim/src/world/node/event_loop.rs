@@ -1,6 +1,6 @@
 //! One step of a node's event loop, and the execution of its outputs.
 
-use slimcluster_core::node::io::{Event as NodeEvent, Input, Output, RequestId};
+use slimcluster_core::io::{Event as NodeEvent, Input, Output, RequestId};
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::storage::{Baseline, Fetched};
 use slimcluster_core::write_queue::Job;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
-use slimcluster_core::node::io::{Input, LinkId};
+use slimcluster_core::io::{Input, LinkId};
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_seal::{Accepted, DatagramOpener, DatagramSealer, Dialling, Keyring, Opener, Refused, Sealer, accept};

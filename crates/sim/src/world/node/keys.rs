@@ -1,6 +1,6 @@
 //! The keys of a place: the gate that a process gets, the input that passes it, and the change of keys.
 
-use slimcluster_core::node::io::{Input, Lane};
+use slimcluster_core::io::{Input, Lane};
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_seal::{KeyError, Keyring};
 

@@ -4,9 +4,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use slimcluster_core::bootstrap::BootstrapOptions;
+use slimcluster_core::io::{Input, Lane, Meta};
 use slimcluster_core::machine::Host;
-use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{Input, Lane, Meta};
 use slimcluster_core::node::{ConsensusOptions, Membership, NodeOptions, ProposalOptions};
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::storage::Recovered;

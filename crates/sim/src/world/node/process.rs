@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use slimcluster_core::io::{Input, LinkId, Output, RequestId, Tenure};
 use slimcluster_core::machine::{Applied, Budget, Host, NewSnapshot, Waiting};
-use slimcluster_core::node::io::{Input, LinkId, Output, RequestId, Tenure};
-use slimcluster_core::node::peers::message::PeerMessage;
 use slimcluster_core::node::{Node, NodeOptions};
+use slimcluster_core::peers::message::PeerMessage;
 use slimcluster_core::raft::{self, Observed};
 use slimcluster_core::sorted::VecSet;
 use slimcluster_core::storage::Recovered;

@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use slimcluster_core::bootstrap::BootstrapOptions;
+use slimcluster_core::io::{Input, Meta, Output};
 use slimcluster_core::machine::{Budget, Host, Typed};
-use slimcluster_core::node::bootstrap::BootstrapOptions;
-use slimcluster_core::node::io::{Input, Meta, Output};
 use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions};
 use slimcluster_core::random::Random;
 use slimcluster_core::snapshots::SnapshotStore as _;

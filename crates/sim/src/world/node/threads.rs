@@ -2,8 +2,8 @@
 //! [`slimcluster_core::write_queue`] decides what the log thread does. This module draws how long everything takes.
 
 use bytes::Bytes;
+use slimcluster_core::io::Input;
 use slimcluster_core::machine::{Applied, Waiting};
-use slimcluster_core::node::io::Input;
 use slimcluster_core::situations::{Situation, sometimes};
 use slimcluster_core::snapshots::{Received, SnapshotStore as _};
 use slimcluster_core::storage::Fetched;

@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use slimcluster_core::format::LogFormat;
+use slimcluster_core::io::Input;
 use slimcluster_core::machine::{Applied, Budget, CommandStatus, Host, Machine, NewSnapshot, Waiting, Written};
-use slimcluster_core::node::io::Input;
 use slimcluster_core::storage::Baseline;
 use slimcluster_core::{CommandId, Generation, Index, NodeId, Run};
 use tokio::sync::oneshot;
@@ -49,7 +49,7 @@ pub(super) enum Job {
 pub(super) struct ApplyThread<O> {
     // This queue needs no limit, because the core limits the bytes that wait to be applied.
     jobs: Sender<Job>,
-    work: Arc<Work<O>>,
+    work: Arc<SharedApplier<O>>,
     thread: JoinHandle<()>,
 }
 
@@ -57,7 +57,7 @@ impl<O: ApplyObserver> ApplyThread<O> {
     pub fn start(node_name: &str, host: Host, observer: O, shared: Arc<Shared>) -> io::Result<Self> {
         let (jobs, queue) = mpsc::channel();
         let applier = Applier { host, observer, entries_max: 1, warned_at: None };
-        let work = Arc::new(Work { applier: Mutex::new(applier), queued: AtomicUsize::new(0), shared });
+        let work = Arc::new(SharedApplier { applier: Mutex::new(applier), queued: AtomicUsize::new(0), shared });
         // This queue needs no limit, because the host begins only one snapshot at a time.
         let (frozen, unwritten) = mpsc::channel::<NewSnapshot>();
         let on_thread = Arc::clone(&work);
@@ -111,7 +111,7 @@ impl<O: ApplyObserver> ApplyThread<O> {
     }
 }
 
-struct Work<O> {
+struct SharedApplier<O> {
     applier: Mutex<Applier<O>>,
     /// The jobs that must come before the next entries.
     queued: AtomicUsize,
@@ -127,7 +127,7 @@ struct Applier<O> {
     warned_at: Option<Instant>,
 }
 
-impl<O: ApplyObserver> Work<O> {
+impl<O: ApplyObserver> SharedApplier<O> {
     fn run(&self, queue: &Receiver<Job>, frozen: &Sender<NewSnapshot>) {
         // `recv` blocks only when nothing is left to apply.
         while let Ok(job) = queue.recv() {
@@ -396,7 +396,8 @@ mod tests {
         host.restore(Baseline { last: LogId::new(Term(1), Index(1)), ..Baseline::default() }).unwrap();
         host.register("sum", Box::new(sum.clone())).unwrap();
         let applier = Applier { host, observer: Nobody, entries_max: 2, warned_at: None };
-        let work = Work { applier: Mutex::new(applier), queued: AtomicUsize::new(0), shared: Arc::new(shared()) };
+        let work =
+            SharedApplier { applier: Mutex::new(applier), queued: AtomicUsize::new(0), shared: Arc::new(shared()) };
         let total = || sum.read(|sum| sum.0).unwrap();
 
         assert!(work.apply_inline(beginning()).is_none());

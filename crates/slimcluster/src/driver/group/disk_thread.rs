@@ -12,7 +12,7 @@ use slimcluster_core::machine::disk::{Backlog, Bookmark, Replica, Trouble};
 use tokio::sync::{Notify, watch};
 
 use super::disk_answers::DiskAnswers;
-use super::disks::News;
+use super::disks::DiskHealth;
 use super::wakers::Wakers;
 use crate::driver::shared::Shared;
 use crate::driver::threads::ends_within;
@@ -34,7 +34,7 @@ const CLOSE_WAIT_MAX: Duration = Duration::from_secs(4);
 pub(crate) struct DiskThread {
     pub backlog: Arc<Backlog>,
     pub answers: DiskAnswers,
-    pub standing: watch::Sender<Standing>,
+    pub availability: watch::Sender<Availability>,
     pub wakers: Arc<Wakers>,
     /// Says that the replica needs an image of a peer.
     pub needs_image: Notify,
@@ -43,13 +43,13 @@ pub(crate) struct DiskThread {
     pub is_stopping: Arc<AtomicBool>,
     name: String,
     shown_before: OnceLock<LogId>,
-    news: Mutex<News>,
+    health: Mutex<DiskHealth>,
     wake: SyncSender<()>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct Availability {
     /// `None` while the state must not be read.
     pub readable: Option<Bookmark>,
     pub trouble: Option<Trouble>,
@@ -67,18 +67,19 @@ impl DiskThread {
         let by_backlog = wake.clone();
         let backlog =
             Arc::new(Backlog::new(BACKLOG_BYTES_MAX, Box::new(move || by_backlog.try_send(()).unwrap_or(()))));
-        let (answers, standing, wakers, needs_image, is_stopping, news, thread, shown_before) = Default::default();
+        let (answers, availability, wakers, needs_image, is_stopping, health, thread, shown_before) =
+            Default::default();
         let disk = Arc::new(DiskThread {
             unserved: Arc::default(),
             backlog,
             answers,
-            standing,
+            availability,
             wakers,
             needs_image,
             is_stopping,
             name: name.to_owned(),
             shown_before,
-            news,
+            health,
             wake,
             thread,
         });
@@ -94,9 +95,9 @@ impl DiskThread {
         while !self.is_stopping.load(Ordering::Relaxed) && !matches!(replica.trouble(), Some(Trouble::Failed(_))) {
             // This must be noted before a slow command, or else local reads would wait for that one.
             self.shown_before(shared);
-            self.news().busy_since = Some(Instant::now());
+            self.health().busy_since = Some(Instant::now());
             let step = replica.step(clock.now());
-            self.news().busy_since = None;
+            self.health().busy_since = None;
             let Some(step) = step else {
                 self.look_for_need();
                 let _ = woken.recv_timeout(replica.poll_timeout().since(clock.now()));
@@ -105,16 +106,16 @@ impl DiskThread {
             // A batch that the stop has interrupted is no trouble.
             let trouble = replica.trouble().filter(|_| !self.is_stopping.load(Ordering::Relaxed)).cloned();
             self.narrate(shared, trouble.as_ref());
-            // A caller must find its command in a local read, so the standing comes before the answers.
-            self.publish(Standing { readable: replica.readable(), trouble, has_ended: false });
+            // A caller must find its command in a local read, so the availability comes before the answers.
+            self.publish(Availability { readable: replica.readable(), trouble, has_ended: false });
             self.answers.deliver(step.answers, replica.readable().unwrap_or_default().index());
             self.look_for_need();
             if step.concerns_host {
                 shared.disks.wake_host();
             }
         }
-        let trouble = self.standing.borrow().trouble.clone();
-        self.publish(Standing { readable: None, trouble, has_ended: true });
+        let trouble = self.availability.borrow().trouble.clone();
+        self.publish(Availability { readable: None, trouble, has_ended: true });
         self.answers.close();
     }
 
@@ -133,7 +134,7 @@ impl DiskThread {
     /// A repair may be over before anybody looks at the status, so damage is logged at once.
     fn narrate(&self, shared: &Shared, trouble: Option<&Trouble>) {
         if let Some(Trouble::Unusable(reason)) =
-            trouble.filter(|new| self.standing.borrow().trouble.as_ref() != Some(new))
+            trouble.filter(|new| self.availability.borrow().trouble.as_ref() != Some(new))
         {
             let text = format!("the state of {:?} is not usable, so this node fetches it again: {reason}", self.name);
             tracing::warn!(node = shared.settings.node_name, "{text}");
@@ -147,21 +148,21 @@ impl DiskThread {
         }
     }
 
-    fn publish(&self, new: Standing) {
-        if self.standing.send_if_modified(|standing| std::mem::replace(standing, new) != *standing) {
+    fn publish(&self, new: Availability) {
+        if self.availability.send_if_modified(|availability| std::mem::replace(availability, new) != *availability) {
             self.wakers.wake_all();
         }
     }
 
-    pub fn news(&self) -> MutexGuard<'_, News> {
-        self.news.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn health(&self) -> MutexGuard<'_, DiskHealth> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The problems of this machine, and the progress of its transfer.
     pub(super) fn report(&self) -> (Vec<Problem>, Option<Receiving>) {
-        let (name, news) = (&self.name, self.news());
-        let hindrance = news.hindrance.as_deref();
-        let text = match (&self.standing.borrow().trouble, hindrance) {
+        let (name, health) = (&self.name, self.health());
+        let hindrance = health.hindrance.as_deref();
+        let text = match (&self.availability.borrow().trouble, hindrance) {
             (Some(Trouble::Full(reason)), _) => Some(format!("{name:?} cannot write its state: {reason}")),
             (Some(Trouble::Unusable(reason)), _) => {
                 let transfer = hindrance.unwrap_or("This node fetches it from another one");
@@ -170,16 +171,19 @@ impl DiskThread {
             (_, Some(hindrance)) => Some(format!("this node needs a newer state of {name:?}. {hindrance}")),
             _ => None,
         };
-        let problem = text.map(|text| Problem::new(ProblemKind::StateOnDisk, text)).or_else(|| self.slowness(&news));
-        let refusal = news.refusal.iter().filter(|(at, _)| at.elapsed() < REFUSAL_SHOWN_FOR).map(|(_, it)| it);
-        (problem.iter().chain(refusal).chain(&news.difference).chain(&news.reported).cloned().collect(), news.receiving)
+        let problem = text.map(|text| Problem::new(ProblemKind::StateOnDisk, text)).or_else(|| self.slowness(&health));
+        let refusal = health.refusal.iter().filter(|(at, _)| at.elapsed() < REFUSAL_SHOWN_FOR).map(|(_, it)| it);
+        (
+            problem.iter().chain(refusal).chain(&health.difference).chain(&health.reported).cloned().collect(),
+            health.receiving,
+        )
     }
 
     /// A machine may report the cause itself, with a better remedy.
-    fn slowness(&self, news: &News) -> Option<Problem> {
-        news.busy_since.filter(|since| since.elapsed() >= SLOW_STEP)?;
-        let applied = self.standing.borrow().readable?.index();
-        let is_explained = news.reported.iter().any(|problem| problem.kind.stops_writes());
+    fn slowness(&self, health: &DiskHealth) -> Option<Problem> {
+        health.busy_since.filter(|since| since.elapsed() >= SLOW_STEP)?;
+        let applied = self.availability.borrow().readable?.index();
+        let is_explained = health.reported.iter().any(|problem| problem.kind.stops_writes());
         let text = format!("{:?} has applied none of its waiting commands for seconds", self.name);
         (applied < self.backlog.last().index && !is_explained).then(|| Problem::new(ProblemKind::SlowApply, text))
     }
@@ -193,7 +197,7 @@ impl DiskThread {
     /// A machine that does not return in time is left running. It keeps its folder locked until it ends.
     pub(super) fn join(&self) {
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let is_closing = || self.standing.borrow().has_ended;
+        let is_closing = || self.availability.borrow().has_ended;
         let ends = |thread| ends_within(END_WAIT_MAX, &thread) || is_closing() && ends_within(CLOSE_WAIT_MAX, &thread);
         if !thread.is_none_or(ends) {
             tracing::warn!("a state machine on disk still works; its thread is left to itself");

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
-use slimcluster_core::node::io::Status;
+use slimcluster_core::io::Status;
 use slimcluster_core::{Durability, Index, NodeId};
 use slimcluster_wal::MachineFiles;
 
@@ -37,7 +37,7 @@ struct Threads {
 
 /// The part of the status that the tasks of one machine know.
 #[derive(Default)]
-pub(crate) struct News {
+pub(crate) struct DiskHealth {
     pub receiving: Option<Receiving>,
     /// Why the transfer of an image does not go on.
     pub hindrance: Option<String>,

@@ -13,7 +13,7 @@ mod traced;
 mod wakers;
 mod workers;
 
-pub(crate) use disk_thread::{DiskThread, Standing};
+pub(crate) use disk_thread::{Availability, DiskThread};
 pub(crate) use disks::Disks;
 pub(crate) use traced::Traced;
 pub(crate) use wakers::Wakers;

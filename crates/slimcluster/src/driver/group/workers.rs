@@ -3,14 +3,14 @@
 use std::io;
 use std::sync::Arc;
 
+use slimcluster_core::io::Output;
 use slimcluster_core::machine::{CommandStatus, Host, Machine};
-use slimcluster_core::node::io::Output;
 use slimcluster_core::{CommandId, Durability, write_queue};
 use tokio::sync::oneshot;
 
 use super::apply_thread::{ApplyThread, Job};
-use crate::driver::disk::{ReadThread, WalThread};
 use crate::driver::hooks::ApplyObserver;
+use crate::driver::log_threads::{ReadThread, WalThread};
 use crate::driver::shared::Shared;
 use crate::storage::{SnapshotStore, StorageReader, StorageWriter};
 

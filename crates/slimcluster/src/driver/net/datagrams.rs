@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use slimcluster_core::node::io::Input;
+use slimcluster_core::io::Input;
 
 use super::gate::Gate;
 use crate::driver::arrivals::Arrivals;

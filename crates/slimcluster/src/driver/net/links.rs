@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use slimcluster_core::node::io::{Input, Lane, LinkId};
+use slimcluster_core::io::{Input, Lane, LinkId};
 use slimcluster_core::wire::{FRAME_BYTES_MAX, LENGTH_BYTES, put_frame, take_frame};
 use slimcluster_seal::{Opener, Refused, Sealer};
 use tokio::io::{AsyncReadExt, AsyncWrite as _, AsyncWriteExt, ReadHalf, WriteHalf};

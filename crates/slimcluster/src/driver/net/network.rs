@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use slimcluster_core::io::{Input, Output};
 use slimcluster_core::node::Node;
-use slimcluster_core::node::io::{Input, Output};
 
 use super::datagrams::{receive_announcements, receive_datagrams};
 use super::gate::Gate;

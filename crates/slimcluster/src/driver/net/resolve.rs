@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use slimcluster_core::node::io::Input;
+use slimcluster_core::io::Input;
 
 use crate::discovery::{Discover, wait_for_answers};
 use crate::driver::arrivals::Arrivals;

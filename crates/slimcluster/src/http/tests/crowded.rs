@@ -12,9 +12,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::super::connections::CONNECTIONS_MAX;
-use super::super::streams;
 use super::world::{connect_http2, get as get_request, soon, stream, text};
+use crate::http::server::connections::CONNECTIONS_MAX;
+use crate::http::server::streams;
 use crate::{Cluster, MemoryNetwork};
 
 /// For each request, `/slow` adds a permit to `asked`, and waits for a permit from `go_on` before it answers.

@@ -19,8 +19,8 @@ use tonic::{Code, Request, Response, Status, Streaming, client, server};
 use tonic_prost::ProstCodec;
 use tower::{Service, service_fn};
 
-use super::super::streams::forwarded_max;
 use super::world::{TestNode, nowhere, serve_both, serve_http1, soon};
+use crate::http::server::streams::forwarded_max;
 
 /// The service that tonic would generate. Its messages are strings, and its answers begin with the name of the node.
 #[derive(Clone)]
@@ -212,7 +212,7 @@ async fn a_stream_ends_with_a_status_when_the_leader_dies() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (mut client, _) = Client::through_a_follower(&listener.local_addr().unwrap().to_string()).await;
     let leader = app("leader", &TestNode::leader(2));
-    let leader = tokio::spawn(super::super::serve::serve_until(listener, leader, std::future::pending()));
+    let leader = tokio::spawn(crate::http::server::serve::serve_until(listener, leader, std::future::pending()));
     let (_say, mut heard) = client.each().await.unwrap();
     leader.abort();
     assert_eq!(verdict(&soon(heard.message()).await.unwrap_err()), (Code::Unavailable, "unknown"));

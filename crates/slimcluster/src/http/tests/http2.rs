@@ -17,9 +17,9 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::super::http2::{PREFACE, STREAMS_MAX};
-use super::super::serve::serve_until;
-use super::super::streams;
 use super::world::*;
+use crate::http::server::serve::serve_until;
+use crate::http::server::streams;
 
 fn with_trailer(data: Bytes, sum: HeaderValue) -> Body {
     let trailers = HeaderMap::from_iter([(HeaderName::from_static("x-sum"), sum)]);

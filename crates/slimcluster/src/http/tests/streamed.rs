@@ -14,8 +14,8 @@ use http_body_util::BodyExt as _;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::time::timeout;
 
-use super::super::delegate::DELEGATED_MAX;
 use super::world::*;
+use crate::http::forwarding::delegate::DELEGATED_MAX;
 
 const PIECE: usize = 64 * 1024;
 /// All buffers of one connection, including those of the kernel, hold less than this.

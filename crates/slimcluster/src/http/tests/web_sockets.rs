@@ -12,8 +12,8 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{WebSocketStream, client_async};
 
-use super::super::streams::forwarded_max;
 use super::world::{TestNode, serve_both, serve_http1, soon};
+use crate::http::server::streams::forwarded_max;
 
 struct Pair {
     follower: TestNode,

@@ -24,8 +24,8 @@ use tokio::time::Sleep;
 use tower::ServiceExt as _;
 
 use super::super::DelegateToLeader;
-use super::super::leader_view::{LeaderSource, LeaderView};
 use crate::Leader;
+use crate::http::forwarding::leader_view::{LeaderSource, LeaderView};
 
 pub const CLUSTER: ClusterUuid = ClusterUuid(0xc0ffee);
 pub const TERM: Term = Term(7);
@@ -127,7 +127,7 @@ pub async fn serve(app: Router) -> String {
 pub async fn serve_both(app: Router) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let authority = listener.local_addr().unwrap().to_string();
-    tokio::spawn(super::super::serve::serve_until(listener, app, std::future::pending()));
+    tokio::spawn(crate::http::server::serve::serve_until(listener, app, std::future::pending()));
     authority
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use slimcluster_core::Instant;
-use slimcluster_core::node::io::Status;
+use slimcluster_core::io::Status;
 
 use super::state::KeyState;
 use crate::status::{Problem, ProblemKind};

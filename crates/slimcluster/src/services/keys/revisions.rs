@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use slimcluster_core::Index;
 use slimcluster_core::coordination::{Command, Coordination, Keys, needed_base};
-use slimcluster_core::node::io;
+use slimcluster_core::io;
 use tokio::time::Instant;
 
 use crate::error::{ReadError, Refused, SubmitError};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use slimcluster_core::NodeId;
 use slimcluster_core::coordination::{Held, LockRequest, Owner};
-use slimcluster_core::node::io;
+use slimcluster_core::io;
 use tokio::sync::oneshot;
 
 use super::on_loop::{NoLock, Request};

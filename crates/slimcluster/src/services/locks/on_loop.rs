@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use slimcluster_core::coordination::{Fence, LockEvent, LockRequest, Reply};
-use slimcluster_core::node::io::{Input, Refused};
+use slimcluster_core::io::{Input, Refused};
 use tokio::sync::oneshot;
 
 use crate::driver::{Clock, Inbox, Room, ServiceRequest};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use slimcluster_core::NodeId;
-use slimcluster_core::node::peers::topics::{BYTES_MAX, MEMBERS_MAX, TOPIC_BYTES_MAX, Unanswered};
+use slimcluster_core::peers::topics::{BYTES_MAX, MEMBERS_MAX, TOPIC_BYTES_MAX, Unanswered};
 
 use crate::driver::Refusal;
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slimcluster_core::NodeId;
-use slimcluster_core::node::io::Input;
-use slimcluster_core::node::peers::topics::{self, BYTES_MAX, Output, Unanswered};
+use slimcluster_core::io::Input;
+use slimcluster_core::peers::topics::{self, BYTES_MAX, Output, Unanswered};
 use tokio::sync::oneshot;
 
 use super::topics::Topics;

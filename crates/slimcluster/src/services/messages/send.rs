@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slimcluster_core::NodeId;
-use slimcluster_core::node::peers::topics::{BYTES_MAX, Input, MEMBERS_MAX, TOPIC_BYTES_MAX, Unanswered};
+use slimcluster_core::peers::topics::{BYTES_MAX, Input, MEMBERS_MAX, TOPIC_BYTES_MAX, Unanswered};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 use slimcluster_core::NodeId;
-use slimcluster_core::node::peers::topics::{OVERHEAD_BYTES, QUEUE_BYTES_MAX, Unanswered};
+use slimcluster_core::peers::topics::{OVERHEAD_BYTES, QUEUE_BYTES_MAX, Unanswered};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 
@@ -197,7 +197,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
-    use slimcluster_core::node::peers::topics::BYTES_MAX;
+    use slimcluster_core::peers::topics::BYTES_MAX;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use slimcluster_core::coordination::{Owners, SHARDS_MAX, shard_of};
 
-use super::keeper::Keeper;
+use super::balancer::Balancer;
 use super::shard::Shard;
 use super::table::Table;
 use crate::cluster::Cluster;
@@ -121,8 +121,12 @@ impl Cluster {
         }
         let table = Arc::new(Table::new(name.clone(), count));
         let loops = |runner| {
-            let keeper = Keeper { runner, table: Arc::clone(&table) };
-            vec![boxed(keeper.clone().take_part()), boxed(keeper.clone().follow_owners()), boxed(keeper.balance())]
+            let balancer = Balancer { runner, table: Arc::clone(&table) };
+            vec![
+                boxed(balancer.clone().take_part()),
+                boxed(balancer.clone().follow_owners()),
+                boxed(balancer.balance()),
+            ]
         };
         self.spawn_task(format!("shards of {name}"), loops).map_err(|_| ShardError::InUse { name })?;
         self.services().shards.add(&table);

@@ -2,10 +2,10 @@
 //!
 //! * `handle` has the handle of the application, and `shard` the hold of one shard.
 //! * `table` is what this node knows about the owners.
-//! * `keeper` keeps the table current, and takes and gives up shards. The core decides which ones.
+//! * `balancer` keeps the table current, and takes and gives up shards. The core decides which ones.
 
+mod balancer;
 mod handle;
-mod keeper;
 mod shard;
 mod table;
 

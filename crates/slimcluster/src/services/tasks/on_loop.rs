@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use slimcluster_core::coordination::Fence;
-use slimcluster_core::node::io::{Input, Tenure};
+use slimcluster_core::io::{Input, Tenure};
 
 use super::state::TaskState;
 use crate::driver::{Clock, Inbox, Room, ServiceRequest};

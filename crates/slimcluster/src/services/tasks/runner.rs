@@ -92,10 +92,10 @@ impl Runner {
         Fut: Future<Output = Result<(), BoxError>>,
     {
         let (node, name) = (self.cluster.node_name(), &self.name);
-        let say = |news: &str| match runs_as {
+        let say = |text: &str| match runs_as {
             // A thousand shards may move at the same time.
-            RunsAs::Owner(shard) => tracing::debug!(node, shard, "task {name:?} {news}"),
-            RunsAs::Leader | RunsAs::One => tracing::info!(node, "task {name:?} {news}"),
+            RunsAs::Owner(shard) => tracing::debug!(node, shard, "task {name:?} {text}"),
+            RunsAs::Leader | RunsAs::One => tracing::info!(node, "task {name:?} {text}"),
         };
         let (mut pause, mut changes) = (PAUSE_MIN, self.cluster.shared().changes.subscribe());
         // Until then, `read_local` would refuse.
@@ -113,7 +113,7 @@ impl Runner {
             say("begins");
             shown.enter(TaskStage::Runs);
             let began = Instant::now();
-            let work = async { Work::begin(&task)?.await };
+            let work = async { CatchPanics::begin(&task)?.await };
             let Ok(result) = hold.run_to_the_end(work).await else {
                 return say("ends here, because another node may run it");
             };
@@ -190,16 +190,16 @@ impl Drop for Running<'_> {
 }
 
 /// The future of a task. Its panics become errors, so that they affect neither other tasks nor the node.
-struct Work<Fut>(Option<Pin<Box<Fut>>>);
+struct CatchPanics<Fut>(Option<Pin<Box<Fut>>>);
 
-impl<Fut: Future<Output = Result<(), BoxError>>> Work<Fut> {
+impl<Fut: Future<Output = Result<(), BoxError>>> CatchPanics<Fut> {
     fn begin(task: impl FnOnce() -> Fut) -> Result<Self, BoxError> {
         let work = catch_unwind(AssertUnwindSafe(task)).map_err(MachineError::panicked)?;
-        Ok(Work(Some(Box::pin(work))))
+        Ok(CatchPanics(Some(Box::pin(work))))
     }
 }
 
-impl<Fut: Future<Output = Result<(), BoxError>>> Future for Work<Fut> {
+impl<Fut: Future<Output = Result<(), BoxError>>> Future for CatchPanics<Fut> {
     type Output = Result<(), BoxError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -209,7 +209,7 @@ impl<Fut: Future<Output = Result<(), BoxError>>> Future for Work<Fut> {
     }
 }
 
-impl<Fut> Drop for Work<Fut> {
+impl<Fut> Drop for CatchPanics<Fut> {
     fn drop(&mut self) {
         let work = self.0.take();
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(work))) {

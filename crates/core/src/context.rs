@@ -1,0 +1,369 @@
+//! The parts of a process that both the node and its group use.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+
+use crate::bootstrap::{self, Bootstrap, BootstrapOptions};
+use crate::coordination::Owner;
+use crate::format::FORMAT_MAX;
+use crate::io::{Event, Lane, LinkId, Member, MemberState, Meta, Output};
+use crate::members::Members;
+use crate::mutants::mutant;
+use crate::options::NodeOptions;
+use crate::outbox::Outbox;
+use crate::peers::links::{Contact, Links, Sender};
+use crate::peers::message::{Hello, PROTOCOL, PeerMessage};
+use crate::peers::releases::OlderPeers;
+use crate::raft::Raft;
+use crate::random::Random;
+use crate::storage::{Identity, Phase};
+use crate::warnings::Subject;
+use crate::{ClusterUuid, Instant, NodeId, Nonce, swim};
+
+/// The node owns this value, and lends it to the group.
+pub(crate) struct Context {
+    now: Instant,
+    identity: Identity,
+    options: NodeOptions,
+    activity: Activity,
+    /// Also knows which peers want to join. `None` if consensus is off or has stopped.
+    bootstrap: Option<Bootstrap>,
+    links: Links,
+    older: OlderPeers,
+    members: Members,
+    outbox: Outbox,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Activity {
+    Runs,
+    /// The node is stopping. Leader tasks and the holders of locks may still save their work.
+    EndsWork,
+    /// The node is stopping, and takes no more requests.
+    Stops,
+}
+
+/// Questions.
+impl Context {
+    pub(crate) fn now(&self) -> Instant {
+        self.now
+    }
+
+    pub(crate) fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    pub(crate) fn options(&self) -> &NodeOptions {
+        &self.options
+    }
+
+    pub(crate) fn activity(&self) -> Activity {
+        self.activity
+    }
+
+    pub(crate) fn bootstrap(&self) -> Option<&Bootstrap> {
+        self.bootstrap.as_ref()
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        &self.links
+    }
+
+    pub(crate) fn membership(&self) -> &Members {
+        &self.members
+    }
+
+    pub(crate) fn outbox(&self) -> &Outbox {
+        &self.outbox
+    }
+
+    pub(crate) fn id(&self) -> NodeId {
+        self.identity.node
+    }
+
+    /// This process, as the owner of locks.
+    pub(crate) fn owner(&self) -> Owner {
+        Owner { node: self.identity.node, generation: self.identity.generation }
+    }
+
+    /// The cluster that this node is part of, or has met and waits to join.
+    pub(crate) fn uuid(&self) -> Option<ClusterUuid> {
+        uuid_of(&self.identity, self.bootstrap.as_ref())
+    }
+
+    /// Whether the cluster was ever recovered or restored.
+    pub(crate) fn was_recovered(&self) -> bool {
+        let Identity { cluster_id, phase: Phase::Formed { uuid, founders }, .. } = &self.identity else { return false };
+        uuid.succeeds(bootstrap::founding_uuid(cluster_id, founders))
+    }
+
+    /// The first number for requests to peers. Earlier processes used lower numbers, so answers to them match nothing.
+    pub(crate) fn first_number(&self) -> u64 {
+        let generation = if mutant!(NumbersBeginAgain) { 0 } else { self.identity.generation.0 };
+        // 2^48 numbers last nine years at a million per second. The numbers repeat after 65,536 process starts, but no
+        // answer is that late.
+        (generation << 48) + 1
+    }
+
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.options.consensus.as_ref().is_some_and(|consensus| consensus.bootstrap.is_ephemeral())
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.activity != Activity::Runs
+    }
+
+    /// All members, including this node.
+    pub(crate) fn members(&self) -> Vec<Member> {
+        self.members.list(&self.options, &self.identity, self.now)
+    }
+
+    pub(crate) fn reaches(&self, node: NodeId) -> bool {
+        node == self.id() || self.links.is_up(node)
+    }
+
+    /// Asks SWIM too, because a paused process keeps its links for a while.
+    pub(crate) fn is_in_contact(&self, peer: NodeId) -> bool {
+        self.links.is_up(peer) && self.members.gossiped(peer).is_none_or(|member| member.state == MemberState::Alive)
+    }
+
+    pub(crate) fn is_too_old(&self, peer: NodeId) -> bool {
+        self.older.is_too_old(peer)
+    }
+}
+
+/// Messages for peers, and outputs for the host.
+impl Context {
+    pub(crate) fn send(&mut self, to: NodeId, lane: Lane, message: &PeerMessage) -> bool {
+        self.links.send(to, lane, message)
+    }
+
+    pub(crate) fn send_to_each(&mut self, peers: &[NodeId], lane: Lane, message: &PeerMessage) {
+        self.links.send_to_each(peers, lane, message);
+    }
+
+    pub(crate) fn output(&mut self, output: Output) {
+        self.outbox.push(output);
+    }
+
+    pub(crate) fn output_all(&mut self, outputs: impl IntoIterator<Item = Output>) {
+        self.outbox.extend(outputs);
+    }
+
+    pub(crate) fn outbox_mut(&mut self) -> &mut Outbox {
+        &mut self.outbox
+    }
+
+    pub(crate) fn event(&mut self, event: Event) {
+        self.outbox.event(event);
+    }
+
+    pub(crate) fn count_drop(&mut self, reason: impl Into<String>) {
+        self.outbox.count_drop(reason);
+    }
+
+    pub(crate) fn warn(&mut self, text: String) {
+        self.outbox.warn(text);
+    }
+
+    pub(crate) fn warn_of(&mut self, subject: Subject, text: String) {
+        self.outbox.warn_of(self.now, subject, text);
+    }
+}
+
+/// The life of the process. Only the node calls the methods from here on.
+impl Context {
+    pub(crate) fn new(options: NodeOptions, identity: Identity, rng: &mut Random, now: Instant) -> Self {
+        Context {
+            links: Links::new(options.codec, options.strangers_max, rng.fork(1)),
+            members: Members::new(&options, &identity, rng, now),
+            older: OlderPeers::default(),
+            outbox: Outbox::default(),
+            activity: Activity::Runs,
+            bootstrap: None,
+            now,
+            identity,
+            options,
+        }
+    }
+
+    /// The time never goes back.
+    pub(crate) fn advance_to(&mut self, now: Instant) {
+        self.now = self.now.max(now);
+    }
+
+    pub(crate) fn handle_timeout(&mut self) {
+        self.members.handle_timeout(self.now, &self.links, &mut self.outbox);
+        self.feed_bootstrap(bootstrap::Input::Timeout);
+        self.links.handle_timeout(self.now);
+    }
+
+    pub(crate) fn set_activity(&mut self, activity: Activity) {
+        self.activity = activity;
+    }
+
+    pub(crate) fn set_identity(&mut self, identity: Identity, nonce: Nonce) {
+        self.identity = identity;
+        self.options.nonce = nonce;
+    }
+
+    pub(crate) fn set_phase(&mut self, phase: Phase) {
+        self.identity.phase = phase;
+    }
+
+    pub(crate) fn start_bootstrap(&mut self, options: BootstrapOptions, rng_seed: u64) {
+        self.bootstrap = Some(Bootstrap::new(options, self.identity.clone(), rng_seed, self.now));
+    }
+
+    pub(crate) fn end_bootstrap(&mut self) {
+        self.bootstrap = None;
+    }
+
+    pub(crate) fn bootstrap_mut(&mut self) -> Option<&mut Bootstrap> {
+        self.bootstrap.as_mut()
+    }
+
+    pub(crate) fn feed_bootstrap(&mut self, input: bootstrap::Input) {
+        if let Some(bootstrap) = &mut self.bootstrap {
+            bootstrap.handle(self.now, input);
+        }
+    }
+}
+
+/// Links.
+impl Context {
+    pub(crate) fn links_mut(&mut self) -> &mut Links {
+        &mut self.links
+    }
+
+    pub(crate) fn learn_contact(&mut self, peer: NodeId, contact: Contact) {
+        self.links.learn(self.now, peer, contact);
+    }
+
+    pub(crate) fn on_connected(&mut self, link: LinkId, raft: Option<&Raft>) {
+        self.links.handle_connected(link, hello(&self.options, &self.identity, self.bootstrap.as_ref(), raft));
+    }
+
+    /// Returns the message that this frame completes.
+    pub(crate) fn on_frame(
+        &mut self,
+        link: LinkId,
+        bytes: &Bytes,
+        raft: Option<&Raft>,
+        format_needed: u32,
+        clash: impl FnOnce(&Hello) -> Option<String>,
+    ) -> Option<(Sender, PeerMessage)> {
+        let own = || hello(&self.options, &self.identity, self.bootstrap.as_ref(), raft);
+        let received = self.links.handle_frame(self.now, link, bytes, own, format_needed, clash);
+        if let Some((sender, _)) = &received {
+            self.members.on_peer_message(self.now, sender.id);
+        }
+        received
+    }
+
+    pub(crate) fn probe_release(&mut self, hello: &Hello) {
+        self.older.probe(self.now, hello, &mut self.links);
+    }
+
+    pub(crate) fn on_too_old(&mut self, peer: NodeId, reason: String) {
+        self.older.on_too_old(self.now, peer, reason, &mut self.outbox);
+    }
+
+    pub(crate) fn on_link_lost(&mut self, peer: NodeId) {
+        self.older.on_link_lost(self.now, peer, &mut self.links, &mut self.outbox);
+        self.members.on_link_lost(self.now, peer);
+        self.feed_bootstrap(bootstrap::Input::PeerGone(peer));
+    }
+
+    pub(crate) fn flush_links(&mut self) {
+        self.links.flush(&mut self.outbox);
+    }
+
+    pub(crate) fn restart_links(&mut self) {
+        self.links.restart(self.now);
+    }
+}
+
+/// Members.
+impl Context {
+    pub(crate) fn membership_mut(&mut self) -> &mut Members {
+        &mut self.members
+    }
+
+    pub(crate) fn feed_swim(&mut self, input: swim::Input) {
+        self.members.feed_swim(self.now, input);
+    }
+
+    pub(crate) fn add_addresses(&mut self, addresses: Vec<SocketAddr>) {
+        self.members.add_addresses(self.now, addresses, &mut self.links);
+    }
+
+    pub(crate) fn send_datagram(&mut self, to: SocketAddr, message: &swim::Message, bytes_min: usize) {
+        self.output(self.members.datagram(self.options.codec, &self.identity, to, message, bytes_min));
+    }
+
+    pub(crate) fn on_datagram(&mut self, from: SocketAddr, bytes: &Bytes) {
+        if let Err(reason) = self.members.on_datagram(self.now, &self.identity, from, bytes) {
+            self.count_drop(reason);
+        }
+    }
+
+    pub(crate) fn on_announcement(&mut self, from: SocketAddr, bytes: &Bytes) {
+        if let Err(reason) = self.members.on_announcement(self.now, &self.identity, from, bytes, &mut self.links) {
+            self.count_drop(reason);
+        }
+    }
+
+    pub(crate) fn on_greeting(&mut self, hello: &Hello, is_foreign: bool) {
+        self.members.on_greeting(self.now, hello, is_foreign, &self.links);
+    }
+
+    pub(crate) fn report_unless_flapping(&mut self, event: Event) {
+        self.outbox.extend(self.members.unless_flapping(self.now, event).map(Output::Event));
+    }
+
+    pub(crate) fn newly_removed(&mut self, raft: &Raft) -> Vec<Event> {
+        self.members.newly_removed(raft, &self.options, &self.identity, self.now)
+    }
+
+    pub(crate) fn advertise(&mut self, meta: Meta) {
+        self.options.meta = meta;
+        self.members.advertise(self.now, &self.options.meta, &mut self.links);
+    }
+
+    /// Makes this node a member under its new identity.
+    pub(crate) fn restart_membership(&mut self, cluster: Option<ClusterUuid>, rng: &mut Random) {
+        self.members.rename(&self.options, &self.identity, cluster, rng, self.now);
+    }
+
+    pub(crate) fn say_goodbye(&mut self, is_leaving: bool) {
+        self.members.say_goodbye(self.now, &self.options, is_leaving);
+    }
+}
+
+/// The greeting of this node. The arguments are separate, because the links ask for it while they are borrowed.
+fn hello(options: &NodeOptions, identity: &Identity, bootstrap: Option<&Bootstrap>, raft: Option<&Raft>) -> Hello {
+    Hello {
+        cluster_id: identity.cluster_id.clone(),
+        uuid: uuid_of(identity, bootstrap),
+        from: identity.node,
+        to: None,
+        name: options.name.clone(),
+        address: options.address,
+        generation: identity.generation,
+        nonce: options.nonce,
+        last: raft.map(Raft::last).unwrap_or_default(),
+        meta: options.meta.clone(),
+        bootstrap: bootstrap.map(Bootstrap::hello),
+        format_max: Some(FORMAT_MAX),
+        protocol: PROTOCOL,
+    }
+}
+
+fn uuid_of(identity: &Identity, bootstrap: Option<&Bootstrap>) -> Option<ClusterUuid> {
+    match &identity.phase {
+        Phase::Formed { uuid, .. } => Some(*uuid),
+        _ => bootstrap.and_then(Bootstrap::uuid),
+    }
+}

@@ -1,0 +1,460 @@
+//! Inputs and outputs of a node: plain data, one enum each, so that everything a node did can be replayed exactly.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::coordination::{self, LockRequest, OwnLocks};
+use crate::machine::{Applied, Unblocked};
+pub use crate::peers::message::Change;
+use crate::peers::topics;
+pub use crate::problem::{Problem, ProblemKind};
+pub use crate::proposal::{CommandBuffer, CommandKind, Commands, Outcome, Refused};
+pub use crate::raft::LeaderInfo;
+use crate::snapshots::Received;
+use crate::storage::{Baseline, Fetched, KnownPeer, StorageError, Write};
+use crate::swim;
+pub use crate::swim::{Member, MemberState, Meta};
+use crate::{CommandId, Generation, GroupId, Index, Instant, LogId, LogTime, NodeId, Run, Term, WriteSeq};
+
+/// A stream connection. Links that the core dials get odd numbers. Accepted links get rising even numbers from the
+/// driver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LinkId(pub u64);
+
+/// Identifies a request of the application. The driver chooses the number, and the answer repeats it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RequestId(pub u64);
+
+#[derive(Clone, Debug)]
+pub enum Input {
+    Datagram {
+        from: SocketAddr,
+        bytes: Bytes,
+    },
+    /// A datagram from the multicast group.
+    Announcement {
+        from: SocketAddr,
+        bytes: Bytes,
+    },
+    /// Answers [`Output::Discover`]. The addresses may include this node's own.
+    Discovered(Vec<SocketAddr>),
+    /// A link that this node dialled is up.
+    Connected(LinkId),
+    Accepted {
+        link: LinkId,
+        from: SocketAddr,
+    },
+    /// The peer on an accepted link has begun as only a member can, unless it repeats a recording. Its greeting
+    /// follows.
+    Opened(LinkId),
+    /// One frame, without its length prefix.
+    Frame {
+        link: LinkId,
+        bytes: Bytes,
+    },
+    /// A link has ended, or dialling has failed. The host does not report links that the core closed.
+    Disconnected {
+        link: LinkId,
+        reason: String,
+        /// The dialled host has answered that no process listens at the address.
+        is_refused: bool,
+    },
+
+    /// All writes up to and including this number are durable.
+    Written(WriteSeq),
+    /// Storage failed. Nothing may be written after a failed write, so consensus stops on this node.
+    StorageFailed(String),
+    /// The reason why the storage is full, or `None` once it has space. A full storage accepts no commands.
+    StorageFull(Option<String>),
+    Fetched(Fetched),
+    Applied(Applied),
+    /// The state machine host has written a snapshot, or the reason why it could not.
+    SnapshotTaken(Result<Baseline, String>),
+    /// The storage has kept a snapshot.
+    SnapshotKept(Baseline),
+    /// Answers [`Output::GiveUpDamaged`].
+    DamagedGivenUp,
+    /// Answers [`Output::ReadPiece`] with the piece and the number of pieces of the snapshot.
+    PieceRead {
+        to: NodeId,
+        index: Index,
+        piece: u64,
+        read: Result<(Bytes, u64), StorageError>,
+    },
+    /// Answers [`Output::Receive`]: how much of the snapshot is here, or why it cannot be stored.
+    Received {
+        index: Index,
+        received: Result<Received, String>,
+    },
+
+    /// A batch of commands. `request` is that of the first one, and the others have the following numbers.
+    Submit {
+        request: RequestId,
+        commands: Commands,
+    },
+    /// Asks again for the outcome of a command that was reported as [`Outcome::Unknown`].
+    Resubmit {
+        request: RequestId,
+        id: CommandId,
+    },
+    Read {
+        request: RequestId,
+        /// The leader may answer by its lease. The request must have arrived before the time of this turn.
+        by_lease: bool,
+    },
+    /// Asks for another configuration or leader; answered by [`Output::Changed`].
+    Change {
+        request: RequestId,
+        change: Change,
+    },
+    Advertise(Meta),
+    /// A message of the application for other members.
+    Message(topics::Input),
+    /// The application wants a lock. The host numbers the waiters, and never uses a number again.
+    Acquire {
+        waiter: u64,
+        request: LockRequest,
+    },
+    /// The application gives up a lock, or stops waiting for it.
+    Release {
+        waiter: u64,
+    },
+    /// The replicated state of the locks has changed for this process. The host passes this in before the
+    /// [`Input::Applied`] of the same step.
+    OwnLocks(OwnLocks),
+    /// A test lets time pass: a leader continues the log at this time, unless it is there already. Locks can end early.
+    SkipTo(LogTime),
+    /// The application has tasks that the leader must run. From now on, a leader has a [`Tenure`].
+    LeaderTasks,
+    /// All leader tasks have ended, after a [`Tenure`] that is ending.
+    TasksEnded,
+    /// The host got [`Output::Tenure`] after the end of the present tenure, which is final.
+    TenureLost,
+    /// Gives the leadership to another node, once the leader tasks have ended. From then on, this node leads only if no
+    /// other one does. Answered by [`Output::Changed`].
+    HandOver {
+        request: RequestId,
+    },
+    /// Asks the leader once for format 6, if all nodes read it. The builds of [`Input::Applied`] show the result.
+    RaiseFormat,
+    /// Stops the node. The last output is [`Output::Stopped`]. A voter may first give its vote away (rule 30).
+    Shutdown,
+    /// Leaves the configuration and the membership, then stops. Answered by [`Output::Changed`]. If the cluster needs
+    /// this node, it stays.
+    Leave {
+        request: RequestId,
+    },
+}
+
+impl Input {
+    /// The memory that this input takes. A host with too much waiting input stops reading links and drops datagrams.
+    pub fn waiting_bytes(&self) -> usize {
+        let carried = match self {
+            Input::Datagram { bytes, .. } | Input::Announcement { bytes, .. } | Input::Frame { bytes, .. } => {
+                bytes.len()
+            }
+            _ => 0,
+        };
+        // Even an empty frame takes memory and time.
+        64 + carried
+    }
+}
+
+/// The host may execute every output as soon as it is polled, in the order of polling.
+#[derive(Clone, Debug)]
+pub enum Output {
+    Datagram {
+        to: SocketAddr,
+        /// At most 1,232 bytes by default.
+        bytes: Bytes,
+    },
+    /// Ask every discovery source for addresses, and resolve names again. Answer with [`Input::Discovered`].
+    Discover,
+    /// Send this on the multicast group, if there is one.
+    Announce(Bytes),
+    /// Answer with [`Input::Connected`] or [`Input::Disconnected`].
+    Connect {
+        link: LinkId,
+        to: SocketAddr,
+    },
+    /// Queue a frame on a link. The control lane overtakes the others, and each lane keeps its order.
+    Frame {
+        link: LinkId,
+        lane: Lane,
+        /// Without the length prefix; at most 64 KiB.
+        bytes: Bytes,
+    },
+    /// Close a link. Frames that are already queued are still sent where possible.
+    Close(LinkId),
+
+    /// Execute the writes in order; answer with [`Input::Written`].
+    Write(Write),
+    /// Read runs back from the log; answer with [`Input::Fetched`].
+    Fetch {
+        group: GroupId,
+        first: Index,
+        last: Index,
+        /// Stop after this many bytes, but return at least one entry.
+        bytes_max: usize,
+    },
+    /// Begin with the state at this baseline, which may be in a snapshot. Runs to apply follow.
+    Restore(Baseline),
+    /// Apply committed runs in order; answer with [`Input::Applied`].
+    Apply(Vec<Run>),
+    /// The log durably holds the committed entries up to this one. Only a node with a machine on disk is told.
+    Durable(Index),
+    /// Write a snapshot even if none is due. The storage is full, or the snapshot at `damaged` cannot be read.
+    TakeSnapshot {
+        damaged: Option<Index>,
+    },
+    /// Keep this snapshot, so that a restart begins with it; answer with [`Input::SnapshotKept`].
+    KeepSnapshot(Baseline),
+    /// Free the log up to this baseline.
+    FreeLog(Baseline),
+    /// The damaged stores are no longer needed; answer with [`Input::DamagedGivenUp`].
+    GiveUpDamaged,
+    /// Read a piece of a kept snapshot for a peer; answer with [`Input::PieceRead`].
+    ReadPiece {
+        to: NodeId,
+        index: Index,
+        piece: u64,
+    },
+    /// Pass these arguments to [`Host::receive`](crate::machine::Host::receive); answer with [`Input::Received`].
+    Receive {
+        index: Index,
+        piece: Option<(u64, Bytes)>,
+    },
+    /// This node has a new id. The state machine host must know it.
+    Renamed {
+        node: NodeId,
+        generation: Generation,
+    },
+    /// Save the peers' addresses and generations. Nothing waits for this, so it is not part of the write stream.
+    RememberPeers(Vec<KnownPeer>),
+
+    /// Answers [`Input::Submit`] and [`Input::Resubmit`]: the outcomes of `request` and of those that follow it. The
+    /// outcomes of a batch may come in several parts.
+    Submitted {
+        request: RequestId,
+        outcomes: Vec<Outcome>,
+    },
+    /// Answers [`Input::Read`]: the state may be read once the machine has applied this index.
+    ReadReady {
+        request: RequestId,
+        index: Result<Index, Refused>,
+    },
+    /// Answers [`Input::Change`], [`Input::HandOver`] and [`Input::Leave`]: it is done, or the reason why it is not.
+    Changed {
+        request: RequestId,
+        result: Result<(), Unchanged>,
+    },
+    /// The present tenure of this node, or `None` if it has none. When the time is up, the host ends the leader tasks,
+    /// even if it hears no more from the node.
+    Tenure(Option<Tenure>),
+    /// An event about the locks that the application wants or holds.
+    Lock(coordination::LockEvent),
+    /// Answers [`Input::Acquire`] or [`Input::Release`]: the node could not do it. The waiter no longer exists, but its
+    /// lock may stay busy for some seconds.
+    LockRefused {
+        waiter: u64,
+        refused: Refused,
+    },
+    /// A message of another member for the application.
+    Message(topics::Output),
+    Event(Event),
+    /// The node has stopped. No output follows.
+    Stopped,
+}
+
+/// Why a change is not done.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unchanged {
+    #[error("{0}")]
+    Refused(String),
+    /// No leader was asked for the change.
+    #[error("{0}")]
+    Unavailable(String),
+    /// A leader may still make the change.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+/// The time in which this leader may run leader tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tenure {
+    pub term: Term,
+    /// The first entry of this leader, plus the base of [`crate::recovery`]. Later tenures have higher tokens.
+    pub token: Index,
+    /// The tenure ends at this time, unless the node moves it.
+    pub until: Instant,
+    /// The node is stopping. Tasks must end soon.
+    pub is_ending: bool,
+}
+
+/// Each link has three lanes, so that a heartbeat never waits for data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// Votes, heartbeats, answers.
+    Control,
+    /// Runs, resignations, forwarded commands and pieces of snapshots.
+    Log,
+    /// Messages between applications. This lane and the log lane take turns.
+    Messages,
+}
+
+/// The Raft role of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// Consensus is off or has stopped, or this node is not part of a cluster yet.
+    None,
+    /// The node receives the log and has no vote.
+    Learner,
+    /// The node follows a leader, or waits for one.
+    Follower,
+    /// The node asks for votes to become the leader.
+    Candidate,
+    /// The node leads the cluster.
+    Leader,
+}
+
+/// An event for the application. The host adds the time of the current turn.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    Joined(Member),
+    Left(Member),
+    /// The member was declared dead.
+    Failed(Member),
+    Suspected(Member),
+    /// The member is no longer suspected, announced a restart, or has restarted.
+    StatusChanged(Member),
+    AddressChanged(Member),
+    MetaChanged(Member),
+    /// The member was suspected this many times since the last report about it.
+    Flapping {
+        member: Member,
+        count: u32,
+    },
+    /// This node hears no other member any more.
+    Isolated,
+    Reconnected,
+    /// The leader that this node knows, if any.
+    LeaderChanged(Option<LeaderInfo>),
+    Formed(crate::ClusterUuid),
+    Warning(String),
+    ConsensusStopped(String),
+    Damaged(String),
+    Repaired(String),
+    IdentityClash(String),
+}
+
+impl Event {
+    /// The member that has changed.
+    pub fn member(&self) -> Option<&Member> {
+        match self {
+            Event::Joined(member)
+            | Event::Left(member)
+            | Event::Failed(member)
+            | Event::Suspected(member)
+            | Event::StatusChanged(member)
+            | Event::AddressChanged(member)
+            | Event::MetaChanged(member) => Some(member),
+            _ => None,
+        }
+    }
+}
+
+impl From<swim::Event> for Event {
+    fn from(event: swim::Event) -> Self {
+        match event {
+            swim::Event::Joined(member) => Event::Joined(member),
+            swim::Event::Left(member) => Event::Left(member),
+            swim::Event::Failed(member) => Event::Failed(member),
+            swim::Event::Suspected(member) => Event::Suspected(member),
+            swim::Event::StatusChanged(member) => Event::StatusChanged(member),
+            swim::Event::AddressChanged(member) => Event::AddressChanged(member),
+            swim::Event::MetaChanged(member) => Event::MetaChanged(member),
+            swim::Event::Isolated => Event::Isolated,
+            swim::Event::Reconnected => Event::Reconnected,
+            swim::Event::Warning(text) => Event::Warning(text),
+        }
+    }
+}
+
+/// The state of a node. The driver publishes its changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Status {
+    pub role: Role,
+    pub term: Term,
+    pub leader: Option<LeaderInfo>,
+    pub commit: Index,
+    pub applied: Index,
+    /// This node has applied everything that the leader had committed when this node began to follow it, and the log
+    /// says what its build can read.
+    pub ready: bool,
+    pub stage: Stage,
+    /// The cluster that this node is part of, or has met and waits to join.
+    pub uuid: Option<crate::ClusterUuid>,
+    /// The entry with the latest configuration, which [`Raft`](crate::raft::Raft) returns.
+    pub configured_at: LogId,
+    /// The next change of the configuration, or what the leader waits for. Only the leader knows.
+    pub outlook: Option<Arc<str>>,
+    pub receiving: Option<Receiving>,
+    /// The latest report about damage in this process.
+    pub damage: Option<Arc<str>>,
+    /// The problems beside the one that `stage` may state.
+    pub problems: Arc<[Problem]>,
+    /// How many more voters may fail. `None` until the leader has said it.
+    pub tolerates: Option<usize>,
+    /// At this time, the leader had led for this long. `None` until the leader has said it.
+    pub leader_age: Option<(Instant, Duration)>,
+}
+
+/// The progress of a snapshot that a node gets from the leader, because it needs deleted entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receiving {
+    /// The snapshot has the state after this entry.
+    pub index: Index,
+    /// The bytes that this node has stored, in whole pieces of 256 KiB.
+    pub bytes: u64,
+    /// The size of the snapshot, in whole pieces of 256 KiB.
+    pub of: u64,
+}
+
+/// The stage in the life of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// This node is not part of a cluster yet.
+    Forming {
+        /// The missing nodes, for example `waiting for 1 of 3: n2`.
+        waiting: String,
+    },
+    /// The cluster exists, but this node knows no leader.
+    WaitingForLeader {
+        /// The reason, in plain words.
+        waiting: String,
+    },
+    /// This node cannot apply the next command: its state machine was not attached with `replicate`, or has failed.
+    WaitingForMachine {
+        /// The reason, in plain words.
+        waiting: String,
+    },
+    /// The node works.
+    Working,
+    /// The node, or consensus on it, has stopped.
+    Stopped {
+        /// The reason, in plain words.
+        reason: String,
+    },
+}
+
+impl From<Unblocked> for Input {
+    fn from(unblocked: Unblocked) -> Self {
+        match unblocked {
+            Unblocked::Taken(taken) => Input::SnapshotTaken(taken),
+            Unblocked::Received(index, received) => Input::Received { index, received: Ok(received) },
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The options of a node.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::bootstrap::BootstrapOptions;
+use crate::io::Meta;
+use crate::wire::Codec;
+use crate::{Nonce, raft, swim};
+
+#[derive(Clone, Debug)]
+pub struct NodeOptions {
+    /// The name of the node, unique in its cluster.
+    pub name: String,
+    /// The address where other nodes dial this one.
+    pub address: SocketAddr,
+    /// Metadata for other nodes. The node sets `consensus` itself.
+    pub meta: Meta,
+    /// The encoding for sending. A node reads every encoding.
+    pub codec: Codec,
+    /// A random number for each process start. It distinguishes two processes that use the same identity.
+    pub nonce: Nonce,
+    pub membership: Membership,
+    /// Announce this node on the multicast group.
+    pub announce: bool,
+    /// Limits the links with nodes outside the configuration, because each link takes a file descriptor. The limit
+    /// applies separately to accepted links whose peer has proved nothing yet, to other accepted links, and to dialled
+    /// links. Nodes of the configuration are always let in and dialled.
+    pub strangers_max: usize,
+    /// Without these options, the node takes no part in consensus.
+    pub consensus: Option<ConsensusOptions>,
+    /// Whether this node comes back with its data after a stop. If not, it gives its vote to another node first.
+    pub returns: bool,
+    /// A node that stops and comes back announces that it will be back within this time.
+    pub restart_within: Duration,
+}
+
+/// How a node learns which other nodes exist.
+#[derive(Clone, Debug)]
+pub enum Membership {
+    Swim(swim::Options),
+    /// Discovery returns a static list of addresses. A member counts as alive while it has a link.
+    Static,
+}
+
+#[derive(Clone, Debug)]
+pub struct ConsensusOptions {
+    pub raft: raft::Options,
+    pub bootstrap: BootstrapOptions,
+    pub proposals: ProposalOptions,
+    /// Another node takes the place of a voter that is silent for this time.
+    pub replace_after: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct ProposalOptions {
+    /// A command has its outcome within this time, or is reported as unknown.
+    pub submit_deadline: Duration,
+    /// A command that could not be sent to any leader is reported as not committed after this time.
+    pub leader_wait: Duration,
+    pub command_bytes_max: usize,
+    /// The most bytes of commands in flight. Commands with an unknown outcome are forgotten if new ones need the room.
+    pub pending_bytes_max: usize,
+    /// New forwards wait while this many bytes are unanswered. So the queue of a slow link stays short.
+    pub forwarded_bytes_max: usize,
+}
+
+impl Default for ProposalOptions {
+    fn default() -> Self {
+        ProposalOptions {
+            submit_deadline: Duration::from_secs(5),
+            leader_wait: Duration::from_secs(3),
+            command_bytes_max: 1_310_720,
+            pending_bytes_max: 64 * 1024 * 1024,
+            forwarded_bytes_max: 4 * 1024 * 1024,
+        }
+    }
+}

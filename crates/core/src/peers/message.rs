@@ -1,0 +1,253 @@
+//! Messages between nodes on links: plain data, which `wire` encodes.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::bootstrap;
+use crate::storage::Baseline;
+use crate::swim::Meta;
+use crate::{ClusterUuid, Generation, GroupId, Index, LogId, NodeId, Nonce, Run, RunKind, Term, raft};
+
+/// The version of the messages on links that this build knows. Version 1 adds [`Report`] and [`Change::Voters`].
+pub const PROTOCOL: u32 = 1;
+/// The most bytes of a message or an answer of the application.
+pub const BYTES_MAX: usize = 1 << 20;
+/// Each message and each piece counts as this much longer, so that empty ones fill a queue, too.
+pub const OVERHEAD_BYTES: usize = 256;
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum PeerMessage {
+    /// The first message on a link, from the node that dialled.
+    Hello(Box<Hello>),
+    /// Accepts a `Hello`. The link now carries messages from the node that dialled.
+    Welcome(Box<Hello>),
+    /// Rejects a `Hello`. The link is closed.
+    Refused(Refusal),
+    Raft {
+        group: GroupId,
+        message: raft::Message,
+    },
+    Bootstrap(bootstrap::Message),
+    Forward(Forward),
+    /// Answers a `Forward` immediately, without waiting for the disk.
+    ForwardResponse(ForwardResponse),
+    /// Asks the leader for the index that a linearizable read must wait for.
+    ReadIndex {
+        group: GroupId,
+        /// The id is higher than all earlier ids of the asking node, also those of its earlier processes.
+        id: u64,
+        /// The leader may answer by its lease, without asking a quorum.
+        by_lease: bool,
+    },
+    ReadIndexResponse {
+        group: GroupId,
+        id: u64,
+        /// `None` if the asked node does not lead or has too many reads waiting.
+        index: Option<Index>,
+    },
+    /// The leader has a snapshot at this baseline, and no longer has the entries that the receiver needs next.
+    SnapshotOffer {
+        group: GroupId,
+        baseline: Baseline,
+    },
+    /// Asks for a piece of a snapshot.
+    SnapshotRequest {
+        group: GroupId,
+        index: Index,
+        piece: u64,
+    },
+    SnapshotPiece {
+        group: GroupId,
+        index: Index,
+        piece: u64,
+        /// The number of pieces of the whole snapshot.
+        of: u64,
+        bytes: Bytes,
+    },
+    /// Asks the leader for a change of the configuration. A leader asks another node to leave with `Change::Remove`.
+    Change {
+        group: GroupId,
+        change: Change,
+    },
+    ChangeRefused {
+        group: GroupId,
+        change: Change,
+        reason: String,
+        /// The change may become possible soon, so the asking node waits.
+        may_pass: bool,
+    },
+    Piece(Piece),
+    /// Pieces of this [cost](Piece::cost) have arrived. A receipt travels back on the link that carried them.
+    Receipt(u32),
+    Report(Report),
+}
+
+impl PeerMessage {
+    /// The lowest protocol version that has this message. An older peer would close the link.
+    pub(crate) fn since(&self) -> u32 {
+        match self {
+            PeerMessage::Report(_) | PeerMessage::Change { change: Change::Voters(_), .. } => 1,
+            _ => 0,
+        }
+    }
+}
+
+/// The leader tells the other nodes what only it knows about the health of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Report {
+    pub group: GroupId,
+    pub term: Term,
+    /// The time since the election.
+    pub leads_for: Duration,
+    /// The nodes of the configuration that are not in good order.
+    pub hindered: Vec<(NodeId, Hindrance)>,
+}
+
+/// Why the cluster cannot rely on a node now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hindrance {
+    /// The node does not answer the leader.
+    Silent,
+    /// The node answers, but entries do not reach its disk in time.
+    Behind,
+    /// The node still stores entries, but it is stopping, its storage is full, or its state machines have halted.
+    Unfit,
+}
+
+/// A part of a message between applications. The pieces of one message follow each other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Piece {
+    pub kind: Kind,
+    pub topic: String,
+    pub bytes: Bytes,
+    pub is_last: bool,
+}
+
+impl Piece {
+    /// The bytes that this piece takes of the window of its link.
+    pub fn cost(&self) -> usize {
+        self.bytes.len() + OVERHEAD_BYTES
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Earlier messages may be lost, and an unfinished one will not be finished.
+    Gap,
+    Plain,
+    /// The answer repeats the number.
+    Request(u64),
+    Answer(u64, Option<Unanswered>),
+}
+
+/// A wish for another configuration or leader. A node repeats it until it sees the result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Sets how many voters the leader should keep. 0: it leaves them alone.
+    KeepVoters(u32),
+    /// Exactly these nodes should vote. The ids are sorted. All other voters become learners.
+    Voters(Vec<NodeId>),
+    Remove(NodeId),
+    /// This voter is about to stop. If another node can take its place, it should.
+    Replace(NodeId),
+    /// This voter should be the leader.
+    Lead(NodeId),
+}
+
+/// Why the leader cannot make a [`Change`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ChangeRefusal {
+    pub(crate) reason: String,
+    /// The change may become possible, for example when a node answers again.
+    pub(crate) may_pass: bool,
+}
+
+/// The greeting of a node on a link. It counts as proof of the sender's id and cluster. Reports of other nodes do not.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Hello {
+    /// The configured cluster id. Several clusters may have the same id by mistake; `uuid` distinguishes them.
+    pub cluster_id: String,
+    /// The cluster that the sender is part of, or has met and waits to join.
+    pub uuid: Option<ClusterUuid>,
+    pub from: NodeId,
+    /// The node that the sender wants to reach; `None` if it only knows an address.
+    pub to: Option<NodeId>,
+    pub name: String,
+    pub address: SocketAddr,
+    pub generation: Generation,
+    pub nonce: Nonce,
+    pub last: LogId,
+    pub meta: Meta,
+    /// `None` if the sender takes no part in consensus.
+    pub bootstrap: Option<bootstrap::Hello>,
+    /// The highest format version that the sender reads. Releases 82d91938 and 4a616ad0 do not say it.
+    pub format_max: Option<u32>,
+    /// The sender's [`PROTOCOL`]. It is 0 in releases 82d91938 and 4a616ad0.
+    pub protocol: u32,
+}
+
+/// Why a `Hello` was refused, in words that help an operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The cluster of the node that refuses.
+    pub cluster_id: String,
+    pub reason: String,
+    /// The process with this nonce runs on an old copy of its data directory.
+    pub outdated: Option<Nonce>,
+}
+
+/// Commands, a session entry or a machine entry for the leader of one term.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Forward {
+    /// Only the leader of the run's term may append it. The leader sets the index, times and hash.
+    pub run: Run,
+    /// A forward that was perhaps lost is sent again under the same number, so that the leader appends it at most once.
+    pub number: u64,
+    /// The sender no longer waits for answers to forwards below this number.
+    pub answered_below: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForwardResponse {
+    pub group: GroupId,
+    pub number: u64,
+    pub kind: RunKind,
+    pub outcome: ForwardOutcome,
+}
+
+/// Whether the leader has appended a forward. A process that has refused a forward also refuses later copies of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ForwardOutcome {
+    /// The forward is in the leader's log, but may not be committed yet.
+    Appended,
+    NotLeading,
+    Overloaded,
+}
+
+/// Why a request has no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unanswered {
+    /// The member has no handler for the topic. The request was not handled.
+    #[error("the member has no handler for the topic; call answer(..) there")]
+    NoHandler,
+    /// Too many requests are under way. The request was not handled.
+    #[error("too many requests are under way; try again")]
+    Overloaded,
+    /// The handler ran, and panicked.
+    #[error("the handler panicked; the log of the member says why")]
+    Panicked,
+    /// The handler ran, and its answer is too large.
+    #[error("the answer has more than {BYTES_MAX} bytes; ask for smaller parts")]
+    TooLarge,
+    /// The handler ran, and its answer found no room in a queue.
+    #[error("the request was handled, but too many answers were under way; ask for less at a time")]
+    Dropped,
+    /// The member is dead, or one of the two nodes has stopped. The member may have handled the request.
+    #[error("the member or this node has stopped; the member may have handled the request")]
+    Gone,
+    /// The time is up. The member may have handled the request, or may still do so.
+    #[error("the time is up; the member may have handled the request")]
+    Timeout,
+}

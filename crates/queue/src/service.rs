@@ -1,0 +1,134 @@
+//! The parts that all queues of one state machine share: the way to the log, the rescuer and the metrics.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
+
+use slimcluster::metrics::{ShownTable, Table};
+use slimcluster::{ReadError, Refused, Replicated, SubmitError};
+use tokio::task::AbortHandle;
+
+use crate::new_job::wall_time;
+use crate::state::{Backlogs, Command, Counts, Machine, Reply};
+use crate::store::QueueStore;
+use crate::{QueueError, rescuer};
+
+pub(crate) struct QueueService {
+    pub store: Arc<dyn QueueStore>,
+    #[cfg(feature = "http")]
+    pub name: Arc<str>,
+    /// Our own state machine, and whether it is known to be in use.
+    own_machine: Option<(Replicated<Machine>, AtomicBool)>,
+    rescuer: AbortHandle,
+    _table: ShownTable,
+}
+
+impl QueueService {
+    /// `name` tells this service from the others of the cluster.
+    pub fn new(store: Arc<dyn QueueStore>, name: &str, own_machine: Option<Replicated<Machine>>) -> Arc<Self> {
+        // Nodes of earlier releases compete for a lock with this name.
+        let rescuer =
+            tokio::spawn(rescuer::run(Arc::clone(&store), format!("slimcluster/keeper/{name}"))).abort_handle();
+        let shown = Arc::clone(&store);
+        let table = store.cluster().show_table(table(), move || rows(&*shown));
+        let own_machine = own_machine.map(|machine| (machine, AtomicBool::new(false)));
+        Arc::new_cyclic(|_service| QueueService {
+            store,
+            #[cfg(feature = "http")]
+            name: name.into(),
+            own_machine,
+            rescuer,
+            #[cfg(feature = "http")]
+            _table: crate::http::page::add_actions(table, _service.clone()),
+            #[cfg(not(feature = "http"))]
+            _table: table,
+        })
+    }
+
+    /// A command that would change nothing stays out of the log, so that it does not close the way back.
+    pub async fn submit(&self, queue: &str, command: Command) -> Result<Reply, QueueError> {
+        if let Command::Push(_) = command {
+            self.check_memory()?;
+        }
+        if let Some(reply) = command.without_queue()
+            && self.is_unused().await?
+        {
+            return Ok(reply);
+        }
+        self.store.submit(queue, command, None).await
+    }
+
+    pub async fn push_all(&self, queue: &str, pushes: Vec<Command>) -> Vec<Result<Reply, QueueError>> {
+        match self.check_memory() {
+            Ok(()) => self.store.submit_all(queue, pushes).await,
+            Err(error) => vec![Err(error.into()); pushes.len()],
+        }
+    }
+
+    /// Only pushes are refused, because the other commands make room.
+    pub fn check_memory(&self) -> Result<(), SubmitError> {
+        Ok(self.store.cluster().check_memory()?)
+    }
+
+    pub fn has_own_machine(&self) -> bool {
+        self.own_machine.is_some()
+    }
+
+    /// Whether the queues are in our own state machine, and nodes may still lack it.
+    async fn is_unused(&self) -> Result<bool, QueueError> {
+        let Some((machine, was_used)) = &self.own_machine else { return Ok(false) };
+        let is_used = was_used.load(Ordering::Relaxed)
+            || machine.read_local(Machine::is_used) == Ok(true)
+            || machine.read(Machine::is_used).await.map_err(not_committed)?;
+        if is_used && !was_used.load(Ordering::Relaxed) {
+            was_used.store(true, Ordering::Relaxed);
+        }
+        Ok(!is_used)
+    }
+}
+
+impl Drop for QueueService {
+    fn drop(&mut self) {
+        self.rescuer.abort();
+    }
+}
+
+/// The caller has asked for a change, and knows nothing of the read before it.
+fn not_committed(error: ReadError) -> SubmitError {
+    SubmitError::NotCommitted(match error {
+        ReadError::NoLeader { reason } => Refused::NoLeader { reason },
+        ReadError::Overloaded => Refused::Overloaded,
+        ReadError::ShuttingDown => Refused::ShuttingDown,
+        ReadError::Failed { reason } => Refused::Failed { reason },
+        _ => Refused::NoLeader { reason: "this node has not caught up".to_owned() },
+    })
+}
+
+fn table() -> Table {
+    Table::new("queue", "Queues")
+        .gauge("delayed", "The jobs that wait for their time or for a retry.")
+        .gauge("ready", "The jobs that wait for a slot or for their key.")
+        .gauge("oldest_seconds", "How long the oldest ready job has been ready.")
+        .gauge("running", "The jobs that a worker has.")
+        .gauge("slots", "The slots of all workers.")
+        .gauge("dead", "The jobs that have no attempt left.")
+        .counter("finished", "The jobs that have finished.")
+        .counter("failed", "The attempts that have failed.")
+        .gauge("bytes", "The size with which the queue counts towards its limit.")
+        .gauge("paused", "Whether the queue is paused.")
+}
+
+/// A node that has not caught up yet shows no queue.
+fn rows(store: &dyn QueueStore) -> Vec<(String, Vec<u64>)> {
+    let (now, mut rows) = (wall_time(SystemTime::now()), Vec::new());
+    let _ = store.read_local(&mut |queues: &dyn Backlogs| {
+        for (name, queue) in queues.all() {
+            let Counts { delayed, ready, oldest, running, slots, dead, finished, failed, bytes, is_paused } =
+                queue.counts(now);
+            let values = [delayed, ready, oldest.as_secs(), running, slots, dead, finished, failed, bytes];
+            rows.push((name.to_owned(), [&values[..], &[is_paused.into()]].concat()));
+        }
+        true
+    });
+    rows
+}

@@ -1,0 +1,173 @@
+//! The runs behind the pictures. Each script checks that its run shows what the book says about it.
+
+use slimcluster_core::Durability;
+use slimcluster_core::io::{MemberState, Role};
+use slimcluster_core::raft;
+use slimcluster_core::swim::Body;
+
+use super::rows::{self, Columns};
+use super::svg::Picture;
+use crate::checkers::{Verdict, Violation};
+use crate::run::options::RunOptions;
+use crate::run::parameters::Parameters;
+use crate::run::plan::Plan;
+use crate::special::fleet::{Fleet, Settings};
+use crate::special::recorder::{Fact, Message, Record, Recorder};
+use crate::world::clock::{MILLISECOND, SECOND};
+
+const SEEDS: u64 = 200;
+/// Enough for a few round trips, and shorter than the pause between two heartbeats.
+const MOMENT: u64 = 5 * MILLISECOND;
+
+/// Draws all pictures. Timeouts are random, so each script takes the first seed that fits.
+pub fn draw() -> Result<Vec<Picture>, Violation> {
+    let mut pictures = Vec::new();
+    for script in [raft_script, swim_script] {
+        let play = |seed| script(Run::start(seed)?);
+        pictures.extend((1..SEEDS).fold(play(0), |drawn, seed| drawn.or_else(|_| play(seed)))?);
+    }
+    Ok(pictures)
+}
+
+fn raft_script(mut run: Run) -> Result<[Picture; 3], Violation> {
+    let [a, b, c] = run.columns.pods;
+    run.fleet.cut(&[a], &[c]);
+    run.submit(a)?;
+    run.until(|pod, fact| pod == a && matches!(fact, Fact::Acknowledged(_)))?;
+    let commit = run.picture("raft-commit", rows::of_raft);
+
+    run.note(a, "loses power");
+    run.fleet.end(a, true);
+    let is_refusal =
+        |message: &Message| matches!(message, Message::Raft(raft::Message::PreVoteResponse(answer)) if !answer.granted);
+    run.until(|pod, fact| pod == b && matches!(fact, Fact::Sent { message, .. } if is_refusal(message)))?;
+    run.until(|pod, fact| pod == c && matches!(fact, Fact::Committed(_)))?;
+    require(run.leads(b) && run.fleet.pods[c].steady.appends() == [1], "B leads, and the command has survived")?;
+    let election = run.picture("raft-election", rows::of_raft);
+
+    run.fleet.network.heal(run.fleet.now);
+    run.fleet.start(&[a], 0);
+    run.rest()?;
+    run.note(b, "leads, and is cut off");
+    run.fleet.cut(&[b], &[a, c]);
+    run.submit(b)?;
+    run.fleet.run_for(SECOND)?;
+    require(run.leads(a) && !run.leads(b), "A has replaced B")?;
+    run.note(b, "is connected again");
+    run.fleet.network.heal(run.fleet.now);
+    run.until(|pod, fact| pod == b && matches!(fact, Fact::Acknowledged(_)))?;
+    require(run.fleet.pods[b].steady.appends() == [1, 2], "each command is applied once")?;
+    Ok([commit, election, run.picture("raft-partition", rows::of_raft_in_brief)])
+}
+
+fn swim_script(mut run: Run) -> Result<[Picture; 3], Violation> {
+    // The leader is in the middle, so that no fault causes an election.
+    run.columns.swap(0, 1);
+    let [a, b, c] = run.columns.pods;
+    run.note(a, "cannot reach C directly");
+    run.fleet.cut(&[a], &[c]);
+    let is_request = |fact: &Fact| matches!(rows::swim_body(fact), Some(Body::PingReq { .. }));
+    run.until(|pod, fact| pod == a && is_request(fact))?;
+    run.fleet.run_for(MOMENT)?;
+    require(run.has(|pod, fact| pod == a && rows::is_ping(fact, b)), "A has probed B first")?;
+    require(!run.has(|pod, fact| pod == c && is_request(fact)), "only one probe needs help")?;
+    let probe = run.picture("swim-probe", rows::of_swim);
+
+    run.fleet.network.heal(run.fleet.now);
+    run.rest()?;
+    run.note(c, "stands still");
+    run.fleet.pods[c].is_paused = true;
+    run.until(|_, fact| matches!(fact, Fact::Member(_, MemberState::Suspect)))?;
+    require(!run.has(|pod, fact| pod == b && is_request(fact)), "A notices the silence first")?;
+    run.until(|pod, fact| pod == b && matches!(fact, Fact::Member(_, MemberState::Suspect)))?;
+    let suspicion = run.picture("swim-suspicion", rows::of_swim);
+
+    run.fleet.run_for(SECOND)?;
+    require(!run.has(|_, fact| matches!(fact, Fact::Member(_, MemberState::Dead))), "C is not declared dead")?;
+    run.records().clear();
+    run.note(c, "runs again");
+    run.fleet.resume(c)?;
+    for other in [a, b] {
+        run.until(|pod, fact| pod == other && matches!(fact, Fact::Member(_, MemberState::Alive)))?;
+    }
+    Ok([probe, suspicion, run.picture("swim-refutation", rows::of_swim)])
+}
+
+struct Run {
+    fleet: Fleet,
+    columns: Columns,
+}
+
+impl Run {
+    /// The leader gets the first column.
+    fn start(seed: u64) -> Result<Run, Violation> {
+        let mut fleet = Fleet::new(&Plan { seed, swarm: Parameters::CALM, strikes: Vec::new() }, RunOptions::default());
+        fleet.is_quiet = true;
+        fleet.recorder = Some(Recorder::default());
+        let settings =
+            Settings { node_count: 3, durability: Durability::Fsync, seeds: vec![0, 1, 2], follows_pods: false };
+        let pods = fleet.add(3, &settings);
+        fleet.start(&pods, SECOND);
+        fleet.run_for(10 * SECOND)?;
+        let pods = [0, 1, 2];
+        let ids = pods.map(|pod| fleet.node(pod).map(|node| node.id()));
+        let mut run = Run { fleet, columns: Columns { pods, ids } };
+        run.rest()?;
+        let leader = pods.into_iter().find(|pod| run.leads(*pod)).ok_or_else(|| unfit("a node leads"))?;
+        run.columns.swap(0, leader);
+        Ok(run)
+    }
+
+    /// Lets the cluster become quiet, outside the pictures.
+    fn rest(&mut self) -> Verdict {
+        self.fleet.run_for(10 * SECOND)?;
+        self.records().clear();
+        Ok(())
+    }
+
+    fn leads(&self, pod: usize) -> bool {
+        self.fleet.status(pod).is_some_and(|status| status.role == Role::Leader)
+    }
+
+    fn records(&mut self) -> &mut Vec<Record> {
+        &mut self.fleet.recorder.get_or_insert_default().records
+    }
+
+    fn note(&mut self, pod: usize, text: &'static str) {
+        let at = self.fleet.now;
+        self.records().push(Record { at, pod, fact: Fact::Script(text) });
+    }
+
+    fn submit(&mut self, pod: usize) -> Verdict {
+        let machine = self.fleet.pods[pod].steady.machine().ok_or_else(|| unfit("the node is ready"))?;
+        self.note(pod, "gets a command");
+        self.fleet.append(pod, machine)
+    }
+
+    fn has(&mut self, is_it: impl Fn(usize, &Fact) -> bool) -> bool {
+        self.records().iter().any(|record| is_it(record.pod, &record.fact))
+    }
+
+    /// Runs until the present picture has such a record.
+    fn until(&mut self, is_it: impl Fn(usize, &Fact) -> bool) -> Verdict {
+        let end = self.fleet.now + 5 * SECOND;
+        while !self.has(&is_it) {
+            require(self.fleet.now < end, "the next step comes within 5 s")?;
+            self.fleet.run_for(MILLISECOND / 10)?;
+        }
+        Ok(())
+    }
+
+    fn picture(&mut self, name: &'static str, wording: rows::Wording) -> Picture {
+        let records = std::mem::take(self.records());
+        Picture::new(name, &rows::select(&records, &self.columns, wording))
+    }
+}
+
+fn require(holds: bool, claim: &str) -> Verdict {
+    if holds { Ok(()) } else { Err(unfit(claim)) }
+}
+
+fn unfit(claim: &str) -> Violation {
+    Violation::of("the run fits the book", format!("the book needs a run in which {claim}"))
+}

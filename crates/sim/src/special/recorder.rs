@@ -1,0 +1,94 @@
+//! Keeps the trace of a fleet as data: the messages of Raft and SWIM, and the changes that they cause.
+
+use std::collections::BTreeMap;
+
+use slimcluster_core::io::{Event, LinkId, MemberState, Outcome, Output};
+use slimcluster_core::peers::message::PeerMessage;
+use slimcluster_core::raft::{self, Raft, Role};
+use slimcluster_core::wire::{Assembler, cluster_tag, decode_datagram, decode_peer_message};
+use slimcluster_core::{Index, LogId, NodeId, Term, swim};
+
+use super::fleet::Fleet;
+use crate::run::parameters::CLUSTER_ID;
+use crate::world::network::Endpoint;
+
+pub(super) struct Record {
+    pub at: u64,
+    pub pod: usize,
+    pub fact: Fact,
+}
+
+#[derive(Clone, PartialEq)]
+pub(super) enum Fact {
+    /// The script has done something to the pod.
+    Script(&'static str),
+    Sent {
+        to: usize,
+        is_blocked: bool,
+        message: Message,
+    },
+    Role(Role, Term),
+    /// The last entry on the disk.
+    Durable(LogId),
+    Committed(Index),
+    Acknowledged(Index),
+    Member(NodeId, MemberState),
+}
+
+#[derive(Clone, PartialEq)]
+pub(super) enum Message {
+    Raft(raft::Message),
+    Swim(swim::Message),
+}
+
+#[derive(Default)]
+pub(super) struct Recorder {
+    pub records: Vec<Record>,
+    states: BTreeMap<usize, Vec<Fact>>,
+    assemblers: BTreeMap<(Endpoint, LinkId), Assembler>,
+}
+
+impl Recorder {
+    pub fn on_step(&mut self, fleet: &Fleet, endpoint: Endpoint, outputs: &[Output]) {
+        let pod = endpoint.place;
+        let mut facts = fleet.node(pod).and_then(|node| node.raft()).map(state_of).unwrap_or_default();
+        let before = self.states.insert(pod, facts.clone()).unwrap_or_default();
+        facts.retain(|fact| !before.contains(fact));
+        facts.extend(outputs.iter().filter_map(|output| self.fact_of(fleet, endpoint, output)));
+        // A message follows the change that has caused it.
+        facts.sort_by_key(|fact| matches!(fact, Fact::Sent { .. }));
+        self.records.extend(facts.into_iter().map(|fact| Record { at: fleet.now, pod, fact }));
+    }
+
+    fn fact_of(&mut self, fleet: &Fleet, endpoint: Endpoint, output: &Output) -> Option<Fact> {
+        let sent = |to: usize, message| {
+            let is_deaf = fleet.node(to).is_none() || fleet.pods[to].is_paused;
+            Some(Fact::Sent { to, is_blocked: is_deaf || fleet.network.is_cut_between(endpoint.place, to), message })
+        };
+        match output {
+            Output::Datagram { to, bytes } => {
+                let (_, message) = decode_datagram(cluster_tag(CLUSTER_ID), bytes).ok()?;
+                sent(fleet.pods.iter().position(|pod| pod.steady.address == *to)?, Message::Swim(message))
+            }
+            Output::Frame { link, bytes, .. } => {
+                let whole = self.assemblers.entry((endpoint, *link)).or_default().push(bytes).ok()??;
+                let PeerMessage::Raft { message, .. } = decode_peer_message(whole).ok()? else { return None };
+                sent(fleet.network.other_end(endpoint, *link)?.place, Message::Raft(message))
+            }
+            Output::Submitted { outcomes, .. } => match outcomes[..] {
+                [Outcome::Committed { index, .. }] => Some(Fact::Acknowledged(index)),
+                _ => None,
+            },
+            Output::Event(Event::Suspected(member) | Event::StatusChanged(member) | Event::Failed(member)) => {
+                Some(Fact::Member(member.id, member.state))
+            }
+            _ => None,
+        }
+    }
+}
+
+fn state_of(raft: &Raft) -> Vec<Fact> {
+    let index = raft.durable_index();
+    let durable = LogId { term: raft.term_at(index).unwrap_or_default(), index };
+    vec![Fact::Role(raft.role(), raft.term()), Fact::Durable(durable), Fact::Committed(raft.commit_index())]
+}

@@ -1,0 +1,132 @@
+//! The thread that writes and syncs the log. [`WriteQueue`] decides the next storage call, here and in the simulator.
+//!
+//! The event loop itself writes to a storage that [is quick](StorageWriter::is_quick), while the thread has no work.
+
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use slimcluster_core::WriteQueue;
+use slimcluster_core::io::Input;
+use slimcluster_core::write_queue::Job;
+
+use crate::driver::clock::Clock;
+use crate::driver::shared::Shared;
+use crate::driver::threads::{ends_within, spawn_for_storage};
+use crate::storage::StorageWriter;
+
+/// Dropping `jobs` ends the thread after all queued jobs.
+pub(in crate::driver) struct WalThread {
+    // This queue needs no limit, because the core limits the uncommitted bytes.
+    // `None` only wakes the thread.
+    jobs: Sender<Option<Job>>,
+    /// Set if the storage is quick.
+    inline: Option<Arc<SharedWriter>>,
+    sent: Arc<AtomicUsize>,
+    thread: JoinHandle<()>,
+}
+
+impl WalThread {
+    pub fn start(node_name: &str, writer: Box<dyn StorageWriter>, shared: Arc<Shared>) -> io::Result<Self> {
+        let (jobs, waiting) = mpsc::channel();
+        let (is_quick, sent) = (writer.is_quick(), Arc::default());
+        let (clock, queue) = (Clock::start(), Mutex::new(WriteQueue::new(writer)));
+        let work = Arc::new(SharedWriter { queue, sent: Arc::clone(&sent), clock, shared: Arc::clone(&shared) });
+        work.publish(&work.queue());
+        let inline = is_quick.then(|| Arc::clone(&work));
+        let thread = spawn_for_storage(format!("wal-{node_name}"), shared, move || work.run(&waiting))?;
+        Ok(WalThread { jobs, inline, sent, thread })
+    }
+
+    pub fn send(&self, job: Job) {
+        if let (Job::Write(_), Some(work), 0) = (&job, &self.inline, self.sent.load(Ordering::SeqCst))
+            && let Ok(mut queue) = work.queue.try_lock()
+            && queue.poll_timeout().is_none()
+        {
+            queue.push(job);
+            // The first step writes, and the second one finds out whether the storage is full.
+            (0..2).for_each(|_| work.step(&mut queue));
+            if queue.poll_timeout().is_some() {
+                self.wake(None);
+            }
+        } else {
+            self.sent.fetch_add(1, Ordering::SeqCst);
+            self.wake(Some(job));
+        }
+    }
+
+    fn wake(&self, job: Option<Job>) {
+        // The send fails only if the storage panicked, which the thread has already reported.
+        let _ = self.jobs.send(job);
+    }
+
+    /// Finishes the queued work and ends the thread, which releases the storage. Returns false if the disk does not
+    /// answer in time. The thread then holds the storage until the disk answers.
+    pub fn end(self) -> bool {
+        drop(self.jobs);
+        ends_within(END_WAIT_MAX, &self.thread)
+    }
+}
+
+struct SharedWriter {
+    queue: Mutex<WriteQueue>,
+    /// How many jobs are on their way to `queue`. A later write must not overtake them.
+    sent: Arc<AtomicUsize>,
+    clock: Clock,
+    shared: Arc<Shared>,
+}
+
+impl SharedWriter {
+    fn run(&self, waiting: &Receiver<Option<Job>>) {
+        loop {
+            let due = self.queue().poll_timeout();
+            let first = match due {
+                Some(at) => waiting.recv_timeout(at.since(self.clock.now())),
+                None => waiting.recv().map_err(RecvTimeoutError::from),
+            };
+            let mut queue = self.queue();
+            if matches!(first, Err(RecvTimeoutError::Disconnected)) {
+                return queue.close(self.clock.now()).into_iter().for_each(|input| self.report(input));
+            }
+            for job in first.into_iter().chain(waiting.try_iter()).flatten() {
+                queue.push(job);
+                self.sent.fetch_sub(1, Ordering::SeqCst);
+            }
+            self.step(&mut queue);
+        }
+    }
+
+    /// Reports under the lock of the queue, so that the acknowledgements of both threads stay in order.
+    fn step(&self, queue: &mut WriteQueue) {
+        let began = self.clock.now();
+        let input = queue.step(began);
+        if matches!(input, Some(Input::Written(_))) {
+            self.shared.syncs.add(self.clock.now().since(began), 1);
+        }
+        self.publish(queue);
+        input.into_iter().for_each(|input| self.report(input));
+    }
+
+    fn queue(&self) -> MutexGuard<'_, WriteQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn publish(&self, queue: &WriteQueue) {
+        *self.shared.stored.lock().unwrap_or_else(PoisonError::into_inner) = queue.stored();
+    }
+
+    fn report(&self, input: Input) {
+        match &input {
+            Input::StorageFull(Some(why)) => tracing::warn!("new commands are refused: {why}"),
+            Input::StorageFull(None) => tracing::info!("the storage has room again"),
+            _ => {}
+        }
+        self.shared.inbox.report(input);
+    }
+}
+
+// A working disk finishes the queued work in this time.
+const END_WAIT_MAX: Duration = Duration::from_secs(3);

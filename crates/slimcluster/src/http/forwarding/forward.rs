@@ -1,0 +1,237 @@
+//! One request on its way to the node that must handle it: the attempts, and the meaning of their failures.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::Response;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use http::request::Parts;
+use http::{Method, StatusCode, Version};
+use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout};
+
+use super::delegate::Delegate;
+use super::download::{Download, Endless};
+use super::locator::{Pass, Place, Target, end_of_stream, next_change};
+use super::payload::{Payload, PayloadError};
+use super::{outgoing, tunnel};
+use crate::http::body::Patience;
+use crate::http::client::{Connection, Protocol, SendError};
+use crate::http::server::streams;
+use crate::http::server::streams::SocketSlot;
+use crate::http::{answers, grpc, headers};
+
+pub(super) enum Routed {
+    /// This node has become the right one meanwhile.
+    Here(Request, Pass),
+    /// The answer of the handler on another node.
+    Answered(Response),
+    /// An answer of this layer instead.
+    Failed(Response),
+}
+
+/// Brings a request to the node that handles `key`.
+pub(super) async fn run(layer: &Delegate, key: String, request: Request) -> Routed {
+    match Forward::new(layer, key, request).await {
+        Ok(forward) => forward.run().await,
+        Err(refusal) => Routed::Failed(refusal),
+    }
+}
+
+struct Forward<'a> {
+    layer: &'a Delegate,
+    key: String,
+    parts: Parts,
+    payload: Payload,
+    patience: Arc<Patience>,
+    protocol: Protocol,
+    /// The connection of the client, if it asks for a WebSocket.
+    upgrade: Option<OnUpgrade>,
+}
+
+/// The room for the connection of a WebSocket or a request of HTTP/2. It lasts until the answer has ended.
+type Room = (Option<OwnedSemaphorePermit>, Option<SocketSlot>);
+
+enum Failure {
+    /// Certainly not handled.
+    NotAccepted(String),
+    /// Not sent, because this node is at a limit.
+    NoRoom(String),
+    /// Perhaps handled.
+    Unknown(String),
+    /// Another node or server answered.
+    Stranger,
+}
+
+impl<'a> Forward<'a> {
+    async fn new(layer: &'a Delegate, key: String, request: Request) -> Result<Self, Response> {
+        let (parts, body) = request.into_parts();
+        let (shared, role) = (&layer.shared, layer.shared.locator.role());
+        let wants_web_socket = headers::wants_web_socket(&parts.headers);
+        let upgrade = parts.extensions.get::<OnUpgrade>().filter(|_| wants_web_socket).cloned();
+        if parts.method == Method::CONNECT || (wants_web_socket && upgrade.is_none()) {
+            return Err(answers::not_delegable(role));
+        }
+        if wants_web_socket && shared.locator.stopping().now_or_never().is_some() {
+            return Err(answers::not_applied("not applied: this node stops"));
+        }
+        let protocol = match parts.version {
+            _ if grpc::is_call(parts.version, &parts.headers) => Protocol::Http2,
+            Version::HTTP_2 => Protocol::Http2IfSpoken,
+            _ => Protocol::Http1,
+        };
+        let payload = Payload::of(body, parts.version).await.map_err(|error| match error {
+            PayloadError::Broken(reason) => answers::broken_request(reason),
+            PayloadError::TimedOut => answers::slow_request(),
+        })?;
+        let slot = Arc::clone(&shared.slots).try_acquire_owned();
+        let slot =
+            slot.map_err(|_| answers::not_applied(format_args!("not applied: {}", too_many("requests", role))))?;
+        // The client of a gRPC stream may have nothing to say for hours.
+        let patience = Arc::new(Patience::new(layer.answer_timeout, protocol == Protocol::Http2, slot));
+        Ok(Forward { layer, key, parts, payload, patience, protocol, upgrade })
+    }
+
+    async fn run(self) -> Routed {
+        let locator = &*self.layer.shared.locator;
+        let begin = Instant::now();
+        let (mut unknown, mut is_first) = (None::<String>, true);
+        let refusal = loop {
+            // Subscribe first, because the place may change while the request is on its way.
+            let mut changes = locator.changes();
+            let refusal = match locator.locate(&self.key) {
+                Place::Here(pass) => return Routed::Here(Request::from_parts(self.parts, self.payload.last()), pass),
+                Place::Never => break "this node has stopped".to_owned(),
+                Place::NotYet(reason) => reason,
+                Place::There(target) => match self.ask(&target).await {
+                    Ok(answer) => return Routed::Answered(self.answer(answer, target)),
+                    Err(Failure::NoRoom(reason)) => break reason,
+                    Err(Failure::Stranger) => {
+                        return Routed::Failed(answers::from_a_stranger(&target.authority, locator.role()));
+                    }
+                    Err(Failure::NotAccepted(reason)) => reason,
+                    Err(Failure::Unknown(reason)) => {
+                        let may_repeat = self.parts.method.is_safe() && self.payload.is_whole();
+                        if unknown.replace(reason.clone()).is_some() || !may_repeat || self.patience.is_over() {
+                            break reason;
+                        }
+                        reason
+                    }
+                },
+            };
+            if !self.payload.rewind() || begin.elapsed() >= self.layer.wait {
+                break refusal;
+            }
+            if std::mem::take(&mut is_first) {
+                match Arc::clone(&self.layer.shared.retries).try_acquire_owned() {
+                    Ok(slot) => self.patience.replace_slot(slot),
+                    Err(_) => break format!("{}: {refusal}", too_many("requests", locator.role())),
+                }
+            }
+            // Soon this node may learn of another target, or the asked node may learn that it is the right one.
+            let _ = timeout(RETRY_PAUSE, next_change(&mut changes)).await;
+        };
+        Routed::Failed(match unknown {
+            Some(reason) => answers::unknown(format_args!("the outcome is unknown: {reason}")),
+            None => answers::not_applied(format_args!("not applied: {refusal}")),
+        })
+    }
+
+    /// Returns the head of the answer, if it comes from the handler on `target`.
+    async fn ask(&self, target: &Target) -> Result<(Response<Incoming>, Connection, Room), Failure> {
+        let room = self.room().map_err(Failure::NoRoom)?;
+        let (response, connection) = self.send(target).await?;
+        let (authority, role) = (&target.authority, self.layer.shared.locator.role());
+        let is_echoed = headers::is_exactly(response.headers(), &headers::FROM, &target.echo);
+        match response.status() {
+            StatusCode::SWITCHING_PROTOCOLS if self.upgrade.is_none() => Err(Failure::Stranger),
+            _ if is_echoed => Ok((response, connection, room)),
+            // A 421 without the expected header means that no handler saw the request (RFC 9110, 15.5.20).
+            StatusCode::MISDIRECTED_REQUEST => Err(Failure::NotAccepted(format!("{authority} is not the {role}"))),
+            _ => Err(Failure::Stranger),
+        }
+    }
+
+    fn room(&self) -> Result<Room, String> {
+        let (shared, is_web_socket) = (&self.layer.shared, self.upgrade.is_some());
+        let is_stream = is_web_socket || self.protocol != Protocol::Http1;
+        let permit = is_stream.then(|| Arc::clone(&shared.streams).try_acquire_owned()).transpose();
+        let permit = permit.map_err(|_| too_many("WebSockets and requests of HTTP/2", shared.locator.role()))?;
+        Ok((permit, is_web_socket.then(SocketSlot::take).transpose()?))
+    }
+
+    async fn send(&self, target: &Target) -> Result<(Response<Incoming>, Connection), Failure> {
+        let (client, authority) = (&self.layer.shared.client, &target.authority);
+        // The loop ends, because each attempt uses up an idle connection, and a new connection is the last attempt.
+        loop {
+            let mut connection = client.connection(authority, self.protocol).await.map_err(Failure::NotAccepted)?;
+            let body = self.payload.next(&self.patience);
+            let Some(request) = outgoing::request(&self.parts, body, target, connection.version()) else {
+                return Err(Failure::NotAccepted(format!("the advertised address {authority:?} cannot be used")));
+            };
+            self.patience.restart();
+            let sent = tokio::select! {
+                biased;
+                sent = connection.send(request) => sent,
+                () = self.patience.ends() => {
+                    return Err(Failure::Unknown(format!("{authority} has not answered in time")));
+                }
+            };
+            match sent {
+                Ok(response) => return Ok((response, connection)),
+                Err(SendError::NotSent { .. }) if connection.was_idle() && self.payload.rewind() => {}
+                Err(SendError::NotSent { reason }) => return Err(Failure::NotAccepted(reason)),
+                Err(SendError::Unknown { reason }) => return Err(Failure::Unknown(reason)),
+            }
+        }
+    }
+
+    /// Makes the answer for the client, and connects it to the rest of the target's answer.
+    fn answer(self, answer: (Response<Incoming>, Connection, Room), target: Target) -> Response {
+        let (mut response, connection, room) = answer;
+        self.payload.forget();
+        let (shared, key) = (Arc::clone(&self.layer.shared), self.key);
+        let end = move |at_stop| -> BoxFuture<'static, String> {
+            Box::pin(async move { end_of_stream(&*shared.locator, &key, &target, at_stop).await })
+        };
+        headers::strip_hop_by_hop(response.headers_mut());
+        let client = self.upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS);
+        if let Some(client) = client {
+            headers::note_web_socket(response.headers_mut());
+            let server = hyper::upgrade::on(&mut response);
+            tunnel::open(client, server, end(Duration::ZERO), (connection, room));
+            return with_head(response, |_| Body::empty());
+        }
+        let endless = if self.protocol == Protocol::Http2 && grpc::has_messages(response.headers()) {
+            Some((Endless::Grpc, end(LAST_MESSAGES)))
+        } else if self.parts.method == Method::GET && streams::has_events(response.headers()) {
+            Some((Endless::Events, end(Duration::ZERO)))
+        } else {
+            None
+        };
+        with_head(response, |incoming| Body::new(Download::new(incoming, connection, room.0, endless)))
+    }
+}
+
+fn too_many(things: &str, role: &str) -> String {
+    format!("too many {things} are on their way to the {role}")
+}
+
+/// Keeps only status and headers. The version and the extensions belong to the connection to the target.
+fn with_head(from: Response<Incoming>, body: impl FnOnce(Incoming) -> Body) -> Response {
+    let (head, incoming) = from.into_parts();
+    let mut response = Response::new(body(incoming));
+    *response.status_mut() = head.status;
+    *response.headers_mut() = head.headers;
+    response
+}
+
+/// The pause before the next attempt, unless the target changes earlier.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// A gRPC call with one answer looks like a stream. At a stop, it gets this time to finish.
+const LAST_MESSAGES: Duration = Duration::from_secs(1);

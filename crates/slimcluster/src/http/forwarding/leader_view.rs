@@ -1,0 +1,103 @@
+//! The part of the status that delegation to the leader needs, and the conclusions from it.
+
+use futures_util::future::BoxFuture;
+use http::HeaderValue;
+use slimcluster_core::{ClusterUuid, NodeId};
+use tokio::sync::watch;
+
+use super::locator::{Locator, Pass, Place, Target, Verdict};
+use crate::http::headers;
+use crate::{Cluster, Leader, MemberState, Status};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LeaderView {
+    pub cluster: Option<ClusterUuid>,
+    pub own: NodeId,
+    pub leader: Option<Leader>,
+    /// The reason why this node waits.
+    pub waiting: Option<String>,
+}
+
+pub(crate) trait LeaderSource: Send + Sync + 'static {
+    fn leader_view(&self) -> LeaderView;
+    /// Whether the node is a member that is neither declared dead nor has left.
+    fn is_present(&self, node: NodeId) -> bool;
+    /// Returns a receiver whose value changes after every change of the view.
+    fn changes(&self) -> watch::Receiver<u64>;
+    fn stopping(&self) -> BoxFuture<'static, ()>;
+}
+
+/// Finds the leader for every key.
+pub(crate) struct Leaders<S>(pub S);
+
+impl<S: LeaderSource> Locator for Leaders<S> {
+    fn role(&self) -> &'static str {
+        "leader"
+    }
+
+    fn locate(&self, _: &str) -> Place {
+        let LeaderView { cluster, leader, waiting, .. } = self.0.leader_view();
+        match (cluster, leader, waiting) {
+            (_, Some(Leader { is_self: true, .. }), _) => Place::Here(Pass::default()),
+            (Some(cluster), Some(Leader { id, term, http: Some(authority), .. }), _) => {
+                let (addressee, echo) = (headers::addressee(cluster, id, term), headers::echo(id, term));
+                Place::There(Target { node: id, authority, addressee, echo })
+            }
+            // Gossip needs a moment to spread the address.
+            (Some(_), Some(Leader { id, .. }), _) => {
+                Place::NotYet(format!("the leader, node {id}, advertises no HTTP address"))
+            }
+            (_, _, Some(waiting)) => Place::NotYet(format!("no leader is known: {waiting}")),
+            (_, _, None) => Place::NotYet("no leader is known".to_owned()),
+        }
+    }
+
+    fn judge(&self, addressee: &HeaderValue, key: Option<&str>) -> Verdict {
+        if key.is_none() && headers::names_an_owner(addressee) {
+            return Verdict::Foreign;
+        }
+        let LeaderView { cluster, own, leader, .. } = self.0.leader_view();
+        match (cluster, leader.filter(|leader| leader.is_self && leader.id == own)) {
+            (Some(cluster), Some(Leader { term, .. })) if *addressee == headers::addressee(cluster, own, term) => {
+                Verdict::Accepted { pass: Pass::default(), echo: headers::echo(own, term) }
+            }
+            _ => Verdict::Refused,
+        }
+    }
+
+    /// A former leader may finish its streams, as it does for its own clients.
+    fn is_outdated(&self, _: &str, target: &Target) -> bool {
+        !self.0.is_present(target.node) && self.0.leader_view().leader.is_some_and(|now| now.id != target.node)
+    }
+
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.0.changes()
+    }
+
+    fn stopping(&self) -> BoxFuture<'static, ()> {
+        self.0.stopping()
+    }
+}
+
+impl LeaderSource for Cluster {
+    fn leader_view(&self) -> LeaderView {
+        let view = self.shared().view.load();
+        let Status { uuid, leader, .. } = &view.status;
+        let waiting = view.status.waiting().map(str::to_owned);
+        LeaderView { cluster: *uuid, own: view.own, leader: leader.clone(), waiting }
+    }
+
+    fn is_present(&self, node: NodeId) -> bool {
+        let view = self.shared().view.load();
+        let member = view.members.iter().find(|member| member.id == node);
+        member.is_some_and(|member| matches!(member.state, MemberState::Alive | MemberState::Suspect))
+    }
+
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.shared().changes.subscribe()
+    }
+
+    fn stopping(&self) -> BoxFuture<'static, ()> {
+        Box::pin(Cluster::stopping(self))
+    }
+}

@@ -1,0 +1,17 @@
+//! Brings a request to the leader, or to the owner of its key.
+//!
+//! * `to_leader` and `to_owner` are the tower layers. Each has a `locator`, which finds the node. That of the leader is
+//!   in `leader_view`.
+//! * `delegate` decides whether this node handles a request, and `forward` brings it to another node.
+//! * `outgoing` builds its head, `payload` and `download` carry the bodies, and `tunnel` carries a WebSocket.
+
+pub(super) mod delegate;
+mod download;
+mod forward;
+pub(super) mod leader_view;
+mod locator;
+mod outgoing;
+mod payload;
+pub(super) mod to_leader;
+pub(super) mod to_owner;
+mod tunnel;

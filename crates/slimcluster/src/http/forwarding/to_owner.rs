@@ -1,0 +1,219 @@
+//! The layer that sends a request to the copy that owns its key.
+
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::extract::rejection::RawPathParamsRejection;
+use axum::extract::{FromRequestParts, RawPathParams, Request};
+use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use http::request::Parts;
+use http::{Extensions, HeaderValue, StatusCode};
+use tokio::sync::watch;
+use tower::{Layer, Service};
+
+use super::delegate::Delegate;
+use super::locator::{Locator, Pass, Place, Target, Verdict};
+use crate::http::{answers, headers};
+use crate::{Shard, Shards};
+
+impl Shards {
+    /// Returns a tower layer that forwards a request to the copy that owns its key. `key_of` takes the key from the
+    /// request, for example with [`path_param`]. A request without a key stays on this copy.
+    ///
+    /// The handler runs on a copy that holds the shard of the key, and can extract that [`Shard`]. An orderly move of
+    /// the shard waits up to 3 s for the handler. A stream that outlives the handler must end itself after `lost()`.
+    ///
+    /// ```
+    /// # async fn example(cluster: slimcluster::Cluster) -> Result<(), slimcluster::BoxError> {
+    /// use axum::{Router, extract::Path, routing::post};
+    /// use slimcluster::{Shard, http::path_param};
+    ///
+    /// async fn order(Path(customer): Path<String>, shard: Shard) -> String {
+    ///     format!("{customer} is served with the token {}", shard.fencing_token())
+    /// }
+    /// let customers = cluster.shards("customers", 256)?;
+    /// let app: Router = Router::new()
+    ///     .route("/customers/{id}/orders", post(order))
+    ///     .route_layer(customers.delegate_to_owner(|request| path_param(request, "id")));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn delegate_to_owner(
+        &self,
+        key_of: impl Fn(&Request) -> Option<String> + Send + Sync + 'static,
+    ) -> DelegateToOwner {
+        // A layer must not keep the node running.
+        DelegateToOwner(Delegate::new(Box::new(Owners(self.unowned())), Box::new(key_of), OWNER_WAIT))
+    }
+}
+
+/// The value of `{name}` in the route of a request, percent-decoded exactly as axum's `Path` gives it to the handler.
+///
+/// Returns `None` if the route has no such parameter, or if a parameter is not UTF-8. Only a layer inside a router
+/// knows the route: add it with `Router::layer` or `Router::route_layer`.
+pub fn path_param(request: &Request, name: &str) -> Option<String> {
+    let (mut parts, ()) = http::Request::new(()).into_parts();
+    parts.extensions.clone_from(request.extensions());
+    let params = RawPathParams::from_request_parts(&mut parts, &()).now_or_never()?.ok()?;
+    params.iter().find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
+}
+
+/// The shard of the request's key, behind [`Shards::delegate_to_owner`]. Without that layer, the answer is 500.
+impl<S: Sync> FromRequestParts<S> for Shard {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Response> {
+        if let Some(shard) = parts.extensions.get::<Shard>() {
+            return Ok(shard.clone());
+        }
+        Err(match RawPathParams::from_request_parts(parts, &()).await {
+            Err(RawPathParamsRejection::InvalidUtf8InPathParam(error)) => {
+                answers::refused(StatusCode::BAD_REQUEST, format_args!("not applied: {error}"))
+            }
+            _ => answers::refused(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "not applied: the handler needs a shard, but no delegate_to_owner has found a key in the request, or an \
+                 outer layer has delegated it first",
+            ),
+        })
+    }
+}
+
+/// A tower layer that sends a request to the owner of its key. See [`Shards::delegate_to_owner`].
+///
+/// It forwards and answers as [`DelegateToLeader`](crate::http::DelegateToLeader) does. Use the same layer on every
+/// copy. Its function must find the same key there, so the key must not depend on the address of the client.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct DelegateToOwner(Delegate);
+
+impl DelegateToOwner {
+    /// How long a request waits for an owner that accepts it. Default: 10 s, which outlasts a move and a crash.
+    #[must_use]
+    pub fn owner_wait(mut self, wait: Duration) -> Self {
+        self.0.wait = wait;
+        self
+    }
+
+    /// How long the answer may take to begin. Each piece of a streamed body restarts this time. Default: 6 s.
+    #[must_use]
+    pub fn answer_timeout(mut self, timeout: Duration) -> Self {
+        self.0.answer_timeout = timeout;
+        self
+    }
+}
+
+impl fmt::Debug for DelegateToOwner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DelegateToOwner")
+            .field("owner_wait", &self.0.wait)
+            .field("answer_timeout", &self.0.answer_timeout)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<S> Layer<S> for DelegateToOwner {
+    type Service = DelegateToOwnerService<S>;
+
+    fn layer(&self, inner: S) -> Self::Service {
+        DelegateToOwnerService { layer: self.clone(), inner }
+    }
+}
+
+/// The service that [`DelegateToOwner`] makes.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct DelegateToOwnerService<S> {
+    layer: DelegateToOwner,
+    inner: S,
+}
+
+impl<S> Service<Request> for DelegateToOwnerService<S>
+where
+    S: Service<Request> + Clone + Send + 'static,
+    S::Response: IntoResponse,
+    S::Future: Send,
+{
+    type Response = Response;
+    type Error = S::Error;
+    type Future = Pin<Box<dyn Future<Output = Result<Response, S::Error>> + Send>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        self.layer.0.call(request, &mut self.inner)
+    }
+}
+
+/// Finds the owner of a key.
+struct Owners(Shards);
+
+impl Owners {
+    /// Returns `None` unless this node holds the shard of `key`.
+    fn pass(&self, key: &str) -> Option<Pass> {
+        let shard = self.0.hold_of(key)?;
+        let (guard, mut extensions) = (Box::new(shard.work()), Extensions::new());
+        // A move that has begun meanwhile does not wait for this guard.
+        let is_held = shard.is_held();
+        extensions.insert(shard);
+        is_held.then(|| Pass { extensions, guard: Some(guard) })
+    }
+}
+
+impl Locator for Owners {
+    fn role(&self) -> &'static str {
+        "owner"
+    }
+
+    fn locate(&self, key: &str) -> Place {
+        if let Some(pass) = self.pass(key) {
+            return Place::Here(pass);
+        }
+        if self.0.cluster().is_stopped() {
+            return Place::Never;
+        }
+        let (view, name) = (self.0.cluster().shared().view.load(), self.0.name());
+        // This node counts as the owner a moment before it holds a shard, and while it gives one away.
+        let owner = self.0.owner_of(key).filter(|owner| owner.node != view.own);
+        let (Some(cluster), Some(owner)) = (view.status.uuid, owner) else {
+            let waiting = view.status.waiting().map(|waiting| format!(": {waiting}")).unwrap_or_default();
+            return Place::NotYet(format!("the key's shard of {name:?} has no owner{waiting}"));
+        };
+        let member = view.members.iter().find(|member| member.id == owner.node);
+        let Some(authority) = member.and_then(|member| member.http.clone()) else {
+            return Place::NotYet(format!("the owner, {}, advertises no HTTP address", owner.node_name));
+        };
+        let (addressee, echo) = headers::of_owner(cluster, owner.node, name);
+        Place::There(Target { node: owner.node, authority, addressee, echo })
+    }
+
+    fn judge(&self, addressee: &HeaderValue, key: Option<&str>) -> Verdict {
+        let Some(key) = key else { return Verdict::Foreign };
+        let view = self.0.cluster().shared().view.load();
+        let names = view.status.uuid.map(|cluster| headers::of_owner(cluster, view.own, self.0.name()));
+        let accepted = names.filter(|(own, _)| own == addressee).and_then(|(_, echo)| Some((self.pass(key)?, echo)));
+        accepted.map_or(Verdict::Refused, |(pass, echo)| Verdict::Accepted { pass, echo })
+    }
+
+    fn is_outdated(&self, key: &str, target: &Target) -> bool {
+        self.0.owner_of(key).is_some_and(|owner| owner.node != target.node)
+    }
+
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.0.changes()
+    }
+
+    fn stopping(&self) -> BoxFuture<'static, ()> {
+        Box::pin(self.0.cluster().stopping())
+    }
+}
+
+/// An orderly move takes up to 3 s. After a crash, the shards have new owners within 9 s.
+const OWNER_WAIT: Duration = Duration::from_secs(10);

@@ -1,0 +1,233 @@
+//! Routes with which an operator changes a running cluster.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{OriginalUri, Path, Query, Request};
+use axum::middleware::{Next, from_fn};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use http::header::{AUTHORIZATION, HOST};
+use http::{HeaderValue, Method, StatusCode};
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::access::Access;
+use super::actions::act;
+use super::backup::backup;
+use super::ops_port::OnOpsPort;
+use crate::excerpt::Excerpt;
+use crate::http::answers;
+use crate::http::client::{SendError, ask};
+use crate::http::headers::strip_hop_by_hop;
+use crate::{ChangeError, Cluster, Error, MessageError, ProblemKind, Unanswered};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Name {
+    name: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NextLeader {
+    to: String,
+}
+
+/// Without a name, a request is about the node that gets it.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Whom {
+    name: Option<String>,
+    /// A node that passes a request on adds the id of the member, because another node may have its address by now.
+    id: Option<String>,
+}
+
+impl Cluster {
+    /// Routes for operators, to merge into the application's router. Any node answers them:
+    ///
+    /// * `POST /admin/voters?target=N`: like [`Cluster::set_voters`]. 200, or 409 with the reason.
+    /// * `POST /admin/voters?name=A&name=B`: like [`Cluster::change_voters`]. 200, or 409 with the reason.
+    /// * `POST /admin/remove?name=NAME`: like [`Cluster::remove`]. 200, or 409 with the reason.
+    /// * `POST /admin/transfer?to=NAME`: like [`Cluster::transfer_leadership`]. 200, 409, 503 or 504.
+    /// * `POST /admin/run?name=NAME`: the leader runs that [schedule](Cluster::schedule) now. 200, 409, 503 or 504.
+    /// * `POST /admin/convert?name=DATABASE`: moves a database of release 164c04a1 to the present engine, with no way
+    ///   back. 200 when that is done, 202 while it runs, 409, 503 or 504. It is safe to ask again.
+    /// * `GET /admin/backup`: a file for `slimcluster restore`, with every write that was acknowledged before.
+    /// * `POST /admin/slimcluster/TABLE/ACTION?name=ROW`: the [actions](crate::metrics::ShownTable::with_actions) on a
+    ///   queue or a database, for the page and for `slimcluster sql`. 404 if this node has no such row.
+    /// * `POST /admin/drain?name=NAME`: like [`Cluster::drain`] on that node. 200, or 409 with the reason.
+    /// * `POST /admin/snapshot?name=NAME`: that node saves its state now. 200 with the log position and the size, or
+    ///   202 if that takes longer than [`request_timeout`](crate::ClusterBuilder::request_timeout).
+    ///
+    /// Without a name, the last two are about the node that gets the request. With one, that node must serve the same
+    /// routes under the same path. The answer is 409 if it is dead or has left, 503 if it cannot be reached, and 504 if
+    /// the outcome is unknown. An unknown parameter gets a 400.
+    ///
+    /// A request needs the header `Authorization: Bearer TOKEN`. `slimcluster token` prints the token, which is derived
+    /// from the key of the cluster. Over plain HTTP, everybody on the way can read it. Without a key, only clients on
+    /// this host get an answer. A proxy on this host must not pass these paths on, unless it sets `x-forwarded-for`.
+    pub fn admin_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        let [resized, removed, moved, drained, saved, copied, scheduled, converted] = [(); 8].map(|()| self.clone());
+        let resize = |Query(pairs): Query<Vec<(String, String)>>| async move { voters(&resized, &pairs).await };
+        let remove = |Query(Name { name }): Query<Name>| async move {
+            removed.remove(&name).await.map(|()| Json(json!({ "removed": name })))
+        };
+        let transfer = |Query(NextLeader { to }): Query<NextLeader>| async move {
+            moved.transfer_leadership(&to).await.map(|()| Json(json!({ "leader": to })))
+        };
+        let drain = || async move { drained.drain().await.map(|()| Json(json!({ "drained": drained.node_name() }))) };
+        let acting = self.clone();
+        let action = |Path((table, action)), Query(Name { name }), body| act(acting, table, action, name, body);
+        let this = self.clone();
+        let routes = Router::new()
+            .route("/admin/drain", post(drain))
+            .route("/admin/snapshot", post(|| async move { save(&saved).await }))
+            .route_layer(from_fn(move |request, next| pass_on(this.clone(), request, next)))
+            .route("/admin/voters", post(resize))
+            .route("/admin/run", post(|Query(Name { name })| async move { run(&scheduled, &name).await }))
+            .route("/admin/convert", post(|Query(Name { name })| async move { convert(&converted, &name).await }))
+            .route("/admin/backup", get(|| backup(copied)))
+            .route("/admin/slimcluster/{table}/{action}", post(action))
+            .route("/admin/transfer", post(transfer))
+            .route("/admin/remove", post(remove));
+        self.guard(routes, Access::Operators)
+    }
+}
+
+/// Passes a request on if it names another node, which judges the token itself.
+async fn pass_on(cluster: Cluster, request: Request, next: Next) -> Response {
+    let refuse = |reason| ChangeError { reason }.into_response();
+    let name = match Query::<Whom>::try_from_uri(request.uri()) {
+        Ok(Query(Whom { id: Some(id), .. })) if id != cluster.node_id().to_string() => {
+            return refuse(format!("nothing was done: {} now has the address of the node {id:?}", cluster.node_name()));
+        }
+        Ok(Query(Whom { name, .. })) => name.filter(|name| name != cluster.node_name()),
+        Err(error) => return error.into_response(),
+    };
+    let Some(name) = name else { return next.run(request).await };
+    let others = cluster.other_members();
+    let named = others.iter().filter(|member| member.name == name).min_by_key(|member| member.state);
+    let Some(member) = named else { return refuse(format!("{name:?} is no member: `slimcluster members` lists them")) };
+    if !member.is_present() {
+        return refuse(format!("{name:?} is dead or has left: start it again first"));
+    }
+    // The other node probably has these routes on the same kind of port as this one.
+    let (http, ops) = (member.http.as_ref(), member.ops.as_ref());
+    let address = if request.extensions().get::<OnOpsPort>().is_some() { ops.or(http) } else { http.or(ops) };
+    let Some(address) = address else { return refuse(format!("{name:?} has no HTTP server")) };
+    // `Router::nest` removes its prefix from the URI of the request.
+    let uri = request.extensions().get::<OriginalUri>().map_or(request.uri(), |original| &original.0);
+    let target = format!("{}?id={}", uri.path(), member.id);
+    let token = request.headers().get(AUTHORIZATION).cloned();
+    let mut passed = Request::new(Body::empty());
+    (*passed.method_mut(), *passed.uri_mut()) = (Method::POST, target.parse().unwrap_or_default());
+    passed.headers_mut().extend(token.map(|token| (AUTHORIZATION, token)));
+    passed.headers_mut().extend(HeaderValue::from_str(address).ok().map(|host| (HOST, host)));
+    match ask(address, passed, PASSED_ON_MAX).await {
+        Ok(answer) => {
+            let (mut head, body) = answer.into_parts();
+            strip_hop_by_hop(&mut head.headers);
+            Response::from_parts(head, body.into())
+        }
+        Err(SendError::NotSent { reason }) => {
+            answers::not_applied(format_args!("nothing was done, because {name} cannot be reached: {reason}"))
+        }
+        Err(SendError::Unknown { reason }) => {
+            answers::unknown(format_args!("{name} may have done it, or not: {reason}"))
+        }
+    }
+}
+
+/// Changes the number of voters, or names them.
+async fn voters(cluster: &Cluster, query: &[(String, String)]) -> Response {
+    let names: Vec<&String> = query.iter().filter(|(key, _)| key == "name").map(|(_, name)| name).collect();
+    let changed = if let [(key, value)] = query
+        && let ("target", Ok(target)) = (key.as_str(), value.parse())
+    {
+        cluster.set_voters(target).await.map(|()| json!({ "target": target }))
+    } else if !names.is_empty() && names.len() == query.len() {
+        cluster.change_voters(&names).await.map(|()| json!({ "voters": names }))
+    } else {
+        let given: String = query.iter().map(|(key, value)| format!("`{key}` is {value:?}; ")).collect();
+        let text = format_args!("{given}give either target=NUMBER, or name=NAME for each voter");
+        return answers::text(StatusCode::BAD_REQUEST, text);
+    };
+    changed.map(Json).into_response()
+}
+
+/// Asks for a run of a schedule. The request is durable, so it outlasts a change of the leader.
+async fn run(cluster: &Cluster, name: &str) -> Response {
+    if !cluster.tasks().any(|(known, progress)| *known == *name && progress.times.is_some()) {
+        let text = format_args!("{} is no schedule of this node: `slimcluster tasks` lists them", Excerpt(name));
+        return answers::text(StatusCode::CONFLICT, text);
+    }
+    cluster.request_run(name).await.map(|_| Json(json!({ "requested": name }))).map_err(Error::from).into_response()
+}
+
+/// Asks a database to convert itself. `slimcluster-sqlite` builds on this crate, so it answers on a topic.
+async fn convert(cluster: &Cluster, name: &str) -> Response {
+    let topic = format!("slimcluster/convert/{name}");
+    let answer = match cluster.request(cluster.node_id(), &topic, "ask", CONVERSION_ANSWERS_WITHIN).await {
+        Ok(answer) => answer,
+        Err(MessageError::Topic { .. } | MessageError::Unanswered { reason: Unanswered::NoHandler, .. }) => {
+            let text = format_args!("{} is no database of slimcluster-sqlite on this node", Excerpt(name));
+            return answers::refused(StatusCode::CONFLICT, text);
+        }
+        Err(error) => return error.into_response(),
+    };
+    let answer = String::from_utf8_lossy(&answer);
+    match answer.split_once(": ") {
+        None if answer == "done" => Json(json!({ "converted": name })).into_response(),
+        Some(("running", text)) => answers::text(StatusCode::ACCEPTED, text),
+        Some(("refused", text)) => answers::refused(StatusCode::CONFLICT, text),
+        // The command that begins the conversion may be in the log, so the answer has no `not-applied`.
+        Some(("unavailable", text)) => answers::with_retry_after(answers::text(StatusCode::SERVICE_UNAVAILABLE, text)),
+        _ => answers::text(StatusCode::INTERNAL_SERVER_ERROR, format_args!("the database answers {answer:?}")),
+    }
+}
+
+/// Saves the state, and waits for the end for a while.
+async fn save(cluster: &Cluster) -> Response {
+    let wanted = cluster.status().applied_index;
+    let mut newest = cluster.status().snapshot.map(|saved| saved.index);
+    let saved = async {
+        loop {
+            match cluster.status().snapshot {
+                Some(saved) if saved.index >= wanted => return saved,
+                // A snapshot that was under way has answered the request, but is too old.
+                Some(saved) if newest.replace(saved.index) != Some(saved.index) => drop(cluster.request_snapshot()),
+                _ => {}
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    let is_unsaved = cluster.status().snapshot.is_none_or(|saved| saved.index < wanted);
+    if is_unsaved && cluster.request_snapshot().is_err() {
+        return answers::not_applied("this node is stopping");
+    }
+    match timeout(cluster.shared().settings.request_timeout, saved).await {
+        Ok(saved) => Json(json!({ "index": saved.index.0, "bytes": saved.bytes })).into_response(),
+        Err(_) => match cluster.status().problems.iter().find(|problem| problem.kind == ProblemKind::SnapshotFailed) {
+            Some(problem) => {
+                answers::text(StatusCode::ACCEPTED, format_args!("the last attempt has failed: {problem}"))
+            }
+            None => answers::text(StatusCode::ACCEPTED, "the node still saves its state; /cluster shows the result"),
+        },
+    }
+}
+
+impl IntoResponse for ChangeError {
+    fn into_response(self) -> Response {
+        answers::text(StatusCode::CONFLICT, self)
+    }
+}
+
+/// Draining a node takes longest.
+const PASSED_ON_MAX: Duration = Duration::from_secs(25);
+/// Less than the 30 s for which the command `slimcluster` waits.
+const CONVERSION_ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+/// While the state is saved.
+const LOOK_EVERY: Duration = Duration::from_millis(20);

@@ -1,0 +1,93 @@
+//! The HTTP API for services in other languages: keys, a watch on them, locks, members and the leader, under `/v1`.
+//!
+//! `openapi.json` describes it. Handlers only translate: limits and guarantees are those of the Rust API.
+
+mod keys;
+mod locks;
+mod watch;
+
+use axum::response::{IntoResponse, Response};
+use axum::routing::{any, get, post};
+use axum::{Json, Router};
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{Method, StatusCode};
+use serde_json::{Value, json};
+
+use super::access::Access;
+use super::ops::MemberView;
+use crate::Cluster;
+use crate::http::answers;
+use crate::http::input::{Invalid, NoParameters};
+
+impl Cluster {
+    /// The routes under `/v1`, for services in other languages: keys with conditions, expiry and a watch, locks,
+    /// members and the leader. `GET /v1/openapi.json` describes them, and `slimcluster agent` serves them.
+    ///
+    /// Direct clients on this host need no token, unless the node has
+    /// [`require_token`](crate::ClusterBuilder::require_token). Others need the one for [`Cluster::admin_router`], and
+    /// get a 403 if the cluster has no key.
+    pub fn api_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        self.api_routes(Router::new(), Bytes::from_static(OPENAPI.as_bytes()))
+    }
+
+    /// Like [`Cluster::api_router`], with the further routes in `more`. They get the same access rules.
+    ///
+    /// `openapi` is a JSON object that describes them. Its `paths` and `components` are added to those of
+    /// `/v1/openapi.json`. The extractors in [`input`](crate::http::input) make the routes refuse requests like the
+    /// others.
+    ///
+    /// # Panics
+    /// If `more` has a route of [`Cluster::api_router`], or `openapi` is no JSON.
+    pub fn api_router_with<S: Clone + Send + Sync + 'static>(&self, more: Router, openapi: &str) -> Router<S> {
+        let [mut all, added]: [Value; 2] = [OPENAPI, openapi]
+            .map(|text| serde_json::from_str(text).unwrap_or_else(|error| panic!("`openapi` is no JSON: {error}")));
+        add_missing(&mut all, added);
+        self.api_routes(more, format!("{all:#}\n").into())
+    }
+
+    fn api_routes<S: Clone + Send + Sync + 'static>(&self, more: Router, openapi: Bytes) -> Router<S> {
+        self.warn_of_proxies(self.self_node().address.ip());
+        let [members, leader] = [(); 2].map(|()| self.clone());
+        let list =
+            |_: NoParameters| async move { Json(members.members().iter().map(MemberView::of).collect::<Vec<_>>()) };
+        let routes = Router::new()
+            .route("/v1/kv", get(keys::list))
+            .route("/v1/kv/{*key}", get(keys::get).put(keys::put).delete(keys::delete))
+            .route("/v1/kv/", any(|| async { Invalid("the key is empty: give /v1/kv/KEY".to_owned()) }))
+            .route("/v1/watch", get(watch::watch))
+            .route("/v1/locks", get(locks::list))
+            .route("/v1/locks/{*name_and_verb}", post(locks::change))
+            .route("/v1/members", get(list))
+            .route("/v1/leader", get(|_: NoParameters| async move { leading(&leader) }))
+            .route("/v1/openapi.json", get(|_: NoParameters| async { ([(CONTENT_TYPE, "application/json")], openapi) }))
+            .merge(more.with_state(()))
+            .method_not_allowed_fallback(|method: Method| async move {
+                let text = format_args!("{method} is refused here: the header `Allow` has the methods of this path");
+                answers::text(StatusCode::METHOD_NOT_ALLOWED, text)
+            });
+        self.guard(routes, Access::Clients).with_state(self.clone())
+    }
+}
+
+fn add_missing(all: &mut Value, added: Value) {
+    match (all, added) {
+        (Value::Object(all), Value::Object(added)) => {
+            added.into_iter().for_each(|(name, value)| add_missing(all.entry(name).or_insert(Value::Null), value));
+        }
+        (all @ Value::Null, added) => *all = added,
+        _ => {}
+    }
+}
+
+fn leading(cluster: &Cluster) -> Response {
+    match cluster.leader() {
+        Some(leader) => {
+            let id = leader.id.to_string();
+            Json(json!({ "id": id, "name": leader.name, "http": leader.http, "term": leader.term.0 })).into_response()
+        }
+        None => answers::not_applied(cluster.status().why_no_leader()),
+    }
+}
+
+const OPENAPI: &str = include_str!("openapi.json");

@@ -1,0 +1,24 @@
+//! `GET /admin/backup`: the node saves its state, and sends it piece by piece.
+
+use axum::body::Body;
+use axum::response::{IntoResponse, Response, Result};
+use futures_util::stream;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use tokio::task::spawn_blocking;
+
+use crate::http::answers::not_applied;
+use crate::{Cluster, Error};
+
+pub(super) async fn backup(cluster: Cluster) -> Result<Response> {
+    let export = cluster.export().await.map_err(|error| match error {
+        Error::Read(error) => error.into_response(),
+        error => not_applied(error),
+    })?;
+    let bytes = export.bytes;
+    let frames = export.into_sections().into_iter().flatten();
+    let frames = stream::unfold(frames, |mut frames| async {
+        spawn_blocking(move || Some((frames.next()?, frames))).await.ok().flatten()
+    });
+    let headers = [(CONTENT_TYPE, "application/octet-stream".to_owned()), (CONTENT_LENGTH, bytes.to_string())];
+    Ok((headers, Body::from_stream(frames)).into_response())
+}

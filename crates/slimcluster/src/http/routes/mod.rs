@@ -1,0 +1,17 @@
+//! The routes of the library.
+//!
+//! * `ops` has the health checks and metrics, and `page` the page for people. `ops_port` gives them their own port.
+//! * `admin`, `actions` and `backup` are for operators, and `api` is for services in other languages.
+//! * `access` decides who may use these, by the `tokens` of the node.
+
+mod access;
+mod actions;
+mod admin;
+mod api;
+mod backup;
+mod ops;
+mod ops_port;
+mod page;
+mod tokens;
+
+pub(crate) use tokens::Tokens;

@@ -1,0 +1,387 @@
+//! Health checks and metrics: `/cluster`, `/livez`, `/readyz`, `/metrics`.
+
+use std::collections::BTreeMap;
+
+use axum::extract::Path;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use http::StatusCode;
+use http::header::CONTENT_TYPE;
+use serde::Serialize;
+use slimcluster_core::machine::CommandStatus;
+
+use super::page;
+use crate::http::answers;
+use crate::metrics::{Metrics, Table};
+use crate::services::tasks::Progress;
+use crate::status::state_name;
+use crate::{Cluster, MachineVersions, Member, NodeVersion, Problem, Role};
+
+impl Cluster {
+    /// All routes that show the state of this node, to merge into the application's router: those of
+    /// [`Cluster::health_router`], [`Cluster::metrics_router`] and [`Cluster::page_router`], and this one:
+    ///
+    /// * `GET /commands/{id}`: what became of a command whose request got a 504. The id is in the header
+    ///   `slimcluster-command` of that answer. 200 with `applied`, `refused` (certainly not applied), `open` (may still
+    ///   be applied) or `forgotten`, as far as this node knows.
+    ///
+    /// [`Cluster::serve_ops`] serves them on a port of their own.
+    pub fn ops_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        let cluster = self.clone();
+        Router::new()
+            .route("/commands/{id}", get(move |Path(id): Path<String>| async move { command(&cluster, &id).await }))
+            .merge(self.health_router())
+            .merge(self.metrics_router())
+            .merge(self.page_router())
+    }
+
+    /// The health checks:
+    ///
+    /// * `GET /livez`: 200 while the process answers, unless it [needs a restart](crate::ProblemKind::NeedsRestart).
+    /// * `GET /readyz`: 200 if this node can take requests, otherwise 503 with [the reason](Cluster::why_not_ready).
+    pub fn health_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        let (cluster, living) = (self.clone(), self.clone());
+        Router::new()
+            .route("/livez", get(move || async move { livez(&living) }))
+            .route("/readyz", get(move || async move { readyz(&cluster) }))
+    }
+
+    /// `GET /metrics`: the [metrics](Cluster::metrics) of this node, for Prometheus.
+    pub fn metrics_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        let cluster = self.clone();
+        let text = move || async move { ([(CONTENT_TYPE, Metrics::CONTENT_TYPE)], cluster.metrics().to_string()) };
+        Router::new().route("/metrics", get(text))
+    }
+
+    /// The routes for the page, and for `slimcluster status`, `members` and `top`:
+    ///
+    /// * `GET /cluster`: what this node knows about its cluster, as JSON. Always 200. The pages of the other nodes ask
+    ///   for it.
+    /// * `GET /cluster/ui`: a page about the whole cluster, for people. `GET /cluster/live` feeds it with server-sent
+    ///   events, for up to 32 operators and 32 other viewers. Further viewers are refused.
+    pub fn page_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        let cluster = self.clone();
+        Router::new()
+            .route("/cluster", get(move || async move { Json(ClusterView::of(&cluster)) }))
+            .merge(page::router(self))
+    }
+}
+
+async fn command(cluster: &Cluster, id: &str) -> Response {
+    let Ok(command) = id.parse() else {
+        let text = format_args!("{id:?} is no id of a command: take it from the header slimcluster-command");
+        return answers::text(StatusCode::BAD_REQUEST, text);
+    };
+    match cluster.command_status(command).await {
+        Some(CommandStatus::Applied(index)) => format!("applied at {index}\n").into_response(),
+        Some(CommandStatus::Refused) => "refused\n".into_response(),
+        Some(CommandStatus::Open) => "open\n".into_response(),
+        Some(CommandStatus::Forgotten) => "forgotten\n".into_response(),
+        None => answers::not_applied("this node cannot answer now"),
+    }
+}
+
+fn livez(cluster: &Cluster) -> Response {
+    let problems = cluster.status().problems;
+    ok_unless(problems.iter().find(|problem| problem.kind == crate::ProblemKind::NeedsRestart).map(ToString::to_string))
+}
+
+fn readyz(cluster: &Cluster) -> Response {
+    ok_unless(cluster.why_not_ready())
+}
+
+fn ok_unless(reason: Option<String>) -> Response {
+    match reason {
+        None => "ok\n".into_response(),
+        Some(reason) => answers::text(StatusCode::SERVICE_UNAVAILABLE, reason),
+    }
+}
+
+/// The JSON of `GET /cluster`. Tools read it, so the names must not change.
+#[derive(Serialize)]
+pub(super) struct ClusterView {
+    cluster_id: String,
+    /// The version of this crate.
+    version: &'static str,
+    /// The name of the application's build.
+    build: Option<String>,
+    machines: Vec<MachineView>,
+    node: NodeView,
+    role: &'static str,
+    term: u64,
+    leader: Option<String>,
+    /// The seconds since the election of the leader.
+    leader_seconds: Option<u64>,
+    commit: u64,
+    applied: u64,
+    waiting: Option<String>,
+    problems: Vec<ProblemView>,
+    /// How many more voters may fail, if a leader has said it.
+    tolerates: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    damage: Option<String>,
+    /// An operator has taken the work from this node.
+    drained: bool,
+    tasks: Vec<TaskView>,
+    voters: Vec<String>,
+    learners: Vec<String>,
+    /// A node that has lost its data has the name of a voter, but not its id.
+    voter_ids: Vec<String>,
+    autopilot: AutopilotView,
+    log: LogView,
+    snapshot: Option<SnapshotView>,
+    receiving: Option<ReceivingView>,
+    /// The names of the key that encrypts, of all keys that open, and of those that were heard in the last minute.
+    key: Option<String>,
+    keys_accepted: Vec<String>,
+    keys_heard: Vec<String>,
+    members: Vec<MemberView>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tables: Vec<TableView>,
+}
+
+#[derive(Serialize)]
+struct TableView {
+    name: &'static str,
+    title: &'static str,
+    columns: Vec<&'static str>,
+    rows: Vec<RowView>,
+}
+
+#[derive(Serialize)]
+struct RowView {
+    name: String,
+    values: Vec<u64>,
+}
+
+#[derive(Serialize)]
+struct ProblemView {
+    kind: &'static str,
+    text: String,
+    remedy: &'static str,
+    stops_writes: bool,
+}
+
+#[derive(Serialize)]
+struct MachineView {
+    name: String,
+    in_force: u32,
+    lowest_usable: u32,
+    can_go_back: bool,
+    /// The same in one sentence.
+    text: String,
+    nodes: Vec<NodeVersionView>,
+}
+
+#[derive(Serialize)]
+struct NodeVersionView {
+    id: String,
+    name: String,
+    version: Option<u32>,
+}
+
+#[derive(Serialize)]
+struct TaskView {
+    name: String,
+    /// `waits` for its turn on this node, `runs`, `failed` and begins again soon, or `done`.
+    state: &'static str,
+    failures: u64,
+    last_error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<ScheduleView>,
+}
+
+#[derive(Serialize)]
+struct ScheduleView {
+    cron: String,
+    /// Due times in the zone of the schedule, as RFC 3339.
+    last_run: Option<String>,
+    next_run: Option<String>,
+    /// How far the date of this node went back since the last run.
+    set_back_seconds: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct AutopilotView {
+    /// How many voters the leader keeps. 0: it leaves them alone.
+    target: usize,
+    /// What the leader does next, or waits for. Only the leader knows.
+    next: Option<String>,
+}
+
+#[derive(Serialize)]
+struct LogView {
+    first: u64,
+    last: u64,
+    bytes: u64,
+}
+
+#[derive(Serialize)]
+struct SnapshotView {
+    index: u64,
+    bytes: u64,
+}
+
+#[derive(Serialize)]
+struct ReceivingView {
+    index: u64,
+    bytes: u64,
+    of: u64,
+}
+
+#[derive(Serialize)]
+struct NodeView {
+    id: String,
+    name: String,
+}
+
+#[derive(Serialize)]
+pub(super) struct MemberView {
+    id: String,
+    name: String,
+    address: String,
+    http: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ops: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    build: Option<String>,
+    state: &'static str,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    tags: BTreeMap<String, String>,
+}
+
+impl ClusterView {
+    pub(super) fn of(cluster: &Cluster) -> Self {
+        let status = cluster.status();
+        ClusterView {
+            cluster_id: cluster.cluster_id().to_owned(),
+            version: env!("CARGO_PKG_VERSION"),
+            build: status.build.clone(),
+            machines: status.machines.iter().map(MachineView::of).collect(),
+            node: NodeView { id: cluster.node_id().to_string(), name: cluster.node_name().to_owned() },
+            role: match status.role {
+                Role::Leader => "leader",
+                Role::Follower => "follower",
+                Role::Candidate => "candidate",
+                Role::Learner => "learner",
+                Role::None => "none",
+            },
+            term: status.term.0,
+            commit: status.commit_index.0,
+            applied: status.applied_index.0,
+            waiting: status.waiting().map(str::to_owned),
+            problems: status.problems.into_iter().map(ProblemView::of).collect(),
+            tolerates: status.tolerates,
+            drained: *cluster.shared().drained.borrow(),
+            tasks: cluster.tasks().map(|(name, progress)| TaskView::of(cluster, &name, progress)).collect(),
+            leader_seconds: status.leader.as_ref().map(|leader| leader.since.elapsed().unwrap_or_default().as_secs()),
+            leader: status.leader.map(|leader| leader.name),
+            voters: status.voters,
+            voter_ids: cluster.shared().view.load().configuration.voters().map(|id| id.to_string()).collect(),
+            learners: status.learners,
+            damage: status.damage,
+            autopilot: AutopilotView { target: status.voters_wanted, next: status.next_change },
+            log: LogView { first: status.log.first.0, last: status.log.last.0, bytes: status.log.bytes },
+            snapshot: status.snapshot.map(|kept| SnapshotView { index: kept.index.0, bytes: kept.bytes }),
+            receiving: status.receiving.map(|one| ReceivingView { index: one.index.0, bytes: one.bytes, of: one.of }),
+            key: status.key,
+            keys_accepted: status.keys_accepted,
+            keys_heard: status.keys_heard,
+            members: members(cluster),
+            tables: cluster.tables().map(|(table, rows)| TableView::of(&table, rows)).collect(),
+        }
+    }
+}
+
+/// The members, but not those whose name and place another one has taken.
+fn members(cluster: &Cluster) -> Vec<MemberView> {
+    let view = cluster.shared().view.load();
+    let is_replaced = |member: &Member| {
+        let is_gone = (!member.is_present() || member.restarting) && !view.configuration.contains(member.id);
+        is_gone
+            && view.members.iter().any(|other| other.id != member.id && other.name == member.name && other.is_present())
+    };
+    view.members.iter().filter(|member| !is_replaced(member)).map(MemberView::of).collect()
+}
+
+impl TableView {
+    fn of(table: &Table, rows: BTreeMap<String, Vec<u64>>) -> Self {
+        let columns = table.columns.iter().map(|column| column.name).collect();
+        let rows = rows.into_iter().map(|(name, values)| RowView { name, values }).collect();
+        TableView { name: table.name, title: table.title, columns, rows }
+    }
+}
+
+impl ProblemView {
+    fn of(Problem { kind, text, .. }: Problem) -> Self {
+        ProblemView { kind: kind.name(), text, remedy: kind.remedy(), stops_writes: kind.stops_writes() }
+    }
+}
+
+impl MachineView {
+    fn of(machine: &MachineVersions) -> Self {
+        let MachineVersions { in_force, lowest_usable, can_go_back, .. } = *machine;
+        let node = |NodeVersion { id, name, version }: &NodeVersion| NodeVersionView {
+            id: id.to_string(),
+            name: name.clone(),
+            version: *version,
+        };
+        let (name, nodes) = (machine.name.clone(), machine.nodes.iter().map(node).collect());
+        MachineView { name, in_force, lowest_usable, can_go_back, text: machine.to_string(), nodes }
+    }
+}
+
+impl TaskView {
+    fn of(
+        cluster: &Cluster,
+        name: &str,
+        Progress { stage, failures, last_error, times, set_back, .. }: Progress,
+    ) -> Self {
+        let schedule = times.map(|times| {
+            let [last_run, next_run] = cluster.runs_of(name, &times).map(|run| times.show(run?));
+            let set_back_seconds = set_back.map(|time| time.as_secs());
+            ScheduleView { cron: times.expression().to_owned(), last_run, next_run, set_back_seconds }
+        });
+        TaskView { name: name.to_owned(), state: stage.name(), failures, last_error, schedule }
+    }
+}
+
+impl MemberView {
+    pub(super) fn of(member: &Member) -> Self {
+        MemberView {
+            id: member.id.to_string(),
+            name: member.name.clone(),
+            address: member.address.to_string(),
+            http: member.http.clone(),
+            ops: member.ops.clone(),
+            build: member.build.clone(),
+            state: state_name(member.state),
+            tags: member.tags.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    /// `cargo xtask interface` guards the other fields. Its nodes are healthy, so they never show these.
+    #[test]
+    fn the_rare_fields_keep_their_names() {
+        let mut view = ClusterView::of(&Cluster::new(Arc::new(crate::driver::shared()), Arc::default()));
+        view.damage = Some("a snapshot".to_owned());
+        view.receiving = Some(ReceivingView { index: 1, bytes: 2, of: 3 });
+        let tags = BTreeMap::from([("zone".to_owned(), "a".to_owned())]);
+        let [id, name, address] = [const { String::new() }; 3];
+        let [ops, build] = ["n1:9090", "1.2"].map(|text| Some(text.to_owned()));
+        view.members = vec![MemberView { id, name, address, http: None, ops, build, state: "alive", tags }];
+        let json = serde_json::json!(view);
+        assert_eq!(json["damage"], "a snapshot");
+        assert_eq!(["index", "bytes", "of"].map(|field| &json["receiving"][field]), [1, 2, 3]);
+        assert_eq!(json["members"][0]["tags"]["zone"], "a");
+        assert_eq!(["ops", "build"].map(|field| &json["members"][0][field]), ["n1:9090", "1.2"]);
+    }
+}

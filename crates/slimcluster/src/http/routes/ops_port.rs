@@ -1,0 +1,105 @@
+//! Serves the routes for operators on a port of their own.
+
+use std::fmt::Display;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::{Extension, Router};
+use tokio::net::ToSocketAddrs;
+
+use crate::http::server::serve::{bind, serve_until};
+use crate::spawn::boxed;
+use crate::status::OPS_TAG;
+use crate::{Cluster, Result};
+
+/// Marks a request that has arrived on this port.
+#[derive(Clone, Copy)]
+pub(super) struct OnOpsPort;
+
+impl Cluster {
+    /// Serves [`Cluster::ops_router`] and the routes in `more` at `address`, in the background, until the node has
+    /// stopped. Returns the bound address. For `more`, give [`Cluster::admin_router`], or `Router::new()`.
+    ///
+    /// The other members learn the address as [`Member::ops`](crate::Member::ops), so their pages and
+    /// `slimcluster status` show the whole cluster. It takes up to 64 bytes of the [tags](crate::ClusterBuilder::tag).
+    /// Routes in `more` that hold a `Cluster` keep the node running, as every handle does. Like [`Cluster::serve`],
+    /// this call waits for an address that does not exist yet.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: slimcluster::Cluster, app: axum::Router) -> slimcluster::Result<()> {
+    /// cluster.serve_ops("0.0.0.0:9090", cluster.admin_router()).await?;
+    /// cluster.serve("0.0.0.0:8081", app).await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Io`](crate::Error::Io) if the address cannot be bound, and [`Error::Tag`](crate::Error::Tag) if the
+    /// tags have no room for it. Nothing is served, and the node continues.
+    pub async fn serve_ops(&self, address: impl ToSocketAddrs + Display, more: Router) -> Result<SocketAddr> {
+        let listener = bind(&address, self.stopping()).await.map_err(|error| {
+            let remedy = "give an address of this host and a port that is free";
+            io::Error::new(
+                error.kind(),
+                format!("the address {address} for operators cannot be bound: {error}; {remedy}"),
+            )
+        })?;
+        let bound = listener.local_addr()?;
+        self.warn_of_proxies(bound.ip());
+        let node = self.node_name();
+        match reachable(bound, self.self_node().address) {
+            Some(advertised) => {
+                self.tag(OPS_TAG, &advertised.to_string())?;
+                tracing::info!(node, "serving operators on {bound}, advertised as {advertised}");
+            }
+            None => tracing::warn!(
+                node,
+                "serving operators on {bound}, which other nodes cannot reach, so their pages lack this node: serve on \
+                 [::] or on the address of the node"
+            ),
+        }
+        // Unlike a merge, a fallback does not panic if `more` has some of the same paths.
+        let app = self.unowned().ops_router().fallback_service(more).layer(Extension(OnOpsPort));
+        let shared = Arc::clone(self.shared());
+        // Health checks get their answers during the whole stop.
+        tokio::spawn(boxed(serve_until(listener, app, async move { shared.wait_stopped().await })));
+        Ok(bound)
+    }
+
+    /// For `slimcluster-backup`: answers health checks while a restore keeps the program from serving.
+    #[doc(hidden)]
+    pub async fn serve_ops_until(&self, address: &str, until: impl Future<Output = ()>) -> io::Result<()> {
+        let listener = bind(&address, async {}).await?;
+        let starting =
+            || async { crate::http::answers::not_applied("this node waits for its cluster: /readyz says why") };
+        serve_until(listener, self.unowned().ops_router().fallback(starting), until).await;
+        Ok(())
+    }
+}
+
+/// The address at which the peers of a node at `own` reach a listener at `bound`, if they can.
+fn reachable(bound: SocketAddr, own: SocketAddr) -> Option<SocketAddr> {
+    let ip = if bound.ip().is_unspecified() { own.ip() } else { bound.ip() };
+    let is_hidden = ip.is_loopback() && !own.ip().is_loopback() || bound.is_ipv4() && ip.is_ipv6();
+    (!is_hidden).then(|| SocketAddr::new(ip, bound.port()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_address_that_peers_reach_is_advertised() {
+        for (bound, own, expected) in [
+            ("0.0.0.0:9", "10.0.0.1:1", Some("10.0.0.1:9")),
+            ("[::]:9", "[fd00::1]:1", Some("[fd00::1]:9")),
+            ("10.1.0.1:9", "10.0.0.1:1", Some("10.1.0.1:9")),
+            ("127.0.0.1:9", "127.0.0.1:1", Some("127.0.0.1:9")),
+            ("127.0.0.1:9", "10.0.0.1:1", None),
+            ("0.0.0.0:9", "[fd00::1]:1", None),
+        ] {
+            let advertised = reachable(bound.parse().unwrap(), own.parse().unwrap());
+            assert_eq!(advertised.map(|address| address.to_string()).as_deref(), expected, "{bound} on {own}");
+        }
+    }
+}

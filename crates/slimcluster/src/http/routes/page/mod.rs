@@ -1,0 +1,170 @@
+//! The page about the whole cluster, `/cluster/ui`, and the stream with its content, `/cluster/live`.
+//!
+//! While somebody watches, this node asks all others for their `/cluster` once a second. All viewers share the answers.
+
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::sse::Event;
+use axum::response::{Html, Response};
+use axum::routing::get;
+use futures_util::stream;
+use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HOST};
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, Semaphore};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use super::access::Access;
+use super::ops::ClusterView;
+use crate::http::client::ask;
+use crate::http::server::streams::{self, Closing};
+use crate::services::locks::HeldLock;
+use crate::{Cluster, EventKind, NodeId};
+
+/// The scripts form one module.
+const PAGE: &str = concat!(
+    include_str!("page.html"),
+    "<style>",
+    include_str!("page.css"),
+    "</style>\n<script type=\"module\">",
+    include_str!("parts.js"),
+    include_str!("actions.js"),
+    include_str!("cluster.js"),
+    include_str!("tables.js"),
+    include_str!("queue.js"),
+    include_str!("live.js"),
+    "</script>\n</html>\n"
+);
+/// The page contains everything that it needs, and other sites cannot show it in a frame.
+const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; \
+                      img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+/// People do not read faster.
+const EVERY: Duration = Duration::from_secs(1);
+/// The picture must not wait for a dead node.
+const ANSWERS_WITHIN: Duration = Duration::from_millis(800);
+/// More nodes do not fit on a page. The others are shown as this node knows them.
+const ASKED_MAX: usize = 100;
+const LOCKS_MAX: usize = 100;
+/// Each viewer keeps an HTTP connection busy, and the service needs the others.
+const VIEWERS_MAX: usize = 32;
+
+pub(super) fn router<S: Clone + Send + Sync + 'static>(cluster: &Cluster) -> Router<S> {
+    let [operators, guests] = [(); 2].map(|()| Arc::new(Semaphore::new(VIEWERS_MAX)));
+    let picture = Arc::new(Picture { cluster: cluster.clone(), nodes: Mutex::default(), operators, guests });
+    let page = ([(CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")], Html(PAGE));
+    Router::new()
+        .route("/cluster/ui", get(|| async { page }))
+        .route("/cluster/live", get(async move |closing: Closing, request: Request| live(picture, closing, &request)))
+}
+
+/// The answers of all nodes to `GET /cluster`, this one first.
+struct Picture {
+    cluster: Cluster,
+    nodes: Mutex<(Option<Instant>, Arc<[Value]>)>,
+    /// Operators have slots of their own, so that viewers without the token cannot lock them out.
+    operators: Arc<Semaphore>,
+    guests: Arc<Semaphore>,
+}
+
+fn live(picture: Arc<Picture>, closing: Closing, request: &Request) -> Response {
+    // The names of locks may tell about the data of the service, so they need the same token as `/v1/locks`.
+    let sees_locks = Access::Clients.check(&picture.cluster, request).is_ok();
+    let slots = if sees_locks { &picture.operators } else { &picture.guests };
+    let Ok(slot) = Arc::clone(slots).try_acquire_owned() else {
+        let reason = format_args!("this node has {VIEWERS_MAX} viewers already: ask another node");
+        return streams::refused(request.headers(), reason);
+    };
+    let mut ticks = interval(EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let viewer = (picture, closing, ticks, slot);
+    let events = stream::unfold(viewer, move |(picture, mut closing, mut ticks, slot)| async move {
+        tokio::select! {
+            _ = ticks.tick() => {}
+            () = closing.wait() => return None,
+            () = picture.cluster.stopping() => return None,
+        }
+        let data = picture.look(sees_locks).await;
+        Some((Event::default().data(data.to_string()), (picture, closing, ticks, slot)))
+    });
+    streams::events(events)
+}
+
+impl Picture {
+    async fn look(&self, sees_locks: bool) -> Value {
+        let nodes = self.nodes().await;
+        let locks = sees_locks.then(|| locks(&self.cluster)).flatten();
+        json!({ "now": millis(SystemTime::now()), "nodes": &*nodes, "events": notes(&self.cluster), "locks": locks })
+    }
+
+    async fn nodes(&self) -> Arc<[Value]> {
+        // Viewers who come at the same time wait for the same answers.
+        let mut nodes = self.nodes.lock().await;
+        if nodes.0.is_none_or(|at| at.elapsed() >= EVERY / 2) {
+            // The age counts from the last answer. Otherwise, one slow node makes each waiting viewer ask again.
+            let answers = self.ask_all().await;
+            *nodes = (Some(Instant::now()), answers);
+        }
+        Arc::clone(&nodes.1)
+    }
+
+    async fn ask_all(&self) -> Arc<[Value]> {
+        let own = json!(ClusterView::of(&self.cluster));
+        let mut asked = JoinSet::new();
+        let others = self.cluster.other_members().into_iter().filter(|member| member.is_present());
+        for (id, address) in others.filter_map(|member| Some((member.id, member.ops.or(member.http)?))).take(ASKED_MAX)
+        {
+            asked.spawn(view_of(id, address));
+        }
+        let mut nodes: Vec<Value> = asked.join_all().await.into_iter().flatten().collect();
+        nodes.sort_by(|a, b| a["node"]["name"].as_str().cmp(&b["node"]["name"].as_str()));
+        std::iter::once(own).chain(nodes).collect()
+    }
+}
+
+/// What another node says about itself, and how long its answer has taken.
+async fn view_of(id: NodeId, address: String) -> Option<Value> {
+    let request = Request::get("/cluster").header(HOST, &address).body(Body::empty()).ok()?;
+    let began = Instant::now();
+    let answer = ask(&address, request, ANSWERS_WITHIN).await.ok()?;
+    // Another node may have the address by now.
+    let mut view: Value =
+        serde_json::from_slice(answer.body()).ok().filter(|view: &Value| view["node"]["id"] == id.to_string())?;
+    // The page shows members and tables as this node sees them. But each copy of a database has its own numbers.
+    view.as_object_mut()?.remove("members");
+    if let Some(Value::Array(tables)) = view.get_mut("tables") {
+        tables.retain(|table| table["name"] == "database");
+    }
+    view["round_trip_us"] = (began.elapsed().as_micros() as u64).into();
+    Some(view)
+}
+
+fn notes(cluster: &Cluster) -> Vec<Value> {
+    let notes = cluster.shared().history.lock().unwrap_or_else(PoisonError::into_inner);
+    let view = |note: &crate::driver::Note| {
+        let mut view = json!({ "at": millis(note.at), "text": note.text });
+        if let Some(EventKind::LeaderChanged(leader)) = &note.kind {
+            view["leader"] = json!(leader.as_ref().map(|leader| &leader.name));
+            view["term"] = json!(leader.as_ref().map(|leader| leader.term.0));
+        }
+        view
+    };
+    notes.iter().map(view).collect()
+}
+
+/// The locks that this node knows, or `None` without consensus.
+fn locks(cluster: &Cluster) -> Option<Vec<Value>> {
+    let locks = cluster.client_locks().ok()?;
+    // The many locks of shards and tasks must not push those of the service off the page.
+    let some = |of_library| locks.held(LOCKS_MAX, |name| name.starts_with("slimcluster/") == of_library).ok();
+    let held = some(false)?.into_iter().chain(some(true)?);
+    let view = |HeldLock { name, owner, token, .. }| json!({ "name": name, "owner": owner, "token": token });
+    Some(held.map(view).collect())
+}
+
+fn millis(at: SystemTime) -> u64 {
+    at.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}

@@ -1,0 +1,223 @@
+//! The HTTP server: it accepts connections, and speaks HTTP/1.1 or HTTP/2 on each of them.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::ConnectInfo;
+use axum::response::Response;
+use http::StatusCode;
+use http::header::{HOST, HeaderValue};
+use http::{Request, Version};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tower::ServiceExt as _;
+
+use super::connections::{Connections, Socket};
+use super::streams::{Closing, SocketSlot};
+use super::turn::Turn;
+use crate::descriptors;
+use crate::http::http2;
+use crate::http::{answers, headers};
+
+/// Dropping the server closes its connections.
+pub(super) struct Server {
+    app: Router,
+    pub connections: Connections,
+    stopping: watch::Sender<bool>,
+}
+
+impl Server {
+    pub fn new(app: Router) -> Self {
+        Server { app, connections: Connections::default(), stopping: watch::Sender::new(false) }
+    }
+
+    /// Serves new clients, and never returns.
+    pub async fn accept(&mut self, listener: &TcpListener) {
+        loop {
+            if let Err(error) = self.work(listener).await {
+                // The application has probably used up the file descriptors.
+                tracing::debug!("a connection could not be accepted: {error}");
+                self.connections.make_room().await;
+            }
+        }
+    }
+
+    /// Closes the listener, and waits until all connections have ended.
+    pub async fn drain(&mut self, listener: TcpListener) {
+        // This ends the streams first, because the last clients may need their room.
+        self.stopping.send_replace(true);
+        if let Err(error) = self.accept_waiting(listener).await {
+            tracing::debug!("the last connections could not be accepted: {error}");
+        }
+        self.connections.all_ended().await;
+    }
+
+    async fn work(&mut self, listener: &TcpListener) -> io::Result<()> {
+        tokio::select! {
+            () = self.connections.one_ended() => {}
+            () = descriptors::wanted() => {
+                self.connections.make_room().await;
+            }
+            accepted = listener.accept() => {
+                let (stream, peer) = accepted?;
+                self.admit(stream, peer).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn admit(&mut self, stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
+        let socket = self.connections.admit(stream).await?;
+        let (turn, stopping) = (Arc::clone(&socket.turn), self.stopping.subscribe());
+        let client = Client { app: self.app.clone(), peer, turn: Arc::clone(&turn), stopping };
+        self.connections.spawn(turn, client.serve(socket));
+        Ok(())
+    }
+
+    /// Takes the last clients. The system has connected them already, and closing the listener would drop them.
+    async fn accept_waiting(&mut self, listener: TcpListener) -> io::Result<()> {
+        // Ask the system itself, because tokio learns of new clients only from time to time.
+        let listener = listener.into_std()?;
+        while let Ok((stream, peer)) = listener.accept() {
+            stream.set_nonblocking(true)?;
+            self.admit(TcpStream::from_std(stream)?, peer).await?;
+        }
+        Ok(())
+    }
+}
+
+/// One connection, from the view of its task.
+struct Client {
+    app: Router,
+    peer: SocketAddr,
+    turn: Arc<Turn>,
+    stopping: watch::Receiver<bool>,
+}
+
+impl Client {
+    async fn serve(self, mut socket: Socket) {
+        let mut stop = pin!(self.stop());
+        let is_http2 = tokio::select! {
+            // First read what has arrived. Otherwise, a connection without any request yet would be closed.
+            biased;
+            is_http2 = timeout(SILENCE_MAX, socket.begins_with(http2::PREFACE)) => is_http2,
+            () = &mut stop => return,
+        };
+        match is_http2 {
+            Ok(Ok(true)) => Box::pin(self.serve_http2(socket, stop)).await,
+            Ok(Ok(false)) => self.serve_http1(socket, stop).await,
+            Ok(Err(_)) | Err(_) => {}
+        }
+    }
+
+    async fn serve_http1(&self, socket: Socket, stop: impl Future<Output = ()>) {
+        let mut builder = http1::Builder::new();
+        builder.timer(TokioTimer::new()).header_read_timeout(SILENCE_MAX).max_buf_size(BUFFER_BYTES_MAX);
+        let service = service_fn(|request| self.handle(request));
+        let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service).with_upgrades());
+        tokio::select! {
+            biased;
+            _ = connection.as_mut() => return,
+            () = stop => connection.as_mut().graceful_shutdown(),
+        }
+        let _ = connection.await;
+    }
+
+    async fn serve_http2(&self, socket: Socket, stop: impl Future<Output = ()>) {
+        let (builder, _scope) = http2::server();
+        let service = service_fn(|request| self.handle(request));
+        let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
+        tokio::select! {
+            biased;
+            _ = connection.as_mut() => return,
+            () = stop => {}
+            () = self.turn.retire.notified() => {}
+            () = self.idle_for(SILENCE_MAX) => {}
+        }
+        // GOAWAY tells the client which of its requests are handled, so it can send the others elsewhere.
+        connection.as_mut().graceful_shutdown();
+        tokio::select! {
+            _ = connection => {}
+            () = async { sleep(GOODBYE_MAX).await; self.idle_for(GOODBYE_MAX).await } => {}
+        }
+    }
+
+    fn handle(&self, request: Request<Incoming>) -> impl Future<Output = Result<Response, Infallible>> + use<> {
+        let (mut request, exchange) = self.turn.ask(request);
+        // Handlers and the check of access read `Host`, for which HTTP/2 has the authority of the URI.
+        if request.version() == Version::HTTP_2
+            && let Some(Ok(host)) = request.uri().authority().map(|host| HeaderValue::from_str(host.as_str()))
+        {
+            request.headers_mut().insert(HOST, host);
+        }
+        request.extensions_mut().insert(ConnectInfo(self.peer));
+        request.extensions_mut().insert(Closing(Some(self.stopping.clone())));
+        let slot = headers::wants_web_socket(request.headers()).then(SocketSlot::take).transpose();
+        let (app, turn) = (self.app.clone(), Arc::clone(&self.turn));
+        async move {
+            let answer = match slot {
+                Ok(slot) => {
+                    let answer = app.oneshot(request).await?;
+                    if let Some(slot) = slot.filter(|_| answer.status() == StatusCode::SWITCHING_PROTOCOLS) {
+                        turn.upgraded.get_or_init(|| slot);
+                    }
+                    answer
+                }
+                Err(reason) => answers::not_applied(format_args!("not applied: {reason}")),
+            };
+            Ok(exchange.answer(answer))
+        }
+    }
+
+    async fn stop(&self) {
+        // The server lives longer than its connections.
+        let _ = self.stopping.clone().wait_for(|stopping| *stopping).await;
+        sleep(LAST_REQUESTS).await;
+    }
+
+    async fn idle_for(&self, time: Duration) {
+        while self.turn.idle_for() < time {
+            sleep(time.saturating_sub(self.turn.idle_for())).await;
+        }
+    }
+}
+
+/// Requests that are on their way when the server stops get this time to arrive.
+const LAST_REQUESTS: Duration = Duration::from_millis(20);
+/// A client of HTTP/2 without requests gets this time to confirm GOAWAY.
+const GOODBYE_MAX: Duration = Duration::from_secs(1);
+/// The buffer for each direction of a connection. It also limits the head of a request.
+const BUFFER_BYTES_MAX: usize = 64 * 1024;
+/// A client may be silent this long. Load balancers must close idle connections first, and usually do so after 60 s.
+const SILENCE_MAX: Duration = Duration::from_secs(75);
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_connects_just_before_the_stop_gets_its_answer() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // This call blocks, so tokio does not look at the listener meanwhile.
+        let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        client.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
+        let mut server = Server::new(Router::new());
+        server.accept_waiting(listener).await.unwrap();
+        server.connections.all_ended().await;
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).unwrap();
+        assert!(answer.starts_with("HTTP/1.0 404"), "{answer}");
+    }
+}

@@ -1,0 +1,207 @@
+//! The connections of the HTTP server. A slow or silent client keeps its connection until another client needs room.
+//!
+//! At the limit, a new client replaces the client for which the server has waited longest. If the server waits for no
+//! client, each connection closes after its current answer, so that clients take turns. If no answer ends either, a
+//! connection with nothing but streams of events or of gRPC is closed, because its client can continue.
+//!
+//! A WebSocket leaves this count with its upgrade, because its handler owns it then. It still needs a descriptor below
+//! the reserve, and each layer limits those that it forwards.
+
+use std::collections::HashMap;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, Id, JoinSet};
+use tokio::time::{Instant, timeout};
+
+use super::turn::{PATIENCE, Turn};
+use crate::descriptors;
+use crate::http::client;
+use crate::spawn::boxed;
+
+#[derive(Default)]
+pub(super) struct Connections {
+    tasks: JoinSet<()>,
+    turns: HashMap<Id, (AbortHandle, Arc<Turn>)>,
+    /// Whether there is no room, and every connection is busy.
+    crowded: Arc<AtomicBool>,
+    warned: Option<Instant>,
+    /// Each socket has a receiver, also after an upgrade.
+    sockets: watch::Sender<()>,
+}
+
+impl Connections {
+    /// Waits until there is room for the connection.
+    pub async fn admit(&mut self, stream: TcpStream) -> io::Result<Socket> {
+        let mut stream = stream.into_std()?;
+        while self.tasks.len() >= CONNECTIONS_MAX || !descriptors::clients_may_keep(&stream) {
+            if !self.make_room().await && !self.end_a_stream().await {
+                self.warn();
+            }
+            // The copy gets the lowest free descriptor number, which may be below the reserve now.
+            stream = stream.try_clone().unwrap_or(stream);
+        }
+        self.crowded.store(false, Ordering::Relaxed);
+        let stream = TcpStream::from_std(stream)?;
+        client::tune(&stream, KEEPALIVE_TIME);
+        let turn = Arc::new(Turn::new(Arc::clone(&self.crowded)));
+        Ok(Socket { stream, unread: Vec::new(), turn, _open: self.sockets.subscribe() })
+    }
+
+    pub fn spawn(&mut self, turn: Arc<Turn>, task: impl Future<Output = ()> + Send + 'static) {
+        let task = self.tasks.spawn(boxed(task));
+        self.turns.insert(task.id(), (task, turn));
+    }
+
+    /// Closes connections that wait for their clients. Returns `false` if no connection ends within 100 ms.
+    pub async fn make_room(&mut self) -> bool {
+        // First close connections that have waited for 1 s. After a shorter pause, the next request may be on its way.
+        for (patience, share) in [(PATIENCE, 64), (PATIENCE_MIN, 2)] {
+            let has_ended = self.end_those_waiting(patience, share);
+            self.crowded.store(!has_ended, Ordering::Relaxed);
+            if timeout(MOMENT, self.one_ended()).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Closes a connection that has only streams. Returns `false` if there is none.
+    async fn end_a_stream(&mut self) -> bool {
+        let Some((stream, _)) = self.turns.values().find(|(_, turn)| turn.has_only_streams()) else {
+            return false;
+        };
+        stream.abort();
+        timeout(MOMENT, self.one_ended()).await.is_ok()
+    }
+
+    fn warn(&mut self) {
+        if self.warned.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
+            self.warned = Some(Instant::now());
+            let count = self.tasks.len();
+            tracing::warn!("new clients wait: all {count} HTTP connections are busy; a higher `ulimit -n` allows more");
+        }
+    }
+
+    /// Closes one in `share` of the connections that have waited `patience` for their clients, longest wait first.
+    fn end_those_waiting(&self, patience: Duration, share: usize) -> bool {
+        let waiting = self.turns.values().filter_map(|(task, turn)| Some((turn.waited_for_since(patience)?, task)));
+        let mut waiting: Vec<(Instant, &AbortHandle)> = waiting.collect();
+        waiting.sort_unstable_by_key(|(since, _)| *since);
+        waiting.iter().take(waiting.len().div_ceil(share)).for_each(|(_, task)| task.abort());
+        !waiting.is_empty()
+    }
+
+    /// Waits until a connection has ended, or forever if there are none.
+    pub async fn one_ended(&mut self) {
+        let id = match self.tasks.join_next_with_id().await {
+            Some(Ok((id, ()))) => id,
+            Some(Err(error)) => error.id(),
+            None => std::future::pending().await,
+        };
+        self.turns.remove(&id);
+    }
+
+    pub async fn all_ended(&mut self) {
+        while !self.tasks.is_empty() {
+            self.one_ended().await;
+        }
+    }
+
+    /// Also waits for the WebSockets.
+    pub async fn all_closed(&self) {
+        self.sockets.closed().await;
+    }
+}
+
+pub(super) struct Socket {
+    stream: TcpStream,
+    /// The first bytes of the client, which were read to tell its protocol.
+    unread: Vec<u8>,
+    pub turn: Arc<Turn>,
+    _open: watch::Receiver<()>,
+}
+
+impl Socket {
+    /// Whether the client's bytes begin with `expected`. They can be read again afterwards.
+    pub async fn begins_with(&mut self, expected: &[u8]) -> io::Result<bool> {
+        while self.unread.len() < expected.len() && expected.starts_with(&self.unread) {
+            self.unread.reserve(FIRST_READ_BYTES);
+            if self.stream.read_buf(&mut self.unread).await? == 0 {
+                break;
+            }
+        }
+        Ok(self.unread.starts_with(expected))
+    }
+
+    fn wrote(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        match &written {
+            Poll::Ready(Ok(bytes)) => self.turn.moved(*bytes),
+            Poll::Ready(Err(_)) => {}
+            Poll::Pending => self.turn.note_blocked(),
+        }
+        written
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if !self.unread.is_empty() {
+            let count = self.unread.len().min(buffer.remaining());
+            buffer.put_slice(&self.unread[..count]);
+            self.unread = self.unread[count..].to_vec();
+            return Poll::Ready(Ok(()));
+        }
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        self.turn.moved(buffer.filled().len() - before);
+        read
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.wrote(written)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bytes);
+        self.wrote(written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+/// Each connection needs a file descriptor and up to two buffers of 64 KiB.
+pub(crate) const CONNECTIONS_MAX: usize = if cfg!(test) { 8 } else { 16_384 };
+/// If no connection has waited for `PATIENCE`, the server may close those that were idle this long between requests.
+const PATIENCE_MIN: Duration = Duration::from_millis(100);
+/// A busy server finishes some answer within this time.
+const MOMENT: Duration = Duration::from_millis(50);
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
+/// A silent stream or WebSocket ends 60 + 3 * 5 s after the host of its client has disappeared.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
+/// Most requests fit, so that telling the protocol costs no further read.
+const FIRST_READ_BYTES: usize = 1024;

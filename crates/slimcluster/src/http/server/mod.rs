@@ -1,0 +1,10 @@
+//! The HTTP server of `Cluster::serve`.
+//!
+//! * `serve` has the order of a start and a stop. `accept` takes connections, and speaks HTTP/1.1 or HTTP/2 on them.
+//! * `connections` decides by their `turn` which clients lose their connection. `streams` limits long answers.
+
+mod accept;
+pub(super) mod connections;
+pub(super) mod serve;
+pub(super) mod streams;
+mod turn;

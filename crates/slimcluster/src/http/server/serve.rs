@@ -1,0 +1,130 @@
+//! Serves an application over HTTP. The server stops like one of the application's own.
+
+use std::fmt::Display;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::time::Duration;
+
+use axum::Router;
+use tokio::net::{TcpListener, ToSocketAddrs, lookup_host};
+use tokio::time::timeout;
+
+use super::accept::Server;
+use crate::transport::bindable;
+use crate::transport::patience::{Missing, PATIENCE, Patience, all_absent};
+use crate::{Cluster, Result, settings};
+
+impl Cluster {
+    /// Serves `app` at `address` until SIGTERM, Ctrl-C, [`Cluster::shutdown`] or the end of the node. Then hands the
+    /// leadership over, finishes the requests under way, stops the node, and returns, all within ten seconds.
+    ///
+    /// The port accepts HTTP/1.1, and HTTP/2 with prior knowledge, as gRPC clients speak it without TLS. This call
+    /// waits up to 30 s for an address or a name that does not exist yet.
+    ///
+    /// Advertises the bound address unless `advertise_http` was used. Ignores signals if the builder has
+    /// `handle_signals(false)`. Handlers may extract `ConnectInfo<SocketAddr>`.
+    ///
+    /// Each connection needs a file descriptor (`ulimit -n`). A quarter of the descriptors, at most 256, is reserved
+    /// for the log and other nodes. When the rest is in use, new clients replace idle and slow ones, and
+    /// then streams of server-sent events and of gRPC.
+    ///
+    /// # Errors
+    /// [`Error::Io`](crate::Error::Io) if the address cannot be bound. [`Error::Failed`](crate::Error::Failed) if the
+    /// storage or consensus has failed: a supervisor should start the process again. The node is stopped, too.
+    pub async fn serve(&self, address: impl ToSocketAddrs + Display, app: Router) -> Result<()> {
+        match bind(&address, self.stopping()).await {
+            Ok(listener) => self.serve_on(listener, app).await,
+            Err(error) => {
+                self.shutdown().await;
+                let sentence = format!(
+                    "the HTTP address {address} cannot be bound: {error}; give an address of this host and a port that is free"
+                );
+                Err(io::Error::new(error.kind(), sentence).into())
+            }
+        }
+    }
+
+    /// Like [`Cluster::serve`], on a listener that is already bound.
+    ///
+    /// # Errors
+    /// [`Error::Io`](crate::Error::Io) if the listener has no address, and as [`Cluster::serve`]. The node is
+    /// stopped, too.
+    pub async fn serve_on(&self, listener: TcpListener, app: Router) -> Result<()> {
+        if let Err(error) = self.advertise_listener(&listener) {
+            self.shutdown().await;
+            return Err(error.into());
+        }
+        let mut server = Server::new(app);
+        let served = self.serve_with(async {
+            accept(&mut server, &listener, self.stopping()).await;
+            server.drain(listener).await;
+            io::Result::Ok(())
+        });
+        let served = served.await;
+        // Dropping the server closes the remaining connections.
+        let _ = timeout(LAST_FRAMES, server.connections.all_closed()).await;
+        served
+    }
+
+    fn advertise_listener(&self, listener: &TcpListener) -> io::Result<()> {
+        let bound = listener.local_addr()?;
+        let own = self.self_node();
+        self.warn_of_proxies(bound.ip());
+        self.warn_of_proxies(own.address.ip());
+        let advertised = own.http.unwrap_or_else(|| {
+            let ip = if bound.ip().is_unspecified() { own.address.ip() } else { bound.ip() };
+            if bound.is_ipv4() && ip.is_ipv6() {
+                tracing::warn!("other nodes cannot reach the HTTP server, which has only IPv4: serve on [::] instead");
+            }
+            let authority = SocketAddr::new(ip, bound.port()).to_string();
+            self.advertise_http(Some(authority.clone()));
+            authority
+        });
+        let node = self.node_name();
+        tracing::info!(node, "serving HTTP on {bound}, advertised as {advertised}");
+        Ok(())
+    }
+}
+
+/// Waits for an address or a name that does not exist yet, but not beyond `stop`.
+pub(crate) async fn bind(
+    address: &(impl ToSocketAddrs + Display),
+    stop: impl Future<Output = ()>,
+) -> io::Result<TcpListener> {
+    // The address often comes straight from a variable.
+    let text = address.to_string();
+    let (cleaned, mut patience, mut stop) = (settings::clean(&text), Patience::new(PATIENCE), pin!(stop));
+    loop {
+        let found: io::Result<Vec<SocketAddr>> = if cleaned == text {
+            lookup_host(address).await.map(|found| found.map(bindable).collect())
+        } else {
+            lookup_host(cleaned).await.map(|found| found.map(bindable).collect())
+        };
+        if let Some(missing) = found.as_deref().map_or(Some(Missing::name_in(cleaned)), all_absent) {
+            tokio::select! {
+                has_time = patience.waits_for(missing) => if has_time { continue },
+                () = &mut stop => {}
+            }
+        }
+        return TcpListener::bind(&*found?).await;
+    }
+}
+
+/// Serves `app` until `until` ends, and then finishes the requests under way. Advertises nothing, and stops no node.
+pub(crate) async fn serve_until(listener: TcpListener, app: Router, until: impl Future<Output = ()>) {
+    let mut server = Server::new(app);
+    accept(&mut server, &listener, until).await;
+    let _ = timeout(DRAIN_MAX, server.drain(listener)).await;
+}
+
+async fn accept(server: &mut Server, listener: &TcpListener, until: impl Future<Output = ()>) {
+    tokio::select! {
+        () = server.accept(listener) => {}
+        () = until => {}
+    }
+}
+
+const DRAIN_MAX: Duration = Duration::from_secs(3);
+/// The last frames of WebSockets may take this long after the node has stopped.
+const LAST_FRAMES: Duration = Duration::from_millis(250);

@@ -1,0 +1,139 @@
+//! Answers that take long: streams of server-sent events, WebSockets, and waits for a lock.
+//!
+//! Each one keeps a connection. So they get only a part of all connections, and short requests always find one.
+
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use axum::response::sse::{Event, Sse};
+use axum::response::{IntoResponse, Response};
+use futures_util::{Stream, StreamExt as _, stream};
+use http::HeaderMap;
+use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE};
+use http::request::Parts;
+use serde_json::json;
+use tokio::sync::watch;
+
+use super::connections::CONNECTIONS_MAX;
+use crate::descriptors;
+use crate::http::answers;
+
+const EVENTS: &str = "text/event-stream";
+/// Short requests keep a quarter of the connections, but no more than this.
+const KEPT_FREE_MAX: usize = 1_024;
+/// A refused browser comes back after this time.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+/// The descriptors belong to the process, so all its nodes count together.
+static SLOTS_TAKEN: AtomicUsize = AtomicUsize::new(0);
+static SOCKETS_TAKEN: AtomicUsize = AtomicUsize::new(0);
+
+/// The right to keep a connection for long.
+pub(crate) struct Slot(());
+
+impl Slot {
+    /// The error is a sentence that names the limit.
+    pub fn take() -> Result<Slot, String> {
+        let connections = connections_max();
+        let sockets = SOCKETS_TAKEN.load(Ordering::Relaxed);
+        let most = long_ones_of(connections).min(long_ones_of(descriptors::clients_max()).saturating_sub(sockets));
+        let (slot, taken) = (Slot(()), SLOTS_TAKEN.fetch_add(1, Ordering::Relaxed));
+        let remedy = if connections < CONNECTIONS_MAX { ", or raise its `ulimit -n`" } else { "" };
+        let full =
+            || format!("this node has {most} streams and waiting clients, which is its limit: ask another one{remedy}");
+        if taken < most { Ok(slot) } else { Err(full()) }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        SLOTS_TAKEN.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The right to keep a descriptor for a WebSocket. The server cannot take it back, because a handler has the socket.
+pub(crate) struct SocketSlot(());
+
+impl SocketSlot {
+    /// The error is a sentence that names the limit.
+    pub fn take() -> Result<SocketSlot, String> {
+        let most = long_ones_of(descriptors::clients_max()).saturating_sub(SLOTS_TAKEN.load(Ordering::Relaxed));
+        let (slot, taken) = (SocketSlot(()), SOCKETS_TAKEN.fetch_add(1, Ordering::Relaxed));
+        let full =
+            || format!("this node has room for only {most} WebSockets: ask another one, or raise its `ulimit -n`");
+        if taken < most { Ok(slot) } else { Err(full()) }
+    }
+}
+
+impl Drop for SocketSlot {
+    fn drop(&mut self) {
+        SOCKETS_TAKEN.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+fn long_ones_of(connections: usize) -> usize {
+    connections - (connections / 4).min(KEPT_FREE_MAX)
+}
+
+/// The WebSockets and requests of HTTP/2 that one layer forwards at a time. Each needs up to two descriptors, so a
+/// quarter of the connections stays free.
+pub(crate) fn forwarded_max() -> usize {
+    connections_max() * 3 / 8
+}
+
+fn connections_max() -> usize {
+    descriptors::clients_max().min(CONNECTIONS_MAX)
+}
+
+/// An answer of server-sent events. The header tells nginx to pass each one on at once.
+pub(crate) fn events(events: impl Stream<Item = Event> + Send + 'static) -> Response {
+    ([("x-accel-buffering", "no")], Sse::new(events.map(Ok::<_, Infallible>))).into_response()
+}
+
+/// An event that is about no key. It has the fields of a change, because older clients read them in every event.
+pub(crate) fn notice(name: &str, reason: Option<String>) -> Event {
+    let mut data = json!({ "key": null, "value": null, "revision": null });
+    if let Some(reason) = reason {
+        data["reason"] = reason.into();
+    }
+    Event::default().event(name).data(data.to_string())
+}
+
+/// Refuses a stream for now. A browser's `EventSource` never returns after any status but 200, so it gets an event.
+pub(crate) fn refused(request: &HeaderMap, reason: impl Display) -> Response {
+    let accepts_events = request.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(EVENTS.as_bytes()));
+    let answer = match accepts_events {
+        true => events(stream::iter([notice("refused", Some(reason.to_string())).retry(RETRY_AFTER)])),
+        false => answers::not_applied(reason),
+    };
+    ([(CONNECTION, "close")], answer).into_response()
+}
+
+/// Whether the client of this answer continues by itself after the end of its connection.
+pub(crate) fn has_events(answer: &HeaderMap) -> bool {
+    answer.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(EVENTS.as_bytes()))
+}
+
+/// Ends when the server no longer waits for long answers. It is part of each request that `Cluster::serve` handles.
+#[derive(Clone)]
+pub(crate) struct Closing(pub(crate) Option<watch::Receiver<bool>>);
+
+impl Closing {
+    pub(crate) async fn wait(&mut self) {
+        match &mut self.0 {
+            Some(closing) => drop(closing.wait_for(|closing| *closing).await),
+            None => std::future::pending().await,
+        }
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Closing {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
+        Ok(parts.extensions.get().cloned().unwrap_or(Closing(None)))
+    }
+}

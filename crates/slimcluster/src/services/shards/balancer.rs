@@ -1,0 +1,173 @@
+//! The loops that take part in a set of shards: they keep its table current, and take and give up shards.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use slimcluster_core::Index;
+use slimcluster_core::coordination::{Coordination, Part};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::handle::ShardError;
+use super::shard::Shard;
+use super::table::Table;
+use crate::services::locks::{Guard, LockError};
+use crate::services::owner::presence_lasts;
+use crate::services::tasks::{Runner, TaskStage};
+use crate::spawn::boxed;
+
+/// Copies that start together get this time to become candidates. Otherwise the first one would take all shards.
+const OTHERS_COME_WITHIN: Duration = Duration::from_millis(200);
+/// How long the work on a shard may take to end when the shard moves.
+const ENDS_WITHIN: Duration = Duration::from_secs(3);
+/// The pause after a request that the cluster has refused.
+const PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub(super) struct Balancer {
+    pub runner: Runner,
+    pub table: Arc<Table>,
+}
+
+impl Balancer {
+    /// Keeps this process among the candidates, or among the reserves once its node is drained. It leaves when
+    /// a stop begins, so that its shards move while its server still answers.
+    pub async fn take_part(self) {
+        tokio::select! {
+            biased;
+            () = self.runner.cluster.stopping() => {}
+            () = self.hold_a_permit() => {}
+        }
+    }
+
+    async fn hold_a_permit(&self) {
+        let cluster = &self.runner.cluster;
+        let mut drained = cluster.shared().drained.subscribe();
+        // The others leave a candidate its part. So a node that cannot use shards must not be one: it may wait for its
+        // vote, or apply nothing.
+        cluster.watch_status().wait_for(|status| status.ready).await;
+        loop {
+            if cluster.catch_up().await.is_err() {
+                sleep(PAUSE).await;
+                continue;
+            }
+            let part = if *drained.borrow_and_update() { Part::Reserves } else { Part::Candidates };
+            let granted = timeout(presence_lasts(&cluster.shared().settings), self.acquire(part, u32::MAX)).await;
+            let Ok(guard) = granted else { continue };
+            tokio::select! {
+                () = guard.lost() => {}
+                _ = drained.changed() => {}
+            }
+        }
+    }
+
+    /// Reads the owners anew after each change. Changes that come meanwhile are read together.
+    pub async fn follow_owners(self) {
+        let (cluster, table) = (&self.runner.cluster, &self.table);
+        let (Ok(coordination), shared) = (cluster.coordination(), cluster.shared()) else { return };
+        let (mut locks, mut status) = (cluster.services().locks.shard_changes(), shared.changes.subscribe());
+        loop {
+            // A node that replays its log would show owners of the past. The copy is cheap, and frees the lock.
+            let is_current = shared.was_ready.load(Ordering::Relaxed);
+            if let Some(Ok(state)) = is_current.then(|| coordination.read_applied(Coordination::clone)) {
+                let before = table.known().owners.count();
+                table.set_owners(table.set.owners(&state), &shared.view.load().configuration);
+                self.report(before);
+            }
+            // The senders live as long as the cluster handle.
+            tokio::select! {
+                _ = locks.changed() => {}
+                _ = status.changed() => {}
+            }
+        }
+    }
+
+    /// Shows a disagreement about the count like the failure of a task, and logs it once.
+    fn report(&self, count_before: u32) {
+        let (cluster, known) = (&self.runner.cluster, self.table.known());
+        let error = ShardError::of_count(&self.table, &known.owners).map(|error| error.to_string());
+        let new_error = error.clone().filter(|_| known.owners.count() != count_before);
+        self.runner.note(|progress| {
+            progress.stage = if error.is_some() { TaskStage::Failed } else { TaskStage::Runs };
+            (progress.last_error, progress.failures) = (error, progress.failures + u64::from(new_error.is_some()));
+        });
+        if let Some(text) = new_error {
+            tracing::error!(node = cluster.node_name(), "{text}");
+            cluster.shared().note(text, None);
+        }
+    }
+
+    /// Starts a task for each shard that this process should have, and tells the others to end.
+    pub async fn balance(self) {
+        let (table, process) = (&self.table, &self.runner.cluster.services().owner);
+        let is_first = table.wait_for(|owners| owners.is_candidate(process.current()).then(|| owners.is_empty())).await;
+        if is_first {
+            sleep(OTHERS_COME_WITHIN).await;
+        }
+        let (mut changes, mut tasks) = (table.owner_changes.subscribe(), JoinSet::new());
+        // A task ends when its sender is dropped. Its shard is not asked for again before that end.
+        let mut running: BTreeMap<u32, Option<oneshot::Sender<()>>> = BTreeMap::new();
+        loop {
+            let before: BTreeSet<u32> =
+                running.iter().filter(|(_, end)| end.is_some()).map(|(shard, _)| *shard).collect();
+            let wanted = table.set.wanted(&table.known().owners, process.current(), &before);
+            running.iter_mut().filter(|(shard, _)| !wanted.contains(shard)).for_each(|(_, end)| *end = None);
+            for shard in wanted {
+                running.entry(shard).or_insert_with(|| {
+                    let (end, unwanted) = oneshot::channel();
+                    tasks.spawn(boxed(self.clone().keep(shard, unwanted)));
+                    Some(end)
+                });
+            }
+            tokio::select! {
+                _ = changes.changed() => {}
+                Some(Ok(shard)) = tasks.join_next() => drop(running.remove(&shard)),
+            }
+            while let Some(Ok(shard)) = tasks.try_join_next() {
+                running.remove(&shard);
+            }
+        }
+    }
+
+    /// Takes one shard, and keeps it until it is lost or unwanted. Returns its number.
+    async fn keep(self, number: u32, mut unwanted: oneshot::Receiver<()>) -> u32 {
+        let table = &self.table;
+        let usable = async {
+            let guard = self.acquire(Part::Shard(number), 1).await;
+            let token = Index(guard.fencing_token());
+            let counts = table.wait_for(|owners| table.set.may_use(owners, number, token).then_some(()));
+            guard.run(counts).await.ok().map(|()| guard)
+        };
+        let usable = tokio::select! {
+            usable = usable => usable,
+            _ = &mut unwanted => None,
+        };
+        let Some(guard) = usable else { return number };
+        let shard = Shard::new(guard.clone(), number, table.set.count());
+        table.set_own(number, Some(shard.clone()));
+        tokio::select! {
+            () = guard.lost() => {}
+            _ = unwanted => guard.grant().warn(),
+        }
+        let _ = timeout(ENDS_WITHIN, guard.run_to_the_end(shard.all_work_ended())).await;
+        table.set_own(number, None);
+        number
+    }
+
+    async fn acquire(&self, part: Part, permits: u32) -> Guard {
+        let cluster = &self.runner.cluster;
+        loop {
+            match cluster.semaphore(self.table.set.lock(part), permits).acquire().await {
+                Ok(guard) => return guard,
+                Err(error @ LockError::TooMany) => self.runner.note(|progress| {
+                    (progress.stage, progress.last_error) = (TaskStage::Failed, Some(error.to_string()));
+                }),
+                Err(error) => tracing::debug!(node = cluster.node_name(), "{} wait: {error}", self.runner.name),
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The transaction of one call, and the meaning of its errors.
+
+use std::cell::RefCell;
+
+use rusqlite::ErrorCode;
+
+use super::rules::{self, Guarded};
+use crate::sql::results::{self, Limit, RESULT_BYTES_MAX};
+use crate::sql::{Failure, Fault, ffi, limits, slow_log, text, versions};
+use crate::{Executed, SqlError, SqlErrorKind, Statement, Value};
+
+pub(super) struct CallTransaction<'a> {
+    connection: &'a Guarded,
+    /// All later statements fail, and the code of a command cannot hide it.
+    broken: RefCell<Option<Broken>>,
+    reply_bytes: usize,
+}
+
+enum Broken {
+    /// A rollback undoes the call.
+    Call(SqlError),
+    /// The rollback may have failed, too.
+    Batch(Fault),
+}
+
+impl<'a> CallTransaction<'a> {
+    pub fn begin(connection: &'a Guarded) -> Result<Self, Fault> {
+        connection.control("BEGIN")?;
+        Ok(CallTransaction::bare(connection))
+    }
+
+    /// For one statement, which is its own transaction.
+    pub fn bare(connection: &'a Guarded) -> Self {
+        ffi::forget_last_rowid(connection);
+        CallTransaction { connection, broken: RefCell::default(), reply_bytes: 0 }
+    }
+
+    pub fn execute_all(&mut self, statements: &[Statement]) -> Result<Vec<Executed>, SqlError> {
+        let run = |(number, Statement { sql, params }): (usize, &Statement)| {
+            let result = self.execute(sql, params).and_then(|executed| self.keep(executed));
+            result.map_err(|error| match statements.len() {
+                1 => error,
+                _ => error.within(format_args!("statement {number}")),
+            })
+        };
+        (1..).zip(statements).map(run).collect()
+    }
+
+    /// Counts a result that becomes a part of the reply.
+    pub fn keep(&mut self, executed: Executed) -> Result<Executed, SqlError> {
+        let has_others = self.reply_bytes > 0;
+        self.reply_bytes += executed.size();
+        let is_too_large = has_others && self.reply_bytes > RESULT_BYTES_MAX;
+        if is_too_large { Err(Limit::too_large(RESULT_BYTES_MAX)) } else { Ok(executed) }
+    }
+
+    pub fn execute(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
+        self.own(|_| limits::check())?;
+        rules::check_text(sql)?;
+        let connection = self.connection;
+        let before = connection.total_changes();
+        let result = versions::prepare_one(connection, sql).and_then(|mut statement| {
+            results::bind(&mut statement, params)?;
+            slow_log::timed(sql, || results::collect(&mut statement, Limit::Whole))
+        });
+        let returned = result.map_err(|failure| self.judge(failure))?;
+        // After other statements, SQLite still names the changes of an earlier one.
+        let has_changes = connection.total_changes() > before
+            && text::is_any_of(text::first_word(sql), &["insert", "update", "delete", "replace", "with"]);
+        let changes = if has_changes { connection.changes() } else { 0 };
+        Ok(Executed { changes, last_insert_rowid: connection.last_insert_rowid(), returned })
+    }
+
+    /// Takes a step of this crate. The call cannot go on without it.
+    pub fn own<T>(&self, step: impl FnOnce(&Guarded) -> Result<T, Fault>) -> Result<T, SqlError> {
+        if let Some(broken) = &*self.broken.borrow() {
+            return Err(broken.reply());
+        }
+        step(self.connection).map_err(|fault| self.give_up(Broken::Batch(fault)))
+    }
+
+    /// Keeps the changes if the call has succeeded. After the outer error, the batch must not commit.
+    pub fn end<T>(self, result: Result<T, SqlError>) -> Result<Result<T, SqlError>, Fault> {
+        let result = result.and_then(|value| {
+            self.own(|_| Ok(()))?;
+            if !self.connection.is_autocommit() {
+                self.connection.control("COMMIT").map_err(|error| self.judge(error.into()))?;
+            }
+            Ok(value)
+        });
+        let result = match self.broken.take() {
+            Some(Broken::Batch(fault)) => return Err(fault),
+            Some(Broken::Call(error)) => result.and(Err(error)),
+            None => result,
+        };
+        if !self.connection.is_autocommit() {
+            self.connection.control("ROLLBACK")?;
+        }
+        Ok(result)
+    }
+
+    fn judge(&self, failure: Failure) -> SqlError {
+        let refusal = self.connection.take_refusal();
+        if let Some(fault) = Fault::of_files().or_else(|| limits::behind(&failure)) {
+            return self.give_up(Broken::Batch(fault));
+        }
+        // SQLite keeps the changes of a statement whose rows are not read to their end.
+        let is_cut = matches!(&failure, Failure::Other(Fault::Sql(error)) if error.kind == SqlErrorKind::Limit);
+        let is_malformed = failure.code() == Some(ErrorCode::DatabaseCorrupt);
+        match limits::explain(failure, refusal) {
+            fault @ Fault::Node(_) => self.give_up(Broken::Batch(fault)),
+            fault if is_malformed => self.give_up(Broken::Batch(fault)),
+            Fault::Sql(error) if is_cut || self.connection.is_autocommit() => self.give_up(Broken::Call(error)),
+            Fault::Sql(error) => error,
+        }
+    }
+
+    fn give_up(&self, broken: Broken) -> SqlError {
+        self.broken.borrow_mut().insert(broken).reply()
+    }
+}
+
+impl Broken {
+    fn reply(&self) -> SqlError {
+        match self {
+            Broken::Call(error) | Broken::Batch(Fault::Sql(error)) => error.clone(),
+            Broken::Batch(Fault::Node(error)) => SqlError::invalid(error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The row of a database in the metrics and on the page.
+
+use std::ffi::CStr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use libsqlite3_sys::{SQLITE_OPEN_READONLY, SQLITE_OPEN_URI};
+use slimcluster::WallTime;
+use slimcluster::metrics::Table;
+use slimcluster_pages::{Connection, Instant, Intent};
+use tokio::time::sleep;
+
+use super::{Replica, lock};
+use crate::Failure;
+use crate::direct::{DirectFile, VFS};
+use crate::ffi::Handle;
+
+/// Each look parses the schema.
+const MIGRATION_READ_EVERY: Duration = Duration::from_secs(2);
+/// The records of `Database`, sqlx, diesel, refinery, sea-orm and `rusqlite_migration`. The first one counts.
+const LAST_MIGRATION: [&CStr; 6] = [
+    c"SELECT max(number) FROM _slimcluster_migrations",
+    c"SELECT max(version) FROM _sqlx_migrations",
+    c"SELECT max(CAST(version AS INTEGER)) FROM __diesel_schema_migrations",
+    c"SELECT max(version) FROM refinery_schema_history",
+    c"SELECT max(CAST(replace(substr(version, 2, 15), '_', '') AS INTEGER)) FROM seaql_migrations",
+    c"PRAGMA user_version",
+];
+const NO_TRANSACTION: u64 = u64::MAX;
+
+#[derive(Default)]
+pub(crate) struct Gauges {
+    connections: Mutex<Vec<Weak<AtomicU64>>>,
+    last_migration: AtomicU64,
+}
+
+/// When the open transaction of one connection has begun.
+pub(crate) struct TransactionStart(Arc<AtomicU64>);
+
+impl Gauges {
+    pub fn add_connection(&self) -> TransactionStart {
+        let start = Arc::new(AtomicU64::new(NO_TRANSACTION));
+        let mut connections = lock(&self.connections);
+        connections.retain(|connection| connection.strong_count() > 0);
+        connections.push(Arc::downgrade(&start));
+        TransactionStart(start)
+    }
+
+    fn oldest_transaction(&self, now: Instant) -> Duration {
+        let first = lock(&self.connections).iter().filter_map(|it| Some(it.upgrade()?.load(Ordering::Relaxed))).min();
+        Duration::from_micros(now.as_micros().saturating_sub(first.unwrap_or(NO_TRANSACTION)))
+    }
+}
+
+impl TransactionStart {
+    pub fn set(&self, since: Option<Instant>) {
+        self.0.store(since.map_or(NO_TRANSACTION, Instant::as_micros), Ordering::Relaxed);
+    }
+}
+
+pub(super) fn table() -> Table {
+    Table::new("database", "Databases")
+        .gauge("bytes", "The size of the database.")
+        .gauge("writing", "Whether this copy is the one that may write now.")
+        .gauge("waiting_writers", "The connections of this copy that wait for the write lock.")
+        .counter("commits", "The transactions that this copy has committed.")
+        .counter("failed_commits", "The commits of this copy that have failed, or whose outcome is unknown.")
+        .gauge("last_migration", "The number of the last migration, or 0.")
+        .gauge("oldest_transaction_seconds", "The age of the oldest open transaction of this copy, or 0.")
+}
+
+pub(super) fn row(replica: &Replica) -> Vec<u64> {
+    let figures = replica.pages.figures();
+    vec![
+        figures.bytes,
+        figures.has_token.into(),
+        figures.waiting_writers,
+        figures.commits,
+        figures.failed_commits,
+        replica.gauges.last_migration.load(Ordering::Relaxed),
+        replica.gauges.oldest_transaction(replica.now()).as_secs(),
+    ]
+}
+
+/// The metrics must not wait for a disk, so this reads the last migration in the background.
+pub(super) async fn follow_migrations(replica: Arc<Replica>) {
+    let mut seen = None;
+    loop {
+        sleep(MIGRATION_READ_EVERY).await;
+        let version = Connection::reader(Arc::clone(&replica.pages)).ok().and_then(|reader| reader.version());
+        if version == seen || replica.wrapper().is_some_and(|wrapper| !wrapper.has_pages()) {
+            continue;
+        }
+        let file = DirectFile::new(&replica);
+        if let Ok(Some(number)) = replica.background.run_blocking(move || last_migration(&file)).await {
+            replica.gauges.last_migration.store(number, Ordering::Relaxed);
+            seen = version;
+        }
+    }
+}
+
+fn last_migration(file: &DirectFile) -> Option<u64> {
+    let _entered = file.enter(WallTime(0));
+    file.begin(Intent::Read, Duration::ZERO).ok()?;
+    let uri = format!("file:/{}?cache=private&vfs={}", file.replica().name(), VFS.to_string_lossy());
+    let connection = Handle::open(uri.as_ref(), SQLITE_OPEN_READONLY | SQLITE_OPEN_URI).ok()?;
+    let number = LAST_MIGRATION.iter().find_map(|query| connection.run(query).ok()?.parse().ok());
+    Failure::take_from_thread().is_none().then_some(number.unwrap_or(0))
+}

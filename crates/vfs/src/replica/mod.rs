@@ -1,0 +1,20 @@
+//! One database on one node: it connects `slimcluster-pages` to the log, the clock and the disk.
+//!
+//! A driver blocks its thread during a commit, and that may be the only thread of the program. So no work of a replica
+//! runs on the program's runtime.
+//!
+//! Reading order: `replica`, `machine`, `log`, `tasks` (the commands and the checkpoints), `background` (their thread),
+//! `figures` (the metrics).
+
+mod background;
+mod figures;
+mod log;
+mod machine;
+#[allow(clippy::module_inception)]
+mod replica;
+mod tasks;
+
+pub(crate) use background::block_on;
+pub(crate) use figures::TransactionStart;
+pub(crate) use machine::Machine;
+pub(crate) use replica::{Replica, lock};

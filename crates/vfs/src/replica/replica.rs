@@ -1,0 +1,231 @@
+//! The parts that all connections to one database share.
+
+use std::fmt::Display;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::Duration;
+
+use slimcluster::disk::{DiskStateMachine, OnDisk};
+use slimcluster::{Cluster, ProblemKind, ReadError};
+use slimcluster_pages::{Command, Connection, Host as _, Instant, PageError, Pages, WriterId};
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+
+use super::background::Background;
+use super::figures::Gauges;
+use super::log::{Log, Marked};
+use super::tasks::{self, Signals};
+use crate::address::{self, Reads};
+use crate::direct::Wrapper;
+use crate::session::{Migrations, Upgrades};
+use crate::shell::SHELLS_MAX;
+use crate::{Cause, Error, Failure, Options};
+
+/// A program ends if its first statements fail. So these wait while people start the other copies.
+const START_WAIT_MAX: Duration = Duration::from_secs(300);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// A copy without a majority may fail thousands of statements per second.
+const LOG_EVERY: Duration = Duration::from_secs(1);
+
+const DEAF: &str = "the driver reads only the first row of a write with RETURNING, and ignores errors of its commit";
+const DEAF_REMEDY: &str = "Put such statements into a transaction, or fetch all their rows";
+
+pub(crate) struct Replica {
+    pub pages: Arc<Pages>,
+    pub options: Options,
+    pub background: Background,
+    pub migrations: Migrations,
+    pub upgrades: Upgrades,
+    pub marked: Marked,
+    pub gauges: Gauges,
+    pub shells: Arc<Semaphore>,
+    pub wrapper: OnceLock<Weak<dyn Wrapper>>,
+    /// Does not keep the node running.
+    pub(super) machine: Box<dyn Log>,
+    pub(super) signals: Arc<Signals>,
+    path: String,
+    has_found_state: Arc<AtomicBool>,
+    has_started: AtomicBool,
+    /// Each commit that must not be given up early has a clone.
+    insisting: Arc<()>,
+    has_insisted: AtomicBool,
+    /// With the time at which its cause was last logged.
+    last_failure: Mutex<Option<(Failure, Instant)>>,
+}
+
+impl Replica {
+    pub async fn start<M: DiskStateMachine<Command: From<Command>>>(
+        cluster: &Cluster,
+        name: &str,
+        options: Options,
+        machine: impl FnOnce(Arc<Pages>, Arc<AtomicBool>) -> M,
+    ) -> Result<(Arc<Self>, OnDisk<M>), Error> {
+        crate::ffi::register()?;
+        let (background, signals) = (Background::start().await?, Signals::new());
+        let own = WriterId(RandomState::new().hash_one(cluster.node_id().0));
+        let pages = Pages::new(Arc::clone(&signals) as _, own, options.limits);
+        let has_found_state = Arc::default();
+        let machine = machine(Arc::clone(&pages), Arc::clone(&has_found_state));
+        let attached = {
+            let (cluster, name) = (cluster.clone(), name.to_owned());
+            async move { cluster.replicate_on_disk(name, machine).await }
+        };
+        let machine = background.run(attached).await??;
+        let (migrations, upgrades, has_started, insisting, has_insisted, last_failure) = Default::default();
+        let replica = address::register(name, |path| Replica {
+            pages,
+            options,
+            background,
+            migrations,
+            upgrades,
+            marked: Marked::default(),
+            gauges: Gauges::default(),
+            shells: Arc::new(Semaphore::new(SHELLS_MAX)),
+            wrapper: OnceLock::new(),
+            machine: Box::new(machine.unowned()),
+            signals,
+            path,
+            has_found_state,
+            has_started,
+            insisting,
+            has_insisted,
+            last_failure,
+        });
+        replica.background.runtime.spawn(tasks::run(Arc::clone(&replica), tasks::show(&replica)));
+        Ok((replica, machine))
+    }
+
+    pub fn name(&self) -> &str {
+        self.machine.name()
+    }
+
+    pub fn cluster(&self) -> &Cluster {
+        self.machine.cluster()
+    }
+
+    /// The time since the replica began.
+    pub fn now(&self) -> Instant {
+        self.signals.now()
+    }
+
+    pub fn address(&self, reads: Reads) -> String {
+        format!("{}?vfs={}", self.path, reads.vfs().to_string_lossy())
+    }
+
+    /// Waits until this node can serve such reads for the first time. The next call reports any failure.
+    pub async fn started(&self, reads: Reads) {
+        if self.has_started.load(Ordering::Relaxed) || self.is_enough(reads) {
+            return;
+        }
+        let has_caught_up = async {
+            while self.now().since(Instant::ZERO) < START_WAIT_MAX
+                && let Err(ReadError::NoLeader { .. } | ReadError::Behind) =
+                    self.machine.catch_up(Reads::Linearizable).await
+            {
+                sleep(LOOK_EVERY).await;
+            }
+            self.has_started.store(true, Ordering::Relaxed);
+        };
+        let has_opened = async {
+            while !self.is_enough(reads) {
+                sleep(LOOK_EVERY).await;
+            }
+        };
+        tokio::select! {
+            () = has_caught_up => {}
+            () = has_opened => {}
+        }
+    }
+
+    /// Waits until the current version is new enough.
+    pub async fn catch_up(&self, reads: Reads) -> Result<(), PageError> {
+        if self.is_enough(reads) {
+            return Ok(());
+        }
+        let caught_up = self.machine.catch_up(reads).await;
+        caught_up
+            .map_err(|error| self.pages.trouble().unwrap_or_else(|| PageError::Unavailable(self.with_problems(error))))
+    }
+
+    pub fn wrapper(&self) -> Option<Arc<dyn Wrapper>> {
+        self.wrapper.get()?.upgrade()
+    }
+
+    /// Unlike a program at its start, a person does not wait minutes for a majority.
+    pub async fn prepare_for_shell(&self, writes: bool) -> slimcluster::Result<()> {
+        self.catch_up(Reads::Linearizable).await.map_err(Failure::of)?;
+        match self.wrapper() {
+            Some(wrapper) => wrapper.prepare(writes).await,
+            None => Ok(()),
+        }
+    }
+
+    /// A reader of the whole file. This blocks.
+    pub fn snapshot(&self, reads: Reads) -> Result<Connection, Failure> {
+        self.background.block_on(self.started(reads));
+        self.background.block_on(self.catch_up(reads)).map_err(Failure::of)?;
+        Connection::reader(Arc::clone(&self.pages)).map_err(Failure::of)
+    }
+
+    /// Commands are tried for much longer as long as the result exists.
+    pub fn insist(&self) -> Arc<()> {
+        if !self.has_insisted.swap(true, Ordering::Relaxed) {
+            let (node, database) = (self.cluster().node_name(), self.name());
+            tracing::warn!(node, database, "{DEAF}. If such a commit ever fails, its call hangs. {DEAF_REMEDY}");
+        }
+        Arc::clone(&self.insisting)
+    }
+
+    pub(super) fn is_insisting(&self) -> bool {
+        Arc::strong_count(&self.insisting) > 1 && !self.cluster().is_stopped()
+    }
+
+    pub fn report_stuck(&self) {
+        let text =
+            format!("a connection to {:?} hangs after a failed commit, because {DEAF}. {DEAF_REMEDY}", self.name());
+        tracing::error!(node = self.cluster().node_name(), "{text}");
+        self.report_problem(ProblemKind::NeedsRestart, Some(text));
+    }
+
+    pub fn report_problem(&self, kind: ProblemKind, text: Option<String>) {
+        self.machine.report_problem(kind, text);
+    }
+
+    /// A log without space only refuses commands, or leaves them unanswered. The node knows the cause.
+    pub fn explain(&self, failure: Failure) -> Failure {
+        if failure.cause() != Cause::Unavailable {
+            return failure;
+        }
+        let full = self.cluster().status().problems.into_iter().find(|it| it.kind == ProblemKind::StorageFull);
+        full.map_or(failure, |problem| Failure::new(Cause::DiskFull, problem.text))
+    }
+
+    pub fn note(&self, failure: &Failure) {
+        let (now, mut last) = (self.now(), lock(&self.last_failure));
+        let logged = last.take().filter(|(last, at)| last.cause() == failure.cause() && now.since(*at) < LOG_EVERY);
+        *last = Some((failure.clone(), logged.as_ref().map_or(now, |(_, at)| *at)));
+        drop(last);
+        if logged.is_none() && failure.cause() != Cause::Busy {
+            tracing::warn!(node = self.cluster().node_name(), database = self.name(), "a statement fails: {failure}");
+        }
+    }
+
+    pub fn last_failure(&self) -> Option<Failure> {
+        lock(&self.last_failure).as_ref().map(|(failure, _)| failure.clone())
+    }
+
+    /// The node often knows the cause behind an error, such as a full disk.
+    pub(super) fn with_problems(&self, error: impl Display) -> String {
+        self.cluster().status().problems.iter().fold(error.to_string(), |text, problem| text + "; " + &problem.text)
+    }
+
+    fn is_enough(&self, reads: Reads) -> bool {
+        reads == Reads::Local && self.has_found_state.load(Ordering::Relaxed)
+    }
+}
+
+/// No code of the user runs under a lock of this crate.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

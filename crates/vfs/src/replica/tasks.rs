@@ -1,0 +1,140 @@
+//! The work of a replica beside its connections. It moves commands and time, and decides nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use slimcluster::metrics::ShownTable;
+use slimcluster::{Refused, SubmitError};
+use slimcluster_pages::{Command, Host, Instant, PageError};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::{Replica, figures};
+use crate::shell;
+
+/// A command is tried again for this time, which covers several elections.
+const SUBMIT_FOR: Duration = Duration::from_secs(3);
+/// The same for a commit whose failure would leave a connection stuck. The node forgets a command after this time.
+const INSIST_FOR: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(50);
+
+pub(super) struct Signals {
+    began: std::time::Instant,
+    sender: Notify,
+    checkpoint: Notify,
+}
+
+impl Signals {
+    pub fn new() -> Arc<Self> {
+        Arc::new(Signals { began: std::time::Instant::now(), sender: Notify::new(), checkpoint: Notify::new() })
+    }
+}
+
+impl Host for Signals {
+    fn now(&self) -> Instant {
+        Instant::ZERO + self.began.elapsed()
+    }
+
+    fn wake_sender(&self) {
+        self.sender.notify_one();
+    }
+
+    fn wake_checkpoint(&self) {
+        self.checkpoint.notify_one();
+    }
+}
+
+/// Shows the database to operators.
+pub(super) fn show(replica: &Arc<Replica>) -> ShownTable {
+    let [of_rows, of_shells] = [replica; 2].map(Arc::clone);
+    let rows = move || vec![(of_rows.name().to_owned(), figures::row(&of_rows))];
+    let shown = replica.cluster().show_table(figures::table(), rows);
+    shown.with_actions(move |action| shell::answer(Arc::clone(&of_shells), action))
+}
+
+/// Keeps the replica alive and shown until the node has stopped.
+pub(super) async fn run(replica: Arc<Replica>, _shown: ShownTable) {
+    let tasks = [
+        tokio::spawn(send_commands(Arc::clone(&replica))),
+        tokio::spawn(run_checkpoints(Arc::clone(&replica))),
+        tokio::spawn(figures::follow_migrations(Arc::clone(&replica))),
+    ];
+    replica.cluster().stopping().await;
+    replica.pages.on_stopping();
+    replica.cluster().stopped().await;
+    replica.pages.on_stopped();
+    tasks.iter().for_each(tokio::task::JoinHandle::abort);
+}
+
+async fn send_commands(replica: Arc<Replica>) {
+    loop {
+        if let Some(command) = replica.pages.poll_command() {
+            tokio::spawn(submit(Arc::clone(&replica), command));
+        }
+        let woken = replica.signals.sender.notified();
+        match replica.pages.poll_timeout() {
+            Some(due) => drop(timeout(due.since(replica.now()), woken).await),
+            None => woken.await,
+        }
+    }
+}
+
+/// After a success, the store has already told the writers.
+async fn submit(replica: Arc<Replica>, command: Command) {
+    let serial = command.serial;
+    let result = match command.mark.map(|mark| replica.marked.take(mark)) {
+        None => submit_unmarked(&replica, command).await,
+        Some(Some(submit)) => submit(command).await,
+        // Its owner has given it up. It must not go without its note and its fence.
+        Some(None) => Err(PageError::Displaced),
+    };
+    if let Err(error) = result {
+        replica.pages.on_failure(serial, &error);
+    }
+}
+
+async fn submit_unmarked(replica: &Replica, command: Command) -> Result<(), PageError> {
+    if replica.pages.figures().bytes == 0 {
+        wait_for_builds(replica).await?;
+    }
+    let (began, attempt) = (replica.now(), || replica.machine.submit_within(SUBMIT_FOR, command.clone()));
+    let mut result = attempt().await;
+    while result.is_err() && replica.is_insisting() && replica.now().since(began) < INSIST_FOR {
+        sleep(PAUSE).await;
+        result = match result {
+            Err(SubmitError::Unknown { id }) => replica.machine.resubmit(id).await,
+            Err(SubmitError::NotCommitted(_)) => attempt().await,
+            _ => break,
+        };
+    }
+    result.map_err(|error| match error {
+        SubmitError::NotCommitted(refused) => PageError::Unavailable(replica.with_problems(refused)),
+        SubmitError::Unknown { .. } => PageError::Unknown(replica.with_problems("no majority has answered in time")),
+        error => PageError::Unknown(error.to_string()),
+    })
+}
+
+/// Even a refused command would give the log a format that release 164c04a1 cannot open.
+async fn wait_for_builds(replica: &Replica) -> Result<(), PageError> {
+    let began = replica.now();
+    loop {
+        let nodes = replica.machine.nodes_without_pages();
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        if replica.now().since(began) >= SUBMIT_FOR {
+            replica.machine.report_refusal(&nodes);
+            return Err(PageError::Unavailable(replica.with_problems(Refused::Unreadable { nodes })));
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn run_checkpoints(replica: Arc<Replica>) {
+    loop {
+        replica.signals.checkpoint.notified().await;
+        let pages = Arc::clone(&replica.pages);
+        // The store takes the remaining steps itself when it needs their result, and reports their errors.
+        let _ = replica.background.run_blocking(move || while pages.step_checkpoint() {}).await;
+    }
+}
