@@ -90,7 +90,13 @@ async fn with_costs(cluster: &mut Cluster, measure: impl AsyncFnOnce(&mut Cluste
 }
 
 /// Compares the first of the systems with the others.
-pub async fn throughput(plan: &Plan, systems: &[System], layout: Layout, work: Workload, is_outside: bool) -> Result<()> {
+pub async fn throughput(
+    plan: &Plan,
+    systems: &[System],
+    layout: Layout,
+    work: Workload,
+    is_outside: bool,
+) -> Result<()> {
     let mut table = Table::default();
     for system in plan.turns(systems) {
         let mut cluster = Cluster::start_as(system, layout).await?;

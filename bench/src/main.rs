@@ -137,7 +137,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::OneProcess(plan) => {
             throughput(&plan, &[Slimcluster, Openraft], Layout::OneProcess, plan.puts(), false).await
         }
-        Args::Reads(plan) => throughput(&plan, &[Slimcluster, Openraft, Etcd], Layout::Durable, Workload::Get, false).await,
+        Args::Reads(plan) => {
+            throughput(&plan, &[Slimcluster, Openraft, Etcd], Layout::Durable, Workload::Get, false).await
+        }
         Args::Recovery(plan) => compare::recovery(&plan).await,
         Args::Idle(plan) => compare::idle(&plan).await,
         Args::FailOver(plan) => compare::fail_over(&plan).await,

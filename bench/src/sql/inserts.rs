@@ -59,7 +59,11 @@ async fn compare(plan: &Plan, shape: Shape) -> Result<Table<&'static str>> {
             }
             if plan.hiqlite && shape == Shape::Rising {
                 let mut cluster = Cluster::start(System::Hiqlite).await?;
-                table.add(clients, "hiqlite", row(&cluster.measure(clients, Workload::USUAL, plan.seconds, false).await?));
+                table.add(
+                    clients,
+                    "hiqlite",
+                    row(&cluster.measure(clients, Workload::USUAL, plan.seconds, false).await?),
+                );
             }
         }
         sides.reverse();

@@ -15,7 +15,9 @@ const UNAVAILABLE_MAX: Duration = Duration::from_secs(60);
 /// Shows the progress on the standard error. Returns the confirmation of the node.
 pub fn until_done(node: &Node, database: &str) -> Result<Value, Failure> {
     let path = format!("/admin/convert?name={}", encode(database));
-    let (mut shown, mut available_at, mut may_run) = (String::new(), Instant::now(), false);
+    let mut shown = String::new();
+    let mut available_at = Instant::now();
+    let mut may_run = false;
     loop {
         let unfinished = move |Failure { reason, is_unknown }| Failure { reason, is_unknown: is_unknown || may_run };
         let answer = node.send("POST", &path, b"").map_err(unfinished)?;

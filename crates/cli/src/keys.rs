@@ -101,7 +101,8 @@ pub fn run(node: &Node, command: KeyCommand, as_json: bool) -> Result<Vec<u8>, F
         }
         KeyCommand::Delete { key, if_revision } => write(node, "DELETE", &key, condition(if_revision), b"", as_json),
         KeyCommand::List { prefix } => {
-            let (mut entries, mut after) = (Vec::new(), String::new());
+            let mut entries = Vec::new();
+            let mut after = String::new();
             loop {
                 let path = format!("/v1/kv?prefix={}&after={}&limit={PAGE}", encode(&prefix), encode(&after));
                 let page: Vec<Value> = node.get(&path)?;

@@ -167,7 +167,9 @@ impl Printer {
     }
 
     fn totals(&mut self) {
-        let (records, batches, bytes) = (self.records, self.batches, self.bytes);
+        let records = self.records;
+        let batches = self.batches;
+        let bytes = self.bytes;
         self.line(format_args!("verified:    {records} records, {batches} batches, {bytes} bytes"));
         if self.as_json {
             self.summary["verified"] = json!({ "records": records, "batches": batches, "bytes": bytes });
@@ -178,27 +180,34 @@ impl Printer {
     fn end(&mut self, inspection: &Inspection) {
         if self.prints_all {
             for segment in &inspection.segments {
-                let (name, used, length) = (&segment.name, segment.used, segment.length);
+                let name = &segment.name;
+                let used = segment.used;
+                let length = segment.length;
                 self.line(format_args!("segment:     {name}, {used} of {length} bytes used"));
             }
             for peer in &inspection.peers {
-                let (id, name, address) = (peer.id, &peer.name, peer.address);
+                let id = peer.id;
+                let name = &peer.name;
+                let address = peer.address;
                 self.line(format_args!("peer:        {id} {name:?} at {address}, generation {}", peer.generation));
             }
         }
-        let (base, last) = (inspection.log.base(), inspection.log.last());
+        let base = inspection.log.base();
+        let last = inspection.log.last();
         if base == last {
             self.line(format_args!("log:         empty, after entry {}", base.index));
         } else {
             let first = base.index.next();
             self.line(format_args!("log:         entries {first} to {}, the last of term {}", last.index, last.term));
         }
-        let (mut sound, mut damaged) = (Vec::new(), Vec::new());
+        let mut sound = Vec::new();
+        let mut damaged = Vec::new();
         for SnapshotSummary { name, bytes, baseline } in &inspection.snapshots {
             let size = mebibytes(*bytes);
             match baseline {
                 Ok(Baseline { last, configuration, .. }) => {
-                    let (index, voters) = (last.index, names(configuration));
+                    let index = last.index;
+                    let voters = names(configuration);
                     sound.push(json!({ "file": name, "bytes": bytes, "index": index.0 }));
                     self.line(format_args!("snapshot:    {name}, {size}: the state after entry {index}, of {voters}"));
                 }

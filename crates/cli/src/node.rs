@@ -106,7 +106,9 @@ impl Node {
 
     /// One sentence with the address, the problem and the remedy.
     pub fn refused(&self, answer: &Answer, path: &str) -> Failure {
-        let (url, status, text) = (&self.url, answer.status, answer.text());
+        let url = &self.url;
+        let status = answer.status;
+        let text = answer.text();
         let reason = match status {
             200 | 201 | 203..=399 => return self.foreign(path, &format!("status {status}")),
             401 if self.token.is_some() => {
@@ -149,7 +151,8 @@ impl Node {
         let patience = if path == "/cluster" { ANSWERS_WITHIN } else { CHANGES_WITHIN };
         let answer = self.open(method, path, body, Some(patience)).and_then(|answer| {
             let revision = answer.headers().get("x-revision").and_then(|value| value.to_str().ok()?.parse().ok());
-            let (status, mut read) = (answer.status().as_u16(), Vec::new());
+            let status = answer.status().as_u16();
+            let mut read = Vec::new();
             let may_be_applied = method != "GET" && leaves_doubt(&answer);
             let mut body = answer.into_body().into_reader().take(ANSWER_BYTES_MAX);
             body.read_to_end(&mut read).map_err(|error| self.failed(method != "GET", &error.into()))?;
@@ -203,8 +206,10 @@ impl Node {
         mut on_id: impl FnMut(&str),
     ) -> Result<impl Iterator<Item = Result<(String, String), Failure>>, Failure> {
         // ureq has no limit for a single read, so a thread reads. It ends at the first line that nobody takes.
-        let ((tell_begin, begin), (tell, lines)) = (channel(), sync_channel(1));
-        let (node, path) = (self.clone(), path.to_owned());
+        let (tell_begin, begin) = channel();
+        let (tell, lines) = sync_channel(1);
+        let node = self.clone();
+        let path = path.to_owned();
         spawn(move || match node.stream(&path, "text/event-stream", None) {
             Err(failure) => drop(tell_begin.send(Err(failure))),
             Ok(body) => {

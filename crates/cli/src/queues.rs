@@ -215,7 +215,8 @@ fn for_each_page(
     while limit > 0 {
         let page: Vec<Value> = node.get(&format!("{list}after={after}&limit={}", limit.min(PAGE_MAX)))?;
         let Some(last) = page.last().and_then(|job| job["id"].as_u64()) else { break };
-        (after, limit) = (last, limit.saturating_sub(page.len()));
+        after = last;
+        limit = limit.saturating_sub(page.len());
         take(page)?;
     }
     Ok(())

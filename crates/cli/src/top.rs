@@ -134,7 +134,8 @@ impl Screen {
             self.pace.push_front(committed * 1_000 / picture.now.saturating_sub(before.now).max(1));
             self.pace.truncate(SAMPLES_MAX);
         }
-        (self.picture, self.problem) = (Some(picture), None);
+        self.picture = Some(picture);
+        self.problem = None;
     }
 
     fn draw(&self, frame: &mut Frame<'_>) {
@@ -143,7 +144,9 @@ impl Screen {
             return frame.render_widget(text, frame.area());
         };
         let own = &picture.nodes[0];
-        let (status, members, tasks) = (own.status(&picture.nodes), own.members(&picture.nodes), tasks(&picture.nodes));
+        let status = own.status(&picture.nodes);
+        let members = own.members(&picture.nodes);
+        let tasks = tasks(&picture.nodes);
         let locks = match &picture.locks {
             Some(locks) => table(["LOCK", "OWNER", "TOKEN"], locks.iter().map(Lock::row)),
             None => "The locks need the token: --token\n".to_owned(),

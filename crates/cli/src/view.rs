@@ -283,7 +283,8 @@ impl ClusterView {
         }
         if self.key.is_some() || self.keys_accepted.len() > 1 {
             let list = |keys: &[String]| if keys.is_empty() { "-".to_owned() } else { printable(&keys.join(", ")) };
-            let (accepted, heard) = (list(&self.keys_accepted), list(&self.keys_heard));
+            let accepted = list(&self.keys_accepted);
+            let heard = list(&self.keys_heard);
             let key = self.key.as_deref().map_or("none".to_owned(), printable);
             text += &format!("key: {key}, accepted: {accepted}, heard in the last minute: {heard}\n");
         }
@@ -344,7 +345,9 @@ fn task_counts(all: &[ClusterView]) -> String {
 
 /// The tasks of all these nodes, and where they run.
 pub fn tasks(all: &[ClusterView]) -> String {
-    let (mut rows, mut schedules, mut warnings) = (Vec::new(), Vec::new(), String::new());
+    let mut rows = Vec::new();
+    let mut schedules = Vec::new();
+    let mut warnings = String::new();
     for (view, task) in all.iter().flat_map(|view| view.tasks.iter().map(move |task| (view, task))) {
         let runs_elsewhere =
             || all.iter().flat_map(|view| &view.tasks).any(|other| other.name == task.name && other.state != "waits");
@@ -358,7 +361,8 @@ pub fn tasks(all: &[ClusterView]) -> String {
                 let [last, next] = [last_run, next_run].map(|run| run.clone().unwrap_or_else(|| "-".to_owned()));
                 schedules.push([task.name.clone(), cron.clone(), last, next]);
                 if let Some(seconds) = set_back_seconds {
-                    let (name, time) = (printable(&task.name), age(*seconds));
+                    let name = printable(&task.name);
+                    let time = age(*seconds);
                     warnings += &format!("The date went back by {time} for {name}: let NTP set all clocks.\n");
                 }
             }

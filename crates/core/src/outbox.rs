@@ -85,7 +85,8 @@ impl Outbox {
     }
 
     pub(crate) fn write_identity(&mut self, group: GroupId, identity: Identity) {
-        let (seq, identity) = (self.next_write(Writer::Bootstrap), Some(identity));
+        let seq = self.next_write(Writer::Bootstrap);
+        let identity = Some(identity);
         self.push(Output::Write(Write {
             seq,
             group,

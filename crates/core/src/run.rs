@@ -333,18 +333,22 @@ impl Run {
 
     /// The entries from `first` to `last`, without copying their bytes. `None` if the run has none of them.
     pub fn slice(&self, first: Index, last: Index) -> Option<Run> {
-        let (first, last) = (first.max(self.first()), last.min(self.last()));
+        let first = first.max(self.first());
+        let last = last.min(self.last());
         if first > last {
             return None;
         }
         if first == self.first() && last == self.last() {
             return Some(self.clone());
         }
-        let (skip, count) = ((first.0 - self.first().0) as usize, (last.0 - first.0 + 1) as usize);
+        let skip = (first.0 - self.first().0) as usize;
+        let count = (last.0 - first.0 + 1) as usize;
         let mut chain = self.header.chain;
-        let (mut start, mut end) = (0, 0);
+        let mut start = 0;
+        let mut end = 0;
         let mut blocks: Vec<Block> = Vec::new();
-        let (mut block_at, mut taken) = (usize::MAX, 0usize);
+        let mut block_at = usize::MAX;
+        let mut taken = 0usize;
         for entry in self.entries().take(skip + count) {
             let at = entry.index.0 - self.first().0;
             if (at as usize) < skip {
@@ -388,7 +392,9 @@ impl Run {
         if self.encoded_len() <= bytes_max {
             return self.clone();
         }
-        let (mut bytes, mut block, mut last) = (HEADER_BYTES, None, self.first());
+        let mut bytes = HEADER_BYTES;
+        let mut block = None;
+        let mut last = self.first();
         for entry in self.entries() {
             bytes += 4 + entry.payload.len() + if entry.block == block { 0 } else { BLOCK_BYTES };
             block = entry.block;
@@ -489,7 +495,9 @@ impl Run {
             wall_time: WallTime(head.get_u64_le()),
             chain: head.get_u64_le(),
         };
-        let (block_count, count, data_len) = (head.get_u32_le(), head.get_u32_le(), head.get_u32_le());
+        let block_count = head.get_u32_le();
+        let count = head.get_u32_le();
+        let data_len = head.get_u32_le();
         // These calculations use 64 bits, so the u32 values in the header cannot overflow them.
         let blocks_len = block_count as u64 * BLOCK_BYTES as u64;
         let lengths_len = count as u64 * 4;
@@ -627,7 +635,9 @@ impl<'a> Iterator for Entries<'a> {
         let length = self.run.lengths.get(at..at + 4)?;
         let length = u32::from_le_bytes([length[0], length[1], length[2], length[3]]) as usize;
         let index = Index(self.run.first().0 + self.at.next as u64);
-        let (mut command, mut acked_below, mut current) = (None, 0, None);
+        let mut command = None;
+        let mut acked_below = 0;
+        let mut current = None;
         if let Some(block) = self.run.blocks.get(self.at.block) {
             let number = block.first_number + u64::from(self.at.in_block);
             command = Some(CommandId { session: block.session, number });

@@ -107,7 +107,9 @@ impl Received {
     }
 
     pub fn add(&mut self, piece: &[u8]) {
-        (self.pieces, self.is_complete, self.link) = (self.pieces + 1, piece.len() < PIECE_BYTES, xxh3_64(piece));
+        self.pieces += 1;
+        self.is_complete = piece.len() < PIECE_BYTES;
+        self.link = xxh3_64(piece);
     }
 }
 
@@ -182,7 +184,8 @@ impl PieceReader {
 
 impl Read for PieceReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let (piece, offset) = (self.position / DATA_BYTES, LINK_BYTES + (self.position % DATA_BYTES) as usize);
+        let piece = self.position / DATA_BYTES;
+        let offset = LINK_BYTES + (self.position % DATA_BYTES) as usize;
         let bytes = match &self.current {
             Some((number, bytes)) if *number == piece => bytes,
             _ => {

@@ -178,7 +178,9 @@ impl Baseline {
             self.configuration =
                 Configuration::decode(&run.payload()).map_err(|_| SpliceError::Configuration(run.first()))?;
         }
-        (self.last, self.chain, self.log_time) = (run.last_id(), run.chain_end(), run.header().log_time);
+        self.last = run.last_id();
+        self.chain = run.chain_end();
+        self.log_time = run.header().log_time;
         Ok(())
     }
 }
@@ -250,7 +252,8 @@ impl LogSummary {
     /// An empty log that starts after `baseline`.
     pub fn new(baseline: Baseline) -> Self {
         let Baseline { last, chain, log_time, .. } = baseline;
-        let (terms, configurations) = (Vec::new(), Vec::new());
+        let terms = Vec::new();
+        let configurations = Vec::new();
         LogSummary { baseline, terms, last, chain, log_time, configurations, postcard_from: None }
     }
 
@@ -547,7 +550,8 @@ impl Phase {
         match self {
             Phase::Formed { founders, .. } => {
                 let run = founding_run(group, founders);
-                let (log_time, configuration) = (run.header().log_time, founders.clone());
+                let log_time = run.header().log_time;
+                let configuration = founders.clone();
                 LogSummary::new(Baseline { last: run.last_id(), chain: run.chain_end(), log_time, configuration })
             }
             _ => LogSummary::default(),

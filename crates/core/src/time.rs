@@ -97,7 +97,8 @@ impl WallTime {
 #[inline(always)]
 pub(crate) fn earliest<const N: usize>(deadlines: [Option<Instant>; N]) -> Option<Instant> {
     // Every turn asks for the deadline. In this form, it takes no branch and no copy of the array.
-    let (mut first, mut has_any) = (u64::MAX, false);
+    let mut first = u64::MAX;
+    let mut has_any = false;
     for deadline in &deadlines {
         first = first.min(deadline.map_or(u64::MAX, Instant::as_micros));
         has_any |= deadline.is_some();

@@ -174,7 +174,8 @@ impl WriteQueue {
                 Ok(match self.writer.keep_snapshot(&baseline) {
                     Ok(()) => Some(Input::SnapshotKept(baseline)),
                     Err(StorageError::Full(_)) => {
-                        (self.snapshot, self.aside_at) = (Some(baseline), now + FULL_RETRY);
+                        self.snapshot = Some(baseline);
+                        self.aside_at = now + FULL_RETRY;
                         None
                     }
                     // A lost snapshot does no harm. If the whole storage has failed, the next write says so.
@@ -186,7 +187,8 @@ impl WriteQueue {
                 match self.writer.free_log(&baseline) {
                     Ok(true) => (self.free_until, self.aside_at) = (Some(baseline), now + FREE_PAUSE),
                     Err(StorageError::Full(_)) => {
-                        (self.free_until, self.aside_at) = (Some(baseline), now + FULL_RETRY);
+                        self.free_until = Some(baseline);
+                        self.aside_at = now + FULL_RETRY;
                     }
                     result => drop(result?),
                 }

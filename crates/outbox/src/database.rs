@@ -35,9 +35,12 @@ pub fn statement_for_each<J>(
     select: &str,
     params: impl Params,
 ) -> Result<Statement, SqlError> {
-    let (job, mut params) = (JobText::for_queue(queue, options).map_err(refusal)?, params.to_values()?);
+    let job = JobText::for_queue(queue, options).map_err(refusal)?;
+    let mut params = params.to_values()?;
     params.extend([job.queue, job.options].map(Value::Text));
-    let (queue, options, select) = (params.len() - 1, params.len(), select.trim_end().trim_end_matches(';'));
+    let queue = params.len() - 1;
+    let options = params.len();
+    let select = select.trim_end().trim_end_matches(';');
     // The line ends after the query, because the query may end with a comment.
     let sql = format!(
         "WITH slimcluster_jobs(payload) AS MATERIALIZED ({select}\n) \

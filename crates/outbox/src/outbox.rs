@@ -54,7 +54,9 @@ impl Outbox {
     }
 
     fn start_relay(table: Table, queues: &Queues) -> Result<Outbox, TaskError> {
-        let (name, own_table, own_queues) = (table.source(), table.clone(), queues.clone());
+        let name = table.source();
+        let own_table = table.clone();
+        let own_queues = queues.clone();
         let task = move |hold| relay::run(own_table.clone(), own_queues.clone(), hold);
         intake::cluster(queues).run_on_leader(name, task)?;
         Ok(Outbox { table })

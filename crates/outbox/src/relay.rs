@@ -45,7 +45,8 @@ struct Figures {
 
 /// Runs until the hold is lost.
 pub(crate) async fn run(table: Table, queues: Queues, hold: Hold) -> Result<(), BoxError> {
-    let (name, figures) = (table.0.name().to_owned(), Arc::<Figures>::default());
+    let name = table.0.name().to_owned();
+    let figures = Arc::<Figures>::default();
     let shown = Arc::clone(&figures);
     let _shown = intake::cluster(&queues).show_table(Figures::table(), move || vec![(name.clone(), shown.row())]);
     let _ = hold.run(Relay { table, queues, hold: hold.clone(), blocked: BTreeMap::new(), figures }.run()).await;
@@ -125,7 +126,8 @@ impl Relay {
     fn note_failure(&self, queue: Option<&str>, reason: &String, last_reason: Option<&String>) {
         self.figures.failures.fetch_add(1, Relaxed);
         if last_reason != Some(reason) {
-            let (node, database) = (intake::cluster(&self.queues).node_name(), self.table.0.name());
+            let node = intake::cluster(&self.queues).node_name();
+            let database = self.table.0.name();
             tracing::warn!(node, database, queue, "jobs stay in the table slimcluster_outbox: {reason}");
         }
     }

@@ -85,7 +85,8 @@ impl Changes {
 
     pub fn resize(&mut self, bytes: u64) {
         let count = count_of(bytes);
-        (self.bytes, self.kept) = (bytes, self.kept.min(count));
+        self.bytes = bytes;
+        self.kept = self.kept.min(count);
         match &mut self.blocks {
             Blocks::Small(blocks) => drop(blocks.split_off(&count)),
             Blocks::Large(spill) => spill.truncate(count),

@@ -190,7 +190,9 @@ impl Connection {
         let changes = Arc::new(changes);
         let (id, answer) = self.pages.writers(|writers, now| writers.commit(now, lock, Arc::clone(&changes), kind))?;
         answer.wait().await?;
-        (view.tip.id, view.tip.bytes, view.committed) = (id, changes.bytes, Some(changes));
+        view.tip.id = id;
+        view.tip.bytes = changes.bytes;
+        view.committed = Some(changes);
         self.seen = Some(id);
         Ok(())
     }

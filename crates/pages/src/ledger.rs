@@ -43,7 +43,8 @@ impl Ledger {
 
     /// Returns whether the command is accepted.
     pub fn apply(&mut self, command: &Command) -> bool {
-        let (writer, holder) = (command.writer, self.holder());
+        let writer = command.writer;
+        let holder = self.holder();
         let is_holder = holder == Some(writer);
         let is_accepted = match &command.action {
             Action::Ask => {
@@ -104,7 +105,9 @@ impl Ledger {
         if (commit.after != self.head && !mutant!(PredecessorIgnored)) || !self.is_whole(commit) {
             return false;
         }
-        (self.head, self.bytes, self.staged) = (commit.id, commit.bytes, None);
+        self.head = commit.id;
+        self.bytes = commit.bytes;
+        self.staged = None;
         self.is_imported |= commit.is_import;
         if let Some(pass) = commit.pass {
             self.pass(writer, pass);
@@ -119,7 +122,8 @@ impl Ledger {
                 .and_then(|blocks| self.cover(Coverage::default(), blocks.iter().map(|block| block.number))),
             Content::Staged { count } => self.staged_with(commit.id, *count),
         };
-        let (old, new) = (count_of(self.bytes), count_of(commit.bytes));
+        let old = count_of(self.bytes);
+        let new = count_of(commit.bytes);
         commit.bytes <= FILE_BYTES_MAX
             && coverage.is_some_and(|coverage| coverage.end <= new && coverage.added == new.saturating_sub(old))
     }

@@ -116,7 +116,8 @@ impl Pages {
         let mut writers = lock(&self.writers);
         let now = self.host.now();
         let result = change(&mut writers, now);
-        let (answers, needs_sender) = (writers.advance(now), writers.needs_sender(now));
+        let answers = writers.advance(now);
+        let needs_sender = writers.needs_sender(now);
         drop(writers);
         if needs_sender {
             self.host.wake_sender();

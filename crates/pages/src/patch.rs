@@ -24,7 +24,8 @@ pub(crate) fn append(patch: &mut Vec<u8>, number: u32, old: &Block, new: &Block)
     patch.extend(checksum(new).to_le_bytes());
     patch.extend([0; 2]);
     let ranges_at = patch.len();
-    let (old, new) = (old.as_chunks::<WORD_BYTES>().0, new.as_chunks::<WORD_BYTES>().0);
+    let old = old.as_chunks::<WORD_BYTES>().0;
+    let new = new.as_chunks::<WORD_BYTES>().0;
     let mut end = 0;
     while let Some(start) = (end..new.len()).find(|&word| old[word] != new[word]) {
         end = (start..new.len()).find(|&word| old[word] == new[word]).unwrap_or(new.len());
@@ -41,7 +42,8 @@ pub(crate) fn append(patch: &mut Vec<u8>, number: u32, old: &Block, new: &Block)
 pub(crate) fn parse(mut patch: &[u8]) -> Option<Vec<BlockPatch<'_>>> {
     let mut blocks = Vec::new();
     while !patch.is_empty() {
-        let (number, checksum) = (u32::from_le_bytes(take(&mut patch)?), u32::from_le_bytes(take(&mut patch)?));
+        let number = u32::from_le_bytes(take(&mut patch)?);
+        let checksum = u32::from_le_bytes(take(&mut patch)?);
         let ranges = take_sized(&mut patch)?;
         let mut rest = ranges;
         while !rest.is_empty() {
@@ -65,7 +67,8 @@ impl BlockPatch<'_> {
 }
 
 fn take_range<'a>(bytes: &mut &'a [u8]) -> Option<(usize, &'a [u8])> {
-    let (offset, range) = (usize::from(u16::from_le_bytes(take(bytes)?)), take_sized(bytes)?);
+    let offset = usize::from(u16::from_le_bytes(take(bytes)?));
+    let range = take_sized(bytes)?;
     (offset + range.len() <= BLOCK_BYTES).then_some((offset, range))
 }
 

@@ -76,7 +76,8 @@ impl JobText {
         let options = serde_json::to_string(&(&job.options, bytes_max)).map_err(unreadable)?;
         let push = job.encoded(bytes_max)?;
         // Such a job would block its queue forever. Receipts may take the other half.
-        let (bytes, room) = (push.bytes_with_receipt(), bytes_max.unwrap_or(QUEUE_BYTES_DEFAULT) / 2);
+        let bytes = push.bytes_with_receipt();
+        let room = bytes_max.unwrap_or(QUEUE_BYTES_DEFAULT) / 2;
         if bytes > room {
             return Err(QueueError::TooLarge { bytes: bytes as usize, bytes_max: room as usize });
         }
@@ -148,7 +149,8 @@ impl Intake {
     /// The commands of the first rows that may travel together. A full queue may refuse one job and take the next, so
     /// they have at most one ordered job of each key.
     fn next_commands(&self, rows: &[Pending]) -> Result<Vec<Command>, QueueError> {
-        let (mut commands, mut ordered_keys) = (Vec::new(), BTreeSet::new());
+        let mut commands = Vec::new();
+        let mut ordered_keys = BTreeSet::new();
         for row in rows {
             let push = match row.checked() {
                 Ok(push) if !push.ordered || ordered_keys.insert(push.content.key()) => push,

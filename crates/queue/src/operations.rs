@@ -110,7 +110,8 @@ impl<J> Queue<J> {
             return Ok(0);
         }
         self.allow_new_commands().await?;
-        let (mut cleared, mut rest) = (0, Some(JobId::from(u64::MAX)));
+        let mut cleared = 0;
+        let mut rest = Some(JobId::from(u64::MAX));
         while let Some(before) = rest {
             match self.submit(Command::Clear { state: filter.state, key: filter.key.clone(), before }).await {
                 Ok(Reply::Cleared { count, next }) => (cleared, rest) = (cleared + count, next),
@@ -172,7 +173,8 @@ impl<J> Queue<J> {
         limit: usize,
     ) -> Result<Page<J>, QueueError> {
         filter.key.iter().try_for_each(|key| check_name("the key", key, KEY_BYTES_MAX))?;
-        let (mut page, mut is_complete) = (Page::new(after, limit), false);
+        let mut page = Page::new(after, limit);
+        let mut is_complete = false;
         while !is_complete {
             let mut fill = |queues: &dyn Backlogs| {
                 is_complete = queues.get(&self.name).is_none_or(|queue| queue.fill(&mut page, filter));

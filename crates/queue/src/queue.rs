@@ -78,7 +78,8 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
         J: Send + 'static,
     {
         // The name of a schedule may be as long as a whole key.
-        let (queue, digest) = (self.clone(), xxhash_rust::xxh3::xxh3_128(name.as_bytes()));
+        let queue = self.clone();
+        let digest = xxhash_rust::xxh3::xxh3_128(name.as_bytes());
         self.cluster().schedule(name, cron, move |tick| {
             let (queue, mut job): (_, NewJob<J>) = (queue.clone(), job(tick.due()).into());
             let key = format!("slimcluster/schedule/{digest:x}/{}", wall_time(tick.due()).0);

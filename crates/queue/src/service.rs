@@ -120,7 +120,8 @@ fn table() -> Table {
 
 /// A node that has not caught up yet shows no queue.
 fn rows(store: &dyn QueueStore) -> Vec<(String, Vec<u64>)> {
-    let (now, mut rows) = (wall_time(SystemTime::now()), Vec::new());
+    let now = wall_time(SystemTime::now());
+    let mut rows = Vec::new();
     let _ = store.read_local(&mut |queues: &dyn Backlogs| {
         for (name, queue) in queues.all() {
             let Counts { delayed, ready, oldest, running, slots, dead, finished, failed, bytes, is_paused } =

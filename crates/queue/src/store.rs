@@ -41,7 +41,8 @@ where
     }
 
     fn submit(&self, queue: &str, command: Command, fence: Option<&Hold>) -> Boxed<'_, Result<Reply, QueueError>> {
-        let (command, fenced) = ((self.command)(queue, command), fence.map(|hold| hold.fenced(&self.machine)));
+        let command = (self.command)(queue, command);
+        let fenced = fence.map(|hold| hold.fenced(&self.machine));
         Box::pin(async move {
             let reply = fenced.as_ref().unwrap_or(&self.machine).submit(command).await?;
             (self.reply)(reply).ok_or(QueueError::NoReply)

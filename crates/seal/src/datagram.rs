@@ -104,7 +104,8 @@ impl DatagramOpener {
     }
 
     fn is_repeated(&mut self, nonce: &[u8; NONCE_BYTES]) -> bool {
-        let (mut process, mut number) = ([0; 16], [0; 8]);
+        let mut process = [0; 16];
+        let mut number = [0; 8];
         process.copy_from_slice(&nonce[..16]);
         number.copy_from_slice(&nonce[16..]);
         let number = u64::from_le_bytes(number);
@@ -150,7 +151,8 @@ impl Window {
     fn admits(&mut self, number: u64) -> bool {
         if let Some(ahead) = number.checked_sub(self.highest).filter(|ahead| *ahead > 0) {
             let kept = u32::try_from(ahead).ok().and_then(|ahead| self.seen.checked_shl(ahead)).unwrap_or_default();
-            (self.highest, self.seen) = (number, kept | 1);
+            self.highest = number;
+            self.seen = kept | 1;
             return true;
         }
         let behind = u32::try_from(self.highest - number).unwrap_or(u32::MAX);

@@ -52,7 +52,8 @@ impl Heard {
     /// Counts a refusal. Returns a message for the log, if there is news.
     pub fn refused(&mut self, now: Duration, from: SocketAddr, reason: Refused, ring: &Keyring) -> Option<String> {
         *self.refusals.entry(reason.text()).or_default() += 1;
-        let (who, ours) = (name(from), ours(ring));
+        let who = name(from);
+        let ours = ours(ring);
         match reason {
             Refused::UnknownKey(key) => {
                 self.conflict_with(now, from, format!("{who} uses key {key}, but this node uses {ours}"))

@@ -69,14 +69,18 @@ impl Seeds {
             return None;
         }
         let (end, ended) = oneshot::channel();
-        let (resolve, address, lookup) = (self.resolve, address.to_owned(), Arc::clone(lookup));
+        let resolve = self.resolve;
+        let address = address.to_owned();
+        let lookup = Arc::clone(lookup);
         let thread = std::thread::Builder::new().name("lookup".to_owned()).spawn(move || {
-            let (answer, mut state) = (resolve(&address), lock(&lookup));
+            let answer = resolve(&address);
+            let mut state = lock(&lookup);
             state.problem = answer.map(|found| state.found = found).err().map(|error| error.to_string());
             state.is_running = false;
             drop(end);
         });
-        (state.is_running, state.problem) = (thread.is_ok(), thread.err().map(|error| error.to_string()));
+        state.is_running = thread.is_ok();
+        state.problem = thread.err().map(|error| error.to_string());
         Some(ended)
     }
 

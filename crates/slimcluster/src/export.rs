@@ -107,7 +107,8 @@ impl Cluster {
                 Ok::<_, String>((snapshot, needs))
             };
             let (snapshot, needs) = spawn_blocking(open).await.map_err(|error| error.to_string())??;
-            let (mut images, count) = (Vec::new(), needs.len());
+            let mut images = Vec::new();
+            let count = needs.len();
             for (name, last) in needs {
                 let disk = disks.get(&name).ok_or_else(|| format!("this node has not attached {name:?}"))?;
                 images.extend(image_at(disk, last).await.map(|image| (name, image)));

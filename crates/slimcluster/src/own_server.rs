@@ -30,7 +30,8 @@ impl Cluster {
     /// [`Error::Io`] with the error of the server. [`Error::Failed`] if the storage or consensus has failed: a
     /// supervisor should start the process again. The node is stopped, too.
     pub async fn serve_with<E: Into<BoxError>>(&self, server: impl IntoFuture<Output = Result<(), E>>) -> Result<()> {
-        let (shared, mut result) = (self.shared(), Ok(()));
+        let shared = self.shared();
+        let mut result = Ok(());
         let running = OwnServer::new(shared);
         let served = async {
             result = server.await.map_err(|error| server_error(&*error.into()));

@@ -6,7 +6,8 @@ impl Cluster {
     /// The reason why this node should get no requests now, or `None` if it is ready. `GET /readyz` answers with this,
     /// and so can the health check of any other server.
     pub fn why_not_ready(&self) -> Option<String> {
-        let (stopping, drained) = (*self.shared().stop_begun.borrow(), *self.shared().drained.borrow());
+        let stopping = *self.shared().stop_begun.borrow();
+        let drained = *self.shared().drained.borrow();
         judge(&self.status(), self.has_consensus(), stopping, drained)
     }
 }

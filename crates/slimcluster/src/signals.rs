@@ -27,7 +27,8 @@ impl Signals {
             Some(is_unheard) => is_unheard,
             None => is_unheard.insert(install()?),
         };
-        let (terminate, interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+        let terminate = signal(SignalKind::terminate())?;
+        let interrupt = signal(SignalKind::interrupt())?;
         *count += 1;
         is_unheard.store(false, Ordering::SeqCst);
         Ok(Signals { terminate, interrupt })
@@ -52,7 +53,8 @@ impl Drop for Signals {
 
 /// Installs the second handler for each signal that would end the process now.
 fn install() -> io::Result<Arc<AtomicBool>> {
-    let (is_unheard, taken) = (Arc::new(AtomicBool::new(true)), taken_signals());
+    let is_unheard = Arc::new(AtomicBool::new(true));
+    let taken = taken_signals();
     for number in [SIGTERM, SIGINT].into_iter().filter(|number| taken >> (number - 1) & 1 == 0) {
         // No signal ends the first process of a container by default.
         match std::process::id() {

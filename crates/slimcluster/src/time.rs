@@ -27,7 +27,8 @@ impl Time {
     }
 
     pub async fn sleep(&self, time: Duration) {
-        let (began, skipped) = (tokio::time::Instant::now(), self.skipped());
+        let began = tokio::time::Instant::now();
+        let skipped = self.skipped();
         loop {
             let has_skipped = self.has_skipped.notified();
             let left = time.saturating_sub(began.elapsed() + (self.skipped() - skipped));

@@ -91,7 +91,8 @@ impl KnownVersions {
         for (versions, written) in self.0.iter_mut().filter(|(versions, _)| versions.is_used) {
             let version = versions.nodes.iter().find(|(node, _)| *node == own).and_then(|(_, version)| *version);
             if let Some(version) = version.filter(|version| *version > versions.in_force.max(*written)) {
-                (*written, has_changed) = (version, true);
+                *written = version;
+                has_changed = true;
             }
         }
         has_changed

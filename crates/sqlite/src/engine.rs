@@ -242,7 +242,8 @@ impl Engine {
     ) -> Result<T> {
         let job = Arc::new(job);
         loop {
-            let (stage, job) = (self.local.stage(), Arc::clone(&job));
+            let stage = self.local.stage();
+            let job = Arc::clone(&job);
             match self.pool().run(self.machine.now(), time_max, move |view| job(view)).await {
                 // A new connection to the old file may have found its WAL deleted. So even a result does not count.
                 _ if stage != Stage::Pages && Box::pin(self.has_changed_to_pages(stage)).await => {}
@@ -259,7 +260,8 @@ impl Engine {
     ) -> Result<Pending<T>> {
         let job = Arc::new(Mutex::new(Some((job, self.pool.admit_long_job()?))));
         loop {
-            let (stage, job) = (self.local.stage(), Arc::clone(&job));
+            let stage = self.local.stage();
+            let job = Arc::clone(&job);
             let (begun, has_begun) = oneshot::channel();
             let local = Arc::clone(&self.local);
             let pending = self.pool().run(self.machine.now(), time_max, move |view| {

@@ -81,7 +81,8 @@ impl Events {
     /// Also returns their size.
     pub fn new(build: &Build, emitted: &[Box<dyn Event>], recording: Recording) -> (Self, usize) {
         let describe = |event: &dyn Event| {
-            let (name, bytes) = (event.name(), event.encode());
+            let name = event.name();
+            let bytes = event.encode();
             let type_id: TypeId = (event as &dyn Any).type_id();
             let is_named = build.events.get(&name).is_some_and(|(named, _)| *named == type_id);
             (name, if is_named { Content::Encoded(bytes.into()) } else { Content::Repeated(fingerprint(&bytes)) })
@@ -135,7 +136,9 @@ impl Events {
 impl Recording {
     fn repeat(mut self, build: &Build) -> Option<Vec<Box<dyn Event>>> {
         let handler = build.commands.get(self.name.as_str())?;
-        let (command, version, now) = (self.command.clone(), self.version, WallTime(self.now));
+        let command = self.command.clone();
+        let version = self.version;
+        let now = WallTime(self.now);
         let mut tx = Transaction::new(&mut self, version, now);
         // The fingerprints decide, whatever the code returns.
         guarded(|| (handler.apply)(&command, &mut tx).ok());

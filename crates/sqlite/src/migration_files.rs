@@ -21,7 +21,8 @@ impl DatabaseBuilder {
     /// another name, or if two files have one number. It also fails for a migration that is written in Rust.
     /// A migration that asks for no transaction is atomic too. It may still use `VACUUM` and `PRAGMA foreign_keys`.
     pub fn migrations_in(self, folder: impl AsRef<Path>) -> Self {
-        let (folder, mut files) = (folder.as_ref(), Files::new());
+        let folder = folder.as_ref();
+        let mut files = Files::new();
         let found = read_folder(folder, Path::new(""), &mut files).and_then(|()| migrations(&files));
         // A relative path often fails because the service runs in another directory.
         let shown = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
@@ -94,7 +95,8 @@ fn is_hidden(path: &Path) -> bool {
 }
 
 fn migrations(files: &Files) -> Result<BTreeMap<u64, Migration>, String> {
-    let (mut ups, mut downs) = (BTreeMap::new(), Vec::new());
+    let mut ups = BTreeMap::new();
+    let mut downs = Vec::new();
     for (path, bytes) in files {
         let named = |mistake: &str| format!("{path:?} {mistake}");
         let checked_text = || text(bytes).and_then(check_directives).map_err(|mistake| named(&mistake));

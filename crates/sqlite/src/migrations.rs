@@ -99,7 +99,8 @@ type Applied = BTreeMap<u64, String>;
 impl Migrator {
     async fn run(self) {
         let machine = &self.engine.machine;
-        let (node, database) = (machine.cluster().node_name(), machine.name());
+        let node = machine.cluster().node_name();
+        let database = machine.name();
         loop {
             match self.apply_missing().await {
                 Ok(None) => {
@@ -181,7 +182,8 @@ impl Migrator {
             Err(Error::Sql(error)) => Err(Error::of_migration(number, error)),
             Err(error) => Err(error),
             Ok(_) => {
-                let (node, database) = (engine.machine.cluster().node_name(), engine.machine.name());
+                let node = engine.machine.cluster().node_name();
+                let database = engine.machine.name();
                 tracing::info!(node, database, "migration {number} is applied");
                 Ok(None)
             }

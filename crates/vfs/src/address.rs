@@ -36,7 +36,8 @@ impl Reads {
 
 /// Gives a replica its path. That is its name, with a number if another node of this process had the name before.
 pub(crate) fn register(name: &str, replica: impl FnOnce(String) -> Replica) -> Arc<Replica> {
-    let (mut replicas, mut path) = (lock(&REPLICAS), format!("{FOLDER}{name}"));
+    let mut replicas = lock(&REPLICAS);
+    let mut path = format!("{FOLDER}{name}");
     if replicas.contains_key(&path) {
         path = format!("{path}.{}", replicas.len());
     }

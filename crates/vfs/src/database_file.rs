@@ -77,7 +77,8 @@ impl DatabaseFile {
     /// # Errors
     /// The file is no sound database, the database has other data, or the transaction has failed.
     pub async fn import(&self, file: impl AsRef<Path>) -> Result<bool, Error> {
-        let (replica, file) = (Arc::clone(&self.replica), file.as_ref().to_owned());
+        let replica = Arc::clone(&self.replica);
+        let file = file.as_ref().to_owned();
         self.replica.background.run_blocking(move || transfer::import(&replica, &file)).await?
     }
 
@@ -86,7 +87,9 @@ impl DatabaseFile {
     /// # Errors
     /// The file exists or cannot be written, or the database cannot be read. No part of the file stays.
     pub async fn export(&self, file: impl AsRef<Path>) -> Result<(), Error> {
-        let (replica, reads, file) = (Arc::clone(&self.replica), self.reads, file.as_ref().to_owned());
+        let replica = Arc::clone(&self.replica);
+        let reads = self.reads;
+        let file = file.as_ref().to_owned();
         self.replica.background.run_blocking(move || transfer::export(&replica, reads, &file)).await?
     }
 

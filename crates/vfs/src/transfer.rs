@@ -55,7 +55,8 @@ fn import_lock(replica: &Replica) -> Lock {
 fn arrives_from_elsewhere(replica: &Replica, path: &Path) -> Result<bool, Error> {
     let node = replica.cluster().node_name();
     tracing::info!(node, "{} does not exist here, so this copy waits for the import of another one", path.display());
-    let (lock, mut seen) = (import_lock(replica), replica.now());
+    let lock = import_lock(replica);
+    let mut seen = replica.now();
     while replica.now().since(seen) < OTHERS_BEGIN_WITHIN && !replica.pages.is_imported() {
         if replica.background.block_on(lock.holders()).is_ok_and(|holders| !holders.is_empty()) {
             seen = replica.now();
@@ -150,7 +151,8 @@ pub(crate) fn export(replica: &Replica, reads: Reads, path: &Path) -> Result<(),
     }
     let folder = path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
     let mut new = NamedTempFile::new_in(folder).map_err(|error| at(folder)(error.kind()))?;
-    let (snapshot, mut part) = (replica.snapshot(reads)?, vec![0; PART_BYTES]);
+    let snapshot = replica.snapshot(reads)?;
+    let mut part = vec![0; PART_BYTES];
     for offset in (0..snapshot.bytes()).step_by(PART_BYTES) {
         let length = snapshot.read(offset, &mut part).map_err(Failure::of)?;
         new.write_all(&part[..length]).and_then(|()| new.as_file().sync_data()).map_err(at(path))?;

@@ -132,7 +132,8 @@ impl Backup {
 
     /// Like [`Backup::open`]. This call and all later ones report their progress.
     pub fn open_with(path: &Path, progress: Progress) -> Result<Backup, BackupError> {
-        let (real, path) = (path.canonicalize(), path.display().to_string());
+        let real = path.canonicalize();
+        let path = path.display().to_string();
         let unopened = |source| BackupError::Open { path: path.clone(), source };
         let real = real.map_err(unopened)?;
         let disk = StdDisk::open_read_only(real.parent().unwrap_or(&real)).map_err(unopened)?;
@@ -251,7 +252,8 @@ fn unwritten(name: &str, reason: impl ToString) -> BackupError {
 fn decode(body: &[u8]) -> Option<(Head, Vec<ImageRecord>)> {
     let HeadRecord { cluster_id, name, uuid, founders, baseline, images } = HeadRecord::decode(body).ok()?;
     let uuid = ClusterUuid::from_bytes(uuid.try_into().ok()?);
-    let (founders, baseline) = (Configuration::decode(&founders).ok()?, Baseline::decode(&baseline)?);
+    let founders = Configuration::decode(&founders).ok()?;
+    let baseline = Baseline::decode(&baseline)?;
     Some((Head { cluster_id, name, uuid, founders, baseline }, images))
 }
 

@@ -277,7 +277,8 @@ impl StoreFile {
     }
 
     pub fn damaged(&self, offset: u64, what: impl Into<String>) -> WalError {
-        let (directory, file) = (self.directory.to_string(), full_name(self.store, &self.name));
+        let directory = self.directory.to_string();
+        let file = full_name(self.store, &self.name);
         WalError::Damaged(Damage { directory, file, offset, what: what.into() })
     }
 

@@ -52,7 +52,8 @@ fn next_term(wal: &Wal, now: WallTime) -> Term {
 }
 
 fn begin_alone(wal: &mut Wal, term: Term, id: NodeId, name: &str, now: WallTime) -> Result<ClusterUuid, WalError> {
-    let (identity, log) = (wal.parts.identity.clone(), &wal.parts.log);
+    let identity = wal.parts.identity.clone();
+    let log = &wal.parts.log;
     let Phase::Formed { uuid, founders } = identity.phase else {
         return Err(WalError::NoStore { directory: wal.parts.directory.path() });
     };

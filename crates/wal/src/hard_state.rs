@@ -46,7 +46,8 @@ impl HardStateFile {
     pub fn open(directory: &Directory, store: StoreId) -> Result<Self, WalError> {
         let file = directory.open(NAME)?;
         file.drop_cache()?;
-        let (first, second) = (read_slot(&file, 0)?, read_slot(&file, 1)?);
+        let first = read_slot(&file, 0)?;
+        let second = read_slot(&file, 1)?;
         let slot = match (first, second) {
             (Some(a), Some(b)) if a.number == b.number => {
                 return Err(file.damaged(0, "both slots claim to be the same write"));

@@ -33,7 +33,8 @@ impl History {
     fn of(directory: &Directory) -> Result<History, WalError> {
         let names = files_of_store(directory)?;
         let found = recovery::find(directory, &names, 0, &mut |_| {})?;
-        let (store, states) = (found.identity.identity.store, states::examine(directory, &names, &found));
+        let store = found.identity.identity.store;
+        let states = states::examine(directory, &names, &found);
         let baseline = found.snapshots.last().map_or(found.replay.log.baseline(), |kept| &kept.baseline).clone();
         let last = if found.begins_anew { baseline.last } else { found.replay.log.last() };
         let files = found.segments.iter().map(|segment| (segment.number, segment.file.clone())).collect();

@@ -167,7 +167,8 @@ fn is_passing(name: &str) -> bool {
 
 /// The relative path and the size of each file below `folder`, sorted. A missing folder has none.
 pub(crate) fn files_in(folder: &Path) -> io::Result<Vec<(String, u64)>> {
-    let (mut files, mut paths) = (Vec::new(), vec![folder.to_owned()]);
+    let mut files = Vec::new();
+    let mut paths = vec![folder.to_owned()];
     while let Some(path) = paths.pop() {
         let looked = fs::metadata(&path).and_then(|metadata| {
             // Links within the folder could form a cycle.

@@ -143,7 +143,8 @@ impl RecordWriter {
         link: Link,
         hard_state_number: u64,
     ) -> Self {
-        let (batch, previous) = (link.next_batch(), link.crc);
+        let batch = link.next_batch();
+        let previous = link.crc;
         RecordWriter { buffer, start, store, use_number, batch, hard_state_number, previous }
     }
 

@@ -47,7 +47,9 @@ pub(crate) fn open(
     let directory = Directory::new(disk, options.planted());
     directory.lock()?;
     let Stores { in_use, half_given_up, next } = Stores::of(&directory)?;
-    let (mut damaged, mut reported, mut phase) = (Vec::new(), Vec::new(), Phase::Fresh);
+    let mut damaged = Vec::new();
+    let mut reported = Vec::new();
+    let mut phase = Phase::Fresh;
     let mut stores = in_use.into_iter();
     let mut store = stores.next().unwrap_or_else(|| next.clone());
     let found = loop {
@@ -235,7 +237,9 @@ fn keep(
         found;
     let mut kept: Vec<&SegmentFile> = Vec::new();
     let mut live = Live { index: replay.index, files: Default::default() };
-    let (mut current, mut next, mut closed) = (None, None, VecDeque::new());
+    let mut current = None;
+    let mut next = None;
+    let mut closed = VecDeque::new();
     for (at, segment) in segments.iter().enumerate() {
         let file = &segment.file;
         let from = if at == end.at { end.offset } else { 0 };
@@ -244,7 +248,8 @@ fn keep(
             sometimes_if(end.is_torn && at <= end.at, Situation::TornTailCut);
             file.clear(from, segment.length)?;
         }
-        let (number, length) = (segment.number, segment.length);
+        let number = segment.number;
+        let length = segment.length;
         let after = replay.ends.get(&number).copied().unwrap_or_default();
         if at < end.at {
             closed.push_back(Closed { number, length, after });
@@ -316,7 +321,8 @@ fn keep(
     wal.close_torn_batch()?;
     if begins_anew && let Some(newest) = recovered.snapshots.last() {
         wal.begin_after(newest)?;
-        (recovered.log, recovered.tail) = (LogSummary::new(newest.clone()), Vec::new());
+        recovered.log = LogSummary::new(newest.clone());
+        recovered.tail = Vec::new();
     }
     wal.write_identity()?;
     Ok((wal, recovered))
@@ -334,7 +340,8 @@ fn create(
     remove_unfinished(directory, names)?;
     let hard_state = HardStateFile::create(directory, fresh.store)?;
 
-    let (number, length) = (1, segment::length(1, options.segment_bytes));
+    let number = 1;
+    let length = segment::length(1, options.segment_bytes);
     let first = directory.create(&segment::name(number))?;
     first.write_zeros(0, length)?;
     let header = segment::Header { store: fresh.store, use_number: number, number, length };

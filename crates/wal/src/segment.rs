@@ -75,7 +75,9 @@ impl Header {
         }
         let mut fields = Fields(covered);
         let parsed = (|| {
-            let (magic, version, _) = (fields.take::<8>()?, fields.u32()?, fields.u32()?);
+            let magic = fields.take::<8>()?;
+            let version = fields.u32()?;
+            let _ = fields.u32()?;
             let header = Header {
                 store: StoreId::from_bytes(fields.take()?),
                 use_number: fields.u64()?,

@@ -102,7 +102,8 @@ fn flaw(
     log: &LogSummary,
     receives_snapshot: bool,
 ) -> io::Result<Option<Flaw>> {
-    let (has_part, has_image) = (files.part().try_exists()?, files.image().try_exists()?);
+    let has_part = files.part().try_exists()?;
+    let has_image = files.image().try_exists()?;
     let present = files_in(files.folder())?;
     if !has_image && present.iter().all(|(_, bytes)| *bytes == 0) {
         return Ok(Some(Flaw::Missing));

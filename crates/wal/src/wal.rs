@@ -283,7 +283,8 @@ impl Wal {
             // After a failed sync, another one would succeed although the bytes are lost.
             let _ = snapshots::give_up(&parts.directory, baseline.last.index);
         }
-        let (file, index) = (completed?, baseline.last.index);
+        let file = completed?;
+        let index = baseline.last.index;
         let result = file.len().and_then(|bytes| parts.kept.add(&parts.directory, index, bytes)).map_err(or_full);
         if result.is_ok() {
             parts.newest_snapshot.set(Some((index, file)));
@@ -477,9 +478,12 @@ impl Wal {
         before: &Checkpoint,
     ) -> Result<(RecordWriter, u64), WalError> {
         let parts = &mut self.parts;
-        let (store, link, hard_state_number) = (parts.identity.store, parts.link, parts.hard_state.number());
+        let store = parts.identity.store;
+        let link = parts.link;
+        let hard_state_number = parts.hard_state.number();
         if room == Room::Current {
-            let (start, number) = (parts.current.used, parts.current.number);
+            let start = parts.current.used;
+            let number = parts.current.number;
             return Ok((RecordWriter::new(buffer, start, store, number, link, hard_state_number), start));
         }
         let Some(Next { number, file, length }) = parts.next.take() else {

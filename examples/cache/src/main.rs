@@ -64,7 +64,8 @@ async fn forget(mut changes: Subscription, cache: Cache) {
 
 #[tokio::main]
 async fn serve(options: Options) -> slimcluster::Result<()> {
-    let (cluster, cache) = (options.builder()?.start().await?, Cache::default());
+    let cluster = options.builder()?.start().await?;
+    let cache = Cache::default();
     tokio::spawn(forget(cluster.subscribe("prices")?, Arc::clone(&cache)));
     let app = Router::new()
         .route("/prices/{item}", get(price))

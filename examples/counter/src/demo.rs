@@ -92,7 +92,8 @@ fn play(story: &Story, nodes: &mut Nodes) -> Step<i64> {
     story.tell(format!("the cluster has formed; {leader} leads"));
 
     let follower = nodes.iter().find(|node| node.name() != leader).ok_or("there is no follower")?;
-    let (follower, through) = (follower.name().to_owned(), follower.http());
+    let through = follower.http();
+    let follower = follower.name().to_owned();
     let load = Load::start(through);
     story.tell(format!("{} clients increment the counter through {follower}, a follower", load::CLIENTS));
     sleep(TRAFFIC);
@@ -158,7 +159,8 @@ fn nothing_lost(tally: &Tally, value: i64) -> Step {
     if values.last().is_some_and(|last| *last > value) {
         return Err(format!("{:?} was acknowledged, but the counter stands at {value}", values.last()));
     }
-    let (least, most) = (acknowledged as u64, acknowledged as u64 + tally.unknown);
+    let least = acknowledged as u64;
+    let most = acknowledged as u64 + tally.unknown;
     match u64::try_from(value) {
         Ok(value) if value < least => {
             Err(format!("{least} increments were acknowledged, but the counter stands at {value}"))

@@ -52,7 +52,8 @@ async fn empty_outbox(mails: Queue<Mail>, hold: Hold) -> Result<(), BoxError> {
     let mut outbox = kv.watch("mails/");
     while let Some(change) = hold.run(outbox.next()).await? {
         let Change::Put(entry) = change else { continue };
-        let (to, text) = (entry.key.trim_start_matches("mails/"), String::from_utf8_lossy(&entry.value));
+        let to = entry.key.trim_start_matches("mails/");
+        let text = String::from_utf8_lossy(&entry.value);
         let once = format!("{}/{to}", entry.revision);
         match mails.push(mail(to, &text).idempotency_key(once, Duration::from_secs(3_600))).await {
             Err(error @ (QueueError::Option { .. } | QueueError::TooLarge { .. })) => {
@@ -91,7 +92,8 @@ async fn serve(options: Options) -> slimcluster::Result<()> {
     let cluster = options.builder()?.start().await?;
     let queues = Queues::attach(&cluster).await?;
     let mails = queues.queue::<Mail>("mails")?;
-    let ([mailing, reporting], outbox) = ([(); 2].map(|()| cluster.clone()), mails.clone());
+    let [mailing, reporting] = [(); 2].map(|()| cluster.clone());
+    let outbox = mails.clone();
     mails.work(8, move |job| send_mail(mailing.clone(), job))?;
     cluster.run_on_leader("mails", move |hold| empty_outbox(outbox.clone(), hold))?;
     cluster.schedule("report", "*/5 * * * * *", move |tick| report(reporting.clone(), tick))?;

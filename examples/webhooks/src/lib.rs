@@ -122,7 +122,8 @@ impl Courier {
     async fn attach(cluster: &Cluster, queues: &Queues) -> Result<Courier, BoxError> {
         let db = Database::builder("webhooks").migration(1, SCHEMA).attach(cluster).await?;
         let config = ureq::Agent::config_builder().timeout_global(Some(10 * SECOND)).max_redirects(0).proxy(None);
-        let (outbox, queue) = (Outbox::start(&db, queues)?, queues.queue("deliveries")?);
+        let outbox = Outbox::start(&db, queues)?;
+        let queue = queues.queue("deliveries")?;
         Ok(Courier { db, queue, outbox, is_ready: Arc::default(), http: config.build().into() })
     }
 

@@ -93,13 +93,17 @@ impl Instance {
         let mut process = started.map_err(|error| {
             format!("{} cannot be started: {error}; build it first, or give `-- cargo run`", program.display())
         })?;
-        let (out, errors) = (process.stdout.take(), process.stderr.take());
-        let (number, id, output) = (self.number, process.id(), self.output.clone());
+        let out = process.stdout.take();
+        let errors = process.stderr.take();
+        let number = self.number;
+        let id = process.id();
+        let output = self.output.clone();
         let output = tokio::spawn(async move {
             tokio::join!(tell_lines(out, number, &output), tell_lines(errors, number, &output));
             let _ = output.send(CopyOutput::Silent(number, id)).await;
         });
-        (self.process, self.state) = (Some((process, output)), State::Runs);
+        self.process = Some((process, output));
+        self.state = State::Runs;
         Ok(())
     }
 
@@ -153,7 +157,8 @@ impl Instance {
                 format!("does not stop within {STOPS_WITHIN:?}, and is killed")
             }
         };
-        (self.process, self.state) = (None, State::Ended);
+        self.process = None;
+        self.state = State::Ended;
         Some(how)
     }
 }

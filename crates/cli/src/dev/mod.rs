@@ -81,7 +81,8 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
         let http = options.http_port.checked_add(number as u16).ok_or("--http-port is too high")?;
         let used = |error| format!("port {http} cannot be used: {error}; give another --http-port");
         TcpListener::bind((Ipv4Addr::LOCALHOST, http)).map_err(used)?;
-        let (data, command) = (data.join(format!("n{}", number + 1)), &options.command);
+        let data = data.join(format!("n{}", number + 1));
+        let command = &options.command;
         copies.push(Instance::new(number, (*port, http), &relays, data, command, output.clone()));
     }
     let relays: Vec<_> = relays.into_iter().zip(ports.iter().copied()).collect();
@@ -143,7 +144,8 @@ impl Dev {
     async fn hear(&mut self, output: CopyOutput) {
         match output {
             CopyOutput::Line(number, line) => {
-                let (name, colour) = (&self.copies[number].name, COLOURS[number % COLOURS.len()]);
+                let name = &self.copies[number].name;
+                let colour = COLOURS[number % COLOURS.len()];
                 let mut out = io::stdout().lock();
                 let _ = match self.has_colours {
                     true => writeln!(out, "\x1b[{colour}m{name} │\x1b[0m {line}"),
@@ -202,7 +204,8 @@ impl Dev {
             }
             ('c', _) => {
                 copy.is_cut = !copy.is_cut;
-                let (port, is_cut) = (copy.port, copy.is_cut);
+                let port = copy.port;
+                let is_cut = copy.is_cut;
                 self.cut.send_modify(|cut| {
                     cut.retain(|other| *other != port);
                     cut.extend(is_cut.then_some(port));

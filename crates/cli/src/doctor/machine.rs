@@ -31,7 +31,8 @@ pub fn disk(directory: &Path) -> Finding {
     let shown = directory.display();
     let times =
         sync_times(directory).map_err(|error| format!("{shown}: {error}; give a directory that can be written"))?;
-    let (median, slowest) = (times[times.len() / 2], times[times.len() - 1]);
+    let median = times[times.len() / 2];
+    let slowest = times[times.len() - 1];
     let found = format!("a sync in {shown} takes {median:.1?}, the slowest of {SYNCS} took {slowest:.1?}");
     let remedy = format!("{found}: take a faster disk, or one that no other program uses");
     if median > SYNC_MAX { Err(remedy) } else { Ok(found) }

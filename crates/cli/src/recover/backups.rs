@@ -95,8 +95,10 @@ fn save(node: &Node, file: &Path) -> Result<String, Failure> {
     }
     let mut new = NamedTempFile::new_in(folder_of(file)).map_err(|error| cannot("write", file, error))?;
     let body = node.stream("/admin/backup", "application/octet-stream", Some(BACKED_UP_WITHIN))?;
-    let (total, show) = (body.content_length().unwrap_or(0), progress("received"));
-    let (mut body, mut bytes) = (body.into_reader(), 0);
+    let total = body.content_length().unwrap_or(0);
+    let show = progress("received");
+    let mut body = body.into_reader();
+    let mut bytes = 0;
     loop {
         let copied = std::io::copy(&mut body.by_ref().take(STEP_BYTES), &mut new);
         match copied.map_err(|error| cannot("complete", file, error))? {
@@ -107,7 +109,8 @@ fn save(node: &Node, file: &Path) -> Result<String, Failure> {
     }
     let head = Backup::open_with(new.path(), progress("verified")).map_err(said)?.head;
     persist(new, file)?;
-    let (file, index) = (file.display(), head.baseline.last.index);
+    let file = file.display();
+    let index = head.baseline.last.index;
     Ok(format!("{file} holds the state of {:?} after entry {index}, in {bytes} bytes\n", head.cluster_id))
 }
 
@@ -115,7 +118,8 @@ fn restore_file(file: &Path, directory: &Path) -> Result<String, String> {
     let backup = Backup::open_with(file, progress("read")).map_err(said)?;
     let disk = StdDisk::open(directory).map_err(|error| cannot("open", directory, error))?;
     let wal = backup.restore(Arc::new(disk), fresh_ids()?).map_err(said)?;
-    let (directory, index) = (directory.display().to_string(), backup.head.baseline.last.index);
+    let directory = directory.display().to_string();
+    let index = backup.head.baseline.last.index;
     let next_steps = continue_alone(wal, &[], &backup.head.name, &directory)?;
     Ok(format!("{directory} holds the state of {:?} after entry {index}.\n{next_steps}", backup.head.cluster_id))
 }

@@ -25,7 +25,8 @@ struct Survivor {
 }
 
 pub fn recover(directories: &[PathBuf], is_dry_run: bool) -> Result<String, String> {
-    let (mut survivors, mut text) = (Vec::new(), String::new());
+    let mut survivors = Vec::new();
+    let mut text = String::new();
     for directory in directories {
         let (survivor, holds) = examine(directory, is_dry_run)?;
         text += &format!("{}: {holds}\n", directory.display());
@@ -37,7 +38,8 @@ pub fn recover(directories: &[PathBuf], is_dry_run: bool) -> Result<String, Stri
     let Some((best, others)) = survivors.split_first() else {
         return Err(text + "No directory holds usable data: use `slimcluster restore` with a backup");
     };
-    let (directory, last) = (best.disk.describe(), best.last.index);
+    let directory = best.disk.describe();
+    let last = best.last.index;
     if let Some(other) = others.iter().find(|other| other.uuid != best.uuid) {
         let other = other.disk.describe();
         return Err(format!("{directory} and {other} belong to two clusters: name only the directories of one"));
@@ -72,7 +74,8 @@ fn refusal(best: &Survivor, others: &[Survivor]) -> String {
     let unnamed = best.voters(|id| !is_named(id));
     let remedy = match others.iter().find(|other| !other.is_flawed()) {
         Some(other) => {
-            let (directory, last) = (other.disk.describe(), other.last.index);
+            let directory = other.disk.describe();
+            let last = other.last.index;
             format!("Run `slimcluster recover {directory}` instead, which loses the writes after entry {last}")
         }
         None if unnamed.is_empty() => "Use `slimcluster restore` with a backup".to_owned(),
@@ -102,12 +105,15 @@ fn examine(directory: &Path, is_dry_run: bool) -> Result<(Option<Survivor>, Stri
     let (&Phase::Formed { uuid, .. }, 2..) = (&identity.phase, log.last().index.0) else {
         return Ok((None, "a new node without data".to_owned()));
     };
-    let (last, configuration) = (log.last(), log.configuration_at(log.last().index).clone());
+    let last = log.last();
+    let configuration = log.configuration_at(log.last().index).clone();
     let mut states = states?;
     states.iter_mut().try_for_each(verify_database)?;
     let survivor = Survivor { disk, identity, uuid, last, configuration, states };
-    let (name, cluster) = (survivor.name().unwrap_or("a new node"), &survivor.identity.cluster_id);
-    let (LogId { index, term }, voters) = (last, survivor.voters(|_| true));
+    let name = survivor.name().unwrap_or("a new node");
+    let cluster = &survivor.identity.cluster_id;
+    let LogId { index, term } = last;
+    let voters = survivor.voters(|_| true);
     let holds = format!("{name} of {cluster:?}, with the entries up to {index} (term {term}); the voters are {voters}");
     let states: String = survivor.states.iter().map(describe).collect();
     Ok((Some(survivor), holds + &states))

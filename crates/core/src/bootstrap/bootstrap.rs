@@ -321,7 +321,8 @@ impl Bootstrap {
         self.promised.clear();
         self.missing.clear();
         self.settling = None;
-        (self.alone_since, self.is_alone) = (None, false);
+        self.alone_since = None;
+        self.is_alone = false;
         if has_new_id {
             self.peers.clear();
             self.outputs.push_back(Output::NewIdentity(self.identity.clone()));
@@ -529,7 +530,8 @@ impl Bootstrap {
     }
 
     fn review_promised(&mut self, set: &Configuration) -> Result<(), String> {
-        let (own, uuid) = (self.identity.node, self.uuid_of(set));
+        let own = self.identity.node;
+        let uuid = self.uuid_of(set);
         self.promised.insert(own);
         for node in set.nodes().iter().filter(|node| node.id != own) {
             // An id promises only once. So a member cannot complete this set if it has promised another one, or would

@@ -104,12 +104,15 @@ impl Stock {
 
     /// The caller that asked gets the first permit.
     fn answered(&mut self, asked: Instant, now: Instant, Permits { count, wait }: Permits) -> Result<(), Duration> {
-        (self.spent, self.asked) = (0, asked);
+        self.spent = 0;
+        self.asked = asked;
         if count == 0 {
             self.empty_until = now + wait;
             return Err(wait);
         }
-        (self.left, self.lapses, self.spent) = (count - 1, asked + spent_within(self.per), 1);
+        self.left = count - 1;
+        self.lapses = asked + spent_within(self.per);
+        self.spent = 1;
         Ok(())
     }
 }

@@ -50,7 +50,8 @@ impl Coordination {
             return self.confirm(cx, id, presence, ClientLock { owner, lasts, since: cx.index(), waits_until });
         }
         let until = cx.log_time() + wait;
-        let (since, mut client) = (cx.index(), presence.client.clone());
+        let since = cx.index();
+        let mut client = presence.client.clone();
         // A short wait does not end a longer one of the same client.
         if client.as_ref().is_none_or(|client| client.waits_until < Some(until)) {
             client = Some(ClientLock { owner, lasts, since, waits_until: Some(until) });
@@ -74,7 +75,9 @@ impl Coordination {
 
     /// Starts the full time of the lock, because the reply tells the client that it holds it.
     fn confirm(&mut self, cx: &ApplyContext, id: Owner, presence: Presence, client: ClientLock) -> Reply {
-        let (token, since, is_new) = (token_of(&presence), client.since, client.waits_until.is_some());
+        let token = token_of(&presence);
+        let since = client.since;
+        let is_new = client.waits_until.is_some();
         let until = presence.until.max(cx.log_time() + client.lasts);
         let client = Some(ClientLock { waits_until: None, ..client });
         self.presences.put(id, Presence { until, client, ..presence });

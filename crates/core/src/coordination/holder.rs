@@ -121,7 +121,8 @@ impl Holder {
     /// The node has a new id. The locks of the old one are lost.
     pub fn change_owner(&mut self, owner: Owner) {
         self.lose(|_, stage| stage == Stage::Holds);
-        (self.owner, self.confirmed) = (owner, None);
+        self.owner = owner;
+        self.confirmed = None;
     }
 
     /// Takes the next command for the log, with its number for [`Holder::on_committed`] and [`Holder::on_refused`].
@@ -392,7 +393,8 @@ impl Holder {
             return;
         }
         let is_logged = self.is_logged(waiter);
-        let (owner, lasts) = (self.owner, self.lasts);
+        let owner = self.owner;
+        let lasts = self.lasts;
         match (self.waiters.get(&waiter), is_logged) {
             (Some((request, Stage::Waits)), false) => {
                 let request = request.clone();

@@ -40,8 +40,15 @@ impl Observer {
     }
 
     pub(super) fn new(machine: Typed<Coordination>, owner: Owner) -> Self {
-        let (last, keys, shards_stamp) = Default::default();
-        Observer { machine, owner, last, keys, client_granted: Index(0), shards_stamp, shard_changes: 0 }
+        Observer {
+            machine,
+            owner,
+            last: Default::default(),
+            keys: Default::default(),
+            client_granted: Index(0),
+            shards_stamp: Default::default(),
+            shard_changes: 0,
+        }
     }
 
     pub fn machine(&self) -> Typed<Coordination> {
@@ -81,7 +88,8 @@ impl Observer {
         let read = |state: &Coordination| {
             let own_locks = OwnLocks::of(self.owner, state, &self.last);
             if !Arc::ptr_eq(&state.shards_stamp, &self.shards_stamp) {
-                (self.shards_stamp, self.shard_changes) = (Arc::clone(&state.shards_stamp), self.shard_changes + 1);
+                self.shards_stamp = Arc::clone(&state.shards_stamp);
+                self.shard_changes += 1;
             }
             let position = state.keys().position();
             (

@@ -61,8 +61,15 @@ pub struct Waiter {
 
 impl Presence {
     pub(super) fn new(opened: Index) -> Self {
-        let (waiters, granted, shares, keys) = Default::default();
-        Presence { opened, until: LogTime(0), waiters, granted, shares, keys, client: None }
+        Presence {
+            opened,
+            until: LogTime(0),
+            waiters: Default::default(),
+            granted: Default::default(),
+            shares: Default::default(),
+            keys: Default::default(),
+            client: None,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -59,7 +59,9 @@ impl Rates {
         wanted: u32,
     ) -> Option<Permits> {
         self.forget_full(now);
-        let (permits, per, lapses) = (u128::from(permits.max(1)), per.as_micros(), spent_within(per).as_micros());
+        let permits = u128::from(permits.max(1));
+        let lapses = spent_within(per).as_micros();
+        let per = per.as_micros();
         let time_of = |count: u128| (count * per).div_ceil(permits);
         // A process may spend permits shortly after it got them. A full budget is smaller by that amount, so that at
         // most twice the permits are spent in any `per`.

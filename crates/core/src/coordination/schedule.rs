@@ -179,7 +179,8 @@ impl Schedule {
     }
 
     fn note(&mut self, due: WallTime, stage: Stage, ends_request: bool) -> Step {
-        (self.due, self.stage) = (due, stage);
+        self.due = due;
+        self.stage = stage;
         let progress = format!("{} {}", due.0 / MICROS, if stage == Stage::Done { "done" } else { "begun" });
         let plan = self.plan.as_ref().map(|Plan { text, since, last_run }| {
             let last_run = last_run.map_or("-".to_owned(), |last| (last.0 / MICROS).to_string());

@@ -115,8 +115,8 @@ impl ShardSet {
         let Some(rank) = rank.filter(|_| owners.count() == self.count) else { return BTreeSet::new() };
         let held_by =
             |holder: Option<Owner>| move |shard: &u32| owners.holders[*shard as usize].map(|it| it.0) == holder;
-        let (held, asked) =
-            (before.iter().copied().filter(held_by(Some(own))), before.iter().copied().filter(held_by(None)));
+        let held = before.iter().copied().filter(held_by(Some(own)));
+        let asked = before.iter().copied().filter(held_by(None));
         // The older candidates take the first free shards, so two processes rarely ask for the same one.
         let free = (0..self.count).filter(held_by(None)).skip((0..rank).map(|older| owners.lack(older)).sum());
         held.chain(asked).chain(free.filter(|shard| !before.contains(shard))).take(owners.quota(rank)).collect()
@@ -166,7 +166,8 @@ impl Owners {
     }
 
     fn quota(&self, rank: usize) -> usize {
-        let (shards, candidates) = (self.holders.len(), self.candidates.len());
+        let shards = self.holders.len();
+        let candidates = self.candidates.len();
         shards / candidates + usize::from(rank < shards % candidates)
     }
 

@@ -358,7 +358,9 @@ impl Coordination {
                 self.remove(cx, key, KeyEvent::Expire);
             }
         }
-        let (mut more, mut less, mut keys) = (0, 0, BTreeSet::new());
+        let mut more = 0;
+        let mut less = 0;
+        let mut keys = BTreeSet::new();
         for KeyWrite { key, value, condition, .. } in &writes {
             let before = self.keys.get(key);
             let revision = before.map(|entry| entry.revision);
@@ -386,7 +388,8 @@ impl Coordination {
     }
 
     fn put(&mut self, cx: &ApplyContext, key: &str, value: Bytes, lifetime: Lifetime) {
-        let (mut until, mut with) = (None, None);
+        let mut until = None;
+        let mut with = None;
         match lifetime {
             Lifetime::Unlimited => {}
             Lifetime::Time(time) => until = Some(cx.log_time() + time),

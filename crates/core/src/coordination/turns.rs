@@ -58,7 +58,8 @@ impl Turns {
             if now < booked.begins + delay && !mutant!(TurnTakenEarly) {
                 return Some(Err(booked.begins + delay - now));
             }
-            (booked.left, booked.ahead) = (booked.left - 1, booked.ahead.saturating_add(self.interval));
+            booked.left -= 1;
+            booked.ahead = booked.ahead.saturating_add(self.interval);
             if now < booked.ends + delay || mutant!(PermitsKept) {
                 return Some(Ok(()));
             }

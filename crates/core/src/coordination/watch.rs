@@ -57,7 +57,9 @@ pub enum Seen {
 impl Watcher {
     /// Begins with the present keys.
     pub fn new(prefix: &str) -> Self {
-        let (prefix, pending, seen) = (prefix.to_owned(), VecDeque::new(), Position::default());
+        let prefix = prefix.to_owned();
+        let pending = VecDeque::new();
+        let seen = Position::default();
         Watcher { prefix, page: PAGE, stage: Stage::New, pending, seen, whole: Index(0), listed: Index(0) }
     }
 
@@ -125,7 +127,8 @@ impl Watcher {
                 let new = changes.iter().filter(|change| change.position > self.seen);
                 self.pending.extend(new.cloned().map(Seen::Change));
                 if let Some(last) = changes.last() {
-                    (self.seen, self.whole) = (self.seen.max(last.position), self.whole.max(last.position.revision));
+                    self.seen = self.seen.max(last.position);
+                    self.whole = self.whole.max(last.position.revision);
                 }
                 true
             }
@@ -150,7 +153,9 @@ impl Watcher {
         };
         if is_lost || self.stage == Stage::New {
             self.pending.extend(is_lost.then_some(Seen::Compacted));
-            (self.stage, self.seen, self.whole) = (Stage::Lists { after: String::new() }, keys.position(), Index(0));
+            self.stage = Stage::Lists { after: String::new() };
+            self.seen = keys.position();
+            self.whole = Index(0);
         }
         let listed = match std::mem::replace(&mut self.stage, Stage::CatchesUp) {
             Stage::Lists { after } => Some(after),
@@ -166,14 +171,16 @@ impl Watcher {
 
     /// Returns the next stage.
     fn list(&mut self, keys: &Keys, after: &str) -> Stage {
-        let (mut last, mut bytes) = (after, 0);
+        let mut last = after;
+        let mut bytes = 0;
         for (count, (key, entry)) in keys.list_after(&self.prefix, after).enumerate() {
             if count == self.page || bytes >= PAGE_BYTES {
                 return Stage::Lists { after: last.to_owned() };
             }
             // A key of a later revision follows as a change, because that revision may be applied only in part.
             if entry.revision <= self.seen.revision {
-                let (position, value) = (Position { revision: entry.revision, number: 0 }, Some(entry.value.clone()));
+                let position = Position { revision: entry.revision, number: 0 };
+                let value = Some(entry.value.clone());
                 let listed = Changed { position, key: key.as_str().into(), value, has_expired: false };
                 self.pending.push_back(Seen::Change(listed));
                 bytes += entry.value.len();

@@ -119,7 +119,9 @@ impl Group {
 
     /// Ends Raft for the rest of this process, and refuses all requests.
     pub(crate) fn fail(&mut self, cx: &mut Context, reason: String) {
-        (self.state.raft, self.state.leader, self.state.caught_up) = (None, None, None);
+        self.state.raft = None;
+        self.state.leader = None;
+        self.state.caught_up = None;
         self.health.on_leader_changed();
         self.end_commands(&Refused::Failed);
         self.reads.shut_down(&Refused::Failed);
@@ -206,7 +208,8 @@ impl Group {
 impl Group {
     /// Takes a message from a peer that has proved to be in the same cluster.
     pub(crate) fn on_message(&mut self, cx: &mut Context, sender: Sender, message: PeerMessage) {
-        let (from, state) = (sender.id, &mut self.state);
+        let from = sender.id;
+        let state = &mut self.state;
         match message {
             PeerMessage::Raft { group, message } if group == state.id => {
                 state.feed(cx.now(), raft::Input::Message { from, message });
@@ -297,7 +300,9 @@ impl Group {
     pub(crate) fn on_applied(&mut self, cx: &Context, applied: Applied) {
         let state = &mut self.state;
         state.applied = state.applied.max(applied.through);
-        (state.deadline, state.format, state.waiting) = (applied.deadline, applied.format, applied.waiting);
+        state.deadline = applied.deadline;
+        state.format = applied.format;
+        state.waiting = applied.waiting;
         if let Some(builds) = applied.builds {
             // A machine that has just been registered knows nothing yet.
             state.told_durable = builds.has_disks.then_some(Index(0));
@@ -466,7 +471,8 @@ impl Group {
 
     /// All open requests must be repeated, because only the previous leader got them.
     fn on_leader_changed(&mut self, now: Instant, leader: Option<LeaderInfo>) -> GroupEvent {
-        (self.state.leader, self.state.caught_up) = (leader, None);
+        self.state.leader = leader;
+        self.state.caught_up = None;
         self.changes.look_now(now);
         self.health.on_leader_changed();
         if let Some(leader) = leader.filter(|_| mutant!(EarlierCopyForgotten)) {

@@ -79,14 +79,16 @@ impl Health {
     }
 
     pub(super) fn on_leader_changed(&mut self) {
-        (self.hindered, self.leader_age) = (None, None);
+        self.hindered = None;
+        self.leader_age = None;
         self.disks.clear();
         self.look_now();
     }
 
     /// A new link needs the report, and a lost one changes it.
     pub(super) fn look_now(&mut self) {
-        (self.next_look, self.next_report) = (Instant::ZERO, Instant::ZERO);
+        self.next_look = Instant::ZERO;
+        self.next_report = Instant::ZERO;
     }
 
     pub(super) fn on_report(&mut self, now: Instant, from: NodeId, report: Report) {
@@ -154,7 +156,9 @@ impl Health {
         let Some((raft, leadership)) = state.raft.as_ref().and_then(|raft| Some((raft, raft.leadership()?))) else {
             return;
         };
-        let (now, timeout, configuration) = (cx.now(), raft.options().election_timeout_max, raft.configuration());
+        let now = cx.now();
+        let timeout = raft.options().election_timeout_max;
+        let configuration = raft.configuration();
         self.leader_age = Some((leadership.elected, Duration::ZERO));
         self.disks.retain(|id, _| configuration.contains(*id));
         let mut hindered = Vec::new();
@@ -185,7 +189,8 @@ impl Health {
         for node in configuration.nodes() {
             cx.send(node.id, Lane::Control, &report);
         }
-        (self.hindered, self.next_report) = (Some(hindered), now + REPORT_EVERY);
+        self.hindered = Some(hindered);
+        self.next_report = now + REPORT_EVERY;
     }
 
     fn own_problems(&mut self, cx: &Context, state: &State, is_announced: bool) -> Vec<Problem> {
@@ -239,7 +244,8 @@ fn problems_of_voters(cx: &Context, configuration: &Configuration, hindered: &[(
         let name = configuration.get(id).map_or("", |node| &node.name);
         problems.push(Problem::new(kind, format!("the voter {name} {text}")));
     }
-    let (voters, wanted) = (configuration.voters().count(), configuration.voters_wanted());
+    let voters = configuration.voters().count();
+    let wanted = configuration.voters_wanted();
     if voters < wanted {
         problems.push(Problem::new(ProblemKind::FewVoters, format!("the cluster has {voters} of {wanted} voters")));
     } else if voters == 2 {

@@ -76,7 +76,9 @@ pub(super) fn stage(cx: &Context, state: &State) -> Stage {
 
 /// Why there is no leader.
 pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String {
-    let (own, name, configuration) = (cx.id(), &cx.options().name, raft.configuration());
+    let own = cx.id();
+    let name = &cx.options().name;
+    let configuration = raft.configuration();
     let members = cx.members();
     let namesake =
         |id: NodeId, name: &str| members.iter().find(|m| m.id != id && m.name == name && m.state == MemberState::Alive);
@@ -103,7 +105,8 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
     if missing.is_empty() {
         return "an election is under way".to_owned();
     }
-    let (reached, missing) = (voters.len() - missing.len(), missing.join(", "));
+    let reached = voters.len() - missing.len();
+    let missing = missing.join(", ");
     if voters.iter().any(|node| cx.is_too_old(node.id)) {
         return format!("{reached} of {} voters in contact; missing: {missing}. To upgrade, {REMEDY}", voters.len());
     }

@@ -87,7 +87,8 @@ impl MachineEntry {
             return Err(EntryError("a machine without a name"));
         }
         let node = record.node.try_into().map_err(|_| EntryError("a node id of another length"))?;
-        let (node, readable) = (NodeId::from_bytes(node), record.readable.map(ReadableCommands::from));
+        let node = NodeId::from_bytes(node);
+        let readable = record.readable.map(ReadableCommands::from);
         Ok(MachineEntry { name: record.name, node, readable, format: record.format })
     }
 

@@ -122,7 +122,8 @@ impl Host {
 
     /// Sets the new id of this node. From now on, the host reports outcomes for the session of this id.
     pub fn change_owner(&mut self, owner: NodeId, generation: Generation) {
-        (self.owner, self.generation) = (owner, generation);
+        self.owner = owner;
+        self.generation = generation;
         self.has_lost_session |= self.own_session.is_some();
         self.own_session = self.replicated.sessions.of(owner, generation);
         self.readable_changed = true;
@@ -354,8 +355,10 @@ impl Host {
         // The builds of release 82d91938 announced nothing, so its commands say nothing about later ones.
         let is_announced = self.replicated.format != LogFormat::Postcard;
         let registered = self.replicated.machines.get(&id).and_then(|named| self.registered.get(&named.name));
-        let (rest, own_version) = (run.entries_from(self.cursor), registered.map(|(_, readable)| readable.version));
-        let (outcomes, fences) = (&mut applied.outcomes, self.fences.as_deref());
+        let rest = run.entries_from(self.cursor);
+        let own_version = registered.map(|(_, readable)| readable.version);
+        let outcomes = &mut applied.outcomes;
+        let fences = self.fences.as_deref();
         let mut commands =
             ToApply::new(rest, &mut self.replicated, slice, self.own_session, outcomes, own_version, fences);
         let result = match registered {
@@ -369,7 +372,8 @@ impl Host {
         }
         let has_engine_free = admission.has_engine_free;
         let Progress { applied: last, cursor, asked } = commands.progress();
-        (self.replicated.applied, self.cursor) = (last, cursor);
+        self.replicated.applied = last;
+        self.cursor = cursor;
         self.replicated.has_engine_free |= has_engine_free;
         if let (Some(named), Some((version, deadline))) = (self.replicated.machines.get_mut(&id), asked) {
             self.usage_changed |= !named.is_used();

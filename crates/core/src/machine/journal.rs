@@ -141,7 +141,8 @@ impl Journal {
         while (self.events.len() > EVENTS_MAX || self.bytes > BYTES_MAX && self.events.len() > 1)
             && let Some((place, forgotten)) = self.events.pop_front()
         {
-            (self.begin, self.bytes) = (place, self.bytes - forgotten.bytes);
+            self.begin = place;
+            self.bytes -= forgotten.bytes;
         }
     }
 

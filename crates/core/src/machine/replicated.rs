@@ -178,7 +178,9 @@ impl Named {
 
     /// Notes that the machine has changed under `version`, and has this deadline now.
     pub(super) fn note_change(&mut self, version: u32, deadline: Option<LogTime>) {
-        (self.touched, self.deadline, self.asked_by) = (true, deadline, version);
+        self.touched = true;
+        self.deadline = deadline;
+        self.asked_by = version;
     }
 
     /// Another version may have another deadline, so the machine must be asked again immediately.

@@ -290,7 +290,8 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
         (_, None) => LogFormat::Postcard,
         (_, Some(at)) => LogFormat::Converted { at: Index(at) },
     };
-    let (mut machines, mut states) = (VecMap::new(), VecMap::new());
+    let mut machines = VecMap::new();
+    let mut states = VecMap::new();
     let mut with_state = Vec::new();
     for MachineRecord { id, name, has_state, readable_by, deadline, asked_by, last_on_disk } in head.machines {
         if machines.values().any(|named: &Named| named.name == name) {
@@ -299,12 +300,19 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
         let readable_by = readable_by.into_iter().map(|BuildRecord { node, readable }| {
             Ok((decode_node(node)?, ReadableCommands::from(readable.unwrap_or_default())))
         });
-        let (readable_by, deadline) =
-            (readable_by.collect::<Result<_, _>>()?, deadline.map(LogTime).filter(|_| !mutant!(DeadlineForgotten)));
-        let (version, is_everywhere) = Default::default();
+        let readable_by = readable_by.collect::<Result<_, _>>()?;
+        let deadline = deadline.map(LogTime).filter(|_| !mutant!(DeadlineForgotten));
         let last_on_disk = last_on_disk.map(LogId::from);
-        let named =
-            Named { name, touched: has_state, last_on_disk, readable_by, deadline, asked_by, version, is_everywhere };
+        let named = Named {
+            name,
+            touched: has_state,
+            last_on_disk,
+            readable_by,
+            deadline,
+            asked_by,
+            version: Default::default(),
+            is_everywhere: Default::default(),
+        };
         if machines.insert(MachineId(id), named).is_some() {
             return Err(MachineError::Malformed("a machine id that stands there twice"));
         }
@@ -347,7 +355,8 @@ fn decode_node(node: Vec<u8>) -> Result<NodeId, MachineError> {
 
 fn decode_session(record: SessionRecord) -> Result<Session, MachineError> {
     let node = decode_node(record.node)?;
-    let (mut replies, mut settled) = (BTreeMap::new(), BTreeMap::new());
+    let mut replies = BTreeMap::new();
+    let mut settled = BTreeMap::new();
     let end = record.acked_below.saturating_add(WINDOW_NUMBERS);
     let in_window = |number: u64| (record.acked_below..end).contains(&number);
     for ReplyRecord { number, index, reply } in record.replies {

@@ -173,7 +173,6 @@ pub struct ApplyContext {
 impl ApplyContext {
     pub(crate) fn new(header: &RunHeader, index: Index, command: CommandId, version: u32) -> Self {
         let RunHeader { term, log_time, wall_time, machine, .. } = *header;
-        let (format, era, is_own, draws, emitted) = Default::default();
         ApplyContext {
             index,
             term,
@@ -182,11 +181,11 @@ impl ApplyContext {
             machine,
             command,
             version,
-            format,
-            era,
-            is_own,
-            draws,
-            emitted,
+            format: Default::default(),
+            era: Default::default(),
+            is_own: Default::default(),
+            draws: Default::default(),
+            emitted: Default::default(),
         }
     }
 
@@ -198,7 +197,9 @@ impl ApplyContext {
     /// Makes this the context of another command of the same run.
     #[inline]
     pub(super) fn move_to(&mut self, index: Index, command: CommandId) {
-        (self.index, self.command, self.draws) = (index, command, Cell::new(0));
+        self.index = index;
+        self.command = command;
+        self.draws = Cell::new(0);
     }
 
     /// The command's position in the log. It is unique and rising. For an id or a fencing token, add

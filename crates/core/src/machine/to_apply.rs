@@ -91,7 +91,10 @@ impl<'a> ToApply<'a> {
         mut apply: impl FnMut(&ApplyContext, Command<'_>) -> Result<(Reply, Option<LogTime>), E>,
     ) -> Result<(), E> {
         let mut rest = self.rest.clone();
-        let (mut block, mut session, mut is_own, mut is_fresh) = (None, None, false, false);
+        let mut block = None;
+        let mut session = None;
+        let mut is_own = false;
+        let mut is_fresh = false;
         while let Some(entry) = rest.next()
             && self.slice.has_room_for(entry.payload)
         {
@@ -141,7 +144,8 @@ impl<'a> ToApply<'a> {
                 report(entry.index, CommandOutcome::UnknownSession);
             }
             self.slice.add(entry.payload);
-            (self.progress.applied, self.progress.cursor) = (entry.index, rest.cursor());
+            self.progress.applied = entry.index;
+            self.progress.cursor = rest.cursor();
             if self.is_deadline_due {
                 break;
             }

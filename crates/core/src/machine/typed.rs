@@ -206,7 +206,8 @@ impl<S: StateMachine> Typed<S> {
         commands: &mut ToApply<'_>,
         mut enter: impl FnMut(&ApplyContext) -> G,
     ) -> Result<(), MachineError> {
-        let (mut locked, mut is_changing) = (self.state.write(), false);
+        let mut locked = self.state.write();
+        let mut is_changing = false;
         let apply = |cx: &ApplyContext, command: Command<'_>| {
             let _entered = enter(cx);
             let decoded = self.decode(cx, command)?;
@@ -233,7 +234,8 @@ impl<S: StateMachine> Typed<S> {
     #[inline]
     fn decode(&self, cx: &ApplyContext, command: Command<'_>) -> Result<S::Command, MachineError> {
         Self::check_version(cx)?;
-        let (Command { codec, bytes }, format) = (command, cx.format);
+        let Command { codec, bytes } = command;
+        let format = cx.format;
         let decoded = if is_of_the_library(codec) {
             (S::ENCODING.decode_command)(format, codec, bytes)
         } else {

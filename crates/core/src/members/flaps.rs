@@ -62,7 +62,8 @@ impl Flaps {
 
 impl Flap {
     fn report(&mut self, now: Instant) -> Event {
-        (self.is_flapping, self.period_ends) = (true, now + PERIOD);
+        self.is_flapping = true;
+        self.period_ends = now + PERIOD;
         Event::Flapping { member: self.member.clone(), count: std::mem::take(&mut self.suspicions) }
     }
 }

@@ -95,7 +95,8 @@ pub(super) fn foreign_cluster(cx: &Context, hello: &Hello) -> Option<ClusterUuid
 
 /// The problem that a node of a foreign cluster causes. `None` if this node has no cluster.
 pub(super) fn foreigner(cx: &Context, address: SocketAddr, theirs: ClusterUuid) -> Option<Problem> {
-    let (ours, name) = (cx.uuid()?, &cx.identity().cluster_id);
+    let ours = cx.uuid()?;
+    let name = &cx.identity().cluster_id;
     let text = format!(
         "the node at {address} belongs to another cluster that is also named {name:?} ({theirs}, not {ours}); the two do \
          not mix"

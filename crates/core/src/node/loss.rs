@@ -90,13 +90,17 @@ impl Loss {
 
     pub(super) fn handle_timeout(&mut self, cx: &Context, group: &Group) -> Option<Verdict> {
         self.next_look.take_if(|at| *at <= cx.now())?;
-        let (raft, consensus, uuid) = (group.raft()?, cx.options().consensus.as_ref()?, cx.uuid()?);
+        let raft = group.raft()?;
+        let consensus = cx.options().consensus.as_ref()?;
+        let uuid = cx.uuid()?;
         self.next_look = Some(cx.now() + LOOK_EVERY);
         if !group.has_data() {
             let has_waited = cx.now().since(self.leaderless_since) >= consensus.bootstrap.release;
             return has_waited.then_some(Verdict::JoinAnew(uuid));
         }
-        let (bootstrap, configuration, members) = (cx.bootstrap()?, raft.configuration(), cx.members());
+        let bootstrap = cx.bootstrap()?;
+        let configuration = raft.configuration();
+        let members = cx.members();
         let with = |evidence: Evidence| {
             let voters = configuration.nodes().iter().filter(|node| configuration.is_voter(node.id));
             voters

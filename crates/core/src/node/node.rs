@@ -126,7 +126,9 @@ impl Node {
         if self.has_stopped() {
             return;
         }
-        let (now, cx, group) = (self.cx.now(), &mut self.cx, &mut self.group);
+        let now = self.cx.now();
+        let cx = &mut self.cx;
+        let group = &mut self.group;
         match input {
             Input::Datagram { from, bytes } => cx.on_datagram(from, &bytes),
             Input::Announcement { from, bytes } => cx.on_announcement(from, &bytes),
@@ -294,7 +296,8 @@ impl Node {
     }
 
     fn handle_timeout(&mut self) {
-        let (now, cx) = (self.cx.now(), &mut self.cx);
+        let now = self.cx.now();
+        let cx = &mut self.cx;
         self.group.handle_timeout(now);
         cx.handle_timeout();
         self.topics.handle_timeout(now);
@@ -401,7 +404,8 @@ impl Node {
     fn on_frame(&mut self, link: LinkId, bytes: &Bytes) {
         // All parts must know the end of an old link before this frame can bring up a new one.
         self.take_link_events();
-        let (cx, raft) = (&mut self.cx, self.group.raft());
+        let cx = &mut self.cx;
+        let raft = self.group.raft();
         let uuid = cx.uuid();
         // A node whose consensus has stopped still knows the generations of its peers.
         let is_member = raft.is_some() || self.group.has_failed();
@@ -420,7 +424,8 @@ impl Node {
     }
 
     fn on_link_event(&mut self, event: LinkEvent) {
-        let (now, cx) = (self.cx.now(), &mut self.cx);
+        let now = self.cx.now();
+        let cx = &mut self.cx;
         match event {
             LinkEvent::Up(hello) => {
                 cx.probe_release(&hello);
@@ -472,7 +477,8 @@ impl Node {
     }
 
     fn on_peer_message(&mut self, sender: Sender, message: PeerMessage) {
-        let (from, uuid) = (sender.id, self.cx.uuid());
+        let from = sender.id;
+        let uuid = self.cx.uuid();
         let is_foreign = sender.uuid.zip(uuid).is_some_and(|(theirs, ours)| theirs != ours);
         let has_proven = sender.uuid.is_some() && sender.uuid == uuid || mutant!(UuidNotCompared);
         match (message, self.group.raft()) {
@@ -683,7 +689,8 @@ impl Node {
     fn on_formed(&mut self, uuid: ClusterUuid, founders: Configuration) {
         self.cx.set_phase(Phase::Formed { uuid, founders });
         let log = self.cx.identity().phase.founding_log(self.group.id());
-        let (hard_state, state) = (HardState { term: Term(1), vote: None }, log.baseline().clone());
+        let hard_state = HardState { term: Term(1), vote: None };
+        let state = log.baseline().clone();
         let log = RecoveredLog { hard_state, log, tail: Vec::new(), applied: state.last.index };
         if let Err(reason) = self.start_group(log, state) {
             return self.fail(reason);

@@ -280,7 +280,8 @@ impl Links {
 
     /// Sets the nodes that need a link. Links to other nodes stay until they end or must make room.
     pub(crate) fn set_targets(&mut self, targets: VecSet<NodeId>, configured: VecSet<NodeId>) {
-        (self.targets, self.configured) = (targets, configured);
+        self.targets = targets;
+        self.configured = configured;
         self.attempts.retain(|target, _| match target {
             Target::Node(id) => self.targets.contains(id),
             Target::Address(address) => self.addresses.contains_key(address),
@@ -457,7 +458,8 @@ impl Links {
     pub(crate) fn handle_accepted(&mut self, now: Instant, link: LinkId, from: SocketAddr) {
         let source = source_of(from);
         self.make_room(source, false);
-        let (state, assembler) = (State::Accepted { source, has_opened: false }, Assembler::unproven());
+        let state = State::Accepted { source, has_opened: false };
+        let assembler = Assembler::unproven();
         self.links.insert(link, Link { state, assembler, deadline: proof_deadline(now) });
     }
 
@@ -699,7 +701,8 @@ impl Links {
         let Some(Link { state: State::Dialling { to, expected, .. }, .. }) = self.links.get(&link) else {
             return;
         };
-        let (to, stale) = (*to, expected.is_some_and(|expected| expected != hello.from));
+        let to = *to;
+        let stale = expected.is_some_and(|expected| expected != hello.from);
         if let Some(owner) = self.addresses.get_mut(&to) {
             *owner = Some(hello.from);
         }

@@ -274,7 +274,8 @@ impl Topics {
 
     pub(crate) fn on_outbound_lost(&mut self, to: NodeId) {
         if let Some(queue) = self.queues.get_mut(&to) {
-            (queue.rest, queue.has_gap) = (None, self.has_sent);
+            queue.rest = None;
+            queue.has_gap = self.has_sent;
         }
     }
 

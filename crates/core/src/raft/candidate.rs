@@ -125,7 +125,8 @@ impl Candidate {
     }
 
     fn ask(&self, state: &mut State, voter: NodeId) {
-        let (term, last) = (state.term(), state.log.last());
+        let term = state.term();
+        let last = state.log.last();
         let message = match self.phase {
             Phase::PreVote => Message::PreVote(PreVote { term, last }),
             Phase::Vote => Message::RequestVote(RequestVote { term, last, released: self.released }),

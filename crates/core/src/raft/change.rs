@@ -71,7 +71,9 @@ impl Leader {
         self.stage(state, Run::single(header, configuration.encode()))?;
         // The configuration takes effect before this leader counts or sends anything else.
         self.append_staged(state)?;
-        let (next, floor, now) = (state.log.last().index.next(), state.log.base().index.next(), state.now);
+        let next = state.log.last().index.next();
+        let floor = state.log.base().index.next();
+        let now = state.now;
         for node in configuration.nodes().iter().filter(|node| node.id != state.id) {
             self.peers.get_or_insert_with(node.id, || Progress::new(next, floor, now));
         }

@@ -46,7 +46,8 @@ impl CommitNotifier {
         }
         let has_appended = std::mem::replace(&mut self.last, last) != last;
         if has_appended || !self.expects_command || configured > self.urgent {
-            (self.urgent, self.due) = (commit, None);
+            self.urgent = commit;
+            self.due = None;
         } else if commit > self.urgent {
             self.due.get_or_insert(now + WAIT_MAX);
         }

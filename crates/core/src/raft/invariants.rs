@@ -38,7 +38,8 @@ pub fn check_state(raft: &Raft) -> Result<(), Fatal> {
 /// a committed entry never changes, but it may leave the log. Within a term, a vote never changes, and a leader's log
 /// never gets shorter. The exception is a group that stops: it drops the proposals that are not in its log yet.
 pub fn check_step(before: &Observed, after: &Raft) -> Result<(), Fatal> {
-    let (was, is) = (before.hard_state, after.hard_state());
+    let was = before.hard_state;
+    let is = after.hard_state();
     let same_term = was.term == is.term;
     let broken = if is.term < was.term {
         "the term went back"

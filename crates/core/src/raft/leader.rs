@@ -129,7 +129,8 @@ impl Leader {
         if self.transfer.is_some() && !mutant!(CommandsDuringHandover) {
             return Err(Refusal::Proposal(ProposeError::NotLeader { leader: None }));
         }
-        let (bytes, bytes_max) = (run.payload_bytes(), state.options.entry_bytes_max);
+        let bytes = run.payload_bytes();
+        let bytes_max = state.options.entry_bytes_max;
         let mut lengths = run.entries().map(|entry| entry.payload.len()).take_while(|_| bytes > bytes_max);
         if let Some(bytes) = lengths.find(|bytes| *bytes > bytes_max) {
             return Err(Refusal::Proposal(ProposeError::TooLarge { bytes, bytes_max }));
@@ -215,7 +216,8 @@ impl Leader {
         self.heartbeat_due = state.now + state.options.heartbeat_interval;
         self.begin_round(state.now);
         self.round_for_all = self.round;
-        (self.settled_before, self.committed) = (self.committed, self.committed.max(state.commit()));
+        self.settled_before = self.committed;
+        self.committed = self.committed.max(state.commit());
         self.forget_removed_peers(state);
         let patience = state.options.election_timeout_min.max(state.options.heartbeat_interval * 4);
         for progress in self.peers.values_mut() {

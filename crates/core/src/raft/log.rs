@@ -38,7 +38,8 @@ impl Log {
             if !known || run.first() != end.next() || run.header().chain != chain {
                 return Err(Fatal::new(format!("storage recovered {run:?}, which does not fit its log")));
             }
-            (end, chain) = (run.last(), run.chain_end());
+            end = run.last();
+            chain = run.chain_end();
         }
         if end != summary.last().index || chain != summary.chain() {
             return Err(Fatal::new(format!(
@@ -212,7 +213,8 @@ impl Log {
 
     pub(super) fn check(&self) -> Result<(), Fatal> {
         let mut runs = self.cache.iter().rev();
-        let (newest, before) = (runs.next(), runs.next());
+        let newest = runs.next();
+        let before = runs.next();
         let ends_well = newest.is_none_or(|run| run.last_id() == self.last() && run.chain_end() == self.chain());
         let is_contiguous = before.zip(newest).is_none_or(|(before, newest)| before.last().next() == newest.first());
         if ends_well && is_contiguous {

@@ -65,7 +65,8 @@ impl AppendEntries {
         if self.prev.index.0 > COUNTER_MAX {
             return false;
         }
-        let (mut before, mut chain) = (self.prev, self.prev_chain);
+        let mut before = self.prev;
+        let mut chain = self.prev_chain;
         for run in &self.runs {
             let is_configuration = run.kind() == RunKind::Configuration;
             let follows = run.group() == group
@@ -76,7 +77,8 @@ impl AppendEntries {
             if !follows {
                 return false;
             }
-            (before, chain) = (run.last_id(), run.chain_end());
+            before = run.last_id();
+            chain = run.chain_end();
         }
         before.index.0 <= COUNTER_MAX && self.prev.term <= self.term && self.leader_commit.0 <= COUNTER_MAX
     }

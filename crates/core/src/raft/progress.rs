@@ -208,7 +208,8 @@ impl Progress {
         self.contact = self.contact.max(now);
         if round >= self.round {
             self.advanced = if received > self.received { now } else { self.advanced };
-            (self.round, self.received) = (round, received);
+            self.round = round;
+            self.received = received;
         }
     }
 

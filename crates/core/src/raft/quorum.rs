@@ -41,7 +41,8 @@ fn majority_match(matched: impl Iterator<Item = Index>) -> Option<Index> {
 }
 
 fn is_majority(answers: impl Iterator<Item = bool>) -> bool {
-    let (mut voters, mut agreeing) = (0usize, 0usize);
+    let mut voters = 0usize;
+    let mut agreeing = 0usize;
     for agrees in answers {
         voters += 1;
         agreeing += usize::from(agrees);

@@ -183,7 +183,9 @@ impl State {
 
     /// Drops everything that the old id still wanted to say.
     pub(super) fn rename(&mut self, id: NodeId) {
-        (self.id, self.leader, self.acknowledgement) = (id, None, Acknowledgement::default());
+        self.id = id;
+        self.leader = None;
+        self.acknowledgement = Acknowledgement::default();
         self.gate.clear();
         self.outbox.retain(|output| !matches!(output, Output::Send { .. }));
         self.restart_election_timer();
@@ -223,7 +225,8 @@ impl State {
 
     pub(super) fn follow(&mut self, leader: NodeId, commit: Index) {
         if self.leader != Some(leader) {
-            (self.leader, self.leader_had) = (Some(leader), commit);
+            self.leader = Some(leader);
+            self.leader_had = commit;
         }
     }
 
@@ -261,7 +264,8 @@ impl State {
     }
 
     pub(super) fn restart_election_timer(&mut self) {
-        let (min, max) = (self.options.election_timeout_min, self.options.election_timeout_max);
+        let min = self.options.election_timeout_min;
+        let max = self.options.election_timeout_max;
         self.election_deadline = self.now + self.rng.duration(min, max) + self.reluctance();
     }
 
@@ -395,7 +399,9 @@ impl State {
         let conflict =
             refused.map(|prev| Conflict { rejected: prev.index, hint: self.log.last_not_above(prev.term, prev.index) });
         let received = self.acknowledgement.proved.max(match_index);
-        let (term, fitness, promise) = (self.term(), self.fitness, self.options.election_timeout_min);
+        let term = self.term();
+        let fitness = self.fitness;
+        let promise = self.options.election_timeout_min;
         let response = AppendEntriesResponse { term, round, match_index, received, conflict, fitness, promise };
         self.send(leader, Message::AppendEntriesResponse(response));
     }
@@ -487,7 +493,9 @@ impl State {
         self.watermark.begin_after(last.index);
         self.queued.clear();
         self.begins_after = Some(Box::new(baseline.clone()));
-        (self.commit, self.handed, self.applied) = (last.index, last.index, last.index);
+        self.commit = last.index;
+        self.handed = last.index;
+        self.applied = last.index;
         self.handed_runs.clear();
         self.handed_bytes = 0;
         let Acknowledgement { round, is_due, .. } = self.acknowledgement;

@@ -50,7 +50,9 @@ impl Answered {
 
     /// Must be called before a datagram of `bytes` bytes is handled.
     pub(super) fn hear(&mut self, from: SocketAddr, bytes: usize, body: Option<&Body>) {
-        (self.source, self.back, self.on) = (Some(from), bytes, bytes);
+        self.source = Some(from);
+        self.back = bytes;
+        self.on = bytes;
         if let Some(Body::Ack { seq } | Body::Gone { seq } | Body::SyncResponse { seq, .. }) = body
             && self.asked.contains(&(*seq, from))
         {

@@ -144,7 +144,8 @@ impl Swim {
             self.add(&mut message, &mut left, update);
         }
 
-        let (mut sent, mut too_long) = (Vec::new(), 0);
+        let mut sent = Vec::new();
+        let mut too_long = 0;
         for (id, with_record) in self.queue.waiting() {
             if message.updates.len() >= count_max || too_long == TOO_LONG_MAX {
                 break;

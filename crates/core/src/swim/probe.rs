@@ -258,7 +258,9 @@ impl Swim {
         } else if let Some(relay) =
             self.probe.relays.get(&seq).filter(|relay| relay.target == sender || mutant!(PingTargetIgnored))
         {
-            let (origin, origin_seq, room) = (relay.origin, relay.origin_seq, relay.room);
+            let origin = relay.origin;
+            let origin_seq = relay.origin_seq;
+            let room = relay.room;
             self.probe.relays.remove(&seq);
             self.send_within(0..=room, origin, Body::Ack { seq: origin_seq }, Lanes::default());
         } else {
@@ -273,7 +275,8 @@ impl Swim {
             self.probe.relays.remove(&seq);
             return;
         };
-        let (target, address) = (round.target, round.address);
+        let target = round.target;
+        let address = round.address;
         if sender == target {
             // The target has restarted. Its record came with this message and is already merged.
             round.is_answered = true;
@@ -303,7 +306,8 @@ impl Swim {
         let Some(address) = self.direct_address(target) else { return };
         let generation = entry.known.key.generation;
         let seq = self.next_seq();
-        let (expires_at, room) = (now + self.options.probe_interval, self.answered.room(origin));
+        let expires_at = now + self.options.probe_interval;
+        let room = self.answered.room(origin);
         self.probe.relays.insert(seq, Relay { target, origin, origin_seq, room, expires_at });
         let body = Body::Ping { seq, target: Some((target, generation)) };
         self.answer(address, body, Lanes { to: Some(target), ..Lanes::default() });

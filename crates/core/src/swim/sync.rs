@@ -265,7 +265,8 @@ impl Swim {
 
     fn request_page(&mut self, bytes_max: usize, exchange: Exchange) -> usize {
         let seq = self.next_seq();
-        let (to, after) = (exchange.to, exchange.after);
+        let to = exchange.to;
+        let after = exchange.after;
         let bytes_min = match (exchange.is_short, bytes_max) {
             // The receiver may not know this node. It then needs room for a request of its own, beside the answer.
             (true, usize::MAX) => QUESTION_BYTES_MIN,

@@ -46,7 +46,8 @@ impl Entry {
     }
 
     pub(super) fn hold_since(&mut self, now: Instant) {
-        (self.since, self.silence) = (now, Duration::ZERO);
+        self.since = now;
+        self.silence = Duration::ZERO;
     }
 
     pub(super) fn address(&self) -> Option<SocketAddr> {

@@ -457,7 +457,8 @@ fn to_head(message: &PeerMessage) -> (Head, &[Run]) {
         }
         PeerMessage::Change { group, change } => Kind::Change(Box::new(change_record(*group, change))),
         PeerMessage::ChangeRefused { group, change, reason, may_pass } => {
-            let (reason, may_pass) = (reason.clone(), *may_pass);
+            let reason = reason.clone();
+            let may_pass = *may_pass;
             Kind::ChangeRefused(Box::new(ChangeRecord { reason, may_pass, ..change_record(*group, change) }))
         }
         PeerMessage::Piece(Piece { kind, topic, is_last, .. }) => {

@@ -128,7 +128,8 @@ impl Client {
         path: &'static str,
         request: impl Message + 'static,
     ) -> Result<R, Status> {
-        let (mut grpc, mut request) = (self.grpc.clone(), Request::new(request));
+        let mut grpc = self.grpc.clone();
+        let mut request = Request::new(request);
         if let Some(token) = &self.token {
             request.metadata_mut().insert("token", token.clone());
         }

@@ -56,12 +56,21 @@ pub async fn import(
 ) -> Result<Imported, ImportError> {
     let source = from.connect().await.map_err(|error| failure(from, &*error))?;
     let target = to.connect().await.map_err(|error| failure(to, &*error))?;
-    let (step, leases) = Default::default();
-    let mut copy = Copying { from, to, source, target, step, step_bytes: 0, leases, keys: 0 };
+    let mut copy = Copying {
+        from,
+        to,
+        source,
+        target,
+        step: Default::default(),
+        step_bytes: 0,
+        leases: Default::default(),
+        keys: 0,
+    };
     copy.send().await?;
 
     let (source_revision, total) = copy.size_of_source().await?;
-    let (mut range, mut read) = (RangeRequest { revision: source_revision, limit: PAGE_MIN, ..all_keys() }, 0);
+    let mut range = RangeRequest { revision: source_revision, limit: PAGE_MIN, ..all_keys() };
+    let mut read = 0;
     loop {
         let page: RangeResponse = copy.ask(RANGE, range.clone()).await?;
         let Some(last) = page.kvs.last() else { break };
@@ -157,7 +166,8 @@ impl Copying<'_> {
             _ if is_last => ImportError::Unknown(explain(&status)),
             _ => failure(self.to, &status),
         })?;
-        (self.step.id, self.step_bytes) = (id, 0);
+        self.step.id = id;
+        self.step_bytes = 0;
         Ok(header.unwrap_or_default().revision)
     }
 

@@ -16,7 +16,8 @@ macro_rules! messages {
             fn write(&self, _: &[&str], out: &mut String) {
                 out.push('{');
                 $(
-                    let (name, names) = ([$($json,)? stringify!($field)][0], [$($enum::NAMES,)? &[][..]][0]);
+                    let name = [$($json,)? stringify!($field)][0];
+                    let names = [$($enum::NAMES,)? &[][..]][0];
                     super::json::write_field(name, &self.$field, names, out);
                 )*
                 out.push('}');

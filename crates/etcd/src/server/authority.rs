@@ -39,9 +39,11 @@ impl<R> AnyAuthority<R> {
     fn check(&mut self) {
         if self.protocol == Protocol::Unknown {
             if self.held.starts_with(PREFACE) {
-                (self.protocol, self.checked) = (Protocol::Http2, PREFACE.len());
+                self.protocol = Protocol::Http2;
+                self.checked = PREFACE.len();
             } else if !PREFACE.starts_with(&self.held) {
-                (self.protocol, self.checked) = (Protocol::Http1, self.held.len());
+                self.protocol = Protocol::Http1;
+                self.checked = self.held.len();
             }
         }
         while self.protocol == Protocol::Http2 && self.check_frame().is_some() {}
@@ -51,7 +53,9 @@ impl<R> AnyAuthority<R> {
     fn check_frame(&mut self) -> Option<()> {
         let begin = self.checked + HEAD_BYTES;
         let mut head = self.held.get(self.checked..begin)?;
-        let (mut length, kind, flags) = (head.get_uint(3) as usize, head.get_u8(), head.get_u8());
+        let mut length = head.get_uint(3) as usize;
+        let kind = head.get_u8();
+        let flags = head.get_u8();
         if kind == HEADERS
             && length <= FRAME_BYTES_MAX
             && let Some(value) = find_authority(flags, self.held.get(begin..begin + length)?)
@@ -67,7 +71,8 @@ impl<R> AnyAuthority<R> {
 
 impl<R: AsyncRead + Unpin> AsyncRead for AnyAuthority<R> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let (this, before) = (self.get_mut(), buffer.filled().len());
+        let this = self.get_mut();
+        let before = buffer.filled().len();
         while this.checked == 0 || this.held.is_empty() {
             ready!(Pin::new(&mut this.reader).poll_read(cx, buffer))?;
             let new = &buffer.filled()[before..];
@@ -83,7 +88,8 @@ impl<R: AsyncRead + Unpin> AsyncRead for AnyAuthority<R> {
         let count = this.checked.min(this.held.len()).min(buffer.remaining());
         buffer.put_slice(&this.held[..count]);
         // An idle connection keeps no buffer.
-        (this.held, this.checked) = (this.held.split_off(count), this.checked - count);
+        this.held = this.held.split_off(count);
+        this.checked -= count;
         Poll::Ready(Ok(()))
     }
 }
@@ -109,7 +115,8 @@ fn find_authority(flags: u8, mut rest: &[u8]) -> Option<Range<usize>> {
         let index = integer(&mut rest, mask)?;
         if is_literal {
             let is_authority = if index == 0 { NAMES.contains(&string(&mut rest)?) } else { index == 1 };
-            let (begin, (_, value)) = (end - rest.len(), string(&mut rest)?);
+            let begin = end - rest.len();
+            let (_, value) = string(&mut rest)?;
             if is_authority && !value.is_empty() {
                 return Some(begin..end - rest.len());
             }
@@ -135,7 +142,8 @@ fn integer(rest: &mut &[u8], mask: u8) -> Option<usize> {
 
 /// Section 5.2. Returns whether the bytes are in Huffman code, and the bytes.
 fn string<'a>(rest: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
-    let (is_coded, length) = (*rest.first()? >= 0x80, integer(rest, 0x7f)?);
+    let is_coded = *rest.first()? >= 0x80;
+    let length = integer(rest, 0x7f)?;
     Some((is_coded, rest.split_off(..length)?))
 }
 

@@ -66,7 +66,8 @@ impl<'a> Call<'a> {
         self,
         handle: impl FnOnce(Q) -> F + Send + 'a,
     ) -> BoxFuture<'a, Result<Answer>> {
-        let (interruption, answer) = (Arc::clone(self.node).interruption(self.needs_leader), self.unary(handle));
+        let interruption = Arc::clone(self.node).interruption(self.needs_leader);
+        let answer = self.unary(handle);
         Box::pin(async move {
             tokio::select! {
                 biased;
@@ -132,7 +133,8 @@ impl<'a> Call<'a> {
         bytes_max: usize,
         handle: impl FnOnce(Q) -> F,
     ) -> Result<Answer> {
-        let (mut requests, encoding) = (self.encoding.decode(self.body, bytes_max), self.encoding);
+        let mut requests = self.encoding.decode(self.body, bytes_max);
+        let encoding = self.encoding;
         let receive = async move {
             match (requests.try_next().await?, encoding) {
                 (Some(request), _) if requests.try_next().await?.is_none() => Ok(request),

@@ -52,7 +52,8 @@ pub async fn respond(answer: Result<Answer>) -> Response {
     match body {
         Ok(body) => labelled(Response::new(body), StatusCode::OK, JSON),
         Err(status) => {
-            let (code, text) = (status.code(), status.message());
+            let code = status.code();
+            let text = status.message();
             json(http_status(code), &json!({"error": text, "message": text, "code": code as i32}))
         }
     }
@@ -77,7 +78,8 @@ pub fn labelled(mut response: Response, status: StatusCode, content_type: &'stat
 }
 
 fn last_line(status: &Status) -> Bytes {
-    let (code, http) = (status.code() as i32, http_status(status.code()));
+    let code = status.code() as i32;
+    let http = http_status(status.code());
     let error = json!({
         "code": code,
         "message": status.message(),

@@ -39,7 +39,8 @@ pub async fn page(node: &Node, uri: &Uri) -> Option<Response> {
         "/readyz/non_learner" => &[Check::Voter],
         _ => return None,
     };
-    let (mut lines, mut failure) = (String::new(), None);
+    let mut lines = String::new();
+    let mut failure = None;
     for check in checks.iter().filter(|check| !has(("exclude", check.name()))) {
         let result = check.run(node).await;
         lines += &match &result {

@@ -76,7 +76,9 @@ impl Server {
         let routes = Arc::new(Routes::new(Arc::clone(&node), url.clone(), user));
         tracing::info!(node = cluster.node_name(), "serving etcd on {}, advertised as {url}", self.address);
 
-        let (mut upkeep, mut connections, mut is_full) = (JoinSet::new(), JoinSet::new(), false);
+        let mut upkeep = JoinSet::new();
+        let mut connections = JoinSet::new();
+        let mut is_full = false;
         upkeep.spawn(node.keep_up(self.bytes_max));
         let mut stopping = pin!(cluster.stopping());
         loop {

@@ -53,7 +53,8 @@ impl Tally {
 
 impl Drop for Tally {
     fn drop(&mut self) {
-        let (seconds, mut calls) = (self.began.elapsed().as_secs_f64(), self.calls.lock());
+        let seconds = self.began.elapsed().as_secs_f64();
+        let mut calls = self.calls.lock();
         let counts = calls.entry(self.path).or_default();
         counts.ended[self.code as usize] += 1;
         counts.seconds += seconds;

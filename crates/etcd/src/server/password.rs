@@ -25,9 +25,11 @@ pub struct User {
 
 impl User {
     pub fn new(cluster_id: &str, name: String, password: &str) -> Self {
-        let (salt, mut token) = (format!("slimcluster-etcd\0{cluster_id}\0{name}"), [0; 32]);
+        let salt = format!("slimcluster-etcd\0{cluster_id}\0{name}");
+        let mut token = [0; 32];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ROUNDS, salt.as_bytes(), password.as_bytes(), &mut token);
-        let (password, token) = (digest(&SHA256, password.as_bytes()), URL_SAFE_NO_PAD.encode(token));
+        let password = digest(&SHA256, password.as_bytes());
+        let token = URL_SAFE_NO_PAD.encode(token);
         User { name, password, token, next_logins: std::array::from_fn(|_| Mutex::new(Instant::now())) }
     }
 

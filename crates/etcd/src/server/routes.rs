@@ -106,7 +106,8 @@ impl Routes {
 
     /// A stream keeps its place among the calls, its deadline and its tally until it ends.
     async fn run(&self, name: &'static str, work: PendingCall<'_>, deadline: Deadline) -> Result<Answer> {
-        let (tally, permit) = (self.counts.begin(name), Arc::clone(&self.calls).try_acquire_owned());
+        let tally = self.counts.begin(name);
+        let permit = Arc::clone(&self.calls).try_acquire_owned();
         let answer = if permit.is_ok() { deadline.limit(work).await } else { Err(Refusal::TooManyRequests.into()) };
         let Ok(Answer::Many(chunks)) = answer else {
             tally.end(code_of(&answer));

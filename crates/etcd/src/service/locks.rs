@@ -60,7 +60,9 @@ impl Node {
     }
 
     async fn leaders(self: Arc<Self>, name: Bytes) -> Result<Responses<LeaderResponse>> {
-        let (queue, now, mut reported) = (Queue::of(&name), self.latest().await?.revision, 0);
+        let queue = Queue::of(&name);
+        let now = self.latest().await?.revision;
+        let mut reported = 0;
         let changes = self.changes_after(now, vec![(queue.key.clone(), queue.end.clone())]);
         let leaders = stream::iter([Ok(vec![now])]).chain(changes).map(move |revisions| {
             let store = self.local()?;
@@ -158,7 +160,9 @@ impl Node {
     }
 
     async fn only_if(&self, key: Bytes, target: CompareTarget, revision: i64, then: RequestOp) -> Result<TxnResponse> {
-        let (target, create_revision, mod_revision) = (target as i32, revision, revision);
+        let target = target as i32;
+        let create_revision = revision;
+        let mod_revision = revision;
         let compare = Compare { key, target, create_revision, mod_revision, ..Compare::default() };
         self.txn(TxnRequest { compare: vec![compare], ..TxnRequest::of(then) }).await
     }

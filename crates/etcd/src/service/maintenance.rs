@@ -18,7 +18,8 @@ pub const VERSION: &str = "3.6.0";
 impl Node {
     /// This call also answers without a majority.
     pub fn status(&self) -> StatusResponse {
-        let (status, store) = (self.cluster().status(), self.local().unwrap_or_default());
+        let status = self.cluster().status();
+        let store = self.local().unwrap_or_default();
         let no_leader = status.leader.is_none().then(|| Status::from(Refusal::NoLeader).message().to_owned());
         let alarms = self.alarms(&store).into_iter().map(|member| match member {
             0 => "alarm:NOSPACE ".to_owned(),
@@ -58,7 +59,8 @@ impl Node {
     }
 
     pub async fn alarm(&self, request: AlarmRequest) -> Result<AlarmResponse> {
-        let (mut members, member) = (self.alarms(&self.latest().await?), request.member_id);
+        let mut members = self.alarms(&self.latest().await?);
+        let member = request.member_id;
         match (AlarmAction::of(request.action), AlarmKind::of(request.alarm)) {
             (Some(AlarmAction::Get), Some(AlarmKind::Any | AlarmKind::NoSpace)) => {}
             (Some(AlarmAction::Activate), Some(AlarmKind::NoSpace)) => {

@@ -16,7 +16,9 @@ impl Node {
     /// Lists all voters, and the learners that serve `client`. Clients dial each URL, so those on the loopback of other
     /// hosts are left out.
     pub fn members(&self, own_url: &str, client: IpAddr) -> MemberListResponse {
-        let (status, own, known) = (self.cluster().status(), self.cluster().self_node(), self.cluster().members());
+        let status = self.cluster().status();
+        let own = self.cluster().self_node();
+        let known = self.cluster().members();
         let logged = status.machines.iter().flat_map(|machine| &machine.nodes).map(|node| (&node.name, node.id));
         let mut nodes: BTreeSet<_> = logged.chain([(&own.name, own.id)]).map(|(name, id)| (name, Some(id))).collect();
         // A node that has not applied its log yet knows only the names of the voters.

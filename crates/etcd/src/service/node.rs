@@ -122,7 +122,9 @@ impl Node {
 
     /// Submits an encoded message, in two parts if it is large.
     pub(super) async fn submit_payload(&self, command: fn(Payload) -> Command, bytes: Vec<u8>) -> Result<(i64, Reply)> {
-        let (mut bytes, mut head, mut _turn) = (Bytes::from(bytes), None, None);
+        let mut bytes = Bytes::from(bytes);
+        let mut head = None;
+        let mut _turn = None;
         if bytes.len() > PART_BYTES_MAX {
             _turn = Some(timeout(PATIENCE, self.large_write.acquire()).await.or(Err(Refusal::TooManyRequests))?);
             head = match self.submit(Command::Head(bytes.split_to(PART_BYTES_MAX))).await? {

@@ -74,7 +74,9 @@ impl Node {
     }
 
     async fn follow_status(&self) {
-        let (mut statuses, mut leaderless_at, mut led_term) = (self.cluster().watch_status(), None, None);
+        let mut statuses = self.cluster().watch_status();
+        let mut leaderless_at = None;
+        let mut led_term = None;
         loop {
             let status = statuses.current();
             self.header.send_replace(header_of(self.cluster()));
@@ -107,7 +109,8 @@ impl SeenRevisions {
 }
 
 pub(super) fn header_of(cluster: &Cluster) -> Header {
-    let (status, member_id) = (cluster.status(), short_id(cluster.node_id().0));
+    let status = cluster.status();
+    let member_id = short_id(cluster.node_id().0);
     let cluster_id = status.uuid.map_or(0, |uuid| short_id(uuid.0));
     Header { cluster_id, member_id, revision: 0, raft_term: status.term.0 }
 }

@@ -26,7 +26,8 @@ impl Node {
 
     /// Shows each change to the notifier. While no stream is open, changes wake no task. Never returns.
     pub(super) async fn call_watchers(&self) {
-        let (mut streams, changed) = (self.streams.subscribe(), Notify::new());
+        let mut streams = self.streams.subscribe();
+        let changed = Notify::new();
         loop {
             drop(streams.wait_for(|count| *count > 0).await);
             // This condition runs under the lock of the state, so it leaves the work to the other future.

@@ -50,7 +50,9 @@ impl Budget {
 impl Trace {
     /// `store` includes the transaction, and may be later. It is required only for ranges and previous values.
     pub fn answer(&self, txn: &TxnRequest, store: Option<&Store>, budget: &mut Budget) -> Result<TxnResponse, Refusal> {
-        let (branches, deleted, (_, moment)) = (self.branches.iter(), self.deleted.iter(), self.before);
+        let branches = self.branches.iter();
+        let deleted = self.deleted.iter();
+        let (_, moment) = self.before;
         let mut replay = Replay { store, budget, before: self.before, moment, branches, deleted };
         let response = replay.txn(txn)?;
         Ok(TxnResponse { header: replay.header(), ..response })
@@ -94,11 +96,14 @@ impl<'a> Replay<'a> {
     }
 
     fn range(&mut self, range: &RangeRequest) -> Result<RangeResponse, Refusal> {
-        let (span, is_old) = (Span::new(&range.key, &range.range_end), range.revision > 0);
+        let span = Span::new(&range.key, &range.range_end);
+        let is_old = range.revision > 0;
         let keys = self.keys(if is_old { range.revision } else { self.before.0 })?;
         let moment = if is_old { keys.moment_of(range.revision) } else { self.moment };
         let limit = usize::try_from(range.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-        let (needed, mut seen, mut found) = (needed(range, limit), 0, Vec::new());
+        let needed = needed(range, limit);
+        let mut seen = 0;
+        let mut found = Vec::new();
         for record in keys.range(span, moment) {
             if found.len() == needed {
                 seen = keys.count(span, moment);

@@ -32,7 +32,8 @@ impl Store {
         if self.keys.present_bytes() > 0 {
             return Err(Refusal::NotEmpty);
         }
-        let (id, now) = (import.id, cx.log_time());
+        let id = import.id;
+        let now = cx.log_time();
         import.add(now, step)?;
         if import.keys.bytes() + import.leases.bytes() > self.space.bytes_max {
             return Err(Refusal::NoSpace);
@@ -70,7 +71,8 @@ impl Import {
             self.keys.add(&Record::new(0, kv));
             self.revision = self.revision.max(kv.mod_revision);
         }
-        (self.revision, self.end) = (self.revision.max(step.revision), now + PAUSE_MAX);
+        self.revision = self.revision.max(step.revision);
+        self.end = now + PAUSE_MAX;
         Ok(())
     }
 }

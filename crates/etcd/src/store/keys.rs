@@ -165,7 +165,8 @@ impl Keys {
         let obsolete = after(self.marks.forgotten).filter(|change| change.revision() < floor);
         let change = obsolete.or_else(|| after(self.marks.swept).filter(|change| change.revision() == floor));
         let Some(change) = change.cloned() else { return false };
-        let (key, sequence) = (change.key(), change.sequence());
+        let key = change.key();
+        let sequence = change.sequence();
         if self.latest(key, sequence - 1).is_some_and(|previous| previous.revision() < floor) {
             self.free(key, sequence - 1);
         }
@@ -215,7 +216,8 @@ impl Add for Lives {
     type Output = Lives;
 
     fn add(self, other: Lives) -> Lives {
-        let (first, last) = (self.first.min(other.first), self.last.max(other.last));
+        let first = self.first.min(other.first);
+        let last = self.last.max(other.last);
         Lives { all: self.all + other.all, present: self.present + other.present, first, last }
     }
 }

@@ -63,8 +63,15 @@ pub enum Reply {
 
 impl Default for Store {
     fn default() -> Self {
-        let (keys, leases, space, heads) = Default::default();
-        Store { revision: 1, keys, leases, space, cluster_id: None, heads, import: None }
+        Store {
+            revision: 1,
+            keys: Default::default(),
+            leases: Default::default(),
+            space: Default::default(),
+            cluster_id: None,
+            heads: Default::default(),
+            import: None,
+        }
     }
 }
 
@@ -82,7 +89,8 @@ impl StateMachine for Store {
     }
 
     fn deadline(&self, _: &ApplyContext) -> Option<LogTime> {
-        let (lease, import) = (self.leases.next_end().map(|(end, _)| end), self.import.as_ref().map(|it| it.end));
+        let lease = self.leases.next_end().map(|(end, _)| end);
+        let import = self.import.as_ref().map(|it| it.end);
         [lease, import, self.heads.next_end(), self.next_tidying()].into_iter().flatten().min()
     }
 

@@ -32,8 +32,15 @@ pub struct Space {
 
 impl Default for Space {
     fn default() -> Self {
-        let (sweep, minutes, is_full, alarms) = Default::default();
-        Space { bytes_max: BYTES_MAX_DEFAULT, compacted: -1, floor: -1, sweep, minutes, is_full, alarms }
+        Space {
+            bytes_max: BYTES_MAX_DEFAULT,
+            compacted: -1,
+            floor: -1,
+            sweep: Default::default(),
+            minutes: Default::default(),
+            is_full: Default::default(),
+            alarms: Default::default(),
+        }
     }
 }
 
@@ -60,7 +67,8 @@ impl Space {
     }
 
     pub(super) fn resize(&mut self, bytes_max: u64) {
-        (self.bytes_max, self.is_full) = (bytes_max, false);
+        self.bytes_max = bytes_max;
+        self.is_full = false;
     }
 
     pub(super) fn compact(&mut self, now: LogTime, revision: i64) {
@@ -70,7 +78,8 @@ impl Space {
     }
 
     pub(super) fn compact_at_once(&mut self, now: LogTime, revision: i64) {
-        (self.floor, self.sweep) = (revision, Some((now, revision)));
+        self.floor = revision;
+        self.sweep = Some((now, revision));
         self.compact(now, revision);
     }
 

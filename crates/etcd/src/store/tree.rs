@@ -57,7 +57,8 @@ impl<T: Item> Tree<T> {
         before: Before<'_, T>,
         wanted: W,
     ) -> impl Iterator<Item = &'a T> + use<'a, T, W> {
-        let (mut node, mut path) = (&*self.0, Vec::<slice::Iter<'a, Child<T>>>::new());
+        let mut node = &*self.0;
+        let mut path = Vec::<slice::Iter<'a, Child<T>>>::new();
         let mut leaf = loop {
             match node {
                 Node::Leaf(items) => break items[position(items, before)..].iter(),
@@ -128,7 +129,8 @@ impl<T: Item> Node<T> {
                 let first = from.map_or(0, |from| child_at(children, from));
                 let last = to.map_or(children.len() - 1, |to| child_at(children, to));
                 let count = |at: usize| {
-                    let (from, to) = (from.filter(|_| at == first), to.filter(|_| at == last));
+                    let from = from.filter(|_| at == first);
+                    let to = to.filter(|_| at == last);
                     let whole = known(&children[at].summary).filter(|_| from.is_none() && to.is_none());
                     whole.unwrap_or_else(|| children[at].node.count(from, to, known))
                 };

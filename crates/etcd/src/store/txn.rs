@@ -27,7 +27,8 @@ impl Store {
     /// Returns the operations that will run. Compares and checks all see the state before the transaction.
     pub fn plan<'a>(&self, txn: &'a TxnRequest, budget: &mut Budget) -> Result<(Trace, Vec<Operation<'a>>), Refusal> {
         let mut trace = Trace { before: (self.revision, self.keys.now()), ..Trace::default() };
-        let (mut open, mut chosen) = (vec![Operation::Txn(txn)], Vec::new());
+        let mut open = vec![Operation::Txn(txn)];
+        let mut chosen = Vec::new();
         while let Some(operation) = open.pop() {
             if let Operation::Txn(txn) = operation {
                 let succeeded = self.all_hold(&txn.compare, budget).ok_or(Refusal::TooManyOperations)?;

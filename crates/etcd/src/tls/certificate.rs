@@ -66,7 +66,8 @@ impl Certificate {
 
     /// These rules hold for each certificate of a chain, also for the trusted one.
     pub fn check_use(&self, purpose: Purpose, now: UnixTime) -> Result<(), Error> {
-        let (begin, end) = (self.body().validity().not_before, self.body().validity().not_after);
+        let begin = self.body().validity().not_before;
+        let end = self.body().validity().not_after;
         if now.as_secs() < begin.to_unix_duration().as_secs() {
             return Err(refusal(format!("{self} is valid only from {begin}; check the clocks")));
         }

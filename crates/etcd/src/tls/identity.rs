@@ -13,8 +13,8 @@ use super::pem::{self, wrong_file};
 use super::{curves, explain};
 
 pub fn load(provider: &CryptoProvider, certificate: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, StartError> {
-    let (wrong_certificate, wrong_key) =
-        (wrong_file("the certificate", certificate), wrong_file("the private key", key));
+    let wrong_certificate = wrong_file("the certificate", certificate);
+    let wrong_key = wrong_file("the private key", key);
     let chain = pem::certificates(certificate).map_err(wrong_certificate)?;
     let own = Certificate::parse(&chain[0]).map_err(|error| wrong_certificate(explain(&error)))?;
     let key = signing_key(provider, pem::key(key).map_err(wrong_key)?.secret_der()).ok_or_else(|| {

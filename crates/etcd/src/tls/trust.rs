@@ -48,7 +48,8 @@ impl Trust {
             return Ok(());
         }
         let shown = shown.iter().map(Certificate::parse).collect::<Result<Vec<_>, _>>()?;
-        let (algorithms, steps) = ([self.usual.all, curves::ADDED.all].concat(), STEPS_MAX);
+        let algorithms = [self.usual.all, curves::ADDED.all].concat();
+        let steps = STEPS_MAX;
         Search { trusted: &self.trusted, shown: &shown, algorithms, purpose, now, steps }.complete(&[own])
     }
 }
@@ -66,7 +67,9 @@ struct Search<'a> {
 impl Search<'_> {
     /// Tries each issuer of the last certificate. During the change of an authority, two have the same name.
     fn complete(&mut self, chain: &[&Certificate]) -> Result<(), Error> {
-        let (last, mut flaw, mut mismatch) = (chain[chain.len() - 1], None, None);
+        let last = chain[chain.len() - 1];
+        let mut flaw = None;
+        let mut mismatch = None;
         let candidates = self.trusted.iter().map(|it| (it, true)).chain(self.shown.iter().map(|it| (it, false)));
         for (issuer, is_trusted) in candidates {
             if !last.names_as_issuer(issuer) || chain.iter().any(|it| it.der == issuer.der) {
@@ -94,7 +97,8 @@ impl Search<'_> {
         if let Some(bound) = chain.iter().find(|it| it.has_critical_policy_constraints()) {
             return Err(refusal(format!("{bound} has critical policy constraints; put it into the CA file")));
         }
-        let (own, between) = (chain[0], &chain[1..]);
+        let own = chain[0];
+        let between = &chain[1..];
         if own.is_old() || own.is_authority() || chain.iter().any(|it| it.names_any_purpose()) {
             // Only webpki checks name constraints.
             let Some(bound) = between.iter().chain([&root]).find(|it| it.has(ID_CE_NAME_CONSTRAINTS)) else {

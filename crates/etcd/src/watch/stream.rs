@@ -27,17 +27,16 @@ pub struct WatchStream {
 impl WatchStream {
     pub fn new(notifier: &Notifier) -> Self {
         let (id, wake_up) = notifier.lock().open();
-        let (watchers, ready, out) = Default::default();
         WatchStream {
             notifier: notifier.clone(),
             id,
             wake_up,
-            watchers,
-            ready,
+            watchers: Default::default(),
+            ready: Default::default(),
             next_id: 0,
             horizon: 0,
             progress: None,
-            out,
+            out: Default::default(),
         }
     }
 
@@ -101,7 +100,8 @@ impl WatchStream {
         (self.horizon, called) = self.notifier.lock().take_called(self.id);
         for (id, from) in called {
             if let Some(watcher) = self.watchers.get_mut(&id) {
-                (watcher.next, watcher.is_ready) = (watcher.next.max(from), true);
+                watcher.next = watcher.next.max(from);
+                watcher.is_ready = true;
                 self.ready.push_back(id);
             }
         }

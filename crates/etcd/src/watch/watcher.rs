@@ -93,7 +93,8 @@ impl Watcher {
         if !self.wants_fragments {
             return out.push(WatchResponse { events, ..blank });
         }
-        let (mut part, mut bytes) = (Vec::new(), 0);
+        let mut part = Vec::new();
+        let mut bytes = 0;
         for event in events {
             let size = event.encoded_len() + FRAMING_BYTES;
             if !part.is_empty() && bytes + size > REQUEST_BYTES_MAX {

@@ -60,7 +60,8 @@ impl GrowingFile {
     }
 
     pub fn open(folder: &dyn Folder, listing: Listing) -> Result<Self, DiskError> {
-        let (number, file) = (listing.file, folder.open(&BLOCKS.name(listing.file))?);
+        let number = listing.file;
+        let file = folder.open(&BLOCKS.name(listing.file))?;
         let mut opened = GrowingFile { number, file, parts: VectorSync::default(), count: 0 };
         opened.extend(listing.entries);
         Ok(opened)

@@ -101,7 +101,8 @@ impl Checkpoints {
 impl Checkpoint {
     fn step(&mut self, pages: &Pages, manifest: &mut Option<Manifest>) -> Result<bool, DiskError> {
         let Limits { step_blocks, old_blocks_max, .. } = pages.limits;
-        let (version, plan) = (&self.version, &mut self.plan);
+        let version = &self.version;
+        let plan = &mut self.plan;
         let main = &version.main;
         match &mut self.phase {
             Phase::Save { file, next } => match version.layers.get(plan.layers.len()) {
@@ -142,7 +143,8 @@ impl Checkpoint {
 
     /// Puts the plan into the manifest. From then on, the main file may change.
     fn record(&mut self, pages: &Pages, manifest: &mut Option<Manifest>) -> Result<(), DiskError> {
-        let (main, count) = (&self.version.main, self.version.count());
+        let main = &self.version.main;
+        let count = self.version.count();
         if let Some(manifest) = manifest.as_mut().filter(|manifest| manifest.has_room()) {
             manifest.begin(&*main.folder, &self.plan)?;
         } else {
@@ -159,7 +161,8 @@ impl Checkpoint {
     }
 
     fn remove_old_files(&self) -> Result<(), DiskError> {
-        let (folder, staged) = (&self.version.main.folder, self.plan.staged.as_ref().map(|staged| staged.file));
+        let folder = &self.version.main.folder;
+        let staged = self.plan.staged.as_ref().map(|staged| staged.file);
         let is_old = |number: u64| number < self.plan.journal && Some(number) != staged && !mutant!(OldFilesKept);
         folder
             .list()?

@@ -67,7 +67,8 @@ fn copy_blocks(from: &Version, numbers: impl Iterator<Item = u32>, to: &MainFile
 }
 
 fn copy_staged(from: &BlockFile, to: &dyn Folder) -> Result<GrowingFile, DiskError> {
-    let (mut copy, mut places) = (GrowingFile::create(to, 0)?, 0..);
+    let mut copy = GrowingFile::create(to, 0)?;
+    let mut places = 0..;
     for part in from.listing.entries.chunks(Limits::default().step_blocks) {
         let mut blocks = vec![ZEROS; part.len()];
         blocks.iter_mut().zip(&mut places).try_for_each(|(block, place)| from.read(place, block))?;

@@ -58,7 +58,8 @@ impl<'a> RecordReader<'a> {
     pub fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, DiskError> {
         let mut head = [[0; 8]; 2];
         self.file.read(self.offset, head.as_flattened_mut())?;
-        let ([size, hash], start) = (head.map(u64::from_le_bytes), self.offset + HEAD_BYTES as u64);
+        let [size, hash] = head.map(u64::from_le_bytes);
+        let start = self.offset + HEAD_BYTES as u64;
         if start.saturating_add(size) > self.end {
             return Ok(None);
         }

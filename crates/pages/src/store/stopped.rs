@@ -26,7 +26,8 @@ impl StoppedStore {
     /// Returns `None` for the files of another kind of machine. An image that waits for its import needs temporary
     /// files in the folder `scratch`.
     pub fn open(files: &MachineFiles, scratch: &Path) -> Result<Option<Self>, DiskError> {
-        let (folder, image) = (files.folder(), files.image());
+        let folder = files.folder();
+        let image = files.image();
         let version = if image.exists() {
             match load_image(&image, scratch)? {
                 Some(version) => version,

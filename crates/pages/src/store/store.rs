@@ -84,7 +84,8 @@ impl Store {
             open.journal.append(&batch)?;
             let staged = |version: &Version| version.staged.as_ref().map(|staged| staged.number);
             open.has_garbage |= staged(&open.version).is_some_and(|old| Some(old) != staged(&version));
-            (open.last_file, open.quiet_upkeeps) = (last_file, 0);
+            open.last_file = last_file;
+            open.quiet_upkeeps = 0;
             open.version = Arc::new(version);
             pages.publish(&open.version, &verdicts);
             Ok(())
@@ -203,7 +204,8 @@ impl Open {
         let mut last_file = names.iter().filter_map(|name| number_of(name)).max().unwrap_or(0);
         let journal = next_journal(&mut version, &mut last_file)?;
         let running = Some(Running { layers: version.layers.len(), journal: Arc::clone(&journal.file) });
-        let (version, (quiet_upkeeps, next_to_verify, has_garbage)) = (Arc::new(version), Default::default());
+        let version = Arc::new(version);
+        let (quiet_upkeeps, next_to_verify, has_garbage) = Default::default();
         pages.checkpoints.begin(Arc::clone(&version), last_file);
         Ok(Open { version, journal, last_file, running, quiet_upkeeps, next_to_verify, has_garbage })
     }
@@ -237,7 +239,8 @@ impl Open {
     fn begin_checkpoint(&mut self, pages: &Pages) -> Result<(), DiskError> {
         let journal = next_journal(Arc::make_mut(&mut self.version), &mut self.last_file)?;
         let journal = std::mem::replace(&mut self.journal, journal).file;
-        (self.running, self.has_garbage) = (Some(Running { layers: self.version.layers.len(), journal }), false);
+        self.running = Some(Running { layers: self.version.layers.len(), journal });
+        self.has_garbage = false;
         pages.checkpoints.begin(Arc::clone(&self.version), self.last_file);
         Ok(())
     }
@@ -253,7 +256,9 @@ impl Open {
 
     /// Finds damage in blocks that nobody reads, while other nodes still have them.
     fn verify_some(&mut self, pages: &Pages) -> Result<(), DiskError> {
-        let (first, count, mut block) = (self.next_to_verify, self.version.count(), ZEROS);
+        let first = self.next_to_verify;
+        let count = self.version.count();
+        let mut block = ZEROS;
         let end = count.min(first.saturating_add(pages.limits.step_blocks as u32));
         self.next_to_verify = if end < count { end } else { 0 };
         (first..end).try_for_each(|number| self.version.read(number, &mut block))

@@ -53,7 +53,8 @@ impl Versions {
     pub fn pin(&self) -> Result<Pin, PageError> {
         let State { current, readers } = &mut *lock(&self.0);
         let version = current.clone()?;
-        let (head, bytes) = (version.position.ledger.head, version.position.ledger.bytes);
+        let head = version.position.ledger.head;
+        let bytes = version.position.ledger.bytes;
         let reader = Arc::new(Mutex::new(Ok(Pinned { version, saved: None })));
         if readers.len() == readers.capacity() {
             readers.retain(|reader| reader.strong_count() > 0);
@@ -78,7 +79,8 @@ impl Versions {
 
     pub(super) fn older_than(&self, new: &Version) -> OldReaders {
         let is_older = |pinned: &Pinned| {
-            let (old, new) = (&pinned.version.position, &new.position);
+            let old = &pinned.version.position;
+            let new = &new.position;
             old.batches < new.batches && old.ledger.head != new.ledger.head
         };
         let mut readers = lock(&self.0).readers.clone();
@@ -139,7 +141,9 @@ impl OldReaders {
         for reader in self.living() {
             if let Ok(Pinned { version, .. }) = &mut *lock(&reader) {
                 let version = Arc::make_mut(version);
-                (version.layers, version.recent, version.staged) = (Vec::new(), BlockMap::default(), None);
+                version.layers = Vec::new();
+                version.recent = BlockMap::default();
+                version.staged = None;
             }
         }
     }
@@ -153,7 +157,8 @@ impl Pinned {
     /// Returns how many blocks are saved in all.
     fn save(&mut self, numbers: &[u32]) -> Result<usize, DiskError> {
         let saved = self.saved.take().map_or_else(|| self.version.main.folder.scratch().map(Spill::new), Ok)?;
-        let (saved, mut block) = (self.saved.insert(saved), ZEROS);
+        let saved = self.saved.insert(saved);
+        let mut block = ZEROS;
         for &number in numbers {
             if number < self.version.count() && !saved.contains(number) {
                 self.version.read(number, &mut block)?;

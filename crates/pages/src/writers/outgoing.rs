@@ -67,7 +67,8 @@ impl Group {
     }
 
     pub fn add(&mut self, id: CommitId, changes: &Changes, kind: Kind) {
-        (self.id, self.bytes) = (id, changes.bytes);
+        self.id = id;
+        self.bytes = changes.bytes;
         self.is_import |= kind == Kind::Import;
         self.mark = changes.mark.map(|mark| mark.number);
         self.blocks.extend(changes.in_memory().map(|(number, block)| (*number, Arc::clone(block))));
@@ -77,7 +78,8 @@ impl Group {
         if self.staged > 0 {
             return Ok(Content::Staged { count: self.staged });
         }
-        let (mut bytes, mut old) = (Vec::new(), ZEROS);
+        let mut bytes = Vec::new();
+        let mut old = ZEROS;
         for (number, new) in self.blocks.range(..count_of(self.bytes)) {
             committed.read(*number, &mut old)?;
             patch::append(&mut bytes, *number, &old, new);

@@ -87,7 +87,8 @@ impl Pending {
         for (number, block) in changes.in_memory() {
             self.tip.blocks.insert_mut(*number, Arc::clone(block));
         }
-        (self.tip.id, self.tip.bytes) = (id, changes.bytes);
+        self.tip.id = id;
+        self.tip.bytes = changes.bytes;
         self.blocks += changes.count();
         self.transactions.push_back(Transaction { id, changes, kind, queued: now, callers: Vec::new() });
         self.watch()
@@ -103,7 +104,8 @@ impl Pending {
 
     /// The content of the next command.
     pub fn next(&self) -> Option<(Planned, Load)> {
-        let (first, (before, from)) = (self.transactions.front()?, self.staged);
+        let first = self.transactions.front()?;
+        let (before, from) = self.staged;
         if let Blocks::Large(spill) = &first.changes.blocks {
             let numbers: Vec<u32> = spill.numbers_from(from).take(self.command_blocks_max).collect();
             if let Some(last) = numbers.last() {
@@ -114,7 +116,8 @@ impl Pending {
                 ));
             }
         }
-        let (mut group, mut count) = (Group::new(self.base, before), 0);
+        let mut group = Group::new(self.base, before);
+        let mut count = 0;
         for transaction in &self.transactions {
             let fits = group.count() + transaction.changes.count() <= self.command_blocks_max;
             if count > 0 && !(fits && transaction.is_visible()) {

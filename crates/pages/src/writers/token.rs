@@ -93,7 +93,8 @@ impl Token {
     /// A command of this process has ended. `sent` is `None` after a failure: the process then writes again only after
     /// another command has gone through the log.
     pub fn on_answer(&mut self, now: Instant, sent: Option<Instant>) {
-        (self.confirmed, self.answered) = (sent, now);
+        self.confirmed = sent;
+        self.answered = now;
         if std::mem::take(&mut self.is_passing) {
             self.slice_began = None;
         }
@@ -106,7 +107,8 @@ impl Token {
         if ledger.holder() == Some(self.own) && !self.is_held() {
             let is_series = ledger.head.0 == self.own && self.has_sent_within(now, IDLE_MAX);
             self.is_brief = self.transactions == 1 && !is_series;
-            (self.slice_began, self.transactions) = (None, 0);
+            self.slice_began = None;
+            self.transactions = 0;
         }
         self.ledger.clone_from(ledger);
     }

@@ -80,7 +80,8 @@ impl WriteLock {
 
     pub fn request(&mut self, claim: Claim, patience: Patience) -> (LockId, Answer) {
         self.last_id.0 += 1;
-        let (id, answer) = (self.last_id, Answer::default());
+        let id = self.last_id;
+        let answer = Answer::default();
         let place = self.waiters.partition_point(|waiter| waiter.patience.since <= patience.since);
         self.waiters.insert(place, Waiter { id, claim, patience, answer: answer.clone() });
         (id, answer)

@@ -108,9 +108,20 @@ impl Writers {
 /// The calls of the host and the store.
 impl Writers {
     pub fn new(own: WriterId, command_blocks_max: usize) -> Self {
-        let (token, pending) = (Token::new(own), Pending::new(command_blocks_max));
-        let (lock, sent, serial, trouble, paused_until, expected, sender_wakes_at, answers) = Default::default();
-        Writers { lock, token, pending, sent, serial, trouble, paused_until, expected, sender_wakes_at, answers }
+        let token = Token::new(own);
+        let pending = Pending::new(command_blocks_max);
+        Writers {
+            lock: Default::default(),
+            token,
+            pending,
+            sent: Default::default(),
+            serial: Default::default(),
+            trouble: Default::default(),
+            paused_until: Default::default(),
+            expected: Default::default(),
+            sender_wakes_at: Default::default(),
+            answers: Default::default(),
+        }
     }
 
     pub fn send(&mut self, now: Instant) -> Option<Outgoing> {
@@ -254,7 +265,8 @@ impl Writers {
 
     /// When the pending commits should go to the log.
     fn gathered_at(&self, now: Instant) -> Option<Instant> {
-        let (queued, (answered, callers)) = (self.pending.oldest()?, self.expected);
+        let queued = self.pending.oldest()?;
+        let (answered, callers) = self.expected;
         let is_small = self.pending.count() < GATHER_COUNT;
         Some(if is_small && self.lock.is_held() {
             queued.max(answered) + GATHER_MAX
@@ -276,7 +288,8 @@ impl Writers {
         self.pending.fail(load, error, &mut self.answers);
         self.lock.revoke(error.for_unsent());
         let Ledger { head, bytes, .. } = self.token.ledger;
-        (self.pending.base, self.pending.tip) = (head, Tip::at(head, bytes));
+        self.pending.base = head;
+        self.pending.tip = Tip::at(head, bytes);
     }
 
     /// Whether the ledger would refuse the pending commits.

@@ -123,7 +123,8 @@ pub(super) async fn claim(
     let ttl = millis("ttl_ms", ttl_ms, &TTL_MS)?;
     let wait = millis("wait_ms", wait_ms.unwrap_or(Whole(0)), &WAIT_MS)?;
     let max = check_range("max", max.map_or(1, |max| max.0), &(1..=LISTED_MAX as u64))? as usize;
-    let (command, until) = (Command::Claim { owner, ttl, max }, Instant::now() + wait);
+    let command = Command::Claim { owner, ttl, max };
+    let until = Instant::now() + wait;
     let take = || async {
         let jobs = take(&queue, command.clone(), trials).await;
         jobs.inspect(|jobs| api.pauses.on_claimed(&queue.name, Instant::now(), jobs.len(), max))

@@ -25,7 +25,8 @@ struct Taken {
 
 /// Claims jobs. If the client goes away meanwhile, they are returned, and lose neither time nor an attempt.
 pub(super) async fn take(queue: &Queue<()>, command: Command, trials: bool) -> Result<Vec<Claimed>, QueueError> {
-    let (queue, (answer, answered)) = (queue.clone(), oneshot::channel());
+    let queue = queue.clone();
+    let (answer, answered) = oneshot::channel();
     tokio::spawn(async move {
         if let Err(Ok(jobs)) = answer.send(claim(&queue, command, trials).await) {
             queue
@@ -73,7 +74,8 @@ fn choose(queue: &Backlog, claims: &[(JobId, u64)], trials: bool) -> Taken {
     if !trials {
         return Taken { given: jobs.collect(), ends: Vec::new() };
     }
-    let (mut taken, mut elsewhere) = (Taken::default(), None);
+    let mut taken = Taken::default();
+    let mut elsewhere = None;
     for job in jobs {
         // `Some` if clients run lost jobs, and `Some(true)` if one of these is a suspect.
         let mut elsewhere = || *elsewhere.get_or_insert_with(|| queue.lost_at_clients(claims[0].1).max());

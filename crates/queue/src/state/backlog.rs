@@ -76,7 +76,9 @@ impl Backlog {
     }
 
     fn follow_log(&mut self, cx: &ApplyContext) {
-        (self.now, self.wall, self.stamp) = (cx.log_time(), cx.wall_time(), Stamp::of(cx));
+        self.now = cx.log_time();
+        self.wall = cx.wall_time();
+        self.stamp = Stamp::of(cx);
         // Clients may know ids and tokens that a recovery has lost.
         self.last_id = self.last_id.max(cx.recovery_base());
         self.last_token = self.last_token.max(cx.recovery_base());
@@ -147,7 +149,8 @@ impl Backlog {
         // Each kind has a share of the steps, so that a million due jobs do not delay the end of a claim.
         let mut steps = 0;
         while steps < AT_ONCE {
-            let (delayed, dated) = (first_due(&self.delayed, self.now), first_due(&self.dated, self.wall));
+            let delayed = first_due(&self.delayed, self.now);
+            let dated = first_due(&self.dated, self.wall);
             let done = [
                 delayed.and_then(|id| self.move_to(id, Stage::Ready(self.wall))).is_some(),
                 dated.and_then(|id| self.move_to(id, Stage::Ready(self.wall))).is_some(),
@@ -260,7 +263,9 @@ impl Backlog {
     /// Gives a dead job all its attempts again.
     fn revive(&mut self, id: JobId) -> Option<()> {
         let job = self.jobs.get_mut(&id).filter(|job| job.stage == Stage::Dead)?;
-        (job.attempt, job.refusals, job.was_lost) = (0, 0, false);
+        job.attempt = 0;
+        job.refusals = 0;
+        job.was_lost = false;
         if job.order != Order::Any {
             job.order = self.lines.enter_order(self.lines.of(job.content.key_bytes()), id);
         }

@@ -59,8 +59,11 @@ impl Backlog {
 
     /// Gives jobs to an HTTP client. A job on trial is the only one of its answer.
     pub(super) fn claim(&mut self, owner: &str, ttl: Duration, max: usize) -> Vec<(JobId, u64)> {
-        let (owner, until) = (Arc::<str>::from(owner), self.now + ttl);
-        let (mut claimed, mut bytes, mut runs_alone) = (Vec::new(), 0, false);
+        let owner = Arc::<str>::from(owner);
+        let until = self.now + ttl;
+        let mut claimed = Vec::new();
+        let mut bytes = 0;
+        let mut runs_alone = false;
         while claimed.len() < max.min(AT_ONCE) && bytes < ANSWER_BYTES_MAX && !runs_alone && !self.is_paused {
             let Some((id, job)) = self.lines.next().and_then(|id| Some((id, self.jobs.get(&id)?))) else { break };
             runs_alone = job.must_run_alone(job.attempt.saturating_add(1));
@@ -146,7 +149,8 @@ impl Backlog {
 
     /// The holder of a job has died, or its claim has expired.
     pub(super) fn lose(&mut self, cx: &ApplyContext, id: JobId) -> Option<()> {
-        let (claim, job) = (self.claims.get(&id)?, self.jobs.get(&id)?);
+        let claim = self.claims.get(&id)?;
+        let job = self.jobs.get(&id)?;
         let cause = if let Holder::Worker(_) = claim.holder { WORKER_HAS_DIED } else { "did not extend it" };
         let error = format!("{CLAIM_HAS_ENDED}{} {cause}", self.name_of(&claim.holder));
         // The first loss is seldom the fault of the job, so no pause follows it.

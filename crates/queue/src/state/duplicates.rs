@@ -74,7 +74,8 @@ impl Duplicates {
     }
 
     pub fn add_key(&mut self, now: LogTime, key: &str, time: Duration, id: JobId) {
-        let (key, until) = (self.counted(key), (now + time).0.div_ceil(SECOND_MICROS).saturating_mul(SECOND_MICROS));
+        let key = self.counted(key);
+        let until = (now + time).0.div_ceil(SECOND_MICROS).saturating_mul(SECOND_MICROS);
         self.seen.insert(Arc::clone(&key), id);
         self.seen_until.insert((LogTime(until), key), ());
     }

@@ -60,7 +60,8 @@ impl<J> Page<J> {
 impl Backlog {
     /// Continues a page, and returns whether it is complete.
     pub fn fill<J>(&self, page: &mut Page<J>, filter: &JobFilter) -> bool {
-        let (from, with_record) = (JobId::after(page.after), |id: &JobId| Some((*id, self.jobs.get(id)?)));
+        let from = JobId::after(page.after);
+        let with_record = |id: &JobId| Some((*id, self.jobs.get(id)?));
         let jobs: &mut dyn Iterator<Item = (JobId, &Record)> = match filter.state {
             Some(JobState::Dead) => &mut self.dead.iter_from(&from).filter_map(|(id, ())| with_record(id)),
             Some(JobState::Running) => &mut self.claims.iter_from(&from).filter_map(|(id, _)| with_record(id)),

@@ -65,7 +65,8 @@ impl StateMachine for Machine {
             }
             self.queues.insert(name.clone(), Backlog::after(self.last_number));
         }
-        let (is_removal, room) = (matches!(command, Command::Remove), ALL_BYTES_MAX.saturating_sub(self.bytes));
+        let is_removal = matches!(command, Command::Remove);
+        let room = ALL_BYTES_MAX.saturating_sub(self.bytes);
         let reply = self.change(&name, |queue| queue.apply(cx, command, room)).unwrap_or(Reply::Conflict);
         if is_removal && reply == Reply::Done || is_new && !matches!(reply, Reply::Added(_) | Reply::Done) {
             self.remove(name);
@@ -94,7 +95,8 @@ impl Machine {
 
     fn change<R>(&mut self, name: &str, change: impl FnOnce(&mut Backlog) -> R) -> Option<R> {
         let queue = self.queues.get_mut(name)?;
-        let (deadline, bytes) = (due(queue), queue.bytes());
+        let deadline = due(queue);
+        let bytes = queue.bytes();
         let result = change(queue);
         self.bytes = self.bytes - bytes + queue.bytes();
         let next = due(queue);

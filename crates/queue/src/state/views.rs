@@ -158,7 +158,8 @@ impl Backlog {
     }
 
     pub fn job<J>(&self, id: JobId) -> Option<StoredJob<J>> {
-        let (job, claim) = (self.jobs.get(&id)?, self.claims.get(&id));
+        let job = self.jobs.get(&id)?;
+        let claim = self.claims.get(&id);
         let date = |time: WallTime| UNIX_EPOCH.checked_add(time.since(WallTime(0)));
         let expected = |time: LogTime| date(self.wall + time.since(self.now));
         Some(StoredJob {

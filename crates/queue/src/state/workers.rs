@@ -73,8 +73,10 @@ impl Workers {
         if self.0.len() >= WORKERS_MAX {
             return None;
         }
-        let (holds, cancelled) = Default::default();
-        self.0.insert(id, Worker { offer, holds, cancelled, last_token: 0, gone: None });
+        self.0.insert(
+            id,
+            Worker { offer, holds: Default::default(), cancelled: Default::default(), last_token: 0, gone: None },
+        );
         Some(true)
     }
 

@@ -111,8 +111,10 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
                 }
             })
         };
-        let (work, (stop, is_stopped)) = (work.into().checked()?, watch::channel(None));
-        let (service, queue) = (Arc::clone(&self.service), Arc::clone(&self.name));
+        let work = work.into().checked()?;
+        let (stop, is_stopped) = watch::channel(None);
+        let service = Arc::clone(&self.service);
+        let queue = Arc::clone(&self.name);
         let isolation = Isolation::of(self.cluster().node_id());
         let setup = Setup { service, queue, work, isolation, handler: Box::new(handler), stop: is_stopped };
         Ok(Worker { queue: Arc::clone(&self.name), stop, task: tokio::spawn(runner::run_all(Arc::new(setup))) })

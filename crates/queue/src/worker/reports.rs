@@ -27,7 +27,8 @@ pub(super) async fn send_all(setup: &Setup, mut ended: UnboundedReceiver<(Ended,
 
 /// Returns `None` if the node stops, or the fence is lost.
 pub(super) async fn insist(setup: &Setup, command: Command, fence: Option<&Hold>) -> Option<Reply> {
-    let (store, queue) = (&setup.service.store, &*setup.queue);
+    let store = &setup.service.store;
+    let queue = &*setup.queue;
     loop {
         match store.submit(queue, command.clone(), fence).await {
             Ok(reply) => return Some(reply),

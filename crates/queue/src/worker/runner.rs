@@ -114,10 +114,14 @@ impl JobRunner<'_> {
 
     async fn run_jobs(&self, report: UnboundedSender<(Ended, Option<Permit>)>) {
         let (tell, mut assignments) = unbounded_channel();
-        let (mut running, mut watching) = (Running::default(), pin!(self.watch(tell)));
-        let (mut offering, mut taking) = (pin!(self.offer_while_open()), pin!(self.end_begins()));
+        let mut running = Running::default();
+        let mut watching = pin!(self.watch(tell));
+        let mut offering = pin!(self.offer_while_open());
+        let mut taking = pin!(self.end_begins());
         let mut cut_off = pin!(self.time_is_over());
-        let (mut takes_jobs, mut is_refused, mut is_cut_off) = (true, false, false);
+        let mut takes_jobs = true;
+        let mut is_refused = false;
+        let mut is_cut_off = false;
         while takes_jobs || !running.tasks.is_empty() {
             tokio::select! {
                 biased;
@@ -148,7 +152,9 @@ impl JobRunner<'_> {
     }
 
     fn start(&self, running: &mut Running, job: Claimed) {
-        let (id, token, hold) = (job.id, job.token, self.hold.part(job.token));
+        let id = job.id;
+        let token = job.token;
+        let hold = self.hold.part(job.token);
         let task = running.tasks.spawn(attempt::run(Arc::clone(self.setup), self.id, job, hold.clone()));
         running.jobs.insert(task.id(), (id, token));
         running.holds.insert(token, hold);
@@ -156,7 +162,8 @@ impl JobRunner<'_> {
 
     /// Passes on each job that the state gives to this worker or cancels, once. Never returns.
     async fn watch(&self, tell: UnboundedSender<Assignment>) {
-        let (mut seen, mut cancelled) = (0, BTreeSet::new());
+        let mut seen = 0;
+        let mut cancelled = BTreeSet::new();
         let mut look = |queues: &dyn Backlogs| {
             let Some(queue) = queues.get(&self.setup.queue) else { return false };
             for job in queue.given_to(self.id, seen) {
@@ -219,7 +226,8 @@ impl JobRunner<'_> {
 
     /// Returns if the queue does not take this worker.
     async fn offer_slots(&self) {
-        let (cluster, slots) = (self.setup.cluster(), self.setup.work.slots);
+        let cluster = self.setup.cluster();
+        let slots = self.setup.work.slots;
         let is_drained = tokio::select! {
             biased;
             () = cluster.drained() => true,
@@ -239,7 +247,8 @@ impl JobRunner<'_> {
 
     /// The fence keeps a late offer from bringing back a worker that was retired.
     async fn offer(&self, slots: u32, is_reserve: bool) -> Option<Reply> {
-        let (node, back_off) = (self.setup.cluster().node_name().to_owned(), self.setup.work.back_off);
+        let node = self.setup.cluster().node_name().to_owned();
+        let back_off = self.setup.work.back_off;
         insist(self.setup, Command::Offer(self.id, Offer { node, slots, is_reserve, back_off }), Some(self.hold)).await
     }
 
@@ -252,7 +261,8 @@ impl JobRunner<'_> {
 
     fn log(&self, id: JobId, ending: &Ending) {
         if let Ending::Failed(error, _) | Ending::GaveUp(error) | Ending::Unreadable(error) = ending {
-            let (node, queue) = (self.setup.cluster().node_name(), &*self.setup.queue);
+            let node = self.setup.cluster().node_name();
+            let queue = &*self.setup.queue;
             tracing::warn!(node, queue, "job {id} has not finished: {error:?}");
         }
     }

@@ -126,7 +126,8 @@ impl Checkers {
 
     pub fn on_opened(&mut self, endpoint: Endpoint, recovered: &Recovered) -> Verdict {
         let Checkers { stores, seen, identities, amnesia, clusters, promises, .. } = self;
-        let (store, identity) = (&mut stores[endpoint.place], &recovered.identity);
+        let store = &mut stores[endpoint.place];
+        let identity = &recovered.identity;
         store.on_opened(recovered)?;
         seen[endpoint.place] = Seen::default();
         if let Phase::Formed { uuid, .. } = identity.phase {
@@ -151,7 +152,8 @@ impl Checkers {
     /// `place` gets an old copy of the store of `node`.
     pub fn on_copied(&mut self, place: usize, store: Store, node: NodeId) {
         self.on_replaced(place);
-        (self.stores[place], self.outdated) = (store, Some((place, node)));
+        self.stores[place] = store;
+        self.outdated = Some((place, node));
         self.claims.on_copied(node);
     }
 
@@ -327,7 +329,10 @@ impl Checkers {
 
     /// Checks a node after a step. Returns whether it became leader in that step.
     pub fn on_step(&mut self, endpoint: Endpoint, raft: &Raft) -> Result<bool, Violation> {
-        let (place, node, term, commit) = (endpoint.place, raft.id(), raft.term(), raft.commit_index());
+        let place = endpoint.place;
+        let node = raft.id();
+        let term = raft.term();
+        let commit = raft.commit_index();
         let position =
             Position { hard_state: raft.hard_state(), last: raft.last().index, commit, applied: raft.applied_index() };
         self.monotonic.on_step(endpoint, node, position)?;
@@ -336,7 +341,8 @@ impl Checkers {
         }
         let leads = (raft.role() == Role::Leader).then_some(term);
         let Seen { leads: led, commit: before, .. } = self.seen[place];
-        (self.seen[place].leads, self.seen[place].commit) = (leads, commit);
+        self.seen[place].leads = leads;
+        self.seen[place].commit = commit;
         let is_new = leads.is_some() && leads != led;
         let configured_at = raft.configured_at();
         if std::mem::replace(&mut self.seen[place].configured_at, configured_at) != configured_at {
@@ -400,7 +406,8 @@ impl Checkers {
             return Ok(());
         }
         let Seen { effects, halts_alone, .. } = &self.seen[endpoint.place];
-        let (effects, halts_alone) = (take(effects), *halts_alone);
+        let effects = take(effects);
+        let halts_alone = *halts_alone;
         let (history, _) = self.history(endpoint.place)?;
         let new = history.replicas.on_applied(endpoint, applied.through, &effects)?;
         let old = effects.len() - new;

@@ -24,7 +24,8 @@ pub fn check(message: &PeerMessage, peer: Option<NodeId>, store: &Store) -> Verd
 }
 
 fn check_raft(message: &Message, peer: Option<NodeId>, store: &Store) -> Verdict {
-    let (held, node) = (term_and_vote(store), store.node());
+    let held = term_and_vote(store);
+    let node = store.node();
     let early = || early(message, held);
     if message.term() > held.term {
         return early();
@@ -131,7 +132,8 @@ impl Monotonic {
         }
         // A process that takes a new id starts again from the beginning.
         let Some((.., was)) = before.filter(|(start, id, _)| (*start, *id) == (endpoint, node)) else { return Ok(()) };
-        let (old, new) = (was.hard_state, is.hard_state);
+        let old = was.hard_state;
+        let new = is.hard_state;
         let vote_stays = old.term != new.term || old.vote.is_none() || old.vote == new.vote;
         if old.term <= new.term && vote_stays && was.commit <= is.commit && was.applied <= is.applied {
             return Ok(());

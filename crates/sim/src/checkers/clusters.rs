@@ -71,7 +71,8 @@ impl Promises {
             .and_then(|durable| set_of(&durable.phase))
             .filter(|set| set_of(&identity.phase) != Some(*set));
         if let Some(set) = broken {
-            let (node, phase) = (identity.node, &identity.phase);
+            let node = identity.node;
+            let phase = &identity.phase;
             let detail = format!("node {node:?} has promised {:?} and goes on as {phase:?}", ids(set));
             return Err(Violation::of("one promise per id", detail));
         }

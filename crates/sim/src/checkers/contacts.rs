@@ -37,7 +37,9 @@ impl Contacts {
         now: Instant,
     ) -> Verdict {
         if leads.is_none() || (leads, configured_at) != (self.term, self.configured_at) {
-            (self.term, self.configured_at, self.since) = (leads, configured_at, now);
+            self.term = leads;
+            self.configured_at = configured_at;
+            self.since = now;
             self.answered.clear();
             return Ok(());
         }

@@ -163,7 +163,9 @@ pub struct Gate {
 
 impl Gate {
     pub fn on_hard_state(&mut self) {
-        (self.is_closing, self.is_open, self.has_spoken) = (true, false, false);
+        self.is_closing = true;
+        self.is_open = false;
+        self.has_spoken = false;
     }
 
     /// The node sends a message, and its log ends in `now`. Returns a lower bound for the end of the log at the
@@ -174,7 +176,9 @@ impl Gate {
     }
 
     pub fn on_step(&mut self, last: LogId) {
-        (self.last, self.is_closing, self.is_open) = (last, false, self.has_spoken);
+        self.last = last;
+        self.is_closing = false;
+        self.is_open = self.has_spoken;
     }
 }
 

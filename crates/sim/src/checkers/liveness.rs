@@ -247,7 +247,8 @@ fn missing_votes(configuration: &Configuration, running: &BTreeSet<NodeId>) -> O
     if let Some(node) = running.iter().find(|node| !configuration.contains(**node)) {
         return Some(format!("{node:?} has not joined"));
     }
-    let (wanted, voters) = (configuration.voters_wanted(), configuration.voters().count());
+    let wanted = configuration.voters_wanted();
+    let voters = configuration.voters().count();
     let has_learner = configuration.learners().any(|node| running.contains(&node));
     let gone = configuration.voters().find(|voter| !running.contains(voter));
     let is_complete = !has_learner || gone.is_none() && voters >= wanted;

@@ -54,7 +54,8 @@ impl Confirmations {
     pub fn on_answer(&mut self, now: u64, node: NodeId, leader: NodeId, term: Term) {
         let (latest, answers) = self.answers.entry(leader).or_default();
         if *latest < term {
-            (*latest, *answers) = (term, BTreeMap::new());
+            *latest = term;
+            *answers = BTreeMap::new();
         }
         if *latest == term {
             answers.insert(node, now);

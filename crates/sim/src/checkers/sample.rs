@@ -56,7 +56,8 @@ pub fn founders() -> Configuration {
 
 pub fn configuration(standings: &[(u128, Standing)]) -> Configuration {
     let node = |&(id, standing): &(u128, Standing)| {
-        let (name, durability) = (format!("n{id}"), Durability::Fsync);
+        let name = format!("n{id}");
+        let durability = Durability::Fsync;
         ConfiguredNode { id: NodeId(id), name, durability, standing }
     };
     Configuration::new(standings.iter().map(node).collect()).unwrap()

@@ -202,7 +202,8 @@ impl Store {
     /// node cannot distinguish this loss from a torn write.
     pub fn lacks_only_the_last_batch(&self, recovered: &Recovered) -> bool {
         let before = &self.before_last;
-        let (end, chain) = (recovered.log.last(), recovered.log.chain());
+        let end = recovered.log.last();
+        let chain = recovered.log.chain();
         // The first records of a torn batch may have survived.
         let is_between = end.index >= before.last.index && self.durable.log.holds(end.index, chain);
         // After the batch, the store may have kept a snapshot that the log did not reach.
@@ -212,12 +213,15 @@ impl Store {
     }
 
     pub fn lacks_only_an_end(&self, recovered: &Recovered) -> bool {
-        let (end, chain) = (recovered.log.last(), recovered.log.chain());
+        let end = recovered.log.last();
+        let chain = recovered.log.chain();
         self.is_sound_but_for_the_log(recovered) && self.durable.log.holds(end.index, chain)
     }
 
     fn is_sound_but_for_the_log(&self, recovered: &Recovered) -> bool {
-        let (before, durable, found) = (&self.before_last, &self.durable, &recovered.identity);
+        let before = &self.before_last;
+        let durable = &self.durable;
+        let found = &recovered.identity;
         let is_of = |known: &Option<Identity>| {
             known.as_ref().is_some_and(|known| (known.node, &known.phase) == (found.node, &found.phase))
         };

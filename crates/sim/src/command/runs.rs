@@ -50,8 +50,9 @@ pub(super) fn membership(arguments: &Arguments) -> Result<bool, String> {
 pub(super) fn seeds(arguments: &Arguments) -> Result<bool, String> {
     let count = count("seeds", arguments.alone().ok_or(USAGE)?)?;
     let base = arguments.text("--base").map_or(0, named);
-    let (options, threads, keep_going) =
-        (arguments.run_options()?, arguments.threads()?, arguments.has("--keep-going"));
+    let options = arguments.run_options()?;
+    let threads = arguments.threads()?;
+    let keep_going = arguments.has("--keep-going");
     say!("{count} seeds from {base} on");
     let began = Instant::now();
     let until = |_: &Totals, failures: &[Failure]| !failures.is_empty() && !keep_going;
@@ -85,7 +86,8 @@ pub(super) fn seeds(arguments: &Arguments) -> Result<bool, String> {
 pub(super) fn soak(arguments: &Arguments) -> Result<bool, String> {
     let minutes = arguments.count("--minutes")?.ok_or(USAGE)?;
     let base = arguments.text("--seed-base").map_or_else(fresh, named);
-    let (options, threads) = (arguments.run_options()?, arguments.threads()?);
+    let options = arguments.run_options()?;
+    let threads = arguments.threads()?;
     say!("{minutes} minutes of fresh seeds, from {base} on");
     let began = Instant::now();
     let length = Duration::from_secs(minutes.saturating_mul(60));
@@ -128,13 +130,15 @@ pub(super) fn hashes(arguments: &Arguments) -> Result<bool, String> {
 pub(super) fn situations(arguments: &Arguments) -> Result<bool, String> {
     let seeds = arguments.alone().map_or(Ok(SEEDS), |text| count("situations", text))?;
     let base = arguments.text("--base").map_or(0, named);
-    let (options, threads) = (arguments.run_options()?, arguments.threads()?);
+    let options = arguments.run_options()?;
+    let threads = arguments.threads()?;
     let (totals, failures, _) = run(base..base.saturating_add(seeds), threads, options, |_, _| false);
     failures.iter().for_each(|failure| say!("{failure}"));
     for (situation, count) in Situation::ALL.iter().zip(&totals.situations) {
         say!("{count:>12}  {:<32} {}", format!("{situation:?}"), situation.describe());
     }
-    let (reached, all) = (totals.situations_reached(), Situation::ALL.len());
+    let reached = totals.situations_reached();
+    let all = Situation::ALL.len();
     say!("{reached} of {all} situations reached in {seeds} seeds from {base} on");
     Ok(failures.is_empty() && reached == all)
 }
@@ -159,7 +163,9 @@ pub(super) fn mutants(arguments: &Arguments) -> Result<bool, String> {
     }
     let mutants: Vec<_> = of_worlds().filter(|(mutant, _)| only.is_none_or(|only| only == *mutant)).collect();
     say!("at most {seeds} seeds for each of {} mutants, from {base} on", mutants.len());
-    let (all, mut caught, mut slowest) = (mutants.len(), 0, ("", 0));
+    let all = mutants.len();
+    let mut caught = 0;
+    let mut slowest = ("", 0);
     for (mutant, profile) in mutants {
         let hunt = Hunt::run(mutant, profile, base..base.saturating_add(seeds), threads);
         say!("{hunt}");
@@ -180,7 +186,8 @@ fn run(
     options: RunOptions,
     mut is_done: impl FnMut(&Totals, &[Failure]) -> bool + Send,
 ) -> (Totals, Vec<Failure>, Duration) {
-    let (mut totals, mut failures) = (Totals::default(), Vec::new());
+    let mut totals = Totals::default();
+    let mut failures = Vec::new();
     let core_time = run_each(seeds, threads, options, |_, outcome| {
         match outcome {
             Ok(report) => totals.add(&report),

@@ -87,7 +87,8 @@ impl World {
 
     /// A node whose machine has panicked must report the reason and keep everything else running.
     fn check_halted(&self) -> Verdict {
-        let (mut running, mut halted) = (0, 0);
+        let mut running = 0;
+        let mut halted = 0;
         for process in self.places.iter().flat_map(|place| &place.process) {
             running += 1;
             let is_told = process.inbox.is_empty() && process.orders.has_panicked();

@@ -104,7 +104,8 @@ impl World {
                     return Ok(false);
                 };
                 process.changes += 1;
-                let (endpoint, change) = (process.endpoint, Change::Lead(successor));
+                let endpoint = process.endpoint;
+                let change = Change::Lead(successor);
                 self.deliver(endpoint, Input::Change { request: RequestId(rng.next()), change });
             }
             FaultClass::OldCopy => return self.clone_disk(place, rng),
@@ -330,7 +331,8 @@ impl World {
                 self.pairs().filter(|(from, to)| side[*from] != side[*to]).collect()
             }
             FaultClass::OneWay => {
-                let (deaf, everybody) = (rng.chance(1, 2), rng.chance(1, 2));
+                let deaf = rng.chance(1, 2);
+                let everybody = rng.chance(1, 2);
                 let other = rng.below(nodes as u64) as usize;
                 self.pairs()
                     .filter(|(from, to)| if deaf { *to == place } else { *from == place })

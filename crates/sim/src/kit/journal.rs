@@ -124,7 +124,8 @@ impl Journal {
 
     /// A deadline begins when it is first seen. The journal has no clock, so take the time of the last operation.
     fn begin_deadline(&mut self) -> u64 {
-        let (number, began) = (self.operations.len() as u64, self.operations.last().map_or(0, |last| last.began));
+        let number = self.operations.len() as u64;
+        let began = self.operations.last().map_or(0, |last| last.began);
         self.begin(u64::MAX - number, began, Asked::Deadline)
     }
 
@@ -149,7 +150,9 @@ impl Journal {
             None => {
                 self.kept_bytes += state.as_ref().map_or(0, Bytes::len);
                 let operation = operation.unwrap_or_else(|| self.begin_deadline());
-                let (index, context, reply) = (cx.index(), cx.again(), reply.clone());
+                let index = cx.index();
+                let context = cx.again();
+                let reply = reply.clone();
                 let command = applied.map(|(_, codec, bytes)| (codec, Bytes::copy_from_slice(bytes)));
                 self.on_first(Record { operation, index, context, command, reply, state, by })
             }
@@ -198,7 +201,8 @@ impl Journal {
         if let Some(record) = position.map(|position| &self.records[position])
             && record.reply != *reply
         {
-            let (told, answered) = (show::reply::<S>(reply), show::reply::<S>(&record.reply));
+            let told = show::reply::<S>(reply);
+            let answered = show::reply::<S>(&record.reply);
             let detail = format!("operation {number} was answered with {told}, its command gave {answered}");
             return Err(Violation::of("exactly once", detail));
         }
@@ -262,13 +266,15 @@ fn compare<S: StateMachine>(
     position: usize,
 ) -> Verdict {
     let at = describe::<S>(record, position);
-    let (first, second) = (name(record.by), name(by));
+    let first = name(record.by);
+    let second = name(by);
     if operation.is_some_and(|operation| operation != record.operation) {
         let detail = format!("{first} and {second} applied different commands as {at}");
         return Err(Violation::of("equal replicas", detail));
     }
     if record.reply != *reply {
-        let (first, second) = (format!("{first} answered"), format!("{second} answered"));
+        let first = format!("{first} answered");
+        let second = format!("{second} answered");
         let answers = show::replies::<S>((&first, &record.reply), (&second, reply));
         let detail = format!("the answers differ since {at}\n{answers}");
         return Err(Violation::of("equal replicas", detail));

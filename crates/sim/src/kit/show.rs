@@ -102,7 +102,8 @@ pub(super) fn difference<S: StateMachine>(first: (&str, &[u8]), second: (&str, &
 
 /// Shows two different replies, each after its label. If they look the same, the text explains how they differ.
 pub(super) fn replies<S: StateMachine>(first: (&str, &[u8]), second: (&str, &[u8])) -> String {
-    let (ours, theirs) = (reply::<S>(first.1), reply::<S>(second.1));
+    let ours = reply::<S>(first.1);
+    let theirs = reply::<S>(second.1);
     if ours != theirs {
         return format!("{} {ours}\n{} {theirs}", first.0, second.0);
     }

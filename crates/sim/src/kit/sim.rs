@@ -130,7 +130,8 @@ impl<S: StateMachine> Sim<S> {
     /// Runs these seeds one after the other, until one fails.
     #[must_use]
     pub fn seeds(mut self, seeds: Range<u64>) -> Self {
-        (self.seeds, self.only) = (seeds, None);
+        self.seeds = seeds;
+        self.only = None;
         self
     }
 

@@ -56,7 +56,9 @@ impl RegisterLoad {
     /// Of a million commands, `long_command` are longer than a frame.
     pub fn new(keys: u64, padding: u64, long_command: u64) -> Self {
         let history = RegisterHistory::default();
-        let (sample, operations, replicas) = (Sample::default(), Vec::new(), BTreeMap::new());
+        let sample = Sample::default();
+        let operations = Vec::new();
+        let replicas = BTreeMap::new();
         RegisterLoad { keys, padding, long_command, history, sample, operations, replicas }
     }
 
@@ -147,7 +149,8 @@ impl Workload for RegisterLoad {
 
     fn on_applied(&mut self, endpoint: Endpoint) -> Verdict {
         let Some((replica, checked)) = self.replicas.get_mut(&endpoint) else { return Ok(()) };
-        let (history, seen) = (&mut self.history, *checked);
+        let history = &mut self.history;
+        let seen = *checked;
         *checked = replica
             .read(|replica| {
                 history.on_applied(seen, replica.order.get(seen..).unwrap_or_default())?;

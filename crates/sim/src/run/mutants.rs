@@ -121,7 +121,9 @@ impl Hunt {
         let began = Instant::now();
         let healthy = RunOptions { profile: Some(profile), ..RunOptions::default() };
         let options = RunOptions { mutant: Some(mutant), ..healthy };
-        let (mut next, mut caught, mut anyway) = (seeds.start, None, Vec::new());
+        let mut next = seeds.start;
+        let mut caught = None;
+        let mut anyway = Vec::new();
         while next < seeds.end && caught.is_none() {
             let (_, failures) = run_seeds(next..seeds.end, threads, options, true);
             let Some(failure) = failures.into_iter().next() else { break };

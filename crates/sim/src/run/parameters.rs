@@ -259,14 +259,16 @@ impl Parameters {
         if !has_disk_machine {
             return self;
         }
-        let (backlog_bytes_max, piece_bytes) = (small(rng, 1_024, 16 * 1024, 64 << 20), log_uniform(rng, 256, 8_192));
+        let backlog_bytes_max = small(rng, 1_024, 16 * 1024, 64 << 20);
+        let piece_bytes = log_uniform(rng, 256, 8_192);
         Parameters { has_disk_machine, backlog_bytes_max, piece_bytes: piece_bytes as usize, ..self }
     }
 
     /// Makes the page store the machine on disk.
     pub fn with_pages(self, rng: &mut Random) -> Self {
         let backlog_bytes_max = small(rng, 16 * 1024, 256 * 1024, 64 << 20);
-        let (piece_bytes, pages) = (log_uniform(rng, 2_048, 32_768) as usize, PageParameters::draw(rng));
+        let piece_bytes = log_uniform(rng, 2_048, 32_768) as usize;
+        let pages = PageParameters::draw(rng);
         Parameters { has_disk_machine: true, backlog_bytes_max, piece_bytes, pages, ..self }
     }
 
@@ -331,7 +333,8 @@ impl Parameters {
         let joiners = if rng.chance(1, 3) { 1 + rng.below(2) as usize } else { 0 };
         let nodes = founders + joiners;
         let codecs = draw_codecs(rng, nodes);
-        let (forms_first, late) = (rng.chance(7, 8), rng.chance(1, 4));
+        let forms_first = rng.chance(7, 8);
+        let late = rng.chance(1, 4);
         let apart = match (forms_first, late) {
             (_, false) => SECOND,
             // Faults wait for the last start, so starts that are further apart would only take time.
@@ -468,7 +471,8 @@ impl Parameters {
 
     fn draw_mishap(rng: &mut Random) -> Self {
         let nodes = if rng.chance(3, 4) { 3 } else { 5 };
-        let (latency, jitter) = (log_uniform(rng, 50, 5_000), log_uniform(rng, 50, 10_000));
+        let latency = log_uniform(rng, 50, 5_000);
+        let jitter = log_uniform(rng, 50, 10_000);
         Parameters {
             nodes,
             mishap: rng.pick(Mishap::ALL).copied(),

@@ -161,7 +161,8 @@ impl World {
         if self.stats.majority_after == 0 {
             let processes: Vec<Option<&Process>> = self.places.iter().map(|place| place.process.as_ref()).collect();
             let is_slow: Vec<bool> = self.places.iter().map(|place| place.trouble.is_slow(self.now)).collect();
-            let (is_core, served) = (&is_core[..], &self.served[..]);
+            let is_core = &is_core[..];
+            let served = &self.served[..];
             let quorum = self.quorum;
             let majority = liveness::Majority { is_core, served, is_slow: &is_slow, network: &self.network, quorum };
             let is_late = self.now > self.phase_began + liveness::WORKS_WITHIN + replay_time(self.applied_before);
@@ -288,7 +289,8 @@ impl World {
         let endpoint = process.endpoint;
         process.busy_until = process.busy_until.min(now);
         process.frozen_until = process.frozen_until.min(now);
-        let (writes, applies) = (process.writing_until.is_some(), process.applying_until.is_some());
+        let writes = process.writing_until.is_some();
+        let applies = process.applying_until.is_some();
         process.writing_until = process.writing_until.map(|_| now);
         process.applying_until = process.applying_until.map(|_| now);
         if writes {

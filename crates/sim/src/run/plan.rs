@@ -60,7 +60,8 @@ impl Plan {
     pub fn draw(seed: u64, profile: Option<Profile>) -> Self {
         let mut rng = stream(seed, Concern::Parameters, 0);
         let drawn = Profile::draw(&mut rng);
-        let (given, has_load) = (profile, !matches!(drawn, Profile::Gossip | Profile::Mishaps));
+        let given = profile;
+        let has_load = !matches!(drawn, Profile::Gossip | Profile::Mishaps);
         let profile = match given {
             Some(Profile::Pages) if !has_load => Profile::General,
             Some(Profile::Pages) | None => drawn,

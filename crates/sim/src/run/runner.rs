@@ -103,7 +103,8 @@ pub fn run_each(
     options: RunOptions,
     judge: impl FnMut(u64, Outcome) -> ControlFlow<()> + Send,
 ) -> Duration {
-    let (seeds, judge) = (Mutex::new(Some(seeds.fuse())), Mutex::new(judge));
+    let seeds = Mutex::new(Some(seeds.fuse()));
+    let judge = Mutex::new(judge);
     let work = || {
         let began = core_time();
         loop {
@@ -136,7 +137,8 @@ pub fn run_seeds(
     options: RunOptions,
     stop_at_failure: bool,
 ) -> (Vec<Report>, Vec<Failure>) {
-    let (mut reports, mut failures) = (Vec::new(), Vec::new());
+    let mut reports = Vec::new();
+    let mut failures = Vec::new();
     run_each(seeds, threads, options, |_, outcome| match outcome {
         Ok(report) => {
             reports.push(report);

@@ -188,7 +188,8 @@ impl Fleet {
                 self.schedule.push(at.max(self.now), Event::Packet(packet));
             }
             let Some((at, event)) = self.schedule.pop(end) else { break };
-            (self.now, self.network.now) = (at, at);
+            self.now = at;
+            self.network.now = at;
             self.stats.events += 1;
             self.happen(event)?;
         }
@@ -317,7 +318,8 @@ impl Fleet {
     }
 
     fn carry_out(&mut self, endpoint: Endpoint, output: Output) {
-        let (now, place) = (self.now, endpoint.place);
+        let now = self.now;
+        let place = endpoint.place;
         let pod = &mut self.pods[place];
         let Some(node) = pod.steady.node() else { return };
         match output {

@@ -133,7 +133,8 @@ struct Members {
 impl Members {
     /// All members start within 100 ms, and know only the first one.
     fn start(count: usize, loss: u64, seed: u64) -> Self {
-        let (mut rng, mut schedule) = (Random::new(seed), Schedule::default());
+        let mut rng = Random::new(seed);
+        let mut schedule = Schedule::default();
         let seat = |at: usize| {
             let start = if at == 0 { 0 } else { rng.below(100 * MILLISECOND) };
             let meta = Meta { http: Some(format!("member-{at}:8080")), ..Meta::default() };
@@ -143,7 +144,8 @@ impl Members {
             schedule.push(start, (at, Input::Timeout));
             Seat { swim, loss: 0, paused_until: 0, wake_at: None }
         };
-        let (seats, deaths) = ((0..count).map(seat).collect(), Vec::new());
+        let seats = (0..count).map(seat).collect();
+        let deaths = Vec::new();
         Members { now: 0, rng, seats, schedule, loss, are_divided: false, pairs: 0, changes: 0, deaths, datagrams: 0 }
     }
 
@@ -177,7 +179,8 @@ impl Members {
     }
 
     fn step(&mut self, at: usize, input: Input) {
-        let (seat, now) = (&mut self.seats[at], Instant::from_micros(self.now));
+        let seat = &mut self.seats[at];
+        let now = Instant::from_micros(self.now);
         if seat.paused_until > self.now {
             // A node reads its sockets before it looks at its deadlines.
             let later = seat.paused_until + u64::from(matches!(input, Input::Timeout));

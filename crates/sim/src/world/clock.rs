@@ -144,7 +144,8 @@ impl<T> Schedule<T> {
     /// Removes and returns the next event, unless it comes after `until`.
     pub fn pop(&mut self, until: u64) -> Option<(u64, T)> {
         let &Reverse(key) = self.heap.peek()?;
-        let (at, place) = ((key >> 64) as u64, key as usize & ((1 << PLACE_BITS) - 1));
+        let at = (key >> 64) as u64;
+        let place = key as usize & ((1 << PLACE_BITS) - 1);
         if at > until {
             return None;
         }

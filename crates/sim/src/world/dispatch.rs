@@ -62,7 +62,8 @@ impl Simulation for World {
     fn describe(&self) -> (String, Vec<String>) {
         let describe = |(at, place): (usize, &Place)| {
             let store = &self.checkers.stores[at];
-            let (durable, accepted) = (store.durable_log().last().0, store.accepted_log().last().0);
+            let durable = store.durable_log().last().0;
+            let accepted = store.accepted_log().last().0;
             let disk = format!("log to {accepted}, durable to {durable}, {:?}", store.durable_hard_state());
             match &place.process {
                 None => format!("n{} (node {:?}) is down; {disk}", at + 1, store.node()),
@@ -184,7 +185,8 @@ impl World {
     /// Returns the packet if its receiver has room for it. A process with too much input stops reading its sockets:
     /// datagrams are then lost, and packets on connections wait.
     fn when_there_is_room(&mut self, packet: Packet) -> Option<Packet> {
-        let (now, bytes_max) = (self.now, self.parameters.inbox_bytes_max);
+        let now = self.now;
+        let bytes_max = self.parameters.inbox_bytes_max;
         let reader = self.network.reader(&packet);
         let busy = reader.and_then(|reader| self.process(reader)).filter(|process| process.inbox_bytes >= bytes_max);
         let Some(step_at) = busy.map(|process| process.step_at.unwrap_or(now)) else { return Some(packet) };

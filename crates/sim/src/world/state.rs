@@ -146,7 +146,8 @@ pub struct World {
 
 impl World {
     pub fn new(plan: Plan, workload: Box<dyn Workload>, options: RunOptions) -> Self {
-        let (attacker, strangers) = (Attacker::of(&plan), Strangers::of(&plan));
+        let attacker = Attacker::of(&plan);
+        let strangers = Strangers::of(&plan);
         let Plan { seed, swarm: parameters, strikes: faults } = plan;
         // The attacker has a place in the network, too, and so has each node of the second cluster.
         let network_places = parameters.nodes + 1 + strangers.as_ref().map_or(0, |strangers| strangers.places());

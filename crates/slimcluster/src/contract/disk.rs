@@ -28,7 +28,8 @@ pub fn no_result_depends_on_the_batch<M: DiskStateMachine, V: PartialEq + Debug>
     view: fn(&M::Reader) -> V,
 ) {
     let result = |size: usize, restarts: bool| {
-        let (mut trial, mut replies) = (Trial::new(make), Vec::new());
+        let mut trial = Trial::new(make);
+        let mut replies = Vec::new();
         for batch in samples.chunks(size) {
             replies.extend(trial.apply(batch).iter().map(|reply| encode_reply(CODEC_MESSAGE_PACK, reply)));
             if restarts {
@@ -64,7 +65,9 @@ pub fn the_files_of_an_open_machine_can_be_continued<M: DiskStateMachine, V: Par
     samples: &[M::Command],
     view: fn(&M::Reader) -> V,
 ) {
-    let (mut trial, mut folder, (first, second)) = (Trial::new(make), PathBuf::new(), halves(samples));
+    let mut trial = Trial::new(make);
+    let mut folder = PathBuf::new();
+    let (first, second) = halves(samples);
     trial.restart(|own| own.clone_into(&mut folder));
     trial.apply(first);
     let left: Vec<_> = files(&folder).into_iter().map(|path| (fs::read(&path).expect("a file"), path)).collect();
@@ -83,7 +86,9 @@ pub fn an_image_is_the_state_of_one_moment<M: DiskStateMachine, V: PartialEq + D
     samples: &[M::Command],
     view: fn(&M::Reader) -> V,
 ) {
-    let (mut sender, mut receiver, (first, second)) = (Trial::new(make), Trial::new(make), halves(samples));
+    let mut sender = Trial::new(make);
+    let mut receiver = Trial::new(make);
+    let (first, second) = halves(samples);
     sender.apply(first);
     let exported = state(&sender, view);
     receiver.import(&mut sender, |sender| drop(sender.apply(second)));
@@ -98,7 +103,8 @@ pub fn an_import_replaces_the_whole_state<M: DiskStateMachine, V: PartialEq + De
     samples: &[M::Command],
     view: fn(&M::Reader) -> V,
 ) {
-    let (mut sender, mut receiver) = (Trial::new(make), Trial::new(make));
+    let mut sender = Trial::new(make);
+    let mut receiver = Trial::new(make);
     sender.apply(samples);
     receiver.apply(halves(samples).1);
     receiver.import(&mut sender, |_| ());
@@ -113,7 +119,8 @@ pub fn overwritten_files_are_reported_as_damage<M: DiskStateMachine, V: PartialE
     samples: &[M::Command],
     view: fn(&M::Reader) -> V,
 ) {
-    let (mut sender, mut receiver) = (Trial::new(make), Trial::new(make));
+    let mut sender = Trial::new(make);
+    let mut receiver = Trial::new(make);
     sender.apply(samples);
     receiver.apply(samples);
     receiver.restart(|folder| {

@@ -162,7 +162,8 @@ impl<M: DiskStateMachine> Trial<M> {
 }
 
 fn header(kind: RunKind, index: u64) -> RunHeader {
-    let (log_time, wall_time) = (LogTime(index * 1_000_000), WallTime(BEGINNING_MICROS + index * 1_000_000));
+    let log_time = LogTime(index * 1_000_000);
+    let wall_time = WallTime(BEGINNING_MICROS + index * 1_000_000);
     RunHeader { first: Index(index), log_time, wall_time, ..RunHeader::unplaced(GroupId::DEFAULT, kind, Term(1)) }
 }
 

@@ -119,7 +119,8 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { subject, seed, findings } = self;
-        let (breached, not_asked) = (self.breached().len(), self.not_asked().len());
+        let breached = self.breached().len();
+        let not_asked = self.not_asked().len();
         let kept = findings.len() - breached - not_asked;
         writeln!(
             f,

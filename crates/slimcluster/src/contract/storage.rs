@@ -123,7 +123,8 @@ pub fn large_runs_are_kept_whole(mut trial: Trial) {
         trial.append(&[&large[..1 << 20], b"with it"]);
     }
     trial.write();
-    let (mut next, end) = (1, trial.expected.log.last().index.0);
+    let mut next = 1;
+    let end = trial.expected.log.last().index.0;
     while next <= end {
         next = trial.fetch(next, end, 4 << 20);
     }
@@ -161,7 +162,8 @@ pub fn prepare_and_idle_change_nothing(mut trial: Trial) {
 
 /// Reads never wait for a sync, and never see half of a run (rule 5).
 pub fn readers_see_acknowledged_runs_at_once(mut trial: Trial) {
-    let (reader, acknowledged) = (trial.reader(), AtomicU64::new(0));
+    let reader = trial.reader();
+    let acknowledged = AtomicU64::new(0);
     std::thread::scope(|scope| {
         let writing = scope.spawn(|| {
             for round in 0..100 {
@@ -172,7 +174,8 @@ pub fn readers_see_acknowledged_runs_at_once(mut trial: Trial) {
         let mut is_last = false;
         while !is_last {
             is_last = writing.is_finished();
-            let (mut next, end) = (1, acknowledged.load(Ordering::Acquire));
+            let mut next = 1;
+            let end = acknowledged.load(Ordering::Acquire);
             while next <= end {
                 let fetched =
                     reader.fetch(GROUP, Index(next), Index(end), 2000).expect("a fetch during writes succeeds");
@@ -546,7 +549,8 @@ pub fn term_and_vote_are_written_before_runs(new_trial: impl Fn() -> Trial) {
     for_each_failure(new_trial, |mut trial| {
         trial.close();
         let recovered = trial.open();
-        let (last, term) = (recovered.log.last(), recovered.hard_state.term);
+        let last = recovered.log.last();
+        let term = recovered.hard_state.term;
         assert!(last.index == Index(1) || term >= last.term, "the log ends at {last:?}, but the term is {term}");
     });
 }
@@ -625,7 +629,8 @@ fn keep_snapshot(trial: &mut Trial, index: u64, pieces: &[&[u8]]) -> Baseline {
         trial.snapshots().write(Index(index), number, piece).expect("a piece can be written");
     }
     let term = trial.expected.log.term_at(Index(index)).expect("the entry exists");
-    let (last, configuration) = (LogId::new(term, Index(index)), configuration(trial));
+    let last = LogId::new(term, Index(index));
+    let configuration = configuration(trial);
     let chain = trial.expected.runs.iter().find_map(|run| run.chain_at(last.index)).expect("the entry exists");
     let baseline = Baseline { last, chain, log_time: LogTime(index), configuration };
     trial.writer().keep_snapshot(&baseline).expect("a complete snapshot can be kept");

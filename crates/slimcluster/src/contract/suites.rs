@@ -220,7 +220,8 @@ impl TransportContract {
 impl Transports {
     /// A node that binds again gets the same transport.
     fn network(&self) -> Network {
-        let (next, nodes) = (Arc::clone(&self.0), RefCell::new(BTreeMap::new()));
+        let next = Arc::clone(&self.0);
+        let nodes = RefCell::new(BTreeMap::new());
         Network::new(move |node| nodes.borrow_mut().entry(node).or_insert_with(&*next).clone())
     }
 

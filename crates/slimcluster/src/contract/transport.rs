@@ -166,7 +166,8 @@ pub async fn a_stream_carries_bytes_in_order_both_ways(network: Network) {
     let (dialled, accepted) = connect(&near, &far).await;
     let (mut near_reads, mut near_writes) = tokio::io::split(dialled);
     let (mut far_reads, mut far_writes) = tokio::io::split(accepted);
-    let (forth, back) = (pattern(3 << 20, 1), pattern(3 << 20, 2));
+    let forth = pattern(3 << 20, 1);
+    let back = pattern(3 << 20, 2);
     let (_, _, received_forth, received_back) = tokio::join!(
         write_in_pieces(&mut near_writes, &forth, super::report::random()),
         write_in_pieces(&mut far_writes, &back, Random::new(2)),
@@ -243,7 +244,8 @@ pub async fn the_end_of_a_peer_is_seen(network: Network) {
         drop(gone);
         // The read may return the end of the stream or an error.
         assert!(!matches!(left.read(&mut [0]).await, Ok(1..)), "a byte arrived that was never sent");
-        let (piece, mut written) = (pattern(64 << 10, 5), 0);
+        let piece = pattern(64 << 10, 5);
+        let mut written = 0;
         while left.write_all(&piece).await.is_ok() {
             written += piece.len();
             assert!(written < HELD_BYTES_MAX, "{written} bytes were written to a peer that is gone");

@@ -236,7 +236,8 @@ impl Trial {
     }
 
     pub(super) fn check_log(&self) {
-        let (mut next, end) = (self.expected.log.base().index.0 + 1, self.expected.log.last().index.0);
+        let mut next = self.expected.log.base().index.0 + 1;
+        let end = self.expected.log.last().index.0;
         while next <= end {
             // Read so few bytes that even a short log needs several fetches.
             next = self.fetch(next, end, 500);
@@ -289,7 +290,8 @@ impl Contents {
             chain: chain.unwrap_or_else(|| self.log.baseline().chain),
         };
         // Use two sessions, so that a storage that cuts the run must recompute its blocks.
-        let (count, half) = (commands.len() as u32, commands.len() as u32 / 2);
+        let count = commands.len() as u32;
+        let half = commands.len() as u32 / 2;
         let block = |session, first_number, count| Block { session, first_number, count, acked_below: 1 };
         let blocks = [block(SessionId(2), first, half), block(SessionId(4), 7, count - half)];
         let blocks = blocks.into_iter().filter(|block| block.count > 0).collect();

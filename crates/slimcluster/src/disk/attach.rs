@@ -26,13 +26,15 @@ impl Cluster {
         name: impl Into<String>,
         machine: M,
     ) -> Result<OnDisk<M>, ReplicateError> {
-        let (name, shared) = (name.into(), self.shared());
+        let name = name.into();
+        let shared = self.shared();
         if !shared.settings.has_consensus() {
             return Err(ReplicateError::NoConsensus);
         }
         let refused = |reason: String| ReplicateError::OnDisk { name: name.clone(), reason };
         let files = shared.disks.files(&name, self.node_id()).map_err(refused)?;
-        let (reader, engine) = (machine.reader(), machine.engine());
+        let reader = machine.reader();
+        let engine = machine.engine();
         let mut variants = machine.variants();
         // Admission finds a variant by binary search.
         variants.sort_unstable();

@@ -66,7 +66,8 @@ impl<'a, M: DiskStateMachine> Batch<'a, M> {
         if self.reply_bytes >= REPLY_BYTES_MAX {
             return Ok(false);
         }
-        let (mut apply, mut result) = (Some(apply), Ok(0));
+        let mut apply = Some(apply);
+        let mut result = Ok(0);
         let is_applied = self.raw.apply_next(&mut |cx, bytes, digest| {
             let apply = apply.take()?;
             let reply = decode::<M>(cx, bytes).map_err(E::from).and_then(|command| apply(cx, command, digest));

@@ -16,9 +16,12 @@ const SEND_EVERY: Duration = Duration::from_secs(1);
 pub(super) fn start(cluster: &Cluster, name: &str, thread: &Arc<DiskThread>) -> Result<(), MessageError> {
     let topic = format!("slimcluster/digest/{name}");
     let mut heard = cluster.subscribe(&topic)?;
-    let (cluster, name, thread) = (cluster.unowned(), name.to_owned(), Arc::clone(thread));
+    let cluster = cluster.unowned();
+    let name = name.to_owned();
+    let thread = Arc::clone(thread);
     tokio::spawn(boxed(async move {
-        let (mut comparison, clock) = (Comparison::default(), cluster.shared().pulse.clock);
+        let mut comparison = Comparison::default();
+        let clock = cluster.shared().pulse.clock;
         let mut ticks = interval(SEND_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

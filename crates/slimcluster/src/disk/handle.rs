@@ -212,7 +212,8 @@ impl<M: DiskStateMachine> OnDisk<M> {
     ///
     /// The call asks no other node. Its answer is current once [`OnDisk::latest`] has returned.
     pub fn nodes_without(&self, variant: &str) -> Vec<String> {
-        let (shared, own) = (self.cluster().shared(), self.cluster().node_id());
+        let shared = self.cluster().shared();
+        let own = self.cluster().node_id();
         // Until then, the log may describe an earlier process of this node.
         let is_announced = shared.machines.borrow().contains_key(self.name());
         let mut nodes = shared.nodes_without(self.name(), variant);

@@ -51,13 +51,16 @@ pub(super) fn start(
     thread: &Arc<DiskThread>,
     files: MachineFiles,
 ) -> Result<(), MessageError> {
-    let (topic, clock) = (format!("slimcluster/image/{name}"), cluster.shared().pulse.clock);
+    let topic = format!("slimcluster/image/{name}");
+    let clock = cluster.shared().pulse.clock;
     let backlog = Arc::clone(&thread.backlog);
     let unserved = Arc::clone(&thread.unserved);
     // The node owns the handler, so the handler must not own the node.
-    let (shared, pace) = (Arc::downgrade(cluster.shared()), Arc::new(Mutex::new(Pace::default())));
+    let shared = Arc::downgrade(cluster.shared());
+    let pace = Arc::new(Mutex::new(Pace::default()));
     cluster.answer(&topic, move |peer, bytes| {
-        let (backlog, pace) = (Arc::clone(&backlog), Arc::clone(&pace));
+        let backlog = Arc::clone(&backlog);
+        let pace = Arc::clone(&pace);
         let commit = Index(shared.upgrade().map_or(0, |shared| shared.commit_index.load(Ordering::Relaxed)));
         let serve = move || Some(backlog.serve(clock.now(), &PieceRequest::decode(bytes).ok()?).encode_to_vec());
         let unserved = Arc::clone(&unserved);
@@ -114,8 +117,11 @@ impl Receiver {
     /// Returns when this node needs no image any more.
     async fn fetch(&self) -> Result<(), String> {
         let mut fetch = Fetch::new(Arc::clone(&self.thread.backlog), Box::new(self.files.incoming()), PIECE_BYTES);
-        let (mut response, mut source) = (PieceResponse::default(), Source::new());
-        let (node, began, mut sent) = (self.cluster.node_name(), Instant::now(), 0);
+        let mut response = PieceResponse::default();
+        let mut source = Source::new();
+        let node = self.cluster.node_name();
+        let began = Instant::now();
+        let mut sent = 0;
         loop {
             let step = move || {
                 let fetched = fetch.on_response(&response);
@@ -130,7 +136,8 @@ impl Receiver {
                     self.show(Some(Receiving { index, bytes, of }), None);
                 }
                 Fetched::Whole => {
-                    let (name, took) = (&self.name, began.elapsed());
+                    let name = &self.name;
+                    let took = began.elapsed();
                     tracing::info!(node, "the state of {name:?} has arrived, in {sent} bytes and {took:.1?}");
                 }
                 Fetched::Nothing if request.is_some() => sleep(ASK_EVERY).await,
@@ -152,7 +159,8 @@ impl Receiver {
 
     fn show(&self, receiving: Option<Receiving>, hindrance: Option<String>) {
         let mut health = self.thread.health();
-        (health.receiving, health.hindrance) = (receiving, hindrance);
+        health.receiving = receiving;
+        health.hindrance = hindrance;
     }
 }
 
@@ -172,7 +180,9 @@ impl Source {
     }
 
     fn on_piece(&mut self) {
-        (self.until, self.rounds, self.has_asked_all) = (Instant::now() + IMAGE_WITHIN, 0, false);
+        self.until = Instant::now() + IMAGE_WITHIN;
+        self.rounds = 0;
+        self.has_asked_all = false;
     }
 
     fn choose(&mut self, peers: impl FnOnce() -> Vec<NodeId>) -> Option<NodeId> {
@@ -182,7 +192,8 @@ impl Source {
                 self.rounds += 1;
                 self.has_asked_all = self.rounds > 1;
             }
-            (self.peer, self.until) = (self.next.pop(), Instant::now() + IMAGE_WITHIN);
+            self.peer = self.next.pop();
+            self.until = Instant::now() + IMAGE_WITHIN;
         }
         self.peer
     }

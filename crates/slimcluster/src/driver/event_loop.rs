@@ -42,9 +42,11 @@ impl<O: ApplyObserver> EventLoop<O> {
     /// Runs the node until it has stopped and its threads have ended.
     pub async fn run(mut self, mut services: impl LoopHooks) {
         let mut publisher = Publisher::new(Arc::clone(&self.shared));
-        let (mut answers, mut work) = (Answers::default(), TurnInput::default());
+        let mut answers = Answers::default();
+        let mut work = TurnInput::default();
         let mut stop_by = None;
-        let (mut sleeper, mut gather) = (Sleeper::new(self.clock), Gather::default());
+        let mut sleeper = Sleeper::new(self.clock);
+        let mut gather = Gather::default();
         let end = loop {
             match self.turn(&mut work, &mut publisher, &mut answers, &mut services, &mut stop_by) {
                 Turn::Wait => {}
@@ -159,7 +161,8 @@ impl<O: ApplyObserver> EventLoop<O> {
                 if let (Some(workers), Some((identity, baseline))) = (&self.workers, self.node.newest_snapshot())
                     && let Phase::Formed { uuid, founders } = identity.phase.clone()
                 {
-                    let (cluster_id, name) = (identity.cluster_id.clone(), self.shared.settings.node_name.clone());
+                    let cluster_id = identity.cluster_id.clone();
+                    let name = self.shared.settings.node_name.clone();
                     let head = Head { cluster_id, name, uuid, founders, baseline: baseline.clone() };
                     let _ = answer.send((head, workers.snapshots()));
                 }

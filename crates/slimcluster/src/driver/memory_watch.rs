@@ -72,7 +72,8 @@ impl MemoryState {
 
 /// Measures once, and then on a thread that ends with the runtime of the node.
 pub(super) fn start(shared: &Arc<Shared>, durability: Durability) -> io::Result<()> {
-    let (node, now) = (&shared.settings.node_name, Instant::now());
+    let node = &shared.settings.node_name;
+    let now = Instant::now();
     let is_in_memory = durability == Durability::Ephemeral;
     let spacing = shared.settings.consensus.as_ref().map_or(0..=0, |raft| raft.snapshot_after..=raft.snapshot_spacing);
     let mut watch = MemoryWatch {
@@ -130,7 +131,8 @@ impl MemoryWatch {
     fn look(&mut self) -> Duration {
         let now = Instant::now();
         if now >= self.find_at {
-            (self.limits, self.find_at) = (Limits::find(self.shared.settings.memory_limit), now + FIND_EVERY);
+            self.limits = Limits::find(self.shared.settings.memory_limit);
+            self.find_at = now + FIND_EVERY;
         }
         if self.limits.is_empty() {
             self.publish(now, None);
@@ -171,7 +173,8 @@ impl MemoryWatch {
         if now >= self.full_until {
             self.level = usage.map_or(Level::Fine, |usage| usage.level(self.level));
         }
-        let (node, is_full) = (&self.shared.settings.node_name, self.level == Level::Full);
+        let node = &self.shared.settings.node_name;
+        let is_full = self.level == Level::Full;
         let problem = usage.filter(|_| self.level > Level::Fine).map(|usage| {
             let (kind, when) =
                 if is_full { (ProblemKind::MemoryFull, "is") } else { (ProblemKind::MemoryLow, "will soon be") };

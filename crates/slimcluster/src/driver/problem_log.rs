@@ -34,7 +34,8 @@ impl ProblemLog {
     fn due<'a>(&mut self, now: Instant, problems: &'a [Problem]) -> Vec<&'a Problem> {
         let mut due = Vec::new();
         for same in problems.chunk_by(|a, b| a.kind == b.kind) {
-            let (kind, course) = (same[0].kind, self.0.entry(same[0].kind).or_default());
+            let kind = same[0].kind;
+            let course = self.0.entry(same[0].kind).or_default();
             let since = *course.since.get_or_insert(now);
             // A risk may last for days. A problem that comes and goes must not fill the log either.
             let is_known_risk = !kind.stops_writes() && course.warned >= Some(since);

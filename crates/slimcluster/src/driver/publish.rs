@@ -82,7 +82,8 @@ impl Publisher {
         self.shared.disks.add_news(&mut status);
         self.shared.commit_index.store(status.commit.0, Ordering::Relaxed);
         // These change all the time. So they alone are no reason for a new view.
-        let (commit, applied) = (std::mem::take(&mut status.commit), std::mem::take(&mut status.applied));
+        let commit = std::mem::take(&mut status.commit);
+        let applied = std::mem::take(&mut status.applied);
         let receiving = status.receiving;
         status.receiving = receiving.map(|receiving| Receiving { bytes: 0, ..receiving });
         let changed = self.last.as_ref() != Some(&status);
@@ -239,7 +240,8 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
         names.sort_unstable();
         names
     };
-    let (voters, learners) = (names(&mut configuration.voters()), names(&mut configuration.learners()));
+    let voters = names(&mut configuration.voters());
+    let learners = names(&mut configuration.learners());
     let elected = status.leader_age.and_then(|(at, age)| (shared.started + at.since(Instant::ZERO)).checked_sub(age));
     View {
         own,

@@ -131,7 +131,8 @@ impl Shared {
         };
         let stage = Stage::Forming { waiting: "starting".to_owned() };
         let status = Status { key: settings.key_name(), build: self_node.build.clone(), ..Status::in_stage(stage) };
-        let (members, (dropped, configuration)) = (Arc::new([self_node.clone()]), Default::default());
+        let members = Arc::new([self_node.clone()]);
+        let (dropped, configuration) = Default::default();
         let view = View { own, status, members, self_node, dropped, configuration };
         Shared {
             meta: Mutex::new(settings.meta.clone()),
@@ -176,7 +177,8 @@ impl Shared {
         status.applied_index = status.applied_index.max(applied);
         status.commit_index = Index(self.commit_index.load(Ordering::Relaxed)).max(status.applied_index);
         let stored = *self.stored.lock().unwrap_or_else(PoisonError::into_inner);
-        (status.log, status.snapshot) = (stored.log, stored.snapshot);
+        status.log = stored.log;
+        status.snapshot = stored.snapshot;
         if self.pulse.is_stalled() && !matches!(status.stage, Stage::Stopped { .. }) {
             // All other problems are as old as the last turn.
             status.problems = vec![Problem::new(ProblemKind::Stalled, "this node has stood still for seconds")];

@@ -162,10 +162,12 @@ async fn open<H: Hooks>(
     let address = advertised(settings.advertise.as_deref(), endpoint.address, &sources).await?;
     say_what_runs(&settings, &plug_ins, &endpoint, address);
 
-    let (own, generation) = (recovered.identity.node, recovered.identity.generation);
+    let own = recovered.identity.node;
+    let generation = recovered.identity.generation;
     let node_options = node_options(&settings, &plug_ins, &endpoint, address)?;
     let shared = Arc::new(Shared::new(settings, own, address));
-    let (settings, clock) = (&shared.settings, shared.pulse.clock);
+    let settings = &shared.settings;
+    let clock = shared.pulse.clock;
     let node = Node::new(node_options, recovered, random_u64()?, Instant::ZERO).map_err(StartError::State)?;
     let workers = match store {
         Some(store) => {
@@ -335,7 +337,8 @@ fn say_what_runs(settings: &Settings, plug_ins: &PlugIns, endpoint: &Endpoint, a
 }
 
 fn stop_on_signals(shared: &Arc<Shared>) -> Result<(), StartError> {
-    let (shared, mut signals) = (Arc::clone(shared), Signals::listen().map_err(StartError::Thread)?);
+    let shared = Arc::clone(shared);
+    let mut signals = Signals::listen().map_err(StartError::Thread)?;
     spawn_local(async move {
         loop {
             let signal = signals.next().await;

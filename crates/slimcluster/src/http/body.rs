@@ -78,7 +78,8 @@ impl Patience {
             return;
         }
         let resumes = wait.for_client;
-        (wait.since, wait.for_client) = (Instant::now(), for_client);
+        wait.since = Instant::now();
+        wait.for_client = for_client;
         if for_client {
             wait.slot = None;
         }

@@ -37,7 +37,8 @@ impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Parameters<T> {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Invalid> {
         Query::try_from_uri(&parts.uri).map(|Query(parameters)| Parameters(parameters)).map_err(|error| {
-            let (query, text) = (Excerpt(parts.uri.query().unwrap_or_default()), error.body_text());
+            let query = Excerpt(parts.uri.query().unwrap_or_default());
+            let text = error.body_text();
             let problem = text.split_once(": ").map_or(&*text, |(_, problem)| problem);
             Invalid(format!("the query {query} is refused: {}", problem.escape_debug()))
         })
@@ -100,7 +101,9 @@ impl LongWait {
     /// # Errors
     /// Too many requests wait already. The sentence names the limit.
     pub fn begin(self, cluster: &Cluster) -> Result<impl Future<Output = ()> + Send + use<>, String> {
-        let (LongWait(mut closing), slot, stopping) = (self, Slot::take()?, cluster.stopping());
+        let LongWait(mut closing) = self;
+        let slot = Slot::take()?;
+        let stopping = cluster.stopping();
         Ok(async move {
             let _slot = slot;
             tokio::select! {

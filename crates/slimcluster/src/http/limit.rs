@@ -86,7 +86,8 @@ impl LimitRequests {
 
     /// Returns the answer to a request that may not pass.
     async fn refusal(&self, name: Option<String>) -> Option<Response> {
-        let (name, Limit { permits, per, .. }) = (usable(name?), self.limit);
+        let name = usable(name?);
+        let Limit { permits, per, .. } = self.limit;
         if permits == 0 {
             return Some(answers::refused(StatusCode::TOO_MANY_REQUESTS, "too many requests: the limit is 0"));
         }
@@ -160,7 +161,8 @@ where
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        let (layer, clone) = (self.layer.clone(), self.inner.clone());
+        let layer = self.layer.clone();
+        let clone = self.inner.clone();
         // Use `self.inner` now, because `poll_ready` was called on it and not on the clone.
         let mut inner = std::mem::replace(&mut self.inner, clone);
         let name = (layer.name)(&request);

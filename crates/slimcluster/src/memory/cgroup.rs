@@ -14,7 +14,8 @@ impl Cgroup {
     pub fn all(proc: &Path) -> Vec<Cgroup> {
         // The name of any other mount may be no UTF-8.
         let read = |name| String::from_utf8_lossy(&std::fs::read(proc.join(name)).unwrap_or_default()).into_owned();
-        let (groups, mounts) = (read("cgroup"), read("mountinfo"));
+        let groups = read("cgroup");
+        let mounts = read("mountinfo");
         let mut all = Vec::new();
         for (mount, own) in mounts.lines().filter_map(|mount| place(mount, &groups)) {
             all.extend(own.ancestors().filter_map(|group| Cgroup::at(&mount.join(group))));
@@ -54,7 +55,8 @@ fn place<'a>(mount: &str, groups: &'a str) -> Option<(PathBuf, &'a Path)> {
     let mut groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let (_, own) = groups.find(|(controllers, _)| controllers.split(',').any(|name| name == controller))?;
     let mut paths = paths.split(' ').skip(3).map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
-    let (root, folder) = (paths.next()?, paths.next()?);
+    let root = paths.next()?;
+    let folder = paths.next()?;
     let own = Path::new(own).strip_prefix(root).ok()?;
     own.components().all(|part| part != Component::ParentDir).then(|| (folder.into(), own))
 }

@@ -50,7 +50,8 @@ impl Limits {
         let resident = bytes_of("RssAnon:").or_else(|| bytes_of("VmRSS:"))?;
         let used = heap.used_of(resident);
         // The last snapshot may have data that was deleted since. A new one is no larger than this process.
-        let (retained, copies) = (resident - used, copies.min(used));
+        let retained = resident - used;
+        let copies = copies.min(used);
         let own = |origin, limit| Usage { origin, limit, unusable: 0, used, retained, copies, is_setting: false };
         let usages = self.0.iter().filter_map(|limit| match *limit {
             Limit::Setting(bytes) => Some(Usage { is_setting: true, ..own("its setting", bytes) }),

@@ -22,7 +22,8 @@ impl Cluster {
     /// # }
     /// ```
     pub fn metrics(&self) -> Metrics {
-        let (status, mut all) = (self.status(), Metrics(Vec::new()));
+        let status = self.status();
+        let mut all = Metrics(Vec::new());
         health(&mut all, self, &status);
         nodes(&mut all, self, &status);
         log(&mut all, self, &status);

@@ -46,7 +46,8 @@ impl Attachment {
         }
         // If this node cannot serve requests, this finds out at once.
         read_index(shared, false, deadline).await?;
-        let (mut machines, mut applied) = (shared.machines.subscribe(), shared.applied.subscribe());
+        let mut machines = shared.machines.subscribe();
+        let mut applied = shared.applied.subscribe();
         let known = machines.wait_for(|machines| machines.contains_key(&*self.name));
         let waited = tokio::select! {
             waited = until(deadline, known) => waited,

@@ -45,7 +45,8 @@ impl<S: StateMachine> Replicated<S> {
             Err(refused) => return commands.iter().map(|_| Err(refused.clone().into())).collect(),
         };
         let mut results = Vec::with_capacity(commands.len());
-        let (mut commands, mut next) = (commands.into_iter(), None);
+        let mut commands = commands.into_iter();
+        let mut next = None;
         let mut has_failed = false;
         while next.is_some() || commands.len() > 0 {
             let part = self.next_part(machine, &mut next, &mut commands);

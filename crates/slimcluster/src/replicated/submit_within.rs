@@ -25,7 +25,8 @@ impl<S: StateMachine> Replicated<S> {
     /// # Errors
     /// The error of the last attempt. All errors that waiting cannot cure end the call at once.
     pub async fn submit_within(&self, time: Duration, command: S::Command) -> Result<S::Reply, SubmitError> {
-        let (attachment, patience) = (&self.attachment, Patience::new(time));
+        let attachment = &self.attachment;
+        let patience = Patience::new(time);
         let machine = patience.known_id(attachment).await?;
         let (kind, bytes) = self.encoded(machine, &command, |kind, bytes| (kind, bytes.clone()))?;
         drop(command);

@@ -32,14 +32,21 @@ impl Hooks for Services {
         let observer = Observer::register(host, owner)?;
         shared.attach(BUILT_IN, observer.machine());
         self.owner.change(owner);
-        let (services, shared, machine) = (Arc::clone(&self), Arc::clone(shared), observer.machine());
+        let services = Arc::clone(&self);
+        let shared = Arc::clone(shared);
+        let machine = observer.machine();
         spawn_local(async move { services.keys.watchers.run(&shared, machine).await });
         Ok(ServicesOnApply { services: self, keys_before: observer.keys(), observer })
     }
 
     fn on_loop(self: Arc<Self>, arrivals: Arrivals) -> ServicesOnLoop {
-        let (locks, keys, messages) = Default::default();
-        ServicesOnLoop { services: self, arrivals, locks, keys, messages }
+        ServicesOnLoop {
+            services: self,
+            arrivals,
+            locks: Default::default(),
+            keys: Default::default(),
+            messages: Default::default(),
+        }
     }
 
     fn close(&self) {
@@ -70,8 +77,10 @@ impl LoopHooks for ServicesOnLoop {
     }
 
     fn on_output(&mut self, output: Output) {
-        let (services, shared) = (&*self.services, self.arrivals.shared());
-        let (clock, inbox) = (shared.pulse.clock, &shared.inbox);
+        let services = &*self.services;
+        let shared = self.arrivals.shared();
+        let clock = shared.pulse.clock;
+        let inbox = &shared.inbox;
         match output {
             Output::Lock(event) => self.locks.on_event(event, &services.owner, clock, inbox),
             Output::LockRefused { waiter, refused } => self.locks.on_refused(waiter, refused),

@@ -71,7 +71,8 @@ enum Stage {
 
 impl Grant {
     pub fn new(token: Index, fence: Fence, clock: Clock, until: Instant) -> Self {
-        let (until, stage) = (AtomicU64::new(until.as_micros()), watch::Sender::new(Stage::Held));
+        let until = AtomicU64::new(until.as_micros());
+        let stage = watch::Sender::new(Stage::Held);
         Grant { shared: Arc::new(SharedGrant { token, fence, clock, until, stage }), part: None }
     }
 
@@ -131,7 +132,8 @@ impl Grant {
     fn left(&self) -> Option<Duration> {
         let until = &self.shared.until;
         loop {
-            let (seen, now) = (until.load(Ordering::SeqCst), self.shared.clock.now().as_micros());
+            let seen = until.load(Ordering::SeqCst);
+            let now = self.shared.clock.now().as_micros();
             if now < seen {
                 return Some(Duration::from_micros(seen - now));
             }

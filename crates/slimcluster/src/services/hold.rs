@@ -134,7 +134,8 @@ impl Hold {
         end: impl Future<Output = ()>,
         may_go_on: impl Fn(&Grant) -> bool,
     ) -> Option<T> {
-        let (mut work, mut end) = (pin!(work), pin!(end));
+        let mut work = pin!(work);
+        let mut end = pin!(end);
         poll_fn(|cx| {
             if !may_go_on(&self.grant) || end.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(None);

@@ -15,7 +15,8 @@ impl Cluster {
     /// Makes the presence of this process last beyond a skip of `time`. The guard keeps it open until then.
     pub(crate) async fn outlast(&self, time: Duration) -> Result<Guard, BoxError> {
         let guard = self.lock(format!("slimcluster/skip/{}", self.node_id())).acquire().await?;
-        let (owner, lasts) = (self.services().owner.current(), time + presence_lasts(&self.shared().settings));
+        let owner = self.services().owner.current();
+        let lasts = time + presence_lasts(&self.shared().settings);
         self.tell(Command::Renew { owner, lasts }).await?;
         Ok(guard)
     }

@@ -57,7 +57,8 @@ pub struct ClusterBuilder {
 
 impl ClusterBuilder {
     pub(crate) fn new(cluster_id: String) -> Self {
-        let (settings, plug_ins) = (Settings::new(cluster_id), PlugIns::default());
+        let settings = Settings::new(cluster_id);
+        let plug_ins = PlugIns::default();
         ClusterBuilder {
             settings,
             plug_ins,
@@ -251,7 +252,8 @@ impl ClusterBuilder {
     }
 
     fn validated(self) -> Result<(Settings, PlugIns), StartError> {
-        let (mut settings, plug_ins) = (self.settings, self.plug_ins);
+        let mut settings = self.settings;
+        let plug_ins = self.plug_ins;
         check_text("cluster id", &settings.cluster_id, "give the cluster a name that all its nodes share")?;
         settings.node_name = match self.node_name {
             Some(name) => name,

@@ -67,7 +67,8 @@ impl Raft {
     /// copies that come and go with the load do not affect the votes.
     #[must_use]
     pub fn never_votes(mut self) -> Self {
-        (self.may_found, self.may_vote) = (false, false);
+        self.may_found = false;
+        self.may_vote = false;
         self
     }
 

@@ -21,7 +21,8 @@ pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) ->
     variables.read("SLIMCLUSTER_TRANSPORT", |text| values::word(text, &["tcp"]).map_err(|_| remedy.to_owned()))?;
     let nodes = variables.read("SLIMCLUSTER_NODES", values::nodes)?;
     let nodes = required("SLIMCLUSTER_NODES", nodes, "give the number of nodes that form the cluster")?;
-    let (joins, never_votes) = (variables.flag("SLIMCLUSTER_JOIN")?, variables.flag("SLIMCLUSTER_NO_VOTE")?);
+    let joins = variables.flag("SLIMCLUSTER_JOIN")?;
+    let never_votes = variables.flag("SLIMCLUSTER_NO_VOTE")?;
     let seeds = variables.get("SLIMCLUSTER_SEEDS").unwrap_or_default();
     let seeds = values::list(&seeds);
     let transport = IpTransport::from_variables(&variable)?;

@@ -127,7 +127,8 @@ pub fn list(text: &str) -> Vec<&str> {
 ///
 /// A directory or file that has exactly the given name is used as it is, because release 4a616ad0 created such.
 pub fn path(given: impl AsRef<OsStr>) -> Result<PathBuf, String> {
-    let (given, home) = (Path::new(given.as_ref()), std::env::home_dir());
+    let given = Path::new(given.as_ref());
+    let home = std::env::home_dir();
     let Some(text) = given.to_str() else { return Ok(given.to_owned()) };
     match meant_path(clean(text), home) {
         Ok(meant) if meant == given || !has_content(given) => Ok(meant),

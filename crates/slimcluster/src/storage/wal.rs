@@ -69,6 +69,7 @@ impl Storage for Wal {
 pub fn open_log_on(disk: Arc<dyn Disk>, sizes: Options, options: &OpenOptions) -> Result<Opened, StorageError> {
     let fresh = FreshIds { node: options.node, store: options.store };
     let (wal, recovered) = slimcluster_wal::Wal::open_or_repair(disk, sizes, &options.cluster_id, fresh)?;
-    let (reader, snapshots) = (Arc::new(wal.reader()), Arc::new(wal.snapshots()));
+    let reader = Arc::new(wal.reader());
+    let snapshots = Arc::new(wal.snapshots());
     Ok(Opened { recovered, writer: Box::new(wal), reader, snapshots })
 }

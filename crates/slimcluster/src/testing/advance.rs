@@ -31,7 +31,8 @@ impl<T> TestCluster<T> {
         }
         let nodes = self.connected();
         let leader = ready(nodes.clone()).await?;
-        let (leader, cut) = (self.node(leader).clone(), self.running(true));
+        let leader = self.node(leader).clone();
+        let cut = self.running(true);
         let nodes: Vec<Cluster> = nodes.into_iter().map(|(_, cluster)| cluster).collect();
         // A task that began after the jump would not notice it.
         let _ =
@@ -58,7 +59,8 @@ async fn jump(leader: &Cluster, connected: &[Cluster], cut: &[Cluster], time: Du
     for cluster in cut {
         cluster.end_locks().await;
     }
-    let (goal, began) = (leader.log_time().await? + time, Instant::now());
+    let goal = leader.log_time().await? + time;
+    let began = Instant::now();
     leader.time().skip(time);
     loop {
         // The leader may change before an entry has the new time.

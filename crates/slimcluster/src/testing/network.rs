@@ -62,7 +62,8 @@ impl Transport for Gated<MemoryTransport> {
     fn bind(&self, options: BindOptions) -> BoxFuture<'_, Result<Endpoint, StartError>> {
         Box::pin(async move {
             let Endpoint { address, datagrams, streams, multicast } = self.inner.bind(options).await?;
-            let (datagrams, streams) = (Box::new(self.gate.around(datagrams)), Arc::new(self.gate.around(streams)));
+            let datagrams = Box::new(self.gate.around(datagrams));
+            let streams = Arc::new(self.gate.around(streams));
             Ok(Endpoint { address, datagrams, streams, multicast })
         })
     }
@@ -84,7 +85,8 @@ impl StreamListener for Gated<Arc<dyn StreamListener>> {
     }
 
     fn connect(&self, to: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
-        let (gate, inner) = (self.gate.clone(), Arc::clone(&self.inner));
+        let gate = self.gate.clone();
+        let inner = Arc::clone(&self.inner);
         Box::pin(async move {
             gate.check(to)?;
             Ok(Box::new(gate.around((inner.connect(to).await?, to))) as _)

@@ -118,7 +118,9 @@ impl Multicast {
 
     /// Returns the problems of the interfaces that cannot join.
     fn use_only(&self, interfaces: Vec<Interface>) -> Vec<String> {
-        let (before, mut senders, mut problems) = (self.senders.load(), Vec::new(), Vec::new());
+        let before = self.senders.load();
+        let mut senders = Vec::new();
+        let mut problems = Vec::new();
         for interface in interfaces {
             let kept = before.iter().find(|(known, _)| *known == interface).map(|(_, sender)| Arc::clone(sender));
             match kept.map_or_else(|| self.join_on(&interface).map(Arc::new), Ok) {
@@ -180,7 +182,8 @@ impl MulticastSocket for Arc<Multicast> {
 
 /// The interfaces to use, each once, with an address of the group's family (IPv4 or IPv6).
 fn chosen(group: IpAddr, bound: IpAddr) -> io::Result<Vec<Interface>> {
-    let (mut all, mut seen) = (interfaces()?, BTreeSet::new());
+    let mut all = interfaces()?;
+    let mut seen = BTreeSet::new();
     // An interface may keep a self-assigned address beside the one from DHCP.
     all.sort_by_key(|interface| !interface.leads_out);
     all.retain(|Interface { name, address, .. }| {

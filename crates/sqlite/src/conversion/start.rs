@@ -39,8 +39,11 @@ pub(crate) struct Conversion {
 
 impl Conversion {
     pub fn start(engine: &Arc<Engine>) -> Result<Arc<Self>, MessageError> {
-        let (progress, is_due) = Default::default();
-        let conversion = Arc::new(Conversion { engine: Arc::clone(engine), progress, is_due });
+        let conversion = Arc::new(Conversion {
+            engine: Arc::clone(engine),
+            progress: Default::default(),
+            is_due: Default::default(),
+        });
         let _runtime = engine.attached.runtime().enter();
         let asked = Arc::clone(&conversion);
         engine.machine.cluster().answer(&conversion.topic(), move |_, question| {

@@ -125,7 +125,8 @@ impl DiskStateMachine for Machine {
         self.close_old();
         self.store.give_up();
         folder::clear(path)?;
-        let (files, image) = (StdFolder::open(path)?, StdFile::open(file)?);
+        let files = StdFolder::open(path)?;
+        let image = StdFile::open(file)?;
         if bytes_in_image(&image)?.is_some() {
             self.store.import(&*files, &image, || folder::move_in(path, file))
         } else if image::split(file, path)? {
@@ -144,16 +145,15 @@ impl DiskStateMachine for Machine {
 impl Machine {
     pub fn new(local: Arc<Local>, pages: Arc<Pages>, has_found_pages: Arc<AtomicBool>) -> Self {
         let store = Store::new(Arc::clone(&pages));
-        let (folder, bookmark, store_bookmark, old) = Default::default();
         Machine {
             local,
             pages,
             has_found_pages,
-            folder,
-            bookmark,
+            folder: Default::default(),
+            bookmark: Default::default(),
             store,
-            store_bookmark,
-            old,
+            store_bookmark: Default::default(),
+            old: Default::default(),
             unsynced: Engine::Statements,
         }
     }

@@ -85,9 +85,15 @@ impl<T> Drop for Pending<T> {
 
 impl Default for Pool {
     fn default() -> Self {
-        let (queue, has_jobs, source, running, evictions) = Default::default();
         let long_jobs = Arc::new(Semaphore::new(LONG_JOBS_MAX));
-        Pool(Arc::new(Shared { queue, has_jobs, long_jobs, source, running, evictions }))
+        Pool(Arc::new(Shared {
+            queue: Default::default(),
+            has_jobs: Default::default(),
+            long_jobs,
+            source: Default::default(),
+            running: Default::default(),
+            evictions: Default::default(),
+        }))
     }
 }
 
@@ -186,9 +192,11 @@ impl Shared {
     fn work(self: Arc<Self>) {
         let mut reader: Option<(u64, Reader)> = None;
         // A new thread begins as one that was woken.
-        let (mut queue, mut has_timed_out) = (self.queue(), false);
+        let mut queue = self.queue();
+        let mut has_timed_out = false;
         loop {
-            (queue.idle, queue.woken) = (queue.idle - 1, 0);
+            queue.idle -= 1;
+            queue.woken = 0;
             if has_timed_out && queue.jobs.is_empty() {
                 queue.threads -= 1;
                 return;
@@ -200,7 +208,8 @@ impl Shared {
             }
             queue.idle += 1;
             let waited = self.has_jobs.wait_timeout(queue, IDLE_MAX).unwrap_or_else(PoisonError::into_inner);
-            (queue, has_timed_out) = (waited.0, waited.1.timed_out());
+            queue = waited.0;
+            has_timed_out = waited.1.timed_out();
         }
     }
 

@@ -37,7 +37,8 @@ pub(crate) fn meant_by(statement: &rusqlite::Statement<'_>, place: usize) -> Opt
 }
 
 pub(crate) fn check_count(statement: &rusqlite::Statement<'_>, params: &[Value]) -> Result<(), SqlError> {
-    let (wanted, given) = (statement.parameter_count(), params.len());
+    let wanted = statement.parameter_count();
+    let given = params.len();
     if wanted != given {
         return Err(SqlError::invalid(format!("the statement has {wanted} parameters, but got {given} values")));
     }
@@ -60,7 +61,9 @@ pub(crate) fn bind(statement: &mut rusqlite::Statement<'_>, params: &[Value]) ->
 
 /// Runs a statement whose parameters are bound.
 pub(crate) fn collect(statement: &mut rusqlite::Statement<'_>, mut limit: Limit<'_>) -> Result<Rows, Failure> {
-    let (mut found, mut result, mut bytes) = (statement.raw_query(), Rows::default(), 0);
+    let mut found = statement.raw_query();
+    let mut result = Rows::default();
+    let mut bytes = 0;
     // The names are read after the first step, because a change of the schema may have changed them.
     let names = |statement: &rusqlite::Statement<'_>| versions::owned(statement.column_names());
     while let Some(row) = found.next()? {

@@ -118,7 +118,8 @@ fn import_step(work: &mut Execution<'_>, step: ImportStep) -> Result<Done, SqlEr
         ImportStep::Create { sql, .. } => drop(work.execute(&sql, &[])?),
         ImportStep::Rows { table, columns, rows, is_first } => {
             let names = columns.iter().map(|column| quoted(column)).collect::<Vec<_>>().join(", ");
-            let (table, marks) = (quoted(&table), vec!["?"; columns.len()].join(", "));
+            let table = quoted(&table);
+            let marks = vec!["?"; columns.len()].join(", ");
             // An empty table may not exist: SQLite creates `sqlite_sequence` only when it needs it.
             if is_first && !rows.is_empty() {
                 work.own(&format!("DELETE FROM {table}"), &[])?;

@@ -114,7 +114,8 @@ impl<'a> Execution<'a> {
     /// Runs the statements of a migration. If it switches foreign keys off, they are checked at its end.
     pub(super) fn script(&mut self, sql: &str) -> Result<(), SqlError> {
         text::check_characters(sql)?;
-        let (writer, mut is_unchecked) = (self.writer, false);
+        let writer = self.writer;
+        let mut is_unchecked = false;
         // Editors on Windows begin a file with this mark.
         let mut statements = versions::statements(&writer.connection, sql.trim_start_matches('\u{feff}'));
         for number in 1.. {
@@ -156,7 +157,8 @@ impl<'a> Execution<'a> {
         if let Some(broken) = &self.broken {
             return Err(broken.reply());
         }
-        let (writer, before) = (self.writer, self.writer.count_changes());
+        let writer = self.writer;
+        let before = self.writer.count_changes();
         let (steps, result) = writer.as_author(author, || match versions::prepare_one(&writer.connection, sql) {
             Ok(mut statement) => counted(&mut statement, params),
             Err(failure) => (0, Err(failure)),
@@ -169,7 +171,8 @@ impl<'a> Execution<'a> {
     /// Decides what the result of a statement means, alike on all nodes.
     fn judge<T>(&mut self, steps: u64, result: Result<T, Failure>) -> Result<T, SqlError> {
         self.steps += steps;
-        let (refusal, code) = (self.writer.take_refusal(), result.as_ref().err().and_then(Failure::code));
+        let refusal = self.writer.take_refusal();
+        let code = result.as_ref().err().and_then(Failure::code);
         let is_interrupted = code == Some(ErrorCode::OperationInterrupted);
         let result = result.map_err(|failure| failure.into_fault(refusal));
         let broken = match (result, Fault::of_files()) {

@@ -57,7 +57,8 @@ struct Frozen {
 impl Files {
     pub(super) fn open(path: &Path, pool: Pool) -> Result<Self, DiskError> {
         let file = File::open(path).map_err(|error| disk_error(path, &error))?;
-        let (main, next_pass) = (Arc::new(MainFile { file, path: path.to_owned() }), Instant::now());
+        let main = Arc::new(MainFile { file, path: path.to_owned() });
+        let next_pass = Instant::now();
         Ok(Files { main, pool, image: Weak::new(), checkpointed_at: 0, hindered: None, verified: 0, next_pass })
     }
 
@@ -126,7 +127,8 @@ impl Files {
         }
         let bytes = writer.number("PRAGMA page_count")? * PAGE;
         let image = Arc::new(Frozen { main: Arc::clone(&self.main), bytes, has_ended: AtomicBool::new(false) });
-        (self.image, self.hindered) = (Arc::downgrade(&image), None);
+        self.image = Arc::downgrade(&image);
+        self.hindered = None;
         Ok(Some(image))
     }
 
@@ -158,7 +160,8 @@ impl Files {
         self.main.pages(self.verified, length)?;
         self.verified += length;
         if self.verified >= bytes {
-            (self.verified, self.next_pass) = (0, Instant::now() + PASS_EVERY);
+            self.verified = 0;
+            self.next_pass = Instant::now() + PASS_EVERY;
         }
         Ok(())
     }
@@ -177,7 +180,8 @@ impl MainFile {
 
     /// Reads whole pages, and verifies them.
     fn pages(&self, offset: u64, length: u64) -> Result<Vec<u8>, DiskError> {
-        let (mut bytes, path) = (vec![0; length as usize], self.path.display());
+        let mut bytes = vec![0; length as usize];
+        let path = self.path.display();
         let read = self.file.read_exact_at(&mut bytes, offset);
         read.map_err(|error| DiskError::Damaged(format!("{path} cannot be read at offset {offset}: {error}")))?;
         let mut pages = (offset..).step_by(PAGE_BYTES).zip(bytes.chunks(PAGE_BYTES));

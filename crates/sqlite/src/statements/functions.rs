@@ -43,7 +43,9 @@ pub(super) fn replace(connection: &Connection, shared: &Arc<Mutex<Shared>>) -> r
             Err(rusqlite::Error::UserFunctionError(remedy.into()))
         })?;
     }
-    let (of_number, of_blob, of_changes) = (Arc::clone(shared), Arc::clone(shared), Arc::clone(shared));
+    let of_number = Arc::clone(shared);
+    let of_blob = Arc::clone(shared);
+    let of_changes = Arc::clone(shared);
     // Like SQLite, this never returns the lowest number, which `abs` would refuse.
     let number = move || Ok(next(&mut lock(&of_number).random).cast_signed().max(-i64::MAX));
     connection.create_scalar_function("random", 0, flags, move |_| number())?;

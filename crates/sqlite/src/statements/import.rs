@@ -25,11 +25,13 @@ type Part = (ImportStep, Progress);
 impl Database {
     /// Other writes are refused until the import is complete. After a failure, the next import begins anew.
     pub(crate) async fn import_by_rows(&self, path: &Path, mut progress: impl FnMut(Progress)) -> Result<()> {
-        let (path, (sender, mut parts)) = (path.to_owned(), mpsc::channel::<Part>(2));
+        let path = path.to_owned();
+        let (sender, mut parts) = mpsc::channel::<Part>(2);
         let unreadable = |reason: String| Error::File { path: path.clone(), reason };
         let file = path.clone();
         let reading = tokio::task::spawn_blocking(move || read(&file, &sender).map_err(|error| error.to_string()));
-        let (patient, mut begun_at) = (self.within(STEP_WITHIN), None);
+        let patient = self.within(STEP_WITHIN);
+        let mut begun_at = None;
         while let Some((step, done)) = parts.recv().await {
             let place = step.to_string();
             // The file is open and has a schema, so the database may be emptied now.
@@ -136,7 +138,10 @@ impl Object {
         let columns = self.columns(file)?;
         let list = columns.iter().map(|column| quoted(column)).collect::<Vec<_>>().join(", ");
         let mut query = file.prepare(&format!("SELECT {list} FROM {}", quoted(&self.name)))?;
-        let (mut found, mut rows, mut bytes, mut is_first) = (query.raw_query(), Vec::new(), 0, true);
+        let mut found = query.raw_query();
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let mut is_first = true;
         loop {
             let values =
                 |row: &rusqlite::Row<'_>| (0..columns.len()).map(|at| Value::read(row.get_ref_unwrap(at))).collect();
@@ -149,9 +154,11 @@ impl Object {
                 );
             }
             if row.is_none() || bytes + size > PART_BYTES {
-                let (table, columns) = (self.name.clone(), columns.clone());
+                let table = self.name.clone();
+                let columns = columns.clone();
                 send(ImportStep::Rows { table, columns, rows: std::mem::take(&mut rows), is_first })?;
-                (bytes, is_first) = (0, false);
+                bytes = 0;
+                is_first = false;
             }
             let Some(row) = row else { return Ok(()) };
             rows.push(row);

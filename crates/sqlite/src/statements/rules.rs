@@ -36,12 +36,15 @@ pub(super) struct Rules {
 
 impl Rules {
     pub(super) fn begin_statement(&mut self, author: Author) {
-        (self.author, self.is_in_statement, self.has_changed_schema) = (author, true, false);
+        self.author = author;
+        self.is_in_statement = true;
+        self.has_changed_schema = false;
     }
 
     /// Returns whether the statement has changed the schema.
     pub(super) fn end_statement(&mut self) -> bool {
-        (self.author, self.is_in_statement) = (Author::Library, false);
+        self.author = Author::Library;
+        self.is_in_statement = false;
         self.is_stale |= self.has_changed_schema;
         self.has_changed_schema
     }

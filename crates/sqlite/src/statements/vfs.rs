@@ -73,7 +73,8 @@ pub(super) fn work_on(database: &Path) {
 /// A new path, followed by zeros. It is empty if it would be too long.
 fn temporary_path() -> [u8; PATH_BYTES] {
     let name = format!("temporary-{:016x}", RandomState::new().hash_one(0));
-    let (path, mut bytes) = (DATABASE.with_borrow(|database| database.with_file_name(name)), [0; PATH_BYTES]);
+    let path = DATABASE.with_borrow(|database| database.with_file_name(name));
+    let mut bytes = [0; PATH_BYTES];
     let path = path.as_os_str().as_encoded_bytes();
     if let Some(beginning) = bytes[..PATH_BYTES - 8].get_mut(..path.len()) {
         beginning.copy_from_slice(path);
@@ -145,7 +146,8 @@ fn succeeded(code: c_int) -> rusqlite::Result<()> {
 
 /// Whether a commit would fail now because of a deferred foreign key.
 pub(super) fn has_violated_keys(connection: &Connection) -> bool {
-    let (mut count, mut unused) = (0, 0);
+    let mut count = 0;
+    let mut unused = 0;
     // SAFETY: The handle is that of an open connection of this thread, and both numbers outlive the call.
     unsafe {
         ffi::sqlite3_db_status(connection.handle(), ffi::SQLITE_DBSTATUS_DEFERRED_FKS, &mut count, &mut unused, 0)
@@ -224,7 +226,9 @@ unsafe extern "C" fn open(
             xDeviceCharacteristics: Some(characteristics),
             ..*(*file).pMethods
         };
-        ((*layer).methods, (*layer).system, (*layer).flags) = (methods, (*file).pMethods, flags);
+        (*layer).methods = methods;
+        (*layer).system = (*file).pMethods;
+        (*layer).flags = flags;
         (*file).pMethods = layer.cast();
         ffi::SQLITE_OK
     }

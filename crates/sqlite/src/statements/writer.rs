@@ -89,7 +89,9 @@ impl Writer {
         let shared = Arc::<Mutex<Shared>>::default();
         leaks::limit_arguments(&connection)?;
         functions::replace(&connection, &shared)?;
-        let (of_rules, of_rows, of_steps) = (Arc::clone(&shared), Arc::clone(&shared), Arc::clone(&shared));
+        let of_rules = Arc::clone(&shared);
+        let of_rows = Arc::clone(&shared);
+        let of_steps = Arc::clone(&shared);
         connection
             .authorizer(Some(move |context: AuthContext<'_>| lock(&of_rules).rules.authorize(&context)))
             .checked()?;
@@ -196,7 +198,10 @@ impl Writer {
     pub(super) fn begin_command(&self, seed: u64, steps: u64) {
         ffi::forget_last_rowid(&self.connection);
         let mut shared = lock(&self.shared);
-        (shared.random, shared.steps_left, shared.last_changes, shared.changes) = (seed, steps, 0, Changes::default());
+        shared.random = seed;
+        shared.steps_left = steps;
+        shared.last_changes = 0;
+        shared.changes = Changes::default();
     }
 
     /// SQLite may compile a statement again while it runs, so the rules hold for all of `run`.
@@ -218,7 +223,8 @@ impl Writer {
     /// Returns how many rows the statement itself has changed. `before` is from [`Writer::count_changes`].
     pub(super) fn end_statement(&self, before: (u64, u64), params: &[Value]) -> u64 {
         let mut shared = lock(&self.shared);
-        let (all, reported) = (self.connection.total_changes() - before.0, shared.changes.count - before.1);
+        let all = self.connection.total_changes() - before.0;
+        let reported = shared.changes.count - before.1;
         // After other statements than INSERT, UPDATE and DELETE, SQLite still names the changes of an earlier one.
         let own = if all > 0 && !shared.rules.has_changed_schema { self.connection.changes() } else { 0 };
         if all > reported {

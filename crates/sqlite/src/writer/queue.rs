@@ -57,8 +57,14 @@ struct State {
 
 impl Queue {
     pub fn new(machine: OnDisk<Machine>, local: Arc<Local>, attached: Attached) -> Arc<Self> {
-        let (state, wake_thread, wake_task) = Default::default();
-        Arc::new(Queue { machine, local, attached, state, wake_thread, wake_task })
+        Arc::new(Queue {
+            machine,
+            local,
+            attached,
+            state: Default::default(),
+            wake_thread: Default::default(),
+            wake_task: Default::default(),
+        })
     }
 
     /// Dropping the future ends the call, unless it has run to its end.
@@ -175,7 +181,9 @@ impl Queue {
             return;
         }
         let file = self.attached.open();
-        let (queue, number, own) = (Arc::clone(self), state.thread, file.clone());
+        let queue = Arc::clone(self);
+        let number = state.thread;
+        let own = file.clone();
         let builder = std::thread::Builder::new().name("sqlite-write".to_owned()).stack_size(STACK_BYTES);
         if builder.spawn(move || batch::run(&Worker { queue, number }, own)).is_ok() {
             state.file = Some(file);

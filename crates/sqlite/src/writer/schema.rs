@@ -81,7 +81,8 @@ pub(super) fn tables(connection: &Connection) -> rusqlite::Result<Vec<String>> {
 
 /// Counts and hashes the rows, up to one more than `rows_max`.
 fn fingerprint(connection: &Connection, rows_max: i64) -> rusqlite::Result<(i64, i64)> {
-    let (mut count, mut hash) = (0, 0);
+    let mut count = 0;
+    let mut hash = 0;
     for table in tables(connection)? {
         let mut query = connection.prepare(&format!("SELECT * FROM main.{table}"))?;
         let mut rows = query.raw_query();

@@ -126,8 +126,13 @@ impl Session {
     ) -> Result<Effect, SqlError> {
         let build = &self.local.build;
         let handler = build.commands.get(name).ok_or_else(|| SqlError::invalid(format!("{name:?} is no command")))?;
-        let (results, bytes, index) = Default::default();
-        let mut recorder = Recorder { work, file: &self.pages.file, results, bytes, index };
+        let mut recorder = Recorder {
+            work,
+            file: &self.pages.file,
+            results: Default::default(),
+            bytes: Default::default(),
+            index: Default::default(),
+        };
         let mut tx = Transaction::new(&mut recorder, handler.version, now);
         let applied = catch_unwind(AssertUnwindSafe(|| (handler.apply)(command, &mut tx)));
         let applied = applied.map_err(|panic| panicked(&*panic).within(format_args!("command {name:?}")))?;
@@ -138,7 +143,9 @@ impl Session {
             recorder.work.own(|connection| schema::store_index(connection, index))?;
         }
         let events = (!emitted.is_empty()).then(|| {
-            let (name, command, results) = (name.to_owned(), command.clone(), recorder.results.into());
+            let name = name.to_owned();
+            let command = command.clone();
+            let results = recorder.results.into();
             Events::new(
                 build,
                 &emitted,

@@ -126,7 +126,8 @@ unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
 }
 
 unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, length: c_int, offset: i64) -> c_int {
-    let (buffer, length) = (buffer.cast::<u8>(), length as usize);
+    let buffer = buffer.cast::<u8>();
+    let length = length as usize;
     // SAFETY: SQLite passes an open file, and room for `length` bytes. A slice needs them initialised.
     let (file, buffer) = unsafe {
         buffer.write_bytes(0, length);

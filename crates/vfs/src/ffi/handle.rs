@@ -27,7 +27,8 @@ impl SqliteError {
 impl Handle {
     pub fn open(path: &Path, flags: c_int) -> Result<Self, SqliteError> {
         let unnamed = |_| SqliteError { code: SQLITE_MISUSE, message: "the path has a zero byte".to_owned() };
-        let (path, mut handle) = (CString::new(path.as_os_str().as_bytes()).map_err(unnamed)?, Handle(ptr::null_mut()));
+        let path = CString::new(path.as_os_str().as_bytes()).map_err(unnamed)?;
+        let mut handle = Handle(ptr::null_mut());
         // SAFETY: the path is a C string. The handle must be closed also after an error.
         let code = unsafe { sqlite3_open_v2(path.as_ptr(), &mut handle.0, flags, ptr::null()) };
         handle.check(code).map(|()| handle)

@@ -52,7 +52,8 @@ pub(super) unsafe extern "C" fn on_open<M>(
 }
 
 unsafe extern "C" fn hook(event: c_uint, connection: *mut c_void, statement: *mut c_void, sql: *mut c_void) -> c_int {
-    let (connection, statement) = (connection.cast(), statement.cast());
+    let connection = connection.cast();
+    let statement = statement.cast();
     // SAFETY: SQLite passes a statement of this connection, and with `BEGINS` its text.
     unsafe {
         let is_write_with_rows = || sqlite3_stmt_readonly(statement) == 0 && sqlite3_column_count(statement) > 0;

@@ -78,7 +78,8 @@ unsafe extern "C" fn open(
             return system!(xOpen(name, file, flags, granted));
         }
         (*file).pMethods = ptr::null();
-        let (path, vfs) = (CStr::from_ptr(name).to_string_lossy(), CStr::from_ptr((*vfs).zName));
+        let path = CStr::from_ptr(name).to_string_lossy();
+        let vfs = CStr::from_ptr((*vfs).zName);
         let is_set = |parameter: &CStr| sqlite3_uri_boolean(name, parameter.as_ptr(), 0) != 0;
         let opened = catch_unwind(|| {
             let opened = if is_main { open_database(&path, vfs, flags, is_set) } else { open_journal(&path, flags) };

@@ -20,7 +20,8 @@ pub(crate) struct Background {
 
 impl Background {
     pub async fn start() -> Result<Self, Error> {
-        let ((_alive, dropped), (started, has_started)) = (oneshot::channel(), oneshot::channel());
+        let (_alive, dropped) = oneshot::channel();
+        let (started, has_started) = oneshot::channel();
         // The thread builds the runtime, because no async code may drop one.
         let run = move || match Builder::new_current_thread().enable_time().thread_name("vfs-disk").build() {
             Ok(runtime) => {
@@ -60,7 +61,8 @@ pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
     thread_local!(static SIGNAL: Arc<Signal> = Arc::default());
     // A connection may close while its thread ends.
     let signal = SIGNAL.try_with(Arc::clone).unwrap_or_default();
-    let (mut work, waker) = (pin!(work), Waker::from(Arc::clone(&signal)));
+    let mut work = pin!(work);
+    let waker = Waker::from(Arc::clone(&signal));
     loop {
         if let Poll::Ready(done) = work.as_mut().poll(&mut Context::from_waker(&waker)) {
             return done;

@@ -62,23 +62,24 @@ impl Replica {
         machine: impl FnOnce(Arc<Pages>, Arc<AtomicBool>) -> M,
     ) -> Result<(Arc<Self>, OnDisk<M>), Error> {
         crate::ffi::register()?;
-        let (background, signals) = (Background::start().await?, Signals::new());
+        let background = Background::start().await?;
+        let signals = Signals::new();
         let own = WriterId(RandomState::new().hash_one(cluster.node_id().0));
         let pages = Pages::new(Arc::clone(&signals) as _, own, options.limits);
         let has_found_state = Arc::default();
         let machine = machine(Arc::clone(&pages), Arc::clone(&has_found_state));
         let attached = {
-            let (cluster, name) = (cluster.clone(), name.to_owned());
+            let cluster = cluster.clone();
+            let name = name.to_owned();
             async move { cluster.replicate_on_disk(name, machine).await }
         };
         let machine = background.run(attached).await??;
-        let (migrations, upgrades, has_started, insisting, has_insisted, last_failure) = Default::default();
         let replica = address::register(name, |path| Replica {
             pages,
             options,
             background,
-            migrations,
-            upgrades,
+            migrations: Default::default(),
+            upgrades: Default::default(),
             marked: Marked::default(),
             gauges: Gauges::default(),
             shells: Arc::new(Semaphore::new(SHELLS_MAX)),
@@ -87,10 +88,10 @@ impl Replica {
             signals,
             path,
             has_found_state,
-            has_started,
-            insisting,
-            has_insisted,
-            last_failure,
+            has_started: Default::default(),
+            insisting: Default::default(),
+            has_insisted: Default::default(),
+            last_failure: Default::default(),
         });
         replica.background.runtime.spawn(tasks::run(Arc::clone(&replica), tasks::show(&replica)));
         Ok((replica, machine))
@@ -171,7 +172,8 @@ impl Replica {
     /// Commands are tried for much longer as long as the result exists.
     pub fn insist(&self) -> Arc<()> {
         if !self.has_insisted.swap(true, Ordering::Relaxed) {
-            let (node, database) = (self.cluster().node_name(), self.name());
+            let node = self.cluster().node_name();
+            let database = self.name();
             tracing::warn!(node, database, "{DEAF}. If such a commit ever fails, its call hangs. {DEAF_REMEDY}");
         }
         Arc::clone(&self.insisting)
@@ -202,7 +204,8 @@ impl Replica {
     }
 
     pub fn note(&self, failure: &Failure) {
-        let (now, mut last) = (self.now(), lock(&self.last_failure));
+        let now = self.now();
+        let mut last = lock(&self.last_failure);
         let logged = last.take().filter(|(last, at)| last.cause() == failure.cause() && now.since(*at) < LOG_EVERY);
         *last = Some((failure.clone(), logged.as_ref().map_or(now, |(_, at)| *at)));
         drop(last);

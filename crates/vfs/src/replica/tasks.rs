@@ -97,7 +97,8 @@ async fn submit_unmarked(replica: &Replica, command: Command) -> Result<(), Page
     if replica.pages.figures().bytes == 0 {
         wait_for_builds(replica).await?;
     }
-    let (began, attempt) = (replica.now(), || replica.machine.submit_within(SUBMIT_FOR, command.clone()));
+    let began = replica.now();
+    let attempt = || replica.machine.submit_within(SUBMIT_FOR, command.clone());
     let mut result = attempt().await;
     while result.is_err() && replica.is_insisting() && replica.now().since(began) < INSIST_FOR {
         sleep(PAUSE).await;

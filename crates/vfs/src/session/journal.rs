@@ -47,7 +47,8 @@ impl Journal {
         if end > MEMORY_BYTES_MAX && self.file.is_none() {
             let file = self.replica.pages.scratch_file().map_err(Failure::of)?;
             file.write(0, &self.memory).map_err(Failure::of)?;
-            (self.memory, self.file) = (Vec::new(), Some(file));
+            self.memory = Vec::new();
+            self.file = Some(file);
         }
         match &self.file {
             Some(file) => file.write(offset, bytes).map_err(Failure::of)?,

@@ -71,7 +71,8 @@ impl Migrations {
     /// Returns `None` outside a turn.
     pub(super) fn step(replica: &Arc<Replica>, first: Statement) -> Option<Step> {
         let mut state = lock(&replica.migrations.state);
-        let (ends, began) = (state.ends?, replica.now());
+        let ends = state.ends?;
+        let began = replica.now();
         (began < ends).then(|| {
             state.transactions += 1;
             Step {
@@ -92,7 +93,8 @@ impl Step {
 
 impl Drop for Step {
     fn drop(&mut self) {
-        let (mut state, now) = (lock(&self.replica.migrations.state), self.replica.now());
+        let mut state = lock(&self.replica.migrations.state);
+        let now = self.replica.now();
         state.transactions -= 1;
         if self.is_progress {
             state.ends = state.ends.map(|_| now + REST);
@@ -122,7 +124,8 @@ async fn release_at_rest(replica: Arc<Replica>, guard: Guard) {
     let began = replica.now();
     loop {
         sleep(LOOK_EVERY).await;
-        let (mut state, now) = (lock(&replica.migrations.state), replica.now());
+        let mut state = lock(&replica.migrations.state);
+        let now = replica.now();
         let is_at_rest = state.transactions == 0 && state.ends <= Some(now);
         if is_at_rest || now.since(began) >= TURN_MAX || !guard.is_held() {
             state.ends = None;

@@ -62,8 +62,15 @@ struct Attempt {
 impl Session {
     pub fn new(replica: Arc<Replica>, reads: Reads, purpose: Purpose) -> Self {
         let file = PageFile::new(&replica);
-        let (forecast, transaction, refused) = Default::default();
-        Session { replica, reads, purpose, file, forecast, transaction, refused }
+        Session {
+            replica,
+            reads,
+            purpose,
+            file,
+            forecast: Default::default(),
+            transaction: Default::default(),
+            refused: Default::default(),
+        }
     }
 
     pub fn is_reading(&self) -> bool {
@@ -80,7 +87,8 @@ impl Session {
         let retried = refused.zip(retry::take_deferred_sleep());
         let retried = retried.map(|(attempt, sleep)| Attempt { granted: attempt.granted + sleep, ..attempt });
         let intent = self.intent(statement, retried.is_some());
-        let (replica, reads) = (Arc::clone(&self.replica), self.reads);
+        let replica = Arc::clone(&self.replica);
+        let reads = self.reads;
         replica.background.block_on(async {
             let needs_cluster = reads != Reads::Local || statement.sort != Sort::Query;
             replica.started(if needs_cluster { Reads::Linearizable } else { reads }).await;

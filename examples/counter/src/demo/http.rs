@@ -45,7 +45,8 @@ impl Client {
 
     /// After an error the next request opens a new connection.
     pub fn send(&mut self, method: &str, path: &str, body: &str) -> Result<Answer, Failure> {
-        let (host, length) = (self.addr, body.len());
+        let host = self.addr;
+        let length = body.len();
         let request = format!("{method} {path} HTTP/1.1\r\nhost: {host}\r\ncontent-length: {length}\r\n\r\n{body}");
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
@@ -69,7 +70,8 @@ fn exchange(stream: &mut BufReader<TcpStream>, request: &str) -> io::Result<Answ
     stream.get_mut().write_all(request.as_bytes())?;
     let status = line(stream)?;
     let status = status.split(' ').nth(1).and_then(|status| status.parse().ok()).ok_or_else(|| no_http(&status))?;
-    let (mut length, mut chunked) = (0, false);
+    let mut length = 0;
+    let mut chunked = false;
     loop {
         let header = line(stream)?;
         if header.is_empty() {

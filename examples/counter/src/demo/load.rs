@@ -39,10 +39,12 @@ pub struct Load {
 
 impl Load {
     pub fn start(addr: SocketAddr) -> Load {
-        let (tally, stop) = (Arc::<Mutex<Tally>>::default(), Arc::<AtomicBool>::default());
+        let tally = Arc::<Mutex<Tally>>::default();
+        let stop = Arc::<AtomicBool>::default();
         let clients = (0..CLIENTS)
             .map(|_| {
-                let (tally, stop) = (tally.clone(), stop.clone());
+                let tally = tally.clone();
+                let stop = stop.clone();
                 thread::spawn(move || count(addr, &tally, &stop))
             })
             .collect();

@@ -38,7 +38,8 @@ impl Nodes {
             all.push((free_port()?, free_port()?));
         }
         let seeds: Vec<String> = all.iter().map(|(port, _)| format!("127.0.0.1:{port}")).collect();
-        let (cluster, seeds) = (format!("demo-{unique:016x}"), seeds.join(","));
+        let cluster = format!("demo-{unique:016x}");
+        let seeds = seeds.join(",");
         let node = |(at, (port, http)): (usize, (u16, u16))| {
             let name = format!("n{}", at + 1);
             let http = SocketAddr::from((Ipv4Addr::LOCALHOST, http));

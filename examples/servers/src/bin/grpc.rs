@@ -24,7 +24,8 @@ impl Health for Readiness {
     async fn watch(&self, _: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let changes =
             stream::unfold(self.0.watch_status(), |mut watch| async { Some((watch.changed().await?, watch)) });
-        let (now, cluster) = (stream::iter([self.0.status()]), self.0.clone());
+        let now = stream::iter([self.0.status()]);
+        let cluster = self.0.clone();
         let answers = now.chain(changes).map(move |_| Ok(health(&cluster)));
         Ok(Response::new(answers.take_until(self.0.stopping()).boxed())) // an open stream would delay the stop
     }

@@ -18,7 +18,8 @@ async fn main() -> Result<(), BoxError> {
     cluster.serve_ops(var("OPS_ADDRESS").unwrap_or("127.0.0.1:9090".into()), cluster.admin_router()).await?;
     let app = Router::new().route("/note", put(save)).merge(cluster.health_router()).with_state(cluster.clone());
 
-    let (handle, stopping) = (Handle::new(), cluster.stopping());
+    let handle = Handle::new();
+    let stopping = cluster.stopping();
     let server = axum_server::bind_rustls(address, tls).handle(handle.clone());
     tokio::spawn(async move {
         stopping.await;

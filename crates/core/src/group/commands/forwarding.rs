@@ -40,7 +40,8 @@ pub(crate) fn on_forward(
         let configured = state.raft.iter().flat_map(|raft| raft.configuration().nodes());
         configured.map(|node| node.id).chain(cx.links().heard_from()).collect()
     });
-    let (number, kind) = (forward.number, forward.run.kind());
+    let number = forward.number;
+    let kind = forward.run.kind();
     let outcome = match received.look_up(sender.id, sender.nonce, &forward) {
         Known::Expired => return cx.count_drop("an expired forward"),
         Known::Yes(outcome) => {
@@ -76,7 +77,8 @@ fn is_allowed(state: &State, Sender { id: from, generation, .. }: Sender, run: &
 }
 
 fn propose(now: Instant, state: &mut State, mut run: Run) -> ForwardOutcome {
-    let (header, is_full) = (*run.header(), state.is_full());
+    let header = *run.header();
+    let is_full = state.is_full();
     // Check the leadership first. The other refusals also tell the sender that no earlier copy was appended, and only
     // the leader of this term knows that.
     let leads = |raft: &&mut Raft| raft.term() == header.term && raft.role() == Role::Leader;

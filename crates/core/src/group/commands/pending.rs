@@ -131,7 +131,8 @@ impl Pending {
             return;
         }
         sometimes(Situation::BatchSplit);
-        let (origin, commands) = (batch.origin.map(|origin| origin.skip(kept)), batch.commands.split_off(kept));
+        let origin = batch.origin.map(|origin| origin.skip(kept));
+        let commands = batch.commands.split_off(kept);
         let rest = Batch { origin, commands, done: None, ..*batch };
         self.batches.insert(number, rest);
         if self.unsent.contains(&first) {

@@ -94,7 +94,9 @@ impl Proposals {
 
     /// Takes the whole batch, or refuses all of it.
     pub(crate) fn submit(&mut self, now: Instant, origin: Origin, commands: Commands) {
-        let (count, bytes, bytes_max) = (commands.count(), commands.bytes(), self.options.command_bytes_max);
+        let count = commands.count();
+        let bytes = commands.bytes();
+        let bytes_max = self.options.command_bytes_max;
         if bytes > bytes_max
             && let Some(bytes) = commands.iter().map(<[u8]>::len).find(|bytes| *bytes > bytes_max)
         {
@@ -110,7 +112,8 @@ impl Proposals {
             return self.refuse(origin, &commands, Refused::Overloaded);
         }
         self.pending_bytes += bytes;
-        let (leader_deadline, deadline) = (now + self.options.leader_wait, now + self.options.submit_deadline);
+        let leader_deadline = now + self.options.leader_wait;
+        let deadline = now + self.options.submit_deadline;
         self.enqueue(Batch { origin: Some(origin), commands, leader_deadline, deadline, sent: None, done: None });
     }
 
@@ -150,7 +153,9 @@ impl Proposals {
         self.kept_bytes -= kept.bytes();
         self.kept.remove(&(kept.deadline, id.number));
         let deadline = now + self.options.submit_deadline;
-        (kept.origin, kept.deadline, kept.leader_deadline) = (Some(origin), deadline, deadline);
+        kept.origin = Some(origin);
+        kept.deadline = deadline;
+        kept.leader_deadline = deadline;
         if let Some((index, outcome)) = kept.done.clone() {
             sometimes(Situation::ResubmitFoundOutcome);
             self.resolve(id.number, |id| outcome_of(id, index, outcome.clone()));
@@ -165,7 +170,8 @@ impl Proposals {
             return;
         }
         self.leave_session();
-        (self.session, self.unnumbered_count) = (Some(session), 0);
+        self.session = Some(session);
+        self.unnumbered_count = 0;
         self.unnumbered.drain(..).for_each(|batch| self.pending.push(batch));
     }
 
@@ -232,7 +238,9 @@ impl Proposals {
     fn next_together(&mut self, sent: Sent) -> Option<RangeInclusive<u64>> {
         let mut together: Option<(RangeInclusive<u64>, CommandKind, usize)> = None;
         while let Some((first, batch)) = self.pending.peek_unsent() {
-            let (end, kind, bytes) = (first + batch.commands.count(), batch.commands.kind(), batch.commands.bytes());
+            let end = first + batch.commands.count();
+            let kind = batch.commands.kind();
+            let bytes = batch.commands.bytes();
             if batch.is_awaited() {
                 together = Some(match &together {
                     None => (first..=end - 1, kind, bytes),
@@ -260,7 +268,8 @@ impl Proposals {
         let mut parts = batches.map(|(first_number, Batch { commands, .. })| {
             let CommandKind { machine, codec, version: command_version } = commands.kind();
             let unplaced = RunHeader::unplaced(self.group, RunKind::Command, term);
-            let (count, acked_below) = (commands.count() as u32, self.pending.lowest());
+            let count = commands.count() as u32;
+            let acked_below = self.pending.lowest();
             let block = Block { session, first_number, count, acked_below };
             commands.to_run(RunHeader { machine, codec, command_version, ..unplaced }, block)
         });
@@ -384,7 +393,8 @@ impl Proposals {
     fn keep_outcome(&mut self, number: u64, index: Index, outcome: CommandOutcome) {
         let Some(kept) = self.pending.get_mut(number) else { return };
         let before = kept.bytes();
-        (kept.commands, kept.done) = (Commands::one(kept.commands.kind(), &[]), Some((index, outcome)));
+        kept.commands = Commands::one(kept.commands.kind(), &[]);
+        kept.done = Some((index, outcome));
         self.pending_bytes = self.pending_bytes - before + kept.bytes();
         self.kept_bytes = self.kept_bytes - before + kept.bytes();
         self.make_room(0);
@@ -452,7 +462,8 @@ impl Proposals {
     /// The time of a batch is over. If it was sent, each of its commands is kept by itself for a resubmit.
     fn expire(&mut self, now: Instant, first: u64) {
         let Some(Batch { commands, sent, .. }) = self.pending.get(first) else { return };
-        let (commands, sent) = (commands.clone(), *sent);
+        let commands = commands.clone();
+        let sent = *sent;
         if sent.is_none() || mutant!(TimeOutIsNotCommitted) {
             sometimes(Situation::NeverSent);
             return self.resolve(first, |_| Outcome::NotCommitted(Refused::NoLeader));

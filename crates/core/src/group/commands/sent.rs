@@ -79,7 +79,10 @@ impl SentForwards {
 
     pub(super) fn send(&mut self, now: Instant, term: Term, commands: RangeInclusive<u64>, bytes: usize) -> u64 {
         let number = self.next_number();
-        let (first_sent, last_sent, is_lost, is_repeated) = (now, now, false, false);
+        let first_sent = now;
+        let last_sent = now;
+        let is_lost = false;
+        let is_repeated = false;
         let forwarded = Forwarded { term, commands, bytes, first_sent, last_sent, is_lost, is_repeated };
         self.forwards.insert(number, forwarded);
         self.bytes += bytes;
@@ -94,14 +97,17 @@ impl SentForwards {
 
     pub(super) fn send_again(&mut self, now: Instant, number: u64) {
         if let Some(forwarded) = self.forwards.get_mut(&number) {
-            (forwarded.is_lost, forwarded.is_repeated, forwarded.last_sent) = (false, true, now);
+            forwarded.is_lost = false;
+            forwarded.is_repeated = true;
+            forwarded.last_sent = now;
             self.bytes += forwarded.bytes;
         }
     }
 
     pub(super) fn answered(&mut self, now: Instant, number: u64) -> Option<Forwarded> {
         let forwarded = self.forget(number)?;
-        (self.answered_at, self.read_until) = (now, self.read_until.max(forwarded.first_sent));
+        self.answered_at = now;
+        self.read_until = self.read_until.max(forwarded.first_sent);
         Some(forwarded)
     }
 
@@ -122,7 +128,8 @@ impl SentForwards {
     /// The link may be slow, so each answer gives more time to the forwards that were sent after the answered one. A
     /// forward that was sent before the answered one gets no more time.
     pub(super) fn lose_silent(&mut self, now: Instant) -> Vec<u64> {
-        let (read_until, answered_at) = (self.read_until, self.answered_at);
+        let read_until = self.read_until;
+        let answered_at = self.answered_at;
         let patience = LOST_AFTER * (1 << self.silences.min(2));
         let mut is_silent = false;
         let lost = self.lose(|forwarded| {

@@ -190,7 +190,8 @@ impl View<'_> {
             let is_namesake =
                 |node: &&ConfiguredNode| node.name == known.name && self.liveness(node.id) <= Liveness::Doubtful;
             if let Some(namesake) = self.configuration.nodes().iter().find(is_namesake) {
-                let (name, other) = (&known.name, namesake.id);
+                let name = &known.name;
+                let other = namesake.id;
                 waits = Step::Wait(format!(
                     "a new node is named {name:?} like {other}, which may still run: give each node its own name"
                 ));
@@ -199,7 +200,8 @@ impl View<'_> {
             if self.configuration.nodes().len() >= NODES_MAX {
                 return Step::Wait(format!("{} must wait: a cluster has at most {NODES_MAX} nodes", known.name));
             }
-            let (name, durability) = (known.name.clone(), known.durability);
+            let name = known.name.clone();
+            let durability = known.durability;
             let node = ConfiguredNode { id, name, durability, standing: Standing::Learner };
             if let Ok(next) = self.configuration.edited(|nodes| nodes.push(node)) {
                 // Without a majority, the new node would only get data that a recovery makes void.
@@ -266,7 +268,9 @@ impl View<'_> {
                     format!("{} takes the place of {} once it has caught up", heir.name, voter.name)
                 }
                 Some((after, heir)) => {
-                    let (heir, name, after) = (&heir.name, &voter.name, after.as_secs());
+                    let heir = &heir.name;
+                    let name = &voter.name;
+                    let after = after.as_secs();
                     format!("{heir} takes the place of {name} if that does not answer for {after} s")
                 }
             };
@@ -279,7 +283,8 @@ impl View<'_> {
 
     /// Gives missing votes to learners.
     fn promote(&self) -> Step {
-        let (wanted, voters) = (self.configuration.voters_wanted(), self.voters().count());
+        let wanted = self.configuration.voters_wanted();
+        let voters = self.voters().count();
         if voters >= wanted {
             return Step::Nothing;
         }
@@ -357,7 +362,8 @@ impl View<'_> {
     /// If most voters of a configuration do not work, it can commit nothing, not even the next change.
     fn check_majority(&self, next: &Configuration) -> Result<(), String> {
         let silent = |id: &NodeId| !self.works(*id);
-        let (voters, silent) = (next.voters().count(), next.voters().filter(silent).collect::<Vec<_>>());
+        let voters = next.voters().count();
+        let silent = next.voters().filter(silent).collect::<Vec<_>>();
         if 2 * silent.len() < voters {
             return Ok(());
         }

@@ -31,13 +31,15 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, gives_vote_since: Option<
     };
     let mut known: VecMap<NodeId, Known> = VecMap::new();
     for node in raft.configuration().nodes() {
-        let (name, durability) = (node.name.clone(), node.durability);
+        let name = node.name.clone();
+        let durability = node.durability;
         // A leader that restarts could not take its vote back from a learner that has just failed.
         let restart = restarts_since.filter(|_| !raft.configuration().is_voter(node.id));
         let has_answered = |contact| restart.is_none_or(|since| contact > since);
         let is_caught_up = raft.peer(node.id).is_some_and(|peer| peer.is_caught_up && has_answered(peer.contact));
         let restarts = members.get(&node.id).is_some_and(|member| member.restarting);
-        let (liveness, intent) = (liveness(node.id), if restarts { Intent::Restarts } else { Intent::Stays });
+        let liveness = liveness(node.id);
+        let intent = if restarts { Intent::Restarts } else { Intent::Stays };
         known.insert(node.id, Known { name, durability, may_vote: false, liveness, is_caught_up, intent });
     }
     // The operator will stop an odd node, so no majority may need it (rule 57). But in memory, a voter that stops needs
@@ -51,8 +53,11 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, gives_vote_since: Option<
                 known.intent = Intent::Leaves;
             }
         } else if is_alive(id) && !hello.is_leaving {
-            let (name, durability, may_vote) = (hello.name.clone(), hello.durability, hello.may_vote);
-            let (liveness, intent) = (Liveness::Here, Intent::Stays);
+            let name = hello.name.clone();
+            let durability = hello.durability;
+            let may_vote = hello.may_vote;
+            let liveness = Liveness::Here;
+            let intent = Intent::Stays;
             known.insert(id, Known { name, durability, may_vote, liveness, is_caught_up: false, intent });
         }
     }

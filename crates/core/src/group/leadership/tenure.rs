@@ -68,7 +68,8 @@ impl Tenures {
         cx.output(Output::Tenure(next));
         if before.is_none() {
             sometimes(Situation::TenureBegan);
-            (self.ends_by, self.has_no_tasks) = (None, false);
+            self.ends_by = None;
+            self.has_no_tasks = false;
         }
         let Some(before) = before.filter(|_| next.is_none()) else { return };
         if state.raft.as_ref().is_some_and(|raft| raft.leadership().is_some() && raft.term() == before.term) {
@@ -120,7 +121,8 @@ impl Tenures {
         if current.until > cx.now() && ends_by > cx.now() && !self.has_no_tasks {
             return false;
         }
-        (self.current, self.ended) = (None, Some(current.term));
+        self.current = None;
+        self.ended = Some(current.term);
         cx.output(Output::Tenure(None));
         // If a task does not end, the successor must wait as after a crash.
         state.raft.iter_mut().filter(|_| self.has_no_tasks).for_each(Raft::end_tenure);

@@ -124,7 +124,8 @@ impl LeadershipTransfers {
     /// A reason not to lead that has lasted for an election timeout. A disk is slow only if the others commit without
     /// it (rule 29). So a cluster in which all disks are slow keeps its leader.
     fn lasting_trouble(&mut self, now: Instant, state: &State) -> Option<&'static str> {
-        let (leads, raft) = (state.leads(), state.raft.as_ref()?);
+        let leads = state.leads();
+        let raft = state.raft.as_ref()?;
         let is_full = state.is_full() && !mutant!(FullLeaderStays);
         let has_halted = state.cannot_apply(now) && !mutant!(HaltedLeaderStays);
         self.troubled_since = (is_full || has_halted).then(|| self.troubled_since.unwrap_or(now));

@@ -33,7 +33,8 @@ impl<'a> RawBatch<'a> {
         apply: impl FnOnce(&ApplyContext, &[u8], &mut Digest) -> Result<Reply, E>,
     ) -> Result<bool, E> {
         let Some(command) = self.commands.get(self.results.len()) else { return Ok(false) };
-        let (cx, mut digest) = (command.cx.again(), Digest(self.bookmark().digest));
+        let cx = command.cx.again();
+        let mut digest = Digest(self.bookmark().digest);
         digest.add(&cx.index.0.to_le_bytes());
         let reply = apply(&cx, &command.bytes, &mut digest)?;
         let bookmark = Bookmark { last: command.id(), digest: digest.0 };

@@ -40,7 +40,8 @@ impl Deferred {
             return Err(MachineError::Version { found: cx.version, known: self.readable.version });
         }
         let queued = Queued { cx: cx.again(), bytes: command.bytes.into() };
-        (state.last, state.bytes) = (queued.id(), state.bytes + queued.size());
+        state.last = queued.id();
+        state.bytes += queued.size();
         state.commands.push_back(queued);
         Ok(Reply::from_slice(&[CODEC_DISK]))
     }

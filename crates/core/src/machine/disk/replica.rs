@@ -74,17 +74,16 @@ impl Replica {
         journal: Arc<RwLock<Journal>>,
         nonce: u64,
     ) -> Self {
-        let (bookmark, shown, taken, trouble, next_look) = Default::default();
         Replica {
             machine,
             backlog,
             journal,
             is_open: false,
-            bookmark,
-            shown,
-            taken,
-            trouble,
-            next_look,
+            bookmark: Default::default(),
+            shown: Default::default(),
+            taken: Default::default(),
+            trouble: Default::default(),
+            next_look: Default::default(),
             was_upkeep: false,
             next_image: nonce,
         }
@@ -130,8 +129,12 @@ impl Replica {
 
     fn work(&mut self, now: Instant, needs_upkeep: bool, step: &mut Step) -> Result<bool, DiskError> {
         let mut state = self.backlog.lock();
-        let (arrived, damage, lacks) = (state.arrived, state.damage.take(), state.lacks);
-        let (covered, synced, to_sync) = (state.covered, state.synced, state.to_sync);
+        let arrived = state.arrived;
+        let damage = state.damage.take();
+        let lacks = state.lacks;
+        let covered = state.covered;
+        let synced = state.synced;
+        let to_sync = state.to_sync;
         // The image may be large, so it is dropped outside the lock.
         let unused = state.lent.take_if(|lent| lent.is_unused(now));
         drop(state);
@@ -173,7 +176,9 @@ impl Replica {
         }
         state.recent = [self.bookmark].into();
         drop(state);
-        (self.is_open, self.trouble, self.shown) = (true, None, self.bookmark.last);
+        self.is_open = true;
+        self.trouble = None;
+        self.shown = self.bookmark.last;
         if self.bookmark.index() > Index(0) {
             self.journal.write().unwrap_or_else(PoisonError::into_inner).continue_after(self.bookmark.index());
         }
@@ -196,7 +201,8 @@ impl Replica {
     /// Nothing that is known of the state holds any more.
     fn forget_state(&self, lacks: Option<LogId>) {
         let mut state = self.backlog.lock();
-        (state.lacks, state.synced) = (lacks.map(|lacks| lacks.max(state.covered)), LogId::default());
+        state.lacks = lacks.map(|lacks| lacks.max(state.covered));
+        state.synced = LogId::default();
         state.recent.clear();
         let _image = state.lent.take();
         drop(state);
@@ -204,7 +210,8 @@ impl Replica {
 
     /// Makes the image that a peer or a backup has asked for. Returns false if none is wanted now.
     fn export(&mut self, now: Instant) -> Result<bool, DiskError> {
-        let (last, mut state) = (self.bookmark.last, self.backlog.lock());
+        let last = self.bookmark.last;
+        let mut state = self.backlog.lock();
         let is_cut = state.cut.take_if(|cut| *cut <= last) == Some(last);
         let is_asked = state.asked_for.take().is_some_and(|command| command <= last);
         // A machine has one image at a time. The askers try again.
@@ -232,7 +239,8 @@ impl Replica {
         } else if ready > 0 {
             let mut batch = RawBatch::new(commands, self.bookmark);
             self.machine.apply(&mut batch)?;
-            (self.bookmark, count) = (batch.bookmark(), batch.results.len());
+            self.bookmark = batch.bookmark();
+            count = batch.results.len();
             if count == 0 {
                 return Err(DiskError::Failed("its apply has returned without applying a command".to_owned()));
             }

@@ -163,7 +163,8 @@ impl Fetch {
             self.begin_anew();
             return Ok(None);
         };
-        let (offset, length) = (self.offset, self.piece_bytes);
+        let offset = self.offset;
+        let length = self.piece_bytes;
         self.hash = xxh3_64(&self.incoming.read(offset, length).inspect_err(|_| self.begin_anew())?);
         Ok(Some(PieceRequest { term: term.0, index: index.0, offset, length: length as u32, hash: self.hash }))
     }
@@ -200,7 +201,8 @@ impl Fetch {
     }
 
     fn begin_anew(&mut self) {
-        (self.image, self.offset) = (None, 0);
+        self.image = None;
+        self.offset = 0;
     }
 }
 

@@ -78,7 +78,8 @@ impl Host {
             Err(error) => (Err(error), false),
         };
         self.disks.on_snapshot_begun();
-        let (baseline, replicated) = (self.baseline.clone(), self.replicated.clone());
+        let baseline = self.baseline.clone();
+        let replicated = self.replicated.clone();
         Some(NewSnapshot { baseline, replicated, sources, store: Arc::clone(&self.snapshots), is_frozen })
     }
 
@@ -120,7 +121,8 @@ impl Host {
                     for usage in self.usage.values_mut() {
                         self.usage_changed |= usage.forget_through(self.snapshot_at);
                     }
-                    (self.snapshot_at, self.spacing.state_bytes) = (index, bytes);
+                    self.snapshot_at = index;
+                    self.spacing.state_bytes = bytes;
                 }
                 // A snapshot from before the conversion leaves Postcard commands in the log.
                 self.is_demanded =
@@ -221,10 +223,14 @@ impl Host {
             self.halted = Some(format!("the state at {} cannot be restored: {error}", baseline.last.index));
         }
         let applied = baseline.last.index;
-        (self.baseline, self.newest, self.snapshot_at) = (baseline, None, applied);
+        self.baseline = baseline;
+        self.newest = None;
+        self.snapshot_at = applied;
         self.spacing.restart();
-        (self.waiting, self.passed) = (None, applied);
-        (self.readable_changed, self.is_restored) = (true, true);
+        self.waiting = None;
+        self.passed = applied;
+        self.readable_changed = true;
+        self.is_restored = true;
         while self.queue.front().is_some_and(|run| run.last() <= applied) {
             self.queue.pop_front();
         }
@@ -245,7 +251,9 @@ impl Host {
         }
         let snapshot = self.snapshots.open(applied).map_err(|error| snapshot::unreadable(io::Error::other(error)))?;
         let Contents { replicated, mut states, bytes } = snapshot::read(PieceReader::new(snapshot), applied)?;
-        (self.replicated, self.spacing.state_bytes, self.restored_at) = (replicated, bytes, applied);
+        self.replicated = replicated;
+        self.spacing.state_bytes = bytes;
+        self.restored_at = applied;
         self.own_session = self.replicated.sessions.of(self.owner, self.generation).or(self.own_session);
         for (id, named) in self.replicated.machines.iter() {
             let state = states.remove(id);

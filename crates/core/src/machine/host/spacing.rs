@@ -45,7 +45,9 @@ impl Spacing {
     }
 
     pub(super) fn restart(&mut self) {
-        (self.bytes, self.entries, self.stage) = (0, 0, Stage::Growing);
+        self.bytes = 0;
+        self.entries = 0;
+        self.stage = Stage::Growing;
     }
 
     /// Counts applied entries, which end at `last`.

@@ -50,7 +50,9 @@ impl Window {
         blocked: Blocked<impl fmt::Debug>,
     ) -> Self {
         let row = |(at, operation): (usize, &Operation<I, O>)| {
-            let (client, invoked, due) = (operation.client, operation.invoked, operation.due()?);
+            let client = operation.client;
+            let invoked = operation.invoked;
+            let due = operation.due()?;
             let row = Row { id: OperationId(at), client, invoked, due, text: describe(operation) };
             (invoked <= blocked.horizon).then_some(row)
         };
@@ -81,7 +83,8 @@ impl Window {
         let bar = |row: &Row| {
             let mut bar = vec![' '; times.len()];
             bar[column(row.invoked)..column(row.due)].fill('=');
-            (bar[column(row.invoked)], bar[column(row.due)]) = ('|', '|');
+            bar[column(row.invoked)] = '|';
+            bar[column(row.due)] = '|';
             bar.into_iter().collect()
         };
         self.rows.iter().map(bar).collect()
@@ -90,7 +93,8 @@ impl Window {
 
 /// Finds the last moment before `bad` at which nothing was in flight, and returns the first row after it.
 fn last_quiet(rows: &[Row], bad: usize) -> usize {
-    let (mut quiet, mut busy_until) = (0, 0);
+    let mut quiet = 0;
+    let mut busy_until = 0;
     for (at, row) in rows.iter().enumerate().take(bad + 1) {
         if busy_until < row.invoked {
             quiet = at;

@@ -69,7 +69,8 @@ pub(super) struct Tape {
 
 impl Tape {
     pub(super) fn new(rng: Random) -> Self {
-        let (datagrams, frames) = (Sample::default(), Sample::default());
+        let datagrams = Sample::default();
+        let frames = Sample::default();
         Tape { rng, datagrams, frames, greetings: Sample::default(), openings: Sample::default() }
     }
 
@@ -168,7 +169,8 @@ pub(super) fn gossip(rng: &mut Random, tape: &Tape, hello: &Hello) -> Bytes {
 /// Returns a member's greeting, and then a message of a leader or candidate in the highest term. It ends all elections
 /// in a cluster that believes it. Half of the lies follow a copy of a real handshake.
 pub(super) fn leadership(rng: &mut Random, tape: &Tape, hello: Hello) -> Vec<Bytes> {
-    let (term, last) = (Term(COUNTER_MAX - 1), LogId::new(Term(COUNTER_MAX - 1), Index(1 << 40)));
+    let term = Term(COUNTER_MAX - 1);
+    let last = LogId::new(Term(COUNTER_MAX - 1), Index(1 << 40));
     let vote = raft::Message::RequestVote(raft::RequestVote { term, last, released: true });
     let codec = codec(rng);
     let opening = tape.openings.pick(rng).cloned().filter(|_| rng.chance(1, 2));
@@ -212,7 +214,8 @@ pub(super) fn frames(rng: &mut Random, tape: &Tape) -> Vec<Bytes> {
 /// Returns the first megabyte of a message that never ends.
 pub(super) fn unfinished() -> Vec<Bytes> {
     let part = vec![0; FRAME_BYTES_MAX - FRAME_PART];
-    let (first, next) = (sealed_frame(FIRST, &part), sealed_frame(0, &part));
+    let first = sealed_frame(FIRST, &part);
+    let next = sealed_frame(0, &part);
     std::iter::once(first).chain(std::iter::repeat_n(next, 16)).collect()
 }
 

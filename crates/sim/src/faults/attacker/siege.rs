@@ -78,7 +78,8 @@ impl World {
             let mut rng = stream(self.seed, Concern::Attacker, weapon as u64);
             let is_crowd = self.may_crowd(weapon, &mut rng);
             let victim = rng.below(self.parameters.nodes as u64) as usize;
-            let (left, pause) = (u64::MAX, if is_crowd { CROWD.1 } else { PAUSE_OF_THE_MAJORITY });
+            let left = u64::MAX;
+            let pause = if is_crowd { CROWD.1 } else { PAUSE_OF_THE_MAJORITY };
             self.besiege(Siege { weapon, rng, left, pause, victim, is_crowd, phase: Phase::Majority });
         }
     }
@@ -218,7 +219,8 @@ impl World {
         }
         sometimes(Situation::HostileDatagramDropped);
         let drops = process.node.drops().filter(|(reason, _)| reason.starts_with("datagram"));
-        let (dropped, garbage) = (drops.map(|(_, count)| count).sum::<u64>(), process.garbage);
+        let dropped = drops.map(|(_, count)| count).sum::<u64>();
+        let garbage = process.garbage;
         if dropped < garbage {
             let detail = format!("n{} has got {garbage} and counts {dropped}", endpoint.place + 1);
             return Err(Violation::of("what is no datagram is counted", detail));

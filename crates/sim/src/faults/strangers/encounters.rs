@@ -200,7 +200,8 @@ impl World {
 
     fn start_stranger(&mut self, number: usize) -> Verdict {
         let World { strangers: Some(strangers), network, parameters, now, trace, .. } = self else { return Ok(()) };
-        let (cluster_id, count) = (strangers.cluster_id(), strangers.places());
+        let cluster_id = strangers.cluster_id();
+        let count = strangers.places();
         let Some(stranger) = strangers.nodes.get_mut(number) else { return Ok(()) };
         let name = format!("s{}", number + 1);
         trace
@@ -215,7 +216,8 @@ impl World {
     fn restart_stranger(&mut self, rng: &mut Random) -> Verdict {
         self.check_strangers()?;
         let count = self.strangers.as_ref().map_or(0, |strangers| strangers.places());
-        let (number, place) = (rng.below(count as u64) as usize, rng.below(self.parameters.nodes as u64) as usize);
+        let number = rng.below(count as u64) as usize;
+        let place = rng.below(self.parameters.nodes as u64) as usize;
         let swaps = rng.chance(1, 2);
         if swaps {
             self.crash(place, false)?;

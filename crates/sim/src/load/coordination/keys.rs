@@ -114,7 +114,8 @@ impl World {
         let command = Command::Write { writes, fence: Some(fence.clone()) };
         self.ask(endpoint, &command, Question::Fenced(name.to_owned(), token));
         self.submit_fenced(endpoint, name, token, &fence);
-        let (delay, name) = (self.places[endpoint.place].rng.below(NOTICES_WITHIN), name.to_owned());
+        let delay = self.places[endpoint.place].rng.below(NOTICES_WITHIN);
+        let name = name.to_owned();
         self.later(delay, move |world| {
             world.submit_fenced(endpoint, &name, token, &fence);
             world.ask(endpoint, &command, Question::Fenced(name, token));
@@ -138,9 +139,11 @@ impl World {
             return;
         }
         let rng = &mut self.places[endpoint.place].rng;
-        let (reads, depends) = (rng.chance(1, 2), rng.chance(1, 3));
+        let reads = rng.chance(1, 2);
+        let depends = rng.chance(1, 3);
         let Searched { records, latest, .. } = &self.records.searched;
-        let (number, condition) = (records.len(), depends.then_some(*latest));
+        let number = records.len();
+        let condition = depends.then_some(*latest);
         let value = number.to_string();
         let question = Question::Searched(number);
         let (call, is_sent) = if reads {

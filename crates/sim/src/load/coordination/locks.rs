@@ -37,8 +37,10 @@ impl World {
         let rng = &mut self.places[endpoint.place].rng;
         // Most callers want a plain lock, so that they often wait for each other.
         let choices = if rng.chance(1, 2) { LOCKS.len() } else { LOCKS.len() - SHARDS.len() };
-        let (lock, waits) = (rng.below(choices as u64) as usize, rng.chance(3, 4));
-        let (patience, pause) = (log_uniform(rng, 10 * MILLISECOND, 30 * SECOND), rng.below(SECOND));
+        let lock = rng.below(choices as u64) as usize;
+        let waits = rng.chance(3, 4);
+        let patience = log_uniform(rng, 10 * MILLISECOND, 30 * SECOND);
+        let pause = rng.below(SECOND);
         if is_wanted && let Some(waiter) = self.acquire(endpoint, lock, waits) {
             // The caller gives up, or it has got the lock in the meantime and gives it back.
             self.later(patience, move |world| world.release(endpoint, waiter));
@@ -62,7 +64,8 @@ impl World {
     fn release(&mut self, endpoint: Endpoint, waiter: u64) {
         let callers = self.process(endpoint).and_then(|process| process.callers.as_mut());
         if let Some(caller) = callers.and_then(|callers| callers.waiters.get_mut(&waiter)) {
-            (caller.has_left, caller.hold) = (true, None);
+            caller.has_left = true;
+            caller.hold = None;
             self.deliver(endpoint, Input::Release { waiter });
         }
     }
@@ -99,7 +102,8 @@ impl World {
             let is_idle = callers.observer.machine().read(Coordination::is_idle).unwrap_or(false);
             let is_done = self.served[place].lock && callers.waiters.is_empty() && is_idle;
             (!is_done).then(|| {
-                let (got, waiters) = (self.served[place].lock, callers.waiters.len());
+                let got = self.served[place].lock;
+                let waiters = callers.waiters.len();
                 format!("n{} got a lock: {got}, has {waiters} waiters, nobody has a presence: {is_idle}", place + 1)
             })
         };

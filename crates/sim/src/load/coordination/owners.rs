@@ -20,7 +20,8 @@ impl World {
     /// Lets the callers of a process begin to use the shards that they hold, as far as its replica allows that.
     pub(super) fn use_shards(&mut self, endpoint: Endpoint) -> Verdict {
         let Some(callers) = self.callers(endpoint) else { return Ok(()) };
-        let (state, mut has_begun) = (callers.observer.machine(), false);
+        let state = callers.observer.machine();
+        let mut has_begun = false;
         for caller in callers.waiters.values_mut().filter(|caller| !caller.is_owner) {
             let (Some((count, shard)), Some((token, _))) = (shard_behind(caller.lock), caller.hold) else { continue };
             let set = ShardSet::new("s", count);

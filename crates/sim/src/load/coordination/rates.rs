@@ -46,7 +46,8 @@ impl World {
             let allowance = spenders.allowance.get_or_insert_with(|| Allowance::new(limit, time));
             match allowance.take(time, true) {
                 Some(Ok(())) => {
-                    (spenders.wanted, spenders.is_served) = (spenders.wanted - 1, true);
+                    spenders.wanted -= 1;
+                    spenders.is_served = true;
                     self.check_rate()?;
                 }
                 Some(Err(wait)) => {
@@ -88,7 +89,8 @@ impl World {
 
     fn give_up_permits(&mut self, endpoint: Endpoint) {
         if let Some(callers) = self.callers(endpoint) {
-            (callers.spenders.is_asking, callers.spenders.wanted) = (false, 0);
+            callers.spenders.is_asking = false;
+            callers.spenders.wanted = 0;
         }
     }
 
@@ -98,7 +100,8 @@ impl World {
             return Ok(());
         };
         let Place { clock, process: Some(process), rng, .. } = &mut self.places[endpoint.place] else { return Ok(()) };
-        let (time, have_left) = (process.time(clock, self.now), rng.chance(1, 2));
+        let time = process.time(clock, self.now);
+        let have_left = rng.chance(1, 2);
         let Some(spenders) = process.callers.as_mut().map(|callers| &mut callers.spenders) else { return Ok(()) };
         spenders.is_asking = false;
         if have_left {
@@ -107,7 +110,8 @@ impl World {
         }
         let answer = spenders.allowance.as_mut().and_then(|allowance| allowance.answered(asked, time, permits, true));
         if answer == Some(Ok(())) {
-            (spenders.wanted, spenders.is_served) = (spenders.wanted.saturating_sub(1), true);
+            spenders.wanted = spenders.wanted.saturating_sub(1);
+            spenders.is_served = true;
             // Without a burst, a process that stood still may spend one permit late.
             if time.since(asked) <= PER / 8 || self.records.limit.is_some_and(|limit| limit.burst.is_some()) {
                 self.check_rate()?;
@@ -118,7 +122,8 @@ impl World {
 
     /// A permit was spent. Checks that the last period had at most the permits and one burst.
     fn check_rate(&mut self) -> Verdict {
-        let (now, spent) = (self.now, &mut self.records.spent);
+        let now = self.now;
+        let spent = &mut self.records.spent;
         spent.push(now);
         spent.retain(|at| at + SECOND > now);
         // The log's time may run too fast, and the time in which a process spends its permits too slowly.

@@ -54,8 +54,8 @@ impl World {
     pub(crate) fn tell_callers(&mut self, endpoint: Endpoint, applied: &Applied) -> Verdict {
         let Some(callers) = self.callers(endpoint) else { return Ok(()) };
         let id_of = |machine: &str| applied.machines.iter().find(|(name, _)| name == machine).map(|(_, id)| *id);
-        (callers.machine, callers.ledger_id) =
-            (id_of(BUILT_IN).or(callers.machine), id_of(LEDGER).or(callers.ledger_id));
+        callers.machine = id_of(BUILT_IN).or(callers.machine);
+        callers.ledger_id = id_of(LEDGER).or(callers.ledger_id);
         if let Some(own_locks) = callers.observer.poll_own_locks() {
             self.deliver(endpoint, Input::OwnLocks(own_locks));
         }

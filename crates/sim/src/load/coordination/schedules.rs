@@ -108,7 +108,8 @@ impl World {
             Step::Run(due) => {
                 self.check_run(&running, due, now)?;
                 let rng = &mut self.places[endpoint.place].rng;
-                let (time, fails) = (rng.below(RUNS_WITHIN), rng.chance(1, 8));
+                let time = rng.below(RUNS_WITHIN);
+                let fails = rng.chance(1, 8);
                 self.try_later(time, move |world| {
                     if fails {
                         world.try_later(PAUSE, move |world| world.begin_schedule(endpoint, token));

@@ -38,7 +38,8 @@ impl World {
         let (Ok(emitted), None) = (callers.ledger.read(|ledger| ledger.events), budget.exceeded_at()) else {
             return Ok(());
         };
-        let (journal, Subscribers { all, events }) = (callers.ledger.journal(), &mut records.subscribers);
+        let journal = callers.ledger.journal();
+        let Subscribers { all, events } = &mut records.subscribers;
         let wrong =
             |detail: String| Err(Violation::of("each event once", format!("n{}: {detail}", endpoint.place + 1)));
         for (subscriber, _) in all.iter_mut().zip(SERVED_ONE_IN).filter(|(_, odds)| place.rng.chance(1, *odds)) {
@@ -48,7 +49,8 @@ impl World {
                     Ok(None) => break,
                     Err(Missed) => {
                         sometimes(Situation::EventsMissed);
-                        (subscriber.seen, subscriber.number) = (journal.end(), emitted);
+                        subscriber.seen = journal.end();
+                        subscriber.number = emitted;
                         break;
                     }
                 };

@@ -19,7 +19,8 @@ impl World {
         let now = self.now;
         let Place { clock, process: Some(process), .. } = &mut self.places[endpoint.place] else { return Ok(()) };
         let had_ended = process.tenure.is_some() && !process.is_in_tenure(clock, now);
-        let (before, has_tasks) = (std::mem::replace(&mut process.tenure, tenure), process.has_tasks);
+        let before = std::mem::replace(&mut process.tenure, tenure);
+        let has_tasks = process.has_tasks;
         let Some(tenure) = tenure else {
             // While tasks run, the successor waits as after a crash.
             self.records.tenure_ended = (!has_tasks).then_some((now, true));
@@ -58,7 +59,8 @@ impl World {
 
     fn count_tenure(&mut self) {
         let Some((ended, in_order)) = self.records.tenure_ended.take() else { return };
-        let (time, stats) = (self.now - ended, &mut self.stats);
+        let time = self.now - ended;
+        let stats = &mut self.stats;
         if in_order {
             stats.leadership_transfers += 1;
             stats.leadership_transfers_late += u64::from(time > 100 * MILLISECOND);
@@ -77,7 +79,8 @@ impl World {
             let Some(process) = place.process.as_ref().filter(|process| process.endpoint != begins) else { continue };
             let is_steady = [own, place].iter().all(|place| place.clock.was_steady(self.now, STEADY_FOR));
             if is_steady && process.is_in_tenure(&place.clock, self.now) && uuid(place) == uuid(own) {
-                let (new, old) = (begins.place + 1, process.endpoint.place + 1);
+                let new = begins.place + 1;
+                let old = process.endpoint.place + 1;
                 let detail = format!("n{new} begins {tenure:?} while n{old} has {:?}", process.tenure);
                 return Err(Violation::of("one tenure", detail));
             }

@@ -45,9 +45,16 @@ pub struct Watch {
 
 impl Default for Watch {
     fn default() -> Self {
-        let (copy, right) = Default::default();
         let watcher = Watcher::new(PREFIX).with_page(PAGE);
-        Watch { at: None, watcher, is_reading: false, copy, revision: Index(0), latest: Index(0), right }
+        Watch {
+            at: None,
+            watcher,
+            is_reading: false,
+            copy: Default::default(),
+            revision: Index(0),
+            latest: Index(0),
+            right: Default::default(),
+        }
     }
 }
 

@@ -19,7 +19,8 @@ impl World {
         let nodes = self.places.len();
         self.records.watches.resize_with(nodes, Watch::default);
         let rng = &mut self.places[endpoint.place].rng;
-        let (most, moves) = (rng.below(SEEN_AT_ONCE), rng.chance(1, 8));
+        let most = rng.below(SEEN_AT_ONCE);
+        let moves = rng.chance(1, 8);
         let number = match self.phase {
             Phase::Faults => (endpoint.place + usize::from(moves)) % nodes,
             _ => {
@@ -28,7 +29,8 @@ impl World {
         };
         let is_lost = self.budget.exceeded_at().is_some();
         let World { places, records, .. } = self;
-        let (watch, process) = (&mut records.watches[number], places[endpoint.place].process.as_mut());
+        let watch = &mut records.watches[number];
+        let process = places[endpoint.place].process.as_mut();
         let Some(process) = process.filter(|process| process.endpoint == endpoint) else { return Ok(()) };
         let applied = process.host.applied();
         let Some(callers) = process.callers.as_mut() else { return Ok(()) };

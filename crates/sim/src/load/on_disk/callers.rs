@@ -56,7 +56,9 @@ impl World {
         let Some(copy) = self.copy(endpoint) else { return };
         let has_room =
             copy.callers().is_some_and(|callers| callers.asked.len() < ASKED_MAX) && !copy.backlog.is_crowded();
-        let (pause, is_read, count) = (copy.rng.below(THINK_MAX), copy.rng.chance(1, 4), 1 + copy.rng.below(2));
+        let pause = copy.rng.below(THINK_MAX);
+        let is_read = copy.rng.chance(1, 4);
+        let count = 1 + copy.rng.below(2);
         if has_load && has_room {
             (0..count).for_each(|_| self.begin_on_disk(endpoint, is_read));
         }
@@ -78,7 +80,8 @@ impl World {
 
     fn begin_on_disk(&mut self, endpoint: Endpoint, is_read: bool) {
         self.notebook.begun += 1;
-        let (now, id) = (self.now, self.notebook.begun);
+        let now = self.now;
+        let id = self.notebook.begun;
         let floor = (self.notebook.floor, self.notebook.acknowledged_through);
         let process = self.process(endpoint).filter(|process| !process.stopped);
         let Some(copy) = process.and_then(|process| process.on_disk.as_mut()) else { return };
@@ -177,14 +180,16 @@ impl World {
     pub(crate) fn missing_on_disk(&self) -> Option<String> {
         let mut first = None;
         self.places.iter().flat_map(|place| &place.process).find_map(|process| {
-            let (name, copy) = (process.endpoint.place + 1, process.on_disk.as_ref()?);
+            let name = process.endpoint.place + 1;
+            let copy = process.on_disk.as_ref()?;
             let (is_busy, served) = match &copy.users {
                 Users::Notebook(callers) => (!callers.asked.is_empty() || !callers.waiting.is_empty(), callers.served),
                 Users::Pages(program) => (program.is_busy(), program.served()),
             };
             let bookmark = copy.replica.readable();
             if !copy.is_current() || *first.get_or_insert(bookmark) != bookmark {
-                let (trouble, wanted) = (copy.replica.trouble(), copy.backlog.wanted());
+                let trouble = copy.replica.trouble();
+                let wanted = copy.backlog.wanted();
                 Some(format!("n{name} has {bookmark:?} on disk, others {first:?}; {trouble:?}, it wants {wanted:?}"))
             } else if is_busy {
                 Some(format!("n{name} owes an answer of its machine on disk"))

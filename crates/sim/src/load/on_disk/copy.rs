@@ -54,7 +54,8 @@ pub(super) enum Users {
 impl DiskCopy {
     /// Registers a notebook with the host.
     pub fn new(host: &mut Host, disk: &SimDisk, parameters: &Parameters, mut rng: Random) -> Result<Self, String> {
-        let (disk, callers) = (disk.mount_resizable(), Callers::default());
+        let disk = disk.mount_resizable();
+        let callers = Callers::default();
         let notebook = Notebook::new(Arc::clone(&disk), callers.seen.share(), rng.fork(0));
         DiskCopy::register(host, disk, parameters, rng, Box::new(notebook), Users::Notebook(callers))
     }
@@ -67,7 +68,8 @@ impl DiskCopy {
         machine: Box<dyn DiskMachine>,
         users: Users,
     ) -> Result<Self, String> {
-        let (calls, is_woken) = (Shared::default(), Arc::new(AtomicBool::new(true)));
+        let calls = Shared::default();
+        let is_woken = Arc::new(AtomicBool::new(true));
         let flag = Arc::clone(&is_woken);
         let wake = Box::new(move || flag.store(true, Ordering::Relaxed));
         let backlog = Arc::new(Backlog::new(parameters.backlog_bytes_max, wake));

@@ -43,7 +43,8 @@ impl File {
     /// Returns fewer bytes at the end of the file.
     pub fn read(&self, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
         let rest = self.bytes()?.saturating_sub(offset);
-        let (mut bytes, mut done) = (vec![0; length.min(rest as usize)], 0);
+        let mut bytes = vec![0; length.min(rest as usize)];
+        let mut done = 0;
         while done < bytes.len() {
             match self.0.read_at(&mut bytes[done..], offset + done as u64) {
                 Ok(count) => done += count,

@@ -72,25 +72,32 @@ impl DiskMachine for Notebook {
         let file = File::open(&self.disk, STATE)?;
         self.disk.sync_directory().map_err(full_or_failed)?;
         let mut bytes = file.read(0, usize::MAX)?;
-        let (mut end, mut checksum, mut bookmark, mut lines) = (0, 0, Bookmark::default(), Vec::new());
+        let mut end = 0;
+        let mut checksum = 0;
+        let mut bookmark = Bookmark::default();
+        let mut lines = Vec::new();
         while let Some((body, next)) = frame(&bytes[end..], checksum) {
             bookmark = Bookmark::from_bytes(&body[..BOOKMARK_BYTES])?;
             let words = body[BOOKMARK_BYTES..].as_chunks().0.as_chunks().0.iter();
             let line = |words: &[[u8; 8]; 2]| words.map(u64::from_le_bytes);
             lines.extend(words.map(line).map(|[index, id]| Line { index: Index(index), id }));
-            (end, checksum) = (end + 16 + body.len(), next);
+            end = end + 16 + body.len();
+            checksum = next;
         }
         bytes.truncate(end);
         self.pages = Some(Pages { file, bytes, checksum });
         let mut seen = self.seen.lock();
-        (seen.lines, seen.checked, seen.opened_at) = (lines, 0, bookmark.index());
+        seen.lines = lines;
+        seen.checked = 0;
+        seen.opened_at = bookmark.index();
         Ok(bookmark)
     }
 
     fn apply(&mut self, batch: &mut RawBatch<'_>) -> Result<(), DiskError> {
         // A machine may end a batch early.
         let lines_max = if self.rng.chance(1, 8) { 1 + self.rng.below(4) as usize } else { usize::MAX };
-        let (before, mut lines) = (self.seen.lock().lines.len(), Vec::new());
+        let before = self.seen.lock().lines.len();
+        let mut lines = Vec::new();
         while lines.len() < lines_max
             && batch.apply_next(|cx, command, digest| {
                 let id = command.last_chunk().ok_or_else(|| DiskError::Failed("a command is too short".to_owned()))?;
@@ -156,6 +163,7 @@ impl Image for Pages {
 fn frame(bytes: &[u8], before: u64) -> Option<(&[u8], u64)> {
     let (length, rest) = bytes.split_first_chunk()?;
     let (checksum, rest) = rest.split_first_chunk()?;
-    let (body, checksum) = (rest.get(..u64::from_le_bytes(*length).try_into().ok()?)?, u64::from_le_bytes(*checksum));
+    let body = rest.get(..u64::from_le_bytes(*length).try_into().ok()?)?;
+    let checksum = u64::from_le_bytes(*checksum);
     (body.len() >= BOOKMARK_BYTES && xxh3_64_with_seed(body, before) == checksum).then_some((body, checksum))
 }

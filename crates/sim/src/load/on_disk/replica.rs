@@ -31,7 +31,8 @@ impl World {
         if self.parameters.has_pages() {
             let disk = disk.mount_resizable();
             let program = Program::new(Arc::clone(&disk), Rc::clone(&self.page_model), &self.parameters, rng.fork(0));
-            let (machine, users) = (program.machine(), Users::Pages(Box::new(program)));
+            let machine = program.machine();
+            let users = Users::Pages(Box::new(program));
             return DiskCopy::register(host, disk, &self.parameters, rng, machine, users).map(Some);
         }
         self.parameters.has_disk_machine.then(|| DiskCopy::new(host, disk, &self.parameters, rng)).transpose()
@@ -76,13 +77,15 @@ impl World {
     }
 
     fn step_replica(&mut self, endpoint: Endpoint, at: u64) -> Verdict {
-        let (now, time) = (self.now, self.time_on_disk(endpoint));
+        let now = self.now;
+        let time = self.time_on_disk(endpoint);
         // This sets the clock of a page store.
         self.program(endpoint);
         let (low, span) = self.parameters.write_latency;
         let is_slow = self.places[endpoint.place].trouble.slow_replica_until > now;
         let Some(process) = self.process(endpoint) else { return Ok(()) };
-        let (began, frozen_until) = (process.began, process.frozen_until);
+        let began = process.began;
+        let frozen_until = process.frozen_until;
         let Some(copy) = process.on_disk.as_mut().filter(|copy| copy.step_at == Some(at)) else { return Ok(()) };
         copy.step_at = None;
         if frozen_until > now {
@@ -96,7 +99,8 @@ impl World {
         };
         copy.busy_until = now + low + copy.rng.below(if is_slow { 3 * SECOND } else { span + 1 });
         copy.concerns_host |= step.concerns_host;
-        let (readable, trouble) = (copy.replica.readable(), copy.replica.trouble().cloned());
+        let readable = copy.replica.readable();
+        let trouble = copy.replica.trouble().cloned();
         let index = readable.map_or(0, |bookmark| bookmark.index().0);
         self.trace.event(now, [50, endpoint.place as u64, index], || {
             format!("n{} replica: {readable:?}, {trouble:?}, {step:?}", endpoint.place + 1)
@@ -122,7 +126,8 @@ impl World {
 
     /// A process that crashes may be in the middle of a step.
     pub(crate) fn crash_replica(&mut self, endpoint: Endpoint) {
-        let (time, disk) = (self.time_on_disk(endpoint), self.places[endpoint.place].state_disk.clone());
+        let time = self.time_on_disk(endpoint);
+        let disk = self.places[endpoint.place].state_disk.clone();
         let Some(copy) = self.copy(endpoint) else { return };
         let calls = if copy.program().is_some() { CALLS_OF_A_LONG_STEP } else { CALLS_OF_A_STEP };
         disk.crash_after(copy.rng.below(calls));
@@ -139,7 +144,9 @@ impl World {
             return Ok(());
         };
         let Some(copy) = &mut process.on_disk else { return Ok(()) };
-        let (name, readable, mut calls) = (endpoint.place + 1, copy.replica.readable(), copy.calls.lock());
+        let name = endpoint.place + 1;
+        let readable = copy.replica.readable();
+        let mut calls = copy.calls.lock();
         if let Users::Notebook(callers) = &copy.users {
             self.notebook.on_lines(endpoint.place, &mut callers.seen.lock())?;
         }
@@ -169,7 +176,8 @@ impl World {
 
     /// A state needs a repair only after damage, and a replica stops only after a failure of its disk.
     fn check_trouble(&mut self, endpoint: Endpoint, trouble: Option<Trouble>) -> Verdict {
-        let (name, place) = (endpoint.place + 1, &self.places[endpoint.place]);
+        let name = endpoint.place + 1;
+        let place = &self.places[endpoint.place];
         match trouble {
             Some(Trouble::Unusable(reason)) if place.harm.is_none() => {
                 Err(Violation::of("the log reaches back to the state", format!("n{name}: {reason}")))

@@ -45,7 +45,8 @@ impl World {
     }
 
     fn on_piece(&mut self, endpoint: Endpoint, peer: usize, asks: u32, response: Option<PieceResponse>) {
-        let (now, next) = (self.now, (peer + 1) % self.parameters.nodes);
+        let now = self.now;
+        let next = (peer + 1) % self.parameters.nodes;
         let is_awake = self.process(endpoint).is_some_and(|process| process.frozen_until <= now);
         let Some(copy) = self.copy(endpoint) else { return };
         let fetched = response.filter(|_| is_awake).map(|response| copy.fetch.on_response(&response));
@@ -69,7 +70,8 @@ impl World {
 
     /// Sends the bookmark of a process to one peer, which compares it with its own.
     pub(super) fn send_bookmark(&mut self, endpoint: Endpoint) {
-        let (nodes, delay) = (self.parameters.nodes as u64, self.latency_of(endpoint));
+        let nodes = self.parameters.nodes as u64;
+        let delay = self.latency_of(endpoint);
         let Some(process) = self.process(endpoint) else { return };
         let (from, Some(copy)) = (process.node.id(), &mut process.on_disk) else { return };
         let (Some(bookmark), peer) = (copy.replica.readable(), copy.rng.below(nodes) as usize) else { return };
@@ -92,7 +94,8 @@ impl World {
     }
 
     fn latency_of(&mut self, endpoint: Endpoint) -> u64 {
-        let (latency, jitter) = (self.network.faults.latency, self.network.faults.jitter);
+        let latency = self.network.faults.latency;
+        let jitter = self.network.faults.jitter;
         latency + self.copy(endpoint).map_or(0, |copy| copy.rng.below(jitter + 1))
     }
 }

@@ -56,13 +56,22 @@ impl Caller {
     pub fn new(application: Rc<Application>, number: usize, mut rng: Random) -> Self {
         let connection = Connection::new(Arc::clone(&application.pages));
         let hold_max = Duration::from_micros(log_uniform(&mut rng, 50 * MILLISECOND, SECOND));
-        let (cache, header, expected) = Default::default();
-        Caller { application, number, rng, connection, hold_max, cache, header, expected }
+        Caller {
+            application,
+            number,
+            rng,
+            connection,
+            hold_max,
+            cache: Default::default(),
+            header: Default::default(),
+            expected: Default::default(),
+        }
     }
 
     /// Ends only if a check fails.
     pub async fn run(mut self) -> Violation {
-        let (application, is_first) = (Rc::clone(&self.application), self.number == 0);
+        let application = Rc::clone(&self.application);
+        let is_first = self.number == 0;
         let owed = || application.owed().filter(|_| is_first);
         loop {
             application.sleep(1 + self.rng.below(3 * MILLISECOND)).await;
@@ -108,7 +117,8 @@ impl Caller {
     }
 
     async fn transact(&mut self) -> Result<(), Abort> {
-        let (intent, is_linearizable) = (INTENTS[self.below(INTENTS.len())], self.rng.chance(3, 4));
+        let intent = INTENTS[self.below(INTENTS.len())];
+        let is_linearizable = self.rng.chance(3, 4);
         self.begin(intent, is_linearizable).await?;
         self.read_some()?;
         self.linger(if intent == Intent::Read { 6 } else { 100 }).await?;
@@ -127,8 +137,11 @@ impl Caller {
     }
 
     async fn begin(&mut self, intent: Intent, is_linearizable: bool) -> Result<(), Abort> {
-        let (patience, application, number) = (self.patience(), &self.application, self.number);
-        let (began, floor) = (application.now.get(), application.model.borrow().floor);
+        let patience = self.patience();
+        let application = &self.application;
+        let number = self.number;
+        let began = application.now.get();
+        let floor = application.model.borrow().floor;
         let catch_up = async { if is_linearizable { application.catch_up(number).await } else { Ok(()) } };
         if intent == Intent::Write {
             application.waiters.borrow_mut().insert(number, patience.since);
@@ -161,7 +174,9 @@ impl Caller {
 
     async fn write(&mut self) -> Result<(), Abort> {
         self.reserve().await?;
-        let (reserved, before, is_empty) = (self.application.host.now(), self.expected.clone(), self.rng.chance(1, 8));
+        let reserved = self.application.host.now();
+        let before = self.expected.clone();
+        let is_empty = self.rng.chance(1, 8);
         let changed = if is_empty { Ok(()) } else { self.change() };
         let changed = if changed.is_ok() { self.linger(60).await } else { changed };
         // SQLite restores its cache in a rollback. This cache is emptied instead.
@@ -233,8 +248,10 @@ impl Caller {
     }
 
     async fn commit(&mut self, kind: Kind) -> Result<(), Abort> {
-        let (model, began) = (Rc::clone(&self.application.model), self.application.now.get());
-        let (header, floor) = (model.borrow().header_after(self.header), model.borrow().floor);
+        let model = Rc::clone(&self.application.model);
+        let began = self.application.now.get();
+        let header = model.borrow().header_after(self.header);
+        let floor = model.borrow().floor;
         self.write_page(0, 0, header.to_bytes().as_flattened())?;
         model.borrow_mut().propose(self.header, self.expected.clone(), kind);
         self.header = header;
@@ -277,7 +294,8 @@ impl Caller {
 
     /// Reads a random page, and looks at all cached ones.
     fn read_some(&mut self) -> Result<(), Abort> {
-        let (number, mut page) = (self.below(self.expected.len() + 1), vec![1; self.page_bytes()]);
+        let number = self.below(self.expected.len() + 1);
+        let mut page = vec![1; self.page_bytes()];
         let is_within = self.connection.read((number * page.len()) as u64, &mut page)? == page.len();
         if is_within {
             self.cache.entry(number).or_insert_with(|| page.into());
@@ -312,7 +330,8 @@ pub(super) fn read_header(connection: &Connection) -> Result<Header, PageError> 
 
 /// Reads the whole file.
 pub(super) fn compare(connection: &Connection, expected: &Content) -> Result<(), Abort> {
-    let (mut found, expected) = (vec![0; connection.bytes() as usize], expected.concat());
+    let mut found = vec![0; connection.bytes() as usize];
+    let expected = expected.concat();
     connection.read(0, &mut found)?;
     if found != expected {
         let equal = found.iter().zip(&expected).take_while(|(found, expected)| found == expected).count();

@@ -18,7 +18,8 @@ impl Program {
     /// Reads the newest version, which ends with the command at `index`.
     fn inspect(&self, index: Index, is_thorough: bool) -> Result<Header, Abort> {
         let connection = Connection::reader(Arc::clone(&self.application.pages))?;
-        let (header, mut model) = (read_header(&connection)?, self.application.model.borrow_mut());
+        let header = read_header(&connection)?;
+        let mut model = self.application.model.borrow_mut();
         model.on_applied(index, header)?;
         if is_thorough {
             compare(&connection, &model.content(header)?)?;
@@ -30,7 +31,8 @@ impl Program {
 impl World {
     /// Returns the newest version of a store, unless it cannot be read for a good reason.
     fn inspect(&mut self, endpoint: Endpoint, is_thorough: bool) -> Result<Option<Header>, Violation> {
-        let (name, is_harmed) = (endpoint.place + 1, self.places[endpoint.place].harm.is_some());
+        let name = endpoint.place + 1;
+        let is_harmed = self.places[endpoint.place].harm.is_some();
         let bookmark = self.copy(endpoint).and_then(|copy| copy.replica.readable());
         let Some((program, bookmark)) = self.program(endpoint).zip(bookmark) else { return Ok(None) };
         match program.inspect(bookmark.index(), is_thorough) {
@@ -77,7 +79,8 @@ impl World {
     /// At the end of a run, each store has the last commit that any replica or caller has seen.
     pub(crate) fn audit_stores(&mut self) -> Verdict {
         for endpoint in self.endpoints() {
-            let (name, last) = (endpoint.place + 1, self.page_model.borrow().last());
+            let name = endpoint.place + 1;
+            let last = self.page_model.borrow().last();
             if let Some(header) = self.inspect(endpoint, false)?.filter(|header| *header != last) {
                 return Err(Violation::of("durability", format!("n{name} has {header:?} instead of {last:?}")));
             }
@@ -91,7 +94,8 @@ impl World {
 
     /// The main file alone durably has this version. One journal remains, and at most the blocks of one large commit.
     fn check_files(&self, place: usize, header: Header) -> Verdict {
-        let (name, disk) = (place + 1, &self.places[place].state_disk);
+        let name = place + 1;
+        let disk = &self.places[place].state_disk;
         let names = disk.fork_without_faults().mount().list().unwrap_or_default();
         let count = |prefix| names.iter().filter(|name| name.starts_with(prefix)).count();
         if count("journal") != 1 || count("manifest") != 1 || count("blocks") > 1 {

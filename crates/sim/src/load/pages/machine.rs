@@ -69,7 +69,8 @@ impl DiskMachine for PageMachine {
     }
 
     fn apply(&mut self, batch: &mut RawBatch<'_>) -> Result<(), DiskError> {
-        let (mut commands, mut is_chunk) = (Vec::new(), false);
+        let mut commands = Vec::new();
+        let mut is_chunk = false;
         self.store().apply(|draft| {
             while draft.has_room()
                 && batch.apply_next(|_, bytes, digest| {

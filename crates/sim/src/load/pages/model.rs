@@ -109,7 +109,8 @@ impl Model {
 
     /// A writer builds on a version that may be pending.
     pub(super) fn on_built_upon(&self, header: Header) -> Verdict {
-        let (Version { is_hidden, error, .. }, is_pending) = (self.version(header)?, !self.is_committed(header));
+        let Version { is_hidden, error, .. } = self.version(header)?;
+        let is_pending = !self.is_committed(header);
         sometimes_if(is_pending, Situation::PendingCommitRead);
         if is_pending && (*is_hidden || error.is_some()) {
             let detail = format!("a writer reads {header:?}; hidden: {is_hidden}, error: {error:?}");

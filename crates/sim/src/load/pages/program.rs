@@ -56,7 +56,8 @@ impl Wake for Answered {
 
 impl Program {
     pub fn new(disk: Arc<Mounted>, model: Rc<RefCell<Model>>, world: &Parameters, mut rng: Random) -> Self {
-        let (host, parameters) = (Arc::new(Signals::default()), world.pages);
+        let host = Arc::new(Signals::default());
+        let parameters = world.pages;
         let pages = Pages::new(Arc::clone(&host) as _, WriterId(rng.next()), parameters.draw_limits(&mut rng));
         let machine = PageMachine::new(Arc::clone(&pages), disk);
         let application = Rc::new(Application {
@@ -77,8 +78,17 @@ impl Program {
         });
         let caller = |number| Box::pin(Caller::new(Rc::clone(&application), number, rng.fork(0)).run()) as _;
         let callers = (0..parameters.connections).map(caller).collect();
-        let (sender, is_answered, last_request, runs_at, checkpoint_at) = Default::default();
-        Program { application, machine, sender, rng, callers, is_answered, last_request, runs_at, checkpoint_at }
+        Program {
+            application,
+            machine,
+            sender: Default::default(),
+            rng,
+            callers,
+            is_answered: Default::default(),
+            last_request: Default::default(),
+            runs_at: Default::default(),
+            checkpoint_at: Default::default(),
+        }
     }
 
     pub fn machine(&self) -> Box<dyn DiskMachine> {
@@ -138,7 +148,9 @@ impl World {
 
     /// Lets all threads of the program do the work that is due.
     pub(crate) fn run_program(&mut self, endpoint: Endpoint) -> Verdict {
-        let (now, name, has_load) = (self.now, endpoint.place + 1, self.has_load_on_disk(endpoint));
+        let now = self.now;
+        let name = endpoint.place + 1;
+        let has_load = self.has_load_on_disk(endpoint);
         let Some(application) = self.program(endpoint).map(|program| Rc::clone(&program.application)) else {
             return Ok(());
         };
@@ -211,7 +223,8 @@ impl World {
     }
 
     fn run_checkpoint(&mut self, endpoint: Endpoint) {
-        let (now, (low, span)) = (self.now, self.parameters.write_latency);
+        let now = self.now;
+        let (low, span) = self.parameters.write_latency;
         let Some(Program { application, checkpoint_at, rng, .. }) = self.program(endpoint) else { return };
         let has_more = checkpoint_at.take_if(|at| *at <= now).is_some() && application.pages.step_checkpoint();
         if application.host.checkpoint.swap(false, Ordering::Relaxed) || has_more {
@@ -223,7 +236,8 @@ impl World {
 
     /// A pause or a fault of the clock spoils this plan. [`World::use_disk_machine`] then runs the program.
     fn plan_program(&mut self, endpoint: Endpoint) {
-        let (now, timeout) = (self.now, self.program(endpoint).and_then(|program| program.sender.timeout));
+        let now = self.now;
+        let timeout = self.program(endpoint).and_then(|program| program.sender.timeout);
         let Place { process: Some(process), clock, .. } = &self.places[endpoint.place] else { return };
         let timeout = timeout.and_then(|timeout| process.world_time(clock, timeout));
         let Some(program) = self.program(endpoint) else { return };

@@ -52,7 +52,8 @@ impl World {
         self.trace.event(self.now, [52, endpoint.place as u64, digest(&bytes)], || {
             format!("n{} sends {:.260}", endpoint.place + 1, format!("{command:?}").as_str())
         });
-        let (serial, rate) = (command.serial, if self.has_faults() { self.parameters.pages.given_up } else { 0 });
+        let serial = command.serial;
+        let rate = if self.has_faults() { self.parameters.pages.given_up } else { 0 };
         let commands = self.copy(endpoint).and_then(|copy| copy.commands(&bytes));
         let Some(program) = self.program(endpoint) else { return Ok(()) };
         let Some(commands) = commands else {
@@ -66,10 +67,12 @@ impl World {
         }
         let request = program.next_request();
         program.sender.submitted.insert(request, Submitted { serial, is_repeated: false });
-        let (Program { sender, rng, .. }, input) = (program, Input::Submit { request, commands });
+        let Program { sender, rng, .. } = program;
+        let input = Input::Submit { request, commands };
         if sender.late.is_none() && rng.chance(rate, 100) {
             sender.late = Some(input);
-            let (patience, delay) = (rng.below(10 * MILLISECOND), log_uniform(rng, 100 * MILLISECOND, 3 * SECOND));
+            let patience = rng.below(10 * MILLISECOND);
+            let delay = log_uniform(rng, 100 * MILLISECOND, 3 * SECOND);
             let error = PageError::Unknown("given up".to_owned());
             self.try_later(patience, move |world| world.fail_page_command(endpoint, serial, &error));
             self.later(delay, move |world| world.send_late_command(endpoint));

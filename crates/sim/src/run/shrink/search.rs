@@ -94,7 +94,8 @@ impl<'a> Search<'a> {
             if let Some(((number, plan), at)) =
                 some.iter().zip(failures).find_map(|(candidate, at)| Some((candidate, at?)))
             {
-                (self.best, self.fails_at) = (plan.clone(), at);
+                self.best = plan.clone();
+                self.fails_at = at;
                 return Some(*number);
             }
         }

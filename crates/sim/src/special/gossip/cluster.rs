@@ -77,7 +77,8 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new(plan: &Plan, options: RunOptions) -> Self {
-        let (seed, parameters) = (plan.seed, &plan.swarm);
+        let seed = plan.seed;
+        let parameters = &plan.swarm;
         // Seat 0 is for the first member, through which the others join. Each act may add one new member.
         let seats = parameters.members + 1 + parameters.acts.len();
         let network = Network::new(seats, stream(seed, Concern::Network, 0), parameters.network);
@@ -128,7 +129,9 @@ impl Cluster {
     }
 
     pub(super) fn start(&mut self, seat: usize) -> Verdict {
-        let (now, codecs, swim) = (self.now, &self.plan.swarm.codecs, self.swim.clone());
+        let now = self.now;
+        let codecs = &self.plan.swarm.codecs;
+        let swim = self.swim.clone();
         let found = self.oldest();
         let Seat { id, address, starts, rng, meta, seed, .. } = &mut self.seats[seat];
         *seed = found;
@@ -142,7 +145,8 @@ impl Cluster {
             phase: Phase::Fresh,
             abandoned: Vec::new(),
         };
-        let (hard_state, log) = (HardState::default(), LogSummary::default());
+        let hard_state = HardState::default();
+        let log = LogSummary::default();
         let recovered = Recovered {
             identity,
             hard_state,
@@ -165,13 +169,17 @@ impl Cluster {
             returns: true,
             restart_within: RESTART_WITHIN,
         };
-        let (rng_seed, address) = (rng.next(), *address);
+        let rng_seed = rng.next();
+        let address = *address;
         self.trace.event(now, [12, seat as u64, endpoint.start], || format!("m{seat} starts at {address}"));
         let node = Node::new(options, recovered, rng_seed, Instant::ZERO);
         let node = node.map_err(|reason| Violation::of("recovery", reason))?;
         let member = &mut self.seats[seat];
         member.node = Some(node);
-        (member.started, member.process, member.frozen_until, member.wake_at) = (now, ProcessState::Up, 0, None);
+        member.started = now;
+        member.process = ProcessState::Up;
+        member.frozen_until = 0;
+        member.wake_at = None;
         member.inbox.clear();
         self.stats.starts += 1;
         self.verdicts.returns(self.seats[seat].id);
@@ -198,7 +206,8 @@ impl Cluster {
     }
 
     pub(super) fn freeze(&mut self, seat: usize, time: u64) {
-        let (endpoint, until) = (self.endpoint(seat), self.now + time);
+        let endpoint = self.endpoint(seat);
+        let until = self.now + time;
         self.seats[seat].frozen_until = until;
         self.at(until, Event::Wake(endpoint));
     }
@@ -267,7 +276,8 @@ impl Cluster {
         node.begin_turn(time, WallTime(0));
         inbox.drain(..).for_each(|input| node.handle(input));
         node.end_turn();
-        let (id, mut outputs) = (*id, Vec::new());
+        let id = *id;
+        let mut outputs = Vec::new();
         outputs.extend(std::iter::from_fn(|| node.poll_output()));
         outputs.into_iter().try_for_each(|output| self.on_output(endpoint, id, output))?;
         self.plan_wake(endpoint);

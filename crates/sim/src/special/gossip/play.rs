@@ -129,7 +129,8 @@ impl Cluster {
     /// Without a disturbance, no member may be declared dead, and each member may send only a few datagrams.
     fn quiet(&mut self, rng: &mut Random) -> Verdict {
         let intervals = 10 + rng.below(50);
-        let (before, members) = (self.stats.datagrams, self.up().len() as u64);
+        let before = self.stats.datagrams;
+        let members = self.up().len() as u64;
         let time = intervals * self.interval();
         self.run_until(self.now + time)?;
         self.stats.watched += members * time;
@@ -230,7 +231,8 @@ impl Cluster {
     fn cut_pair(&mut self, rng: &mut Random) -> Verdict {
         let mut up = self.up();
         rng.shuffle(&mut up);
-        let (left, right) = (up[0], up[1]);
+        let left = up[0];
+        let right = up[1];
         // A probe from the previous act may still cause a suspicion, which then spreads. Wait until this is over.
         self.run_until(self.now + self.interval() + self.spread_time())?;
         self.settle()?;
@@ -326,7 +328,8 @@ impl Cluster {
         // again. So wait for the next exchange of member tables, which brings the refutation.
         self.run_until(self.now + self.swim.sync_interval.as_micros() as u64 + self.spread_time())?;
         // All members that knew a verdict may have crashed before its subject heard it. Such a verdict is still news.
-        let (mut up, tag) = (self.up(), cluster_tag(CLUSTER_ID));
+        let mut up = self.up();
+        let tag = cluster_tag(CLUSTER_ID);
         recorded
             .retain(|(_, bytes)| !up.iter().any(|&seat| self.claims.has_open_verdict(tag, bytes, self.seats[seat].id)));
         // First, the recorded datagrams must become outdated. So one member crashes, and all others learn of it.
@@ -364,7 +367,8 @@ impl Cluster {
     fn check_joined(&self, seat: usize) -> Verdict {
         let node = self.seats[seat].node.as_ref().filter(|_| self.is_reliable());
         let Some(node) = node else { return Ok(()) };
-        let (known, all) = (node.members().len(), self.up().len());
+        let known = node.members().len();
+        let all = self.up().len();
         if known * INFORMED.1 < all * INFORMED.0 {
             return Err(Violation::of("joining", format!("m{seat} knows {known} of {all} members")));
         }

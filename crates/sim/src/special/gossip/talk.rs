@@ -55,7 +55,8 @@ impl Talk {
 impl Cluster {
     /// Returns the time until the next member talks.
     pub(super) fn let_one_talk(&mut self) -> Result<u64, Violation> {
-        let (up, rng) = (self.up(), &mut self.talk.rng);
+        let up = self.up();
+        let rng = &mut self.talk.rng;
         let pause = 1 + rng.below(SECOND);
         let (Some(&seat), Some(&other)) = (rng.pick(&up), rng.pick(&up)) else { return Ok(pause) };
         if self.talk.has_ended || self.seats[seat].frozen_until > self.now {
@@ -67,9 +68,12 @@ impl Cluster {
             0 => (0..10).try_for_each(|_| self.broadcast(seat, BYTES_MAX))?,
             1..200 => drop(self.network.break_one(self.now, rng)),
             200..700 => {
-                let (request, to, timeout) = (RequestId(self.now), self.seats[other].id, Duration::from_secs(2));
+                let request = RequestId(self.now);
+                let to = self.seats[other].id;
+                let timeout = Duration::from_secs(2);
                 self.talk.asked.insert(request, self.endpoint(seat));
-                let (topic, bytes) = ("echo".to_owned(), numbered(request.0, bytes));
+                let topic = "echo".to_owned();
+                let bytes = numbered(request.0, bytes);
                 self.tell(seat, io::Input::Message(Input::Request { request, to, topic, bytes, timeout }))?;
             }
             _ => self.broadcast(seat, bytes)?,
@@ -124,7 +128,8 @@ impl Cluster {
         }
         for &sender in &up {
             let mut others = up.iter().copied().filter(|other| *other != sender);
-            let (number, from) = (self.talk.sent.len(), self.seats[sender.place].id);
+            let number = self.talk.sent.len();
+            let from = self.seats[sender.place].id;
             others.clone().try_for_each(|receiver| self.check_losses(receiver, sender, number))?;
             self.broadcast(sender.place, 8)?;
             self.run_until(self.now + SECOND)?;

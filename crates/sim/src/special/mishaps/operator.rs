@@ -27,7 +27,8 @@ impl Fleet {
     /// Ends the process of the pod, and makes a backup of its newest snapshot.
     pub(super) fn back_up(&mut self, pod: usize) -> Result<Backup, Violation> {
         self.end(pod, false);
-        let (name, disk) = (self.pods[pod].name.clone(), SimDisk::new(self.rng.fork(0)).mount());
+        let name = self.pods[pod].name.clone();
+        let disk = SimDisk::new(self.rng.fork(0)).mount();
         let steady = &mut self.pods[pod].steady;
         let (wal, mut recovered) = steady.open(CLUSTER_ID)?;
         let (Phase::Formed { uuid, founders }, Some(baseline)) = (recovered.identity.phase, recovered.snapshots.pop())

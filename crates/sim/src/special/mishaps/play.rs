@@ -80,7 +80,8 @@ impl Fleet {
     fn recovery(&mut self, nodes: usize) -> Verdict {
         let pods = self.found(nodes, 0, Durability::Fsync)?;
         let order = if self.rng.chance(2, 3) { self.leader_first(&pods) } else { self.shuffled(&pods) };
-        let (survivor, lost) = (order[0], &order[1..][..(nodes / 2 + 1).min(nodes - 1)]);
+        let survivor = order[0];
+        let lost = &order[1..][..(nodes / 2 + 1).min(nodes - 1)];
         let (empty, old): (Vec<usize>, Vec<usize>) = lost.iter().partition(|_| self.rng.chance(2, 3));
         old.iter().for_each(|&pod| self.end(pod, true));
         empty.iter().for_each(|&pod| self.wipe(pod));
@@ -114,7 +115,8 @@ impl Fleet {
             self.serve(&[0], &kept)?;
             self.wipe(0);
         }
-        let (order, count) = (self.shuffled(&pods), 1 + self.rng.below(nodes as u64) as usize);
+        let order = self.shuffled(&pods);
+        let count = 1 + self.rng.below(nodes as u64) as usize;
         let mut winner: Option<ClusterUuid> = None;
         for &pod in &order[..count] {
             self.pause(SECOND)?;
@@ -199,14 +201,17 @@ impl Fleet {
     }
 
     fn crashes_in_memory(&mut self, nodes: usize) -> Verdict {
-        let (node_count, surplus) = (1 + self.rng.below(nodes as u64) as usize, self.rng.below(5) as usize);
+        let node_count = 1 + self.rng.below(nodes as u64) as usize;
+        let surplus = self.rng.below(5) as usize;
         let pods = self.found(node_count, surplus, Durability::Ephemeral)?;
         for round in 1..4 {
-            let (voters, appends) = (self.voters(&pods), self.pods[pods[0]].steady.appends());
+            let voters = self.voters(&pods);
+            let appends = self.pods[pods[0]].steady.appends();
             let crashed: Vec<usize> = pods.iter().copied().filter(|_| self.rng.chance(1, 2)).collect();
             for &pod in &crashed {
                 // The pods of a StatefulSet keep their names. Those of a Deployment do not.
-                let (moves, is_renamed) = (self.rng.chance(1, 2), self.rng.chance(1, 2));
+                let moves = self.rng.chance(1, 2);
+                let is_renamed = self.rng.chance(1, 2);
                 self.end(pod, moves);
                 if moves {
                     self.pods[pod].steady.address = (Ipv4Addr::new(10, 2, round, pod as u8 + 1), 7_000).into();
@@ -232,7 +237,8 @@ impl Fleet {
 
     fn partition_in_memory(&mut self, nodes: usize) -> Verdict {
         let mut pods = self.found(nodes, 0, Durability::Ephemeral)?;
-        let (mut seeds, kept) = (self.shuffled(&pods), self.pods[0].steady.appends());
+        let mut seeds = self.shuffled(&pods);
+        let kept = self.pods[0].steady.appends();
         let majority = seeds.split_off(nodes / 2);
         // The discovery of the learners never lists the majority. It drops the address of a node that never starts.
         seeds.extend(nodes..=2 * nodes);
@@ -257,7 +263,8 @@ impl Fleet {
     fn scale_down(&mut self, nodes: usize) -> Verdict {
         let durability = if self.rng.chance(1, 3) { Durability::Ephemeral } else { Durability::Fsync };
         let pods = self.found(nodes, 0, durability)?;
-        let (kept, asked) = (self.pods[0].steady.appends(), self.shuffled(&pods)[0]);
+        let kept = self.pods[0].steady.appends();
+        let asked = self.shuffled(&pods)[0];
         if durability == Durability::Fsync {
             let named = self.node(asked).map(|node| Change::Voters(vec![node.id()])).filter(|_| self.rng.chance(1, 2));
             self.change(0, named.unwrap_or(Change::KeepVoters(1)))?;

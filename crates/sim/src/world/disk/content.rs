@@ -82,7 +82,8 @@ impl Content {
             self.astray.remove(&sector);
             if let Some(intended) = self.wounds.get_mut(&sector) {
                 let start = sector * SECTOR_BYTES;
-                let (from, to) = (offset.max(start), end.min(start + SECTOR_BYTES));
+                let from = offset.max(start);
+                let to = end.min(start + SECTOR_BYTES);
                 intended.resize(intended.len().max(to - start), 0);
                 intended[from - start..to - start].copy_from_slice(&bytes[from - offset..to - offset]);
             }
@@ -182,7 +183,8 @@ impl Content {
     }
 
     pub fn image(&self) -> Content {
-        let (medium, mut unreadable) = (Arc::clone(&self.medium), self.unreadable.clone());
+        let medium = Arc::clone(&self.medium);
+        let mut unreadable = self.unreadable.clone();
         unreadable.values_mut().for_each(|is_cached| *is_cached = false);
         Content { cache: Arc::clone(&medium), medium, unreadable, ..Content::default() }
     }
@@ -233,7 +235,8 @@ impl Content {
     pub fn rot(&mut self, sector: usize, rng: &mut Random) {
         let mut bytes = read(&self.medium, sector);
         let used = bytes.iter().rposition(|byte| *byte != 0).map_or(bytes.len(), |last| last + 1);
-        let (at, bit) = (rng.below(used as u64) as usize, 1 << rng.below(8));
+        let at = rng.below(used as u64) as usize;
+        let bit = 1 << rng.below(8);
         if let Some(byte) = bytes.get_mut(at) {
             *byte ^= bit;
         }

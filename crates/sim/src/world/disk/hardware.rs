@@ -88,7 +88,9 @@ impl SimDisk {
     pub fn mount_resizable(&self) -> Arc<Mounted> {
         let mut state = self.state();
         state.mount += 1;
-        (state.dead, state.failed, state.crash_after) = (false, false, None);
+        state.dead = false;
+        state.failed = false;
+        state.crash_after = None;
         Arc::new(Mounted { state: self.state.clone(), mount: state.mount })
     }
 
@@ -145,14 +147,20 @@ impl SimDisk {
 
     pub fn replace_by(&self, copy: &SimDisk) {
         self.replace();
-        let (mut state, copy) = (self.state(), copy.state());
-        (state.files, state.names, state.next_file) = (copy.files.clone(), copy.names.clone(), copy.next_file);
+        let mut state = self.state();
+        let copy = copy.state();
+        state.files = copy.files.clone();
+        state.names = copy.names.clone();
+        state.next_file = copy.next_file;
     }
 
     pub fn replace(&self) {
         let mut state = self.state();
-        (state.dead, state.next_sync, state.newest) = (true, None, None);
-        (state.files, state.names) = (BTreeMap::new(), Names::default());
+        state.dead = true;
+        state.next_sync = None;
+        state.newest = None;
+        state.files = BTreeMap::new();
+        state.names = Names::default();
     }
 
     pub fn limit_space(&self, bytes: Option<u64>) {

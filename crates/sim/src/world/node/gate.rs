@@ -45,8 +45,11 @@ pub enum Passage {
 
 impl Gate {
     pub fn new(ring: Keyring, mut rng: Random) -> Self {
-        let (sealer, opener) = (DatagramSealer::new(&ring, bytes(&mut rng)), DatagramOpener::new(&ring));
-        let (begun, unproven, opened) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        let sealer = DatagramSealer::new(&ring, bytes(&mut rng));
+        let opener = DatagramOpener::new(&ring);
+        let begun = BTreeMap::new();
+        let unproven = BTreeMap::new();
+        let opened = BTreeSet::new();
         Gate { ring, rng, sealer, opener, begun, unproven, opened, has_repeated: false }
     }
 
@@ -121,7 +124,8 @@ impl Gate {
                     }
                 },
                 Some(Begun::Answered(mut opener)) => {
-                    let (mut sealed, mut plain) = (BytesMut::from(&frame[..]), BytesMut::new());
+                    let mut sealed = BytesMut::from(&frame[..]);
+                    let mut plain = BytesMut::new();
                     opener.open(&mut sealed, &mut plain)?;
                     if plain.is_empty() {
                         // The record is not complete. The core closes the link if nothing follows.

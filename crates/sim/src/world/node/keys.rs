@@ -18,7 +18,8 @@ fn ring(step: u64, begins_plain: bool) -> Result<Keyring, KeyError> {
         0 if begins_plain => "none".to_owned(),
         _ => format!("{:064x}", number + 1),
     };
-    let (old, new) = (key(step / STEPS), key(step / STEPS + 1));
+    let old = key(step / STEPS);
+    let new = key(step / STEPS + 1);
     match step % STEPS {
         0 if old == "none" => Ok(Keyring::plaintext()),
         0 => old.parse(),

@@ -89,7 +89,8 @@ impl World {
                 self.on_opened(endpoint, opened, rng_seed)?;
                 if loops {
                     let rng = &mut self.places[place].rng;
-                    let (delay, power_loss) = (rng.below(SHORT_LIFE), rng.chance(1, 2));
+                    let delay = rng.below(SHORT_LIFE);
+                    let power_loss = rng.chance(1, 2);
                     self.crash_after(delay, endpoint, power_loss);
                 }
                 Ok(())
@@ -113,7 +114,8 @@ impl World {
         let recovered = &opened.1;
         self.stats.starts += 1;
         self.places[place].failed_starts = 0;
-        let (identity, last) = (recovered.identity.clone(), recovered.log.last());
+        let identity = recovered.identity.clone();
+        let last = recovered.log.last();
         self.trace.event(self.now, [12, place as u64, last.index.0], || {
             format!("n{} starts: generation {}, log to {last}, {:?}", place + 1, identity.generation, identity.phase)
         });
@@ -132,7 +134,8 @@ impl World {
         let machine =
             Sabotaged::new(self.workload.start(endpoint, self.places[place].build), Arc::clone(&orders), effects);
         host.register(&name, Box::new(machine)).map_err(|error| broken(error.to_string()))?;
-        let (node, generation) = (identity.node, identity.generation);
+        let node = identity.node;
+        let generation = identity.generation;
         let callers =
             self.parameters.has_locks.then(|| Callers::new(&mut host, node, generation)).transpose().map_err(broken)?;
         let on_disk = self.new_copy(endpoint, &mut host).map_err(broken)?;
@@ -140,7 +143,8 @@ impl World {
         let mut process = Process::new(endpoint, address, clock, options, opened, host, rng_seed).map_err(broken)?;
         process.orders = orders;
         process.gate = self.new_gate(place)?;
-        (process.callers, process.on_disk) = (callers, on_disk);
+        process.callers = callers;
+        process.on_disk = on_disk;
         if self.parameters.has_tasks {
             process.has_tasks = true;
             process.node.handle(Input::LeaderTasks);

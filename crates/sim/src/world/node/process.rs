@@ -121,7 +121,8 @@ impl Process {
         host: Host,
         rng_seed: u64,
     ) -> Result<Self, String> {
-        let (reader, snapshots) = (wal.reader(), wal.snapshots());
+        let reader = wal.reader();
+        let snapshots = wal.snapshots();
         let node = Node::new(options, recovered, rng_seed, Instant::ZERO)?;
         let deadline = node.poll_timeout();
         Ok(Process {

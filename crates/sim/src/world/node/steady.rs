@@ -122,7 +122,8 @@ impl SteadyNode {
     }
 
     pub fn open(&mut self, cluster_id: &str) -> Result<(Wal, Recovered), Violation> {
-        let (options, fresh) = (WalOptions { segment_bytes: SEGMENT_BYTES, ..WalOptions::default() }, self.fresh_ids());
+        let options = WalOptions { segment_bytes: SEGMENT_BYTES, ..WalOptions::default() };
+        let fresh = self.fresh_ids();
         Wal::open(self.disk.mount(), options, cluster_id, fresh).map_err(|error| self.broken(error))
     }
 
@@ -134,7 +135,9 @@ impl SteadyNode {
         parameters: &Parameters,
     ) -> Verdict {
         let (wal, recovered) = self.open(cluster_id)?;
-        let (reader, snapshots, identity) = (wal.reader(), wal.snapshots(), &recovered.identity);
+        let reader = wal.reader();
+        let snapshots = wal.snapshots();
+        let identity = &recovered.identity;
         let mut host =
             Host::new(identity.node, identity.generation, Arc::new(wal.snapshots()), parameters.snapshot_after);
         let state = Typed::new();
@@ -147,7 +150,8 @@ impl SteadyNode {
         let node =
             node.map_err(|reason| Violation::of("recovery", format!("the node at {}: {reason}", self.address)))?;
         self.endpoint.start += 1;
-        let (log, inbox) = (WriteQueue::new(Box::new(wal)), VecDeque::new());
+        let log = WriteQueue::new(Box::new(wal));
+        let inbox = VecDeque::new();
         self.process = Some(Process {
             node,
             log,

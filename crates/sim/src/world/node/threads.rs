@@ -57,7 +57,8 @@ impl World {
 
     /// The time of a write has passed, so the disk calls happen now, one by one.
     pub(crate) fn on_written(&mut self, endpoint: Endpoint) -> Verdict {
-        let (now, place) = (self.now, endpoint.place);
+        let now = self.now;
+        let place = endpoint.place;
         if self.process(endpoint).is_none_or(|process| process.writing_until != Some(now)) {
             return Ok(());
         }
@@ -83,7 +84,8 @@ impl World {
     }
 
     fn finish_writing(&mut self, endpoint: Endpoint) -> Verdict {
-        let (now, place) = (self.now, endpoint.place);
+        let now = self.now;
+        let place = endpoint.place;
         let Some(process) = self.process(endpoint) else { return Ok(()) };
         process.writing_until = None;
         if process.frozen_until > now {
@@ -216,7 +218,8 @@ impl World {
         self.checkers.on_applied(endpoint, &applied)?;
         self.tell_callers(endpoint, &applied)?;
         let Some(process) = self.process(endpoint) else { return Ok(()) };
-        let (through, ready) = (applied.through, process.ready_reads());
+        let through = applied.through;
+        let ready = process.ready_reads();
         let is_done = through.next() >= process.next_apply;
         self.applied = self.applied.max(through);
         self.workload.on_applied(endpoint)?;

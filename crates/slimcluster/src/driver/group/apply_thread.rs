@@ -300,9 +300,11 @@ impl<O> Applier<O> {
     }
 
     fn step(&mut self) -> Option<Applied> {
-        let (begin, before) = (Instant::now(), self.host.applied());
+        let begin = Instant::now();
+        let before = self.host.applied();
         let applied = self.host.step(Budget { entries_max: self.entries_max, bytes_max: SLICE_BYTES_MAX });
-        let (took, count) = (begin.elapsed(), self.host.applied().0 - before.0);
+        let took = begin.elapsed();
+        let count = self.host.applied().0 - before.0;
         if count > 0 {
             let of_slice = u128::from(count) * SLICE.as_nanos() / took.as_nanos().max(1);
             self.entries_max = usize::try_from(of_slice).unwrap_or(usize::MAX).clamp(1, SLICE_ENTRIES_MAX);

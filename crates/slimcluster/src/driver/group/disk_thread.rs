@@ -67,23 +67,23 @@ impl DiskThread {
         let by_backlog = wake.clone();
         let backlog =
             Arc::new(Backlog::new(BACKLOG_BYTES_MAX, Box::new(move || by_backlog.try_send(()).unwrap_or(()))));
-        let (answers, availability, wakers, needs_image, is_stopping, health, thread, shown_before) =
-            Default::default();
         let disk = Arc::new(DiskThread {
             unserved: Arc::default(),
             backlog,
-            answers,
-            availability,
-            wakers,
-            needs_image,
-            is_stopping,
+            answers: Default::default(),
+            availability: Default::default(),
+            wakers: Default::default(),
+            needs_image: Default::default(),
+            is_stopping: Default::default(),
             name: name.to_owned(),
-            shown_before,
-            health,
+            shown_before: Default::default(),
+            health: Default::default(),
             wake,
-            thread,
+            thread: Default::default(),
         });
-        let (replica, on_thread, shared) = (replica(&disk), Arc::clone(&disk), Arc::clone(shared));
+        let replica = replica(&disk);
+        let on_thread = Arc::clone(&disk);
+        let shared = Arc::clone(shared);
         let builder = std::thread::Builder::new().name(format!("disk-{name}")).stack_size(STACK_BYTES);
         let thread = builder.spawn(move || on_thread.run(replica, &woken, &shared))?;
         *disk.thread.lock().unwrap_or_else(PoisonError::into_inner) = Some(thread);
@@ -160,7 +160,8 @@ impl DiskThread {
 
     /// The problems of this machine, and the progress of its transfer.
     pub(super) fn report(&self) -> (Vec<Problem>, Option<Receiving>) {
-        let (name, health) = (&self.name, self.health());
+        let name = &self.name;
+        let health = self.health();
         let hindrance = health.hindrance.as_deref();
         let text = match (&self.availability.borrow().trouble, hindrance) {
             (Some(Trouble::Full(reason)), _) => Some(format!("{name:?} cannot write its state: {reason}")),

@@ -51,7 +51,8 @@ impl<S: StateMachine> Machine for Traced<S> {
 
     fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
         // If the span of the first command is disabled, the other commands of the run do not ask again.
-        let (mut is_enabled, mut told) = (true, None);
+        let mut is_enabled = true;
+        let mut told = None;
         let enter = |cx: &ApplyContext| {
             if cx.index().0.is_multiple_of(WAKE_EVERY) {
                 let end = self.machine.journal().end();

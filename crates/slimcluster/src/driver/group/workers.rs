@@ -35,7 +35,8 @@ pub(in crate::driver) struct Workers<O> {
 
 impl<O: ApplyObserver> Workers<O> {
     pub fn start(store: Store, host: Host, observer: O, shared: &Arc<Shared>) -> io::Result<Self> {
-        let (Store { writer, reader, snapshots, description, durability }, name) = (store, &shared.settings.node_name);
+        let Store { writer, reader, snapshots, description, durability } = store;
+        let name = &shared.settings.node_name;
         let workers = Workers {
             wal: WalThread::start(name, writer, Arc::clone(shared))?,
             read: ReadThread::start(name, reader, Arc::clone(&snapshots), Arc::clone(shared))?,

@@ -32,8 +32,10 @@ pub(in crate::driver) struct WalThread {
 impl WalThread {
     pub fn start(node_name: &str, writer: Box<dyn StorageWriter>, shared: Arc<Shared>) -> io::Result<Self> {
         let (jobs, waiting) = mpsc::channel();
-        let (is_quick, sent) = (writer.is_quick(), Arc::default());
-        let (clock, queue) = (Clock::start(), Mutex::new(WriteQueue::new(writer)));
+        let is_quick = writer.is_quick();
+        let sent = Arc::default();
+        let clock = Clock::start();
+        let queue = Mutex::new(WriteQueue::new(writer));
         let work = Arc::new(SharedWriter { queue, sent: Arc::clone(&sent), clock, shared: Arc::clone(&shared) });
         work.publish(&work.queue());
         let inline = is_quick.then(|| Arc::clone(&work));

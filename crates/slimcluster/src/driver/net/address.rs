@@ -82,7 +82,8 @@ pub(super) async fn resolve_advertise(advertise: &str, bound: SocketAddr) -> Res
 
 /// An address of another host may lead here through NAT or a proxy, so only the certain cases have a reason.
 fn why_unserved(advertised: SocketAddr, bound: SocketAddr) -> Option<String> {
-    let (ip, own) = (advertised.ip().to_canonical(), bound.ip().to_canonical());
+    let ip = advertised.ip().to_canonical();
+    let own = bound.ip().to_canonical();
     let serves_both = own.is_ipv6() && own.is_unspecified();
     let is_local = || if_addrs::get_if_addrs().unwrap_or_default().iter().any(|interface| interface.ip() == ip);
     let is_beside = ip != own && !own.is_unspecified() && !ip.is_loopback() && advertised.port() == bound.port();

@@ -42,7 +42,8 @@ impl Gate {
     pub fn new(ring: Keyring) -> io::Result<Self> {
         let sealer = RefCell::new(DatagramSealer::new(&ring, random()?));
         let opener = RefCell::new(DatagramOpener::new(&ring));
-        let (started, epoch) = (Instant::now(), Cell::new(SystemTime::now()));
+        let started = Instant::now();
+        let epoch = Cell::new(SystemTime::now());
         Ok(Gate { ring, started, epoch, sealer, opener, heard: RefCell::default() })
     }
 

@@ -46,7 +46,9 @@ struct Link {
 
 impl Links {
     pub fn new(listener: Arc<dyn StreamListener>, gate: Rc<Gate>, arrivals: Arrivals) -> Self {
-        let (links, closing, touched) = (HashMap::new(), Vec::new(), Vec::new());
+        let links = HashMap::new();
+        let closing = Vec::new();
+        let touched = Vec::new();
         Links { links, closing, next_accepted: 2, touched, listener, gate, arrivals }
     }
 
@@ -56,9 +58,12 @@ impl Links {
     }
 
     pub fn connect(&mut self, link: LinkId, to: SocketAddr) {
-        let (lanes, arrivals, dial) = (Rc::new(Lanes::default()), self.arrivals.clone(), self.listener.connect(to));
+        let lanes = Rc::new(Lanes::default());
+        let arrivals = self.arrivals.clone();
+        let dial = self.listener.connect(to);
         let task = spawn_local({
-            let (lanes, gate) = (Rc::clone(&lanes), Rc::clone(&self.gate));
+            let lanes = Rc::clone(&lanes);
+            let gate = Rc::clone(&self.gate);
             async move {
                 let begin = async { gate.greet(dial.await?, to).await };
                 let begun = timeout(CONNECT_TIMEOUT, begin).await;
@@ -81,9 +86,11 @@ impl Links {
     pub fn accept(&mut self, stream: Box<dyn Stream>, from: SocketAddr) -> LinkId {
         let link = LinkId(self.next_accepted);
         self.next_accepted += 2;
-        let (lanes, arrivals) = (Rc::new(Lanes::default()), self.arrivals.clone());
+        let lanes = Rc::new(Lanes::default());
+        let arrivals = self.arrivals.clone();
         let task = spawn_local({
-            let (lanes, gate) = (Rc::clone(&lanes), Rc::clone(&self.gate));
+            let lanes = Rc::clone(&lanes);
+            let gate = Rc::clone(&self.gate);
             async move {
                 // The core closes the link if the dialler does not prove itself in time.
                 let reason = match gate.admit(stream, from).await {
@@ -256,7 +263,8 @@ async fn read_frames(
     arrivals: &Arrivals,
 ) -> io::Result<()> {
     // Without a key, the bytes go directly from the stream into `plain`.
-    let (mut sealed, mut plain) = (BytesMut::new(), early);
+    let mut sealed = BytesMut::new();
+    let mut plain = early;
     // A stranger gets little memory.
     let mut is_proven = false;
     loop {

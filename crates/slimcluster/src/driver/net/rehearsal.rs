@@ -55,7 +55,8 @@ async fn rehearse(builder: ClusterBuilder) -> Result<Rehearsal, StartError> {
     let mut options = BindOptions::new(settings.has_key(), settings.allow_insecure);
     options.patience = Duration::ZERO;
     let endpoint = plug_ins.transport.bind(options).await;
-    let (mut advertised, mut multicast) = (None, None);
+    let mut advertised = None;
+    let mut multicast = None;
     if let Ok(endpoint) = &endpoint {
         let sources: [Arc<dyn Discover>; 1] = [Arc::new(settings.seeds.clone())];
         let address =
@@ -92,7 +93,8 @@ async fn echo(group: &dyn MulticastSocket) -> io::Result<()> {
 async fn seeds(names: &[String], bound: Option<SocketAddr>) -> Vec<Seed> {
     let ask = |seed: Seeds| tokio::spawn(boxed(async move { seed.discover().await }));
     let asked: Vec<_> = names.iter().map(|name| ask(Seeds::new([name]))).collect();
-    let (deadline, mut seeds) = (Instant::now() + ANSWER_WAIT_MAX, Vec::new());
+    let deadline = Instant::now() + ANSWER_WAIT_MAX;
+    let mut seeds = Vec::new();
     for (name, answer) in names.iter().zip(asked) {
         let found = match timeout_at(deadline, answer).await {
             Ok(Ok(Ok(found))) => reachable(found, bound).map_err(|problem| format!("{name}: {problem}")),

@@ -49,8 +49,11 @@ impl Sources {
         if self.running.replace(true) {
             return;
         }
-        let (sources, running, arrivals) = (Rc::clone(&self.sources), Rc::clone(&self.running), self.arrivals.clone());
-        let (streams, next_warning) = (Arc::clone(&self.streams), Rc::clone(&self.next_warning));
+        let sources = Rc::clone(&self.sources);
+        let running = Rc::clone(&self.running);
+        let arrivals = self.arrivals.clone();
+        let streams = Arc::clone(&self.streams);
+        let next_warning = Rc::clone(&self.next_warning);
         spawn_local(async move {
             let _running = Running(running);
             let idle = sources.iter().filter(|source| !source.running.replace(true));
@@ -61,7 +64,8 @@ impl Sources {
             found.sort_unstable();
             found.dedup();
             found.truncate(ADDRESSES_MAX);
-            let (silent, now) = (silent(&found, &arrivals), Instant::now());
+            let silent = silent(&found, &arrivals);
+            let now = Instant::now();
             match next_warning.get() {
                 _ if silent.is_empty() => next_warning.set(None),
                 None => next_warning.set(Some(now + SILENT_FOR)),

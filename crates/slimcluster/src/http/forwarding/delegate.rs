@@ -67,7 +67,8 @@ impl Delegate {
         S::Response: IntoResponse,
         S::Future: Send,
     {
-        let (layer, clone) = (self.clone(), inner.clone());
+        let layer = self.clone();
+        let clone = inner.clone();
         // Use `inner` now, because `poll_ready` was called on it and not on the clone.
         let mut inner = std::mem::replace(inner, clone);
         Box::pin(async move {

@@ -71,7 +71,8 @@ enum Failure {
 impl<'a> Forward<'a> {
     async fn new(layer: &'a Delegate, key: String, request: Request) -> Result<Self, Response> {
         let (parts, body) = request.into_parts();
-        let (shared, role) = (&layer.shared, layer.shared.locator.role());
+        let shared = &layer.shared;
+        let role = layer.shared.locator.role();
         let wants_web_socket = headers::wants_web_socket(&parts.headers);
         let upgrade = parts.extensions.get::<OnUpgrade>().filter(|_| wants_web_socket).cloned();
         if parts.method == Method::CONNECT || (wants_web_socket && upgrade.is_none()) {
@@ -100,7 +101,8 @@ impl<'a> Forward<'a> {
     async fn run(self) -> Routed {
         let locator = &*self.layer.shared.locator;
         let begin = Instant::now();
-        let (mut unknown, mut is_first) = (None::<String>, true);
+        let mut unknown = None::<String>;
+        let mut is_first = true;
         let refusal = loop {
             // Subscribe first, because the place may change while the request is on its way.
             let mut changes = locator.changes();
@@ -146,7 +148,8 @@ impl<'a> Forward<'a> {
     async fn ask(&self, target: &Target) -> Result<(Response<Incoming>, Connection, Room), Failure> {
         let room = self.room().map_err(Failure::NoRoom)?;
         let (response, connection) = self.send(target).await?;
-        let (authority, role) = (&target.authority, self.layer.shared.locator.role());
+        let authority = &target.authority;
+        let role = self.layer.shared.locator.role();
         let is_echoed = headers::is_exactly(response.headers(), &headers::FROM, &target.echo);
         match response.status() {
             StatusCode::SWITCHING_PROTOCOLS if self.upgrade.is_none() => Err(Failure::Stranger),
@@ -158,7 +161,8 @@ impl<'a> Forward<'a> {
     }
 
     fn room(&self) -> Result<Room, String> {
-        let (shared, is_web_socket) = (&self.layer.shared, self.upgrade.is_some());
+        let shared = &self.layer.shared;
+        let is_web_socket = self.upgrade.is_some();
         let is_stream = is_web_socket || self.protocol != Protocol::Http1;
         let permit = is_stream.then(|| Arc::clone(&shared.streams).try_acquire_owned()).transpose();
         let permit = permit.map_err(|_| too_many("WebSockets and requests of HTTP/2", shared.locator.role()))?;
@@ -166,7 +170,8 @@ impl<'a> Forward<'a> {
     }
 
     async fn send(&self, target: &Target) -> Result<(Response<Incoming>, Connection), Failure> {
-        let (client, authority) = (&self.layer.shared.client, &target.authority);
+        let client = &self.layer.shared.client;
+        let authority = &target.authority;
         // The loop ends, because each attempt uses up an idle connection, and a new connection is the last attempt.
         loop {
             let mut connection = client.connection(authority, self.protocol).await.map_err(Failure::NotAccepted)?;
@@ -195,7 +200,8 @@ impl<'a> Forward<'a> {
     fn answer(self, answer: (Response<Incoming>, Connection, Room), target: Target) -> Response {
         let (mut response, connection, room) = answer;
         self.payload.forget();
-        let (shared, key) = (Arc::clone(&self.layer.shared), self.key);
+        let shared = Arc::clone(&self.layer.shared);
+        let key = self.key;
         let end = move |at_stop| -> BoxFuture<'static, String> {
             Box::pin(async move { end_of_stream(&*shared.locator, &key, &target, at_stop).await })
         };

@@ -40,7 +40,8 @@ impl<S: LeaderSource> Locator for Leaders<S> {
         match (cluster, leader, waiting) {
             (_, Some(Leader { is_self: true, .. }), _) => Place::Here(Pass::default()),
             (Some(cluster), Some(Leader { id, term, http: Some(authority), .. }), _) => {
-                let (addressee, echo) = (headers::addressee(cluster, id, term), headers::echo(id, term));
+                let addressee = headers::addressee(cluster, id, term);
+                let echo = headers::echo(id, term);
                 Place::There(Target { node: id, authority, addressee, echo })
             }
             // Gossip needs a moment to spread the address.

@@ -31,7 +31,8 @@ impl Payload {
         }
         // In HTTP/2, a body of known length may have trailers, too.
         if version == Version::HTTP_2 || body.size_hint().exact().is_none_or(|bytes| bytes > KEPT_BYTES_MAX as u64) {
-            let (again, kept) = (VecDeque::new(), Some(Vec::new()));
+            let again = VecDeque::new();
+            let kept = Some(Vec::new());
             let tape = Tape { length: body.size_hint().exact(), rest: Some(body), again, kept, bytes: 0, attempt: 0 };
             return Ok(Payload::Stream(Arc::new(Mutex::new(tape))));
         }

@@ -159,7 +159,8 @@ impl Owners {
     /// Returns `None` unless this node holds the shard of `key`.
     fn pass(&self, key: &str) -> Option<Pass> {
         let shard = self.0.hold_of(key)?;
-        let (guard, mut extensions) = (Box::new(shard.work()), Extensions::new());
+        let guard = Box::new(shard.work());
+        let mut extensions = Extensions::new();
         // A move that has begun meanwhile does not wait for this guard.
         let is_held = shard.is_held();
         extensions.insert(shard);
@@ -179,7 +180,8 @@ impl Locator for Owners {
         if self.0.cluster().is_stopped() {
             return Place::Never;
         }
-        let (view, name) = (self.0.cluster().shared().view.load(), self.0.name());
+        let view = self.0.cluster().shared().view.load();
+        let name = self.0.name();
         // This node counts as the owner a moment before it holds a shard, and while it gives one away.
         let owner = self.0.owner_of(key).filter(|owner| owner.node != view.own);
         let (Some(cluster), Some(owner)) = (view.status.uuid, owner) else {

@@ -31,7 +31,8 @@ async fn connect(client: OnUpgrade, server: OnUpgrade) {
     };
     let (from_client, to_client) = split(TokioIo::new(client));
     let (from_server, to_server) = split(TokioIo::new(server));
-    let (up, down) = (pin!(carry(from_client, to_server)), pin!(carry(from_server, to_client)));
+    let up = pin!(carry(from_client, to_server));
+    let down = pin!(carry(from_server, to_client));
     let (_, other) = select(up, down).await.factor_first();
     let _ = timeout(HALF_CLOSED_MAX, other).await;
 }

@@ -115,7 +115,8 @@ async fn pass_on(cluster: Cluster, request: Request, next: Next) -> Response {
         return refuse(format!("{name:?} is dead or has left: start it again first"));
     }
     // The other node probably has these routes on the same kind of port as this one.
-    let (http, ops) = (member.http.as_ref(), member.ops.as_ref());
+    let http = member.http.as_ref();
+    let ops = member.ops.as_ref();
     let address = if request.extensions().get::<OnOpsPort>().is_some() { ops.or(http) } else { http.or(ops) };
     let Some(address) = address else { return refuse(format!("{name:?} has no HTTP server")) };
     // `Router::nest` removes its prefix from the URI of the request.
@@ -123,7 +124,8 @@ async fn pass_on(cluster: Cluster, request: Request, next: Next) -> Response {
     let target = format!("{}?id={}", uri.path(), member.id);
     let token = request.headers().get(AUTHORIZATION).cloned();
     let mut passed = Request::new(Body::empty());
-    (*passed.method_mut(), *passed.uri_mut()) = (Method::POST, target.parse().unwrap_or_default());
+    *passed.method_mut() = Method::POST;
+    *passed.uri_mut() = target.parse().unwrap_or_default();
     passed.headers_mut().extend(token.map(|token| (AUTHORIZATION, token)));
     passed.headers_mut().extend(HeaderValue::from_str(address).ok().map(|host| (HOST, host)));
     match ask(address, passed, PASSED_ON_MAX).await {

@@ -41,7 +41,8 @@ impl Cluster {
     /// * `GET /livez`: 200 while the process answers, unless it [needs a restart](crate::ProblemKind::NeedsRestart).
     /// * `GET /readyz`: 200 if this node can take requests, otherwise 503 with [the reason](Cluster::why_not_ready).
     pub fn health_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
-        let (cluster, living) = (self.clone(), self.clone());
+        let cluster = self.clone();
+        let living = self.clone();
         Router::new()
             .route("/livez", get(move || async move { livez(&living) }))
             .route("/readyz", get(move || async move { readyz(&cluster) }))
@@ -327,7 +328,8 @@ impl MachineView {
             name: name.clone(),
             version: *version,
         };
-        let (name, nodes) = (machine.name.clone(), machine.nodes.iter().map(node).collect());
+        let name = machine.name.clone();
+        let nodes = machine.nodes.iter().map(node).collect();
         MachineView { name, in_force, lowest_usable, can_go_back, text: machine.to_string(), nodes }
     }
 }

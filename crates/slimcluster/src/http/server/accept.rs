@@ -78,7 +78,8 @@ impl Server {
 
     async fn admit(&mut self, stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
         let socket = self.connections.admit(stream).await?;
-        let (turn, stopping) = (Arc::clone(&socket.turn), self.stopping.subscribe());
+        let turn = Arc::clone(&socket.turn);
+        let stopping = self.stopping.subscribe();
         let client = Client { app: self.app.clone(), peer, turn: Arc::clone(&turn), stopping };
         self.connections.spawn(turn, client.serve(socket));
         Ok(())
@@ -163,7 +164,8 @@ impl Client {
         request.extensions_mut().insert(ConnectInfo(self.peer));
         request.extensions_mut().insert(Closing(Some(self.stopping.clone())));
         let slot = headers::wants_web_socket(request.headers()).then(SocketSlot::take).transpose();
-        let (app, turn) = (self.app.clone(), Arc::clone(&self.turn));
+        let app = self.app.clone();
+        let turn = Arc::clone(&self.turn);
         async move {
             let answer = match slot {
                 Ok(slot) => {

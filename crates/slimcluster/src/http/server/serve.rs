@@ -94,7 +94,9 @@ pub(crate) async fn bind(
 ) -> io::Result<TcpListener> {
     // The address often comes straight from a variable.
     let text = address.to_string();
-    let (cleaned, mut patience, mut stop) = (settings::clean(&text), Patience::new(PATIENCE), pin!(stop));
+    let cleaned = settings::clean(&text);
+    let mut patience = Patience::new(PATIENCE);
+    let mut stop = pin!(stop);
     loop {
         let found: io::Result<Vec<SocketAddr>> = if cleaned == text {
             lookup_host(address).await.map(|found| found.map(bindable).collect())

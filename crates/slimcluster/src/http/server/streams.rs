@@ -40,7 +40,8 @@ impl Slot {
         let connections = connections_max();
         let sockets = SOCKETS_TAKEN.load(Ordering::Relaxed);
         let most = long_ones_of(connections).min(long_ones_of(descriptors::clients_max()).saturating_sub(sockets));
-        let (slot, taken) = (Slot(()), SLOTS_TAKEN.fetch_add(1, Ordering::Relaxed));
+        let slot = Slot(());
+        let taken = SLOTS_TAKEN.fetch_add(1, Ordering::Relaxed);
         let remedy = if connections < CONNECTIONS_MAX { ", or raise its `ulimit -n`" } else { "" };
         let full =
             || format!("this node has {most} streams and waiting clients, which is its limit: ask another one{remedy}");
@@ -61,7 +62,8 @@ impl SocketSlot {
     /// The error is a sentence that names the limit.
     pub fn take() -> Result<SocketSlot, String> {
         let most = long_ones_of(descriptors::clients_max()).saturating_sub(SLOTS_TAKEN.load(Ordering::Relaxed));
-        let (slot, taken) = (SocketSlot(()), SOCKETS_TAKEN.fetch_add(1, Ordering::Relaxed));
+        let slot = SocketSlot(());
+        let taken = SOCKETS_TAKEN.fetch_add(1, Ordering::Relaxed);
         let full =
             || format!("this node has room for only {most} WebSockets: ask another one, or raise its `ulimit -n`");
         if taken < most { Ok(slot) } else { Err(full()) }

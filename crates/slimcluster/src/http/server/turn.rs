@@ -88,7 +88,8 @@ impl Turn {
         let mut wait = self.lock();
         wait.bytes += bytes;
         if wait.bytes >= PROGRESS_BYTES {
-            (wait.since, wait.bytes) = (Instant::now(), 0);
+            wait.since = Instant::now();
+            wait.bytes = 0;
         }
     }
 
@@ -124,7 +125,9 @@ impl Turn {
 
 impl Wait {
     fn restart(&mut self, patience: Duration) {
-        (self.since, self.patience, self.bytes) = (Instant::now(), patience, 0);
+        self.since = Instant::now();
+        self.patience = patience;
+        self.bytes = 0;
     }
 }
 

@@ -125,7 +125,8 @@ impl Hold {
     /// The keys and values of the cluster. What is written through this handle counts only if the hold is not lost at
     /// that moment of the log, even if this process stood still in between.
     pub fn kv(&self) -> Kv {
-        let (state, grant) = (self.cluster().coordination().ok(), self.grant());
+        let state = self.cluster().coordination().ok();
+        let grant = self.grant();
         Kv { state, fence: Some(grant.fence().clone()), grant: Some(grant.clone()) }
     }
 }
@@ -268,7 +269,8 @@ impl Write {
     /// is deleted as well, and the process must write it again.
     pub fn while_running(self) -> Self {
         // The id of this node is final only when its cluster exists.
-        let (owner, lasts) = (Owner { node: NodeId(0), generation: Generation(0) }, Duration::ZERO);
+        let owner = Owner { node: NodeId(0), generation: Generation(0) };
+        let lasts = Duration::ZERO;
         self.lifetime(Lifetime::Process { owner, lasts })
     }
 
@@ -277,7 +279,8 @@ impl Write {
             self.problem
                 .get_or_insert(format!("the key {} is refused; give it 1 to {KEY_BYTES_MAX} bytes", Excerpt(key)));
         }
-        let (key, lifetime) = (key.to_owned(), Lifetime::Unlimited);
+        let key = key.to_owned();
+        let lifetime = Lifetime::Unlimited;
         self.writes.push(KeyWrite { key, value, condition: None, lifetime });
         self
     }
@@ -341,7 +344,8 @@ impl IntoFuture for Write {
                 return Err(WriteError::Lost);
             }
             let state = self.kv.state.as_ref().ok_or_else(no_consensus)?;
-            let (shared, services) = (state.cluster().shared(), state.cluster().services());
+            let shared = state.cluster().shared();
+            let services = state.cluster().services();
             if let Err(full) = state.cluster().check_memory()
                 && self.grows()
             {
@@ -354,7 +358,8 @@ impl IntoFuture for Write {
                     // The key would outlive the process.
                     return Err(SubmitError::NotCommitted(Refused::ShuttingDown).into());
                 }
-                let (owner, lasts) = (services.owner.current(), presence_lasts(&shared.settings));
+                let owner = services.owner.current();
+                let lasts = presence_lasts(&shared.settings);
                 write.lifetime = Lifetime::Process { owner, lasts };
             }
             let reply = state.submit(Command::Write { writes: self.writes, fence: self.kv.fence }).await?;

@@ -31,9 +31,11 @@ impl Replicated<Coordination> {
 
     /// Waits until the cluster has formed. After a recovery, also until the revisions have their new base (rule 50).
     pub(super) async fn rebase(&self) -> Result<(), io::Refused> {
-        let (shared, keys) = (self.cluster().shared(), &self.cluster().services().keys);
+        let shared = self.cluster().shared();
+        let keys = &self.cluster().services().keys;
         self.attachment.machine_id(shared.deadline()).await?;
-        let (of_recovery, of_uuid) = (self.cluster().recovery_base(), keys.revision_base());
+        let of_recovery = self.cluster().recovery_base();
+        let of_uuid = keys.revision_base();
         if (of_recovery, of_uuid) == (0, 0) {
             return Ok(());
         }

@@ -75,7 +75,8 @@ pub enum Change {
 
 impl Watch {
     pub(super) fn new(state: Option<Replicated<Coordination>>, prefix: &str) -> Self {
-        let (watcher, next_look) = (Watcher::new(prefix), Instant::now() + LOOK_EVERY);
+        let watcher = Watcher::new(prefix);
+        let next_look = Instant::now() + LOOK_EVERY;
         Watch { state, watcher, events: None, unconfirmed_since: None, is_stale: false, next_look, origin: None }
     }
 

@@ -124,8 +124,11 @@ impl Attempt {
         mut client: oneshot::Sender<Result<ClientAnswer, SubmitError>>,
         mut closing: Pin<Box<dyn Future<Output = ()> + Send>>,
     ) {
-        let (waits, until, mut is_closing) = (!self.wait.is_zero(), Instant::now() + self.wait, false);
-        let (mut asked, mut reply) = (Instant::now(), self.ask(until).await);
+        let waits = !self.wait.is_zero();
+        let until = Instant::now() + self.wait;
+        let mut is_closing = false;
+        let mut asked = Instant::now();
+        let mut reply = self.ask(until).await;
         // A request that does not wait must leave the waiter of another request of its client alone.
         while waits && let Ok(Reply::ClientLock { token: None, since, .. }) = reply {
             let is_last = until <= asked + WAIT_AT_ONCE;
@@ -171,7 +174,8 @@ impl Attempt {
     /// Asks for the lock, and for a waiter in its queue until then. An outcome stays unknown only beyond that time.
     async fn ask(&self, until: Instant) -> Result<Reply, SubmitError> {
         let wait = until.saturating_duration_since(Instant::now()).min(WAIT_AT_ONCE);
-        let (lock, owner) = (self.lock.clone(), self.owner.clone());
+        let lock = self.lock.clone();
+        let owner = self.owner.clone();
         let mut reply =
             self.locks.state.submit(Command::AcquireForClient { lock, owner, lasts: self.lasts, wait }).await;
         while let Err(SubmitError::Unknown { id }) = reply
@@ -184,8 +188,9 @@ impl Attempt {
 
     /// Waits until this client has the lock. Meanwhile, takes the lock from clients that have gone.
     async fn granted(&self) {
-        let (mut client_granted, lock, owner) =
-            (self.locks.state.cluster().services().locks.client_grants(), &self.lock, &self.owner);
+        let mut client_granted = self.locks.state.cluster().services().locks.client_grants();
+        let lock = &self.lock;
+        let owner = &self.owner;
         loop {
             client_granted.mark_unchanged();
             match self.locks.state.read_local(|state| (state.token_of(lock, owner), state.eviction_by(lock, owner))) {

@@ -144,7 +144,8 @@ impl Lock {
 
     /// Returns `None` if the lock is busy and the caller does not wait.
     async fn take(&self, waits: bool) -> Result<Option<Guard>, LockError> {
-        let (shared, name) = (self.cluster.shared(), self.name.to_string());
+        let shared = self.cluster.shared();
+        let name = self.name.to_string();
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return Err(LockError::Name { name, bytes_max: NAME_BYTES_MAX });
         }

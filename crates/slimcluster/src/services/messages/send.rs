@@ -89,7 +89,8 @@ impl Cluster {
     where
         F: Future<Output: Into<Bytes>> + Send + 'static,
     {
-        let (handler, runtime) = (Arc::new(handler), Handle::current());
+        let handler = Arc::new(handler);
+        let runtime = Handle::current();
         let start = move |from, bytes| {
             let handler = Arc::clone(&handler);
             runtime.spawn(boxed(async move { handler(from, bytes).await.into() }))

@@ -55,7 +55,8 @@ pub enum RateError {
 impl Budgets {
     /// Finds the budget of a limit, or makes one. Later calls find a new one only if `keeps` is set.
     pub(super) fn of(&self, name: String, limit: Limit, keeps: bool, time: &Arc<Time>) -> Arc<Budget> {
-        let (key, mut budgets) = ((name, limit), lock(&self.0));
+        let key = (name, limit);
+        let mut budgets = lock(&self.0);
         if let Some(known) = budgets.get(&key) {
             return Arc::clone(known);
         }

@@ -66,9 +66,11 @@ impl Balancer {
 
     /// Reads the owners anew after each change. Changes that come meanwhile are read together.
     pub async fn follow_owners(self) {
-        let (cluster, table) = (&self.runner.cluster, &self.table);
+        let cluster = &self.runner.cluster;
+        let table = &self.table;
         let (Ok(coordination), shared) = (cluster.coordination(), cluster.shared()) else { return };
-        let (mut locks, mut status) = (cluster.services().locks.shard_changes(), shared.changes.subscribe());
+        let mut locks = cluster.services().locks.shard_changes();
+        let mut status = shared.changes.subscribe();
         loop {
             // A node that replays its log would show owners of the past. The copy is cheap, and frees the lock.
             let is_current = shared.was_ready.load(Ordering::Relaxed);
@@ -87,12 +89,14 @@ impl Balancer {
 
     /// Shows a disagreement about the count like the failure of a task, and logs it once.
     fn report(&self, count_before: u32) {
-        let (cluster, known) = (&self.runner.cluster, self.table.known());
+        let cluster = &self.runner.cluster;
+        let known = self.table.known();
         let error = ShardError::of_count(&self.table, &known.owners).map(|error| error.to_string());
         let new_error = error.clone().filter(|_| known.owners.count() != count_before);
         self.runner.note(|progress| {
             progress.stage = if error.is_some() { TaskStage::Failed } else { TaskStage::Runs };
-            (progress.last_error, progress.failures) = (error, progress.failures + u64::from(new_error.is_some()));
+            progress.last_error = error;
+            progress.failures += u64::from(new_error.is_some());
         });
         if let Some(text) = new_error {
             tracing::error!(node = cluster.node_name(), "{text}");
@@ -102,12 +106,14 @@ impl Balancer {
 
     /// Starts a task for each shard that this process should have, and tells the others to end.
     pub async fn balance(self) {
-        let (table, process) = (&self.table, &self.runner.cluster.services().owner);
+        let table = &self.table;
+        let process = &self.runner.cluster.services().owner;
         let is_first = table.wait_for(|owners| owners.is_candidate(process.current()).then(|| owners.is_empty())).await;
         if is_first {
             sleep(OTHERS_COME_WITHIN).await;
         }
-        let (mut changes, mut tasks) = (table.owner_changes.subscribe(), JoinSet::new());
+        let mut changes = table.owner_changes.subscribe();
+        let mut tasks = JoinSet::new();
         // A task ends when its sender is dropped. Its shard is not asked for again before that end.
         let mut running: BTreeMap<u32, Option<oneshot::Sender<()>>> = BTreeMap::new();
         loop {
@@ -163,7 +169,8 @@ impl Balancer {
             match cluster.semaphore(self.table.set.lock(part), permits).acquire().await {
                 Ok(guard) => return guard,
                 Err(error @ LockError::TooMany) => self.runner.note(|progress| {
-                    (progress.stage, progress.last_error) = (TaskStage::Failed, Some(error.to_string()));
+                    progress.stage = TaskStage::Failed;
+                    progress.last_error = Some(error.to_string());
                 }),
                 Err(error) => tracing::debug!(node = cluster.node_name(), "{} wait: {error}", self.runner.name),
             }

@@ -74,7 +74,8 @@ pub enum ShardError {
 
 impl ShardError {
     pub(super) fn of_count(table: &Table, owners: &Owners) -> Option<Self> {
-        let (count, in_force) = (table.set.count(), owners.count());
+        let count = table.set.count();
+        let in_force = owners.count();
         (count != in_force).then(|| ShardError::OtherCount { name: table.name.clone(), count, in_force })
     }
 }
@@ -188,7 +189,8 @@ impl Shards {
 
     /// `None` while shards move.
     fn readiness(&self, owners: &Owners) -> Option<Result<(), ShardError>> {
-        let (table, own) = (&self.table, self.cluster.services().owner.current());
+        let table = &self.table;
+        let own = self.cluster.services().owner.current();
         let is_own = |shard: &u32| owners.of(*shard).is_some_and(|(owner, _)| owner == own);
         let are_taken = || (0..table.set.count()).filter(is_own).all(|shard| table.own(shard).borrow().is_some());
         let takes_part = owners.is_candidate(own) || *self.cluster.shared().drained.borrow();

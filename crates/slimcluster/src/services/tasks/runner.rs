@@ -91,13 +91,15 @@ impl Runner {
     ) where
         Fut: Future<Output = Result<(), BoxError>>,
     {
-        let (node, name) = (self.cluster.node_name(), &self.name);
+        let node = self.cluster.node_name();
+        let name = &self.name;
         let say = |text: &str| match runs_as {
             // A thousand shards may move at the same time.
             RunsAs::Owner(shard) => tracing::debug!(node, shard, "task {name:?} {text}"),
             RunsAs::Leader | RunsAs::One => tracing::info!(node, "task {name:?} {text}"),
         };
-        let (mut pause, mut changes) = (PAUSE_MIN, self.cluster.shared().changes.subscribe());
+        let mut pause = PAUSE_MIN;
+        let mut changes = self.cluster.shared().changes.subscribe();
         // Until then, `read_local` would refuse.
         while !self.cluster.shared().was_ready.load(Ordering::Relaxed) {
             if hold.run(changes.changed()).await.is_err() {

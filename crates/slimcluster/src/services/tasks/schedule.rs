@@ -54,14 +54,17 @@ impl Cluster {
     {
         let times = Times::read(cron, self.time().wall())
             .map_err(|problem| TaskError::Cron { cron: cron.to_owned(), problem })?;
-        let (name, bytes_max) = (name.into(), NAME_BYTES_MAX - PROGRESS.len());
+        let name = name.into();
+        let bytes_max = NAME_BYTES_MAX - PROGRESS.len();
         if name.len() > bytes_max {
             return Err(TaskError::Name { name, bytes_max });
         }
-        let (runner, task) = (Runner { name: name.clone(), times: Arc::new(times) }, Arc::new(task));
+        let runner = Runner { name: name.clone(), times: Arc::new(times) };
+        let task = Arc::new(task);
         let times = Arc::clone(&runner.times);
         let running = self.run_on_leader(name.clone(), move |hold| {
-            let (runner, task) = (runner.clone(), Arc::clone(&task));
+            let runner = runner.clone();
+            let task = Arc::clone(&task);
             async move { runner.run(hold, &*task).await }
         })?;
         self.services().tasks.change(&name, |progress| progress.times = Some(times));
@@ -163,7 +166,8 @@ impl Runner {
     }
 
     fn report(&self, hold: &Hold, set_back: Duration) {
-        let (shared, seconds) = (hold.cluster().shared(), set_back.as_secs());
+        let shared = hold.cluster().shared();
+        let seconds = set_back.as_secs();
         let text =
             format!("the date went back by {seconds} s for the schedule {:?}: let NTP set all clocks", self.name);
         tracing::warn!(node = shared.settings.node_name, "{text}");

@@ -78,8 +78,8 @@ async fn acquire(cluster: Cluster, name: String, body: &Content, long_wait: Long
         Ok(waiting) => (waiting, None),
         Err(reason) => (None, Some(reason)),
     };
-    let (lasts, wait) =
-        (Duration::from_millis(ttl_ms), Duration::from_millis(if waiting.is_some() { wait_ms } else { 0 }));
+    let lasts = Duration::from_millis(ttl_ms);
+    let wait = Duration::from_millis(if waiting.is_some() { wait_ms } else { 0 });
     let stopping = cluster.stopping();
     let closing = async move {
         match waiting {

@@ -50,14 +50,16 @@ pub(super) async fn watch(
     if let (None, Some((revision, None))) = (last, from) {
         check_revision(&cluster, revision).await?;
     }
-    let (mut changes, start) = (cluster.kv().watch(&prefix), last.or(from));
+    let mut changes = cluster.kv().watch(&prefix);
+    let start = last.or(from);
     if let Some((revision, origin)) = start {
         changes = changes.from(revision);
         if let Some(uuid) = origin {
             changes = changes.only_in(uuid);
         }
     }
-    let (told, is_list) = (start.map(|(revision, _)| revision), start.is_none());
+    let told = start.map(|(revision, _)| revision);
+    let is_list = start.is_none();
     let watcher = Watcher { cluster, changes, full_ids, is_list, told, closing, _slot: slot };
     Ok(streams::events(stream::unfold(watcher, |mut watcher| async { Some((watcher.next().await?, watcher)) })))
 }
@@ -107,7 +109,8 @@ impl Watcher {
             Change::Delete { key, revision } => (changed("delete", &key, Value::Null, revision), revision),
             Change::Expire { key, revision } => (changed("expire", &key, Value::Null, revision), revision),
             Change::Compacted => {
-                (self.is_list, self.told) = (true, None);
+                self.is_list = true;
+                self.told = None;
                 (notice("compacted", None), 0)
             }
             Change::Stale { reason } => return Some(notice("stale", Some(reason))),
@@ -122,7 +125,8 @@ impl Watcher {
     }
 
     fn with_id(&mut self, event: Event, revision: u64) -> Event {
-        (self.told, self.is_list) = (Some(revision), self.is_list && revision == 0);
+        self.told = Some(revision);
+        self.is_list = self.is_list && revision == 0;
         match self.cluster.shared().view.load().status.uuid.filter(|_| self.full_ids) {
             Some(uuid) => event.id(format!("{revision}@{uuid}")),
             None => event.id(revision.to_string()),
