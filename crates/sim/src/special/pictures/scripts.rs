@@ -31,6 +31,11 @@ pub fn draw() -> Result<Vec<Picture>, Violation> {
 
 fn raft_script(mut run: Run) -> Result<[Picture; 3], Violation> {
     let [a, b, c] = run.columns.pods;
+    // The first command of a process also opens its session, which would add an entry to the pictures.
+    for pod in [a, b] {
+        run.submit(pod)?;
+        run.rest()?;
+    }
     run.fleet.cut(&[a], &[c]);
     run.submit(a)?;
     run.until(|pod, fact| pod == a && matches!(fact, Fact::Acknowledged(_)))?;
@@ -42,7 +47,7 @@ fn raft_script(mut run: Run) -> Result<[Picture; 3], Violation> {
         |message: &Message| matches!(message, Message::Raft(raft::Message::PreVoteResponse(answer)) if !answer.granted);
     run.until(|pod, fact| pod == b && matches!(fact, Fact::Sent { message, .. } if is_refusal(message)))?;
     run.until(|pod, fact| pod == c && matches!(fact, Fact::Committed(_)))?;
-    require(run.leads(b) && run.fleet.pods[c].steady.appends() == [1], "B leads, and the command has survived")?;
+    require(run.leads(b) && run.fleet.pods[c].steady.appends() == [1, 2, 3], "B leads, and the command has survived")?;
     let election = run.picture("raft-election", rows::of_raft);
 
     run.fleet.network.heal(run.fleet.now);
@@ -56,7 +61,7 @@ fn raft_script(mut run: Run) -> Result<[Picture; 3], Violation> {
     run.note(b, "is connected again");
     run.fleet.network.heal(run.fleet.now);
     run.until(|pod, fact| pod == b && matches!(fact, Fact::Acknowledged(_)))?;
-    require(run.fleet.pods[b].steady.appends() == [1, 2], "each command is applied once")?;
+    require(run.fleet.pods[b].steady.appends() == [1, 2, 3, 4], "each command is applied once")?;
     Ok([commit, election, run.picture("raft-partition", rows::of_raft_in_brief)])
 }
 
