@@ -43,8 +43,19 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ("crates/slimcluster/src/services/", &["http::"]),
     ("crates/slimcluster/src/settings/", &["http::", "services::", "driver::", "cluster::"]),
 ];
-const ABOVE_PROTOCOLS: &[&str] =
-    &["node::", "group::", "crate::context", "crate::io", "outbox::", "peers::", "members::", "bootstrap::"];
+const ABOVE_PROTOCOLS: &[&str] = &[
+    "node::",
+    "group::",
+    "crate::context",
+    "crate::io",
+    "crate::options",
+    "crate::problem",
+    "crate::warnings",
+    "outbox::",
+    "peers::",
+    "members::",
+    "bootstrap::",
+];
 
 const DRIVER: &str = "crates/slimcluster/src/driver/";
 /// The modules, types, inputs and outputs of the services. Each word also forbids the longer names that it begins.
@@ -371,7 +382,7 @@ mod tests {
 
     #[test]
     fn logic_of_a_service_in_http_is_found() {
-        let found = |text| violations(http_only_translates, "crates/slimcluster/src/http/api/a.rs", text);
+        let found = |text| violations(http_only_translates, "crates/slimcluster/src/http/routes/api/a.rs", text);
         assert_eq!(found("cluster.coordination()?.submit(Command::TellTime)"), 3);
         assert_eq!(found("cluster.shared().inbox.push(request);"), 1);
         assert_eq!(found("cluster.services().locks"), 1);

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use slimcluster_core::{CommandId, node::io, swim::TagError};
+use slimcluster_core::{CommandId, io, swim::TagError};
 
 use crate::storage::StorageError;
 

@@ -7,7 +7,7 @@ use slimcluster::{ExtensionError, ReplicateError};
 use crate::{Cause, Failure};
 
 /// Why a database was not attached, imported or exported.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The node cannot have this database. Nothing changed.
@@ -65,5 +65,12 @@ impl From<Failure> for slimcluster::Error {
 impl From<Cause> for slimcluster::Error {
     fn from(cause: Cause) -> Self {
         Failure::new(cause, cause).into()
+    }
+}
+
+/// Shows the message, so that a `main` that returns the error names the remedy.
+impl std::fmt::Debug for Error {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
     }
 }
