@@ -1,5 +1,6 @@
 //! Images and bookmarks between nodes. A message is a call after a delay. It is lost if the two nodes are cut off.
 
+use slimcluster_core::Index;
 use slimcluster_core::machine::disk::{Fetched, PieceRequest, PieceResponse};
 
 use crate::checkers::{Verdict, Violation};
@@ -19,11 +20,11 @@ impl World {
         let Some(copy) = self.copy(endpoint).filter(|copy| !copy.is_fetching) else { return };
         copy.is_fetching = true;
         let peer = copy.rng.below(nodes) as usize;
-        self.ask_for_piece(endpoint, peer, 0);
+        self.ask_for_piece(endpoint, peer, 0, None);
     }
 
-    /// `peer` has answered `asks` requests in a row without an image.
-    fn ask_for_piece(&mut self, endpoint: Endpoint, peer: usize, asks: u32) {
+    /// `peer` has answered `asks` requests in a row without an image. `begun` is the index of an image in transfer.
+    fn ask_for_piece(&mut self, endpoint: Endpoint, peer: usize, asks: u32, begun: Option<Index>) {
         let Some(copy) = self.copy(endpoint) else { return };
         let Ok(Some(request)) = copy.fetch.request() else {
             copy.is_fetching = false;
@@ -34,7 +35,7 @@ impl World {
         self.later(delay, move |world| {
             let response = world.serve_piece(endpoint, peer, &request);
             let delay = if response.is_some() { world.latency_of(endpoint) } else { TIMEOUT };
-            world.later(delay, move |world| world.on_piece(endpoint, peer, asks, response));
+            world.later(delay, move |world| world.on_piece(endpoint, peer, asks, begun, response));
         });
     }
 
@@ -44,18 +45,31 @@ impl World {
         Some(self.copy(peer)?.backlog.serve(time, request))
     }
 
-    fn on_piece(&mut self, endpoint: Endpoint, peer: usize, asks: u32, response: Option<PieceResponse>) {
+    fn on_piece(
+        &mut self,
+        endpoint: Endpoint,
+        peer: usize,
+        asks: u32,
+        begun: Option<Index>,
+        response: Option<PieceResponse>,
+    ) {
         let now = self.now;
         let next = (peer + 1) % self.parameters.nodes;
         let is_awake = self.process(endpoint).is_some_and(|process| process.frozen_until <= now);
         let Some(copy) = self.copy(endpoint) else { return };
         let fetched = response.filter(|_| is_awake).map(|response| copy.fetch.on_response(&response));
-        let (pause, peer, asks) = match fetched {
-            Some(Ok(Fetched::Piece { index, bytes, .. })) => {
-                // An image that has begun again may end with its first piece, which names no index.
-                copy.fetched = (bytes > 0).then_some(index);
-                (0, peer, 0)
+        // An image that has begun again may end with its first piece, which names no index.
+        let begun = match fetched {
+            Some(Ok(Fetched::Piece { index, bytes, .. })) => (bytes > 0).then_some(index),
+            Some(Ok(Fetched::Whole)) => {
+                copy.fetched = begun;
+                None
             }
+            Some(Err(_)) => None,
+            Some(Ok(Fetched::Nothing)) | None => begun,
+        };
+        let (pause, peer, asks) = match fetched {
+            Some(Ok(Fetched::Piece { .. })) => (0, peer, 0),
             Some(Ok(Fetched::Nothing)) if asks < ASKS_MAX => (PAUSE, peer, asks + 1),
             _ => (PAUSE, next, 0),
         };
@@ -65,7 +79,7 @@ impl World {
         if fetched == Some(Ok(Fetched::Whole)) {
             self.maybe_crash_program(endpoint, 10_000);
         }
-        self.later(pause, move |world| world.ask_for_piece(endpoint, peer, asks));
+        self.later(pause, move |world| world.ask_for_piece(endpoint, peer, asks, begun));
     }
 
     /// Sends the bookmark of a process to one peer, which compares it with its own.
