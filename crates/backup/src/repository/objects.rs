@@ -67,8 +67,11 @@ impl Repository {
     pub(super) async fn manifest(&self, name: &Name) -> Result<(Manifest, bool)> {
         let path = name.manifest_path();
         let opened = self.get(&path).await?;
-        let manifest =
-            serde_json::from_slice(&opened.bytes).map_err(|_| BackupError::damaged(&path, "is malformed"))?;
+        // Later code adds up the sizes.
+        let has_real_sizes =
+            |manifest: &Manifest| manifest.chunks.iter().all(|chunk| u32::try_from(chunk.bytes).is_ok());
+        let manifest = serde_json::from_slice(&opened.bytes).ok().filter(has_real_sizes);
+        let manifest = manifest.ok_or_else(|| BackupError::damaged(&path, "is malformed"))?;
         Ok((manifest, opened.has_current_key))
     }
 
