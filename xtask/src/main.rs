@@ -57,7 +57,7 @@ fn check() -> bool {
 fn fix() -> bool {
     let formatted = cargo(&["fmt", "--all"], &[]);
     let shown = show_program().map_err(|error| eprintln!("{}: {error}", rules::README)).is_ok();
-    let rewritten = cargo(&["test", "--package", "slimcluster-core", "--quiet"], &[("UPDATE_GOLDENFILES", "1")]);
+    let rewritten = cargo(&["test", "--workspace", "--tests", "--quiet", "scripts"], &[("UPDATE_GOLDENFILES", "1")]);
     let drawn = cargo(&["run", "--package", "slimcluster-sim", "--", "pictures", "docs/pictures"], &[]);
     let listed = interface::libraries(Mode::Add) & interface::programs(Mode::Add, None);
     println!("rewritten; read the difference before you commit it");

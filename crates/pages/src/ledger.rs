@@ -224,6 +224,16 @@ mod tests {
     }
 
     #[test]
+    fn an_import_in_chunks_stays_an_import() {
+        let chunk = Action::Stage { id: NEXT, before: 2, numbers: vec![3], blocks: ZEROS.to_vec().into() };
+        let (_, mut ledger) = after(1, chunk);
+        let import = Commit { content: Content::Staged { count: 3 }, is_import: true, ..commit(4, &[]) };
+        for commit in [import, Commit { after: NEXT, ..commit(4, &[]) }] {
+            assert!(ledger.commit(WriterId(1), &commit) && ledger.is_imported);
+        }
+    }
+
+    #[test]
     fn a_chunk_must_continue_the_staged_blocks_or_begin_anew() {
         for (case, writer, id, before, number, bytes, is_accepted) in [
             ("the next chunk", 1, NEXT, 2, 3, BLOCK_BYTES, true),

@@ -189,6 +189,25 @@ impl ApplyContext {
         }
     }
 
+    /// The context for the golden scripts of our own state machines. A log with a base has format 6.
+    #[doc(hidden)]
+    pub fn for_script(index: u64, log_time: LogTime, wall_time: WallTime, base: Option<u64>) -> Self {
+        ApplyContext {
+            index: Index(index),
+            term: Term(1),
+            log_time,
+            wall_time,
+            machine: MachineId(0),
+            command: CommandId { session: SessionId(0), number: 0 },
+            version: 1,
+            format: LogFormat::default(),
+            era: Era { base: base.unwrap_or(0), is_raised: base.is_some() },
+            is_own: false,
+            draws: Cell::default(),
+            emitted: AssertUnwindSafe::default(),
+        }
+    }
+
     /// Creates a context with an id that no command has.
     pub(super) fn without_command(header: &RunHeader, index: Index, version: u32) -> Self {
         ApplyContext::new(header, index, CommandId { session: SessionId(0), number: 0 }, version)

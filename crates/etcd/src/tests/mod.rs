@@ -1,7 +1,7 @@
 //! These tests are within the crate, because they need its messages.
 //!
-//! `simulated` and `audience` run the store and its watches in the test kit. `differential` compares running nodes with
-//! a real etcd. The other files test running nodes where etcd cannot be the judge.
+//! `scripts` runs the store and its watches in golden scripts, and `simulated` and `audience` in the test kit.
+//! `differential` compares running nodes with a real etcd. The other files test them where etcd cannot be the judge.
 
 mod access;
 mod audience;
@@ -9,11 +9,15 @@ mod certificates;
 mod differential;
 mod failures;
 mod format;
+mod golden;
+mod golden_log;
 mod limits;
 mod locks;
 mod monitoring;
 mod moving;
 mod random;
+mod scripts;
 mod servers;
 mod simulated;
+mod tools;
 mod wire;

@@ -74,7 +74,7 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Returns `None` if etcd is not installed, unless `ETCD_REQUIRED` is set.
+    /// Returns `None` if etcd is not installed.
     pub async fn start() -> Option<(Etcd, Port)> {
         let (etcd, address) = Etcd::start_with("http", &[]).await?;
         Some((etcd, Port::at(address).await))
@@ -86,8 +86,7 @@ impl Etcd {
         command.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]).args(options);
         command.args(["--listen-peer-urls", "http://127.0.0.1:0"]).current_dir(&data).stderr(Stdio::null());
         let Ok(process) = command.spawn() else {
-            assert!(std::env::var_os("ETCD_REQUIRED").is_none(), "there is no etcd");
-            eprintln!("left out: there is no etcd");
+            super::tools::leave_out("etcd");
             return None;
         };
         let etcd = Etcd { process, _data: data };

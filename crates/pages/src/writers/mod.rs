@@ -7,6 +7,8 @@
 
 mod outgoing;
 mod pending;
+#[cfg(test)]
+mod tests;
 mod token;
 mod write_lock;
 #[allow(clippy::module_inception)]

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use slimcluster_core::machine::disk::DiskError;
-use slimcluster_pages::{File, Folder, MAIN_FILE, PageError, StdFile, StdFolder};
+use slimcluster_pages::{Folder, MAIN_FILE, PageError, StdFile, StdFolder};
 use tempfile::TempDir;
 
 use crate::node::{Node, poll, run, step, write};
+use crate::traced::{Trace, Traced};
 
 type Files = BTreeMap<String, Vec<u8>>;
 
@@ -145,49 +146,16 @@ fn a_torn_step_of_a_checkpoint_loses_nothing() {
 fn a_start_on_a_full_disk_takes_no_more_space_with_each_attempt() {
     let specimen = Specimen::new();
     let (folder, mut node) = (save(&specimen.steps[0]), Node::new(2));
-    let full: Arc<dyn Folder> = Arc::new(FullFolder(StdFolder::open(folder.path()).unwrap()));
+    let failure = Some(("create manifest".to_owned(), DiskError::Full("no space".to_owned())));
+    let trace = Arc::new(Mutex::new(Trace { failure, calls: Vec::new() }));
+    let inner = StdFolder::open(folder.path()).unwrap();
+    let full: Arc<dyn Folder> = Arc::new(Traced { inner, name: "folder".to_owned(), trace: Arc::clone(&trace) });
     let mut attempt = || {
         assert!(matches!(node.store.open(&full), Err(DiskError::Full(_))));
         load(folder.path()).into_keys().collect::<Vec<_>>()
     };
     assert_eq!(attempt(), attempt());
-    fs::write(folder.path().join("room"), "").unwrap();
+    trace.lock().unwrap().failure = None;
     node.store.open(&full).unwrap();
     assert!(node.content().ok().as_ref() == specimen.history.last());
-}
-
-/// Has no space for a manifest until the file `room` exists.
-struct FullFolder(Arc<StdFolder>);
-
-impl Folder for FullFolder {
-    fn create(&self, name: &str) -> Result<Arc<dyn File>, DiskError> {
-        if name.starts_with("manifest") && self.open("room").is_err() {
-            return Err(DiskError::Full("no space".to_owned()));
-        }
-        self.0.create(name)
-    }
-
-    fn list(&self) -> Result<Vec<String>, DiskError> {
-        self.0.list()
-    }
-
-    fn open(&self, name: &str) -> Result<Arc<dyn File>, DiskError> {
-        self.0.open(name)
-    }
-
-    fn scratch(&self) -> Result<Arc<dyn File>, DiskError> {
-        self.0.scratch()
-    }
-
-    fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        self.0.rename(from, to)
-    }
-
-    fn remove(&self, name: &str) -> Result<(), DiskError> {
-        self.0.remove(name)
-    }
-
-    fn sync(&self) -> Result<(), DiskError> {
-        self.0.sync()
-    }
 }

@@ -38,8 +38,12 @@ impl Host for Clock {
 
 impl Node {
     pub fn new(writer: u64) -> Self {
+        Node::with_limits(writer, Limits::default())
+    }
+
+    pub fn with_limits(writer: u64, limits: Limits) -> Self {
         let clock = Arc::new(Clock::default());
-        let limits = Limits { command_blocks_max: 2, step_blocks: 2, ..Limits::default() };
+        let limits = Limits { command_blocks_max: 2, step_blocks: 2, ..limits };
         let pages = Pages::new(Arc::clone(&clock) as _, WriterId(writer), limits);
         Node { store: Store::new(Arc::clone(&pages)), pages, history: vec![Vec::new()], clock }
     }

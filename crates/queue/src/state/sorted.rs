@@ -168,6 +168,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn pages_waste_little_memory() {
+        let pages = |map: &Sorted<u64>| Vec::from_iter(map.pages.values().map(|page| (page.len(), page.capacity())));
+        let mut map = Sorted::default();
+        (1..=96).chain([96]).for_each(|key| map.insert(key, ()));
+        assert_eq!(pages(&map), [(96, 96)]);
+        [97, 0].into_iter().for_each(|key| map.insert(key, ()));
+        assert_eq!(pages(&map), [(48, 48), (49, 49), (1, 96)]);
+        (0..36).for_each(|key| map.remove(&key).unwrap());
+        assert_eq!(pages(&map)[0], (12, 48));
+        (36..47).for_each(|key| map.remove(&key).unwrap());
+        assert_eq!(pages(&map)[0], (1, 11));
+    }
+
+    #[test]
     fn it_behaves_like_a_b_tree_and_its_copies_never_change() {
         let (mut rng, mut sorted, mut model) = (Random::new(1), Sorted::default(), BTreeMap::new());
         let mut copies = Vec::new();

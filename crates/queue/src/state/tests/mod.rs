@@ -1,5 +1,9 @@
-//! The state in simulated clusters, and its stored format.
+//! The state in golden scripts and in simulated clusters, and its stored format.
 
 mod format;
+mod golden;
+mod golden_log;
 mod model;
+#[cfg(feature = "http")]
+mod scripts;
 mod simulated;

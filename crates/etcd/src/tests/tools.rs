@@ -1,0 +1,1 @@
+../../../cli/tests/agent/tools.rs

@@ -1,0 +1,1 @@
+../../../../queue/src/state/tests/golden.rs

@@ -1,0 +1,4 @@
+//! The golden scripts of the token.
+
+mod golden;
+mod scripts;

@@ -1,0 +1,88 @@
+//! The scripts in `testscripts/token`, for writer 1. They show each change of its decisions, to the millisecond.
+
+use std::time::Duration;
+
+use slimcluster_core::Instant;
+
+use super::golden::{Args, Script, Time, run_scripts};
+use crate::writers::token::{Demand, Token};
+use crate::{CommitId, WriterId};
+
+#[test]
+fn golden_scripts() {
+    run_scripts::<Process>("token");
+}
+
+struct Process {
+    token: Token,
+    now: Instant,
+    shown: [String; 4],
+}
+
+impl Default for Process {
+    fn default() -> Self {
+        Process { token: Token::new(WriterId(1)), now: Instant::ZERO, shown: Default::default() }
+    }
+}
+
+impl Script for Process {
+    fn run(&mut self, name: &str, args: &mut Args) -> Vec<String> {
+        match name {
+            // queue WRITER.. [head=WRITER] [staging] [quiet]: the next ledger. Without `quiet`, its holder was active.
+            "queue" => {
+                let mut ledger = self.token.ledger.clone();
+                ledger.activity += u64::from(!args.flag("quiet"));
+                ledger.staged = args.flag("staging").then(Default::default);
+                ledger.head = CommitId(WriterId(args.get("head").unwrap_or(0)), 1);
+                ledger.queue = args.rest().into_iter().map(WriterId).collect();
+                self.token.on_ledger(self.now, &ledger);
+            }
+            "answer" => {
+                self.token.on_answer(self.now, Some(args.time("sent").map_or(self.now, |at| Instant::ZERO + at)))
+            }
+            "failure" => self.token.on_answer(self.now, None),
+            "needed" => self.token.on_needed(self.now),
+            "transaction" => {
+                self.token.on_transaction(self.now);
+                self.token.on_shared(args.get("callers").unwrap_or(1));
+            }
+            "passing" => self.token.is_passing = true,
+            "stopping" => self.token.is_stopping = true,
+            "wait" => {
+                let step = |_| {
+                    self.now += Duration::from_millis(1);
+                    self.changes()
+                };
+                return (0..args.word::<Time>().0.as_millis()).flat_map(step).collect();
+            }
+            _ => panic!("there is no command {name}"),
+        }
+        self.changes()
+    }
+
+    fn effects(&mut self) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+impl Process {
+    fn changes(&mut self) -> Vec<String> {
+        let Process { token, now, .. } = &*self;
+        let decide = |case: &str, is_writing, has_waiters| {
+            let demand = Demand { is_writing, has_waiters };
+            let action = token.next_action(*now, demand).map_or("nothing".to_owned(), |action| format!("{action:?}"));
+            let pass = token.pass_with_commit(*now, demand).filter(|_| token.is_held());
+            format!("{case}: {action}{}", pass.map(|pass| format!(", or {pass:?} with a commit")).unwrap_or_default())
+        };
+        let decisions = [
+            (if token.is_usable(*now) { "usable" } else { "not usable" }).to_owned(),
+            decide("if idle", false, false),
+            decide("with waiters", false, true),
+            decide("while writing", true, false),
+        ];
+        let changed = decisions.iter().zip(&self.shown).filter(|(new, old)| new != old);
+        let lines = changed.map(|(new, _)| format!("{} ms {new}", now.since(Instant::ZERO).as_millis())).collect();
+        self.shown = decisions;
+        lines
+    }
+}
