@@ -17,7 +17,9 @@ jobs:
         with:
           # The releases are commits of the history.
           fetch-depth: 0
-      - run: .ci/run
+      - uses: mamba-org/setup-micromamba@v2
+      # The script installs its tools as root, and fails without them.
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
 
   macos:
     if: github.event_name != 'schedule'
@@ -49,4 +51,6 @@ jobs:
         with:
           # The rolling upgrade builds the last release from the history.
           fetch-depth: 0
-      - run: .ci/deep
+      - uses: mamba-org/setup-micromamba@v2
+      # The script installs its tools as root, and fails without them.
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/deep

@@ -10,7 +10,6 @@ mod edge;
 mod errors;
 mod etcd;
 mod health;
-mod histories;
 // `http.rs` and `nodes.rs` are links to files of the counter's demo. A package gets copies of them.
 #[expect(dead_code, reason = "the demo of the counter needs more of it")]
 mod http;
@@ -22,7 +21,6 @@ mod nodes;
 mod notes;
 mod numbers;
 mod page;
-mod porcupine;
 mod queues;
 mod restores;
 mod s3;
@@ -32,6 +30,7 @@ mod shell;
 mod shop;
 mod single;
 mod states;
+mod tools;
 
 use std::path::Path;
 use std::process::Command;

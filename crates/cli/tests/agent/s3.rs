@@ -24,7 +24,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Returns `None` if the program is missing, unless `S3_REQUIRED` is set.
+    /// Returns `None` if the program is missing.
     pub fn start() -> Option<Server> {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("users.json"), USERS).unwrap();
@@ -42,9 +42,7 @@ impl Server {
             SocketAddr::from(([127, 0, 0, 1], port))
         });
         let Ok(process) = command.current_dir(&folder).stdout(Stdio::null()).stderr(Stdio::null()).spawn() else {
-            assert!(std::env::var_os("S3_REQUIRED").is_none(), "there is no `weed`");
-            // The test harness would hide `eprintln!`.
-            io::stderr().write_all(b"S3 is left out, because SeaweedFS is not installed\n").unwrap();
+            super::tools::leave_out("`weed` of SeaweedFS");
             return None;
         };
         let server = Server { process, address, filer, _folder: folder };

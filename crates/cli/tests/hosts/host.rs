@@ -29,7 +29,7 @@ impl Host {
     pub fn boot() -> Option<Host> {
         let trial = Command::new("unshare").args(["-Urnm", "ip", "link", "add", "type", "veth"]).output();
         if !trial.is_ok_and(|output| output.status.success()) {
-            eprintln!("skipped: this test needs `unshare -Urnm` and `ip`");
+            super::tools::leave_out("`unshare -Urnm` and `ip`");
             return None;
         }
         let mut command = Command::new("unshare");

@@ -3,3 +3,4 @@
 mod doctor;
 mod host;
 mod late;
+mod tools;

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::graph::{Edge, Graph};
-use crate::history::{Element, Key, Outcome, Step, Transaction};
+use torture_node::{Element, Key, Outcome, Step, Transaction};
+
+use super::graph::{Edge, Graph};
 
 /// Readers and writers are positions in the history.
 #[derive(Debug, PartialEq, Eq)]
@@ -228,7 +229,7 @@ mod tests {
     use super::Anomaly::*;
     use super::Edge::*;
     use super::*;
-    use crate::history::Begin;
+    use torture_node::Begin;
 
     /// `x+1` appends, and `x=12` reads the list [1, 2]. Transactions around `|` overlap, and `;` waits for their end.
     fn anomalies(script: &str) -> Vec<Anomaly> {

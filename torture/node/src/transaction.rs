@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Outcome;
+
 /// The name of a list.
 pub type Key = u32;
 /// The clients append each element at most once, so it identifies its transaction.
 pub type Element = u32;
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Transaction {
     pub node: usize,
     pub begin: Begin,
@@ -35,15 +37,23 @@ pub enum Step {
     Read(Key, Vec<Element>),
 }
 
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Outcome {
-    Committed,
-    NotCommitted(String),
-    /// The transaction may commit, even after the end of its time.
-    Unknown(String),
-    /// An error that no fault may cause, such as a damaged database. The checker treats it as unknown.
-    Unexpected(String),
+/// The way of a transaction to its database. The first two share one database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Way {
+    Database,
+    DriverOnDatabase,
+    DriverOnFile,
 }
+
+#[derive(Serialize, Deserialize)]
+pub struct Request {
+    pub way: Way,
+    pub begin: Begin,
+    pub steps: Vec<Step>,
+}
+
+/// The steps with the lists that they have read, or the failure.
+pub type Answer = Result<Vec<Step>, Outcome>;
 
 impl Transaction {
     pub fn writes(&self) -> bool {

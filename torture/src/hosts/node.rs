@@ -1,0 +1,110 @@
+//! The process of one node.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::command::output;
+use super::disk::Disk;
+use super::network;
+use crate::{NODES, PATIENCE, Result};
+
+pub const BACKUPS: &str = "place";
+const KEYS: [(&str, &str); 2] = [
+    ("SLIMCLUSTER_KEY", "1111111111111111111111111111111122222222222222222222222222222222"),
+    ("SLIMCLUSTER_BACKUP_KEY", "3333333333333333333333333333333344444444444444444444444444444444"),
+];
+
+pub struct Node {
+    number: usize,
+    process: Option<Child>,
+    pub program: PathBuf,
+    pub disk: Disk,
+    /// A fault allows this process to end by itself.
+    pub may_end: bool,
+}
+
+impl Node {
+    pub fn new(number: usize) -> Result<Node> {
+        let disk = Disk::new(format!("n{number}"))?;
+        Ok(Node { number, process: None, program: program("torture-node")?, disk, may_end: false })
+    }
+
+    pub fn start(&mut self) -> Result<()> {
+        let seeds: Vec<String> = (0..NODES).map(|node| format!("{}:60001", network::address(node))).collect();
+        let log = File::options().create(true).append(true).open(self.log())?;
+        let mut command = Command::new(&self.program);
+        command.args(["--name", &format!("n{}", self.number), "--cluster", "torture", "--nodes", &NODES.to_string()]);
+        command.args(["--data", &self.disk.data(), "--bind", &network::address(self.number)]);
+        // With a short log, a node that returns often needs a snapshot, and images of the databases.
+        command.args(["--seeds", &seeds.join(","), "--snapshot-bytes", "262144", "--replace-after", "3"]);
+        command.envs(KEYS).env("SLIMCLUSTER_BACKUP", BACKUPS).env("SLIMCLUSTER_BACKUP_SCHEDULE", "*/15 * * * * *");
+        network::enter(self.number);
+        self.process = Some(command.stdout(log.try_clone()?).stderr(log).spawn()?);
+        self.may_end = false;
+        Ok(())
+    }
+
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_child(self.process.as_ref().ok_or("the node does not run")?), signal)?)
+    }
+
+    pub fn kill(&mut self) -> Result<()> {
+        self.check_running()?;
+        if let Some(mut process) = self.process.take() {
+            process.kill()?;
+            process.wait()?;
+        }
+        Ok(())
+    }
+
+    pub fn stop(&mut self) -> Result<()> {
+        self.signal(Signal::TERM)?;
+        self.may_end = true;
+        let began = Instant::now();
+        while self.process.is_some() {
+            if began.elapsed() > PATIENCE {
+                return Err(format!("n{} does not stop", self.number).into());
+            }
+            sleep(Duration::from_millis(20));
+            self.check_running()?;
+        }
+        Ok(())
+    }
+
+    /// No fault allows an end by a signal, such as SIGSEGV.
+    pub fn check_running(&mut self) -> Result<()> {
+        let Some(status) = self.process.as_mut().map(Child::try_wait).transpose()?.flatten() else { return Ok(()) };
+        self.process = None;
+        if self.may_end && status.code().is_some() {
+            return Ok(());
+        }
+        let log = fs::read_to_string(self.log())?;
+        Err(format!("n{} has ended with {status}: {}", self.number, log.lines().last().unwrap_or_default()).into())
+    }
+
+    pub fn check_log(&self) -> Result<()> {
+        match fs::read_to_string(self.log())?.lines().find(|line| line.contains("panicked at")) {
+            Some(line) => Err(format!("{}: {line}", self.log()).into()),
+            None => Ok(()),
+        }
+    }
+
+    fn log(&self) -> String {
+        format!("n{}.log", self.number)
+    }
+}
+
+/// A program beside this one.
+pub fn program(name: &str) -> Result<PathBuf> {
+    Ok(std::env::current_exe()?.with_file_name(name))
+}
+
+/// Runs the command-line tool, and returns its output.
+pub fn slimcluster(arguments: &[&str]) -> Result<String> {
+    output(Command::new(program("slimcluster")?).args(arguments).envs(KEYS))
+}
