@@ -1,6 +1,7 @@
 //! All targets by name.
 
-use crate::{entries, files, frames, gossip, host, node, peer, plan, run, sealed, store};
+use crate::services::{etcd_parsers, requests};
+use crate::{backups, entries, files, frames, gossip, host, node, pages, peer, plan, run, sealed, settings, store};
 
 /// A fuzz target.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +41,15 @@ pub const TARGETS: &[Target] = &[
     target("identity_file", 1_024, files::identity),
     target("hard_state_file", 512, files::hard_state),
     target("peers_file", 1_024, files::peers),
+    target("pages_entries", 12 << 10, pages::entries),
+    target("pages_files", 2_048, pages::files),
+    target("backup_file", 4_096, backups::file),
+    target("backup_place", 1_024, backups::place),
+    target("settings", 512, settings::variables),
+    target("etcd_json", 1_024, etcd_parsers::json),
+    target("etcd_framing", 512, etcd_parsers::framing),
+    target("etcd_calls", 1_024, requests::etcd),
+    target("queue_routes", 1_024, requests::queue),
     target("node", 4_096, node::node),
     target("simulator_plan", 258, plan::run),
 ];

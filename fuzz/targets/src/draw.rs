@@ -63,6 +63,11 @@ impl<'a> Draw<'a> {
         self.take(length)
     }
 
+    /// All pieces that are left.
+    pub fn pieces(mut self) -> impl Iterator<Item = &'a [u8]> {
+        std::iter::from_fn(move || (!self.is_empty()).then(|| self.piece()))
+    }
+
     /// Reads the length of a piece from one byte, then the piece.
     pub fn short_piece(&mut self) -> &'a [u8] {
         let length = usize::from(self.u8());

@@ -14,8 +14,9 @@
 //!
 //! Reading order: `catalogue` (all targets by name), [`allocations`], `draw` (structure from bytes), `seal`. Then the
 //! targets: input from the network (`sealed`, `gossip`, `frames`, `peer`), contents of the log (`run`, `entries`,
-//! `host`), files on disk (`disk`, `store`, `files`), whole nodes (`node`) and whole clusters (`plan`). [`seeds`] makes
-//! the first inputs, some of them with numbers at their limits (`bounds`).
+//! `host`), files on disk (`disk`, `store`, `files`, `pages`, `backups`), input from users (`settings`, `services`),
+//! whole nodes (`node`) and whole clusters (`plan`). [`seeds`] makes the first inputs, some of them with numbers at
+//! their limits (`bounds`).
 
 pub mod allocations;
 mod catalogue;
@@ -31,9 +32,21 @@ mod entries;
 mod host;
 mod run;
 
+mod backups;
 mod disk;
 mod files;
+mod pages;
 mod store;
+
+mod services;
+mod settings;
+
+// These parsers are private in their crate, and need nothing else of it.
+#[path = "../../../crates/etcd/src/server/authority.rs"]
+mod authority;
+#[path = "../../../crates/etcd/src/proto/mod.rs"]
+#[expect(unused, reason = "the server needs more of it")]
+mod proto;
 
 mod node;
 mod plan;

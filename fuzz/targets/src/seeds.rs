@@ -8,7 +8,8 @@ use slimcluster_core::wire::{LENGTH_BYTES, put_frame};
 use slimcluster_core::{Durability, Generation, NodeId, SessionId};
 
 use crate::peer::{BOOTSTRAP, HANDSHAKE, KINDS, RAFT, REQUESTS};
-use crate::{bounds, host, store};
+use crate::services::{etcd_parsers, requests};
+use crate::{backups, bounds, host, pages, settings, store};
 
 /// A first input of a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +20,15 @@ pub struct Seed {
     pub name: String,
     /// The input.
     pub bytes: Vec<u8>,
+}
+
+impl Seed {
+    pub(crate) fn numbered(target: &'static str, inputs: impl IntoIterator<Item: AsRef<[u8]>>) -> Vec<Seed> {
+        let numbered = inputs.into_iter().enumerate();
+        numbered
+            .map(|(number, input)| Seed { target, name: number.to_string(), bytes: input.as_ref().to_vec() })
+            .collect()
+    }
 }
 
 const DATAGRAMS: &str = include_str!("../../../crates/core/testvectors/datagram.txt");
@@ -52,6 +62,9 @@ pub fn all() -> Vec<Seed> {
     seeds.extend(long_messages());
     seeds.extend(entries());
     seeds.extend(hosts_and_stores());
+    seeds.extend(
+        [pages::seeds(), backups::seeds(), settings::seeds(), etcd_parsers::seeds(), requests::seeds()].concat(),
+    );
     let at_the_bounds: Vec<Seed> = seeds.iter().flat_map(at_the_bounds).collect();
     seeds.extend(at_the_bounds);
     seeds
