@@ -16,12 +16,40 @@ pub const VARIANT: &str = "\u{1}pages";
 
 /// A command as the log has it.
 #[derive(Debug, Serialize, Deserialize)]
+#[serde(try_from = "EntryFields")]
 pub enum Entry {
     #[serde(rename = "\u{1}pages")]
     Pages(Command),
     /// A log of format 4 has the command without a name.
     #[serde(untagged)]
     Bare(Command),
+}
+
+/// The fields of both forms. Serde would read an untagged variant through a buffer, which hides unknown fields, and
+/// reserves up to 1 MiB for each nested map.
+#[derive(Deserialize)]
+struct EntryFields {
+    #[serde(rename = "\u{1}pages")]
+    named: Option<Command>,
+    writer: Option<WriterId>,
+    serial: Option<u64>,
+    action: Option<Action>,
+    #[serde(default)]
+    note: Bytes,
+}
+
+impl TryFrom<EntryFields> for Entry {
+    type Error = &'static str;
+
+    fn try_from(EntryFields { named, writer, serial, action, note }: EntryFields) -> Result<Self, Self::Error> {
+        match (named, writer, serial, action) {
+            (Some(command), None, None, None) => Ok(Entry::Pages(command)),
+            (None, Some(writer), Some(serial), Some(action)) => {
+                Ok(Entry::Bare(Command { note, ..Command::new(writer, serial, action) }))
+            }
+            _ => Err("this is no command of slimcluster-vfs"),
+        }
+    }
 }
 
 impl From<Command> for Entry {
@@ -106,4 +134,24 @@ pub(crate) struct Commit {
 pub(crate) enum Content {
     Patch(Bytes),
     Staged { count: u32 },
+}
+
+#[cfg(test)]
+mod tests {
+    use slimcluster_core::machine::{Codec, MessagePack};
+
+    use super::*;
+
+    #[test]
+    fn both_forms_are_read_unless_they_have_a_field_of_a_newer_build() {
+        let command = Command { note: "text".into(), ..Command::nothing() };
+        for entry in [Entry::Pages(command.clone()), Entry::Bare(command.clone())] {
+            let read = |bytes: &[u8]| Codec::<Entry>::decode(&MessagePack, bytes).map(Command::from);
+            let mut bytes = rmp_serde::to_vec_named(&entry).unwrap();
+            assert_eq!(read(&bytes).unwrap(), command);
+            let at = bytes.windows(4).position(|name| name == b"note").unwrap();
+            bytes[at] = b'v';
+            assert!(read(&bytes).unwrap_err().to_string().contains("vote"));
+        }
+    }
 }

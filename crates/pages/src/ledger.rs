@@ -136,7 +136,8 @@ impl Ledger {
     fn cover(&self, earlier: Coverage, mut numbers: impl Iterator<Item = u32>) -> Option<Coverage> {
         numbers.try_fold(earlier, |Coverage { count, added, end }, number| {
             let end = number.checked_add(1).filter(|_| number >= end)?;
-            Some(Coverage { count: count + 1, added: added + u32::from(number >= count_of(self.bytes)), end })
+            let is_new = number >= count_of(self.bytes);
+            Some(Coverage { count: count.checked_add(1)?, added: added.checked_add(is_new.into())?, end })
         })
     }
 }

@@ -95,7 +95,9 @@ impl Summary {
         let Some(offset) = number_before(image, MAGIC)? else { return Ok(None) };
         let mut records = RecordReader::new(image, offset)?;
         records.expect_format()?;
-        records.expect().map(Some)
+        let summary: Summary = records.expect()?;
+        summary.position.check(summary.checksums.len(), image)?;
+        Ok(Some(summary))
     }
 
     /// Durably replaces all files but the main one.

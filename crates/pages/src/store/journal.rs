@@ -32,7 +32,7 @@ pub(super) enum Effect {
 pub(super) fn replay(journal: &dyn File, version: &mut Version) -> Result<(), DiskError> {
     let mut records = RecordReader::new(journal, 0)?;
     while let Some(Batch { position, effects }) = records.next()?
-        && position.batches == version.position.batches + 1
+        && position.batches.checked_sub(1) == Some(version.position.batches)
     {
         for effect in effects {
             match (effect, &mut version.staged) {

@@ -98,6 +98,7 @@ pub(super) fn load(folder: &Arc<dyn Folder>) -> Result<Version, DiskError> {
         match record {
             Record::Begun(next) => plan = next,
             Record::Done => {
+                plan.position.check(checksums.len() + plan.entries().count(), &*manifest)?;
                 plan.update(&mut checksums);
                 plan.layers.clear();
             }
@@ -124,5 +125,6 @@ pub(super) fn load(folder: &Arc<dyn Folder>) -> Result<Version, DiskError> {
     for number in [plan.journal].into_iter().chain(later) {
         journal::replay(&*folder.open(&JOURNAL.name(number))?, &mut version)?;
     }
+    version.position.check(version.stored_blocks(), &*manifest)?;
     Ok(version)
 }

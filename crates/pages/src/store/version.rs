@@ -9,7 +9,7 @@ use slimcluster_core::machine::disk::{Bookmark, DiskError};
 use super::block_file::{BlockFile, Entry, GrowingFile};
 use super::files::{File, Folder, read_block};
 use crate::answer::lock;
-use crate::block::{Block, BlockMap, ZEROS, checksum, count_of};
+use crate::block::{BLOCK_BYTES, Block, BlockMap, ZEROS, checksum, count_of};
 use crate::ledger::Ledger;
 use crate::patch;
 
@@ -32,6 +32,20 @@ pub(crate) struct Position {
     pub batches: u64,
     pub bookmark: Bytes,
     pub ledger: Ledger,
+}
+
+impl Position {
+    /// Refuses numbers that no store writes. They come from `file`, and `blocks` blocks have a checksum.
+    pub(super) fn check(&self, blocks: usize, file: &dyn File) -> Result<(), DiskError> {
+        let counters_have_room = i64::try_from(self.batches.max(self.ledger.activity)).is_ok();
+        if counters_have_room && self.ledger.bytes.div_ceil(BLOCK_BYTES as u64) <= blocks as u64 {
+            return Ok(());
+        }
+        Err(DiskError::Damaged(format!(
+            "{} leads to a state that is impossible with {blocks} blocks: {self:?}",
+            file.name()
+        )))
+    }
 }
 
 impl Default for Position {
@@ -97,6 +111,12 @@ impl Version {
     pub(super) fn move_to(&mut self, position: Position) {
         self.staged.take_if(|_| position.ledger.staged.is_none());
         self.position = position;
+    }
+
+    /// Counts the blocks of all layers, also those that a later one has replaced.
+    pub(super) fn stored_blocks(&self) -> usize {
+        let in_layers: usize = self.layers.iter().map(|layer| layer.entries().len()).sum();
+        lock(&self.main.checksums).len() + in_layers + self.recent.size()
     }
 
     /// The checksums of all blocks.
