@@ -159,3 +159,15 @@ fn a_start_on_a_full_disk_takes_no_more_space_with_each_attempt() {
     node.store.open(&full).unwrap();
     assert!(node.content().ok().as_ref() == specimen.history.last());
 }
+
+/// Linux cannot read a folder, and cannot sync `/proc`.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_failed_read_is_damage_and_a_failed_sync_is_a_failure() {
+    use slimcluster_pages::File as _;
+    let path = Path::new("/proc/self");
+    let file = StdFile::open(path).unwrap();
+    assert!(matches!(file.read(0, &mut [0]), Err(DiskError::Damaged(_))));
+    assert!(matches!(file.sync(), Err(DiskError::Failed(_))));
+    assert!(matches!(StdFolder::open(path).unwrap().sync(), Err(DiskError::Failed(_))));
+}

@@ -1,8 +1,10 @@
 //! Stores on real files, with a log that commits each command at once. The simulator adds the faults of a cluster.
 
+mod batches;
 mod files;
 mod golden;
 mod node;
 mod scripts;
+mod stopped;
 mod token;
 mod traced;

@@ -20,6 +20,7 @@ pub struct Node {
     pub store: Store,
     /// The file after each command.
     pub history: Vec<Vec<u8>>,
+    pub log: Vec<Command>,
     clock: Arc<Clock>,
 }
 
@@ -45,7 +46,7 @@ impl Node {
         let clock = Arc::new(Clock::default());
         let limits = Limits { command_blocks_max: 2, step_blocks: 2, ..limits };
         let pages = Pages::new(Arc::clone(&clock) as _, WriterId(writer), limits);
-        Node { store: Store::new(Arc::clone(&pages)), pages, history: vec![Vec::new()], clock }
+        Node { store: Store::new(Arc::clone(&pages)), pages, history: vec![Vec::new()], log: Vec::new(), clock }
     }
 
     /// Returns the number of commands that the files have.
@@ -71,8 +72,9 @@ impl Node {
         connection.read(0, &mut bytes).map(|_| bytes)
     }
 
-    fn apply(&mut self, command: Command) {
+    pub fn apply(&mut self, command: Command) {
         let bookmark = Bookmark::from_bytes(&[self.history.len() as u8; 24]);
+        self.log.push(command.clone());
         self.store.apply(|draft| draft.apply(command, None).and(bookmark)).unwrap();
         self.history.push(self.content().unwrap());
     }

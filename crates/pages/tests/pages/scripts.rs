@@ -57,6 +57,11 @@ impl Process {
         match name {
             "open" => return Ok(format!("bookmark {}", store.open(&(Arc::clone(&self.folder) as _))?.to_bytes()[0])),
             "crash" => self.nodes = [node(2)],
+            // limit BYTES: restarts with another size of the journal.
+            "limit" => {
+                self.nodes =
+                    [Node::with_limits(2, Limits { checkpoint_journal_bytes: args.word(), ..Limits::default() })]
+            }
             "close" => store.close()?,
             "sync" => store.sync()?,
             "upkeep" => store.upkeep()?,
