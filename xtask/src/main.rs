@@ -1,5 +1,6 @@
 //! `cargo xtask check` only reads, `cargo xtask fix` writes.
 
+mod evidence;
 mod interface;
 mod recording;
 #[cfg(test)]
@@ -17,6 +18,8 @@ const USAGE: &str = "\
 usage: cargo xtask check    formatting, lints, documentation, public items, repository rules; writes nothing
        cargo xtask fix      formats the code, rewrites golden scripts, pictures and the README's program, lists interfaces
        cargo xtask record   runs the demo and draws docs/demo.svg
+       cargo xtask evidence [WORD..]
+                            runs the commands in CORRECTNESS.md, or those with one of the words, and writes their rows
        cargo xtask interface [libraries | programs] [--add] [--built-in FOLDER]
                             compares the interface with compatibility/interface; --add lists what is new, and
                             --built-in takes the programs from a folder";
@@ -31,6 +34,9 @@ fn main() -> ExitCode {
         ["check"] => Some(check()),
         ["fix"] => Some(fix()),
         ["record"] => Some(record().map_err(|error| eprintln!("the demo was not recorded: {error}")).is_ok()),
+        ["evidence", ref words @ ..] => {
+            Some(evidence::run(words).inspect_err(|error| eprintln!("{error}")).unwrap_or(false))
+        }
         ["interface", ref words @ ..] => interface::run(words),
         ["rolling", ..] => Some(rolling::run(words[1..].to_vec())),
         _ => None,
