@@ -26,7 +26,8 @@ impl Cluster {
     }
 
     pub fn kill_all(&mut self) -> Result<()> {
-        self.nodes.iter_mut().try_for_each(Node::kill)
+        let results: Vec<Result<()>> = self.nodes.iter_mut().map(Node::kill).collect();
+        results.into_iter().collect()
     }
 
     pub fn change(&self, node: usize, route: &str) -> Result<()> {
@@ -37,10 +38,8 @@ impl Cluster {
     }
 
     /// The cluster may refuse a change during another fault.
-    pub fn try_change(&self, node: usize, route: &str) {
-        if let Err(error) = self.change(node, route) {
-            note(error.to_string());
-        }
+    pub fn try_change(&self, node: usize, route: &str) -> bool {
+        self.change(node, route).inspect_err(|error| note(error.to_string())).is_ok()
     }
 
     /// Waits until all nodes vote, and report no problem. Returns their leader.

@@ -57,8 +57,8 @@ impl Fault {
     /// These may strike a majority.
     pub const PASSING: &[Fault] = &[Kill, Stop, Pause, Deaf, Mute, Partial, FullDisk, PowerLoss];
 
-    /// `bystander` is a node that takes the requests of the operator.
-    pub fn begin(self, cluster: &mut Cluster, victim: usize, bystander: usize, rng: &mut Rng) -> Result<()> {
+    /// `bystander` is a node that takes the requests of the operator. Returns false if it has refused one.
+    pub fn begin(self, cluster: &mut Cluster, victim: usize, bystander: usize, rng: &mut Rng) -> Result<bool> {
         let node = &mut cluster.nodes[victim];
         let mut peers = (1..NODES).map(|distance| (victim + distance) % NODES);
         match self {
@@ -97,15 +97,15 @@ impl Fault {
             }
             ThreeVoters => {
                 let names: Vec<String> = peers.take(3).map(|peer| format!("name=n{peer}")).collect();
-                cluster.try_change(bystander, &format!("voters?{}", names.join("&")));
+                return Ok(cluster.try_change(bystander, &format!("voters?{}", names.join("&"))));
             }
             Remove => {
                 node.may_end = true;
-                cluster.try_change(bystander, &format!("remove?name=n{victim}"));
+                return Ok(cluster.try_change(bystander, &format!("remove?name=n{victim}")));
             }
-            Transfer => cluster.try_change(bystander, &format!("transfer?to=n{victim}")),
+            Transfer => return Ok(cluster.try_change(bystander, &format!("transfer?to=n{victim}"))),
         }
-        Ok(())
+        Ok(true)
     }
 
     pub fn end(self, cluster: &mut Cluster, victim: usize) -> Result<()> {

@@ -52,6 +52,8 @@ struct Options {
 fn main() -> ExitCode {
     let options = Options::parse();
     let result = match options.isolated {
+        // The trial mounts over `/run`, which must not be that of the machine.
+        Some(_) if std::process::id() != 1 => Err("--isolated needs its own namespaces: use --seed".into()),
         Some(seed) => trial::run(seed, options.release),
         None => run_seeds(&options),
     };

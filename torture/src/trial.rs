@@ -33,9 +33,9 @@ pub fn run(seed: u64, release: PathBuf) -> Result<()> {
     let mut trial =
         Trial { cluster: Cluster::new()?, history: History::open()?, rng: Rng::with_seed(!seed), ways: &[] };
     let completed = trial.follow(&plan, &release);
-    trial.cluster.kill_all()?;
+    let killed = trial.cluster.kill_all();
     let judged = checks::judge(trial.history.read()?, completed.is_ok());
-    completed.and(judged).and(trial.cluster.nodes.iter().try_for_each(|node| node.check_log()))
+    completed.and(killed).and(judged).and(trial.cluster.nodes.iter().try_for_each(|node| node.check_log()))
 }
 
 impl Trial {
@@ -101,8 +101,13 @@ impl Trial {
         let victims: Vec<usize> = faults.iter().map(|&(_, victim)| victim).collect();
         let bystander = (0..NODES).find(|node| !victims.contains(node)).unwrap_or(leader);
         note(format!("{faults:?} for {:.1?}, with the leader {leader}", round.time));
+        let mut refused = Vec::new();
         for &(fault, victim) in &faults {
-            fault.begin(&mut self.cluster, victim, bystander, &mut self.rng)?;
+            match fault.begin(&mut self.cluster, victim, bystander, &mut self.rng)? {
+                true => {}
+                false if faults.len() == 1 => return Err(format!("a healthy cluster has refused {fault:?}").into()),
+                false => refused.push(Round::of(&[fault], &mut Rng::with_seed(victim as u64))),
+            }
         }
         sleep(round.time);
         if round.awaits_service {
@@ -114,7 +119,8 @@ impl Trial {
             self.cluster.wait_until(|cluster| cluster.change(bystander, &format!("voters?target={NODES}")))?;
         }
         self.await_service(&[])?;
-        self.cluster.await_health().map(drop)
+        self.cluster.await_health()?;
+        refused.iter().try_for_each(|alone| self.strike(alone))
     }
 
     /// Returns a time before the beginning of the newest backup.
@@ -134,7 +140,7 @@ impl Trial {
 
     fn restore(&mut self, backup_began: Duration) -> Result<()> {
         note("all disks are wiped, and the backup is restored".to_owned());
-        record(&Entry::Restored { backup_began });
+        record(&Entry::Restored { backup_began, at: now() });
         self.cluster.nodes.iter().try_for_each(|node| node.disk.wipe())?;
         slimcluster(&["restore", "--force", BACKUPS, &self.cluster.nodes[self.rng.usize(..NODES)].disk.data()])?;
         self.cluster.nodes.iter_mut().try_for_each(|node| node.start())

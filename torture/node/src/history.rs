@@ -22,6 +22,7 @@ pub enum Entry {
         store: Store,
         after: u64,
         changes: Vec<(u64, u32)>,
+        at: Duration,
     },
     Pushed {
         node: usize,
@@ -57,6 +58,7 @@ pub enum Entry {
     /// The cluster continues from a backup. Writes that ended after the backup began may be gone.
     Restored {
         backup_began: Duration,
+        at: Duration,
     },
     /// An answer that no fault explains.
     Unexpected(String),

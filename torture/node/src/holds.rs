@@ -5,9 +5,8 @@ use std::time::Duration;
 use slimcluster::{Cluster, Hold};
 use slimcluster_queue::{Job, JobError, Queues};
 use tokio::time::sleep;
-use torture_node::{Entry, LOCKS, is_control, now, record};
+use torture_node::{Entry, LOCKS, SHARDS, is_control, now, record};
 
-const SHARDS: u32 = 8;
 const STEP: Duration = Duration::from_millis(100);
 
 pub fn start(cluster: &Cluster, queues: &Queues) -> slimcluster::Result<()> {

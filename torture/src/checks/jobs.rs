@@ -4,8 +4,16 @@ use std::collections::BTreeSet;
 
 use torture_node::{Entry, Outcome};
 
+/// No handler fails by itself. Only a job that is in a slot during several kills may die, and the nodes have 20 slots.
+const DEAD_MAX: usize = 20;
+
 /// Each acknowledged job has run or is kept as dead, and no refused one has run. The queue must be empty.
 pub fn none_lost(history: &[Entry]) -> Option<String> {
+    let dead = |entry: &Entry| if let Entry::Dead { job } = *entry { Some(job) } else { None };
+    let dead: BTreeSet<u32> = history.iter().filter_map(dead).collect();
+    if dead.len() > DEAD_MAX {
+        return Some(format!("the faults do not explain {} dead jobs", dead.len()));
+    }
     let job = |entry: &Entry| match *entry {
         Entry::Ran { job, .. } | Entry::Dead { job } => Some(job),
         _ => None,

@@ -1,5 +1,6 @@
 //! The checks of both stores of keys. `porcupine-rs` searches for an order that explains the answers about each key.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use porcupine_rs::{CheckResult, Model, Operation, check_operations_timeout};
@@ -29,21 +30,36 @@ impl Model for Register {
 }
 
 pub fn linearizable(history: &[Entry]) -> Option<String> {
-    let was_read = |access: &Access| match access.call {
-        Call::Read(value) if access.outcome == Outcome::Committed => value,
-        _ => None,
-    };
-    let seen: BTreeSet<u32> = accesses(history).filter_map(was_read).collect();
+    let mut watched_at = BTreeMap::new();
+    let mut restores = Vec::new();
+    for entry in history {
+        match entry {
+            Entry::Watched { changes, at, .. } => watched_at.extend(changes.iter().map(|&(_, value)| (value, *at))),
+            Entry::Restored { at, .. } => restores.push(*at),
+            _ => {}
+        }
+    }
+    let mut seen = values_read(history);
+    seen.extend(watched_at.keys());
+    // A swap that took effect has seen an earlier write.
+    let mut latest_first: Vec<&Access> = accesses(history).collect();
+    latest_first.sort_by_key(|access| Reverse(access.time.start));
     let mut keys = BTreeMap::<_, Vec<Operation<Register>>>::new();
-    for access in accesses(history) {
-        let (op, return_time) = match (&access.outcome, written(access)) {
-            (Outcome::Committed, _) => (access.call, access.time.end.as_nanos() as i64),
-            // An unknown write that no client has read fits after all other calls, and would only widen the search.
-            (Outcome::Unknown(_), Some(value)) if seen.contains(&value) => (Call::Write(value), i64::MAX),
+    for access in latest_first {
+        let end = match (&access.outcome, written(access)) {
+            (Outcome::Committed, _) => Some(&access.time.end),
+            // An unknown write that no client has seen fits after all other calls, and would only widen the search.
+            (Outcome::Unknown(_), Some(value)) if seen.contains(&value) => {
+                watched_at.get(&value).or(restores.iter().find(|at| **at > access.time.start))
+            }
             _ => continue,
         };
+        if let Call::Swap(expected, _) = access.call {
+            seen.extend(expected);
+        }
         let call_time = access.time.start.as_nanos() as i64;
-        let operation = Operation { client_id: None, call_time, return_time, op, metadata: None };
+        let return_time = end.map_or(i64::MAX, |end| end.as_nanos() as i64);
+        let operation = Operation { client_id: None, call_time, return_time, op: access.call, metadata: None };
         keys.entry((access.store, access.key)).or_default().push(operation);
     }
     keys.iter().find_map(|(key, operations)| match check_operations_timeout(operations, PATIENCE) {
@@ -74,7 +90,7 @@ pub fn watches_are_whole(history: &[Entry]) -> Option<String> {
     let mut unseen: BTreeSet<u32> =
         accesses(history).filter(|it| !matches!(it.outcome, Outcome::NotCommitted(_))).filter_map(written).collect();
     history.iter().find_map(|entry| {
-        let &Entry::Watched { store, mut after, ref changes } = entry else { return None };
+        let &Entry::Watched { store, mut after, ref changes, .. } = entry else { return None };
         changes.iter().find_map(|&(revision, value)| {
             let is_next = revision > after
                 && unseen.remove(&value)
@@ -87,11 +103,27 @@ pub fn watches_are_whole(history: &[Entry]) -> Option<String> {
     })
 }
 
-fn accesses(history: &[Entry]) -> impl Iterator<Item = &Access> {
+/// The last revision of each store from `before` a restore that a client has read `after` it.
+pub fn survivors(before: &[Entry], after: &[Entry]) -> BTreeMap<Store, u64> {
+    let read = values_read(after);
+    let writes = accesses(before).filter(|it| written(it).is_some_and(|value| read.contains(&value)));
+    let sorted: BTreeSet<(Store, u64)> = writes.filter_map(|it| Some((it.store, it.revision?))).collect();
+    sorted.into_iter().collect()
+}
+
+fn values_read(history: &[Entry]) -> BTreeSet<u32> {
+    let value = |access: &Access| match access.call {
+        Call::Read(value) if access.outcome == Outcome::Committed => value,
+        _ => None,
+    };
+    accesses(history).filter_map(value).collect()
+}
+
+pub fn accesses(history: &[Entry]) -> impl Iterator<Item = &Access> {
     history.iter().filter_map(|entry| if let Entry::Access(access) = entry { Some(access) } else { None })
 }
 
-fn written(access: &Access) -> Option<u32> {
+pub fn written(access: &Access) -> Option<u32> {
     match access.call {
         Call::Read(_) => None,
         Call::Write(value) | Call::Swap(_, value) => Some(value),

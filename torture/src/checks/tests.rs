@@ -38,8 +38,27 @@ fn a_read_sees_the_last_write_or_an_unknown_one() {
 }
 
 #[test]
+fn an_unknown_write_keeps_its_condition_and_is_done_once_a_watch_has_it() {
+    let unknown = |call| access(2, call, Outcome::Unknown(String::new()), None);
+    finds(&["registers"], &[write(1, 1), unknown(Call::Swap(None, 2)), read(3, 2)]);
+    let watched = Entry::Watched { store: Store::Keys, after: 1, changes: vec![(2, 2)], at: at(3) };
+    finds(&["registers"], &[write(1, 1), unknown(Call::Write(2)), watched, read(4, 1)]);
+}
+
+#[test]
+fn a_restore_keeps_a_prefix_of_the_writes_and_the_rest_stays_lost() {
+    let restored = || Entry::Restored { backup_began: at(0), at: at(4) };
+    let of_other_key =
+        |entry| if let Entry::Access(it) = entry { Entry::Access(Access { key: 1, ..it }) } else { entry };
+    finds(&[], &[write(1, 1), access(2, Call::Swap(Some(1), 2), Outcome::Committed, Some(2)), restored(), read(5, 2)]);
+    let [written, kept] = [write(3, 3), read(6, 3)].map(of_other_key);
+    finds(&["registers"], &[write(1, 1), write(2, 2), written, restored(), read(5, 1), kept]);
+    finds(&["registers"], &[write(1, 1), restored(), write(5, 2), read(6, 1)]);
+}
+
+#[test]
 fn a_restore_loses_only_writes_after_its_backup_and_repeats_no_revision() {
-    let restored = |second| Entry::Restored { backup_began: at(second) };
+    let restored = |second| Entry::Restored { backup_began: at(second), at: at(4) + at(1) / 2 };
     finds(&[], &[write(1, 1), write(3, 3), restored(2), read(5, 1)]);
     finds(&["registers"], &[write(1, 1), write(3, 3), restored(4), read(5, 1)]);
     finds(&["registers"], &[write(1, 1), write(3, 3), read(4, 1), restored(2), read(5, 1)]);
@@ -48,7 +67,8 @@ fn a_restore_loses_only_writes_after_its_backup_and_repeats_no_revision() {
 
 #[test]
 fn a_watch_skips_repeats_and_invents_nothing() {
-    let history = |changes| [write(1, 1), write(2, 2), Entry::Watched { store: Store::Keys, after: 0, changes }];
+    let history =
+        |changes| [write(1, 1), write(2, 2), Entry::Watched { store: Store::Keys, after: 0, changes, at: at(3) }];
     finds(&[], &history(vec![(1, 1), (2, 2)]));
     for changes in [vec![(2, 2)], vec![(1, 1), (1, 1)], vec![(1, 2)], vec![(1, 1), (2, 2), (3, 3)]] {
         finds(&["watches"], &history(changes));
@@ -73,6 +93,7 @@ fn exactly_the_accepted_jobs_run_in_order() {
     finds(&[], &[pushed(Outcome::Committed), ran(1, 1), ran(2, 1), ran(3, 2)]);
     finds(&["jobs"], &[pushed(Outcome::Committed), ran(1, 2)]);
     finds(&["jobs"], &[pushed(Outcome::NotCommitted(String::new())), ran(1, 1)]);
+    finds(&["jobs"], &(0..21).map(|job| Entry::Dead { job }).collect::<Vec<_>>());
     finds(&["order of jobs"], &[ran(1, 2), ran(2, 1)]);
 }
 
@@ -81,4 +102,7 @@ fn silence_and_strange_answers_are_failures() {
     finds(&["answers"], &[Entry::Unexpected("500".into())]);
     let missing = super::progress(&[write(1, 1)], &[], &[2]).unwrap_err().to_string();
     assert!(missing.contains("{Write(Keys, 1), Write(Keys, 3)"), "{missing}");
+    let old = Entry::Watched { store: Store::Keys, after: 0, changes: vec![(1, 1)], at: at(1) };
+    let missing = super::progress(&[old], &[], &[]).unwrap_err().to_string();
+    assert!(["Watch(Keys)", "Read(Etcd, 4)", "lock-b", "shard-7"].iter().all(|it| missing.contains(it)), "{missing}");
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use torture_node::{Access, Entry, Outcome, Transaction, Way, is_control};
+use torture_node::{Access, Entry, Outcome, Store, Transaction, Way, is_control};
 
 use super::{holds, jobs, lists, registers};
 use crate::Result;
@@ -43,16 +43,22 @@ pub fn anomalies(history: &[Entry]) -> BTreeMap<&'static str, String> {
     for part in history.split_inclusive(|entry| matches!(entry, Entry::Restored { .. })) {
         past.extend_from_slice(part);
         anomalies.extend(CHECKS.iter().filter_map(|(name, check)| Some((*name, check(&past)?))));
-        if let Some(&Entry::Restored { backup_began }) = part.last() {
-            past.iter_mut().for_each(|entry| doubt(entry, backup_began));
+        if let Some(&Entry::Restored { backup_began, .. }) = part.last() {
+            let survivors = registers::survivors(&past, &history[past.len()..]);
+            past.iter_mut().for_each(|entry| doubt(entry, backup_began, &survivors));
         }
     }
     anomalies.extend(jobs::none_lost(&past).map(|anomaly| ("jobs", anomaly)));
     anomalies
 }
 
-fn doubt(entry: &mut Entry, since: Duration) {
+/// A backup that has one write of a store also has all earlier ones.
+fn doubt(entry: &mut Entry, since: Duration, survivors: &BTreeMap<Store, u64>) {
     let (outcome, end) = match entry {
+        Entry::Access(Access { store, revision: Some(revision), .. }) if survivors.get(store) >= Some(revision) => {
+            return;
+        }
+        Entry::Watched { changes, at, .. } if *at >= since => return changes.clear(),
         Entry::Transaction(_, Transaction { outcome, time, .. }) | Entry::Access(Access { outcome, time, .. }) => {
             (outcome, time.end)
         }

@@ -63,7 +63,13 @@ impl Registers for Etcd {
         let Some(mod_revision) = if_revision else { return Ok(self.call::<PutResponse>("Put", put)?.header.revision) };
         let compare = Compare { target: MOD_REVISION, key: put.key.clone(), mod_revision };
         let answer: TxnResponse = self.call("Txn", TxnRequest { compare, success: RequestOp { put } })?;
-        answer.succeeded.then_some(answer.header.revision).ok_or_else(|| Outcome::NotCommitted("a conflict".to_owned()))
+        if answer.succeeded {
+            return Ok(answer.header.revision);
+        }
+        if self.get(key).is_ok_and(|found| found.map_or(0, |(revision, _)| revision) == mod_revision) {
+            return Err(Outcome::unexpected(format!("a conflict, although r{key} still has revision {mod_revision}")));
+        }
+        Err(Outcome::NotCommitted("a conflict".to_owned()))
     }
 
     fn changes_after(&mut self, revision: u64) -> Vec<Version> {

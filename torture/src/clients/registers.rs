@@ -38,7 +38,7 @@ pub fn watch(registers: &mut dyn Registers, last: &mut Option<u64>) {
     let Some(after) = last.or_else(|| write(registers, all_keys().end - 1, None)) else { return };
     let changes = registers.changes_after(after + u64::from(is_control()));
     *last = Some(changes.last().map_or(after, |&(revision, _)| revision));
-    record(&Entry::Watched { store: registers.place().1, after, changes });
+    record(&Entry::Watched { store: registers.place().1, after, changes, at: now() });
 }
 
 pub fn read_all(registers: &mut dyn Registers) -> crate::Result<()> {

@@ -29,7 +29,12 @@ pub fn read_all(http: &Http) -> Result<()> {
         let steps = all_keys().map(|key| Step::Read(key, Vec::new())).collect();
         let outcome = send(http, Request { way, begin: Begin::Plain, steps });
         let integrity = http.send("POST", "/integrity", &json!(way).to_string()).map(|answer| answer.into_body());
-        if outcome != Outcome::Committed || integrity.as_deref() != Ok(r#"{"Ok":"ok"}"#) {
+        let is_sound = integrity.as_deref() == Ok(r#"{"Ok":"ok"}"#);
+        // A later repair must not hide it.
+        if !is_sound && integrity.as_ref().is_ok_and(|answer| answer.starts_with(r#"{"Ok":"#)) {
+            record(&Entry::Unexpected(format!("the integrity of {way:?} on n{}: {integrity:?}", http.node)));
+        }
+        if outcome != Outcome::Committed || !is_sound {
             return Err(format!("{way:?} on n{}: {outcome:?}, and the integrity {integrity:?}", http.node).into());
         }
     }

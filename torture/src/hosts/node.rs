@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::{Child, Command, ExitStatus};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -64,22 +64,20 @@ impl Node {
 
     pub fn stop(&mut self) -> Result<()> {
         self.signal(Signal::TERM)?;
-        self.may_end = true;
         let began = Instant::now();
-        while self.process.is_some() {
-            if began.elapsed() > PATIENCE {
-                return Err(format!("n{} does not stop", self.number).into());
+        while began.elapsed() < PATIENCE {
+            match self.take_status()? {
+                Some(status) if status.success() => return Ok(()),
+                Some(status) => return Err(format!("n{} has stopped with {status}", self.number).into()),
+                None => sleep(Duration::from_millis(20)),
             }
-            sleep(Duration::from_millis(20));
-            self.check_running()?;
         }
-        Ok(())
+        Err(format!("n{} does not stop", self.number).into())
     }
 
     /// No fault allows an end by a signal, such as SIGSEGV.
     pub fn check_running(&mut self) -> Result<()> {
-        let Some(status) = self.process.as_mut().map(Child::try_wait).transpose()?.flatten() else { return Ok(()) };
-        self.process = None;
+        let Some(status) = self.take_status()? else { return Ok(()) };
         if self.may_end && status.code().is_some() {
             return Ok(());
         }
@@ -92,6 +90,10 @@ impl Node {
             Some(line) => Err(format!("{}: {line}", self.log()).into()),
             None => Ok(()),
         }
+    }
+
+    fn take_status(&mut self) -> Result<Option<ExitStatus>> {
+        Ok(self.process.as_mut().map(Child::try_wait).transpose()?.flatten().inspect(|_| self.process = None))
     }
 
     fn log(&self) -> String {
