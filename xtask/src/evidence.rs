@@ -13,6 +13,10 @@ const PRELUDE: &str = "set -euo pipefail; source .ci/steps; need_etcd; need_s3
     sim() { cargo run --release -p slimcluster-sim --features mutants -- \"$@\"; }
     tests() { cargo test --workspace \"$@\"; }";
 
+/// These would select other programs, or less work.
+const SWITCHES: &str = "AGENT CONTROL EXAMPLES MANIFEST NEW_PROGRAMS RELEASE_PROGRAMS SERIALIZATIONS TORTURE_ \
+    DIFFERENTIAL_ SLIMCLUSTER_ TOOLS_REQUIRED UPDATE_GOLDEN CARGO_PKG_ CARGO_MANIFEST_";
+
 /// Runs each command that contains one of the `words`, or all of them. Returns whether all have passed.
 pub fn run(words: &[&str]) -> io::Result<bool> {
     let page = Path::new(ROOT).join(PAGE);
@@ -26,8 +30,11 @@ pub fn run(words: &[&str]) -> io::Result<bool> {
     }
     let mut all_passed = true;
     for command in commands {
-        let commit = commit()?;
+        let commit = clean_commit()?;
         let result = execute(command, &commit)?;
+        if clean_commit()? != commit {
+            return Err(io::Error::other(format!("the checkout has left {commit} during `{command}`: run it again")));
+        }
         all_passed &= result.is_some();
         let result = result.as_deref().unwrap_or("**failed**");
         println!("{command}: {result}");
@@ -36,7 +43,7 @@ pub fn run(words: &[&str]) -> io::Result<bool> {
     Ok(all_passed)
 }
 
-fn commit() -> io::Result<String> {
+fn clean_commit() -> io::Result<String> {
     let git = |line: &str| {
         let output = Command::new("git").args(line.split(' ')).current_dir(ROOT).output()?;
         let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();
@@ -55,16 +62,21 @@ fn execute(command: &str, commit: &str) -> io::Result<Option<String>> {
     fs::create_dir_all(&folder)?;
     let log = File::create(folder.join(&name))?;
     let mut shell = Command::new("bash");
-    remove_variables(&mut shell, &["CARGO_PKG_", "CARGO_MANIFEST_", "TOOLS_REQUIRED", "UPDATE_GOLDEN"]);
+    remove_variables(&mut shell, &SWITCHES.split(' ').collect::<Vec<_>>());
     shell.args(["-c", &format!("{PRELUDE}\n{command}")]).env("COMMIT", commit).current_dir(ROOT);
     let began = Instant::now();
     let status = shell.stdout(log.try_clone()?).stderr(log).status()?;
     let output = fs::read(folder.join(name))?;
-    Ok(summary(&String::from_utf8_lossy(&output), began.elapsed().as_secs().div_ceil(60)).filter(|_| status.success()))
+    Ok(summary(command, &String::from_utf8_lossy(&output), began.elapsed().as_secs().div_ceil(60))
+        .filter(|_| status.success()))
 }
 
 /// Returns `None` if a filter has selected no test.
-fn summary(output: &str, minutes: u64) -> Option<String> {
+fn summary(command: &str, output: &str, minutes: u64) -> Option<String> {
+    let words = command.split_once(" -- ").map_or("", |(_, words)| words).split_whitespace();
+    for filter in words.take_while(|word| !word.starts_with('-')) {
+        output.lines().find(|line| line.starts_with("test ") && line.contains(filter))?;
+    }
     let passed = |line: &str| line.strip_prefix("test result: ok. ")?.split_once(' ')?.0.parse::<u64>().ok();
     match output.lines().filter_map(passed).reduce(|sum, count| sum + count) {
         None => Some(format!("passed in {minutes} min")),
@@ -93,8 +105,9 @@ mod tests {
 
     #[test]
     fn each_group_of_guarantees_has_a_row() {
-        let rows: String =
-            include_str!("../../CORRECTNESS.md").lines().filter(|line| command_of(line).is_some()).collect();
+        let table = include_str!("../../CORRECTNESS.md").lines().skip_while(|line| !line.starts_with("| Promise |"));
+        let rows = table.skip(2).take_while(|line| !line.is_empty());
+        let rows: String = rows.inspect(|row| assert!(command_of(row).is_some(), "no command runs: {row}")).collect();
         for title in include_str!("../../docs/guarantees.md").lines().filter_map(|line| line.strip_prefix("## ")) {
             let link = format!("(docs/guarantees.md#{})", title.to_lowercase().replace(' ', "-"));
             assert!(rows.contains(&link), "no row of {PAGE} has the link {link}");
@@ -111,7 +124,9 @@ mod tests {
     #[test]
     fn a_run_of_no_tests_is_no_evidence() {
         let none = "test result: ok. 0 passed; 0 failed\n";
-        assert_eq!(summary(none, 1), None);
-        assert_eq!(summary(&format!("{none}test result: ok. 7 passed"), 1).unwrap(), "7 passed");
+        assert_eq!(summary("", none, 1), None);
+        let some = format!("{none}test locks::a ... ok\ntest result: ok. 7 passed");
+        assert_eq!(summary("tests -- locks:: --skip b", &some, 1).unwrap(), "7 passed");
+        assert_eq!(summary("tests -- locks:: keys::", &some, 1), None);
     }
 }
