@@ -99,3 +99,14 @@ impl<'de> Deserialize<'de> for Record {
 const NUMBERS_BYTES: usize = 48;
 /// The numbers, the allocation, and the places in the trees.
 pub(super) const OVERHEAD_BYTES: u64 = 150;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_that_ends_within_its_key_is_refused() {
+        let bytes = rmp_serde::to_vec(&Bytes::from_static(&[1; NUMBERS_BYTES + 3])).unwrap();
+        assert!(rmp_serde::from_slice::<Record>(&bytes).is_err());
+    }
+}

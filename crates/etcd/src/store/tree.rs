@@ -239,6 +239,21 @@ mod tests {
         }
     }
 
+    /// The widths of all nodes below this one.
+    fn widths(node: &Node<u64>) -> Vec<usize> {
+        let Node::Branch(children) = node else { return Vec::new() };
+        children.iter().flat_map(|child| widths(&child.node).into_iter().chain([child.node.width()])).collect()
+    }
+
+    #[test]
+    fn nodes_split_above_eight_entries_and_merge_below_two() {
+        let mut tree = Tree::default();
+        (0..16).for_each(|item| tree.insert(|_| true, item));
+        assert_eq!(widths(&tree.0), [4, 4, 8]);
+        let mut remove = |item| tree.remove_last(|other| *other <= item).map(|_| widths(&tree.0)).unwrap();
+        assert_eq!([4, 5, 6].map(&mut remove), [&[4, 3, 8][..], &[4, 2, 8], &[5, 8]]);
+    }
+
     #[test]
     fn it_agrees_with_a_sorted_set_and_its_clones_never_change() {
         let (mut rng, mut tree, mut set, mut clones) = (Random::new(1), Tree::default(), BTreeSet::new(), Vec::new());

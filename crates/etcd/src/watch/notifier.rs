@@ -125,3 +125,25 @@ fn remove_from<K: Ord>(waiting: &mut BTreeMap<K, BTreeSet<WatcherId>>, key: &K, 
 
 /// About 500,000 watchers.
 const BYTES_MAX: usize = 256 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::{WatchCreateRequest, WatchRequest};
+    use crate::watch::WatchStream;
+
+    #[test]
+    fn watchers_fill_the_memory_up_to_its_limit_and_a_closed_stream_leaves_nothing() {
+        let notifier = Notifier::default();
+        let others = BYTES_MAX - 2 * (512 + 5);
+        notifier.lock().bytes = others;
+        let create = WatchCreateRequest { key: "abc".into(), range_end: "zz".into(), ..Default::default() };
+        let request = WatchRequest { create_request: Some(create), ..Default::default() };
+        let mut stream = WatchStream::new(&notifier);
+        (0..3).for_each(|_| stream.handle(&Store::default(), &request));
+        assert_eq!(notifier.lock().bytes, BYTES_MAX);
+        drop(stream);
+        let waiting = notifier.lock();
+        assert_eq!((waiting.bytes, waiting.streams.len()), (others, 0));
+    }
+}
