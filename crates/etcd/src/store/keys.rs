@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::record::Record;
 use super::span::Span;
-use super::tree::{Item, Tree};
+use super::tree::{Item, NoSummary, Tree};
 use crate::proto::KeyValue;
 
 #[derive(Clone, Default)]
@@ -232,10 +232,10 @@ impl Item for Version {
 }
 
 impl Item for Record {
-    type Summary = u64;
+    type Summary = NoSummary;
 
-    fn summary(&self) -> u64 {
-        1
+    fn summary(&self) -> NoSummary {
+        NoSummary
     }
 }
 
@@ -262,5 +262,21 @@ impl<'de> Deserialize<'de> for Keys {
         let mut keys = Keys { marks, ..Keys::default() };
         records.iter().for_each(|record| keys.add(record));
         Ok(keys)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_after_a_sweep_has_all_changes_of_the_floor_and_no_earlier_one() {
+        let mut keys = Keys::default();
+        keys.put(&"a".into(), Bytes::new(), 0, 2);
+        keys.put(&"b".into(), Bytes::new(), 0, 3);
+        keys.delete(keys.changes_from(3).cloned().collect(), 3);
+        while keys.sweep(3) {}
+        let restored: Keys = rmp_serde::from_slice(&rmp_serde::to_vec(&keys).unwrap()).unwrap();
+        assert_eq!(restored.changes_from(0).map(Record::sequence).collect::<Vec<_>>(), [2, 3]);
     }
 }

@@ -15,6 +15,18 @@ pub trait Item: Clone {
     fn summary(&self) -> Self::Summary;
 }
 
+/// For items that are never counted.
+#[derive(Clone, Copy)]
+pub struct NoSummary;
+
+impl Add for NoSummary {
+    type Output = Self;
+
+    fn add(self, _: Self) -> Self {
+        self
+    }
+}
+
 #[derive(Clone)]
 pub struct Tree<T: Item>(Arc<Node<T>>);
 

@@ -119,3 +119,14 @@ impl Folder for ReadOnly {
         self.refuse()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_folder_of_a_stopped_node_refuses_changes() {
+        let folder = ReadOnly { path: PathBuf::new(), main: PathBuf::new() };
+        assert!([folder.rename("a", "b"), folder.remove("a"), folder.sync()].iter().all(Result::is_err));
+    }
+}

@@ -6,6 +6,7 @@ use slimcluster::WallTime;
 
 use super::simulated::offer;
 use crate::state::record::Record;
+use crate::state::sorted::Sorted;
 use crate::state::{Backlogs, Command, Content, Due, Ended, Ending, JobId, Machine, Push, Reply, WorkerId};
 use crate::{JobState, Priority};
 
@@ -23,6 +24,22 @@ fn the_stored_state_opens_whole() {
     let queue = machine.get("mails").unwrap();
     let stored = format!("{:?}", queue.lines);
     assert!(queue.jobs.iter().all(|(_, job)| stored.contains(&format!("{:?}", queue.line_of(job)))));
+}
+
+#[test]
+fn a_stored_queue_also_stands_alone() {
+    let machine: Machine = rmp_serde::from_slice(STATE).unwrap();
+    let alone = ("mails", machine.get("mails").unwrap());
+    assert!(std::ptr::eq(alone.get("mails").unwrap(), alone.1));
+    assert!(matches!(alone.all()[..], [("mails", _)]));
+}
+
+#[test]
+fn a_value_of_the_wrong_type_names_the_right_one() {
+    let errors = [rmp_serde::from_slice::<Content>(&[1]).err(), rmp_serde::from_slice::<Sorted<u8>>(&[1]).err()];
+    let [content, list] = errors.map(|error| error.unwrap().to_string());
+    assert!(content.ends_with("expected the bytes of a job"), "{content}");
+    assert!(list.ends_with("expected a list of pairs"), "{list}");
 }
 
 #[test]
