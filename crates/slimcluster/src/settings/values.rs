@@ -67,10 +67,11 @@ pub fn address(text: &str) -> Result<SocketAddr, String> {
 /// A share, as `0.1` or `10%`.
 pub fn share(text: &str) -> Result<f64, String> {
     let remedy = "give the largest drift of a clock, such as 0.1 or 10%";
-    match clean(text).strip_suffix('%') {
-        Some(percent) => parsed(percent, remedy).map(|percent: f64| percent / 100.0),
-        None => parsed(text, remedy),
-    }
+    let share: f64 = match clean(text).strip_suffix('%') {
+        Some(percent) => parsed::<f64>(percent, remedy)? / 100.0,
+        None => parsed(text, remedy)?,
+    };
+    if share.is_finite() { Ok(share) } else { Err(remedy.to_owned()) }
 }
 
 /// A number of seconds, or a time with units such as `60s` or `1m30s`.
@@ -253,6 +254,7 @@ mod tests {
     #[test]
     fn an_unclear_value_is_refused() {
         assert!(["", "perhaps", "2"].iter().all(|text| flag(text).is_err()));
+        assert!(["NaN", "inf%"].iter().all(|text| share(text).is_err()));
         assert!(["", "-1", "1,5", "5 months", "NaN", "-5s", "1e99"].iter().all(|text| duration(text).is_err()));
         assert!(["", "MiB", "-1", "1,000", "64TiBs", "inf", "1ib", "1é"].iter().all(|text| bytes(text).is_err()));
         for text in ["\"/data", "/da\nta", "$HOME/data", "/d/${POD}", "%APPDATA%/d", "/data # here", "~anna/d", "/d\\r"]
