@@ -15,6 +15,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 pub struct Cluster {
     pub nodes: Vec<Node>,
+    /// The victim of a partial partition, with each peer to which a direction is cut.
+    pub cut_links: Vec<(usize, usize)>,
     token: String,
 }
 
@@ -22,7 +24,11 @@ impl Cluster {
     pub fn new() -> Result<Cluster> {
         network::create()?;
         std::fs::create_dir(BACKUPS)?;
-        Ok(Cluster { nodes: (0..NODES).map(Node::new).collect::<Result<_>>()?, token: slimcluster(&["token"])? })
+        Ok(Cluster {
+            nodes: (0..NODES).map(Node::new).collect::<Result<_>>()?,
+            cut_links: Vec::new(),
+            token: slimcluster(&["token"])?,
+        })
     }
 
     pub fn kill_all(&mut self) -> Result<()> {
@@ -40,6 +46,12 @@ impl Cluster {
     /// The cluster may refuse a change during another fault.
     pub fn try_change(&self, node: usize, route: &str) -> bool {
         self.change(node, route).inspect_err(|error| note(error.to_string())).is_ok()
+    }
+
+    /// A leader with a majority stays, and no node passes on its messages.
+    pub fn cut_from_leader(&self) -> Vec<usize> {
+        let leads = |node| view(node).is_ok_and(|view| view["role"] == "leader");
+        self.cut_links.iter().filter(|(victim, _)| leads(*victim)).map(|(_, peer)| *peer).collect()
     }
 
     /// Waits until all nodes vote, and report no problem. Returns their leader.

@@ -79,6 +79,7 @@ impl Fault {
                 for (from, to) in peers.flat_map(|peer| [(victim, peer), (peer, victim)]).filter(|_| rng.u8(..3) == 0) {
                     note(format!("n{from} does not reach n{to}"));
                     network::cut(from, to)?;
+                    cluster.cut_links.push((victim, if from == victim { to } else { from }));
                 }
             }
             FullDisk => node.disk.fill()?,
@@ -113,7 +114,10 @@ impl Fault {
         match self {
             Kill | CrashLoop | Stop | Wipe => node.start(),
             Pause => node.signal(Signal::CONT),
-            Deaf | Mute | Partial => network::heal(),
+            Deaf | Mute | Partial => {
+                cluster.cut_links.clear();
+                network::heal()
+            }
             FullDisk => node.disk.make_room(),
             // A start verifies the files. Unnoticed damage would add up over the rounds, to a majority.
             WrongBits | Remove => node.kill().and_then(|()| node.start()),

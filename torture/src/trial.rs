@@ -149,6 +149,9 @@ impl Trial {
     /// A history without work has no anomaly either. So every service must succeed anew, on each node but the victims.
     fn await_service(&mut self, victims: &[usize]) -> Result<()> {
         let position = self.history.read()?.len();
-        self.cluster.wait_until(|_| checks::progress(&self.history.read()?[position..], self.ways, victims))
+        self.cluster.wait_until(|cluster| {
+            let excused = [victims, &cluster.cut_from_leader()].concat();
+            checks::progress(&self.history.read()?[position..], self.ways, &excused)
+        })
     }
 }
