@@ -177,3 +177,24 @@ pub(super) fn overlay(checksums: &mut Vec<u32>, count: u32, entries: impl Iterat
         checksums[entry.number as usize] = entry.checksum;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::StdFile;
+
+    #[test]
+    fn a_position_needs_all_its_blocks_and_room_to_count() {
+        let file = StdFile::open(tempfile::NamedTempFile::new().unwrap().path()).unwrap();
+        let position = Position { ledger: Ledger { bytes: 4_097, ..Ledger::default() }, ..Position::default() };
+        assert!(position.check(2, &file).is_ok() && position.check(1, &file).is_err());
+        assert!(Position { batches: u64::MAX, ..position }.check(2, &file).is_err());
+    }
+
+    #[test]
+    fn a_block_that_was_cut_off_has_no_checksum() {
+        let mut checksums = vec![1, 1, 1];
+        overlay(&mut checksums, 2, [1, 2].map(|number| Entry { number, checksum: 7 }).into_iter());
+        assert_eq!(checksums, [1, 7]);
+    }
+}
