@@ -333,7 +333,7 @@ impl State {
     }
 
     pub(super) fn own_match(&self) -> Index {
-        if mutant!(AckBeforeDurable) { self.log.last().index } else { self.watermark.durable() }
+        if mutant!(AckBeforeDurable) { self.log.last().index } else { self.watermark.safe_to_acknowledge() }
     }
 
     pub(super) fn written(&mut self, seq: WriteSeq) -> Result<(), Fatal> {

@@ -13,6 +13,8 @@ pub(super) struct Watermark {
     durable: Index,
     written: WriteSeq,
     issued: WriteSeq,
+    /// The write with which the log has begun anew after a snapshot.
+    begun: WriteSeq,
     pending: VecDeque<Pending>,
 }
 
@@ -26,11 +28,17 @@ struct Pending {
 impl Watermark {
     /// Recovery ends with a sync, so the whole recovered log is durable.
     pub(super) fn new(durable: Index) -> Self {
-        Watermark { durable, written: WriteSeq(0), issued: WriteSeq(0), pending: VecDeque::new() }
+        Watermark { durable, written: WriteSeq(0), issued: WriteSeq(0), begun: WriteSeq(0), pending: VecDeque::new() }
     }
 
     pub(super) fn durable(&self) -> Index {
         self.durable
+    }
+
+    /// A snapshot counts only once the log names it. Before that, a start would skip a damaged one, and go on with the
+    /// shorter log.
+    pub(super) fn safe_to_acknowledge(&self) -> Index {
+        if self.written >= self.begun { self.durable } else { Index(0) }
     }
 
     pub(super) fn written(&self) -> WriteSeq {
@@ -53,10 +61,11 @@ impl Watermark {
         }
     }
 
-    /// A snapshot on disk covers everything up to `index`, where the log now ends.
+    /// A snapshot on disk covers everything up to `index`, where the log now ends. The next write says so.
     pub(super) fn begin_after(&mut self, index: Index) {
         self.truncate(index);
         self.durable = index;
+        self.begun = self.issued.next();
     }
 
     pub(super) fn complete(&mut self, seq: WriteSeq) -> Result<(), Fatal> {
@@ -82,6 +91,18 @@ impl Watermark {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_snapshot_is_acknowledged_only_after_the_write_that_names_it() {
+        let mut mark = Watermark::new(Index(3));
+        let earlier = mark.issue(Some(Index(4)));
+        mark.begin_after(Index(9));
+        let naming = mark.issue(None);
+        mark.complete(earlier).unwrap();
+        assert_eq!(mark.safe_to_acknowledge(), Index(0));
+        mark.complete(naming).unwrap();
+        assert_eq!(mark.safe_to_acknowledge(), Index(9));
+    }
 
     #[test]
     fn completions_are_cumulative() {
