@@ -1,5 +1,5 @@
-//! Five real processes use every service at once, while faults strike. Independent checks then judge the history.
-//! `.ci/torture` builds the programs, and starts this one.
+//! Five real processes use SQL, a queue, keys, locks, shards and etcd at once, while faults strike. Independent checks
+//! then judge the history. `.ci/torture` builds the programs, and starts this one.
 //!
 //! A seed decides the faults and the requests, but not their timing. So a failure may need several runs of its seed.
 //!

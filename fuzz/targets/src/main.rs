@@ -17,7 +17,7 @@ fn main() -> ExitCode {
             }
             Ok(())
         }
-        ["replay", target, files @ ..] => replay(target, files),
+        ["replay", target, files @ ..] if !files.is_empty() => replay(target, files),
         ["seed", directory] => seed(Path::new(directory)),
         _ => Err("usage: list | replay TARGET FILE.. | seed DIRECTORY".to_owned()),
     };
@@ -37,6 +37,7 @@ fn replay(target: &str, files: &[&str]) -> Result<(), String> {
         println!("{}: {file}, {} bytes", target.name, bytes.len());
         (target.run)(&bytes);
     }
+    println!("all inputs have passed");
     Ok(())
 }
 

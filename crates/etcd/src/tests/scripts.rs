@@ -1,4 +1,6 @@
 //! The scripts in `testscripts/store`. The arguments of a request are the fields of its message, and a word is a flag.
+//!
+//! A record is shown as `key=value(create revision,mod revision,version)`.
 
 use std::collections::BTreeMap;
 
