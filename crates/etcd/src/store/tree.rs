@@ -260,9 +260,9 @@ mod tests {
     #[test]
     fn nodes_split_above_eight_entries_and_merge_below_two() {
         let mut tree = Tree::default();
-        (0..7).for_each(|item| tree.insert(|_| true, item));
+        (0..8).for_each(|item| tree.insert(|_| true, item));
         assert!(matches!(&*tree.0, Node::Leaf(items) if items.capacity() == 2 * GROWTH));
-        (7..16).for_each(|item| tree.insert(|_| true, item));
+        (8..16).for_each(|item| tree.insert(|_| true, item));
         assert_eq!(widths(&tree.0), [4, 4, 8]);
         let mut remove = |item| tree.remove_last(|other| *other <= item).map(|_| widths(&tree.0)).unwrap();
         assert_eq!([4, 5, 6].map(&mut remove), [&[4, 3, 8][..], &[4, 2, 8], &[5, 8]]);
