@@ -453,8 +453,9 @@ impl Checkers {
 
     /// The latest committed configuration of the cluster of `place`.
     pub fn configuration(&self, place: usize) -> Option<&Configuration> {
-        let history = self.histories.get(&self.stores.get(place)?.cluster()?)?;
-        Some(history.configurations.latest())
+        let store = self.stores.get(place)?;
+        // A cluster has no history before its first election.
+        self.histories.get(&store.cluster()?).map(|history| history.configurations.latest()).or(store.founders())
     }
 
     /// The node at `place` serves a read that began at `began`. The read sees everything up to `index`.
