@@ -1,5 +1,6 @@
 //! Targets for the payloads of log entries that are not commands.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use bytes::Bytes;
@@ -31,7 +32,11 @@ pub fn configuration(bytes: &[u8]) {
     assert!(configuration.is_joint() || configuration.outgoing_voters().next().is_none());
     for node in configuration.nodes() {
         assert_eq!(configuration.get(node.id), Some(node));
-        assert_eq!(configuration.nodes().iter().filter(|other| other.name == node.name).count(), 1);
+    }
+    // A node that lost its disk has the name of the voter that it replaces. But no majority may count a name twice.
+    for voters in [Vec::from_iter(configuration.voters()), Vec::from_iter(configuration.outgoing_voters())] {
+        let names: BTreeSet<_> = voters.iter().filter_map(|id| configuration.get(*id)).map(|node| &node.name).collect();
+        assert_eq!(names.len(), voters.len());
     }
 }
 
