@@ -55,6 +55,8 @@ pub struct Bootstrap {
     resend_at: Instant,
     revision: u64,
     is_leaving: bool,
+    /// This process has said that it leaves. It may have taken that back.
+    has_tried_to_leave: bool,
     /// The node knows a leader of the cluster.
     has_leader: bool,
     refused: Option<String>,
@@ -85,6 +87,7 @@ impl Bootstrap {
             resend_at,
             revision: 0,
             is_leaving: false,
+            has_tried_to_leave: false,
             has_leader: false,
             refused: None,
             outputs: VecDeque::new(),
@@ -154,6 +157,7 @@ impl Bootstrap {
 
     /// Tells all peers whether this node is about to leave its cluster.
     pub fn set_leaving(&mut self, is_leaving: bool) {
+        self.has_tried_to_leave |= is_leaving;
         if std::mem::replace(&mut self.is_leaving, is_leaving) != is_leaving {
             self.revision += 1;
             self.broadcast();
@@ -700,9 +704,10 @@ impl Bootstrap {
     }
 
     /// Whether this node repeats its state without being asked. A formed node does so while it knows no leader. For
-    /// example, it may wait until the leader lets it join again.
+    /// example, it may wait until the leader lets it join again. After an attempt to leave, it always does so: no peer
+    /// confirms that it stays, and a leader that has missed this would never give it a vote.
     fn is_unsettled(&self) -> bool {
-        !matches!(self.identity.phase, Phase::Formed { .. }) || !self.has_leader
+        !matches!(self.identity.phase, Phase::Formed { .. }) || !self.has_leader || self.has_tried_to_leave
     }
 
     fn broadcast(&mut self) {

@@ -626,7 +626,6 @@ impl Node {
     fn on_bootstrap_message(&mut self, from: NodeId, message: bootstrap::Message) {
         let now = self.cx.now();
         let Some(bootstrap) = self.cx.bootstrap_mut() else { return };
-        bootstrap.set_has_leader(self.group.leader().is_some());
         if self.group.has_had_a_leader() {
             bootstrap.handle(now, bootstrap::Input::MajorityFormed);
         }
@@ -712,6 +711,9 @@ impl Node {
     fn on_group_event(&mut self, event: GroupEvent) {
         match event {
             GroupEvent::LeaderChanged(leader) => {
+                if let Some(bootstrap) = self.cx.bootstrap_mut() {
+                    bootstrap.set_has_leader(leader.is_some());
+                }
                 self.loss.watch(&self.cx, &self.group);
                 self.update_targets();
                 self.cx.event(Event::LeaderChanged(leader));

@@ -1,7 +1,7 @@
 //! Nodes that join and leave.
 
 use slimcluster_core::bootstrap::{self, Claim};
-use slimcluster_core::io::Input;
+use slimcluster_core::io::{Input, RequestId};
 use slimcluster_core::peers::message::{Change, Hello, PeerMessage};
 use slimcluster_core::{Durability, GroupId, NodeId, Nonce};
 
@@ -11,6 +11,13 @@ use crate::samples::{UUID, address, alive, formed_by};
 fn greeting(number: u8) -> Hello {
     let (from, name) = (NodeId(number.into()), format!("n{number}"));
     Hello { from, name, address: address(number), nonce: Nonce(number.into()), ..hello() }
+}
+
+/// What one of three founders says about itself.
+fn formed(number: u8) -> bootstrap::Hello {
+    let claim = Claim::Formed { uuid: UUID, members: (1..=3).map(NodeId).collect(), is_final: true };
+    let (name, durability, revision) = (format!("n{number}"), Durability::Fsync, 1);
+    bootstrap::Hello { name, node_count: 3, may_vote: true, is_leaving: false, durability, revision, claim }
 }
 
 /// Node 1 gets a link from the peer, and one to it.
@@ -45,11 +52,7 @@ fn a_node_that_is_removed_during_a_pause_is_told_to_leave() {
     host.wait(3 * SECOND);
     host.accepts = None;
     host.dialled.clear();
-    let claim = Claim::Formed { uuid: UUID, members: (1..=3).map(NodeId).collect(), is_final: true };
-    let (name, durability, revision) = ("n3".to_owned(), Durability::Fsync, 1);
-    let bootstrap =
-        bootstrap::Hello { name, node_count: 3, may_vote: true, is_leaving: false, durability, revision, claim };
-    let link = link_both_ways(&mut host, Hello { bootstrap: Some(bootstrap), ..greeting(3) });
+    let link = link_both_ways(&mut host, Hello { bootstrap: Some(formed(3)), ..greeting(3) });
     host.turn([ping(3, vec![alive(3, address(3))])]);
     host.told.clear();
     let change = Change::Remove(NodeId(3));
@@ -57,4 +60,45 @@ fn a_node_that_is_removed_during_a_pause_is_told_to_leave() {
     host.wait(SECOND / 2);
     assert!(host.told.iter().any(|(to, message)| *to == link && matches!(message, PeerMessage::Change { .. })));
     assert!(host.node.raft().unwrap().configuration().contains(NodeId(3)));
+}
+
+/// Node 1 leads, and node 2 agrees to everything.
+fn settled() -> Host {
+    let mut host = Host::start(3, formed_by(3));
+    let peer = Hello { bootstrap: Some(formed(2)), ..hello() };
+    host.accepts = Some(peer.clone());
+    let link = host.greet(peer);
+    host.agrees_on = Some(link);
+    host.wait(3 * SECOND);
+    host.say(link, &PeerMessage::Bootstrap(bootstrap::Message::Hello(formed(2))));
+    assert!(!repeats_that_it_stays(&mut host));
+    host
+}
+
+fn repeats_that_it_stays(host: &mut Host) -> bool {
+    host.told.clear();
+    host.wait(2 * SECOND);
+    host.told
+        .iter()
+        .any(|(_, told)| matches!(told, PeerMessage::Bootstrap(bootstrap::Message::Hello(hello)) if !hello.is_leaving))
+}
+
+/// The node may have been removed without its knowledge.
+#[test]
+fn a_node_that_has_lost_its_leader_asks_to_join() {
+    let mut host = settled();
+    host.agrees_on = None;
+    host.wait(5 * SECOND);
+    assert_eq!(host.node.status().leader, None);
+    assert!(repeats_that_it_stays(&mut host));
+}
+
+/// A leader that has missed this would never give the node a vote again.
+#[test]
+fn a_node_that_could_not_leave_repeats_that_it_stays() {
+    let mut host = settled();
+    host.turn([Input::Leave { request: RequestId(1) }]);
+    host.wait(5 * SECOND);
+    assert!(host.node.status().leader.is_some() && !host.node.is_stopping());
+    assert!(repeats_that_it_stays(&mut host));
 }
