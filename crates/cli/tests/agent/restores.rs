@@ -98,16 +98,19 @@ async fn all_disks_are_lost_under_load_and_the_last_backup_comes_back_once() {
     let done = Arc::new(AtomicU64::new(0));
     let (writer, counted) = (nodes[0].clone(), Arc::clone(&done));
     let load = tokio::spawn(async move {
-        while writer.order(counted.load(Ordering::SeqCst)).await.is_ok() {
+        loop {
+            if let Err(error) = writer.order(counted.load(Ordering::SeqCst)).await {
+                return error;
+            }
             counted.fetch_add(1, Ordering::SeqCst);
         }
     });
-    until("some orders", || done.load(Ordering::SeqCst) > 10).await;
+    until("some orders", || done.load(Ordering::SeqCst) > 10 || load.is_finished()).await;
     backup_after(&backups, nodes[0].cluster.status().commit_index.0).await;
     let acknowledged = done.load(Ordering::SeqCst);
     let last = backup_after(&backups, nodes[0].cluster.status().commit_index.0).await;
     assert!(last.bytes > 16_000_000 && last.sent_bytes < last.bytes / 2, "{last:?}");
-    assert!(!load.is_finished());
+    assert!(!load.is_finished(), "{:?}", load.await);
     JoinSet::from_iter(nodes.into_iter().map(|it| async move { it.cluster.abort().await })).join_all().await;
     load.await.unwrap();
     data.close().unwrap();
