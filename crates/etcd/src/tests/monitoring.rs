@@ -24,7 +24,8 @@ async fn a_dead_voter_stays_in_the_list_after_the_others_have_restarted() {
         test.crash(node).await.unwrap();
     }
     test.restart(0).await.unwrap();
-    assert!(members(&test[0]).await.iter().map(|it| &it.name).eq(before.iter().map(|it| &it.name)));
+    let alone = members(&test[0]).await;
+    assert!(alone.iter().map(|it| &it.name).eq(before.iter().map(|it| &it.name)), "{alone:?}, before {before:?}");
     test.restart(1).await.unwrap();
     until(async || test[0].get("/readyz").await.0 == 200).await;
     let after = members(&test[0]).await;

@@ -39,9 +39,15 @@ enum Turn {
 }
 
 impl<O: ApplyObserver> EventLoop<O> {
-    /// Runs the node until it has stopped and its threads have ended.
-    pub async fn run(mut self, mut services: impl LoopHooks) {
+    /// Publishes what the node knows from its storage. The application may read that before the first turn.
+    pub fn publish_first_view(&self, services: &mut impl LoopHooks) -> Publisher {
         let mut publisher = Publisher::new(Arc::clone(&self.shared));
+        publisher.view(self.clock.now(), &self.node, self.network.gate(), self.arrivals.dropped(), services);
+        publisher
+    }
+
+    /// Runs the node until it has stopped and its threads have ended.
+    pub async fn run(mut self, mut publisher: Publisher, mut services: impl LoopHooks) {
         let mut answers = Answers::default();
         let mut work = TurnInput::default();
         let mut stop_by = None;

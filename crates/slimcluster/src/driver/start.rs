@@ -79,11 +79,12 @@ fn run(
         match open(settings, plug_ins, Arc::clone(&hooks)).await {
             Ok(event_loop) => {
                 let shared = Arc::clone(&event_loop.shared);
-                let services = hooks.on_loop(event_loop.arrivals.clone());
+                let mut services = hooks.on_loop(event_loop.arrivals.clone());
+                let publisher = event_loop.publish_first_view(&mut services);
                 report(Ok(Arc::clone(&shared)));
                 ended.shared.replace(Some(Arc::clone(&shared)));
                 // Run the loop as a task, so that socket tasks that were woken earlier also run earlier.
-                if spawn_local(event_loop.run(services)).await.is_err() {
+                if spawn_local(event_loop.run(publisher, services)).await.is_err() {
                     // A custom transport runs on this thread, and may panic.
                     let reason = "the node's event loop panicked";
                     tracing::error!(node = shared.settings.node_name, "{reason}");

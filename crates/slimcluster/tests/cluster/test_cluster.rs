@@ -1,5 +1,7 @@
 //! The cluster for the tests of users: its faults, and its time.
 
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
 use std::time::{Duration, SystemTime};
 
 use slimcluster::prelude::*;
@@ -112,4 +114,27 @@ async fn with_a_paused_clock_a_node_answers_and_a_test_cluster_names_the_remedy(
     assert!(cluster.kv().put("k", "v").await.is_ok() && cluster.lock("x").acquire().await.is_ok());
     let refused = TestCluster::start(3, |_| async { Ok(()) }).await.unwrap_err();
     assert!(refused.to_string().ends_with("remove start_paused, and call advance(..) instead"), "{refused}");
+}
+
+/// Delays the thread that wakes a task, as a busy machine may.
+struct SlowWaker(Waker);
+
+impl Wake for SlowWaker {
+    fn wake(self: Arc<Self>) {
+        self.0.wake_by_ref();
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_status_after_a_restart_shows_the_stored_cluster() {
+    let mut test = TestCluster::start(1, |cluster| async move { Ok(cluster.status()) }).await.unwrap();
+    let before = test.node(0).status();
+    let mut restart = Box::pin(test.restart(0));
+    let restarted = std::future::poll_fn(move |cx| {
+        let waker = Waker::from(Arc::new(SlowWaker(cx.waker().clone())));
+        restart.as_mut().poll(&mut Context::from_waker(&waker))
+    });
+    restarted.await.unwrap();
+    assert_eq!((&test[0].voters, test[0].uuid), (&before.voters, before.uuid));
 }
