@@ -36,6 +36,8 @@ impl Service {
             async move {
                 let cluster = started.await.unwrap();
                 let db = Database::builder("shop").migration(1, SCHEMA).attach(&cluster).await.unwrap();
+                // This migration is large, and a call waits only 5 s for it.
+                db.migrated().await.unwrap();
                 Service { queue: Queues::attach(&cluster).await.unwrap().queue("mails").unwrap(), db, cluster }
             }
         });
