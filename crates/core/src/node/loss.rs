@@ -9,13 +9,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::belonging::Verdict;
-use crate::Instant;
 use crate::context::Context;
 use crate::group::Group;
 use crate::io::{Member, MemberState, Output};
 use crate::mutants::mutant;
 use crate::raft::ConfiguredNode;
 use crate::situations::{Situation, sometimes};
+use crate::sorted::VecMap;
+use crate::{Instant, NodeId};
 
 /// A node first waits this long for a leader. Its configuration may be old, and a voter that has left may still run.
 const LEADERLESS_MIN: Duration = Duration::from_secs(10);
@@ -28,13 +29,13 @@ pub(super) struct Loss {
     next_look: Option<Instant>,
     /// The latest answer of discovery.
     listed: Vec<SocketAddr>,
-    /// The addresses that discovery has stopped listing, as the name of a Kubernetes service does for a deleted pod.
-    dropped: Addresses,
+    /// The nodes whose address discovery has stopped listing, as a Kubernetes service does for a deleted pod.
+    dropped: VecMap<NodeId, SocketAddr>,
     /// The addresses at which nodes of other clusters have spoken, since this node has had no leader.
     foreign: Addresses,
 }
 
-/// The latest addresses of a kind.
+/// The latest addresses.
 #[derive(Debug, Default)]
 struct Addresses(VecDeque<SocketAddr>);
 
@@ -70,16 +71,24 @@ impl Loss {
     pub(super) fn note_listed(&mut self, cx: &Context, addresses: &[SocketAddr]) {
         if cx.is_in_memory() && addresses.contains(&cx.options().address) {
             let Loss { listed, dropped, .. } = self;
-            listed.iter().filter(|address| !addresses.contains(address)).for_each(|address| dropped.add(*address));
-            dropped.0.retain(|address| !addresses.contains(address));
+            let contacts = cx.links().contacts();
+            let is_dropped = |address: &SocketAddr| listed.contains(address) && !addresses.contains(address);
+            for (id, contact) in contacts.iter().filter(|(_, contact)| is_dropped(&contact.address)) {
+                dropped.insert(*id, contact.address);
+            }
+            dropped.retain(|id, address| contacts.contains_key(id) && !addresses.contains(address));
             *listed = addresses.to_vec();
         }
     }
 
     /// Discovery can drop only an address that it has listed. So this node asks as soon as a member has a new one.
-    pub(super) fn note_arrival(&mut self, cx: &mut Context, address: SocketAddr) {
-        self.dropped.0.retain(|dropped| *dropped != address);
-        if cx.is_in_memory() && cx.membership().swim().is_some() && !self.listed.contains(&address) {
+    pub(super) fn note_arrival(&mut self, cx: &mut Context, member: &Member) {
+        // Old gossip can revive an ended voter for a moment. Discovery drops its address only once, so a node without
+        // a leader must keep this evidence.
+        if self.next_look.is_none() {
+            self.dropped.remove(&member.id);
+        }
+        if cx.is_in_memory() && cx.membership().swim().is_some() && !self.listed.contains(&member.address) {
             cx.output(Output::Discover);
         }
     }
@@ -132,7 +141,7 @@ impl Loss {
         let has_its_place = |other: &Member| other.name == voter.name || Some(other.address) == address;
         let Loss { dropped, foreign, .. } = self;
         if members.iter().any(|other| other.state == MemberState::Alive && has_its_place(other))
-            || address.is_some_and(|address| dropped.0.contains(&address) || foreign.0.contains(&address))
+            || address.is_some_and(|address| dropped.get(&voter.id) == Some(&address) || foreign.0.contains(&address))
             || mutant!(SilenceTakenForLoss)
         {
             Evidence::Certain

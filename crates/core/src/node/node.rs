@@ -586,7 +586,7 @@ impl Node {
     fn pass_on_member_event(&mut self, event: Event) {
         let cx = &mut self.cx;
         if let Event::Joined(member) | Event::AddressChanged(member) = &event {
-            self.loss.note_arrival(cx, member.address);
+            self.loss.note_arrival(cx, member);
         }
         if let Some(member) = event.member() {
             self.topics.on_member(member, cx.links_mut());
