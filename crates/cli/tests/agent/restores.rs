@@ -36,8 +36,6 @@ impl Service {
             async move {
                 let cluster = started.await.unwrap();
                 let db = Database::builder("shop").migration(1, SCHEMA).attach(&cluster).await.unwrap();
-                // This migration is large, and a call waits only 5 s for it.
-                db.migrated().await.unwrap();
                 Service { queue: Queues::attach(&cluster).await.unwrap().queue("mails").unwrap(), db, cluster }
             }
         });
@@ -97,6 +95,8 @@ async fn all_disks_are_lost_under_load_and_the_last_backup_comes_back_once() {
     };
     let backups = backups.schedule("* * * * * *").keep(2).restore_after(SILENCE);
     let nodes = Service::start_three(&backups, data.path()).await;
+    // The migration is large, and a call waits only 5 s for it.
+    timeout(3 * PATIENCE, nodes[0].db.migrated()).await.unwrap().unwrap();
     let done = Arc::new(AtomicU64::new(0));
     let (writer, counted) = (nodes[0].clone(), Arc::clone(&done));
     let load = tokio::spawn(async move {
