@@ -46,7 +46,8 @@ impl Database {
     }
 
     /// Waits until all migrations of this build are applied. During a deployment, that takes until the last node has
-    /// this build. So do not wait for it before the service is ready.
+    /// this build. So do not wait for it before the service is ready. Attach all other state machines first, because a
+    /// node may need them to catch up.
     ///
     /// # Errors
     /// A migration has failed or was changed. The database then works with the migrations before it.
