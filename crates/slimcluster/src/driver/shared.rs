@@ -112,7 +112,7 @@ pub(crate) struct View {
 }
 
 impl Shared {
-    /// The view is empty until the event loop publishes one.
+    /// The view has only this node, until the event loop publishes one.
     pub fn new(settings: Settings, own: NodeId, address: SocketAddr) -> Self {
         let started = SystemTime::now();
         let self_node = Member {

@@ -13,7 +13,7 @@ fn greeting(number: u8) -> Hello {
     Hello { from, name, address: address(number), nonce: Nonce(number.into()), ..hello() }
 }
 
-/// What one of three founders says about itself.
+/// Returns the greeting of one of three founders.
 fn formed(number: u8) -> bootstrap::Hello {
     let claim = Claim::Formed { uuid: UUID, members: (1..=3).map(NodeId).collect(), is_final: true };
     let (name, durability, revision) = (format!("n{number}"), Durability::Fsync, 1);
