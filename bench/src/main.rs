@@ -80,7 +80,7 @@ enum Args {
     Broadcast,
     /// The work queue: beside commands, RabbitMQ and PostgreSQL, at rest, and with a million waiting jobs.
     Queue(queue::Plan),
-    /// SQLite on every copy: beside the release 164c04a1, hiqlite and bare SQLite, and with 5 GiB of rows.
+    /// SQLite on every copy: beside the release 0.1.2, hiqlite and bare SQLite, and with 5 GiB of rows.
     Sql(sql::Plan),
     /// `slimcluster agent --etcd` beside etcd, with the same gRPC client.
     Etcd(etcd::Plan),

@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, HIQLITE_PROGRAM, Result};
 use crate::load::{Figures, Workload};
 use crate::table::{Row, Table};
 
-const RELEASE: &str = "164c04a1";
+const RELEASE: &str = "0.1.2";
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Shape {

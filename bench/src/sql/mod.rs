@@ -53,7 +53,7 @@ pub struct Plan {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Case {
-    /// Inserts per second on three nodes, beside the release 164c04a1.
+    /// Inserts per second on three nodes, beside the release 0.1.2.
     Inserts,
     /// Local queries by primary key, beside bare rusqlite.
     Queries,

@@ -1,4 +1,4 @@
-//! The builds of the members and the versions of their state machines, as text.
+//! The builds and releases of the members, and the versions of their state machines, as text.
 
 use std::collections::BTreeMap;
 
@@ -35,16 +35,27 @@ impl MachineView {
 
 /// One line with the members of each build. It is empty if no member names its build.
 pub fn builds<'a>(members: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
-    let mut builds: BTreeMap<_, Vec<&str>> = BTreeMap::new();
-    members.for_each(|(name, build)| builds.entry((build.is_none(), build)).or_default().push(name));
-    if builds.keys().all(|(is_unnamed, _)| *is_unnamed) {
+    grouped("builds", "unnamed", members)
+}
+
+/// One line with the members of each release of the library. It is empty if no member has said its release.
+pub fn releases<'a>(members: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
+    // The first four releases all call themselves 0.1.0.
+    let release = |version| if version == "0.1.0" { "0.1.3 or older" } else { version };
+    grouped("slimcluster", "unknown", members.map(|(name, version)| (name, version.map(release))))
+}
+
+fn grouped<'a>(title: &str, missing: &str, members: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
+    let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    members.for_each(|(name, value)| groups.entry((value.is_none(), value)).or_default().push(name));
+    if groups.keys().all(|(is_missing, _)| *is_missing) {
         return String::new();
     }
-    let parts = builds.iter().map(|((_, build), names)| {
+    let parts = groups.iter().map(|((_, value), names)| {
         let names = if names.len() > NAMED_MAX { format!("{} nodes", names.len()) } else { names.join(", ") };
-        format!("{} on {names}", build.unwrap_or("unnamed"))
+        format!("{} on {names}", value.unwrap_or(missing))
     });
-    printable(&format!("builds: {}", parts.collect::<Vec<_>>().join(" · "))) + "\n"
+    printable(&format!("{title}: {}", parts.collect::<Vec<_>>().join(" · "))) + "\n"
 }
 
 /// One line for each machine.

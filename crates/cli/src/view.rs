@@ -15,6 +15,8 @@ use crate::text::{age, mebibytes, number, printable, table};
 pub struct ClusterView {
     cluster_id: String,
     node: NodeView,
+    /// The release of the library.
+    version: Option<String>,
     role: String,
     term: u64,
     leader: Option<String>,
@@ -23,7 +25,7 @@ pub struct ClusterView {
     pub commit: u64,
     applied: u64,
     waiting: Option<String>,
-    /// Releases 82d91938 and 4a616ad0 have neither this nor `tolerates`.
+    /// Releases 0.1.0 and 0.1.1 have neither this nor `tolerates`.
     #[serde(default)]
     problems: Vec<ProblemView>,
     tolerates: Option<usize>,
@@ -249,6 +251,8 @@ impl ClusterView {
             self.snapshot.as_ref().map_or_else(|| "none".to_owned(), |snapshot| mebibytes(snapshot.bytes)),
         );
         let expected = self.members.iter().filter(|member| member.state != "left");
+        let version = |id: &str| all.iter().find(|view| view.node.id == id)?.version.as_deref();
+        text += &deployment::releases(expected.clone().map(|member| (&*member.name, version(&member.id))));
         text += &deployment::builds(expected.map(|member| (&*member.name, member.build.as_deref())));
         text += &deployment::verdicts(&self.machines(all));
         text += &task_counts(all);
@@ -497,6 +501,16 @@ n2 (leader)  suspect  yes    127.0.0.1:60002  -               0b  -      -
         assert_eq!(view.members(&[]), table);
         let drained = ClusterView { drained: true, ..serde_json::from_str(ANSWER).expect("an answer") };
         assert!(view.members(&[drained]).contains("\nn1           alive, drained  yes "));
+    }
+
+    #[test]
+    fn each_node_says_its_own_release() {
+        let all = [("0a", "0.1.4"), ("0b", "0.1.0")].map(|(id, version)| {
+            let view = serde_json::from_str(&ANSWER.replacen("0a", id, 1)).expect("an answer");
+            ClusterView { version: Some(version.to_owned()), ..view }
+        });
+        assert!(all[0].status(&all).contains("\nslimcluster: 0.1.3 or older on n2 · 0.1.4 on n1\n"));
+        assert!(all[0].status(&all[..1]).contains("\nslimcluster: 0.1.4 on n1 · unknown on n2\n"));
     }
 
     #[test]

@@ -2,15 +2,15 @@
 //!
 //! | Version | Written by | Commands with codec 1 |
 //! |---|---|---|
-//! | 1 | release 82d91938 | Postcard |
-//! | 1 | release 4a616ad0, and later builds in a cluster that 82d91938 did not begin | MessagePack |
-//! | 2 | 164c04a1 and later, in a cluster that 82d91938 began | Postcard up to the conversion, then MessagePack |
-//! | 3 | 164c04a1 and later, from the first fenced command on | as in the version before; codec 3 wraps a command |
-//! | 4 | 164c04a1 and later, from the first command for a machine on disk on | as before; codec 4 is for that machine |
-//! | 5 | builds after 164c04a1, from the first engine-free command for a machine on disk on | as before |
-//! | 6 | builds after 164c04a1, from a machine entry that asks for it on | as before |
+//! | 1 | release 0.1.0 | Postcard |
+//! | 1 | release 0.1.1, and later builds in a cluster that 0.1.0 did not begin | MessagePack |
+//! | 2 | 0.1.2 and later, in a cluster that 0.1.0 began | Postcard up to the conversion, then MessagePack |
+//! | 3 | 0.1.2 and later, from the first fenced command on | as in the version before; codec 3 wraps a command |
+//! | 4 | 0.1.2 and later, from the first command for a machine on disk on | as before; codec 4 is for that machine |
+//! | 5 | 0.1.3 and later, from the first engine-free command for a machine on disk on | as before |
+//! | 6 | 0.1.3 and later, from a machine entry that asks for it on | as before |
 //!
-//! No file says which kind of version 1 it holds, but the log does: a machine entry of 82d91938 names no node. The
+//! No file says which kind of version 1 it holds, but the log does: a machine entry of 0.1.0 names no node. The
 //! *conversion* rewrites nothing. It is the first machine entry that asks for version 2. So it is atomic, and it has
 //! the same place on every replica.
 //!
@@ -23,7 +23,7 @@ use crate::{Index, Run, RunKind};
 
 /// The version that data has unless it needs a later one.
 pub const FORMAT_FIRST: u32 = 1;
-/// The version of a log that continues one of release 82d91938.
+/// The version of a log that continues one of release 0.1.0.
 pub const FORMAT_CONVERTED: u32 = 2;
 /// The version of a log with a fenced command. Snapshots hold no commands, so they never need it.
 pub const FORMAT_FENCED: u32 = 3;
@@ -32,7 +32,7 @@ pub const FORMAT_DISK: u32 = 4;
 /// The version of a log with an engine-free command, such as the pages of a database, and of a snapshot after one.
 pub const FORMAT_ENGINE_FREE: u32 = 5;
 /// The version of a log after a machine entry that asks for it. A node asks after a recovery, and for the commands of
-/// queues that release 164c04a1 lacks.
+/// queues that release 0.1.2 lacks.
 pub const FORMAT_RAISED: u32 = 6;
 /// This build reads all versions up to this one.
 pub const FORMAT_MAX: u32 = FORMAT_RAISED;
@@ -51,7 +51,7 @@ pub struct Era {
 pub enum LogFormat {
     #[default]
     MessagePack,
-    /// Release 82d91938 has written the commands. Its nodes did not announce which commands they read.
+    /// Release 0.1.0 has written the commands. Its nodes did not announce which commands they read.
     Postcard,
     /// The entry `at` has ended the Postcard commands.
     Converted { at: Index },

@@ -211,7 +211,7 @@ pub struct LogSummary {
     chain: u64,
     log_time: LogTime,
     configurations: Vec<(Index, Configuration)>,
-    /// The first machine entry of release 82d91938.
+    /// The first machine entry of release 0.1.0.
     postcard_from: Option<Index>,
 }
 
@@ -309,7 +309,7 @@ impl LogSummary {
         self.baseline = baseline;
     }
 
-    /// Whether release 82d91938 began this log. Once that entry is forgotten, the snapshot knows it.
+    /// Whether release 0.1.0 began this log. Once that entry is forgotten, the snapshot knows it.
     pub(crate) fn has_postcard_entries(&self) -> bool {
         self.postcard_from.is_some()
     }

@@ -111,7 +111,7 @@ impl Relay {
         if queued > 0 {
             self.table.delete(queue, &rows[..queued]).await?;
         }
-        // Release 164c04a1 cannot read the command that forgets receipts.
+        // Release 0.1.2 cannot read the command that forgets receipts.
         if !self.table.0.has_way_back().await || intake.is_crowded(&rows).await? {
             intake.forget_except(self.table.window(queue).await?).await?;
         }

@@ -62,7 +62,7 @@ pub(crate) trait Sql: Send + Sync {
     fn report(&self, text: Option<String>);
     /// Waits until this node has all commits.
     fn catch_up(&self) -> Boxed<'_, Result<()>>;
-    /// Whether release 164c04a1 can still open the database.
+    /// Whether release 0.1.2 can still open the database.
     fn has_way_back(&self) -> Boxed<'_, bool>;
 }
 

@@ -1,7 +1,7 @@
 //! The side of `slimcluster-outbox` in this crate: jobs as text, and pushes that count exactly once.
 //!
 //! A *receipt* is an idempotency key that never expires. The relay lets the queue forget it after the row is deleted.
-//! Release 164c04a1 applies and stores such a key, too.
+//! Release 0.1.2 applies and stores such a key, too.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +47,7 @@ pub struct Intake {
     prefix: String,
 }
 
-/// MessagePack under another id, for the commands that release 164c04a1 cannot read. The log refuses them until all
+/// MessagePack under another id, for the commands that release 0.1.2 cannot read. The log refuses them until all
 /// nodes have this codec. A higher `VERSION` would end the way back for every user of queues, even without an outbox.
 #[derive(Clone)]
 pub(crate) struct WithReceipts;

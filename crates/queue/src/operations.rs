@@ -97,7 +97,7 @@ impl<J> Queue<J> {
     /// It works in small steps from the newest job to the oldest, until this future is dropped. Later pushes stay.
     /// Jobs may start meanwhile, unless the queue is paused.
     ///
-    /// The first deletion raises the cluster to format 6, which release 164c04a1 cannot read.
+    /// The first deletion raises the cluster to format 6, which release 0.1.2 cannot read.
     ///
     /// # Errors
     /// [`QueueError::Option`] for running jobs or an invalid key. [`QueueError::Submit`] for the first step, also while

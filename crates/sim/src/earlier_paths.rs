@@ -1,4 +1,4 @@
-//! The paths that programs for 82d91938 use. The project's own code uses none of them.
+//! The paths that programs for 0.1.0 use. The project's own code uses none of them.
 //!
 //! `checkers`, `faults`, `load`, `run` and `world` are folders, so their `mod.rs` has their earlier items.
 

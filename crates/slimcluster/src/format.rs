@@ -32,7 +32,7 @@ impl Cluster {
         self.shared().format.load().era.is_raised
     }
 
-    /// Raises the log to format 6, unless it has that. This ends the way back to release 164c04a1.
+    /// Raises the log to format 6, unless it has that. This ends the way back to release 0.1.2.
     ///
     /// # Errors
     /// [`Refused::Unreadable`] names the nodes with an older build.

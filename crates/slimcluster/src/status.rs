@@ -118,7 +118,7 @@ pub struct Leader {
     /// Whether the leader is this node.
     pub is_self: bool,
     /// When this leader was elected, by the clock of this node. Until the leader has said that, it is when this node
-    /// learned of the leader. A leader of release 4a616ad0 never says it.
+    /// learned of the leader. A leader of release 0.1.1 never says it.
     pub since: SystemTime,
 }
 

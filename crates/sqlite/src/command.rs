@@ -15,7 +15,7 @@ use crate::{Executed, Params, SqlError, Value};
 ///
 /// A panic fails that call alone. `apply` runs again if its commit was lost, so it should change only the database.
 ///
-/// Until a database of release 164c04a1 is [converted](crate::Database::convert), `apply` runs on every node. It must
+/// Until a database of release 0.1.2 is [converted](crate::Database::convert), `apply` runs on every node. It must
 /// then be deterministic, and a panic halts every node.
 pub trait Command: Serialize + DeserializeOwned + Send + 'static {
     /// The name in the log. It must never change.

@@ -92,7 +92,7 @@ impl Database {
         Ok(self.engine.attached.for_drivers(self.cluster()))
     }
 
-    /// Converts a database of release 164c04a1 to the present engine, and waits for the end. Other calls go on
+    /// Converts a database of release 0.1.2 to the present engine, and waits for the end. Other calls go on
     /// meanwhile. **No node can go back to that release afterwards.** Any other database stays as it is.
     ///
     /// Without this call, the conversion begins when all nodes have run a newer build for a day.

@@ -167,7 +167,7 @@ impl Migrator {
             Support::OlderBuilds(_) => return Ok(Some("all nodes have the new build".to_owned())),
             Support::Unattached(nodes) => return Err(SubmitError::from(Refused::Unreadable { nodes }).into()),
         }
-        // Release 164c04a1 could not read such a number.
+        // Release 0.1.2 could not read such a number.
         if !has_pages && u32::try_from(number).is_err() {
             return Ok(Some("the database is converted".to_owned()));
         }

@@ -1,6 +1,6 @@
 //! The label of a state on disk: the facts that `slimcluster recover` cannot read from the machine's own files.
 //!
-//! A node needs no label to run. Release 164c04a1 neither reads nor writes one, so a label may be missing or outdated.
+//! A node needs no label to run. Release 0.1.2 neither reads nor writes one, so a label may be missing or outdated.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};

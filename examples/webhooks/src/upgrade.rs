@@ -1,4 +1,4 @@
-//! Lets this build work beside release 164c04a1, and hand back to it. A new service needs nothing of this file.
+//! Lets this build work beside release 0.1.2, and hand back to it. A new service needs nothing of this file.
 //!
 //! That release has no outbox. Its leader gives each event in the state 'new' a job, and then marks it as 'queued'. So
 //! an event stays 'new' while its job is in the outbox, and the leader of either build queues it.

@@ -27,7 +27,7 @@ const SHOW_EVERY: Duration = Duration::from_secs(2);
 const NEXT_STEPS: &str = "\
 Start a node with it first, then the others with empty directories. They join by themselves.
 Each node of the former cluster stops when it meets this one, even if that cluster still works.
-To stay on release 164c04a1, start all nodes with it: a later build writes a format that it cannot read.
+To stay on release 0.1.2, start all nodes with it: a later build writes a format that it cannot read.
 ";
 
 fn folder_of(file: &Path) -> &Path {

@@ -1,6 +1,6 @@
 //! `slimcluster recover` with a state on disk whose files it cannot read.
 //!
-//! Each test begins with three directories of release 164c04a1. Only the snapshot of n1 needs the state.
+//! Each test begins with three directories of release 0.1.2. Only the snapshot of n1 needs the state.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -165,7 +165,7 @@ struct Data(TempDir);
 impl Data {
     fn old() -> Data {
         let (folder, archive) =
-            (TempDir::new().unwrap(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/agent/164c04a1.tar.gz"));
+            (TempDir::new().unwrap(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/agent/0.1.2.tar.gz"));
         assert!(Command::new("tar").args(["-xzf", archive, "-C"]).arg(folder.path()).status().unwrap().success());
         Data(folder)
     }

@@ -47,9 +47,9 @@ pub enum Command {
     Write { writes: Vec<KeyWrite>, fence: Option<Fence> },
     /// Takes up to `wanted` permits from the budget `rate`, which gains `permits` in each `per`.
     Take { rate: String, permits: u32, per: Duration, wanted: u32 },
-    /// Books turns in the budget `rate`. Release 4a616ad0 cannot read this command.
+    /// Books turns in the budget `rate`. Release 0.1.1 cannot read this command.
     Book { rate: String, booking: Booking },
-    /// Raises the base of the revisions after a recovery. Release 4a616ad0 cannot read this command.
+    /// Raises the base of the revisions after a recovery. Release 0.1.1 cannot read this command.
     Rebase { base: u64 },
     /// Asks for a client lock, or renews it. The client waits in the queue for at most `wait`.
     #[serde(rename = "Lease")]

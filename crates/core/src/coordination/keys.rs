@@ -69,7 +69,7 @@ pub struct Keys {
     changes_bytes: usize,
     /// The changes up to this position are forgotten, so a watcher cannot continue from an earlier one.
     forgotten: Position,
-    /// A revision is the index of its log entry plus this base. Release 4a616ad0 can read the state only while it is 0.
+    /// A revision is the index of its log entry plus this base. Release 0.1.1 can read the state only while it is 0.
     #[serde(default, skip_serializing_if = "is_zero")]
     base: u64,
 }

@@ -32,7 +32,7 @@ impl Limit {
         format!("{name}\0{}/{}/{}", self.permits, self.per.as_nanos(), self.burst.unwrap_or(0))
     }
 
-    /// Whether this limit continues the budget of release 4a616ad0, whose name has no numbers.
+    /// Whether this limit continues the budget of release 0.1.1, whose name has no numbers.
     pub fn continues_plain_budget(&self, name: &str, state: &Coordination) -> bool {
         !name.contains('\0') && state.has_budget(name) && !state.has_budget(&self.budget(name))
     }

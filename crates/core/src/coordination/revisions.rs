@@ -1,12 +1,12 @@
 //! Revisions never go back, although the log does when a cluster is recovered or restored from a backup.
 //!
-//! A revision is the index of a log entry plus a base, which is usually that of [`crate::recovery`]. Release 164c04a1
+//! A revision is the index of a log entry plus a base, which is usually that of [`crate::recovery`]. Release 0.1.2
 //! computes a base with 16 digits from the time in the cluster's uuid. A cluster that has such a base continues so.
 
 use crate::ClusterUuid;
 use crate::recovery::NUMBERS_END;
 
-/// A recovery adds this to the seconds in the uuid. A recovery by release 4a616ad0 did not, so its base stays 0.
+/// A recovery adds this to the seconds in the uuid. A recovery by release 0.1.1 did not, so its base stays 0.
 const RAISES_REVISIONS: u64 = 1 << 36;
 /// Each second between two recoveries leaves room for a million entries. Revisions stay below 2^53, where the whole
 /// numbers of JavaScript end.
@@ -22,7 +22,7 @@ pub fn needed_base(present: u64, of_recovery: u64, of_uuid: u64) -> u64 {
     if of_recovery > 0 && present < NUMBERS_END { of_recovery } else { of_uuid }
 }
 
-/// The base of release 164c04a1 in the cluster `uuid`. `founding` is the uuid that it had before all recoveries.
+/// The base of release 0.1.2 in the cluster `uuid`. `founding` is the uuid that it had before all recoveries.
 pub fn revision_base(uuid: ClusterUuid, founding: ClusterUuid) -> u64 {
     uuid.seconds_after(founding).saturating_sub(RAISES_REVISIONS) * ENTRIES_PER_SECOND
 }
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn revisions_have_16_digits_only_after_a_recovery_with_release_164c04a1() {
+    fn revisions_have_16_digits_only_after_a_recovery_with_release_0_1_2() {
         let (short, long) = (1 << 40, 1 << 50);
         assert_eq!(needed_base(0, short, long), short);
         assert_eq!(needed_base(0, 0, long), long);

@@ -35,7 +35,7 @@ pub trait DueTimes {
 pub struct Schedule {
     due: WallTime,
     stage: Stage,
-    /// `None` if only release 4a616ad0 has run the schedule.
+    /// `None` if only release 0.1.1 has run the schedule.
     plan: Option<Plan>,
     /// The date of the last step.
     date: WallTime,
@@ -63,7 +63,7 @@ struct Plan {
     last_run: Option<WallTime>,
 }
 
-/// The two values that the cluster keeps for a schedule. Release 4a616ad0 knows only the first.
+/// The two values that the cluster keeps for a schedule. Release 0.1.1 knows only the first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notes {
     /// `DUE begun` or `DUE done`, in Unix seconds.
@@ -140,7 +140,7 @@ impl Schedule {
             return self.note(second, Stage::Done, false);
         }
         if !self.follows(times) {
-            // Release 4a616ad0 did not note its expression. It counts as unchanged if the last run is one of its due
+            // Release 0.1.1 did not note its expression. It counts as unchanged if the last run is one of its due
             // times.
             let is_same = self.plan.is_none() && self.was_due(times, self.due) || mutant!(ChangedScheduleCatchesUp);
             let lately = WallTime(now.0.saturating_sub(CHANGE_OF_LEADER.as_secs() * MICROS));
@@ -255,7 +255,7 @@ mod tests {
     }
 
     impl Kept {
-        /// The note of release 4a616ad0.
+        /// The note of release 0.1.1.
         fn of(due: WallTime, state: &str) -> Self {
             Kept { progress: Some(note(due, state)), ..Kept::default() }
         }
@@ -333,7 +333,7 @@ mod tests {
             assert_eq!(kept.lead(&HOURLY, at(3, 0)), [at(3, 0)]);
             kept
         };
-        // The new build leads at once, or it has waited for long. The old one may be release 4a616ad0.
+        // The new build leads at once, or it has waited for long. The old one may be release 0.1.1.
         for (mut kept, known_since) in [(ran(), at(3, 40)), (ran(), at(1, 0)), (Kept::of(at(3, 0), "done"), at(3, 40))]
         {
             assert_eq!(kept.lead(&changed(known_since), at(3, 40)), []);

@@ -702,7 +702,7 @@ fn the_waiters_of_a_dead_node_cost_one_delay_together() {
 fn revisions_continue_above_their_new_base() {
     let mut log = Log::default();
     log.write(vec![write("old", Some("1")), put("short", Lifetime::Time(SECOND))]);
-    assert!(!log.machine.snapshot().unwrap().windows(4).any(|bytes| bytes == b"base"), "4a616ad0 refuses the field");
+    assert!(!log.machine.snapshot().unwrap().windows(4).any(|bytes| bytes == b"base"), "0.1.1 refuses the field");
     for base in [1_000, 1_000, 7] {
         log.apply(Command::Rebase { base });
     }

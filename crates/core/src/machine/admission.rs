@@ -101,7 +101,7 @@ impl<'a> Admission<'a> {
     }
 }
 
-/// Release 164c04a1 always compares the engines. It still decides alike, because it lists no engine-free variant. But a
+/// Release 0.1.2 always compares the engines. It still decides alike, because it lists no engine-free variant. But a
 /// build that lists no variant at all reads every one, so beside such a build the engines must count.
 fn ignores_engines(named: &Named, command: Command<'_>) -> bool {
     is_engine_free(command.codec, command.bytes) && named.readable_by.values().all(ReadableCommands::names_variants)

@@ -153,7 +153,7 @@ pub(super) fn write_json<T: Serialize>(out: impl io::Write, value: &T) -> Result
     serde_json::to_writer(out, value).map_err(describe)
 }
 
-/// Decodes a command of release 82d91938 with one of the library's codecs. That release wrote Postcard where later ones
+/// Decodes a command of release 0.1.0 with one of the library's codecs. That release wrote Postcard where later ones
 /// write MessagePack, and it ignored unknown fields of JSON.
 pub(super) fn decode_postcard_era<C: DeserializeOwned>(codec: u8, bytes: &[u8]) -> Result<C, CodecError> {
     if codec == CODEC_JSON {

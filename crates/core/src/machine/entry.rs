@@ -92,7 +92,7 @@ impl MachineEntry {
         Ok(MachineEntry { name: record.name, node, readable, format: record.format })
     }
 
-    /// The name in an entry of release 82d91938, which has no other field. Returns `None` for all other bytes.
+    /// The name in an entry of release 0.1.0, which has no other field. Returns `None` for all other bytes.
     pub fn name_of_postcard_machine(bytes: &[u8]) -> Option<String> {
         let MachineRecord { name, node, readable, format } = MachineRecord::decode(bytes).ok()?;
         (!name.is_empty() && node.is_empty() && readable.is_none() && format.is_none()).then_some(name)

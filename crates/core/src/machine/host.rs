@@ -352,7 +352,7 @@ impl Host {
             return Err(self.halt(first.index, "a command without a session".to_owned()));
         }
         let id = run.header().machine;
-        // The builds of release 82d91938 announced nothing, so its commands say nothing about later ones.
+        // The builds of release 0.1.0 announced nothing, so its commands say nothing about later ones.
         let is_announced = self.replicated.format != LogFormat::Postcard;
         let registered = self.replicated.machines.get(&id).and_then(|named| self.registered.get(&named.name));
         let rest = run.entries_from(self.cursor);

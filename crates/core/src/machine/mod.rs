@@ -11,7 +11,7 @@
 //!   deployment, a command that some node cannot read yet is refused. So is a command whose fence no longer holds.
 //! * *Session*: opens a session for one process start of one node, or closes a session.
 //! * *Machine*: says which commands of a state machine a node can read. The first such entry gives the machine its id.
-//!   Such an entry also converts a log of release 82d91938, as [`crate::format`] describes. The leader writes one for a
+//!   Such an entry also converts a log of release 0.1.0, as [`crate::format`] describes. The leader writes one for a
 //!   node that must not hold up the others; see [`Builds`].
 //! * *Noop*, *Configuration*: nothing to apply.
 //!

@@ -32,7 +32,7 @@ pub(super) struct Replicated {
     pub(super) tenure: Duration,
     pub(super) format: LogFormat,
     pub(super) era: Era,
-    /// An engine-free command was admitted, so release 164c04a1 cannot use the states on disk any more.
+    /// An engine-free command was admitted, so release 0.1.2 cannot use the states on disk any more.
     pub(super) has_engine_free: bool,
 }
 
@@ -43,7 +43,7 @@ impl Replicated {
         self.machines.get_or_insert_with(known.unwrap_or(MachineId(index.0)), || Named { name, ..Named::default() })
     }
 
-    /// Applies a machine entry of release 82d91938. Commands are Postcard until a later build converts the log.
+    /// Applies a machine entry of release 0.1.0. Commands are Postcard until a later build converts the log.
     pub(super) fn name_postcard_machine(&mut self, name: String, index: Index) {
         self.name(name, index);
         self.format = LogFormat::Postcard;
@@ -57,7 +57,7 @@ impl Replicated {
         let MachineEntry { name, node, readable, format } = entry;
         if self.format == LogFormat::Postcard {
             if format != Some(FORMAT_CONVERTED) {
-                // Release 4a616ad0 wrote this while it was halted, and 82d91938 may have continued after it. That
+                // Release 0.1.1 wrote this while it was halted, and 0.1.0 may have continued after it. That
                 // release reads only the name.
                 self.name(name, index);
                 return;

@@ -237,7 +237,7 @@ impl ApplyContext {
         self.era.base
     }
 
-    /// Whether the log has format 6, so that no node of release 164c04a1 applies this command.
+    /// Whether the log has format 6, so that no node of release 0.1.2 applies this command.
     #[doc(hidden)]
     pub fn has_format_6(&self) -> bool {
         self.era.is_raised
@@ -263,7 +263,7 @@ impl ApplyContext {
         self.version
     }
 
-    /// The same as [`ApplyContext::version`]. For a command of release 82d91938, both return the `VERSION` of the node
+    /// The same as [`ApplyContext::version`]. For a command of release 0.1.0, both return the `VERSION` of the node
     /// that submitted it.
     #[deprecated = "use `version`"]
     pub fn command_version(&self) -> u32 {

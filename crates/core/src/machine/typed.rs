@@ -390,7 +390,7 @@ impl io::Write for Copied<'_> {
 
 fn unreadable_command(format: LogFormat, error: &CodecError) -> MachineError {
     let remedy = match format {
-        LogFormat::Postcard => "release 82d91938 wrote it, so start a build whose `Command` is as it was then",
+        LogFormat::Postcard => "release 0.1.0 wrote it, so start a build whose `Command` is as it was then",
         _ => "if a newer build wrote it, upgrade this node",
     };
     MachineError::Codec { what: "command", done: "read", error: CodecError(format!("{error}; {remedy}")) }

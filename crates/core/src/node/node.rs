@@ -237,7 +237,7 @@ impl Node {
         Some((self.cx.identity(), self.group.newest_snapshot()?))
     }
 
-    /// The base that release 164c04a1 gives the revisions of keys in this cluster (rule 50).
+    /// The base that release 0.1.2 gives the revisions of keys in this cluster (rule 50).
     pub fn revision_base(&self) -> u64 {
         let Identity { cluster_id, phase: Phase::Formed { uuid, founders }, .. } = self.cx.identity() else { return 0 };
         crate::coordination::revision_base(*uuid, bootstrap::founding_uuid(cluster_id, founders))

@@ -182,9 +182,9 @@ pub struct Hello {
     pub meta: Meta,
     /// `None` if the sender takes no part in consensus.
     pub bootstrap: Option<bootstrap::Hello>,
-    /// The highest format version that the sender reads. Releases 82d91938 and 4a616ad0 do not say it.
+    /// The highest format version that the sender reads. Releases 0.1.0 and 0.1.1 do not say it.
     pub format_max: Option<u32>,
-    /// The sender's [`PROTOCOL`]. It is 0 in releases 82d91938 and 4a616ad0.
+    /// The sender's [`PROTOCOL`]. It is 0 in releases 0.1.0 and 0.1.1.
     pub protocol: u32,
 }
 

@@ -1,11 +1,11 @@
-//! Keeps nodes of release 82d91938 apart from this one. They would read its MessagePack commands as Postcard.
+//! Keeps nodes of release 0.1.0 apart from this one. They would read its MessagePack commands as Postcard.
 //!
-//! The greetings of 82d91938 and 4a616ad0 look alike: they name no format. This node works with 4a616ad0, so it needs
+//! The greetings of 0.1.0 and 0.1.1 look alike: they name no format. This node works with 0.1.1, so it needs
 //! other evidence.
 //!
-//! * If 82d91938 began the log of this node, 4a616ad0 cannot apply it either. So members of both releases are
+//! * If 0.1.0 began the log of this node, 0.1.1 cannot apply it either. So members of both releases are
 //!   refused, with the remedy.
-//! * Otherwise the first message to such a peer is one that only 82d91938 cannot decode. That release then closes the
+//! * Otherwise the first message to such a peer is one that only 0.1.0 cannot decode. That release then closes the
 //!   link, so it never gets another message.
 
 use std::time::Duration;
@@ -50,7 +50,7 @@ impl OlderPeers {
             self.probes.remove(&hello.from);
             return;
         }
-        // Release 4a616ad0 ignores a receipt on this link.
+        // Release 0.1.1 ignores a receipt on this link.
         links.send(hello.from, Lane::Control, &PeerMessage::Receipt(0));
         if self.probes.len() >= PEERS_MAX {
             self.probes.clear();
@@ -65,7 +65,7 @@ impl OlderPeers {
         probe.closed_in_a_row = if is_quick { probe.closed_in_a_row.saturating_add(1) } else { 0 };
         if probe.closed_in_a_row >= CLOSED_IN_A_ROW {
             let text = format!(
-                "{} closes every connection after the greeting, as release 82d91938 does. That release cannot share a \
+                "{} closes every connection after the greeting, as release 0.1.0 does. That release cannot share a \
                  cluster with later ones: {REMEDY}",
                 probe.name
             );
@@ -95,7 +95,7 @@ pub(crate) fn too_old(hello: &Hello, own: &Hello, needed: u32) -> Option<String>
     let known = hello.format_max.unwrap_or(FORMAT_FIRST);
     (known < needed && hello.uuid == own.uuid).then(|| {
         format!(
-            "{} runs an older release, which reads format version {known}. Release 82d91938 began this cluster, and \
+            "{} runs an older release, which reads format version {known}. Release 0.1.0 began this cluster, and \
              the new build continues it in version {needed}, so they cannot share it: {REMEDY}",
             hello.name
         )

@@ -333,7 +333,7 @@ impl Raft {
         self.state.log.configured_at()
     }
 
-    /// Whether the log still has entries of release 82d91938.
+    /// Whether the log still has entries of release 0.1.0.
     pub(crate) fn has_postcard_entries(&self) -> bool {
         self.state.log.has_postcard_entries()
     }

@@ -87,7 +87,7 @@ pub struct Record {
     pub meta: Meta,
     /// If the member has announced a restart, the time until it is back.
     pub restarting: Option<Duration>,
-    /// The formed cluster of the member. Release 4a616ad0 does not state it, and drops it from the records of others.
+    /// The formed cluster of the member. Release 0.1.1 does not state it, and drops it from the records of others.
     pub cluster: Option<ClusterUuid>,
 }
 

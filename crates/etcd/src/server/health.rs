@@ -52,7 +52,7 @@ pub async fn page(node: &Node, uri: &Uri) -> Option<Response> {
     let status = if failure.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
     let is_verbose = query.clone().any(|(name, _)| name == "verbose");
     Some(match (uri.path(), is_verbose) {
-        // etcd answers the last two with text, but release 164c04a1 has promised these fields.
+        // etcd answers the last two with text, but release 0.1.2 has promised these fields.
         ("/health", _) | ("/livez" | "/readyz", false) => {
             let reason = failure.as_ref().map_or("", Status::message);
             gateway::json(status, &json!({"health": failure.is_none().to_string(), "reason": reason}))

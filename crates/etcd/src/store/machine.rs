@@ -165,7 +165,7 @@ impl Store {
                 self.revision = if self.revision < base { base } else { self.revision + base };
                 self.space.compact_at_once(cx.log_time(), self.revision);
             }
-            // Release 164c04a1 takes the date in microseconds, and revisions never go back.
+            // Release 0.1.2 takes the date in microseconds, and revisions never go back.
             Some(_) => self.continue_above(cx.log_time(), i64::try_from(cx.wall_time().0).unwrap_or(0)),
             None => {}
         }

@@ -172,7 +172,7 @@ impl Certificate {
         self.extensions().any(|it| it.extn_id == extension)
     }
 
-    /// No policy is checked. etcd 3.4 and release 164c04a1 accept constraints that are not critical.
+    /// No policy is checked. etcd 3.4 and release 0.1.2 accept constraints that are not critical.
     pub fn has_critical_policy_constraints(&self) -> bool {
         self.extensions().any(|it| it.critical && it.extn_id == rfc5280::ID_CE_POLICY_CONSTRAINTS)
     }

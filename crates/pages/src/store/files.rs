@@ -8,7 +8,7 @@ use crate::block::{Block, checksum, offset_of};
 use crate::mutants::mutant;
 
 pub const MAIN_FILE: &str = "database.sqlite";
-/// The name of the main file while a database of release 164c04a1, which is being converted, still has the usual one.
+/// The name of the main file while a database of release 0.1.2, which is being converted, still has the usual one.
 pub const CONVERTED_FILE: &str = "converted.sqlite";
 pub const MANIFEST: &str = "manifest";
 pub(super) const NEW_MANIFEST: &str = "manifest.new";

@@ -78,7 +78,7 @@ pub(super) struct Record {
 
 /// Seconds since 2020, or 0 if they are unknown. No decision may depend on them.
 ///
-/// Before format 6 the number is negative, and snapshots leave it out: release 164c04a1 refuses unknown fields.
+/// Before format 6 the number is negative, and snapshots leave it out: release 0.1.2 refuses unknown fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct Stamp(i32);

@@ -6,7 +6,7 @@
 //! | 2, or 1 before the last attempt | is a *trial*, apart from other jobs |
 //! | the trial | does not come: the job is dead |
 //!
-//! Release 164c04a1 applies the same log, and knows only the trial of the last attempt. So these functions change
+//! Release 0.1.2 applies the same log, and knows only the trial of the last attempt. So these functions change
 //! nothing: they choose endings that their callers submit. `Unreadable` notes the second loss. It costs no attempt, and
 //! its count in `refusals` stays until the job is dead.
 

@@ -23,6 +23,6 @@ mod state;
 
 pub use state::{Event, Place, World};
 
-// Programs for 82d91938 use these paths.
+// Programs for 0.1.0 use these paths.
 pub use crate::run::options::RunOptions;
 pub use clock::{MILLISECOND, SECOND};

@@ -1,4 +1,4 @@
-//! The paths that programs for 82d91938 use.
+//! The paths that programs for 0.1.0 use.
 
 #![expect(deprecated, reason = "these programs use deprecated items")]
 

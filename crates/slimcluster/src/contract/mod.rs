@@ -33,8 +33,8 @@ mod report;
 mod suites;
 
 pub use crate::{codec_tests, disk_tests, storage_tests, transport_tests};
-#[allow(deprecated, reason = "programs for 82d91938 use them")]
+#[allow(deprecated, reason = "programs for 0.1.0 use them")]
 pub use report::{Breach, Finding, Report};
 pub use storage::Fault;
-#[allow(deprecated, reason = "programs for 82d91938 use them")]
+#[allow(deprecated, reason = "programs for 0.1.0 use them")]
 pub use suites::{CodecContract, Inject, StorageContract, TransportContract, codec, storage, transport};

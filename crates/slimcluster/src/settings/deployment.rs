@@ -39,7 +39,7 @@ impl Deployment {
         if could_hold_data(&data) {
             return Err(StartError::option("SLIMCLUSTER_DATA", data.display(), problem));
         }
-        // The Deployment of release 164c04a1 inherits such a directory from its image, and must still start.
+        // The Deployment of release 0.1.2 inherits such a directory from its image, and must still start.
         tracing::warn!(node = settings.node_name, "the data directory {data:?} is not used: {problem}");
         Ok(())
     }

@@ -45,7 +45,7 @@ pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) ->
 
     let tidy = variables.get("SLIMCLUSTER_CLUSTER");
     let tidy = required("SLIMCLUSTER_CLUSTER", tidy, "give the cluster a name that all its nodes share")?;
-    // Release 4a616ad0 kept spaces and single quotes, and its nodes must stay in one cluster with this one.
+    // Release 0.1.1 kept spaces and single quotes, and its nodes must stay in one cluster with this one.
     let cluster = variable("SLIMCLUSTER_CLUSTER").filter(|typed| is_plain(typed, NAME_BYTES_MAX));
     let cluster = cluster.unwrap_or_else(|| tidy.clone());
     let mut builder = ClusterBuilder::new(cluster).transport(transport).consensus(raft).seeds(seeds);
@@ -79,7 +79,7 @@ pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) ->
     variables.advertised(builder.of_variables(deployment))
 }
 
-/// Warns of variables that are probably not meant as they stand. Release 4a616ad0 accepted them, so they are no errors.
+/// Warns of variables that are probably not meant as they stand. Release 0.1.1 accepted them, so they are no errors.
 pub(super) fn warn_of_slips(cluster_id: &str, node_name: &str) {
     for (variable, value) in [("SLIMCLUSTER_CLUSTER", cluster_id), ("SLIMCLUSTER_NAME", node_name)] {
         if let Some(problem) = values::leftover(value) {

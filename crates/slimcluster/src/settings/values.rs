@@ -126,7 +126,7 @@ pub fn list(text: &str) -> Vec<&str> {
 
 /// A path. `~` stands for the home directory.
 ///
-/// A directory or file that has exactly the given name is used as it is, because release 4a616ad0 created such.
+/// A directory or file that has exactly the given name is used as it is, because release 0.1.1 created such.
 pub fn path(given: impl AsRef<OsStr>) -> Result<PathBuf, String> {
     let given = Path::new(given.as_ref());
     let home = std::env::home_dir();

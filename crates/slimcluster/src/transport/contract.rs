@@ -40,7 +40,7 @@ pub struct BindOptions {
     pub(crate) patience: Duration,
 }
 
-#[expect(deprecated, reason = "transports for 82d91938 read and set `allow_insecure`")]
+#[expect(deprecated, reason = "transports for 0.1.0 read and set `allow_insecure`")]
 impl BindOptions {
     pub(crate) fn new(has_key: bool, allow_insecure: bool) -> Self {
         BindOptions { allow_other_hosts: has_key || allow_insecure, allow_insecure, patience: PATIENCE }

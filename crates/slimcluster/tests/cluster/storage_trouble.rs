@@ -265,7 +265,7 @@ async fn a_node_that_stands_still_does_not_look_healthy() {
     status(&cluster, "health again", |status| status.problems.is_empty() && status.tolerates == Some(0)).await;
 }
 
-/// Release 4a616ad0 kept the spaces of the variable in the name of the cluster.
+/// Release 0.1.1 kept the spaces of the variable in the name of the cluster.
 #[tokio::test]
 async fn an_untidy_variable_finds_the_data_of_either_name() {
     for founded in ["shop ", "shop"] {

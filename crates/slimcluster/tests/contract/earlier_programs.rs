@@ -1,4 +1,4 @@
-//! The deprecated items, used as programs for 82d91938 use them.
+//! The deprecated items, used as programs for 0.1.0 use them.
 
 #![expect(deprecated, reason = "these programs use deprecated items")]
 

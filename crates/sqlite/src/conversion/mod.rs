@@ -1,4 +1,4 @@
-//! Moves a database of release 164c04a1 from statements to pages.
+//! Moves a database of release 0.1.2 from statements to pages.
 //!
 //! The files of its replicas are equal in rows, but not in bytes. So one node sends its file through the log, into the
 //! store of pages of every node. The old engine serves meanwhile, and further passes send the pages that have changed.

@@ -1,4 +1,4 @@
-//! The engine of release 164c04a1, whose log carries statements. It replays old entries, and serves a database until
+//! The engine of release 0.1.2, whose log carries statements. It replays old entries, and serves a database until
 //! its conversion. **No change here may alter what a write does:** old and new nodes would then get different rows.
 //!
 //! Every node runs the same SQL, so nothing else may decide what the SQL does:

@@ -115,7 +115,7 @@ async fn submit_unmarked(replica: &Replica, command: Command) -> Result<(), Page
     })
 }
 
-/// Even a refused command would give the log a format that release 164c04a1 cannot open.
+/// Even a refused command would give the log a format that release 0.1.2 cannot open.
 async fn wait_for_builds(replica: &Replica) -> Result<(), PageError> {
     let began = replica.now();
     loop {

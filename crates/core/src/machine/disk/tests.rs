@@ -59,7 +59,7 @@ fn an_engine_free_command_passes_two_engines_only_if_all_nodes_list_it() {
         (with_variants("3.50", BOTH), PAGES, None),
         (with_variants("3.50", BOTH), SQL, Some(OWNER)),
         (with_variants("3.50", &["sql"]), PAGES, Some(OTHER)),
-        // Beside a build that lists no variant, the answer must be that of release 164c04a1.
+        // Beside a build that lists no variant, the answer must be that of release 0.1.2.
         (on_disk("3.50"), PAGES, Some(OWNER)),
         (on_disk("3.40"), PAGES, None),
     ] {

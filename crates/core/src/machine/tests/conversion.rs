@@ -1,4 +1,4 @@
-//! Logs that release 82d91938 began.
+//! Logs that release 0.1.0 began.
 
 use super::*;
 use crate::format::LogFormat;
@@ -19,7 +19,7 @@ impl StateMachine for Numbers {
 }
 
 impl Log {
-    /// A machine entry as 82d91938 wrote it.
+    /// A machine entry as 0.1.0 wrote it.
     fn name_without_node(&mut self, name: &str) -> u64 {
         self.single(RunKind::Machine, [&[0x0a, name.len() as u8], name.as_bytes()].concat().into())
     }
@@ -56,7 +56,7 @@ fn work_off(host: &mut Host, runs: &[Run]) -> Vec<Index> {
     snapshots
 }
 
-/// Release 4a616ad0 was tried on the data in between, and announced its build before the operator went back.
+/// Release 0.1.1 was tried on the data in between, and announced its build before the operator went back.
 fn log_of_three_builds() -> (Log, Index) {
     let mut log = Log::new();
     let machine = log.name_without_node("numbers");
@@ -131,7 +131,7 @@ fn an_entry_or_a_snapshot_of_a_later_format_halts_with_both_versions() {
     let (mut host, _) = start(&store);
     work_off(&mut host, &log.runs);
     let mut state = serialised(&host).unwrap().to_vec();
-    assert_eq!(state[4..6], [0x08, 1], "a cluster that 82d91938 did not begin keeps version 1");
+    assert_eq!(state[4..6], [0x08, 1], "a cluster that 0.1.0 did not begin keeps version 1");
     state[5] = 7;
 
     log.announce_numbers(Some(7));
@@ -159,7 +159,7 @@ fn json_of_the_first_release_may_have_any_key_that_json_can_write() {
     }
     let orders = std::collections::BTreeMap::from([(Price(150), 7u8)]);
     let written = serde_json::to_vec(&orders).unwrap();
-    assert_eq!(serde_json::from_slice(&written).ok().as_ref(), Some(&orders), "as 82d91938 read it");
+    assert_eq!(serde_json::from_slice(&written).ok().as_ref(), Some(&orders), "as 0.1.0 read it");
     assert_eq!(codec::decode_postcard_era(CODEC_JSON, &written), Ok(orders));
 }
 

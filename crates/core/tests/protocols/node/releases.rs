@@ -17,7 +17,7 @@ fn released() -> Hello {
     Hello { format_max: None, ..hello() }
 }
 
-/// Node 1 with the data of 82d91938. A snapshot may cover its only entry.
+/// Node 1 with the data of 0.1.0. A snapshot may cover its only entry.
 fn upgraded(has_snapshot: bool) -> Host {
     Host::start_with(2, formed_by(2), |_, recovered| {
         let header = RunHeader::unplaced(GroupId::DEFAULT, RunKind::Machine, Term(2));

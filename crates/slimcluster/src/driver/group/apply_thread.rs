@@ -258,7 +258,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
             && (Index(1)..at).contains(&published)
         {
             let node = &self.shared.settings.node_name;
-            tracing::info!(node, "entry {at} has converted the data of release 82d91938; older builds cannot open it");
+            tracing::info!(node, "entry {at} has converted the data of release 0.1.0; older builds cannot open it");
         }
         applier.observer.before_publish(&self.shared);
         let halted = match &applied.waiting {

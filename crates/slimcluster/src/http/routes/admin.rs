@@ -53,7 +53,7 @@ impl Cluster {
     /// * `POST /admin/remove?name=NAME`: like [`Cluster::remove`]. 200, or 409 with the reason.
     /// * `POST /admin/transfer?to=NAME`: like [`Cluster::transfer_leadership`]. 200, 409, 503 or 504.
     /// * `POST /admin/run?name=NAME`: the leader runs that [schedule](Cluster::schedule) now. 200, 409, 503 or 504.
-    /// * `POST /admin/convert?name=DATABASE`: moves a database of release 164c04a1 to the present engine, with no way
+    /// * `POST /admin/convert?name=DATABASE`: moves a database of release 0.1.2 to the present engine, with no way
     ///   back. 200 when that is done, 202 while it runs, 409, 503 or 504. It is safe to ask again.
     /// * `GET /admin/backup`: a file for `slimcluster restore`, with every write that was acknowledged before.
     /// * `POST /admin/slimcluster/TABLE/ACTION?name=ROW`: the [actions](crate::metrics::ShownTable::with_actions) on a

@@ -50,7 +50,7 @@ impl Replicated<Coordination> {
         }
         match Box::pin(self.submit(Command::Rebase { base })).await {
             Ok(_) => Ok(()),
-            // A node of release 4a616ad0 must not stop the keys. The base follows after its upgrade.
+            // A node of release 0.1.1 must not stop the keys. The base follows after its upgrade.
             Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) => {
                 *refused_at() = Some(Instant::now());
                 Ok(())

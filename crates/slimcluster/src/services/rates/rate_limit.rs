@@ -163,7 +163,7 @@ impl RateLimit {
         submit(self.budget.limit.budget(&self.budget.name)).await
     }
 
-    /// Release 4a616ad0 has one budget for each name. It stays in force unless two limits here have that name.
+    /// Release 0.1.1 has one budget for each name. It stays in force unless two limits here have that name.
     async fn continues_plain_budget(&self, state: &Replicated<Coordination>) -> Result<bool, RateError> {
         let continues = |state: &Coordination| self.budget.limit.continues_plain_budget(&self.budget.name, state);
         let continues = match state.read_local(continues) {

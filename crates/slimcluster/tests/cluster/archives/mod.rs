@@ -153,7 +153,7 @@ async fn every_archive_opens_whole_and_goes_on() {
         shop::trade(&nodes).await;
         let state = shop::state(&nodes[0].1).await;
         kill(nodes).await;
-        let is_converted = archive.name.starts_with("82d91938");
+        let is_converted = archive.name.starts_with("0.1.0");
         let expected = if is_converted { 2 } else { version };
         assert_eq!(["n1", "n2", "n3"].map(|node| archive.version(node)), [expected; 3], "{}", archive.name);
 
@@ -169,7 +169,7 @@ async fn every_archive_opens_whole_and_goes_on() {
 /// A node reads no Postcard command after this snapshot, so the application may change its types.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_converted_node_saves_its_state_at_once() {
-    let archives = Archive::all().into_iter().filter(|archive| archive.name.starts_with("82d91938"));
+    let archives = Archive::all().into_iter().filter(|archive| archive.name.starts_with("0.1.0"));
     for_each(archives.collect(), |archive| async move {
         let nodes = archive.start(&MemoryNetwork::new(), &[1, 2, 3]).await;
         let last = archive.expected("shop.json").unwrap()["seen"].as_array().unwrap().last().unwrap()[0].as_u64();

@@ -1,4 +1,4 @@
-//! Keys, locks, schedules and rate limits for the archives. Every release from 4a616ad0 on must compile this file.
+//! Keys, locks, schedules and rate limits for the archives. Every release from 0.1.1 on must compile this file.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 const JOBS_WITHIN_MS = 10_000;
 /** The text of each button, its action, and the explanation. */
 const RETRY = ['Retry', 'retry', 'It becomes ready, with all its attempts.'];
-const NO_WAY_BACK = 'Afterwards, no node can go back to release 164c04a1.';
+const NO_WAY_BACK = 'Afterwards, no node can go back to release 0.1.2.';
 const RUN_NOW = ['Run now', 'retry', `It becomes ready, and keeps its attempts. ${NO_WAY_BACK}`];
 const RELEASE = ['Release', 'release', `Its worker loses it. It becomes ready, and loses no attempt. ${NO_WAY_BACK}`];
 const CANCEL = ['Delete', 'cancel', 'It is cancelled and deleted, also if it runs by now.'];
