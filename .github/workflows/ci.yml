@@ -52,5 +52,16 @@ jobs:
           # The rolling upgrade builds the last release from the history.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
+      # With the results of the last night, this one begins with the stalest steps.
+      - uses: actions/cache/restore@v4
+        with:
+          path: target/steps/*.json
+          key: steps-${{ github.run_id }}
+          restore-keys: steps-
       # The script installs its tools as root, and fails without them.
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/deep
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/deep --minutes 165
+      - uses: actions/cache/save@v4
+        if: always()
+        with:
+          path: target/steps/*.json
+          key: steps-${{ github.run_id }}

@@ -41,6 +41,9 @@ struct Options {
     /// The absolute path of `torture-node`, built with the last release.
     #[arg(long)]
     release: PathBuf,
+    /// The release has the old engine of SQL, so the upgrade ends with a conversion.
+    #[arg(long)]
+    converts: bool,
     /// A seed that fails leaves its history, logs and disks here.
     #[arg(long)]
     folder: PathBuf,
@@ -54,7 +57,7 @@ fn main() -> ExitCode {
     let result = match options.isolated {
         // The trial mounts over `/run`, which must not be that of the machine.
         Some(_) if std::process::id() != 1 => Err("--isolated needs its own namespaces: use --seed".into()),
-        Some(seed) => trial::run(seed, options.release),
+        Some(seed) => trial::run(seed, options.release, options.converts),
         None => run_seeds(&options),
     };
     result.inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)

@@ -27,19 +27,19 @@ struct Trial {
     ways: &'static [Way],
 }
 
-pub fn run(seed: u64, release: PathBuf) -> Result<()> {
+pub fn run(seed: u64, release: PathBuf, converts: bool) -> Result<()> {
     note(format!("seed {seed}"));
     let plan = if is_control() { Plan::control() } else { Plan::of(seed) };
     let mut trial =
         Trial { cluster: Cluster::new()?, history: History::open()?, rng: Rng::with_seed(!seed), ways: &[] };
-    let completed = trial.follow(&plan, &release);
+    let completed = trial.follow(&plan, &release, converts);
     let killed = trial.cluster.kill_all();
     let judged = checks::judge(trial.history.read()?, completed.is_ok());
     completed.and(killed).and(judged).and(trial.cluster.nodes.iter().try_for_each(|node| node.check_log()))
 }
 
 impl Trial {
-    fn follow(&mut self, plan: &Plan, release: &Path) -> Result<()> {
+    fn follow(&mut self, plan: &Plan, release: &Path, converts: bool) -> Result<()> {
         for node in &mut self.cluster.nodes {
             if plan.begins_with_release {
                 node.program = release.to_owned();
@@ -47,7 +47,8 @@ impl Trial {
             node.start()?;
         }
         if plan.begins_with_release {
-            self.under_load(&[Way::Database], |trial| trial.upgrade(release))?;
+            let ways = if converts { &[Way::Database] } else { ALL_WAYS };
+            self.under_load(ways, |trial| trial.upgrade(release, converts))?;
         }
         let backup_began = self.under_load(ALL_WAYS, |trial| {
             plan.before_restore.iter().try_for_each(|round| trial.strike(round))?;
@@ -72,7 +73,7 @@ impl Trial {
     }
 
     /// Goes to this build, back to the release, and forward again. A fault strikes each mixed cluster.
-    fn upgrade(&mut self, release: &Path) -> Result<()> {
+    fn upgrade(&mut self, release: &Path, converts: bool) -> Result<()> {
         sleep(FOUNDING);
         let current = program("torture-node")?;
         for (build, fault) in [(&*current, Fault::Kill), (release, Fault::Pause), (&*current, Fault::Deaf)] {
@@ -89,6 +90,9 @@ impl Trial {
                     self.strike(&round)?;
                 }
             }
+        }
+        if !converts {
+            return Ok(());
         }
         note("the database is converted".to_owned());
         self.cluster.wait_until(|cluster| cluster.change(0, "convert?name=lists"))

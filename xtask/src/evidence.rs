@@ -1,74 +1,53 @@
-//! Runs the commands in the table of CORRECTNESS.md, and writes the commit and the result into each row.
+//! Runs the steps in the table of CORRECTNESS.md, and writes the commit and the result into each row.
 
-use std::fs::{self, File};
-use std::io;
+use std::fs;
 use std::path::Path;
-use std::process::Command;
-use std::time::Instant;
 
-use crate::{ROOT, remove_variables};
+use crate::steps::{Outcome, Records, Schedule, Table};
+use crate::{ROOT, Result, git};
 
-const PAGE: &str = "CORRECTNESS.md";
-const PRELUDE: &str = "set -euo pipefail; source .ci/steps; need_etcd; need_s3
-    sim() { cargo run --release -p slimcluster-sim --features mutants -- \"$@\"; }
-    tests() { cargo test --workspace \"$@\"; }";
+pub const PAGE: &str = "CORRECTNESS.md";
 
-/// These would select other programs, or less work.
-const SWITCHES: &str = "AGENT CONTROL EXAMPLES MANIFEST NEW_PROGRAMS RELEASE_PROGRAMS SERIALIZATIONS TORTURE_ \
-    DIFFERENTIAL_ SLIMCLUSTER_ TOOLS_REQUIRED UPDATE_GOLDEN CARGO_PKG_ CARGO_MANIFEST_";
-
-/// Runs each command that contains one of the `words`, or all of them. Returns whether all have passed.
-pub fn run(words: &[&str]) -> io::Result<bool> {
+/// Runs each step whose name contains one of the `words`, or all of them. Returns whether all have passed.
+pub fn run(words: &[&str]) -> Result<bool> {
     let page = Path::new(ROOT).join(PAGE);
     let text = fs::read_to_string(&page)?;
-    let mut commands: Vec<&str> = text.lines().filter_map(command_of).collect();
-    commands.retain(|command| words.is_empty() || words.iter().any(|word| command.contains(word)));
-    commands.sort_unstable();
-    commands.dedup();
-    if commands.is_empty() {
-        return Err(io::Error::other(format!("no command in {PAGE} contains one of {words:?}")));
+    let mut names: Vec<&str> = text.lines().filter_map(step_of).collect();
+    names.retain(|name| words.is_empty() || words.iter().any(|word| name.contains(word)));
+    if names.is_empty() {
+        return Err(format!("no step in {PAGE} has one of {words:?} in its name").into());
     }
+    let table = Table::read()?;
     let mut all_passed = true;
-    for command in commands {
+    for name in names {
         let commit = clean_commit()?;
-        let result = execute(command, &commit)?;
+        let result = execute(&table, name)?;
         if clean_commit()? != commit {
-            return Err(io::Error::other(format!("the checkout has left {commit} during `{command}`: run it again")));
+            return Err(format!("the checkout has left {commit} during the step {name}: run it again").into());
         }
         all_passed &= result.is_some();
         let result = result.as_deref().unwrap_or("**failed**");
-        println!("{command}: {result}");
-        fs::write(&page, with_result(&fs::read_to_string(&page)?, command, &commit, result))?;
+        println!("{name}: {result}");
+        fs::write(&page, with_result(&fs::read_to_string(&page)?, name, &commit, result))?;
     }
     Ok(all_passed)
 }
 
-fn clean_commit() -> io::Result<String> {
-    let git = |line: &str| {
-        let output = Command::new("git").args(line.split(' ')).current_dir(ROOT).output()?;
-        let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        if output.status.success() { Ok(text) } else { Err(io::Error::other(format!("`git {line}` has failed"))) }
-    };
-    match git(&format!("status --porcelain -- :!{PAGE}"))?.as_str() {
-        "" => git("rev-parse --short=8 HEAD"),
-        changes => Err(io::Error::other(format!("each row names its commit, so commit these files first:\n{changes}"))),
+fn clean_commit() -> Result<String> {
+    match git(&["status", "--porcelain", "--", &format!(":!{PAGE}")])?.as_str() {
+        "" => git(&["rev-parse", "--short=8", "HEAD"]),
+        changes => Err(format!("each row names its commit, so commit these files first:\n{changes}").into()),
     }
 }
 
-fn execute(command: &str, commit: &str) -> io::Result<Option<String>> {
-    let folder = Path::new(ROOT).join("target/evidence");
-    let name = command.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
-    println!("{command}: the output goes to target/evidence/{name}");
-    fs::create_dir_all(&folder)?;
-    let log = File::create(folder.join(&name))?;
-    let mut shell = Command::new("bash");
-    remove_variables(&mut shell, &SWITCHES.split(' ').collect::<Vec<_>>());
-    shell.args(["-c", &format!("{PRELUDE}\n{command}")]).env("COMMIT", commit).current_dir(ROOT);
-    let began = Instant::now();
-    let status = shell.stdout(log.try_clone()?).stderr(log).status()?;
-    let output = fs::read(folder.join(name))?;
-    Ok(summary(command, &String::from_utf8_lossy(&output), began.elapsed().as_secs().div_ceil(60))
-        .filter(|_| status.success()))
+/// Returns `None` after a failure.
+fn execute(table: &Table, name: &str) -> Result<Option<String>> {
+    let step = table.named(name)?;
+    let records = Records::of_checkout();
+    let schedule = Schedule { records: &records, resumes: false, limit: None, variables: &[("TOOLS_REQUIRED", "1")] };
+    let has_passed = schedule.run(&table.with_needs(&[step]))?;
+    let record = records.last(name).filter(|record| has_passed && record.outcome == Outcome::Passed);
+    Ok(record.and_then(|record| summary(&step.run, &records.output(name), record.seconds.div_ceil(60).max(1))))
 }
 
 /// Returns `None` if a filter has selected no test.
@@ -85,15 +64,15 @@ fn summary(command: &str, output: &str, minutes: u64) -> Option<String> {
     }
 }
 
-/// A row has the promise, the check, the command, the seeds, the commit and the result.
-fn command_of(line: &str) -> Option<&str> {
-    let [_, _, command, _, _, _] = line.split(" | ").collect::<Vec<_>>()[..] else { return None };
-    command.strip_prefix('`')?.strip_suffix('`')
+/// A row has the promise, the check, the step, the seeds, the commit and the result.
+fn step_of(line: &str) -> Option<&str> {
+    let [_, _, step, _, _, _] = line.split(" | ").collect::<Vec<_>>()[..] else { return None };
+    step.strip_prefix('`')?.strip_suffix('`')
 }
 
-fn with_result(page: &str, command: &str, commit: &str, result: &str) -> String {
+fn with_result(page: &str, step: &str, commit: &str, result: &str) -> String {
     let rewrite = |line: &str| match line.rsplitn(3, " | ").last() {
-        Some(kept) if command_of(line) == Some(command) => format!("{kept} | {commit} | {result} |\n"),
+        Some(kept) if step_of(line) == Some(step) => format!("{kept} | {commit} | {result} |\n"),
         _ => format!("{line}\n"),
     };
     page.lines().map(rewrite).collect()
@@ -107,7 +86,9 @@ mod tests {
     fn each_group_of_guarantees_has_a_row() {
         let table = include_str!("../../CORRECTNESS.md").lines().skip_while(|line| !line.starts_with("| Promise |"));
         let rows = table.skip(2).take_while(|line| !line.is_empty());
-        let rows: String = rows.inspect(|row| assert!(command_of(row).is_some(), "no command runs: {row}")).collect();
+        let steps = Table::read().unwrap();
+        let has_step = |row| step_of(row).is_some_and(|name| steps.named(name).is_ok());
+        let rows: String = rows.inspect(|row| assert!(has_step(row), "no step runs: {row}")).collect();
         for title in include_str!("../../docs/guarantees.md").lines().filter_map(|line| line.strip_prefix("## ")) {
             let link = format!("(docs/guarantees.md#{})", title.to_lowercase().replace(' ', "-"));
             assert!(rows.contains(&link), "no row of {PAGE} has the link {link}");

@@ -5,47 +5,62 @@ mod interface;
 mod recording;
 #[cfg(test)]
 mod reference;
+mod release;
 mod rolling;
 mod rules;
+mod steps;
+mod test_programs;
+mod workspace;
 
 use std::io;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use interface::Mode;
+use steps::Group;
+
+/// The error is a sentence for the user.
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const USAGE: &str = "\
 usage: cargo xtask check    formatting, lints, documentation, public items, repository rules; writes nothing
        cargo xtask fix      formats the code, rewrites golden scripts, pictures and the README's program, lists interfaces
+       cargo xtask test [PACKAGE..]
+                            runs the tests of these packages, or of all, with several programs side by side
+       cargo xtask release  makes the last commit a release, and gives the working tree the next number
        cargo xtask record   runs the demo and draws docs/demo.svg
        cargo xtask evidence [WORD..]
-                            runs the commands in CORRECTNESS.md, or those with one of the words, and writes their rows
+                            runs the steps in CORRECTNESS.md, or those with one of the words, and writes their rows
        cargo xtask interface [libraries | programs] [--add] [--built-in FOLDER]
                             compares the interface with compatibility/interface; --add lists what is new, and
                             --built-in takes the programs from a folder";
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+/// `cargo run` sets these. The build script of `ring` watches them, so it would run again.
+const CARGO_RUN_VARIABLES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
 fn main() -> ExitCode {
-    if let Some(code) = interface::run_in_place_of_rustdoc() {
+    if let Some(code) = interface::run_in_place_of_rustdoc().or_else(test_programs::run_in_place_of_rustdoc) {
         return code;
     }
     let words: Vec<String> = std::env::args().skip(1).collect();
     let done = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["check"] => Some(check()),
-        ["fix"] => Some(fix()),
-        ["record"] => Some(record().map_err(|error| eprintln!("the demo was not recorded: {error}")).is_ok()),
-        ["evidence", ref words @ ..] => {
-            Some(evidence::run(words).inspect_err(|error| eprintln!("{error}")).unwrap_or(false))
-        }
-        ["interface", ref words @ ..] => interface::run(words),
-        ["rolling", ..] => Some(rolling::run(words[1..].to_vec())),
-        _ => None,
+        ["check"] => Ok(check()),
+        ["fix"] => Ok(fix()),
+        ["test", ref names @ ..] => test_programs::run(names),
+        ["gate", ref words @ ..] => steps::run(Group::Gate, words),
+        ["deep", ref words @ ..] => steps::run(Group::Deep, words),
+        ["release"] => release::run(),
+        ["record"] => record().map(|()| true),
+        ["evidence", ref words @ ..] => evidence::run(words),
+        ["interface", ref words @ ..] => interface::run(words).ok_or(USAGE.into()),
+        ["rolling", ..] => Ok(rolling::run(words[1..].to_vec())),
+        _ => Err(USAGE.into()),
     };
-    let Some(done) = done else {
-        eprintln!("{USAGE}");
-        return ExitCode::from(2);
-    };
-    if done { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    match done.inspect_err(|error| eprintln!("{error}")) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(_) => ExitCode::from(2),
+    }
 }
 
 /// Runs every step even if one fails, to show all problems.
@@ -77,14 +92,10 @@ fn show_program() -> io::Result<()> {
     std::fs::write(readme, shown.ok_or_else(|| io::Error::other("has no ```rust block"))?)
 }
 
-fn record() -> io::Result<()> {
+fn record() -> Result<()> {
     let demo = ["run", "--release", "-p", "counter", "--", "demo"];
-    let output = cargo_command(&demo).output()?;
-    if !output.status.success() {
-        return Err(io::Error::other(String::from_utf8_lossy(&output.stderr)));
-    }
-    let svg = recording::draw(&format!("cargo {}", demo.join(" ")), &String::from_utf8_lossy(&output.stdout));
-    std::fs::write(Path::new(ROOT).join("docs/demo.svg"), svg)
+    let svg = recording::draw(&format!("cargo {}", demo.join(" ")), &output_of(&mut cargo_command(&demo))?);
+    Ok(std::fs::write(Path::new(ROOT).join("docs/demo.svg"), svg)?)
 }
 
 fn cargo(arguments: &[&str], environment: &[(&str, &str)]) -> bool {
@@ -95,10 +106,24 @@ fn cargo(arguments: &[&str], environment: &[(&str, &str)]) -> bool {
 
 fn cargo_command(arguments: &[&str]) -> Command {
     let mut cargo = Command::new("cargo");
-    // `cargo run` sets these. The build script of `ring` watches them, so it would run again.
-    remove_variables(&mut cargo, &["CARGO_PKG_", "CARGO_MANIFEST_"]);
+    remove_variables(&mut cargo, &CARGO_RUN_VARIABLES);
     cargo.args(arguments).current_dir(ROOT);
     cargo
+}
+
+fn git(arguments: &[&str]) -> Result<String> {
+    output_of(Command::new("git").args(arguments).current_dir(ROOT))
+}
+
+/// Returns the output without its last line break.
+fn output_of(command: &mut Command) -> Result<String> {
+    let words = [command.get_program()].into_iter().chain(command.get_args());
+    let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
+    let output = command.output().map_err(|error| format!("`{line}` cannot be started: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("`{line}` has failed\n{}", String::from_utf8_lossy(&output.stderr).trim_end()).into());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
 }
 
 fn remove_variables(command: &mut Command, prefixes: &[&str]) {

@@ -1,8 +1,9 @@
 //! The repository rules that neither the compiler nor clippy checks. A rule returns a line for each violation.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::Path;
+
+use crate::{evidence, release};
 
 pub const README: &str = "README.md";
 /// The README shows this program.
@@ -92,6 +93,7 @@ const BEHIND_SERVICES: &[&str] = &["coordination", "Command::", "submit(", "serv
 /// The packages of this repository that a package may use.
 const PACKAGES: &[(&str, &[&str])] = &[
     ("crates/core", &[]),
+    ("crates/harness", &[]),
     ("crates/seal", &["slimcluster-core"]),
     ("crates/wal", &["slimcluster-core"]),
     ("crates/pages", &["slimcluster-core", "slimcluster-wal"]),
@@ -125,34 +127,21 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ),
     ("bench", &["slimcluster", "slimcluster-backup", "slimcluster-queue", "slimcluster-sqlite"]),
 ];
+/// The tests of every package may use it.
+const HARNESS: &str = "slimcluster-harness";
 /// Only `slimcluster` and the packages above it may use these crates, even in tests.
 const RUNTIMES: &[&str] = &["tokio", "async-std", "smol", "futures", "hyper", "axum", "tower", "mio", "socket2"];
 
-/// The Rust sources, manifests and Markdown pages, by their paths from the root of the repository.
+/// The sources, manifests and Markdown pages, by their paths from the root of the repository.
 pub type Tree = BTreeMap<String, String>;
 
 /// # Panics
 /// If a file cannot be read.
 pub fn repository() -> Tree {
-    let mut tree = Tree::new();
-    read(Path::new(crate::ROOT), "", &mut tree).expect("a readable repository");
-    tree
-}
-
-/// `prefix` is the path of the folder in the tree, with a slash at its end.
-fn read(folder: &Path, prefix: &str, tree: &mut Tree) -> io::Result<()> {
-    for entry in std::fs::read_dir(folder)? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if entry.file_type()?.is_dir() {
-            if !["target", ".git", "node_modules"].contains(&name.as_str()) {
-                read(&entry.path(), &format!("{prefix}{name}/"), tree)?;
-            }
-        } else if [".rs", ".md", "Cargo.toml"].iter().any(|end| name.ends_with(end)) {
-            tree.insert(format!("{prefix}{name}"), std::fs::read_to_string(entry.path())?);
-        }
-    }
-    Ok(())
+    let files = crate::workspace::files().expect("a readable repository").into_iter();
+    let files = files.filter(|file| [".rs", ".js", ".md", "Cargo.toml"].iter().any(|end| file.ends_with(end)));
+    let read = |file: &str| std::fs::read_to_string(Path::new(crate::ROOT).join(file)).expect(file);
+    files.map(|file| (file.clone(), read(&file))).collect()
 }
 
 pub fn check(tree: &Tree) -> Vec<String> {
@@ -162,6 +151,7 @@ pub fn check(tree: &Tree) -> Vec<String> {
         http_only_translates,
         packages,
         pins,
+        release_numbers,
         sizes,
         names,
         comments,
@@ -211,11 +201,12 @@ fn packages(tree: &Tree) -> Vec<String> {
     let mut found = Vec::new();
     for (folder, allowed) in PACKAGES {
         let path = format!("{folder}/Cargo.toml");
-        let is_below = !allowed.contains(&"slimcluster");
+        let is_below = !allowed.contains(&"slimcluster") && *folder != "crates/harness";
         for line in tree.get(&path).into_iter().flat_map(|text| text.lines()) {
             let name = line.split(['.', ' ', '=']).next().unwrap_or_default();
             let is_runtime = RUNTIMES.iter().any(|runtime| name.starts_with(runtime));
-            if name.starts_with("slimcluster") && !allowed.contains(&name) || is_runtime && is_below {
+            if name.starts_with("slimcluster") && name != HARNESS && !allowed.contains(&name) || is_runtime && is_below
+            {
                 found.push(format!("{path}: the package must not depend on `{name}`"));
             }
         }
@@ -230,6 +221,18 @@ fn pins(tree: &Tree) -> Vec<String> {
         let ours = text.lines().filter(|line| line.starts_with("slimcluster") && line.contains("version = "));
         let loose = ours.filter(|line| !line.contains("version = \"="));
         found.extend(loose.map(|line| format!("{path}: the version must be exact in `{line}`")));
+    }
+    found
+}
+
+/// Only the table of releases names their commits. The evidence may name any commit.
+fn release_numbers(tree: &Tree) -> Vec<String> {
+    let page = tree.get(release::PAGE).map(String::as_str).unwrap_or_default();
+    let mut found = Vec::new();
+    for (number, commit) in page.lines().filter_map(release::row) {
+        let names_commit = |line: &str| line.contains(&commit[..7]) && release::row(line).is_none();
+        let files = tree.iter().filter(|(path, text)| *path != evidence::PAGE && text.lines().any(names_commit));
+        found.extend(files.map(|(path, _)| format!("{path}: write {number} instead of the commit {commit:.8}")));
     }
     found
 }
@@ -404,6 +407,8 @@ mod tests {
         assert_eq!(violations(packages, "bench/Cargo.toml", "slimcluster = \"1\"\ntokio = \"1\""), 0);
 
         assert_eq!(violations(pins, "Cargo.toml", r#"slimcluster = { path = "a", version = "0.1.0" }"#), 1);
+        let page = format!("| 0.1.0 | `{}` |\nSince aaaaaaaa", "a".repeat(40));
+        assert_eq!(violations(release_numbers, release::PAGE, &page), 1);
         assert_eq!(violations(sizes, "a.rs", &"\n".repeat(FILE_LINES_MAX + 1)), 1);
         assert_eq!(violations(names, "a.rs", "struct LogManager;"), 1);
         assert_eq!(violations(names, "a/utils.rs", ""), 1);

@@ -1,28 +1,18 @@
 //! A price that one copy changes leaves the caches of the others.
 
-#[path = "../../counter/src/demo/http.rs"]
-#[expect(dead_code, reason = "the demo of the counter needs more of it")]
-mod http;
-#[path = "../../counter/src/demo/nodes.rs"]
-#[expect(dead_code, reason = "the demo of the counter needs more of it")]
-mod nodes;
-
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use http::Client;
-use nodes::{Node, Nodes};
+use slimcluster_harness::{Client, Node, Nodes, until};
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// Generous: only a hang exceeds it.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn await_answer(node: &Node, method: &str, path: &str, body: &str) {
-    let (begin, mut client) = (Instant::now(), Client::new(node.http(), PATIENCE));
-    while !client.call(method, path).is_ok_and(|answer| answer.status == 200 && answer.body == body) {
-        assert!(begin.elapsed() < PATIENCE, "{method} {path} never answers {body:?} at {}", node.name());
-        std::thread::sleep(LOOK_INTERVAL);
-    }
+    let mut client = Client::new(node.http(), PATIENCE);
+    until(PATIENCE, &format!("the answer {body:?} to {method} {path} at {}", node.name()), || {
+        client.call(method, path).is_ok_and(|answer| answer.status == 200 && answer.body == body)
+    });
 }
 
 #[test]

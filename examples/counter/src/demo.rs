@@ -2,9 +2,7 @@
 //!
 //! The demo uses only what every user has: the command line, HTTP and signals.
 
-mod http;
 mod load;
-mod nodes;
 
 use std::fmt::Arguments;
 use std::io::{self, Write as _};
@@ -14,9 +12,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use http::{Client, Failure};
 use load::{Load, Tally};
-use nodes::{Node, Nodes};
+use slimcluster_harness::{Client, Failure, Node, Nodes, try_until};
 use slimcluster_options::Program;
 
 pub const PROGRAM: Program = Program {
@@ -46,8 +43,6 @@ pub enum Command {
 const TRAFFIC: Duration = Duration::from_secs(2);
 /// The limit for each step. A usable machine needs far less.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The pause between two requests to a node.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The error is one sentence that says which check failed.
 type Step<T = ()> = Result<T, String>;
@@ -138,7 +133,7 @@ fn play(story: &Story, nodes: &mut Nodes) -> Step<i64> {
 fn end(story: &Story, nodes: &mut Nodes, keep: bool, value: i64) -> Step {
     if keep {
         story.tell(format!("everything held; the cluster keeps running, with its counter at {value}"));
-        say(format_args!("{}", nodes.leave_running()));
+        say(format_args!("{}", leave_running(nodes)));
         return Ok(());
     }
     nodes.terminate_all(PATIENCE)?;
@@ -229,16 +224,20 @@ fn get(addr: SocketAddr, path: &str) -> Step<String> {
 
 /// Calls `look` until it returns a value, for at most [`PATIENCE`].
 fn until<T>(complaint: &str, mut look: impl FnMut() -> Step<Option<T>>) -> Step<T> {
-    let start = Instant::now();
-    loop {
-        if let Some(found) = look()? {
-            return Ok(found);
-        }
-        if start.elapsed() > PATIENCE {
-            return Err(format!("{complaint} within {} s", PATIENCE.as_secs()));
-        }
-        sleep(LOOK_INTERVAL);
+    try_until(PATIENCE, || look().transpose()).map_err(|_| format!("{complaint} within {} s", PATIENCE.as_secs()))?
+}
+
+/// Lets the processes outlive the demo. Returns instructions for using and stopping them.
+fn leave_running(nodes: &mut Nodes) -> String {
+    let pids: Vec<String> = nodes.detach().iter().map(u32::to_string).collect();
+    let mut text = String::from("\n");
+    text.extend(nodes.iter().map(|node| format!("  {}  http://{}/cluster\n", node.name(), node.http())));
+    text += "\ntry:\n";
+    let requests = [("-X POST ", "/counter/increment"), ("", "/counter"), ("", "/cluster")];
+    for (node, (method, path)) in nodes.iter().zip(requests) {
+        text += &format!("  curl {method}http://{}{path}\n", node.http());
     }
+    text + &format!("\nstop:\n  kill {} && rm -r {}", pids.join(" "), nodes.dir().display())
 }
 
 /// Prints a line. Ignores errors, because the demo also works if nobody reads its output.

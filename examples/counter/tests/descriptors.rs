@@ -1,21 +1,13 @@
 //! Three nodes with few file descriptors, and far more connections than the nodes can keep open.
 
-#[path = "../src/demo/http.rs"]
-mod http;
-#[path = "../src/demo/nodes.rs"]
-#[expect(dead_code, reason = "the demo needs more of it")]
-mod nodes;
-
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use http::Client;
-use nodes::Nodes;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use slimcluster_harness::{Client, Nodes, until};
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// Only a blocked node takes this long.
 const PATIENCE: Duration = Duration::from_secs(20);
 const IDLE_CLIENTS: u64 = 2_000;
@@ -27,11 +19,7 @@ fn limit_descriptors(count: u64) {
 }
 
 fn wait_for_leader(nodes: &Nodes) {
-    let begin = Instant::now();
-    while !nodes.iter().all(|node| node.view().is_some_and(|view| view["leader"].is_string())) {
-        assert!(begin.elapsed() < PATIENCE, "there is no leader\n{}", nodes.last_words());
-        std::thread::sleep(LOOK_INTERVAL);
-    }
+    until(PATIENCE, "a leader", || nodes.iter().all(|node| node.view().is_some_and(|view| view["leader"].is_string())));
 }
 
 /// The addresses at which the nodes listen for each other.

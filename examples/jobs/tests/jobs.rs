@@ -1,12 +1,5 @@
 //! Three copies do each job, whatever happens to one of them.
 
-#[path = "../../counter/src/demo/http.rs"]
-#[expect(dead_code, reason = "the demo of the counter needs more of it")]
-mod http;
-#[path = "../../counter/src/demo/nodes.rs"]
-#[expect(dead_code, reason = "the demo of the counter needs more of it")]
-mod nodes;
-
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -15,26 +8,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{scope, sleep, spawn};
 use std::time::{Duration, Instant};
 
-use http::Client;
-use nodes::{Node, Nodes};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use slimcluster_harness::{Client, LOOK_INTERVAL, Node, Nodes, Signal, until};
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// Generous: only a hang exceeds it.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Repeats the request until it succeeds. A mail may be ordered twice.
 fn call(node: SocketAddr, method: &str, path: &str) -> Value {
-    let begin = Instant::now();
-    loop {
-        let answer = Client::new(node, PATIENCE).call(method, path);
-        if let Some(answer) = answer.ok().filter(|answer| answer.status == 200) {
-            return serde_json::from_str(&answer.body).unwrap();
-        }
-        assert!(begin.elapsed() < PATIENCE, "{method} {path} fails at {node}");
-        sleep(LOOK_INTERVAL);
-    }
+    let answer = until(PATIENCE, &format!("{method} {path} at {node}"), || {
+        Client::new(node, PATIENCE).call(method, path).ok().filter(|answer| answer.status == 200)
+    });
+    serde_json::from_str(&answer.body).unwrap()
 }
 
 #[test]
@@ -65,15 +50,11 @@ fn each_job_is_done_once() {
     invoices.dedup();
     assert_eq!(invoices.len(), count, "an invoice number was given twice");
 
-    let begin = Instant::now();
     let is_done = || {
         let keys = |prefix| call(living[0], "GET", &format!("/v1/kv?prefix={prefix}")).as_array().unwrap().len();
         keys("mails/") == 0 && keys("sent/") == 61 && keys("reports/") == 1
     };
-    while !is_done() {
-        assert!(begin.elapsed() < PATIENCE, "some jobs are not done\n{}", nodes.last_words());
-        sleep(LOOK_INTERVAL);
-    }
+    until(PATIENCE, "the end of all jobs", is_done);
 }
 
 /// Returns whether the node has acknowledged the mail. It is safe to repeat.
@@ -91,36 +72,23 @@ fn push(node: SocketAddr, customer: usize, number: usize) -> std::io::Result<boo
     Ok(answer.starts_with("HTTP/1.1 200"))
 }
 
-fn wait_for(nodes: &Nodes, what: &str, holds: impl Fn() -> bool) {
-    let begin = Instant::now();
-    while !holds() {
-        assert!(begin.elapsed() < 2 * PATIENCE, "not true: {what}\n{}", nodes.last_words());
-        sleep(LOOK_INTERVAL);
-    }
-}
-
 fn wait_until_healthy(nodes: &Nodes) {
-    let is_healthy = |node: &Node| {
-        let has_vote = |view: &Value| view["voter_ids"].as_array().unwrap().contains(&view["node"]["id"]);
-        node.view().is_some_and(|view| view["tolerates"] == 1 && has_vote(&view))
-    };
-    wait_for(nodes, "all nodes vote", || nodes.iter().all(is_healthy));
+    until(2 * PATIENCE, "all nodes vote", || nodes.iter().all(Node::is_healthy));
 }
 
 fn have_mishaps(nodes: &mut Nodes) {
-    let signal = |node: &Node, signal| kill_process(Pid::from_raw(node.pid() as i32).unwrap(), signal).unwrap();
     let first = nodes.iter().next().unwrap().http();
     let slots = || call(first, "GET", "/v1/queues/mails")["slots"].clone();
-    wait_for(nodes, "all copies work", || slots() == 24);
+    until(2 * PATIENCE, "all copies work", || slots() == 24);
     let leader = call(first, "GET", "/v1/leader")["name"].as_str().unwrap().to_owned();
     let leader = nodes.named(&leader).unwrap();
     leader.kill().and_then(|()| leader.start()).unwrap();
     wait_until_healthy(nodes);
 
-    wait_for(nodes, "all copies work again", || slots() == 24);
-    signal(nodes.named("n2").unwrap(), Signal::STOP);
-    wait_for(nodes, "the paused copy has lost its jobs", || slots() == 16);
-    signal(nodes.named("n2").unwrap(), Signal::CONT);
+    until(2 * PATIENCE, "all copies work again", || slots() == 24);
+    nodes.named("n2").unwrap().signal(Signal::STOP).unwrap();
+    until(2 * PATIENCE, "the paused copy has lost its jobs", || slots() == 16);
+    nodes.named("n2").unwrap().signal(Signal::CONT).unwrap();
     wait_until_healthy(nodes);
 
     nodes.named("n3").unwrap().kill().unwrap();
@@ -163,7 +131,7 @@ fn no_mail_is_lost_or_out_of_order_through_a_kill_a_pause_a_wiped_disk_and_a_dep
     });
 
     let counts = || call(all[0], "GET", "/v1/queues/mails");
-    wait_for(&nodes, "all mails are sent", || counts()["finished"] == pushed.iter().sum::<usize>());
+    until(2 * PATIENCE, "all mails are sent", || counts()["finished"] == pushed.iter().sum::<usize>());
     assert_eq!(["delayed", "ready", "running", "dead"].map(|state| counts()[state].clone()), [0; 4]);
     for (customer, pushed) in pushed.into_iter().enumerate() {
         let mut sent: BTreeMap<String, u64> = BTreeMap::new();

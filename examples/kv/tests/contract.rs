@@ -1,21 +1,12 @@
 //! The HTTP interface, as clients of three real nodes see it.
 
-#[path = "../../counter/src/demo/http.rs"]
-#[expect(dead_code, reason = "the demo of the counter needs more of it")]
-mod http;
-#[path = "../../counter/src/demo/nodes.rs"]
-#[expect(dead_code, reason = "the demo of the counter needs more of it")]
-mod nodes;
-
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use http::Client;
-use nodes::{Node, Nodes};
+use slimcluster_harness::{Node, Nodes};
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// Generous: only a hang exceeds it.
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -35,17 +26,7 @@ fn call(node: SocketAddr, request: &str, body: &[u8]) -> (u16, String, Vec<u8>) 
 
 #[test]
 fn every_node_keeps_the_contract() {
-    let mut nodes = Nodes::new(Path::new(env!("CARGO_BIN_EXE_kv")), None).unwrap();
-    nodes.iter_mut().try_for_each(|node| node.start()).unwrap();
-    let begin = Instant::now();
-    let is_ready = |node: &Node| {
-        let answer = Client::new(node.http(), PATIENCE).call("GET", "/readyz");
-        answer.is_ok_and(|answer| answer.status == 200)
-    };
-    while !nodes.iter().all(is_ready) {
-        assert!(begin.elapsed() < PATIENCE, "the nodes do not become ready\n{}", nodes.last_words());
-        std::thread::sleep(LOOK_INTERVAL);
-    }
+    let mut nodes = Nodes::new(Path::new(env!("CARGO_BIN_EXE_kv")), None).unwrap().started(PATIENCE);
     let all: Vec<SocketAddr> = nodes.iter().map(|node| node.http()).collect();
     let mut last = 0;
     for (at, &node) in all.iter().enumerate() {

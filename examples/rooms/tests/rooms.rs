@@ -1,12 +1,5 @@
 //! Each room has one owner at a time, through a kill and a rolling restart, and its listeners hear it on every copy.
 
-#[path = "../../counter/src/demo/http.rs"]
-#[expect(dead_code, reason = "the demo of the counter needs more of it")]
-mod http;
-#[path = "../../counter/src/demo/nodes.rs"]
-#[expect(dead_code, reason = "the demo of the counter needs more of it")]
-mod nodes;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -15,11 +8,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use nodes::{Node, Nodes};
 use serde_json::Value;
+use slimcluster_harness::{LOOK_INTERVAL, Node, Nodes, until};
 use tokio_tungstenite::tungstenite::{self, Message, WebSocket};
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// Generous: only a hang exceeds it.
 const PATIENCE: Duration = Duration::from_secs(60);
 const ROOMS: usize = 24;
@@ -49,15 +41,13 @@ impl History {
 
     /// Waits until all rooms answer at `at`, and `count` accepts the number of their owners.
     fn await_owners(&self, at: SocketAddr, count: impl Fn(usize) -> bool) -> Vec<String> {
-        let begin = Instant::now();
-        loop {
+        until(PATIENCE, "other owners", || {
             let owners: Option<Vec<String>> = (0..ROOMS).map(|room| self.say(at, room, "")).collect();
             match owners {
-                Some(owners) if count(BTreeSet::from_iter(&owners).len()) => return owners,
-                _ => assert!(begin.elapsed() < PATIENCE, "the owners at {at} are still {owners:?}"),
+                Some(owners) if count(BTreeSet::from_iter(&owners).len()) => Ok(owners),
+                _ => Err(format!("{at} names {owners:?}")),
             }
-            std::thread::sleep(LOOK_INTERVAL);
-        }
+        })
     }
 }
 

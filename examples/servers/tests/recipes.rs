@@ -1,19 +1,17 @@
 //! Each recipe runs as a process, and gets SIGTERM while a request is under way.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::process::{Child, Command};
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use slimcluster_harness::{Process, Signal, free_address, until};
 use tempfile::TempDir;
 use tonic::transport::Endpoint;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 /// Generous: only a hang exceeds it.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -77,7 +75,7 @@ async fn tonic_ends_its_streams_before_the_node_stops() {
 
 /// A recipe as a cluster of one node.
 struct Recipe {
-    process: Child,
+    process: Process,
     address: SocketAddr,
     ops: SocketAddr,
     _folder: TempDir,
@@ -86,17 +84,17 @@ struct Recipe {
 impl Recipe {
     fn start(program: &str, folder: TempDir) -> Recipe {
         let [address, ops, node] = [(); 3].map(|()| free_address());
-        let process = Command::new(program)
+        let mut command = Command::new(program);
+        command
             .current_dir(&folder)
             .env_clear()
             .envs([("SLIMCLUSTER_CLUSTER", "recipes"), ("SLIMCLUSTER_NODES", "1"), ("SLIMCLUSTER_DATA", "data")])
             .env("SLIMCLUSTER_PORT", node.port().to_string())
-            .envs([("ADDRESS", address.to_string()), ("OPS_ADDRESS", ops.to_string())])
-            .spawn()
-            .unwrap();
+            .envs([("ADDRESS", address.to_string()), ("OPS_ADDRESS", ops.to_string())]);
+        let process = Process::start(&mut command).unwrap();
         let recipe = Recipe { process, address, ops, _folder: folder };
         recipe.await_readiness("ok\n");
-        until("the server listens", || connect(address).ok());
+        until(PATIENCE, "the server listens", || connect(address).ok());
         recipe
     }
 
@@ -113,22 +111,17 @@ impl Recipe {
     }
 
     fn terminate(&self) {
-        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
+        self.process.signal(Signal::TERM).unwrap();
     }
 
     fn await_readiness(&self, text: &str) {
-        until(text, || get(self.ops, "/readyz").ok().filter(|answer| answer.ends_with(&format!("\r\n{text}"))));
+        until(PATIENCE, text, || {
+            get(self.ops, "/readyz").ok().filter(|answer| answer.ends_with(&format!("\r\n{text}")))
+        });
     }
 
     fn await_success(mut self) {
-        assert!(until("the process ends", || self.process.try_wait().unwrap()).success());
-    }
-}
-
-impl Drop for Recipe {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        assert!(self.process.exit_within(PATIENCE).unwrap().success());
     }
 }
 
@@ -149,27 +142,4 @@ fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     Ok(stream)
-}
-
-fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let begin = Instant::now();
-    loop {
-        if let Some(seen) = look() {
-            return seen;
-        }
-        assert!(begin.elapsed() < PATIENCE, "nothing within {PATIENCE:?}: {what}");
-        std::thread::sleep(LOOK_INTERVAL);
-    }
-}
-
-/// The port is below the range from which the system selects ports, so it stays free.
-fn free_address() -> SocketAddr {
-    static GIVEN: AtomicU32 = AtomicU32::new(0);
-    loop {
-        let at = std::process::id() * 20 + GIVEN.fetch_add(1, Ordering::Relaxed);
-        let address = SocketAddr::from(([127, 0, 0, 1], 20_000 + (at % 12_000) as u16));
-        if TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
-            return address;
-        }
-    }
 }

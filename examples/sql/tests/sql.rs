@@ -1,25 +1,16 @@
 //! The HTTP interface and its promises, as clients of three real nodes see them.
 
-#[path = "../../counter/src/demo/http.rs"]
-#[expect(dead_code, reason = "the demo of the counter needs more of it")]
-mod http;
-#[path = "../../counter/src/demo/nodes.rs"]
-#[expect(dead_code, reason = "the demo of the counter needs more of it")]
-mod nodes;
-
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::thread::{scope, sleep};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use nodes::{Node, Nodes};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use slimcluster_harness::{LOOK_INTERVAL, Node, Nodes, Signal, until};
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// Generous: only a hang exceeds it.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A client of the bank gives up on a paused node after this time.
@@ -62,24 +53,9 @@ fn rows(node: SocketAddr, path: &str, sql: &str) -> Option<Value> {
     (!matches!(answer.0, 503 | 504)).then(|| ok(answer)["rows"].take())
 }
 
-fn wait_for<T>(nodes: &Nodes, what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let begin = Instant::now();
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(begin.elapsed() < PATIENCE, "not true: {what}\n{}\n{}", nodes.dir().display(), nodes.last_words());
-        sleep(LOOK_INTERVAL);
-    }
-}
-
 fn wait_until_healthy(nodes: &Nodes) {
-    let is_healthy = |node: &Node| {
-        let has_vote = |view: &Value| view["voter_ids"].as_array().unwrap().contains(&view["node"]["id"]);
-        node.view().is_some_and(|view| view["tolerates"] == 1 && has_vote(&view))
-            && rows(node.http(), LINEARIZABLE, "SELECT 1").is_some()
-    };
-    wait_for(nodes, "all nodes vote and answer", || nodes.iter().all(is_healthy).then_some(()));
+    let is_healthy = |node: &Node| node.is_healthy() && rows(node.http(), LINEARIZABLE, "SELECT 1").is_some();
+    until(PATIENCE, "all nodes vote and answer", || nodes.iter().all(is_healthy));
 }
 
 fn start() -> (Nodes, Vec<SocketAddr>) {
@@ -235,44 +211,43 @@ impl Bank {
     }
 
     fn have_mishaps(&self, nodes: &mut Nodes) {
-        let go_on = |nodes: &Nodes| {
+        let go_on = || {
             let goal = self.acknowledged.load(Relaxed) + 60;
-            wait_for(nodes, "transfers succeed", || (self.acknowledged.load(Relaxed) >= goal).then_some(()));
+            until(PATIENCE, "transfers succeed", || self.acknowledged.load(Relaxed) >= goal);
         };
         let leader = |nodes: &Nodes| {
             let leads = |node: &&Node| node.view().is_some_and(|view| view["role"] == "leader");
-            wait_for(nodes, "a node leads", || nodes.iter().find(leads).map(|node| node.name().to_owned()))
+            until(PATIENCE, "a node leads", || nodes.iter().find(leads).map(|node| node.name().to_owned()))
         };
-        let signal = |node: &Node, signal| kill_process(Pid::from_raw(node.pid() as i32).unwrap(), signal).unwrap();
-        go_on(nodes);
+        go_on();
 
         let killed = leader(nodes);
         nodes.named(&killed).unwrap().kill().unwrap();
-        go_on(nodes);
+        go_on();
         nodes.named(&killed).unwrap().start().unwrap();
         wait_until_healthy(nodes);
 
         let paused = leader(nodes);
-        signal(nodes.named(&paused).unwrap(), Signal::STOP);
-        go_on(nodes);
-        signal(nodes.named(&paused).unwrap(), Signal::CONT);
+        nodes.named(&paused).unwrap().signal(Signal::STOP).unwrap();
+        go_on();
+        nodes.named(&paused).unwrap().signal(Signal::CONT).unwrap();
         wait_until_healthy(nodes);
 
         let wiped = leader(nodes);
         nodes.named(&wiped).unwrap().kill().unwrap();
         let (data, log) = (nodes.dir().join(&wiped), nodes.dir().join(format!("{wiped}.log")));
         std::fs::remove_dir_all(data).and_then(|()| std::fs::remove_file(&log)).unwrap();
-        go_on(nodes);
+        go_on();
         nodes.named(&wiped).unwrap().start().unwrap();
         let has_image = || std::fs::read_to_string(&log).unwrap().contains(r#"the state of "main" has arrived"#);
-        wait_for(nodes, "the wiped node gets an image", || has_image().then_some(()));
+        until(PATIENCE, "the wiped node gets an image", has_image);
         wait_until_healthy(nodes);
-        go_on(nodes);
+        go_on();
 
         nodes.kill_all();
         nodes.iter_mut().try_for_each(Node::start).unwrap();
         wait_until_healthy(nodes);
-        go_on(nodes);
+        go_on();
     }
 }
 
@@ -299,7 +274,7 @@ fn transfers_keep_their_sum_through_kills_a_pause_and_a_wiped_disk() {
         clients.map(|client| client.join().unwrap())
     });
 
-    let ask = |node, path, sql| wait_for(&nodes, "the node answers", || rows(node, path, sql));
+    let ask = |node, path, sql| until(PATIENCE, "the node answers", || rows(node, path, sql));
     let ids = ask(all[0], LINEARIZABLE, "SELECT id FROM transfers");
     let ids: Vec<(usize,)> = serde_json::from_value(ids).unwrap();
     let mut applied: BTreeSet<usize> = ids.iter().map(|(id,)| *id).collect();
@@ -316,7 +291,7 @@ fn transfers_keep_their_sum_through_kills_a_pause_and_a_wiped_disk() {
         assert_eq!(ask(node, LINEARIZABLE, opening_balances), json!([[OPENING_BALANCE]]));
     }
     let copies = || all.iter().map(|&node| ask(node, LOCAL, "SELECT rowid, id, luck, at FROM transfers"));
-    wait_for(&nodes, "all copies are equal", || copies().collect::<Vec<_>>().is_sorted_by(|a, b| a == b).then_some(()));
+    until(PATIENCE, "all copies are equal", || copies().collect::<Vec<_>>().is_sorted_by(|a, b| a == b));
     nodes.terminate_all(PATIENCE).unwrap();
     nodes.remove_data();
 }

@@ -10,11 +10,11 @@ use axum::{Router, routing::post};
 use jiff::{Timestamp, ToSpan as _};
 use serde_json::{Value, json};
 use slimcluster::testing::TestCluster;
+use slimcluster_harness::{LOOK_INTERVAL, eventually};
 use tokio::net::TcpListener;
 
 /// Generous: only a hang exceeds it.
 const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Debug)]
@@ -52,14 +52,6 @@ async fn ok(copy: SocketAddr, method: &str, path: &str, body: &str) -> Value {
             (503 | 504, _) if begin.elapsed() < PATIENCE => tokio::time::sleep(LOOK_INTERVAL).await,
             (status, answer) => panic!("{method} {path}: {status} {answer}"),
         }
-    }
-}
-
-async fn wait_until(what: &str, holds: impl AsyncFn() -> bool) {
-    let begin = Instant::now();
-    while !holds().await {
-        assert!(begin.elapsed() < PATIENCE, "not true: {what}");
-        tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }
 
@@ -111,7 +103,7 @@ impl World {
 
     async fn wait_for_jobs(&self, state: &str, count: u64) {
         let counts = || self.get(0, "/v1/queues/deliveries");
-        wait_until(&format!("{count} jobs are {state}"), async || counts().await[state] == count).await;
+        eventually(PATIENCE, &format!("{count} jobs are {state}"), async || counts().await[state] == count).await;
     }
 
     async fn advance(&mut self, time: Duration) {
@@ -241,7 +233,10 @@ async fn history_is_deleted_after_thirty_days_at_three_in_berlin() {
     }
     // Daylight saving skips or repeats the hour after 02:00, so the test stops before it.
     world.advance_in_berlin(31, 1, 55).await;
-    wait_until("the last night has deleted the older event", async || world.keys_of("anna").await == ["newer"]).await;
+    eventually(PATIENCE, "the last night has deleted the older event", async || {
+        world.keys_of("anna").await == ["newer"]
+    })
+    .await;
     world.advance_in_berlin(0, 3, 1).await;
-    wait_until("this night deletes the newer event", async || world.keys_of("anna").await.is_empty()).await;
+    eventually(PATIENCE, "this night deletes the newer event", async || world.keys_of("anna").await.is_empty()).await;
 }

@@ -1,6 +1,6 @@
 //! One copy of a service that uses everything: SQL, a queue, keys, locks, shards, the port of etcd, and backups.
 
-#[cfg(feature = "unreleased")]
+#[cfg(feature = "pages")]
 mod driver;
 mod holds;
 mod lists;
@@ -20,15 +20,15 @@ fn main() -> ExitCode {
 
 #[tokio::main(worker_threads = 2)]
 async fn serve(options: Options) -> slimcluster::Result<()> {
-    #[cfg(feature = "unreleased")]
+    #[cfg(feature = "pages")]
     let cluster = slimcluster_backup::start(options.builder()?).await?;
-    #[cfg(not(feature = "unreleased"))]
+    #[cfg(not(feature = "pages"))]
     let cluster = options.builder()?.start().await?;
 
     let queues = Queues::attach(&cluster).await?;
     let db = lists::attach(&cluster).await?;
     let app = Router::new().merge(queues.api_router()).merge(cluster.ops_router()).merge(cluster.admin_router());
-    #[cfg(feature = "unreleased")]
+    #[cfg(feature = "pages")]
     let app = app.merge(driver::router(db.clone(), slimcluster_vfs::attach(&cluster, "file").await?));
     let app = app.route("/database", post(async move |Json(request)| Json(lists::transact(db, request).await)));
     holds::start(&cluster, &queues)?;

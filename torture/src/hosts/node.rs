@@ -1,12 +1,10 @@
 //! The process of one node.
 
-use std::fs::{self, File};
+use std::fs::{self};
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::process::{Command, ExitStatus};
 
-use rustix::process::{Pid, Signal, kill_process};
+use slimcluster_harness::{Process, Signal};
 
 use super::command::output;
 use super::disk::Disk;
@@ -21,7 +19,7 @@ const KEYS: [(&str, &str); 2] = [
 
 pub struct Node {
     number: usize,
-    process: Option<Child>,
+    process: Option<Process>,
     pub program: PathBuf,
     pub disk: Disk,
     /// A fault allows this process to end by itself.
@@ -36,7 +34,6 @@ impl Node {
 
     pub fn start(&mut self) -> Result<()> {
         let seeds: Vec<String> = (0..NODES).map(|node| format!("{}:60001", network::address(node))).collect();
-        let log = File::options().create(true).append(true).open(self.log())?;
         let mut command = Command::new(&self.program);
         command.args(["--name", &format!("n{}", self.number), "--cluster", "torture", "--nodes", &NODES.to_string()]);
         command.args(["--data", &self.disk.data(), "--bind", &network::address(self.number)]);
@@ -44,35 +41,28 @@ impl Node {
         command.args(["--seeds", &seeds.join(","), "--snapshot-bytes", "262144", "--replace-after", "3"]);
         command.envs(KEYS).env("SLIMCLUSTER_BACKUP", BACKUPS).env("SLIMCLUSTER_BACKUP_SCHEDULE", "*/15 * * * * *");
         network::enter(self.number);
-        self.process = Some(command.stdout(log.try_clone()?).stderr(log).spawn()?);
+        self.process = Some(Process::logged(&mut command, self.log())?);
         self.may_end = false;
         Ok(())
     }
 
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(kill_process(Pid::from_child(self.process.as_ref().ok_or("the node does not run")?), signal)?)
+        Ok(self.process.as_ref().ok_or("the node does not run")?.signal(signal)?)
     }
 
     pub fn kill(&mut self) -> Result<()> {
         self.check_running()?;
-        if let Some(mut process) = self.process.take() {
-            process.kill()?;
-            process.wait()?;
-        }
+        self.process = None;
         Ok(())
     }
 
     pub fn stop(&mut self) -> Result<()> {
         self.signal(Signal::TERM)?;
-        let began = Instant::now();
-        while began.elapsed() < PATIENCE {
-            match self.take_status()? {
-                Some(status) if status.success() => return Ok(()),
-                Some(status) => return Err(format!("n{} has stopped with {status}", self.number).into()),
-                None => sleep(Duration::from_millis(20)),
-            }
+        match self.process.take().ok_or("the node does not run")?.exit_within(PATIENCE) {
+            Ok(status) if status.success() => Ok(()),
+            Ok(status) => Err(format!("n{} has stopped with {status}", self.number).into()),
+            Err(_) => Err(format!("n{} does not stop", self.number).into()),
         }
-        Err(format!("n{} does not stop", self.number).into())
     }
 
     /// No fault allows an end by a signal, such as SIGSEGV.
@@ -93,7 +83,13 @@ impl Node {
     }
 
     fn take_status(&mut self) -> Result<Option<ExitStatus>> {
-        Ok(self.process.as_mut().map(Child::try_wait).transpose()?.flatten().inspect(|_| self.process = None))
+        Ok(self
+            .process
+            .as_mut()
+            .map(|process| process.try_wait())
+            .transpose()?
+            .flatten()
+            .inspect(|_| self.process = None))
     }
 
     fn log(&self) -> String {

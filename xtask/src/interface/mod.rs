@@ -22,5 +22,4 @@ mod tour;
 pub use guard::{Mode, libraries, programs, run};
 pub use rustdoc::run_in_place_of_rustdoc;
 
-/// The error is a sentence for the user.
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+use crate::Result;

@@ -4,10 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use serde_json::Value;
-
 use super::Result;
-use super::rustdoc::text;
 
 pub const TOOL: &str = "slimcluster";
 pub const SIMULATOR: &str = "slimcluster-sim";
@@ -24,14 +21,8 @@ impl Programs {
             let names = EXAMPLES.into_iter().chain([TOOL, SIMULATOR]);
             return Ok(Programs(names.map(|name| (name.to_owned(), folder.join(name))).collect()));
         }
-        let build = ["test", "--workspace", "--no-run", "--quiet", "--message-format=json-render-diagnostics"];
-        let output = crate::cargo_command(&build).stderr(Stdio::inherit()).output()?;
-        if !output.status.success() {
-            return Err("the programs cannot be built".into());
-        }
-        let messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>().flatten();
-        let built = messages.filter(|one| one["executable"].is_string() && one["profile"]["test"] == false);
-        Ok(Programs(built.map(|one| (text(&one["target"]["name"]).into(), text(&one["executable"]).into())).collect()))
+        let built = crate::test_programs::build()?.into_iter().filter(|it| !it.profile.test);
+        Ok(Programs(built.map(|it| (it.target.name, it.executable)).collect()))
     }
 
     /// Prepares a command. Its first word is the name of a program.

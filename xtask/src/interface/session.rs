@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::net::{TcpStream, UdpSocket};
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::process::Stdio;
+use std::time::Duration;
 
 use serde_json::Value;
+use slimcluster_harness::{Process, free_address, free_port, try_until};
 
 use super::Result;
 use super::listing::{Offer, requires_only};
@@ -17,7 +17,6 @@ use super::rustdoc::{list, text};
 
 /// Generous: only a hang exceeds it.
 const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Session<'a> {
     programs: &'a Programs,
@@ -27,22 +26,12 @@ pub struct Session<'a> {
     pub outputs: Offer,
 }
 
-/// A process that ends with this value.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // Both calls fail only if the process has ended already.
-        let _ = (self.0.kill(), self.0.wait());
-    }
-}
-
 pub struct Node {
     program: &'static str,
     pub port: u16,
     /// The address of the HTTP server.
     pub http: String,
-    process: Running,
+    process: Process,
 }
 
 pub struct Answer {
@@ -84,12 +73,12 @@ impl Node {
 
     /// Waits until the answer to `request` is as wanted, so that the lines never depend on the time.
     pub fn wait(&mut self, request: &str, is_wanted: impl Fn(&Answer) -> bool) -> Result<()> {
-        let began = Instant::now();
-        while !self.ask(request, "").is_ok_and(|answer| is_wanted(&answer)) {
-            if self.process.0.try_wait()?.is_some() || began.elapsed() > PATIENCE {
-                return Err(format!("{} never gives the expected answer to {request}", self.program).into());
-            }
-            std::thread::sleep(LOOK_INTERVAL);
+        let look = || match self.process.try_wait() {
+            Ok(None) => self.ask(request, "").is_ok_and(|answer| is_wanted(&answer)).then_some(true),
+            _ => Some(false),
+        };
+        if try_until(PATIENCE, look) != Ok(true) {
+            return Err(format!("{} never gives the expected answer to {request}", self.program).into());
         }
         Ok(())
     }
@@ -110,11 +99,11 @@ impl<'a> Session<'a> {
 
     /// Starts a node, and waits for its HTTP server. Its data directory has the name of the node.
     pub fn start(&self, program: &'static str, name: &str, options: &str) -> Result<Node> {
-        let [port, http] = free_ports()?;
-        let http = format!("127.0.0.1:{http}");
+        let port = free_port();
+        let http = free_address().to_string();
         let line =
             format!("{program} --name {name} --cluster tour --data {name} --port {port} --http {http} {options}");
-        let process = Running(self.programs.command(&line)?.current_dir(&self.folder).stdout(Stdio::null()).spawn()?);
+        let process = Process::start(self.programs.command(&line)?.current_dir(&self.folder).stdout(Stdio::null()))?;
         let mut node = Node { program, port, http, process };
         node.wait("GET /livez", |_| true)?;
         Ok(node)
@@ -186,8 +175,8 @@ impl<'a> Session<'a> {
     pub fn first_line(&mut self, line: &str, variables: &[(&str, &str)]) -> Result<()> {
         let mut command = self.programs.command(line)?;
         command.envs(variables.iter().copied()).current_dir(&self.folder).stdout(Stdio::piped());
-        let mut process = Running(command.spawn()?);
-        let output = process.0.stdout.take().ok_or("the output is no pipe")?;
+        let mut process = Process::start(&mut command)?;
+        let output = process.stdout.take().ok_or("the output is no pipe")?;
         let (sender, first) = std::sync::mpsc::channel();
         std::thread::spawn(move || sender.send(BufReader::new(output).lines().next()));
         let first = first.recv_timeout(PATIENCE).ok().flatten().ok_or_else(|| format!("`{line}` prints nothing"))??;
@@ -208,17 +197,6 @@ impl Drop for Session<'_> {
         // A temporary folder that stays does no harm.
         let _ = std::fs::remove_dir_all(&self.folder);
     }
-}
-
-/// Two ports on loopback that are free for TCP and UDP. They are below the range that the system gives to outgoing
-/// connections, so none of these takes a port before the node binds it.
-pub fn free_ports() -> Result<[u16; 2]> {
-    static TRIED: AtomicU32 = AtomicU32::new(0);
-    let next = || 24_000 + ((std::process::id() % 100 * 80 + TRIED.fetch_add(1, Ordering::Relaxed)) % 8_000) as u16;
-    let is_free =
-        |port: &u16| TcpListener::bind(("127.0.0.1", *port)).and(UdpSocket::bind(("127.0.0.1", *port))).is_ok();
-    let mut free = std::iter::repeat_with(next).take(8_000).filter(is_free);
-    Ok(free.next().zip(free.next()).ok_or("no port is free")?.into())
 }
 
 /// Adds a line for each field, with its type. A field that is `null` has no type.

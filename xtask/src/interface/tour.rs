@@ -7,11 +7,13 @@ use std::collections::BTreeSet;
 use std::mem::take;
 use std::net::TcpListener;
 
+use slimcluster_harness::free_port;
+
 use super::Result;
 use super::listing::Offer;
 use super::programs::{EXAMPLES, Programs, SIMULATOR, TOOL};
 use super::rustdoc::list;
-use super::session::{Node, Session, free_ports};
+use super::session::{Node, Session};
 
 const AGENT: &str = "slimcluster agent";
 const URL: &str = "SLIMCLUSTER_URL";
@@ -101,7 +103,7 @@ fn agent(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {
     }
     session.first_line("slimcluster top --json", &url)?;
     session.first_line("slimcluster kv watch --json", &url)?;
-    let [port, http] = free_ports()?;
+    let [port, http] = [free_port(), free_port()];
     let (port, http) = (port.to_string(), format!("127.0.0.1:{http}"));
     session
         .first_line("slimcluster doctor --json", &[url[0], ("SLIMCLUSTER_PORT", &port), ("SLIMCLUSTER_HTTP", &http)])?;
@@ -287,7 +289,7 @@ fn failures(session: &mut Session<'_>) -> Result<()> {
     std::thread::spawn(move || mute.incoming().flatten().for_each(|stream| drop(stream.peek(&mut [0]))));
     session.command("no answer", "slimcluster status", &[(URL, &address)])?;
     session.command("no answer", "slimcluster kv put a value", &[(URL, &address)])?;
-    let port = free_ports()?[0].to_string();
+    let port = free_port().to_string();
     let taken = [(URL, &*address), ("SLIMCLUSTER_HTTP", &address), ("SLIMCLUSTER_PORT", &port)];
     session.command("the HTTP address is in use", "slimcluster doctor", &taken)?;
     for program in ["counter", AGENT] {

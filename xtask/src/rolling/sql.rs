@@ -11,7 +11,7 @@ use super::Result;
 use super::balancer::Balancer;
 use super::clients::Clients;
 use super::http::{Connection, number_after};
-use super::nodes::{self, Node, start_all, wait_for};
+use super::nodes::{Node, start_all, wait_for};
 use super::verdict::{History, Write};
 
 /// The old program writes this many rows before its backup, and again before it is killed.
@@ -103,8 +103,8 @@ pub fn check_refusal(nodes: &mut [Node], release: &Path, new: &Path, history: &H
     nodes.iter_mut().try_for_each(Node::stop)
 }
 
-/// The new build must open and convert the files that the release leaves after SIGKILL, and its backup.
-pub fn check_old_files(nodes: &mut [Node], release: &Path, new: &Path) -> Result {
+/// The new build must open the files that the release leaves after SIGKILL, and its backup.
+pub fn check_old_files(nodes: &mut [Node], release: &Path, new: &Path, converts: bool) -> Result {
     let (balancer, history) = (Balancer::new(nodes.iter().map(|node| node.http)), Mutex::default());
     let clients = Clients { balancer: &balancer, history: &history };
     let backup = nodes[0].data().with_extension("backup").display().to_string();
@@ -116,7 +116,7 @@ pub fn check_old_files(nodes: &mut [Node], release: &Path, new: &Path) -> Result
     let unanswered = kill_under_load(nodes, &clients)?;
     start_with_database(nodes, new)?;
     clients.execute("DELETE FROM rows WHERE key = ?", &[&unanswered])?;
-    check_and_convert(nodes, new, &clients, "after SIGKILL")?;
+    check_and_go_on(nodes, converts.then_some(new), &clients, "after SIGKILL")?;
 
     for data in nodes.iter().map(Node::data) {
         fs::remove_dir_all(&data).map_err(|error| format!("{}: {error}", data.display()))?;
@@ -125,7 +125,7 @@ pub fn check_old_files(nodes: &mut [Node], release: &Path, new: &Path) -> Result
     run_cli(new, &["restore", &backup, &nodes[0].data().display().to_string()])?;
     start_with_database(&mut nodes[..1], new)?;
     start_with_database(&mut nodes[1..], new)?;
-    check_and_convert(nodes, new, &clients, "from the backup")
+    check_and_go_on(nodes, converts.then_some(new), &clients, "from the backup")
 }
 
 /// Returns the key of the one insert whose outcome is unknown.
@@ -142,13 +142,13 @@ fn kill_under_load(nodes: &mut [Node], clients: &Clients<'_>) -> Result<String> 
     })
 }
 
-fn check_and_convert(nodes: &mut [Node], new: &Path, clients: &Clients<'_>, origin: &str) -> Result {
+fn check_and_go_on(nodes: &mut [Node], converter: Option<&Path>, clients: &Clients<'_>, origin: &str) -> Result {
     let check = || nodes.iter().try_for_each(|node| check_rows(node, &clients.history()));
     check().map_err(|error| format!("{origin}: {error}"))?;
     println!("{origin}, all nodes have the {} rows", clients.history().acknowledged.len());
-    convert(nodes, new)?;
+    converter.map_or(Ok(()), |new| convert(nodes, new))?;
     (0..nodes.len()).try_for_each(|step| clients.write_row(2, step))?;
-    check().map_err(|error| format!("{origin} and the conversion: {error}"))?;
+    check().map_err(|error| format!("{origin} and further writes: {error}"))?;
     nodes.iter_mut().try_for_each(Node::stop)
 }
 
@@ -161,7 +161,8 @@ fn start_with_database(nodes: &mut [Node], program: &Path) -> Result {
 fn run_cli(new: &Path, arguments: &[&str]) -> Result {
     let program = new.with_file_name("slimcluster");
     let failed = |reason: String| format!("`{} {}` has failed: {reason}", program.display(), arguments.join(" "));
-    let output = nodes::command(&program).args(arguments).output().map_err(|error| failed(error.to_string()))?;
+    let output =
+        slimcluster_harness::command(&program).args(arguments).output().map_err(|error| failed(error.to_string()))?;
     if output.status.success() { Ok(()) } else { Err(failed(String::from_utf8_lossy(&output.stderr).into_owned())) }
 }
 

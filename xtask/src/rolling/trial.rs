@@ -16,8 +16,7 @@ use super::sql;
 use super::verdict::History;
 use super::watcher::Watcher;
 
-const USAGE: &str =
-    "usage: cargo xtask rolling jobs|counter|sql|sql-files json|protobuf RELEASE_PROGRAM NEW_PROGRAM EMPTY_FOLDER";
+const USAGE: &str = "usage: cargo xtask rolling jobs|counter|sql[-files][-conversion] json|protobuf OLD_PROGRAM NEW_PROGRAM EMPTY_FOLDER";
 /// Each client pauses between its steps, so that three debug builds can serve all clients on two cores.
 const PAUSE: Duration = Duration::from_millis(20);
 const FAILURES_SHOWN: usize = 20;
@@ -31,6 +30,8 @@ enum Example {
 
 struct Trial {
     example: Example,
+    /// The release has the old engine of SQL.
+    converts: bool,
     release: PathBuf,
     new: PathBuf,
 }
@@ -42,15 +43,16 @@ pub fn run(arguments: Vec<String>) -> bool {
 
 fn try_run(arguments: &[String]) -> Result {
     let [name, serialization, release, new, folder] = arguments else { return Err(USAGE.to_owned()) };
-    let mut nodes = nodes::prepare(Path::new(folder), serialization)?;
-    let example = match name.as_str() {
+    let mut nodes = nodes::prepare(Path::new(folder), serialization);
+    let converts = name.ends_with("-conversion");
+    let example = match name.trim_end_matches("-conversion") {
         "jobs" => Example::Jobs,
         "counter" => Example::Counter,
         "sql" => Example::Sql,
-        "sql-files" => return sql::check_old_files(&mut nodes, release.as_ref(), new.as_ref()),
+        "sql-files" => return sql::check_old_files(&mut nodes, release.as_ref(), new.as_ref(), converts),
         _ => return Err(USAGE.to_owned()),
     };
-    Trial { example, release: release.into(), new: new.into() }.run(&mut nodes)
+    Trial { example, converts, release: release.into(), new: new.into() }.run(&mut nodes)
 }
 
 impl Trial {
@@ -91,7 +93,7 @@ impl Trial {
             return Err(failures.join("\n"));
         }
         nodes.iter_mut().try_for_each(Node::stop)?;
-        if self.example == Example::Sql {
+        if self.converts {
             sql::check_refusal(nodes, &self.release, &self.new, &history)?;
         }
         Ok(())
@@ -146,7 +148,7 @@ impl Trial {
             let mut rolled = rounds.into_iter().try_for_each(|(round, program)| {
                 operator.roll(program).map_err(|error| format!("the round \"{round}\" failed: {error}"))
             });
-            if self.example == Example::Sql {
+            if self.converts {
                 rolled = rolled.and_then(|()| operator.convert(&self.new));
             }
             is_over.store(true, Ordering::SeqCst);

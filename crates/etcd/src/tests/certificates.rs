@@ -29,7 +29,7 @@ struct Files(TempDir);
 impl Files {
     fn new() -> Option<Files> {
         if !Command::new("openssl").arg("version").output().is_ok_and(|it| it.stdout.starts_with(b"OpenSSL")) {
-            super::tools::leave_out("OpenSSL");
+            slimcluster_harness::leave_out("OpenSSL");
             return None;
         }
         let files = Files(TempDir::new().unwrap());

@@ -19,5 +19,4 @@ mod random;
 mod scripts;
 mod servers;
 mod simulated;
-mod tools;
 mod wire;

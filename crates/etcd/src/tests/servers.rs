@@ -1,7 +1,7 @@
 //! Running nodes, a real etcd, and one client for both.
 
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use prost::Message;
 use serde_json::Value;
 use slimcluster::Cluster;
 use slimcluster::testing::TestCluster;
+use slimcluster_harness::{Process, eventually, free_address};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tonic::{Request, Status, Streaming};
@@ -55,21 +56,18 @@ pub fn serve(cluster: &Cluster, settings: impl FnOnce(ServerBuilder) -> ServerBu
 }
 
 /// Generous timeout: only a hang exceeds it.
+const PATIENCE: Duration = Duration::from_secs(60);
+
 pub async fn soon<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(60), work).await.expect("an end within a minute")
+    tokio::time::timeout(PATIENCE, work).await.expect("an end within a minute")
 }
 
 pub async fn until(condition: impl AsyncFn() -> bool) {
-    soon(async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
+    eventually(PATIENCE, "a condition", condition).await;
 }
 
 pub struct Etcd {
-    process: Child,
+    _process: Process,
     _data: tempfile::TempDir,
 }
 
@@ -85,33 +83,13 @@ impl Etcd {
         let (url, mut command) = (format!("{scheme}://{address}"), Command::new("etcd"));
         command.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]).args(options);
         command.args(["--listen-peer-urls", "http://127.0.0.1:0"]).current_dir(&data).stderr(Stdio::null());
-        let Ok(process) = command.spawn() else {
-            super::tools::leave_out("etcd");
+        let Ok(process) = Process::start(&mut command) else {
+            slimcluster_harness::leave_out("etcd");
             return None;
         };
-        let etcd = Etcd { process, _data: data };
+        let etcd = Etcd { _process: process, _data: data };
         until(async || TcpStream::connect(address).await.is_ok()).await;
         Some((etcd, address))
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        self.process.kill().and_then(|()| self.process.wait()).unwrap();
-    }
-}
-
-/// The port is below those that the system assigns, so no other test takes it before etcd does.
-fn free_address() -> SocketAddr {
-    static GIVEN: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
-    loop {
-        let at = std::process::id() * 20 + GIVEN.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let address = SocketAddr::from(([127, 0, 0, 1], 14_000 + (at % 4_000) as u16));
-        // A socket that does not listen blocks nobody, even if a child process inherits it for a moment.
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        if socket.set_reuseaddr(true).and_then(|()| socket.bind(address)).is_ok() {
-            return address;
-        }
     }
 }
 

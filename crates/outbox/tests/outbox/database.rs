@@ -6,11 +6,12 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 use slimcluster::testing::TestCluster;
 use slimcluster::{BoxError, Cluster, Refused, SubmitError};
+use slimcluster_harness::eventually;
 use slimcluster_outbox::{INSERT, Outbox, param, push, statement, statement_for_each};
 use slimcluster_queue::{JobFilter, NewJob, Queue, QueueError, Queues};
 use slimcluster_sqlite::{Command, Database, SqlError, Statement, Transaction};
 
-use super::{DAY, HANG, IS_EMPTY, KEEP_ROWS, take, until, until_metric};
+use super::{DAY, HANG, IS_EMPTY, KEEP_ROWS, take, until_metric};
 
 struct Shop {
     db: Database,
@@ -70,9 +71,10 @@ impl Shop {
     async fn assert_only_mails_are_blocked(&self, waiting: u64) {
         until_metric(self.db.cluster(), "blocked_queues", 1).await;
         let problems = || self.db.cluster().status().problems;
-        until("health shows it", async || problems().iter().any(|it| it.kind.name() == "outbox_blocked")).await;
+        eventually(HANG, "health shows it", async || problems().iter().any(|it| it.kind.name() == "outbox_blocked"))
+            .await;
         self.commit([statement(&self.numbers, 7).unwrap()]).await;
-        until("the other queue has its job", async || take(&self.numbers).await == [7]).await;
+        eventually(HANG, "the other queue has its job", async || take(&self.numbers).await == [7]).await;
         until_metric(self.db.cluster(), "waiting", waiting).await;
     }
 }
@@ -88,7 +90,7 @@ async fn a_job_is_queued_if_and_only_if_its_row_is_committed() {
     let driver = rusqlite::Connection::open(test[1].db.file().await.unwrap().uri()).unwrap();
     driver.execute(INSERT, [param(&test[1].mails, "by a driver".to_owned()).unwrap()]).unwrap();
     assert_eq!(test[0].relayed().await, [odd, "bob", "by a driver"]);
-    until("no receipt is left", async || test[0].mails.counts().await.unwrap().bytes == 0).await;
+    eventually(HANG, "no receipt is left", async || test[0].mails.counts().await.unwrap().bytes == 0).await;
 }
 
 #[tokio::test]
@@ -190,7 +192,7 @@ async fn full_memory_stops_every_kind_of_push_and_lets_jobs_end() {
     LIMIT.store(1 << 20, Relaxed);
     test.restart(0).await.unwrap();
     test.ready().await.unwrap();
-    until("the memory is full", async || test.node(0).check_memory().is_err()).await;
+    eventually(HANG, "the memory is full", async || test.node(0).check_memory().is_err()).await;
 
     let numbers = &test[0].numbers;
     for pushed in [numbers.push(3).await, numbers.push_all([3]).await.remove(0)] {
@@ -199,7 +201,7 @@ async fn full_memory_stops_every_kind_of_push_and_lets_jobs_end() {
     test[0].commit([test[0].mail("later")]).await;
     until_metric(test.node(0), "blocked_queues", 1).await;
     numbers.work(1, |_| async { Ok(()) }).unwrap();
-    until("a job has finished", async || numbers.counts().await.unwrap().finished == 1).await;
+    eventually(HANG, "a job has finished", async || numbers.counts().await.unwrap().finished == 1).await;
     assert_eq!(numbers.clear(&JobFilter::default()).await, Ok(1));
 
     LIMIT.store(u64::MAX, Relaxed);

@@ -2,11 +2,12 @@
 
 use rusqlite::Connection;
 use slimcluster::testing::TestCluster;
+use slimcluster_harness::eventually;
 use slimcluster_outbox::{INSERT, Outbox, param};
 use slimcluster_queue::{NewJob, Queue, Queues};
 use slimcluster_vfs::DatabaseFile;
 
-use super::{DAY, IS_EMPTY, KEEP_ROWS, SECOND, take, until, until_metric};
+use super::{DAY, HANG, IS_EMPTY, KEEP_ROWS, SECOND, take, until_metric};
 
 struct Shop {
     db: DatabaseFile,
@@ -39,12 +40,12 @@ impl Shop {
     }
 
     async fn relayed(&self) -> Vec<u32> {
-        until(IS_EMPTY, async || self.connect().prepare(IS_EMPTY).unwrap().exists(()).unwrap()).await;
+        eventually(HANG, IS_EMPTY, async || self.connect().prepare(IS_EMPTY).unwrap().exists(()).unwrap()).await;
         take(&self.jobs).await
     }
 
     async fn until_no_receipts(&self) {
-        until("the queue takes no room", async || self.jobs.counts().await.unwrap().bytes == 0).await;
+        eventually(HANG, "the queue takes no room", async || self.jobs.counts().await.unwrap().bytes == 0).await;
     }
 }
 

@@ -4,10 +4,11 @@
 mod database;
 mod driver;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use slimcluster::Cluster;
+use slimcluster_harness::eventually;
 use slimcluster_queue::Queue;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -19,17 +20,9 @@ const HANG: Duration = Duration::from_secs(60);
 const KEEP_ROWS: &str = "CREATE TRIGGER keep BEFORE DELETE ON slimcluster_outbox BEGIN SELECT RAISE(ABORT, 'no'); END";
 const IS_EMPTY: &str = "SELECT 1 WHERE NOT EXISTS (SELECT 1 FROM slimcluster_outbox)";
 
-async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let began = Instant::now();
-    while !holds().await {
-        assert!(began.elapsed() < HANG, "not true: {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
 async fn until_metric(node: &Cluster, column: &str, value: u64) {
     let line = format!("slimcluster_outbox_{column}{{outbox=\"shop\"}} {value}\n");
-    until(&line, async || node.metrics().to_string().contains(&line)).await;
+    eventually(HANG, &line, async || node.metrics().to_string().contains(&line)).await;
 }
 
 /// Removes the jobs from the queue, and returns their payloads.

@@ -13,6 +13,7 @@ mod workers;
 use std::time::Duration;
 
 use slimcluster::testing::TestCluster;
+use slimcluster_harness::eventually;
 use slimcluster_queue::{Counts, Job, JobError, Queue, Queues, Work, Worker};
 use tokio::sync::{mpsc, oneshot};
 
@@ -36,14 +37,11 @@ async fn soon<T>(work: impl Future<Output = T>) -> T {
 }
 
 async fn until<J>(queue: &Queue<J>, holds: impl Fn(&Counts) -> bool) -> Counts {
-    let began = std::time::Instant::now();
-    loop {
-        match queue.counts().await {
-            Ok(counts) if holds(&counts) => return counts,
-            counts => assert!(began.elapsed() < PATIENCE, "{counts:?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let look = async || match queue.counts().await {
+        Ok(counts) if holds(&counts) => Ok(counts),
+        counts => Err(format!("{counts:?}")),
+    };
+    eventually(PATIENCE, "other counts", look).await
 }
 
 /// Handlers that do what the test says.

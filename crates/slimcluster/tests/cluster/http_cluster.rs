@@ -2,11 +2,12 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::common::{status, within};
+use crate::common::{LONG, patient, status, within};
 use crate::http_common::{app, call};
 use serde_json::{Value, json};
 use slimcluster::prelude::*;
 use slimcluster::{Member, MemberState, MemoryNetwork, Role};
+use slimcluster_harness::eventually;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -23,7 +24,7 @@ async fn serve(network: &MemoryNetwork, port: u16, nodes: usize) -> Served {
         .transport(network.port(port))
         .seeds(["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"])
         .membership(Swim::local())
-        .consensus(Raft::nodes(nodes))
+        .consensus(patient(Raft::nodes(nodes)))
         .storage(Memory)
         .handle_signals(false)
         .start()
@@ -162,12 +163,7 @@ async fn an_operator_takes_the_work_from_a_copy() {
     // Any node passes the order on, once it knows the address.
     let asked = nodes.iter().find(|node| node.cluster.node_name() != first).unwrap();
     let knows = || asked.cluster.members().iter().any(|member| member.name == first && member.http.is_some());
-    within("the address", async {
-        while !knows() {
-            tokio::time::sleep(Duration::from_millis(5)).await
-        }
-    })
-    .await;
+    eventually(LONG, "the address", async || knows()).await;
     let answer = call(asked.http, "POST", &format!("/admin/drain?name={first}")).await.unwrap();
     assert_eq!(answer.status, 200, "{answer:?}");
     let answer = call(asked.http, "POST", "/admin/drain?name=n9").await.unwrap();
@@ -183,12 +179,7 @@ async fn an_operator_takes_the_work_from_a_copy() {
 
     let next = seen["leader"].as_str().unwrap();
     let next = nodes.iter().find(|node| node.cluster.node_name() == next).unwrap();
-    within("the task", async {
-        while view(next).await["tasks"][0]["state"] != "runs" {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    eventually(LONG, "the task", async || view(next).await["tasks"][0]["state"] == "runs").await;
     let metrics = call(next.http, "GET", "/metrics").await.unwrap();
     for line in
         ["slimcluster_leads 1", "slimcluster_members{state=\"alive\"} 3", "slimcluster_task_runs{task=\"job\"} 1"]
@@ -247,12 +238,7 @@ async fn an_order_reaches_only_the_member_that_it_names() {
             let is_there = matches!(member.state, MemberState::Alive | MemberState::Suspect);
             member.name == name && member.http.is_some() && is_there == runs
         };
-        within("news of the member", async {
-            while !asked.cluster.members().iter().any(is_known) {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        })
-        .await;
+        eventually(LONG, "news of the member", async || asked.cluster.members().iter().any(is_known)).await;
         let answer = call(asked.http, "POST", &format!("/ops/admin/drain?name={name}")).await.unwrap();
         assert!(answer.status == status && answer.body.contains(text), "{name}: {answer:?}");
     };

@@ -5,11 +5,12 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::{Command, Counter, alive, free_port, greeting, leader, start, status, within};
+use crate::common::{Command, Counter, LONG, alive, greeting, leader, patient, start, status, within};
 use serde::{Deserialize, Serialize};
 use slimcluster::discovery::BoxFuture;
 use slimcluster::prelude::*;
 use slimcluster::{ClusterBuilder, Discover};
+use slimcluster_harness::{eventually, free_port};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
@@ -18,7 +19,8 @@ pub fn builder(name: &str, data: &Path) -> ClusterBuilder {
         .node_name(name)
         .transport(IpTransport::port(0))
         .membership(Swim::local())
-        .consensus(Raft::nodes(3))
+        .consensus(patient(Raft::nodes(3)))
+        .request_timeout(LONG)
         .storage(Wal::at(data.join(name)))
         .handle_signals(false)
 }
@@ -38,10 +40,14 @@ async fn kill_leader<S: StateMachine>(nodes: &mut Vec<(Cluster, Replicated<S>)>)
 }
 
 async fn three<S: StateMachine>(data: &Path) -> Vec<(Cluster, Replicated<S>)> {
+    three_with(data, patient(Raft::nodes(3))).await
+}
+
+async fn three_with<S: StateMachine>(data: &Path, raft: Raft) -> Vec<(Cluster, Replicated<S>)> {
     let mut nodes: Vec<(Cluster, Replicated<S>)> = Vec::new();
     for name in ["n1", "n2", "n3"] {
         let seeds: Vec<String> = nodes.iter().map(|(cluster, _)| address(cluster)).collect();
-        nodes.extend(start([builder(name, data).seeds(seeds)]).await);
+        nodes.extend(start([builder(name, data).consensus(raft.clone()).seeds(seeds)]).await);
     }
     nodes
 }
@@ -53,7 +59,7 @@ async fn three_of_a_list(data: &Path) -> Vec<(Cluster, Replicated<Counter>)> {
         builder(name, data)
             .transport(IpTransport::port(port))
             .membership(StaticMembers::new(members.clone()))
-            .consensus(Raft::initial_names(["n1", "n2", "n3"]))
+            .consensus(patient(Raft::initial_names(["n1", "n2", "n3"])))
     });
     start(builders).await
 }
@@ -271,7 +277,7 @@ impl StateMachine for Sleeper {
 #[tokio::test]
 async fn a_node_that_stood_still_keeps_its_leader() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three::<Sleeper>(data.path()).await;
+    let nodes = three_with::<Sleeper>(data.path(), Raft::nodes(3)).await;
     for (cluster, _) in &nodes {
         leader(cluster).await;
     }
@@ -279,12 +285,7 @@ async fn a_node_that_stood_still_keeps_its_leader() {
     let (follower, sleeper) = &nodes[(leads + 1) % 3];
     let mut events = follower.events();
     within("a submit", nodes[leads].1.submit(follower.node_name().to_owned())).await.unwrap();
-    within("the standstill", async {
-        while !SLEEPS.load(Ordering::SeqCst) {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    })
-    .await;
+    eventually(LONG, "the standstill", async || SLEEPS.load(Ordering::SeqCst)).await;
     within("a submit", sleeper.submit("nobody".to_owned())).await.unwrap();
     while let Ok(Some(event)) = tokio::time::timeout(Duration::ZERO, events.next()).await {
         assert!(!matches!(event.kind, EventKind::LeaderChanged(_)), "{event:?}");

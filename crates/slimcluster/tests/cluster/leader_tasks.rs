@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use slimcluster::prelude::*;
 use slimcluster::{MemoryNetwork, TaskError};
+use slimcluster_harness::eventually;
 
-use crate::common::{Command, Counter, leader, three, within};
+use crate::common::{Command, Counter, LONG, leader, three, within};
 use crate::memory_network::alone;
 
 /// (node, fencing token, whether the task begins or ends)
@@ -33,14 +34,8 @@ fn run_journaled(counter: &Replicated<Counter>, journal: &Journal) {
 }
 
 async fn wait_for(journal: &Journal, count: usize) -> Vec<(String, u64, bool)> {
-    within("the next entry of the journal", async {
-        loop {
-            let entries = journal.lock().unwrap().clone();
-            if entries.len() >= count {
-                return entries;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+    eventually(LONG, "the next entry of the journal", async || {
+        Some(journal.lock().unwrap().clone()).filter(|entries| entries.len() >= count)
     })
     .await
 }
@@ -77,12 +72,7 @@ async fn a_task_that_fails_begins_again_and_harms_nobody() {
     });
     let again = cluster.run_on_leader("flaky", |_| async { Ok(()) });
     assert_eq!(again.unwrap_err(), TaskError::InUse { name: "flaky".to_owned() });
-    within("the third attempt", async {
-        while attempts.load(Ordering::SeqCst) < 3 {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
+    eventually(LONG, "the third attempt", async || attempts.load(Ordering::SeqCst) >= 3).await;
     within("the end", task.unwrap().stop()).await;
     drop(cluster.run_on_leader("flaky", |_| async { Ok(()) }).unwrap());
     assert!(cluster.is_leader());
@@ -101,12 +91,7 @@ async fn a_lone_node_keeps_its_work() {
 type Places = Arc<Mutex<BTreeMap<&'static str, String>>>;
 
 async fn wait_for_places(places: &Places, is_right: impl Fn(&BTreeMap<&str, String>) -> bool) {
-    within("the tasks to move", async {
-        while !is_right(&places.lock().unwrap()) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    eventually(LONG, "the tasks to move", async || is_right(&places.lock().unwrap())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

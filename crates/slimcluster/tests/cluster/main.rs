@@ -4,22 +4,25 @@
 #[cfg(feature = "http")]
 mod archives;
 mod changing_nodes;
-#[path = "../common/mod.rs"]
 mod common;
+#[cfg(feature = "contract")]
+mod contract;
 mod events;
 mod fenced;
 #[cfg(feature = "http")]
 mod http_cluster;
 #[cfg(feature = "http")]
-#[path = "../http_common/mod.rs"]
 mod http_common;
 #[cfg(feature = "http")]
 mod http_owners;
+#[cfg(feature = "http")]
+mod http_serve;
 mod ip_network;
 mod keys;
 mod keys_and_values;
 mod leader_tasks;
 mod locks;
+mod log_lines;
 mod many_commands;
 #[cfg(target_os = "linux")]
 mod memory_limit;
@@ -29,13 +32,18 @@ mod messages;
 mod odd_nodes;
 mod on_disk;
 #[cfg(feature = "http")]
+mod outsider;
+#[cfg(feature = "http")]
 mod own_server;
 #[cfg(feature = "http")]
 mod rate_limits;
 mod schedules;
 mod shards;
+mod signals;
 mod snapshots;
 mod storage_trouble;
 mod test_cluster;
 mod transports;
 mod upgrades;
+#[cfg(feature = "http")]
+mod web_sockets;

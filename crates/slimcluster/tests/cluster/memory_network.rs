@@ -17,6 +17,7 @@ use slimcluster::transport::{BindOptions, DatagramSocket, Endpoint, MemoryTransp
 use slimcluster::{
     ClusterBuilder, Codec, CodecError, MemoryNetwork, MessagePack, Refused, Serialization, StartError, Transport,
 };
+use slimcluster_harness::eventually;
 
 fn builder(network: &MemoryNetwork, port: u16) -> ClusterBuilder {
     Cluster::builder("test")
@@ -415,15 +416,7 @@ async fn a_start_that_is_given_up_leaves_no_node_behind() {
     // Wait until the node has started, and do not poll the future again.
     has_started.recv_timeout(Duration::from_secs(20)).expect("the node starts");
     drop(start);
-    let next = async {
-        loop {
-            match builder(&network, 1).start().await {
-                Ok(cluster) => break cluster,
-                Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-            }
-        }
-    };
-    within("the address of the node that nobody has", next).await;
+    eventually(LONG, "the address of the dropped node", async || builder(&network, 1).start().await).await;
 }
 
 /// A transport whose sockets panic when they send, once `is_armed` is true.

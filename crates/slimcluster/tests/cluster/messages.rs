@@ -6,9 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use slimcluster::prelude::*;
 use slimcluster::{Message, MessageError, Subscription, Unanswered};
+use slimcluster_harness::free_port;
 use tokio::sync::Notify;
 
-use crate::common::{LONG, alive, free_port, leader, status, within};
+use crate::common::{LONG, alive, leader, status, within};
 
 const MIB: usize = 1 << 20;
 

@@ -7,9 +7,10 @@ use std::time::Duration;
 use slimcluster::prelude::*;
 use slimcluster::testing::TestCluster;
 use slimcluster::{MemoryNetwork, ShardError, Shards};
+use slimcluster_harness::eventually;
 use tokio::sync::watch;
 
-use crate::common::{Command, Counter, within};
+use crate::common::{Command, Counter, LONG, within};
 use crate::memory_network::alone;
 
 /// The tasks that run now, by shard, and how many have begun in all.
@@ -159,12 +160,7 @@ fn orphans<'a>(copies: impl Iterator<Item = &'a Shards> + Clone) -> usize {
 }
 
 async fn until_all_are_held<'a>(copies: impl Iterator<Item = &'a Shards> + Clone) {
-    within("owners for all keys", async {
-        while orphans(copies.clone()) > 0 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    eventually(LONG, "owners for all keys", async || orphans(copies.clone()) == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

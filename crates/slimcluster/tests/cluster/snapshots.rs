@@ -8,8 +8,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize, Serializer};
 use slimcluster::prelude::*;
 use slimcluster::{Index, MemoryNetwork, Status};
+use slimcluster_harness::eventually;
 
-use crate::common::within;
+use crate::common::{LONG, within};
 
 /// Counts notes. The state is small, so a node writes a snapshot after every 10,000 bytes of log.
 #[derive(Default, Serialize, Deserialize)]
@@ -92,12 +93,7 @@ async fn the_log_of_a_healthy_cluster_does_not_grow_for_ever() {
         within("a submit", notes.submit(note.clone())).await.unwrap();
     }
     let first_segment = data.path().join("log-0000000000000001");
-    within("a smaller log", async {
-        while first_segment.exists() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await;
+    eventually(LONG, "a smaller log", async || !first_segment.exists()).await;
     let Status { log, snapshot, commit_index, .. } = cluster.status();
     assert!(log.first > Index(2) && log.last >= commit_index && log.bytes < 20 << 20, "{log:?}");
     assert!(snapshot.is_some_and(|snapshot| snapshot.index >= log.first && snapshot.bytes > 0), "{snapshot:?}");
@@ -153,23 +149,13 @@ async fn commands_are_answered_while_a_frozen_state_is_written() {
             sum += text.len();
             assert_eq!(within("a submit", lengths.submit(text.clone())).await.unwrap(), sum);
         }
-        within("a snapshot that has begun", async {
-            while !IS_BEING_WRITTEN.swap(false, Ordering::SeqCst) {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        })
-        .await;
+        eventually(LONG, "a snapshot that has begun", async || IS_BEING_WRITTEN.swap(false, Ordering::SeqCst)).await;
         sum += text.len();
         assert_eq!(within("a submit", lengths.submit(text.clone())).await.unwrap(), sum);
         assert_eq!(within("a read", lengths.read(|lengths| lengths.0)).await.unwrap(), sum);
         if snapshots == 0 {
             MAY_BE_WRITTEN.store(true, Ordering::SeqCst);
-            within("a complete snapshot", async {
-                while !has_complete_snapshot(data.path()) {
-                    tokio::time::sleep(Duration::from_millis(1)).await;
-                }
-            })
-            .await;
+            eventually(LONG, "a complete snapshot", async || has_complete_snapshot(data.path())).await;
         }
     }
     // The state is still being written when the node stops.

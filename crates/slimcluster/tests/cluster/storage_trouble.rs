@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::common::{Command, Counter, status, within};
+use crate::common::{Command, Counter, LONG, status, within};
 use slimcluster::discovery::BoxFuture;
 use slimcluster::prelude::*;
 use slimcluster::storage::{
@@ -14,6 +14,7 @@ use slimcluster::storage::{
     Stored, Write,
 };
 use slimcluster::{ClusterBuilder, Discover, Durability, Index, MemoryNetwork, ProblemKind};
+use slimcluster_harness::eventually;
 
 type Hook = Arc<dyn Fn() + Send + Sync>;
 
@@ -223,12 +224,8 @@ async fn a_disk_that_stands_still_holds_up_neither_a_shutdown_nor_an_abort() {
         let refused = alone(root.path(), nothing(), nothing()).start().await.unwrap_err();
         assert!(refused.to_string().contains("in use"), "{refused}");
         gate.close(false);
-        within("the directory", async {
-            while alone(root.path(), nothing(), nothing()).start().await.is_err() {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        })
-        .await;
+        eventually(LONG, "the directory", async || alone(root.path(), nothing(), nothing()).start().await.is_ok())
+            .await;
     };
     tokio::join!(end(false), end(true));
 }
@@ -254,10 +251,8 @@ async fn a_node_that_stands_still_does_not_look_healthy() {
         alone(root.path(), nothing(), nothing()).discovery(Blocking(Arc::clone(&gate))).start().await.unwrap();
     status(&cluster, "health", |status| status.ready && status.problems.is_empty()).await;
     gate.close(true);
-    within("the problem", async {
-        while cluster.status().problems.iter().all(|problem| problem.kind != ProblemKind::Stalled) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+    eventually(LONG, "the problem", async || {
+        cluster.status().problems.iter().any(|problem| problem.kind == ProblemKind::Stalled)
     })
     .await;
     assert_eq!(cluster.status().tolerates, None);

@@ -1,4 +1,4 @@
-//! Behaviour that only the IP transport has. `tests/contract` tests all transports.
+//! Behaviour that only the IP transport has. `contract` tests all transports.
 
 use std::future::poll_fn;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

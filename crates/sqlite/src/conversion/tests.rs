@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use slimcluster::testing::TestCluster;
 use slimcluster::{Cluster, ClusterBuilder, ProblemKind, Raft, StateEvent, SubmitError};
+use slimcluster_harness::eventually;
 use slimcluster_pages::{CONVERTED_FILE, Intent, Kind, PageError};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -152,9 +153,8 @@ async fn a_database_converts_by_itself_after_a_day() {
     for db in cluster.iter() {
         let path = db.engine.local.main_file().with_file_name("upgraded.note");
         let noted = || serde_json::from_slice::<[u64; 2]>(&fs::read(&path).ok()?).ok();
-        while noted().is_none_or(|[_, seen]| seen + 3_600_000_000 < db.machine.now().0) {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let is_new = |[_, seen]: [u64; 2]| seen + 3_600_000_000 >= db.machine.now().0;
+        eventually(HANG, "a new note", async || noted().is_some_and(is_new)).await;
     }
     assert_all_have(&cluster, Stage::Statements, ROWS).await;
     cluster.advance(Duration::from_secs(25 * 3_600)).await.unwrap();

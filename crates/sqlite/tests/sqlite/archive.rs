@@ -1,6 +1,6 @@
 //! Opens the data of a database that an earlier build wrote. An archive never changes.
 //!
-//! `WRITE_ARCHIVE=NAME cargo test -p slimcluster-sqlite --test sqlite archive` adds one.
+//! `compatibility/write-archive` adds one, through the variable `WRITE_ARCHIVE`.
 
 use std::process::Command as Program;
 

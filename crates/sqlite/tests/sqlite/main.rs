@@ -3,6 +3,7 @@
 mod archive;
 mod files;
 mod hazards;
+mod memory;
 mod migration_files;
 mod replicas;
 #[cfg(all(feature = "chrono", feature = "jiff", feature = "time", feature = "uuid"))]

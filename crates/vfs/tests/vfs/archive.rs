@@ -1,6 +1,6 @@
 //! Opens the data that an earlier build wrote. An archive never changes.
 //!
-//! `WRITE_ARCHIVE=NAME cargo test -p slimcluster-vfs --test vfs archive` adds one.
+//! `compatibility/write-archive` adds one, through the variable `WRITE_ARCHIVE`.
 
 use std::process::Command;
 

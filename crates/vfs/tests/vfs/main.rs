@@ -96,12 +96,8 @@ fn fill(rows: usize) -> String {
 }
 
 #[track_caller]
-fn wait_until(mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < HANG);
-        std::thread::sleep(Duration::from_millis(5));
-    }
+fn wait_until(holds: impl FnMut() -> bool) {
+    slimcluster_harness::until(HANG, "a condition", holds);
 }
 
 fn has_metric(node: &Cluster, column: &str, value: u64) -> bool {

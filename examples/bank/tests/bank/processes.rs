@@ -7,13 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread::{sleep, spawn};
-use std::time::Instant;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use slimcluster_harness::{LOOK_INTERVAL, Node, Nodes, until};
 
-use crate::nodes::{Node, Nodes};
-use crate::{LOOK_INTERVAL, PATIENCE};
+use crate::PATIENCE;
 
 #[derive(Serialize)]
 struct Transfer {
@@ -50,23 +49,12 @@ fn accounts(amounts: [i64; 10]) -> Value {
     amounts.iter().enumerate().map(|(id, amount)| json!({ "id": id, "amount": amount })).collect()
 }
 
-fn wait_for<T>(nodes: &Nodes, what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let begin = Instant::now();
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(begin.elapsed() < PATIENCE, "not true: {what}\n{}\n{}", nodes.dir().display(), nodes.last_words());
-        sleep(LOOK_INTERVAL);
-    }
-}
-
 /// All three run the migrations at the same time.
 fn start() -> (Nodes, Vec<SocketAddr>) {
     let mut nodes = Nodes::new(Path::new(env!("CARGO_BIN_EXE_bank")), None).unwrap();
     nodes.iter_mut().try_for_each(Node::start).unwrap();
     let is_healthy = |node: &Node| node.view().is_some_and(|view| view["tolerates"] == 1);
-    wait_for(&nodes, "all nodes vote", || nodes.iter().all(is_healthy).then_some(()));
+    until(PATIENCE, "all nodes vote", || nodes.iter().all(is_healthy));
     let all = nodes.iter().map(Node::http).collect();
     (nodes, all)
 }
@@ -149,12 +137,12 @@ fn transfers_on_all_copies_survive_a_kill_of_the_leader() {
     let wait_for_commits = |nodes: &Nodes| {
         for (node, commits) in nodes.iter().zip(&*commits).filter(|(node, _)| node.pid() != 0) {
             let wanted = commits.load(Relaxed) + 20;
-            wait_for(nodes, &format!("{} commits", node.name()), || (commits.load(Relaxed) >= wanted).then_some(()));
+            until(PATIENCE, &format!("{} commits", node.name()), || commits.load(Relaxed) >= wanted);
         }
     };
     wait_for_commits(&nodes);
     let leader_of = |node: &Node| Some(node.view()?["leader"].as_str()?.to_owned());
-    let leader = wait_for(&nodes, "there is a leader", || nodes.iter().find_map(leader_of));
+    let leader = until(PATIENCE, "there is a leader", || nodes.iter().find_map(leader_of));
     nodes.named(&leader).unwrap().kill().unwrap();
     wait_for_commits(&nodes);
     nodes.named(&leader).unwrap().start().unwrap();

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use super::http::{Client, Failure};
+use slimcluster_harness::{Client, Failure};
 
 /// Eight clients keep the log busy, but are few enough to share two cores with the nodes.
 pub const CLIENTS: usize = 8;

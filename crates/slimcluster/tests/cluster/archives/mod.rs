@@ -18,12 +18,13 @@ use slimcluster::disk::OnDisk;
 use slimcluster::{Cluster, ClusterBuilder, MemoryNetwork, NodeId, Raft, Replicated, Serialization, WallTime};
 use slimcluster_core::format::{FORMAT_FENCED, FORMAT_FIRST, FORMAT_MAX, FORMAT_RAISED};
 use slimcluster_core::types::StoreId;
+use slimcluster_harness::eventually;
 use slimcluster_wal::backup::Backup;
 use slimcluster_wal::{FreshIds, StdDisk, make_only_voter};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use crate::common::within;
+use crate::common::{LONG, within};
 use memos::Memos;
 use notes::Notes;
 use shop::Shop;
@@ -175,12 +176,9 @@ async fn a_converted_node_saves_its_state_at_once() {
         let last = archive.expected("shop.json").unwrap()["seen"].as_array().unwrap().last().unwrap()[0].as_u64();
         for (cluster, _) in &nodes {
             // A watch of the status does not wake for the log.
-            let freed = async {
-                while Some(cluster.status().log.first.0) <= last {
-                    tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-                }
-            };
-            within("a log without old commands", freed).await;
+            let cluster = cluster.clone();
+            let is_freed = move || std::future::ready(Some(cluster.status().log.first.0) > last);
+            eventually(LONG, "a log without old commands", is_freed).await;
         }
         kill(nodes).await;
     })

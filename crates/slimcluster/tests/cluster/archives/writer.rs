@@ -1,12 +1,8 @@
-//! The program that writes the contents of an archive. `compatibility/write-archive` builds it as an example of a
-//! release. It continues the data that it finds, and ends like a process that is killed.
-#![allow(unexpected_cfgs, reason = "the script sets a flag for each feature that an earlier release lacks")]
+//! The program that writes the contents of an archive. `compatibility/write-archive` runs it.
+//! It continues the data that it finds, and ends like a process that is killed.
 
-#[cfg(not(one_engine))]
 mod memos;
-#[cfg(not(in_memory))]
 mod notes;
-#[cfg(not(machines_only))]
 mod services;
 mod shop;
 
@@ -23,53 +19,43 @@ async fn main() {
     let nodes = shop::start((1..=3).map(|number| shop::node(&network, &directory, number, serialization))).await;
     let save = |name: &str, bytes: &[u8]| std::fs::write(directory.join(name), bytes).unwrap();
 
-    #[cfg(not(machines_only))]
-    {
-        let clusters: Vec<_> = nodes.iter().map(|(cluster, _)| cluster.clone()).collect();
-        for (number, round) in services::ROUNDS.into_iter().enumerate() {
-            for cluster in clusters.iter().filter(|_| number > 0) {
-                services::call(cluster, "POST", "/admin/snapshot", String::new()).await;
-            }
-            shop::trade(&nodes).await;
-            services::fill(&clusters[0], &clusters[1..], round).await;
+    let clusters: Vec<_> = nodes.iter().map(|(cluster, _)| cluster.clone()).collect();
+    for (number, round) in services::ROUNDS.into_iter().enumerate() {
+        for cluster in clusters.iter().filter(|_| number > 0) {
+            services::call(cluster, "POST", "/admin/snapshot", String::new()).await;
         }
-        save("services.json", services::state(&clusters[0]).await.to_string().as_bytes());
+        shop::trade(&nodes).await;
+        services::fill(&clusters[0], &clusters[1..], round).await;
     }
-    #[cfg(not(any(machines_only, unfenced)))]
-    {
-        let (cluster, shop) = &nodes[1];
-        let guard = cluster.lock("fence").acquire().await.unwrap();
-        guard.submit(shop, shop::Command::Deliver { item: "fenced".to_owned(), count: 8 }).await.unwrap();
-        guard.release().await.unwrap();
+    save("services.json", services::state(&clusters[0]).await.to_string().as_bytes());
+
+    let (cluster, shop) = &nodes[1];
+    let guard = cluster.lock("fence").acquire().await.unwrap();
+    guard.submit(shop, shop::Command::Deliver { item: "fenced".to_owned(), count: 8 }).await.unwrap();
+    guard.release().await.unwrap();
+
+    let mut all = Vec::new();
+    for (cluster, _) in &nodes {
+        all.push(cluster.replicate_on_disk("notes", notes::Notes::default()).await.unwrap());
     }
-    #[cfg(not(in_memory))]
-    {
-        let mut all = Vec::new();
-        for (cluster, _) in &nodes {
-            all.push(cluster.replicate_on_disk("notes", notes::Notes::default()).await.unwrap());
-        }
-        for (notes, text) in all.iter().zip(["one", "två", ""]) {
-            notes.submit_within(std::time::Duration::from_secs(30), text.to_owned()).await.unwrap();
-        }
-        save("notes.json", &serde_json::to_vec(&**all[0].latest().await.unwrap()).unwrap());
+    for (notes, text) in all.iter().zip(["one", "två", ""]) {
+        notes.submit_within(std::time::Duration::from_secs(30), text.to_owned()).await.unwrap();
     }
-    #[cfg(not(one_engine))]
-    {
-        let mut all = Vec::new();
-        for (cluster, _) in &nodes {
-            all.push(cluster.replicate_on_disk("memos", memos::Memos::default()).await.unwrap());
-        }
-        for memos in &all {
-            let memo = memos::Memo::Add(memos.cluster().node_name().to_owned());
-            memos.submit_within(std::time::Duration::from_secs(30), memo).await.unwrap();
-        }
-        save("memos.json", &serde_json::to_vec(&**all[0].latest().await.unwrap()).unwrap());
+    save("notes.json", &serde_json::to_vec(&**all[0].latest().await.unwrap()).unwrap());
+
+    let mut all = Vec::new();
+    for (cluster, _) in &nodes {
+        all.push(cluster.replicate_on_disk("memos", memos::Memos::default()).await.unwrap());
     }
-    #[cfg(not(unraised))]
+    for memos in &all {
+        let memo = memos::Memo::Add(memos.cluster().node_name().to_owned());
+        memos.submit_within(std::time::Duration::from_secs(30), memo).await.unwrap();
+    }
+    save("memos.json", &serde_json::to_vec(&**all[0].latest().await.unwrap()).unwrap());
+
     nodes[0].0.use_format_6().await.unwrap();
     shop::trade(&nodes).await;
     save("shop.json", shop::state(&nodes[0].1).await.to_string().as_bytes());
-    #[cfg(not(machines_only))]
     save("backup", &services::call(&nodes[0].0, "GET", "/admin/backup", String::new()).await);
     std::process::exit(0);
 }

@@ -1,1 +1,0 @@
-../../../../examples/counter/src/demo/http.rs

@@ -1,0 +1,5 @@
+//! Agents on hosts whose addresses and names a test controls.
+
+mod doctor;
+mod host;
+mod late;

@@ -1,0 +1,67 @@
+//! The program `slimcluster` as its users see it: the HTTP API of real agents, and the other commands.
+
+mod answers;
+mod backups;
+mod commands;
+mod contract;
+mod conversion;
+mod damage;
+mod databases;
+mod edge;
+mod errors;
+mod etcd;
+mod health;
+#[cfg(target_os = "linux")]
+mod hosts;
+mod log;
+#[cfg(target_os = "linux")]
+mod memory;
+// `notes.rs` and `shop.rs` are links to the state machines that the archives hold.
+mod notes;
+mod numbers;
+mod page;
+mod places;
+mod queues;
+mod restores;
+mod s3;
+mod settings;
+mod shell;
+#[expect(dead_code, reason = "the tests of the archives need more of it")]
+mod shop;
+mod single;
+mod states;
+mod terminal;
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use slimcluster_harness::Nodes;
+
+const AGENT: &str = env!("CARGO_BIN_EXE_slimcluster");
+/// Generous: only a hang exceeds it.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+fn start() -> Nodes {
+    start_with(|nodes| nodes)
+}
+
+fn start_with(options: impl FnOnce(Nodes) -> Nodes) -> Nodes {
+    options(Nodes::new(Path::new(AGENT), Some("agent")).unwrap()).started(PATIENCE)
+}
+
+/// Returns the output of a success, or all that a failure with exit code 1 has said.
+fn output_of(command: &mut Command) -> Result<String, String> {
+    let output = command.output().unwrap();
+    let [out, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    match output.status.code() {
+        Some(0) => Ok(out),
+        Some(1) => Err(out + &error),
+        other => panic!("{other:?}: {out}{error}"),
+    }
+}
+
+#[track_caller]
+fn assert_says(text: impl AsRef<str>, expected: &str) {
+    assert!(text.as_ref().contains(expected), "{expected:?} is not in {:?}", text.as_ref());
+}

@@ -1,0 +1,216 @@
+//! A service with rows, keys and jobs loses its disks, and comes back from its scheduled backups.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use slimcluster::{BoxError, Cluster, MemoryNetwork, ProblemKind, Raft, Serialization};
+use slimcluster_backup::{Backups, Contents};
+use slimcluster_harness::{LOOK_INTERVAL, eventually};
+use slimcluster_queue::{Queue, Queues};
+use slimcluster_sqlite::Database;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::backups::KEY;
+use super::{PATIENCE, assert_says, s3, shop};
+
+const SILENCE: Duration = Duration::from_secs(4);
+const SCHEMA: &str =
+    "CREATE TABLE orders (id INTEGER PRIMARY KEY); CREATE TABLE photos AS SELECT randomblob(16000000) a";
+
+#[derive(Clone)]
+struct Service {
+    cluster: Cluster,
+    db: Database,
+    queue: Queue<u64>,
+}
+
+impl Service {
+    async fn start_three(backups: &Backups, directory: &Path) -> Vec<Service> {
+        let network = MemoryNetwork::new();
+        let starts = (1..=3).map(|number| {
+            let started = backups.clone().start(shop::node(&network, directory, number, Serialization::Protobuf));
+            async move {
+                let cluster = started.await.unwrap();
+                let db = Database::builder("shop").migration(1, SCHEMA).attach(&cluster).await.unwrap();
+                Service { queue: Queues::attach(&cluster).await.unwrap().queue("mails").unwrap(), db, cluster }
+            }
+        });
+        let all = timeout(3 * PATIENCE, JoinSet::from_iter(starts).join_all()).await.unwrap();
+        eventually(PATIENCE, "three voters", async || all.iter().all(|it| it.cluster.status().tolerates == Some(1)))
+            .await;
+        all
+    }
+
+    async fn order(&self, id: u64) -> Result<(), BoxError> {
+        self.db.execute("INSERT INTO orders VALUES (?)", [id]).await?;
+        self.cluster.kv().put(&format!("order/{id:09}"), id.to_string()).await?;
+        Ok(self.queue.push(id).await.map(drop)?)
+    }
+
+    /// The ids in the rows, the keys and the jobs.
+    async fn orders(&self) -> [Vec<u64>; 3] {
+        let keys = self.cluster.kv().list("order/").await.unwrap();
+        let mut jobs = self.queue.jobs(None, 1_000).await.unwrap();
+        while let more = self.queue.jobs(jobs.last().map(|job| job.id), 1_000).await.unwrap()
+            && !more.is_empty()
+        {
+            jobs.extend(more);
+        }
+        [
+            self.db.query("SELECT id FROM orders", ()).await.unwrap(),
+            keys.iter().map(|key| key.text().unwrap().parse().unwrap()).collect(),
+            jobs.iter().map(|job| job.payload().unwrap()).collect(),
+        ]
+    }
+}
+
+fn on_s3(place: &str, address: SocketAddr, secret: &str) -> Backups {
+    let backups = Backups::new(place, KEY).unwrap();
+    s3::variables(address, secret).iter().fold(backups, |backups, (name, value)| backups.s3_variable(name, value))
+}
+
+/// Waits for a backup that includes a later entry than this one.
+async fn backup_after(backups: &Backups, index: u64) -> Contents {
+    let found = async {
+        loop {
+            match backups.list().await.unwrap().pop().map(|newest| newest.contents) {
+                Some(Ok(newest)) if newest.index > index => return newest,
+                _ => sleep(10 * LOOK_INTERVAL).await,
+            }
+        }
+    };
+    timeout(3 * PATIENCE, found).await.expect("a backup")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_disks_are_lost_under_load_and_the_last_backup_comes_back_once() {
+    let [place, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let server = s3::Server::start();
+    let backups = match &server {
+        Some(server) => on_s3("s3://backups/shop", server.address, "secret"),
+        None => Backups::new(place.path().to_str().unwrap(), KEY).unwrap(),
+    };
+    let backups = backups.schedule("* * * * * *").keep(2).restore_after(SILENCE);
+    let nodes = Service::start_three(&backups, data.path()).await;
+    // The migration is large, and a call waits only 5 s for it.
+    timeout(3 * PATIENCE, nodes[0].db.migrated()).await.unwrap().unwrap();
+    let done = Arc::new(AtomicU64::new(0));
+    let (writer, counted) = (nodes[0].clone(), Arc::clone(&done));
+    let load = tokio::spawn(async move {
+        loop {
+            if let Err(error) = writer.order(counted.load(Ordering::SeqCst)).await {
+                return error;
+            }
+            counted.fetch_add(1, Ordering::SeqCst);
+        }
+    });
+    eventually(PATIENCE, "some orders", async || done.load(Ordering::SeqCst) > 10 || load.is_finished()).await;
+    backup_after(&backups, nodes[0].cluster.status().commit_index.0).await;
+    let acknowledged = done.load(Ordering::SeqCst);
+    let last = backup_after(&backups, nodes[0].cluster.status().commit_index.0).await;
+    assert!(last.bytes > 16_000_000 && last.sent_bytes < last.bytes / 2, "{last:?}");
+    assert!(!load.is_finished(), "{:?}", load.await);
+    JoinSet::from_iter(nodes.into_iter().map(|it| async move { it.cluster.abort().await })).join_all().await;
+    load.await.unwrap();
+    data.close().unwrap();
+
+    let backups = backups.schedule("@yearly");
+    let data = tempfile::tempdir().unwrap();
+    let nodes = Service::start_three(&backups, data.path()).await;
+    let found = nodes[0].orders().await;
+    assert!(found.iter().all(|ids| ids.iter().copied().eq(0..ids.len() as u64)), "{found:?}");
+    let [rows, keys, jobs] = found.each_ref().map(|ids| ids.len() as u64);
+    assert!(
+        [acknowledged, jobs, keys, rows, jobs + 1].is_sorted(),
+        "not one moment: {acknowledged} {rows} {keys} {jobs}"
+    );
+    for node in &nodes {
+        assert_eq!(node.orders().await, found);
+        assert_eq!(node.db.query_one::<String>("PRAGMA integrity_check", ()).await.unwrap(), "ok");
+    }
+
+    // The node that has restored loses its disk again, but the others have a newer write.
+    backup_after(&backups, last.index).await;
+    nodes[0].order(999_999).await.unwrap();
+    let uuid = nodes[0].cluster.status().uuid;
+    JoinSet::from_iter(nodes.into_iter().map(|it| async move { it.cluster.shutdown().await })).join_all().await;
+    std::fs::remove_dir_all(data.path().join("n1")).unwrap();
+    for node in Service::start_three(&backups, data.path()).await {
+        assert_eq!(node.orders().await.map(|ids| ids[ids.len() - 1]), [999_999; 3]);
+        assert_eq!((node.cluster.status().uuid, node.cluster.self_node().tags.len()), (uuid, 0));
+        node.cluster.kv().put("works", "").await.unwrap();
+    }
+    if let Some(server) = server {
+        pages_retries_and_refusals(server).await;
+    }
+}
+
+async fn pages_retries_and_refusals(server: s3::Server) {
+    // A page of a list has 1,000 keys, and these come before the manifests.
+    assert!((0..1_010).all(|number| server.put(&format!("shop/backups/0-{number}"), "")));
+    let busy = on_s3("s3://backups/shop", server.behind_busy_proxy(3), "secret");
+    assert!(busy.read(None, std::io::sink()).await.unwrap().bytes > 16_000_000);
+    assert_eq!(on_s3("s3://backups/sho", server.address, "secret").list().await, Ok(Vec::new()));
+    for (place, secret, remedy) in
+        [("s3://backups/shop", "wrong", "check AWS_ACCESS_KEY_ID"), ("s3://missing", "secret", "create the bucket")]
+    {
+        assert_says(on_s3(place, server.address, secret).list().await.unwrap_err().to_string(), remedy);
+    }
+}
+
+/// Each node is a cluster of one, in a network of its own.
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_restored_beside_a_living_cluster_and_only_one_of_two_groups_follows_it() {
+    let [place, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let plain = Backups::new(place.path().to_str().unwrap(), KEY).unwrap();
+    let backups = plain.clone().restore_after(SILENCE);
+    let alone = |number| {
+        shop::node(&MemoryNetwork::new(), data.path(), number, Serialization::Protobuf).consensus(Raft::nodes(1))
+    };
+    let living = backups.clone().start(alone(1)).await.unwrap();
+    backup_after(&backups, 0).await;
+
+    let mut others = JoinSet::from_iter([2, 3].map(|number| backups.clone().start(alone(number))));
+    assert!(timeout(2 * SILENCE, others.join_next()).await.is_err());
+    let uuid = living.status().uuid.unwrap();
+    living.abort().await;
+    let restored = timeout(PATIENCE, others.join_next()).await.unwrap().unwrap().unwrap().unwrap();
+    assert!(timeout(2 * SILENCE, others.join_next()).await.is_err());
+    assert!(restored.status().uuid.unwrap().succeeds(uuid));
+
+    let empty = plain.start(alone(4)).await.unwrap();
+    let problem = || empty.status().problems.into_iter().find(|problem| problem.kind == ProblemKind::BackupFailed);
+    eventually(PATIENCE, "the refusal of the place", async || {
+        problem().is_some_and(|it| it.text.contains("of another cluster"))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_export_gives_way_to_a_node_that_has_no_other_source() {
+    let data = tempfile::tempdir().unwrap();
+    let network = MemoryNetwork::new();
+    let start = async |number, raft| {
+        let node = shop::node(&network, data.path(), number, Serialization::Protobuf);
+        let cluster = node.consensus(raft).start().await.unwrap();
+        (Database::builder("shop").migration(1, SCHEMA).attach(&cluster).await.unwrap(), cluster)
+    };
+    let (db, cluster) = start(1, Raft::nodes(1).snapshot_after(64 << 10)).await;
+    db.migrated().await.unwrap();
+    let export = cluster.export().await.unwrap();
+    for _ in 0..8 {
+        db.execute("INSERT INTO photos VALUES (randomblob(1000000))", ()).await.unwrap();
+    }
+    let (joined, _node) = start(2, Raft::nodes(1).never_founds()).await;
+    let mut pieces = export.into_sections().into_iter().flatten();
+    while pieces.next().expect("an error before the end").is_ok() {
+        sleep(Duration::from_secs(1)).await;
+    }
+    drop(pieces);
+    let count = async || joined.query_one::<u64>("SELECT count(*) FROM photos", ()).await.ok();
+    eventually(2 * PATIENCE, "all rows", async || count().await == Some(9)).await;
+}

@@ -1,0 +1,180 @@
+//! `slimcluster sql` and the numbers of databases. `shop` is a `Database`, and `plain` belongs to a driver.
+
+use std::net::SocketAddr;
+use std::process::Command;
+
+use rusqlite::Connection;
+use slimcluster::testing::TestCluster;
+use slimcluster_harness::{Process, eventually};
+use slimcluster_sqlite::Database;
+use slimcluster_vfs::DatabaseFile;
+use tempfile::TempDir;
+
+use super::backups::KEY;
+use super::{AGENT, PATIENCE, assert_says, output_of};
+
+const SCHEMA: &str = "CREATE TABLE items (id INTEGER PRIMARY KEY, name TEXT NOT NULL, price REAL, root AS (sqrt(id)))";
+
+struct Shell {
+    nodes: TestCluster<(Database, DatabaseFile)>,
+    address: SocketAddr,
+    token: String,
+    folder: TempDir,
+}
+
+impl Shell {
+    async fn start() -> Shell {
+        let setup = |cluster| async move {
+            let shop = Database::builder("shop").migration(7, SCHEMA).attach(&cluster).await?;
+            Ok((shop, slimcluster_vfs::attach(&cluster, "plain").await?))
+        };
+        let nodes = TestCluster::start_with(1, |_, node| node.key(KEY), setup).await.unwrap();
+        nodes[0].0.migrated().await.unwrap();
+        let address = nodes.node(0).serve_ops("127.0.0.1:0", nodes.node(0).admin_router()).await.unwrap();
+        let token = KEY.parse::<slimcluster_seal::Key>().unwrap().admin_token();
+        Shell { nodes, address, token, folder: tempfile::tempdir().unwrap() }
+    }
+
+    fn command(&self, options: &str, last: &str) -> Command {
+        let mut command = Command::new(AGENT);
+        command.arg("sql").args(options.split(' ')).arg(last).current_dir(&self.folder);
+        command.env("SLIMCLUSTER_URL", self.address.to_string()).env("SLIMCLUSTER_TOKEN", &self.token);
+        command
+    }
+
+    fn run(&self, options: &str, last: &str) -> Result<String, String> {
+        output_of(&mut self.command(options, last))
+    }
+
+    fn import(&self, name: &str, content: impl AsRef<[u8]>) -> Result<String, String> {
+        std::fs::write(self.folder.path().join(name), content).unwrap();
+        self.run("shop --write --import", name)
+    }
+
+    fn items(&self) -> String {
+        self.run("shop --format=csv", "SELECT id, name, price FROM items").unwrap()
+    }
+
+    fn metric(&self, name: &str, database: &str) -> u64 {
+        let prefix = format!("slimcluster_database_{name}{{database=\"{database}\"}} ");
+        self.nodes.node(0).metrics().to_string().lines().find_map(|it| it.strip_prefix(&prefix)?.parse().ok()).unwrap()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_shell_needs_the_token_only_reads_and_stays_in_its_database() {
+    let shell = Shell::start().await;
+    assert_says(shell.run("shop --token=wrong", "SELECT 1").unwrap_err(), "refuses this token");
+    assert_says(shell.run("shops", "SELECT 1").unwrap_err(), "one of plain, shop");
+    for sql in ["WITH a AS (SELECT 1) INSERT INTO items (name) SELECT * FROM a", "PRAGMA user_version = 1", ".import a"]
+    {
+        assert_says(shell.run("shop", sql).unwrap_err(), "start it with --write");
+    }
+    let file = shell.folder.path().join("other").display().to_string();
+    for sql in [&format!("ATTACH '{file}' AS a"), &format!("VACUUM INTO '' || '{file}'"), "PRAGMA hard_heap_limit = 1"]
+    {
+        assert_says(shell.run("shop --write", sql).unwrap_err(), "this is refused");
+    }
+    let insert = "INSERT INTO items VALUES (4, 'tea', NULL);";
+    assert_says(shell.run("shop --write", &format!("BEGIN; {insert}")).unwrap_err(), "has no COMMIT");
+    let twice = shell.run("shop --write", &format!("BEGIN; {insert}\n{insert} COMMIT"));
+    assert_says(twice.unwrap_err(), "line 2: UNIQUE constraint failed");
+    shell.run("shop --write", &format!("BEGIN; {insert} ROLLBACK; {insert} VACUUM")).unwrap();
+    assert_eq!(shell.nodes[0].0.query_one::<f64>("SELECT root FROM items", ()).await.unwrap(), 2.0);
+    assert_eq!(shell.run("shop", ".tables\n.schema item%").unwrap(), format!("items\n{SCHEMA};\n"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_format_keeps_the_values_and_text_stays_text() {
+    let shell = Shell::start().await;
+    let select =
+        "SELECT -9007199254740993 a, 0.1 + 0.2 a, '=1+\"2\"' '@b', '日' || char(27) c, NULL d, '' e, x'00ff' f";
+    let [table, csv, json] =
+        ["table", "csv", "json"].map(|it| shell.run(&format!("shop --format={it}"), select).unwrap());
+    assert_says(
+        table,
+        "---  ----  -  -------\n-9007199254740993  0.30000000000000004  =1+\"2\"  日\u{fffd}  NULL     x'00ff'\n",
+    );
+    assert_eq!(csv, "a,a,'@b,c,d,e,f\n-9007199254740993,0.30000000000000004,\"'=1+\"\"2\"\"\",日\x1b,,\"\",x'00ff'\n");
+    let fields = r#""a":-9007199254740993,"a:2":0.30000000000000004,"@b":"=1+\"2\"","c":"日\u001b","d":null,"e":"""#;
+    assert_eq!(json, format!("[{{{fields},\"f\":{{\"hex\":\"00ff\"}}}}]\n"));
+    assert_eq!(shell.run("shop --format=json", "SELECT * FROM items").unwrap(), "[]\n");
+    let many = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 20000) SELECT * FROM n";
+    assert_eq!(shell.run("shop", many).unwrap().lines().count(), 20_002);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_is_whole_or_changes_nothing() {
+    let shell = Shell::start().await;
+    for (name, content, expected) in [
+        ("items.csv", &b"id,name\r\n1,a\r\n1,b\r\n"[..], "line 3: UNIQUE"),
+        ("items.csv", b"id,name\n1,a\n2\n", "line 3 has 1 cells"),
+        ("items.csv", b"id,name\n1,\"a\n2,b\n", "line 2 opens a quote"),
+        ("items.csv", b"id,name\n1,caf\xe9\n", "line 2 is not UTF-8"),
+        ("items.csv", b"name,Name\na,b\n", "column 2 needs a name"),
+        ("items.csv", b"name;price\na;1,5\n", "line 2 has \"1,5\" in the numeric column"),
+        ("items.csv", b"name\n\"Weird\" Al\n", "line 2 has text after a closing quote"),
+        ("a.sql", b"PRAGMA writable_schema=ON;", "make a SQLite file"),
+        ("items.csv", b"name,\na,\nb,c\n", "line 3 has 2 cells"),
+        ("a.sql", b"INSERT INTO items (name) VALUES ('a');\r-- hides\rnonsense", "CR alone"),
+        ("a.sql", b"BEGIN; INSERT INTO items (name) VALUES ('a');", "BEGIN without COMMIT"),
+        ("a.sql", b"BEGIN; INSERT INTO items (name) VALUES ('a'); COMMIT;\nnonsense", "line 2: near"),
+    ] {
+        assert_says(shell.import(name, content).unwrap_err(), expected);
+        assert_eq!(shell.items(), "id,name,price\n");
+    }
+    shell.import("items.csv", "\u{feff}Name;price\r\n\"'); --\n\";1.5\r\n; 0\r\n;\r\n \r\n-x;\r\n''=y;-2").unwrap();
+    let exported = shell.items();
+    assert_eq!(exported, "id,name,price\n1,\"'); --\n\",1.5\n2,\"\",0.0\n3,'-x,\n4,''=y,-2.0\n");
+    let dump =
+        "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE a (b REFERENCES c); INSERT INTO a VALUES (1);
+                CREATE TABLE c (id PRIMARY KEY); INSERT INTO c VALUES (1); DELETE FROM items; COMMIT;";
+    shell.import("dump", dump).unwrap();
+    assert_eq!(shell.import("items.csv", &exported).unwrap(), "rows imported: 4\n");
+    assert_eq!(shell.items(), exported);
+
+    shell.run("shop --write", "CREATE TABLE files (name TEXT, content BLOB)").unwrap();
+    shell.import("files.csv", "name,content\n\"\",x'00ff'\n,x'no'\n").unwrap();
+    let files = shell.run("shop --format=json", "SELECT * FROM files").unwrap().replace('\n', "");
+    assert_eq!(files, r#"[{"name":"","content":{"hex":"00ff"}},{"name":null,"content":"x'no'"}]"#);
+
+    let source = Connection::open(shell.folder.path().join("old.db")).unwrap();
+    source.execute_batch("PRAGMA journal_mode = WAL; CREATE TABLE t AS SELECT zeroblob(3000000) a").unwrap();
+    assert_says(shell.run("plain --write --import", "old.db").unwrap_err(), "its -wal file");
+    drop(source);
+    shell.run("plain --write --import", "old.db").unwrap();
+    assert_says(shell.run("plain", "SELECT length(a) FROM t").unwrap(), "3000000");
+    assert!(["plain", "shop"].iter().all(|name| shell.run(&format!("{name} --write --import"), "old.db").is_err()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_metrics_show_migrations_and_a_long_write_that_ends_with_its_shell() {
+    let shell = Shell::start().await;
+    shell.run("plain --write", "CREATE TABLE seaql_migrations AS SELECT 'm20270102_030405_init' version").unwrap();
+    eventually(PATIENCE, "the migrations", async || {
+        ["shop", "plain"].map(|it| shell.metric("last_migration", it)) == [7, 20270102030405]
+    })
+    .await;
+    let endless = "BEGIN; INSERT INTO items (name) VALUES ('a');
+                   WITH n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n; COMMIT";
+    let running = Process::start(&mut shell.command("shop --write", endless)).unwrap();
+    eventually(PATIENCE, "an old transaction", async || shell.metric("oldest_transaction_seconds", "shop") > 0).await;
+    drop(running);
+    eventually(PATIENCE, "its end", async || shell.metric("oldest_transaction_seconds", "shop") == 0).await;
+    assert_eq!(shell.items(), "id,name,price\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_row_is_lost_to_a_forgotten_pragma_or_savepoint() {
+    let shell = Shell::start().await;
+    let write = |sql: &str| shell.run("shop --write", sql);
+    write("CREATE TABLE parts (item REFERENCES items ON DELETE CASCADE)").unwrap();
+    write("INSERT INTO items VALUES (4, 'tea', 1); INSERT INTO parts VALUES (4)").unwrap();
+    let rebuild = "DELETE FROM items; INSERT INTO items VALUES (4, 'tea', 1);";
+    std::fs::write(shell.folder.path().join("rebuild.sql"), rebuild).unwrap();
+    write("PRAGMA foreign_keys = OFF;\n.import rebuild.sql").unwrap();
+    write(&format!("PRAGMA main.foreign_keys = 0; {rebuild}")).unwrap();
+    write("SAVEPOINT a; DELETE FROM parts; ROLLBACK TO a; RELEASE a; COMMIT").unwrap();
+    assert_says(write(&format!("BEGIN; PRAGMA foreign_keys = OFF; {rebuild} COMMIT")).unwrap_err(), "has no effect");
+    assert_eq!(shell.run("shop --format=csv", "SELECT * FROM parts").unwrap(), "item\n4\n");
+}

@@ -1,6 +1,0 @@
-//! Agents on hosts whose addresses and names a test controls.
-
-mod doctor;
-mod host;
-mod late;
-mod tools;

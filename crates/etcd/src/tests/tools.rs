@@ -1,1 +1,0 @@
-../../../cli/tests/agent/tools.rs

@@ -1,0 +1,20 @@
+//! Starts processes for the tests and the demo of SlimCluster, gives them ports, and waits for them.
+//!
+//! Reading order: `wait`, `ports`, `process` (one child), `nodes` (three of them as a cluster), `http`, `this_test`.
+
+mod http;
+mod nodes;
+mod ports;
+mod process;
+mod this_test;
+mod wait;
+
+pub use http::{Answer, Client, Failure};
+pub use nodes::{Node, Nodes};
+pub use ports::{free_address, free_port, free_ports};
+pub use process::{Process, command};
+pub use rustix::process::Signal;
+pub use this_test::{leave_out, ran_in_own_process};
+#[cfg(feature = "tokio")]
+pub use wait::eventually;
+pub use wait::{LOOK_INTERVAL, Sight, try_until, until};

@@ -1,0 +1,118 @@
+//! The log says what an operator needs to know.
+
+use std::io::Write;
+use std::sync::{Arc, LazyLock, Mutex};
+
+use crate::common::{LONG, alive, leader, start};
+use slimcluster::prelude::*;
+use slimcluster::{ClusterBuilder, MemoryNetwork};
+use slimcluster_harness::{eventually, ran_in_own_process};
+use tracing_subscriber::fmt::MakeWriter;
+
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Talker;
+
+impl StateMachine for Talker {
+    type Command = String;
+    type Reply = ();
+
+    fn apply(&mut self, _: &ApplyContext, command: String) {
+        tracing::info!("{command} is applied");
+    }
+}
+
+#[derive(Clone, Default)]
+struct Lines(Arc<Mutex<Vec<u8>>>);
+
+impl Write for Lines {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.lock().unwrap().write(bytes)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+impl MakeWriter<'_> for Lines {
+    type Writer = Lines;
+
+    fn make_writer(&self) -> Lines {
+        self.clone()
+    }
+}
+
+/// This log gets the lines of the whole process.
+static LOG: LazyLock<Lines> = LazyLock::new(|| {
+    let lines = Lines::default();
+    let subscriber =
+        tracing_subscriber::fmt().with_env_filter("slimcluster=debug,cluster::log_lines=info").with_ansi(false);
+    subscriber.with_writer(lines.clone()).init();
+    lines
+});
+
+fn builder(network: &MemoryNetwork, prefix: &str, port: u16) -> ClusterBuilder {
+    LazyLock::force(&LOG);
+    Cluster::builder("talkers")
+        .node_name(format!("{prefix}{port}"))
+        .transport(network.port(port))
+        .seeds(["127.0.0.1:1"])
+        .membership(Swim::local())
+        .consensus(Raft::nodes(3))
+        .storage(Memory)
+        .handle_signals(false)
+}
+
+/// Waits until `count` lines contain all `parts`, and returns them.
+async fn logged(count: usize, parts: &[&str]) -> Vec<String> {
+    eventually(LONG, &format!("{count} lines with {parts:?}"), async || {
+        let text = String::from_utf8(LOG.0.lock().unwrap().clone()).unwrap();
+        let found = text.lines().filter(|line| parts.iter().all(|part| line.contains(part)));
+        let found: Vec<String> = found.map(str::to_owned).collect();
+        (found.len() >= count).then_some(found)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_id_of_a_command_is_in_the_log_of_each_node() {
+    if ran_in_own_process() {
+        return;
+    }
+    let network = MemoryNetwork::new();
+    let nodes = start::<Talker>((1..=3).map(|port| builder(&network, "a", port))).await;
+    nodes[1].1.submit("hello".to_owned()).await.unwrap();
+    let lines = logged(3, &["hello is applied"]).await;
+    let ids: Vec<&str> =
+        lines.iter().map(|line| line.split("command=").nth(1).unwrap().split('}').next().unwrap()).collect();
+    assert!(ids.len() == 3 && ids[0].contains('-') && ids.iter().all(|id| *id == ids[0]), "{lines:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_majority_is_a_warning() {
+    if ran_in_own_process() {
+        return;
+    }
+    let network = MemoryNetwork::new();
+    let nodes = start::<Talker>((1..=3).map(|port| builder(&network, "b", port))).await;
+    leader(&nodes[0].0).await;
+    for (cluster, _) in &nodes[1..] {
+        cluster.abort().await;
+    }
+    logged(1, &["WARN", "this node waits for a leader: 1 of 3 voters in contact", "node=\"b1\""]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_tells_a_node_from_its_former_self() {
+    if ran_in_own_process() {
+        return;
+    }
+    let network = MemoryNetwork::new();
+    let nodes = start::<Talker>((1..=3).map(|port| builder(&network, "c", port))).await;
+    alive(&nodes[0].0, 3).await;
+    let _newer = builder(&network, "c", 4).node_name("c3").start().await.unwrap();
+    alive(&nodes[0].0, 4).await;
+    nodes[2].0.abort().await;
+    let older = format!("(id {}; another member has the same name)", nodes[2].0.self_node().id);
+    logged(1, &["c3 is declared dead", &older, "node=\"c1\""]).await;
+}

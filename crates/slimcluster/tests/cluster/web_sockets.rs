@@ -1,0 +1,48 @@
+//! More WebSockets than a server has descriptors for. The test lowers that limit, so it has its own process.
+
+use axum::extract::WebSocketUpgrade;
+use axum::{Router, routing::get};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use slimcluster::testing::TestCluster;
+use slimcluster_harness::ran_in_own_process;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::common::within;
+
+const HANDSHAKE: &[u8] = b"GET /listen HTTP/1.1\r\nhost: test\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
+                           sec-websocket-version: 13\r\nsec-websocket-key: MDEyMzQ1Njc4OWFiY2RlZg==\r\n\r\n";
+
+#[tokio::test]
+async fn idle_web_sockets_leave_room_for_a_health_check() {
+    if ran_in_own_process() {
+        return;
+    }
+    let nodes = TestCluster::start(1, |_| async { Ok(()) }).await.unwrap();
+    let listen = |upgrade: WebSocketUpgrade| async move {
+        upgrade.on_upgrade(|mut socket| async move { while let Some(Ok(_)) = socket.recv().await {} })
+    };
+    let cluster = nodes.node(0).clone();
+    let app = Router::new().route("/listen", get(listen)).merge(cluster.ops_router());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    setrlimit(Resource::Nofile, Rlimit { current: Some(512), ..getrlimit(Resource::Nofile) }).unwrap();
+    tokio::spawn(async move { cluster.serve_on(listener, app).await });
+
+    // The clients keep their sockets in this process, too. High descriptors stay out of the server's way.
+    let mut open = Vec::new();
+    let refusal = loop {
+        let (mut stream, mut status) = (TcpStream::connect(address).await.unwrap(), [0; 12]);
+        stream.write_all(HANDSHAKE).await.unwrap();
+        within("an answer", stream.read_exact(&mut status)).await.unwrap();
+        if !status.ends_with(b"101") {
+            break status;
+        }
+        let limit = getrlimit(Resource::Nofile);
+        setrlimit(Resource::Nofile, Rlimit { current: Some(1_024), ..limit }).unwrap();
+        open.push(rustix::io::fcntl_dupfd_cloexec(&stream, 512).unwrap());
+        setrlimit(Resource::Nofile, limit).unwrap();
+    };
+    assert_eq!((open.len(), &refusal[9..]), (288, &b"503"[..]));
+    assert!(within("the health check", crate::http_common::call(address, "GET", "/livez")).await.is_ok());
+}

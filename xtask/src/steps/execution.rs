@@ -1,0 +1,66 @@
+//! One step as a group of processes.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command, Stdio};
+use std::time::{Instant, SystemTime};
+
+use super::record::{Outcome, Record, Records};
+use super::table::Step;
+use crate::{CARGO_RUN_VARIABLES, ROOT, Result, remove_variables};
+
+/// Ends the whole group when its input closes. So no process outlives its step, even if this program is killed.
+const WARDEN: &str = "trap '' TERM; read -r _; kill -TERM 0; sleep 5; kill -KILL 0";
+/// Runs a command, and prints only its processor time to the standard error. After SIGTERM, it waits for the command.
+const TIMED: &str = r#"trap : TERM; TIMEFORMAT='%0U %0S'; time "$@" 2>&1"#;
+/// These variables would select other programs, or less work. A result must mean the whole step.
+const SWITCHES: &str = "AGENT CONTROL DIFFERENTIAL_ EXAMPLES MANIFEST NEW_PROGRAMS PACKAGES QUEUE_SEEDS RELEASE \
+    SERIALIZATIONS SIM_SEEDS SLIMCLUSTER_ SQL_SEEDS STORE_SEEDS TORTURE_ UPDATE_GOLDEN WRITE_ARCHIVE";
+
+pub struct Execution<'a> {
+    pub step: &'a Step,
+    began: Instant,
+    warden: Child,
+    shell: Child,
+    _claim: File,
+}
+
+impl<'a> Execution<'a> {
+    /// Returns `None` while another run has this step.
+    pub fn start(step: &'a Step, records: &Records, variables: &[(&str, &str)]) -> Result<Option<Self>> {
+        let Some(claim) = records.claim(&step.name)? else { return Ok(None) };
+        let mut warden = Command::new("sh");
+        warden.args(["-c", WARDEN]).process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        let warden = warden.spawn()?;
+
+        let mut shell = Command::new("bash");
+        shell.args(["-c", TIMED, "step", "nice", "-n", if step.background { "19" } else { "0" }]);
+        shell.args(["bash", "-c", &format!("set -euo pipefail; source .ci/functions\n{}", step.run), &step.name]);
+        remove_variables(&mut shell, &SWITCHES.split(' ').chain(CARGO_RUN_VARIABLES).collect::<Vec<_>>());
+        shell.envs(variables.iter().copied()).current_dir(ROOT).process_group(warden.id().try_into()?);
+        shell.stdin(Stdio::null()).stdout(File::create(records.log(&step.name))?).stderr(Stdio::piped());
+        Ok(Some(Execution { step, began: Instant::now(), warden, shell: shell.spawn()?, _claim: claim }))
+    }
+
+    /// Returns `None` while the step runs.
+    pub fn outcome(&mut self, records: &Records) -> Result<Option<Outcome>> {
+        Ok(self.shell.try_wait()?.map(|status| match status.success() {
+            true if records.output(&self.step.name).contains("LEFT OUT: ") => Outcome::LeftOut,
+            true => Outcome::Passed,
+            false => Outcome::Failed,
+        }))
+    }
+
+    /// Ends all processes of the step.
+    pub fn end(mut self, outcome: Outcome) -> Result<Record> {
+        let is_whole = self.shell.try_wait()?.is_some();
+        // This call closes the input first.
+        std::thread::spawn(move || self.warden.wait());
+        self.shell.wait()?;
+        let times = self.shell.stderr.filter(|_| is_whole).map(io::read_to_string).transpose()?.unwrap_or_default();
+        let processor_seconds =
+            times.lines().last().and_then(|line| line.split(' ').map(|it| it.parse::<u64>().ok()).sum());
+        Ok(Record { outcome, ended: SystemTime::now(), seconds: self.began.elapsed().as_secs(), processor_seconds })
+    }
+}

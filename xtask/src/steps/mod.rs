@@ -1,0 +1,16 @@
+//! Runs the steps in `.ci/steps.toml`, for `.ci/run`, `.ci/deep` and the evidence.
+//!
+//! Reading order: `table`, `command` (chooses the steps), `change` (what a change touches), `schedule` (their order
+//! and the limit of time), `execution` (one step as a process), `record` (its last result).
+
+mod change;
+mod command;
+mod execution;
+mod record;
+mod schedule;
+mod table;
+
+pub use command::run;
+pub use record::{Outcome, Records};
+pub use schedule::Schedule;
+pub use table::{Group, Table};

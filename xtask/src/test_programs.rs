@@ -1,0 +1,115 @@
+//! `cargo xtask test`: the tests of `cargo test --workspace`, with several programs side by side.
+//!
+//! It always builds the whole workspace. `cargo test -p` would choose other features, and compile the libraries again.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::Mutex;
+use std::time::Instant;
+
+use serde::Deserialize;
+
+use crate::{ROOT, Result, cargo_command, output_of, workspace};
+
+/// Most programs wait for elections and timeouts. Each runs eight tests at a time.
+const PROGRAMS_AT_ONCE: usize = 3;
+const DRIVER: &str = "slimcluster";
+/// Holds the chosen packages while cargo calls this program in place of rustdoc.
+const DOCUMENTED: &str = "XTASK_DOCUMENTED";
+
+/// A program that cargo has built.
+#[derive(Deserialize)]
+pub struct Built {
+    pub executable: PathBuf,
+    pub target: Target,
+    pub profile: Profile,
+    manifest_path: PathBuf,
+}
+
+#[derive(Deserialize)]
+pub struct Target {
+    pub name: String,
+}
+
+#[derive(Deserialize)]
+pub struct Profile {
+    pub test: bool,
+}
+
+/// Builds all tests, and the programs that they start.
+pub fn build() -> Result<Vec<Built>> {
+    let mut cargo = cargo_command(&["test", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]);
+    let messages = output_of(cargo.stderr(Stdio::inherit()))?;
+    Ok(messages.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
+}
+
+/// Tests the packages with these names, or all. Returns whether all tests have passed.
+pub fn run(names: &[&str]) -> Result<bool> {
+    let waiting = Mutex::new(commands(names)?.into_iter());
+    let next = || waiting.lock().expect("no thread panics").next();
+    let work = || {
+        let failed = std::iter::from_fn(next)
+            .filter_map(|(title, command)| Some(format!("{title}: {}", execute(&title, command).err()?)));
+        failed.collect::<Vec<_>>()
+    };
+    let failed = std::thread::scope(|scope| {
+        [(); PROGRAMS_AT_ONCE]
+            .map(|()| scope.spawn(work))
+            .map(|thread| thread.join().expect("no thread panics"))
+            .concat()
+    });
+    failed.iter().for_each(|failure| println!("FAILED: {failure}"));
+    Ok(failed.is_empty())
+}
+
+fn commands(names: &[&str]) -> Result<Vec<(String, Command)>> {
+    let mut packages = workspace::packages()?;
+    let known: Vec<&str> = packages.iter().map(|package| &*package.name).collect();
+    if let Some(name) = names.iter().find(|name| !known.contains(name)) {
+        return Err(format!("no package is named {name:?}: choose from {}", known.join(", ")).into());
+    }
+    let mut examples = cargo_command(&["test", "--workspace", "--doc", "--no-fail-fast"]);
+    if !names.is_empty() {
+        packages.retain(|package| names.contains(&&*package.name));
+        examples.env("RUSTDOC", std::env::current_exe()?).env(DOCUMENTED, names.join(" "));
+    }
+    let mut commands = vec![("the examples in the documentation".to_owned(), examples)];
+    let mut programs = build()?;
+    // Large programs tend to take long, so they begin first.
+    programs.sort_by_cached_key(|it| std::cmp::Reverse(it.executable.metadata().map_or(0, |file| file.len())));
+    for Built { executable, target, manifest_path, .. } in programs.into_iter().filter(|it| it.profile.test) {
+        let folder = manifest_path.with_file_name("").canonicalize()?;
+        let inside = folder.strip_prefix(Path::new(ROOT).canonicalize()?)?;
+        if let Some(package) = packages.iter().find(|package| package.folder == inside) {
+            // Without the driver, tests run in virtual time. They give way to those that run real elections.
+            let has_driver = package.name == DRIVER || package.needs.contains(DRIVER);
+            let mut command = Command::new("nice");
+            command.args(["-n", if has_driver { "0" } else { "10" }]).arg(executable);
+            command.current_dir(&folder).env("CARGO_MANIFEST_DIR", &folder);
+            commands.push((format!("{} of {}", target.name, package.name), command));
+        }
+    }
+    Ok(commands)
+}
+
+/// Prints the output in one piece, after the end.
+fn execute(title: &str, mut command: Command) -> Result<()> {
+    println!("-- begins: {title}");
+    // A pipe would stay open as long as a process that a failed test has left behind.
+    let log = std::env::temp_dir().join(format!("xtask-{}-{title}", std::process::id()));
+    let file = File::create(&log)?;
+    let began = Instant::now();
+    let status = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).status()?;
+    println!("-- {title}, in {} s\n{}", began.elapsed().as_secs(), String::from_utf8_lossy(&fs::read(&log)?));
+    fs::remove_file(log)?;
+    if status.success() { Ok(()) } else { Err(status.to_string().into()) }
+}
+
+/// Runs rustdoc for a chosen package, if cargo has called this program in its place.
+pub fn run_in_place_of_rustdoc() -> Option<ExitCode> {
+    let chosen = std::env::var(DOCUMENTED).ok()?;
+    let is_other = std::env::var("CARGO_PKG_NAME").is_ok_and(|package| chosen.split(' ').all(|name| name != package));
+    let rustdoc = || Command::new("rustdoc").args(std::env::args_os().skip(1)).status().is_ok_and(|it| it.success());
+    Some(if is_other || rustdoc() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
