@@ -12,6 +12,9 @@ use crate::{ROOT, Result, git};
 const FOUNDATIONS: [&str; 5] = ["Cargo.toml", "Cargo.lock", ".cargo/", ".ci/steps.toml", ".ci/functions"];
 /// The code of other packages does not depend on these parts of a package.
 const ONLY_FOR_TESTS: [&str; 5] = ["/tests/", "/testscripts/", "/testvectors/", "/regressions/", "*.md"];
+/// These files read a folder by a computed path, which `uses` cannot find.
+const READERS: [(&str, &str); 2] =
+    [("fuzz/targets/tests/corpora.rs", "fuzz/corpus"), ("fuzz/targets/tests/corpora.rs", "fuzz/regressions")];
 
 pub struct Change {
     files: BTreeSet<String>,
@@ -88,7 +91,7 @@ fn owner<'a>(all: &'a [Package], file: &str) -> Option<&'a Package> {
 
 /// The pairs of a file and a path that it uses: as a symbolic link, or through a string that begins with `../`.
 fn uses() -> Result<Vec<(String, PathBuf)>> {
-    let mut uses = Vec::new();
+    let mut uses = Vec::from(READERS.map(|(file, folder)| (file.to_owned(), folder.into())));
     for file in files()? {
         let path = Path::new(ROOT).join(&file);
         let mut targets = Vec::from_iter(fs::read_link(&path));
