@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use serde::Deserialize;
@@ -95,9 +96,12 @@ fn commands(names: &[&str]) -> Result<Vec<(String, Command)>> {
 
 /// Prints the output in one piece, after the end.
 fn execute(title: &str, mut command: Command) -> Result<()> {
+    // A title is not unique: a program and its integration test may have the same name.
+    static BEGUN: AtomicUsize = AtomicUsize::new(0);
+    let number = BEGUN.fetch_add(1, Ordering::Relaxed);
     println!("-- begins: {title}");
     // A pipe would stay open as long as a process that a failed test has left behind.
-    let log = std::env::temp_dir().join(format!("xtask-{}-{title}", std::process::id()));
+    let log = std::env::temp_dir().join(format!("xtask-{}-{number}", std::process::id()));
     let file = File::create(&log)?;
     let began = Instant::now();
     let status = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).status()?;
@@ -112,4 +116,29 @@ pub fn run_in_place_of_rustdoc() -> Option<ExitCode> {
     let is_other = std::env::var("CARGO_PKG_NAME").is_ok_and(|package| chosen.split(' ').all(|name| name != package));
     let rustdoc = || Command::new("rustdoc").args(std::env::args_os().skip(1)).status().is_ok_and(|it| it.success());
     Some(if is_other || rustdoc() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use slimcluster_harness::until;
+
+    use super::*;
+
+    #[test]
+    fn two_programs_with_one_title_run_side_by_side() {
+        let folder = tempfile::tempdir().unwrap();
+        let run = |script: &str| {
+            let mut command = Command::new("sh");
+            command.args(["-c", script]).current_dir(&folder);
+            execute("jobs of jobs", command).map_err(|error| error.to_string())
+        };
+        std::thread::scope(|scope| {
+            let long = scope.spawn(|| run("touch begun; until [ -e ended ]; do sleep 0.1; done"));
+            until(Duration::from_secs(60), "the long program", || folder.path().join("begun").exists());
+            let short = run("touch ended");
+            assert_eq!([short, long.join().unwrap()], [Ok(()), Ok(())]);
+        });
+    }
 }
