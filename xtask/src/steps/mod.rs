@@ -8,6 +8,8 @@ mod command;
 mod execution;
 mod record;
 mod schedule;
+#[cfg(test)]
+mod scripts;
 mod table;
 
 pub use command::run;

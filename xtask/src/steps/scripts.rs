@@ -1,0 +1,44 @@
+//! Tests of the scripts in `.ci`. Each runs a copy of them in an otherwise empty checkout.
+
+use std::fs;
+use std::process::{Command, Output};
+
+use tempfile::TempDir;
+
+use crate::ROOT;
+
+struct Checkout(TempDir);
+
+impl Checkout {
+    fn new() -> Checkout {
+        let checkout = Checkout(TempDir::new().unwrap());
+        let mut copy = Command::new("cp");
+        assert!(
+            copy.args(["-R", ".ci", ".cargo"]).arg(checkout.0.path()).current_dir(ROOT).status().unwrap().success()
+        );
+        checkout
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        let path = self.0.path().join(file);
+        fs::create_dir_all(path.with_file_name("")).unwrap();
+        fs::write(path, text).unwrap();
+    }
+
+    fn run(&self, lines: &str) -> Output {
+        let mut shell = Command::new("bash");
+        shell.args(["-ec", lines]).current_dir(&self.0).env_remove("CARGO_TARGET_DIR").output().unwrap()
+    }
+}
+
+#[test]
+fn a_stale_lock_file_is_refused() {
+    for script in [".ci/run", ".ci/deep"] {
+        let checkout = Checkout::new();
+        checkout.write("Cargo.toml", "[package]\nname = 'xtask'\nversion = '0.2.0'\nedition = '2024'\n[workspace]");
+        checkout.write("Cargo.lock", "version = 4\n[[package]]\nname = 'xtask'\nversion = '0.1.0'");
+        checkout.write("src/main.rs", "fn main() {}");
+        let ended = checkout.run(script);
+        assert!(!ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains("--locked"), "{ended:?}");
+    }
+}
