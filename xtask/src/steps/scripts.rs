@@ -42,3 +42,19 @@ fn a_stale_lock_file_is_refused() {
         assert!(!ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains("--locked"), "{ended:?}");
     }
 }
+
+#[test]
+fn an_interrupted_installation_is_repeated() {
+    // The scripts get these functions in place of the programs. Each installer ends after its first folder.
+    let mocks = r#"micromamba() { mkdir -p "$5/bin"; echo installs >&2; exit 143; }
+        python3() { mkdir -p "$3/bin"; echo installs >&2; exit 143; }
+        pkg-config() { true; }; apt-get() { false; }; pip() { false; }
+        export -f micromamba python3 pkg-config apt-get pip"#;
+    for script in [".ci/etcd-clients patroni", ".ci/sqlite-programs"] {
+        let checkout = Checkout::new();
+        for _ in 0..2 {
+            let ended = checkout.run(&format!("{mocks}\n{script}"));
+            assert_eq!(String::from_utf8_lossy(&ended.stderr), "installs\n", "{script}");
+        }
+    }
+}
