@@ -161,4 +161,15 @@ mod tests {
             assert!(everything.has(cause), "{cause} is no package, and matches no file");
         }
     }
+
+    #[test]
+    fn a_change_touches_the_steps_that_build_or_run_it() {
+        assert_touches("crates/sim/src/main.rs", "program-interface", "demo");
+        for tests in ["crates/core/tests/protocols", "crates/wal/tests/log", "crates/pages/tests/pages"] {
+            assert_touches(&format!("{tests}/main.rs"), "mutant-lints long-tests", "worlds");
+        }
+        let trials = "rolling-upgrade conversion torture torture-conversion";
+        assert_touches("compatibility/unpack-release", trials, "worlds");
+        assert_touches("compatibility/etcd-clients/requirements.txt", "etcd-clients sqlite-programs", "worlds");
+    }
 }
