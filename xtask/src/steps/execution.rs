@@ -23,7 +23,7 @@ pub struct Execution<'a> {
     began: Instant,
     warden: Child,
     shell: Child,
-    _claim: File,
+    claim: File,
 }
 
 impl<'a> Execution<'a> {
@@ -40,7 +40,7 @@ impl<'a> Execution<'a> {
         remove_variables(&mut shell, &SWITCHES.split(' ').chain(CARGO_RUN_VARIABLES).collect::<Vec<_>>());
         shell.envs(variables.iter().copied()).current_dir(ROOT).process_group(warden.id().try_into()?);
         shell.stdin(Stdio::null()).stdout(File::create(records.log(&step.name))?).stderr(Stdio::piped());
-        Ok(Some(Execution { step, began: Instant::now(), warden, shell: shell.spawn()?, _claim: claim }))
+        Ok(Some(Execution { step, began: Instant::now(), warden, shell: shell.spawn()?, claim }))
     }
 
     /// Returns `None` while the step runs.
@@ -58,6 +58,8 @@ impl<'a> Execution<'a> {
         // This call closes the input first.
         std::thread::spawn(move || self.warden.wait());
         self.shell.wait()?;
+        // Closing is not enough: a child that another thread is starting has a copy of the file.
+        self.claim.unlock()?;
         let times = self.shell.stderr.filter(|_| is_whole).map(io::read_to_string).transpose()?.unwrap_or_default();
         let processor_seconds =
             times.lines().last().and_then(|line| line.split(' ').map(|it| it.parse::<u64>().ok()).sum());

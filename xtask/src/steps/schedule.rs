@@ -22,7 +22,7 @@ pub struct Schedule<'a> {
 struct Lane<'a> {
     waiting: VecDeque<&'a Step>,
     running: Option<Execution<'a>>,
-    /// No step has ended yet.
+    /// No step has ended or waited for another run yet, so the running one has had all the time.
     is_at_first: bool,
 }
 
@@ -67,7 +67,10 @@ impl Schedule<'_> {
                 results.insert(&step.name, skipped);
             }
             _ => {
-                let Some(running) = Execution::start(step, self.records, self.variables)? else { return Ok(()) };
+                let Some(running) = Execution::start(step, self.records, self.variables)? else {
+                    lane.is_at_first = false;
+                    return Ok(());
+                };
                 println!("== {0} begins, and writes to target/steps/{0}.log", step.name);
                 lane.running = Some(running);
             }
@@ -166,6 +169,18 @@ mod tests {
         assert_eq!(run(&folder, true, limit, &steps), (false, vec![Some(TooLong), None]));
         assert_eq!(run(&folder, true, limit, &steps), (false, vec![Some(TooLong); 2]));
         assert!(!run(&folder, true, Some(Duration::ZERO), &steps).0);
+    }
+
+    #[test]
+    fn a_step_that_has_waited_for_another_run_is_not_too_long() {
+        let folder = TempDir::new().unwrap();
+        let records = Records(folder.path().to_owned());
+        let step = step("a", ENDLESS);
+        let schedule = Schedule { records: &records, resumes: true, limit: None, variables: &[] };
+        let mut lane = Lane { waiting: [&step].into(), running: None, is_at_first: true };
+        let _other_run = records.claim("a").unwrap().unwrap();
+        schedule.advance(&mut lane, &mut Results::new()).unwrap();
+        assert!(lane.running.is_none() && !lane.is_at_first);
     }
 
     #[test]
