@@ -16,7 +16,7 @@ const WARDEN: &str = "trap '' TERM; read -r _; kill -TERM 0; sleep 5; kill -KILL
 const TIMED: &str = r#"trap : TERM; TIMEFORMAT='%0U %0S'; time "$@" 2>&1"#;
 /// These variables would select other programs, or less work. A result must mean the whole step.
 const SWITCHES: &str = "AGENT CONTROL DIFFERENTIAL_ EXAMPLES MANIFEST NEW_PROGRAMS PACKAGES QUEUE_SEEDS RELEASE \
-    SERIALIZATIONS SIM_SEEDS SLIMCLUSTER_ SQL_SEEDS STORE_SEEDS TORTURE_ UPDATE_GOLDEN WRITE_ARCHIVE";
+    SERIALIZATIONS SIM_ SLIMCLUSTER_ SQL_SEEDS STORE_SEEDS TORTURE_ UPDATE_GOLDEN WRITE_ARCHIVE";
 
 pub struct Execution<'a> {
     pub step: &'a Step,
@@ -64,5 +64,20 @@ impl<'a> Execution<'a> {
         let processor_seconds =
             times.lines().last().and_then(|line| line.split(' ').map(|it| it.parse::<u64>().ok()).sum());
         Ok(Record { outcome, ended: SystemTime::now(), seconds: self.began.elapsed().as_secs(), processor_seconds })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_variable_of_the_caller_chooses_the_seeds_of_a_test() {
+        for (path, text) in crate::rules::repository() {
+            let names = text.split("env::var(\"").skip(1).filter_map(|rest| Some(rest.split_once('"')?.0));
+            for name in names.filter(|name| name.starts_with("SIM_") || name.ends_with("_SEEDS")) {
+                assert!(SWITCHES.split(' ').any(|prefix| name.starts_with(prefix)), "{path} reads {name}");
+            }
+        }
     }
 }
