@@ -5,6 +5,7 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
+use super::Table;
 use crate::ROOT;
 
 struct Checkout(TempDir);
@@ -57,4 +58,11 @@ fn an_interrupted_installation_is_repeated() {
             assert_eq!(String::from_utf8_lossy(&ended.stderr), "installs\n", "{script}");
         }
     }
+}
+
+#[test]
+fn an_installed_promtool_needs_no_download() {
+    let mocks = "promtool() { echo checks; }; apt-get() { false; }; source .ci/functions";
+    let ended = Checkout::new().run(&format!("{mocks}\n{}", Table::read().unwrap().named("alerts").unwrap().run));
+    assert!(ended.status.success() && ended.stdout.ends_with(b"checks\n"), "{ended:?}");
 }
