@@ -44,6 +44,10 @@ fn main() -> ExitCode {
     }
     let words: Vec<String> = std::env::args().skip(1).collect();
     let done = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["--help" | "-h" | "help"] | ["test" | "evidence" | "release", "--help" | "-h"] => {
+            println!("{USAGE}");
+            Ok(true)
+        }
         ["check"] => Ok(check()),
         ["fix"] => Ok(fix()),
         ["test", ref names @ ..] => test_programs::run(names),

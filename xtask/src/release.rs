@@ -1,7 +1,7 @@
 //! `cargo xtask release`: the last commit becomes a release, and the working tree gets the next number.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::{CARGO_RUN_VARIABLES, ROOT, Result, git, remove_variables};
@@ -22,19 +22,16 @@ pub fn run() -> Result<bool> {
         return Err(format!("a release is a commit, so commit these files first:\n{changes}").into());
     }
     let release = Release::new(env!("CARGO_PKG_VERSION"), git(&["rev-parse", "HEAD"])?)?;
-    let mut texts = Vec::new();
-    for file in git(&["ls-files", "*Cargo.toml", "*Cargo.lock", PAGE, CHANGELOG])?.lines() {
-        let path = Path::new(ROOT).join(file);
-        texts.push((release.rewrite(file, &fs::read_to_string(&path)?)?, path));
-    }
+    // The archives take minutes. So a refusal comes before them, and the files are read again after them.
+    release.rewritten_files()?;
     let mut archives = Command::new(Path::new(ROOT).join("compatibility/write-archive"));
     remove_variables(&mut archives, &CARGO_RUN_VARIABLES);
     if !archives.args([ROOT, release.number]).status()?.success() {
         return Err("the archives were not written, so no number has changed".into());
     }
-    texts.iter().try_for_each(|(text, path)| fs::write(path, text))?;
+    release.rewritten_files()?.iter().try_for_each(|(path, text)| fs::write(path, text))?;
     let Release { number, next, commit } = release;
-    println!("{commit:.8} is the release {number}, and this tree is {next}. Commit all changed and new files");
+    println!("{commit:.8} is the release {number}, and this tree is {next}. Put all changes into a new commit");
     Ok(true)
 }
 
@@ -50,6 +47,20 @@ impl<'a> Release<'a> {
         Ok(Release { number, next: format!("{series}.{}", patch.parse::<u32>()? + 1), commit })
     }
 
+    fn rewritten_files(&self) -> Result<Vec<(PathBuf, String)>> {
+        let rewritten = |file| {
+            let path = Path::new(ROOT).join(file);
+            let text = self.rewrite(file, &fs::read_to_string(&path)?)?;
+            Ok((path, text))
+        };
+        git(&["ls-files", "*Cargo.toml", "*Cargo.lock", PAGE, CHANGELOG])?.lines().map(rewritten).collect()
+    }
+
+    fn is_described_in(&self, changelog: &str) -> bool {
+        let newest = changelog.split("\n## ").nth(1).and_then(|section| section.split_once('\n'));
+        newest.is_some_and(|(title, text)| title.split(' ').next() == Some(self.number) && !text.trim().is_empty())
+    }
+
     fn rewrite(&self, file: &str, text: &str) -> Result<String> {
         let Release { number, next, commit } = self;
         let raise = |part: &str, is_ours: bool| match is_ours {
@@ -61,9 +72,7 @@ impl<'a> Release<'a> {
                 let last = text.lines().rfind(|line| row(line).is_some()).ok_or("the table of releases is gone")?;
                 text.replace(last, &format!("{last}\n| {number} | `{commit}` |"))
             }
-            CHANGELOG
-                if !text.contains(&format!("\n## {number}\n\n")) || text.contains(&format!("## {number}\n\n## ")) =>
-            {
+            CHANGELOG if !self.is_described_in(text) => {
                 return Err(format!("{CHANGELOG} says nothing under `## {number}`: describe the release first").into());
             }
             CHANGELOG => text.replacen("\n## ", &format!("\n## {next}\n\n## "), 1),
@@ -99,6 +108,8 @@ mod tests {
         let changelog = release.rewrite(CHANGELOG, "\n## 0.1.9\n\nNews").unwrap();
         assert_eq!(changelog, "\n## 0.1.10\n\n## 0.1.9\n\nNews");
         assert!(Release::new("0.1.10", String::new()).unwrap().rewrite(CHANGELOG, &changelog).is_err());
+        assert!(release.rewrite(CHANGELOG, "\n## 0.1.9\n\n\n## 0.1.8\nOld").is_err());
+        assert!(release.rewrite(CHANGELOG, "\n## 0.1.9 - 2030-01-01\nNews").is_ok());
     }
 
     #[test]

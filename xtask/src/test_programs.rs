@@ -61,6 +61,9 @@ pub fn run(names: &[&str]) -> Result<bool> {
             .concat()
     });
     failed.iter().for_each(|failure| println!("FAILED: {failure}"));
+    if failed.is_empty() {
+        println!("all tests have passed");
+    }
     Ok(failed.is_empty())
 }
 
@@ -68,7 +71,11 @@ fn commands(names: &[&str]) -> Result<Vec<(String, Command)>> {
     let mut packages = workspace::packages()?;
     let known: Vec<&str> = packages.iter().map(|package| &*package.name).collect();
     if let Some(name) = names.iter().find(|name| !known.contains(name)) {
-        return Err(format!("no package is named {name:?}: choose from {}", known.join(", ")).into());
+        return Err(format!(
+            "no package is named {name:?}: choose from {}. For one test, use `cargo test`",
+            known.join(", ")
+        )
+        .into());
     }
     let mut examples = cargo_command(&["test", "--workspace", "--doc", "--no-fail-fast"]);
     if !names.is_empty() {

@@ -28,7 +28,11 @@ impl Change {
     pub fn since(commit: Option<&str>) -> Result<Change> {
         let base = match commit {
             Some(commit) => git(&["merge-base", "HEAD", commit])?,
-            None => git(&["merge-base", "HEAD", "@{upstream}"]).or_else(|_| git(&["rev-parse", "HEAD"]))?,
+            None => {
+                // The upstream of a pushed branch has all its commits, so the main branch comes first.
+                let bases = ["origin/HEAD", "origin/main", "main", "HEAD"].map(|it| git(&["merge-base", "HEAD", it]));
+                bases.into_iter().find_map(Result::ok).ok_or("--changed needs a checkout of git with a commit")?
+            }
         };
         let mut files = listed(&["diff", "-z", "--name-only", "--no-renames", &base])?;
         files.extend(listed(&["ls-files", "-z", "--others", "--exclude-standard"])?);

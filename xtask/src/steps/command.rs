@@ -12,8 +12,7 @@ usage: .ci/run  [OPTION..] [STEP..]   the gate; it stops at the first failure
        .ci/deep [OPTION..] [STEP..]   the long steps, the stalest first; it goes on after a failure
 
   STEP                 only these steps, and those that they need
-  --changed[=COMMIT]   only the steps that the changes since COMMIT touch; by default since the upstream branch, or
-                       without one since the last commit
+  --changed[=COMMIT]   only the steps that the changes since COMMIT touch; by default since origin/main
   --minutes N          ends the run after this time
   --list               shows the chosen steps with their last results, and runs nothing; alone, it shows all steps";
 
@@ -49,6 +48,10 @@ pub fn run(group: Group, words: &[&str]) -> Result<bool> {
         records.print("chosen", steps);
         return Ok(true);
     }
+    if steps.is_empty() {
+        println!("the change touches no step, so nothing was checked");
+        return Ok(true);
+    }
     let packages = request.change.map(|change| change.packages()).unwrap_or_default();
     let variables = [("PACKAGES", &*packages)];
     Schedule { records: &records, resumes: group == Group::Deep, limit: request.limit, variables: &variables }
@@ -72,7 +75,9 @@ impl<'a> Request<'a> {
     }
 
     fn choose<'t>(&self, table: &'t Table, group: Group) -> Result<Vec<&'t Step>> {
-        let mut steps = self.names.iter().map(|name| table.named(name)).collect::<Result<Vec<_>>>()?;
+        let hint = if self.change.is_some() { ". For a commit, write --changed=COMMIT" } else { "" };
+        let named = |name: &&str| table.named(name).map_err(|error| format!("{error}{hint}").into());
+        let mut steps = self.names.iter().map(named).collect::<Result<Vec<_>>>()?;
         if steps.is_empty() {
             steps.extend(table.group(group));
         }

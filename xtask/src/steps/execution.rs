@@ -10,7 +10,7 @@ use super::record::{Outcome, Record, Records};
 use super::table::Step;
 use crate::{CARGO_RUN_VARIABLES, ROOT, Result, remove_variables};
 
-/// Ends the whole group when its input closes. So no process outlives its step, even if this program is killed.
+/// Ends the whole group when its input closes. So the group does not outlive its step, even if this program is killed.
 const WARDEN: &str = "trap '' TERM; read -r _; kill -TERM 0; sleep 5; kill -KILL 0";
 /// Runs a command, and prints only its processor time to the standard error. After SIGTERM, it waits for the command.
 const TIMED: &str = r#"trap : TERM; TIMEFORMAT='%0U %0S'; time "$@" 2>&1"#;

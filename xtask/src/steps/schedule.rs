@@ -24,6 +24,8 @@ struct Lane<'a> {
     running: Option<Execution<'a>>,
     /// No step has ended or waited for another run yet, so the running one has had all the time.
     is_at_first: bool,
+    /// Another run has the next step.
+    is_blocked: bool,
 }
 
 type Results<'a> = BTreeMap<&'a str, Record>;
@@ -37,6 +39,7 @@ impl Schedule<'_> {
             waiting: steps.iter().copied().filter(|step| step.background == background).collect(),
             running: None,
             is_at_first: true,
+            is_blocked: false,
         });
         let is_late = || self.limit.is_some_and(|limit| began.elapsed() >= limit);
         while results.len() < steps.len() && !is_late() {
@@ -68,11 +71,15 @@ impl Schedule<'_> {
             }
             _ => {
                 let Some(running) = Execution::start(step, self.records, self.variables)? else {
+                    if !std::mem::replace(&mut lane.is_blocked, true) {
+                        println!("== {} waits, because another run has this step", step.name);
+                    }
                     lane.is_at_first = false;
                     return Ok(());
                 };
                 println!("== {0} begins, and writes to target/steps/{0}.log", step.name);
                 lane.running = Some(running);
+                lane.is_blocked = false;
             }
         }
         lane.waiting.pop_front();
@@ -84,8 +91,16 @@ impl Schedule<'_> {
         let Step { name, run, .. } = running.step;
         let record = running.end(outcome)?;
         if outcome != Outcome::Interrupted {
-            self.records.save(name, &record)?;
-            println!("\n== {name}: {}\n{}== {name}: {}\n", run.trim(), self.records.output(name), outcome.text());
+            // A step that was left out has not shown that its failure is fixed.
+            if outcome != Outcome::LeftOut || !self.records.last(name).is_some_and(|it| it.outcome.is_failure()) {
+                self.records.save(name, &record)?;
+            }
+            println!(
+                "\n== {name}: {}\n{}\n== {name}: {}\n",
+                run.trim(),
+                self.records.output(name).trim_end(),
+                outcome.text()
+            );
         }
         lane.is_at_first = false;
         results.insert(name, record);
@@ -160,6 +175,13 @@ mod tests {
     }
 
     #[test]
+    fn a_missing_tool_does_not_erase_a_failure() {
+        let folder = TempDir::new().unwrap();
+        run(&folder, true, None, &[step("a", "false")]);
+        assert_eq!(run(&folder, true, None, &[step("a", "require no-such-tool")]).1, [Some(Failed)]);
+    }
+
+    #[test]
     fn a_step_that_never_fits_gives_way_and_stays_a_failure() {
         let folder = TempDir::new().unwrap();
         let steps = [step("a", ENDLESS), step("b", ENDLESS)];
@@ -177,7 +199,7 @@ mod tests {
         let records = Records(folder.path().to_owned());
         let step = step("a", ENDLESS);
         let schedule = Schedule { records: &records, resumes: true, limit: None, variables: &[] };
-        let mut lane = Lane { waiting: [&step].into(), running: None, is_at_first: true };
+        let mut lane = Lane { waiting: [&step].into(), running: None, is_at_first: true, is_blocked: false };
         let _other_run = records.claim("a").unwrap().unwrap();
         schedule.advance(&mut lane, &mut Results::new()).unwrap();
         assert!(lane.running.is_none() && !lane.is_at_first);

@@ -66,3 +66,14 @@ fn an_installed_promtool_needs_no_download() {
     let ended = Checkout::new().run(&format!("{mocks}\n{}", Table::read().unwrap().named("alerts").unwrap().run));
     assert!(ended.status.success() && ended.stdout.ends_with(b"checks\n"), "{ended:?}");
 }
+
+#[test]
+fn only_zero_makes_tools_optional() {
+    let passes = |value| {
+        Checkout::new()
+            .run(&format!("TOOLS_REQUIRED={value}; source .ci/functions; require no-such-tool"))
+            .status
+            .success()
+    };
+    assert_eq!(["0", "1", "true", ""].map(passes), [true, false, false, false]);
+}

@@ -19,8 +19,7 @@ pub fn builder(name: &str, data: &Path) -> ClusterBuilder {
         .node_name(name)
         .transport(IpTransport::port(0))
         .membership(Swim::local())
-        .consensus(patient(Raft::nodes(3)))
-        .request_timeout(LONG)
+        .consensus(Raft::nodes(3))
         .storage(Wal::at(data.join(name)))
         .handle_signals(false)
 }
@@ -40,14 +39,14 @@ async fn kill_leader<S: StateMachine>(nodes: &mut Vec<(Cluster, Replicated<S>)>)
 }
 
 async fn three<S: StateMachine>(data: &Path) -> Vec<(Cluster, Replicated<S>)> {
-    three_with(data, patient(Raft::nodes(3))).await
+    three_with(|name| builder(name, data).consensus(patient(Raft::nodes(3))).request_timeout(LONG)).await
 }
 
-async fn three_with<S: StateMachine>(data: &Path, raft: Raft) -> Vec<(Cluster, Replicated<S>)> {
+async fn three_with<S: StateMachine>(builder: impl Fn(&str) -> ClusterBuilder) -> Vec<(Cluster, Replicated<S>)> {
     let mut nodes: Vec<(Cluster, Replicated<S>)> = Vec::new();
     for name in ["n1", "n2", "n3"] {
         let seeds: Vec<String> = nodes.iter().map(|(cluster, _)| address(cluster)).collect();
-        nodes.extend(start([builder(name, data).consensus(raft.clone()).seeds(seeds)]).await);
+        nodes.extend(start([builder(name).seeds(seeds)]).await);
     }
     nodes
 }
@@ -59,7 +58,7 @@ async fn three_of_a_list(data: &Path) -> Vec<(Cluster, Replicated<Counter>)> {
         builder(name, data)
             .transport(IpTransport::port(port))
             .membership(StaticMembers::new(members.clone()))
-            .consensus(patient(Raft::initial_names(["n1", "n2", "n3"])))
+            .consensus(Raft::initial_names(["n1", "n2", "n3"]))
     });
     start(builders).await
 }
@@ -277,7 +276,7 @@ impl StateMachine for Sleeper {
 #[tokio::test]
 async fn a_node_that_stood_still_keeps_its_leader() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = three_with::<Sleeper>(data.path(), Raft::nodes(3)).await;
+    let nodes = three_with::<Sleeper>(|name| builder(name, data.path())).await;
     for (cluster, _) in &nodes {
         leader(cluster).await;
     }
