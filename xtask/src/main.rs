@@ -71,11 +71,10 @@ fn main() -> ExitCode {
 fn check() -> bool {
     let formatted = cargo(&["fmt", "--all", "--check"], &[]);
     let linted = cargo(&["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"], &[]);
-    let documented = cargo(&["doc", "--workspace", "--no-deps", "--quiet"], &[("RUSTDOCFLAGS", "-D warnings")]);
     let offered = interface::libraries(Mode::Check);
     let violations = rules::check(&rules::repository());
     violations.iter().for_each(|violation| eprintln!("{violation}"));
-    formatted && linted && documented && offered && violations.is_empty()
+    formatted && linted && offered && violations.is_empty()
 }
 
 /// Formats first, so that the code is formatted even if a later step fails.

@@ -49,7 +49,7 @@ impl Backups {
         Backups::with_keys(place, checked_keys(KEY, settings::keys(key))?)
     }
 
-    /// Reads the variables that [`start`](crate::start) lists, from the environment or from a command line. Returns
+    /// Reads the variables that [`start`](crate::start()) lists, from the environment or a command line. Returns
     /// `None` without `SLIMCLUSTER_BACKUP`.
     ///
     /// # Errors

@@ -34,21 +34,29 @@ const OUTPUT: &str = "XTASK_RUSTDOC_OUTPUT";
 /// The JSON needs `RUSTC_BOOTSTRAP`. Only rustdoc may see that variable: otherwise cargo builds `proc-macro2` again,
 /// and everything that depends on it.
 pub fn run_in_place_of_rustdoc() -> Option<ExitCode> {
-    let output = std::env::var_os(OUTPUT)?;
-    let mut words: Vec<String> = std::env::args().skip(1).collect();
-    let after = |words: &[String], option: &str| Some(words.iter().position(|word| word == option)? + 1);
-    if let Some(name) = after(&words, "--crate-name") {
-        if !GUARDED.iter().chain(&INNER).any(|ours| *ours == words[name]) {
-            return Some(ExitCode::SUCCESS);
-        }
-        if let Some(folder) = after(&words, "-o") {
-            words[folder] = output.to_string_lossy().into_owned();
-        }
-        // A private module may define a type that a public signature uses.
-        words.extend(["-Zunstable-options", "--output-format=json", "--document-private-items"].map(str::to_owned));
+    let output = std::env::var(OUTPUT).ok()?;
+    let described = describe_crate(std::env::args().skip(1).collect(), output);
+    Some(described.inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS))
+}
+
+/// Runs rustdoc with the `words` of cargo, but lets it write JSON into the folder `output`.
+fn describe_crate(mut words: Vec<String>, output: String) -> Result<()> {
+    let after = |option: &str| Some(words.iter().position(|word| word == option)? + 1);
+    let mut pages = None;
+    if let (Some(name), Some(folder)) = (after("--crate-name"), after("-o")) {
+        pages = Some(Path::new(&words[folder]).join(&words[name]));
+        words[folder] = output;
+        words.extend(["-Zunstable-options", "--output-format=json"].map(str::to_owned));
     }
-    let status = Command::new("rustdoc").args(words).env("RUSTC_BOOTSTRAP", "1").status();
-    Some(if status.is_ok_and(|status| status.success()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    if !Command::new("rustdoc").args(words).env("RUSTC_BOOTSTRAP", "1").status()?.success() {
+        return Err("rustdoc has failed".into());
+    }
+    // Cargo describes a crate again unless this page is newer than its sources.
+    if let Some(pages) = pages {
+        std::fs::create_dir_all(&pages)?;
+        std::fs::write(pages.join("index.html"), "Run `cargo doc` to write this page.")?;
+    }
+    Ok(())
 }
 
 /// The descriptions of our libraries.
@@ -68,25 +76,28 @@ pub struct Item<'a> {
 }
 
 impl Crates {
-    /// Uses the packages and features of the gate's `cargo doc`, so that cargo reuses the dependencies.
+    /// Fails on each warning about the documentation, too.
+    ///
     /// Add here each new feature that has public items and is off by default.
     pub fn describe() -> Result<Self> {
         let metadata = crate::cargo_command(&["metadata", "--no-deps", "--format-version=1"]).output()?;
         let metadata: Value = serde_json::from_slice(&metadata.stdout)?;
-        let folder = Path::new(text(&metadata["target_directory"])).join("interface");
+        let folder = Path::new(text(&metadata["target_directory"])).join("doc/interface");
         let status = crate::cargo_command(&[
             "doc",
             "--workspace",
             // actix-web gives tokio other locks, with which its types are not `UnwindSafe`.
             "--exclude=servers",
             "--no-deps",
+            "--keep-going",
             "--features=slimcluster/contract,slimcluster/testing",
             "--features=slimcluster-sqlite/chrono,slimcluster-sqlite/jiff,slimcluster-sqlite/time,slimcluster-sqlite/uuid",
             "-q",
         ])
         .env("RUSTDOC", std::env::current_exe()?)
-        // These flags differ from those of a plain `cargo doc`, so cargo never confuses the two results.
-        .env("RUSTDOCFLAGS", "--cap-lints=allow")
+        // A private module may define a type that a public signature uses. No plain `cargo doc` has this `cfg`, so
+        // cargo never confuses the two results.
+        .env("RUSTDOCFLAGS", "-D warnings --document-private-items --cfg=interface")
         .env(OUTPUT, &folder)
         .status()?;
         if !status.success() {
