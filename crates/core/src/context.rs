@@ -258,6 +258,9 @@ impl Context {
         let received = self.links.handle_frame(self.now, link, bytes, own, format_needed, clash);
         if let Some((sender, _)) = &received {
             self.members.on_peer_message(self.now, sender.id);
+            if sender.uuid.is_some() && sender.uuid == self.uuid() {
+                self.members.maybe_look_for(self.now, sender.id, &self.links, &mut self.outbox);
+            }
         }
         received
     }

@@ -5,18 +5,20 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 
 use super::flaps::Flaps;
+use super::missing::{Missing, Step};
 use super::removed::Removed;
 use super::roster::Roster;
 use crate::io::{Event, Member, MemberState, Meta, Output};
 use crate::options::{Membership, NodeOptions};
 use crate::outbox::Outbox;
-use crate::peers::links::Links;
+use crate::peers::links::{Contact, Links};
 use crate::peers::message::Hello;
 use crate::raft::Raft;
 use crate::random::Random;
 use crate::storage::Identity;
 use crate::swim::{self, Swim};
 use crate::time::earliest;
+use crate::warnings::Subject;
 use crate::wire::{Codec, Envelope, cluster_tag, decode_announcement, decode_datagram, encode_datagram, sizer};
 use crate::{ClusterUuid, Instant, NodeId};
 
@@ -24,6 +26,7 @@ pub(crate) struct Members {
     protocol: Protocol,
     removed: Removed,
     flaps: Flaps,
+    missing: Missing,
     /// This node has said goodbye, and no member has acknowledged that yet.
     awaits_goodbye: bool,
 }
@@ -37,7 +40,13 @@ impl Members {
     pub(crate) fn new(options: &NodeOptions, identity: &Identity, rng: &mut Random, now: Instant) -> Self {
         let protocol = new_swim(options, identity, None, rng, now)
             .unwrap_or_else(|| Protocol::Roster(Roster::new(options.strangers_max)));
-        Members { protocol, removed: Removed::default(), flaps: Flaps::default(), awaits_goodbye: false }
+        Members {
+            protocol,
+            removed: Removed::default(),
+            flaps: Flaps::default(),
+            missing: Missing::default(),
+            awaits_goodbye: false,
+        }
     }
 
     /// This node has a new id, so SWIM begins anew. `cluster` is the one that its gossip names.
@@ -199,6 +208,26 @@ impl Members {
 
     pub(crate) fn on_peer_message(&mut self, now: Instant, peer: NodeId) {
         self.roster().into_iter().for_each(|roster| roster.seen(now, peer));
+    }
+
+    /// Looks for a node of this cluster that has sent a message on its link, if SWIM misses it.
+    pub(crate) fn maybe_look_for(&mut self, now: Instant, peer: NodeId, links: &Links, outbox: &mut Outbox) {
+        let Protocol::Swim(swim) = &mut self.protocol else { return };
+        if !swim.misses(peer) {
+            return self.missing.on_found(peer);
+        }
+        let Some(Contact { name, address, .. }) = links.contacts().get(&peer).filter(|_| links.is_up(peer)) else {
+            return;
+        };
+        let Some(step) = self.missing.on_heard(now, peer) else { return };
+        swim.handle(now, swim::Input::Announced { address: *address, bytes: swim::QUESTION_BYTES_MIN });
+        if step == Step::PingAndWarn {
+            let text = format!(
+                "{name} is connected, but answers no probe at {address}: open UDP port {} in both directions",
+                address.port()
+            );
+            outbox.warn_of(now, Subject::Refused, text);
+        }
     }
 
     pub(crate) fn on_link_lost(&mut self, now: Instant, peer: NodeId) {

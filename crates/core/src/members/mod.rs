@@ -3,13 +3,14 @@
 //! SWIM finds that out. With a static list of addresses, the roster takes its place. Neither changes a quorum. Raft
 //! gets one hint: the leader is gone. That hint only shortens this node's own wait before an election.
 //!
-//! Reading order: `members` (one interface for both), `roster`, `discovery` (when to look for addresses), `removed`
-//! and `flaps` (what the application is told).
+//! Reading order: `members` (one interface for both), `roster`, `discovery` (when to look for addresses), `missing`
+//! (peers that only a link reaches), `removed` and `flaps` (what the application is told).
 
 mod discovery;
 mod flaps;
 #[expect(clippy::module_inception, reason = "the members themselves, named as the chapter is")]
 mod members;
+mod missing;
 mod removed;
 mod roster;
 

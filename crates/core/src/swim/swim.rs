@@ -50,7 +50,7 @@ pub enum Input {
     },
     /// The answer to [`Output::Discover`]. May contain addresses of this node.
     Discovered(Vec<SocketAddr>),
-    /// A node announced itself by multicast. It gets one rate-limited ping and nothing else.
+    /// A node announced itself by multicast, or spoke on a link. It gets one rate-limited ping and nothing else.
     Announced {
         address: SocketAddr,
         /// The length of the datagram.
@@ -269,6 +269,11 @@ impl Swim {
             return Some(self.own.member(self.now));
         }
         self.table.get(id)?.member(id, self.now)
+    }
+
+    /// Whether the node is unknown or counts as dead. A node that has left misses no member.
+    pub(crate) fn misses(&self, id: NodeId) -> bool {
+        !self.own.key.left && self.table.get(id).is_none_or(|entry| !entry.is_present() && !entry.known.key.left)
     }
 
     /// Messages refused because their sender sent too many, or because they came from this node itself.

@@ -11,6 +11,7 @@ mod gives_up;
 mod guests;
 mod leader;
 mod messages;
+mod missing;
 mod releases;
 mod slow_disk;
 mod support;
