@@ -8,7 +8,7 @@
 //! member table is as long as a page. Only the first request to a member that has never answered stays short. Its
 //! answer proves the address, and a second request gets the page.
 //!
-//! Probes and gossip to the address of a member are limited only by their rate. Without a key, an attacker can invent
+//! Probes and gossip to the host of a member are limited only by their rate. Without a key, an attacker can invent
 //! such members.
 
 use std::collections::VecDeque;

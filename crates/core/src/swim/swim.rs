@@ -346,7 +346,7 @@ impl Swim {
         }
         if !is_stranger && !is_outdated {
             let now = self.now;
-            self.table.note(sender, |entry| entry.last_seen = now);
+            self.table.note(sender, |entry| entry.hear(now, from));
             self.on_heard(from, sender);
         }
 

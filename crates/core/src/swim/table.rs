@@ -19,6 +19,8 @@ pub(super) struct Entry {
     pub(super) unreachable: bool,
     /// Another node answered at the member's address. Do not ping the member until this time or an address change.
     pub(super) address_stale_until: Option<Instant>,
+    /// The member's latest datagram came from its advertised host, but from this other port.
+    pub(super) source_port: Option<u16>,
     pub(super) joined_at: Instant,
     pub(super) last_seen: Instant,
     /// When this node adopted the opinion in `known`.
@@ -52,6 +54,14 @@ impl Entry {
 
     pub(super) fn address(&self) -> Option<SocketAddr> {
         self.known.record.as_ref().map(|record| record.address)
+    }
+
+    /// Ignores a source on another host, so that a forged one cannot direct probes there.
+    pub(super) fn hear(&mut self, now: Instant, from: SocketAddr) {
+        self.last_seen = now;
+        if let Some(address) = self.address().filter(|address| address.ip() == from.ip()) {
+            self.source_port = Some(from.port()).filter(|port| *port != address.port());
+        }
     }
 
     fn view(&self, now: Instant) -> Option<View> {
@@ -159,7 +169,11 @@ impl Table {
             return Changed { key: true, record: update.record.is_some() };
         }
         self.change(now, update.id, |entry| {
+            let address = entry.address();
             let changed = entry.known.merge(update.key, update.record.as_ref());
+            if entry.address() != address {
+                entry.source_port = None;
+            }
             if changed.key {
                 entry.hold_since(now);
                 entry.age = update.age;
@@ -283,6 +297,7 @@ impl Entry {
             visible: false,
             unreachable: false,
             address_stale_until: None,
+            source_port: None,
             joined_at: now,
             last_seen: now,
             since: now,

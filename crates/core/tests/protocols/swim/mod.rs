@@ -1,5 +1,6 @@
 //! SWIM: golden scripts, a small network, and hostile input.
 
+mod addresses;
 mod adversary;
 mod datagram;
 mod network;

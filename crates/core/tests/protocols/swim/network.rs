@@ -7,17 +7,17 @@ use super::support::{Net, address};
 use slimcluster_core::swim::{Event, Input, MemberState, Options};
 use slimcluster_core::{Generation, Instant, NodeId};
 
-const fn secs(secs: u64) -> Duration {
+pub const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-fn settled(seed: u64, n: u128) -> Net {
+pub fn settled(seed: u64, n: u128) -> Net {
     let mut net = Net::cluster(seed, n);
     net.run_until(secs(30), Net::is_settled);
     net
 }
 
-fn is_accusation(event: &Event) -> bool {
+pub fn is_accusation(event: &Event) -> bool {
     matches!(event, Event::Suspected(_) | Event::Failed(_))
 }
 

@@ -19,6 +19,8 @@ pub struct Net {
     pub latency: (Duration, Duration),
     /// Directed links that lose everything.
     pub cut: BTreeSet<(u128, u128)>,
+    /// By the advertised address of the node behind it.
+    pub nat: BTreeMap<SocketAddr, Nat>,
     /// One line per event and, with `trace`, per datagram.
     pub lines: Vec<String>,
     pub trace: bool,
@@ -42,6 +44,13 @@ pub struct Node {
     stalled: Option<(Instant, Vec<(SocketAddr, Bytes)>)>,
 }
 
+pub struct Nat {
+    /// The node's datagrams come from this address, and datagrams to it reach the node.
+    pub source: SocketAddr,
+    /// Whether the advertised address leads to the node, too.
+    pub forwards: bool,
+}
+
 pub fn address(id: u128) -> SocketAddr {
     SocketAddr::from(([10, 0, (id >> 8) as u8, id as u8], 60_001))
 }
@@ -55,6 +64,7 @@ impl Net {
             loss: 0,
             latency: (Duration::from_micros(200), Duration::from_millis(2)),
             cut: BTreeSet::new(),
+            nat: BTreeMap::new(),
             lines: Vec::new(),
             trace: false,
             events: Vec::new(),
@@ -260,12 +270,14 @@ impl Net {
             Envelope { cluster_tag: cluster_tag("test"), sender: NodeId(id), generation: node.swim.generation() };
         let bytes = encode_datagram(node.codec, &envelope, message, bytes_min);
         assert!(bytes.len() <= self.options.datagram_bytes_max, "{} bytes: {message:?}", bytes.len());
-        let from = node.address;
+        let from = self.nat.get(&node.address).map_or(node.address, |nat| nat.source);
+        let inner = self.nat.iter().find(|(_, nat)| nat.source == to).map_or(to, |(inner, _)| *inner);
+        let is_misled = self.nat.get(&to).is_some_and(|nat| !nat.forwards);
         self.sent += 1;
         self.longest = self.longest.max(bytes.len());
-        let receiver = self.nodes.iter().find(|(_, node)| node.is_running && node.address == to).map(|(id, _)| *id);
+        let receiver = self.nodes.iter().find(|(_, node)| node.is_running && node.address == inner).map(|(id, _)| *id);
         let is_cut = receiver.is_some_and(|receiver| self.cut.contains(&(id, receiver)));
-        let is_lost = is_cut || self.rng.chance(self.loss, 1_000);
+        let is_lost = is_cut || is_misled || self.rng.chance(self.loss, 1_000);
         if self.trace {
             let name = receiver.map_or(to.to_string(), |receiver| format!("n{receiver}"));
             let lost = if is_lost { " (lost)" } else { "" };
@@ -275,7 +287,7 @@ impl Net {
             let (low, high) = self.latency;
             self.flown += 1;
             let at = self.now + self.rng.duration(low, high);
-            self.flying.insert((at, self.flown), (from, to, bytes));
+            self.flying.insert((at, self.flown), (from, inner, bytes));
         }
     }
 
