@@ -76,6 +76,22 @@ spec:
           labelSelector:
             matchLabels:
               app: counter
+          # During an update, only the new copies count, because the old ones will go.
+          matchLabelKeys:
+            - pod-template-hash
+      # Each copy runs in a zone of its own, if there are enough. As a second constraint above, this would switch off
+      # the first one on machines without a zone label.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels:
+                    app: counter
+                matchLabelKeys:
+                  - pod-template-hash
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001

@@ -77,6 +77,17 @@ spec:
           labelSelector:
             matchLabels:
               app: counter
+      # Each copy runs in a zone of its own, if there are enough. As a second constraint above, this would switch off
+      # the first one on machines without a zone label.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels:
+                    app: counter
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
