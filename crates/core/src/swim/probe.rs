@@ -209,8 +209,8 @@ impl Swim {
         }
         if let Some(mut to) = self.direct_address(target) {
             self.ping(to, target, generation, seq);
-            // After a container restarts, NAT may still lead the advertised port to the old one, and our pings keep that
-            // entry alive. The new container then sends from another port, and only that port leads to it.
+            // After a container restarts, NAT may still lead the advertised port to the old one, and our pings keep
+            // that entry alive. The new container then sends from another port, and only that port leads to it.
             if let Some(port) = self.table.get(target).and_then(|entry| entry.source_port) {
                 to.set_port(port);
                 self.ping(to, target, generation, seq);
