@@ -23,8 +23,10 @@ async fn is_answered(socket: &mut TcpStream, id: u32, authority: &[u8]) -> bool 
         let mut head = [0; 9];
         socket.read_exact(&mut head).await.unwrap();
         socket.read_exact(&mut vec![0; (&head[..]).get_uint(3) as usize]).await.unwrap();
-        // DATA, RST_STREAM or GOAWAY.
-        if let kind @ (0 | 3 | 7) = head[3] {
+        // DATA, RST_STREAM or GOAWAY. A server may still reset the stream before, after its whole answer.
+        if let kind @ (0 | 3 | 7) = head[3]
+            && [0, id].contains(&(&head[5..]).get_u32())
+        {
             return kind == 0;
         }
     }
