@@ -6,7 +6,7 @@ use clap::Args;
 use slimcluster::settings::{self, unless_empty};
 use slimcluster::{ClusterBuilder, Error, StartError};
 use slimcluster_backup::Backups;
-use slimcluster_options::Options;
+use slimcluster_options::{Options, Timing};
 use slimcluster_queue::Queues;
 
 use crate::etcd::Port;
@@ -41,6 +41,8 @@ pub struct OwnOptions {
     /// If all nodes start without data, they restore the newest backup after this much silence, such as 60s.
     #[arg(long, value_name = "TIME", env = unless_empty("SLIMCLUSTER_BACKUP_RESTORE_AFTER"))]
     backup_restore_after: Option<String>,
+    #[command(flatten)]
+    timing: Timing,
 }
 
 impl OwnOptions {
@@ -55,11 +57,12 @@ impl OwnOptions {
         })
     }
 
-    pub fn add_to(&self, builder: ClusterBuilder) -> ClusterBuilder {
+    pub fn builder(&self, options: &Options) -> Result<ClusterBuilder, StartError> {
+        let builder = options.builder_with(&self.timing)?;
         let builder = self.build.iter().cloned().fold(builder, ClusterBuilder::build_name);
         let builder = self.memory_limit.into_iter().fold(builder, ClusterBuilder::memory_limit);
         // Without the flag, the variable may still say no explicitly.
-        if self.require_token { builder.require_token(true) } else { builder }
+        Ok(if self.require_token { builder.require_token(true) } else { builder })
     }
 }
 
@@ -67,7 +70,7 @@ impl OwnOptions {
 pub async fn serve(options: Options, own: OwnOptions, etcd: Port) -> slimcluster::Result<()> {
     // Bind first, because a node that has joined would have to leave again.
     let etcd = etcd.bind(own.require_token).map_err(of_etcd)?;
-    let node = own.add_to(options.builder()?);
+    let node = own.builder(&options)?;
     let started = match own.backups()? {
         Some(backups) => backups.start(node).await,
         None => node.start().await.map_err(Error::from),

@@ -4,6 +4,7 @@
 //! that is one node, and [`Options`] is a part for a larger command line of `clap`.
 
 mod naming;
+mod timing;
 mod values;
 
 use std::convert::Infallible;
@@ -22,6 +23,7 @@ use tracing_subscriber::EnvFilter;
 
 #[doc(hidden)]
 pub use naming::with_options;
+pub use timing::Timing;
 #[doc(hidden)]
 pub use values::explained;
 use values::{Words, data, seconds};
@@ -31,6 +33,8 @@ const REFUSED: u8 = 2;
 
 /// The value of `--build`. It is no field of [`Options`], because programs may list all fields of that type.
 static BUILD: OnceLock<String> = OnceLock::new();
+/// The same for the timing.
+static TIMING: OnceLock<Timing> = OnceLock::new();
 
 /// The texts of a program in its help.
 #[derive(Clone, Copy)]
@@ -56,6 +60,8 @@ struct CommandLine<C: Subcommand> {
     /// The name of this program's build, such as 1.4.2, for `slimcluster status` and the page.
     #[arg(long, value_name = "NAME", env = unless_empty("SLIMCLUSTER_BUILD"), value_parser = settings::text)]
     build: Option<String>,
+    #[command(flatten)]
+    timing: Timing,
 }
 
 /// The options of one node.
@@ -132,7 +138,8 @@ impl Options {
             // The kernel has no IPv6.
             self.http.set_ip(Ipv4Addr::UNSPECIFIED.into());
         }
-        if let Err(error) = self.builder() {
+        // Only `serve` may know all of the timing.
+        if let Err(error) = slimcluster_quic::from_variables(|name| self.variable(name)) {
             return failed(error.into());
         }
         // Look now, because a node that has joined would have to leave again.
@@ -153,7 +160,15 @@ impl Options {
     /// # Errors
     /// The options contradict each other, or one of them is wrong.
     pub fn builder(&self) -> Result<ClusterBuilder, StartError> {
-        slimcluster_quic::from_variables(|name| self.variable(name))
+        self.builder_with(&TIMING.get().cloned().unwrap_or_default())
+    }
+
+    /// Like [`Options::builder`], for a command line of your own that also has the options of [`Timing`].
+    ///
+    /// # Errors
+    /// The options contradict each other, or one of them is wrong.
+    pub fn builder_with(&self, timing: &Timing) -> Result<ClusterBuilder, StartError> {
+        slimcluster_quic::from_variables(|name| self.variable(name).or_else(|| timing.variable(name)))
     }
 
     /// The value of an option, by the name of its environment variable.
@@ -247,7 +262,8 @@ fn task<C: Subcommand>(program: Program, arguments: Vec<OsString>) -> Result<Tas
     let refused = |kind, reason| clap_command::<C>(program).error(kind, reason);
     match CommandLine::from_arg_matches(&matches)? {
         CommandLine { command: Some(command), .. } => Ok(Task::Command(command)),
-        CommandLine { options: Some(options), build, .. } => {
+        CommandLine { options: Some(options), build, timing, .. } => {
+            TIMING.get_or_init(|| timing);
             if let Some(build) = build {
                 BUILD.get_or_init(|| build);
             }

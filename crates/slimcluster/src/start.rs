@@ -36,6 +36,8 @@ impl Cluster {
     /// | `SLIMCLUSTER_SERIALIZATION` | `protobuf`, or the readable `json` |
     /// | `SLIMCLUSTER_JOIN` | `true`: the node never forms a cluster; it only joins one |
     /// | `SLIMCLUSTER_NO_VOTE` | `true`: the node joins a cluster and never votes |
+    /// | `SLIMCLUSTER_ELECTION_TIMEOUT`, `SLIMCLUSTER_HEARTBEAT_INTERVAL` | the timing of Raft, such as `1s` |
+    /// | `SLIMCLUSTER_PROBE_INTERVAL`, `SLIMCLUSTER_PROBE_TIMEOUT`, `SLIMCLUSTER_SUSPICION_MULT` | the timing of SWIM |
     /// | `SLIMCLUSTER_SNAPSHOT_BYTES` | the state is saved after this much log, such as `64MiB` |
     /// | `SLIMCLUSTER_MEMORY_LIMIT` | the memory of this process, such as `2GiB`. Default: the limit of its container |
     /// | `SLIMCLUSTER_REPLACE_AFTER` | another node takes the place of a voter after this much silence, such as `60s` |

@@ -63,7 +63,7 @@ async fn start(given: &ArgMatches, report: &mut Report) -> Result<Vec<String>, S
     if let Some(backups) = own.backups().map_err(said)? {
         report.add("backups", last_backup(&backups).await.map_err(|error| error.to_string()));
     }
-    let builder = own.add_to(options.builder().map_err(said)?);
+    let builder = own.builder(&options).map_err(said)?;
     rehearse(builder, &options, report).await.map_err(said)
 }
 

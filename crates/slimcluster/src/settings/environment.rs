@@ -32,7 +32,7 @@ pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) ->
         return Err(missing("SLIMCLUSTER_SEEDS", remedy));
     }
 
-    let mut raft = Raft::nodes(nodes);
+    let mut raft = variables.timed(Raft::nodes(nodes))?;
     if let Some(bytes) = variables.read("SLIMCLUSTER_SNAPSHOT_BYTES", values::bytes)? {
         raft = raft.snapshot_after(bytes);
     }
@@ -48,7 +48,8 @@ pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) ->
     // Release 0.1.1 kept spaces and single quotes, and its nodes must stay in one cluster with this one.
     let cluster = variable("SLIMCLUSTER_CLUSTER").filter(|typed| is_plain(typed, NAME_BYTES_MAX));
     let cluster = cluster.unwrap_or_else(|| tidy.clone());
-    let mut builder = ClusterBuilder::new(cluster).transport(transport).consensus(raft).seeds(seeds);
+    let mut builder =
+        ClusterBuilder::new(cluster).transport(transport).membership(variables.swim()?).consensus(raft).seeds(seeds);
     let data = variables.read("SLIMCLUSTER_DATA", |text| values::path(text))?;
     let is_ephemeral = variables.flag("SLIMCLUSTER_EPHEMERAL")?;
     builder = if is_ephemeral {
@@ -130,14 +131,18 @@ impl IpTransport {
 }
 
 /// The values of variables. An empty one counts as missing, because containers set such.
-struct Variables<F>(F);
+pub(super) struct Variables<F>(pub F);
 
 impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
     fn get(&self, name: &'static str) -> Option<String> {
         self.0(name).map(|text| values::clean(&text).to_owned()).filter(|text| !text.is_empty())
     }
 
-    fn read<T>(&self, name: &'static str, read: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>, StartError> {
+    pub(super) fn read<T>(
+        &self,
+        name: &'static str,
+        read: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, StartError> {
         let Some(text) = self.0(name).filter(|text| !values::clean(text).is_empty()) else { return Ok(None) };
         read(&text).map(Some).map_err(|remedy| StartError::option(name, text, remedy))
     }
@@ -202,10 +207,11 @@ pub(super) const REQUIRE_TOKEN: &str = "SLIMCLUSTER_REQUIRE_TOKEN";
 const MEMORY_LIMIT: &str = "SLIMCLUSTER_MEMORY_LIMIT";
 /// The variables of nodes and of the command `slimcluster`, without their prefix.
 const KNOWN: &str = "ADVERTISE BACKUP BACKUP_KEEP BACKUP_KEY BACKUP_KEY_FILE BACKUP_RESTORE_AFTER BACKUP_SCHEDULE \
-                     BIND BUILD CLUSTER DATA EPHEMERAL ETCD ETCD_ADVERTISE ETCD_BYTES_MAX ETCD_CERT \
-                     ETCD_CLIENT_CA ETCD_FROM_USER ETCD_KEY ETCD_USER HTTP JOIN KEY KEY_FILE LEASES MEMORY_LIMIT \
-                     MULTICAST NAME NODES NO_VOTE PORT QUEUE_BYTES_MAX REPLACE_AFTER REQUIRE_TOKEN SEEDS \
-                     SERIALIZATION SNAPSHOT_BYTES SQL_SKIP TOKEN TRANSPORT URL";
+                     BIND BUILD CLUSTER DATA ELECTION_TIMEOUT EPHEMERAL ETCD ETCD_ADVERTISE ETCD_BYTES_MAX ETCD_CERT \
+                     ETCD_CLIENT_CA ETCD_FROM_USER ETCD_KEY ETCD_USER HEARTBEAT_INTERVAL HTTP JOIN KEY KEY_FILE \
+                     LEASES MEMORY_LIMIT MULTICAST NAME NODES NO_VOTE PORT PROBE_INTERVAL PROBE_TIMEOUT \
+                     QUEUE_BYTES_MAX REPLACE_AFTER REQUIRE_TOKEN SEEDS SERIALIZATION SNAPSHOT_BYTES SQL_SKIP \
+                     SUSPICION_MULT TOKEN TRANSPORT URL";
 const BIND: &str = "127.0.0.1";
 /// The default port of multicast announcements, shared by all nodes of a host.
 const MULTICAST_PORT: u16 = 60_000;

@@ -3,7 +3,7 @@
 //! * `node` has the settings of one node and their defaults. A new setting is a field there and a method in `builder`.
 //! * `builder` fills and checks them. `consensus` and `membership` are the settings of Raft and of SWIM.
 //! * `environment` fills a builder from variables. `naming` makes its errors name these variables.
-//!   `deployment` guards the variables that protect data.
+//!   `deployment` guards the variables that protect data, and `timing` reads those for Raft and SWIM.
 //! * `values` parses single values. Its functions are public, because `slimcluster-options` and the command
 //!   `slimcluster` read their options with them.
 //!
@@ -17,6 +17,7 @@ mod environment;
 pub(crate) mod membership;
 mod naming;
 mod node;
+mod timing;
 mod values;
 
 pub(crate) use environment::builder_from;

@@ -1,0 +1,98 @@
+//! Reads the timing of Raft and SWIM from variables. A time that is not given follows the one that it must fit.
+
+use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
+
+use super::consensus::Raft;
+use super::environment::Variables;
+use super::membership::Swim;
+use super::values;
+use crate::error::StartError;
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+const MINUTE: Duration = Duration::from_secs(60);
+
+impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
+    pub(super) fn timed(&self, mut raft: Raft) -> Result<Raft, StartError> {
+        if let Some(range) = self.read("SLIMCLUSTER_ELECTION_TIMEOUT", election_timeout)? {
+            raft = raft.heartbeat_interval(range.start / 4).election_timeout(range);
+        }
+        let shortest = raft.options.election_timeout_min;
+        let most = (shortest / 2).min(raft.options.election_timeout_max - shortest);
+        let interval = self.read("SLIMCLUSTER_HEARTBEAT_INTERVAL", |text| {
+            time_in(text, MILLISECOND..=most)
+                .map_err(|remedy| remedy + "; for more, raise SLIMCLUSTER_ELECTION_TIMEOUT")
+        })?;
+        Ok(interval.into_iter().fold(raft, Raft::heartbeat_interval))
+    }
+
+    pub(super) fn swim(&self) -> Result<Swim, StartError> {
+        let mut swim = Swim::lan();
+        if let Some(time) = self.read("SLIMCLUSTER_PROBE_INTERVAL", |text| time_in(text, 10 * MILLISECOND..=MINUTE))? {
+            swim = swim.probe_interval(time).probe_timeout(time / 2);
+        }
+        let most = swim.options.probe_interval - MILLISECOND;
+        let timeout = self.read("SLIMCLUSTER_PROBE_TIMEOUT", |text| {
+            time_in(text, MILLISECOND..=most).map_err(|remedy| remedy + "; for more, raise SLIMCLUSTER_PROBE_INTERVAL")
+        })?;
+        let factor = self.read("SLIMCLUSTER_SUSPICION_MULT", |text| {
+            let factor = values::clean(text).parse().ok().filter(|factor| (1..=100).contains(factor));
+            factor.ok_or_else(|| "give a whole number from 1 to 100".to_owned())
+        })?;
+        Ok(factor.into_iter().fold(timeout.into_iter().fold(swim, Swim::probe_timeout), Swim::suspicion_mult))
+    }
+}
+
+/// `1s..3s`, or `1s` for the range up to twice that. The limit refuses `150`, which means milliseconds elsewhere.
+fn election_timeout(text: &str) -> Result<Range<Duration>, String> {
+    let text = values::clean(text);
+    let (start, end) = text.split_once("..").map_or((text, None), |(start, end)| (start, Some(end)));
+    let range = time_in(start, 10 * MILLISECOND..=MINUTE)
+        .and_then(|start| Ok(start..end.map_or(Ok(2 * start), |end| time_in(end, start + start / 4..=2 * MINUTE))?));
+    range.map_err(|_| {
+        "give a time from 10ms to 60s with its unit, or a range such as 1s..3s whose end is at least a quarter longer".to_owned()
+    })
+}
+
+fn time_in(text: &str, limits: RangeInclusive<Duration>) -> Result<Duration, String> {
+    let time = values::duration(text).ok().filter(|time| limits.contains(time));
+    time.ok_or_else(|| format!("give a time from {:?} to {:?} with its unit", limits.start(), limits.end()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn timing(given: &str) -> Result<String, String> {
+        let variables = Variables(|name: &'static str| {
+            given.split(',').find_map(|pair| Some(pair.strip_prefix(&name["SLIMCLUSTER_".len()..])?[1..].to_owned()))
+        });
+        let raft = variables.timed(Raft::nodes(3)).map_err(|error| error.to_string())?.options.validated().unwrap();
+        let swim = variables.swim().map_err(|error| error.to_string())?.options.validated().unwrap();
+        let range = raft.election_timeout_min..raft.election_timeout_max;
+        Ok(format!("{:?} {range:?} {:?} {:?}", raft.heartbeat_interval, swim.probe_timeout, swim.suspicion_time()))
+    }
+
+    #[test]
+    fn one_variable_is_enough() {
+        for (given, expected) in [
+            ("ELECTION_TIMEOUT=", "50ms 200ms..400ms 500ms 5s"),
+            ("ELECTION_TIMEOUT=1s", "250ms 1s..2s 500ms 5s"),
+            ("ELECTION_TIMEOUT=\"0.5 .. 3s\"\r,HEARTBEAT_INTERVAL=20ms", "20ms 500ms..3s 500ms 5s"),
+            ("PROBE_INTERVAL=200ms", "50ms 200ms..400ms 100ms 1s"),
+            ("PROBE_TIMEOUT=900ms,SUSPICION_MULT=8", "50ms 200ms..400ms 900ms 8s"),
+        ] {
+            assert_eq!(timing(given).unwrap(), expected, "{given}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_value_is_named_with_its_remedy() {
+        let wrong = "ELECTION_TIMEOUT=150 ELECTION_TIMEOUT=2s..1s ELECTION_TIMEOUT=1s.. ELECTION_TIMEOUT=1e19 \
+                     HEARTBEAT_INTERVAL=1s HEARTBEAT_INTERVAL=0 PROBE_INTERVAL=-1 PROBE_TIMEOUT=1s SUSPICION_MULT=0";
+        for given in wrong.split(' ') {
+            let error = timing(given).unwrap_err();
+            assert!(given.split('=').chain(["give a"]).all(|part| error.contains(part)), "{error}");
+        }
+    }
+}
