@@ -12,6 +12,7 @@ use crate::members::Members;
 use crate::mutants::mutant;
 use crate::options::NodeOptions;
 use crate::outbox::Outbox;
+use crate::peers::echoes::Echoes;
 use crate::peers::links::{Contact, Links, Sender};
 use crate::peers::message::{Hello, PROTOCOL, PeerMessage};
 use crate::peers::releases::OlderPeers;
@@ -151,6 +152,10 @@ impl Context {
         self.outbox.extend(outputs);
     }
 
+    pub(crate) fn echoes_mut(&mut self) -> &mut Echoes {
+        &mut self.links.echoes
+    }
+
     pub(crate) fn outbox_mut(&mut self) -> &mut Outbox {
         &mut self.outbox
     }
@@ -175,8 +180,9 @@ impl Context {
 /// The life of the process. Only the node calls the methods from here on.
 impl Context {
     pub(crate) fn new(options: NodeOptions, identity: Identity, rng: &mut Random, now: Instant) -> Self {
+        let timing = options.consensus.as_ref().map(|consensus| consensus.raft.clone()).unwrap_or_default();
         Context {
-            links: Links::new(options.codec, options.strangers_max, rng.fork(1)),
+            links: Links::new(options.codec, options.strangers_max, timing.election_timeout_max, rng.fork(1)),
             members: Members::new(&options, &identity, rng, now),
             older: OlderPeers::default(),
             outbox: Outbox::default(),

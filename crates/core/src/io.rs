@@ -410,6 +410,17 @@ pub struct Status {
     pub tolerates: Option<usize>,
     /// At this time, the leader had led for this long. `None` until the leader has said it.
     pub leader_age: Option<(Instant, Duration)>,
+    /// The peers whose links have had trouble.
+    pub links: Arc<[(NodeId, LinkHealth)]>,
+}
+
+/// The fate of the links to one peer. Other connections to its host probably share it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LinkHealth {
+    /// The peer has not answered for about an election timeout.
+    pub is_silent: bool,
+    /// How often a link was dead although a new connection worked.
+    pub replacements: u64,
 }
 
 /// The progress of a snapshot that a node gets from the leader, because it needs deleted entries.

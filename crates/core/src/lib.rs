@@ -20,6 +20,7 @@ pub mod bootstrap;
 mod context;
 pub mod coordination;
 pub mod format;
+mod gauge;
 mod group;
 pub mod io;
 pub mod machine;

@@ -407,6 +407,22 @@ mutants! {
     NeededVoteKept = "needed-vote-kept",
     /// Health: a voter counts as sound although it stores no entries.
     LagIgnored = "lag-ignored",
+    /// Health: nothing reports a copy that asks for more voters than the cluster has.
+    GrowthUnreported = "growth-unreported",
+    /// Slowness: the wait for votes includes the syncs, and never grows.
+    ElectionOutrunsDisk = "slow-election-outruns-disk",
+    /// Slowness: no wait allows for the measured round trips and writes.
+    DelaysIgnored = "slow-delays-ignored",
+    /// Slowness: a leader stays although it is much slower than its followers.
+    SlowLeaderStays = "slow-leader-stays",
+    /// Slowness: a slow leader hands over to a node that was slow when it led.
+    YieldForgotten = "slow-yield-forgotten",
+    /// Slowness: no problem names a slow node.
+    SlownessUnreported = "slow-node-unreported",
+    /// Slowness: a node stays ready although the leader does not hear it.
+    UnheardNodeReady = "slow-unheard-node-ready",
+    /// Slowness: a dead link stays until the transport gives it up.
+    SilentLinkKept = "slow-silent-link-kept",
     /// Keys: a node accepts a datagram although its tag is wrong.
     TagNotChecked = "tag-not-checked",
     /// Keys: a node accepts the same datagram again.

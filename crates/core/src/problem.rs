@@ -56,7 +56,7 @@ kinds! {
     /// This node is not part of a cluster yet.
     NoCluster = "no_cluster", true, "Start the other nodes, and check the seeds and the key";
     /// This node knows no leader.
-    NoLeader = "no_leader", true, "Start the missing voters, and check the network between the nodes";
+    NoLeader = "no_leader", true, "Start the missing voters, and check the network and the disks of the nodes";
     /// There is a leader, but most voters do not store its entries.
     NoQuorum = "no_quorum", true, "Check the disks of the voters and the network between them";
     /// This node is stopping, or its consensus has stopped.
@@ -66,7 +66,8 @@ kinds! {
     /// A state machine is missing on this node, or has failed.
     StateMachine = "state_machine", true, "Deploy a build that can apply the command. If this is another program, correct its seeds";
     /// This node needs seconds to apply a command.
-    SlowApply = "slow_apply", true, "Look for a state machine that blocks, or for a long read that holds its lock";
+    SlowApply = "slow_apply", true,
+        "Check its disk and its processor. In a state machine of your own, look for a call that blocks, or a long read";
     /// This node lacks entries that the cluster has committed.
     Behind = "behind", true, "If this lasts, check its disk, and whether large packets from the leader arrive";
     /// The disk of this node has no space, or its log has reached its limit.
@@ -117,6 +118,16 @@ kinds! {
     BackupFailed = "backup_failed", false, "The node tries again by itself, and the older backups stay as they are";
     /// This node has no data, and waits to join its cluster or to restore it from a backup.
     Restoring = "restoring", true, "The node goes on by itself as soon as it can";
+    /// This node is much slower than a majority of the others, because of its disk, its links or its processor.
+    SlowNode = "slow_node", false,
+        "Repair that part, or move the copy. If the difference is intended, raise the election timeout on all copies";
+    /// A voter is much slower than a majority of the others.
+    VoterSlow = "voter_slow", false,
+        "Repair that part, or move that copy. If the difference is intended, raise the election timeout on all copies";
+    /// The disk of this node needs more than a second for a write, and the cluster cannot do without it.
+    SlowDisk = "slow_disk", false, "Check whether the volume is throttled, or whether another program keeps it busy";
+    /// This node refuses writes to a database, because it is slow and would hold up those of the other nodes.
+    SlowWriter = "slow_writer", true, "Send the writes to another copy. This one takes them again when it is quick";
 }
 
 impl Problem {

@@ -35,6 +35,12 @@ impl PageError {
         PageError::Unavailable("the node has stopped; it also stops when its last handle is dropped".to_owned())
     }
 
+    pub fn slow_copy() -> Self {
+        PageError::Unavailable(
+            "this copy is much slower than the others, and would hold up their writes: use another one".to_owned(),
+        )
+    }
+
     /// The same trouble for a caller whose commit was not sent.
     pub(crate) fn for_unsent(&self) -> Self {
         match self {

@@ -6,7 +6,7 @@ use slimcluster_core::Instant;
 
 use crate::answer::lock;
 use crate::store::{Checkpoints, Pin, Version, Versions};
-use crate::writers::{LockId, Tip, Verdict, Writers};
+use crate::writers::{LockId, Speed, Tip, Verdict, Writers};
 use crate::{Command, File, Limits, PageError, WriterId};
 
 /// The process around the file. Any thread may call it, and no call may block.
@@ -34,6 +34,8 @@ pub struct Pages {
 pub struct Figures {
     pub bytes: u64,
     pub has_token: bool,
+    /// The process refuses writes, because it is slow.
+    pub is_refusing: bool,
     pub waiting_writers: u64,
     pub commits: u64,
     pub failed_commits: u64,
@@ -67,6 +69,11 @@ impl Pages {
     /// Does one step of the running checkpoint. Returns false if there is nothing to do now.
     pub fn step_checkpoint(&self) -> bool {
         self.checkpoints.step(self) == Ok(true)
+    }
+
+    /// The host calls this regularly. A slow process refuses writes while other processes write.
+    pub fn set_speed(&self, speed: Speed) {
+        self.writers(|writers, _| writers.set_speed(speed));
     }
 
     /// The node will stop soon. From now on, it holds the token only while it writes.

@@ -33,10 +33,13 @@ fn judge(status: &Status, has_consensus: bool, stopping: bool, drained: bool) ->
         let has_all = status.role == Role::Learner && status.applied_index == status.commit_index;
         return Some(if has_all { "waiting for its vote" } else { "not caught up with the leader yet" }.to_owned());
     }
-    let serves_old_data = |problem: &&Problem| {
-        matches!(problem.kind, ProblemKind::Behind | ProblemKind::Stalled | ProblemKind::StateOnDisk)
+    let cannot_serve = |problem: &&Problem| {
+        matches!(
+            problem.kind,
+            ProblemKind::Behind | ProblemKind::Stalled | ProblemKind::StateOnDisk | ProblemKind::SlowWriter
+        )
     };
-    status.problems.iter().find(serves_old_data).map(Problem::to_string)
+    status.problems.iter().find(cannot_serve).map(Problem::to_string)
 }
 
 #[cfg(test)]

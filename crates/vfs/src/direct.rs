@@ -124,10 +124,10 @@ impl DirectFile {
     }
 
     /// Returns whether the file is as this connection has left it. A writer blocks for at most `wait`. It keeps the
-    /// write lock without a limit.
-    pub fn begin(&self, intent: Intent, wait: Duration) -> Result<bool, PageError> {
+    /// write lock without a limit. A slow copy may refuse a writer unless it `is_essential`.
+    pub fn begin(&self, intent: Intent, wait: Duration, is_essential: bool) -> Result<bool, PageError> {
         let since = self.0.replica.now();
-        let patience = Patience { since, deadline: since + wait, hold_max: Duration::MAX };
+        let patience = Patience { since, deadline: since + wait, hold_max: Duration::MAX, is_essential };
         let mut file = self.lock();
         let is_unchanged = block_on(file.connection.begin(intent, patience, async { Ok(()) }))?;
         file.is_cache_outdated |= !is_unchanged;

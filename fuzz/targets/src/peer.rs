@@ -157,6 +157,8 @@ fn check_bounds(message: &PeerMessage) {
         PeerMessage::Report(report) => assert!(report.hindered.len() <= 2 * raft::NODES_MAX, "{report:?}"),
         PeerMessage::Change { .. }
         | PeerMessage::Receipt(_)
+        | PeerMessage::Echo(_)
+        | PeerMessage::EchoResponse(..)
         | PeerMessage::ForwardResponse(_)
         | PeerMessage::ReadIndex { .. }
         | PeerMessage::ReadIndexResponse { .. }

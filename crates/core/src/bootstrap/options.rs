@@ -8,6 +8,8 @@ use crate::Durability;
 pub struct BootstrapOptions {
     /// The size of the first cluster, including this node. With 0, this node only joins a cluster that exists.
     pub node_count: usize,
+    /// The number of voters that the settings ask for, even if this node only joins.
+    pub voters_asked: usize,
     /// Whether this node may become a voter of a cluster that it joins.
     pub may_vote: bool,
     /// The names of the first cluster's nodes, if known in advance. Then no other node is accepted, and `settle` is
@@ -33,6 +35,7 @@ impl BootstrapOptions {
     pub fn new(name: impl Into<String>, node_count: usize, durability: Durability) -> Self {
         BootstrapOptions {
             node_count,
+            voters_asked: node_count,
             may_vote: true,
             initial_names: None,
             name: name.into(),

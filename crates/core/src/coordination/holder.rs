@@ -49,6 +49,8 @@ enum Stage {
 #[derive(Clone, Copy, Debug)]
 struct Sent {
     at: Instant,
+    /// The length of the presence that the command asks for.
+    lasts: Duration,
     /// Whether the command renews the presence.
     renews: bool,
     /// `None` if the command concerns the whole presence.
@@ -58,8 +60,10 @@ struct Sent {
 #[derive(Debug)]
 pub struct Holder {
     owner: Owner,
-    /// The length of the presence.
+    /// The usual length of the presence.
     lasts: Duration,
+    /// The length that the next command asks for. It is longer in a slow cluster.
+    next_lasts: Duration,
     /// The locks end this much earlier, because some clocks have coarse ticks.
     margin: Duration,
     waiters: BTreeMap<u64, (LockRequest, Stage)>,
@@ -69,8 +73,8 @@ pub struct Holder {
     /// The waiters with a command in `sent`. Each has at most one, so commands cannot overtake each other.
     busy: BTreeSet<u64>,
     own_locks: OwnLocks,
-    /// The send time of the latest command that has renewed the presence.
-    confirmed: Option<Instant>,
+    /// Until when the application may use its locks, by the renewals of the presence.
+    until: Option<Instant>,
     /// The highest token that the application was told about.
     granted: Index,
     /// How many waiters hold a lock.
@@ -94,13 +98,14 @@ impl Holder {
         Holder {
             owner,
             lasts: Holder::lasts(election_timeout_max),
+            next_lasts: Holder::lasts(election_timeout_max),
             margin: election_timeout_max / 8,
             waiters: BTreeMap::new(),
             sent: BTreeMap::new(),
             last_sent: 0,
             busy: BTreeSet::new(),
             own_locks: OwnLocks::default(),
-            confirmed: None,
+            until: None,
             granted: Index(0),
             held: 0,
             next_check: Instant::ZERO,
@@ -118,11 +123,16 @@ impl Holder {
         election_timeout_max * 15
     }
 
+    /// A command now takes this time. The locks must last until the next renewal has its outcome.
+    pub fn allow_for(&mut self, commit: Duration) {
+        self.next_lasts = self.lasts.max(3 * commit + self.lasts / 4);
+    }
+
     /// The node has a new id. The locks of the old one are lost.
     pub fn change_owner(&mut self, owner: Owner) {
         self.lose(|_, stage| stage == Stage::Holds);
         self.owner = owner;
-        self.confirmed = None;
+        self.until = None;
     }
 
     /// Takes the next command for the log, with its number for [`Holder::on_committed`] and [`Holder::on_refused`].
@@ -141,7 +151,7 @@ impl Holder {
             return check;
         }
         let end = self.ends_by.filter(|_| !self.waiters.is_empty());
-        let loss = if self.holds() { self.until() } else { None };
+        let loss = if self.holds() { self.until } else { None };
         earliest([check, loss, end, self.next_move()])
     }
 
@@ -208,6 +218,10 @@ impl Holder {
         self.give_up(now);
         let opened = |own_locks: &OwnLocks| own_locks.presence.as_ref().map(|presence| presence.opened);
         let is_new_life = opened(&own_locks) != opened(&self.own_locks);
+        // A long renewal says nothing about the next presence, which may be shorter.
+        if is_new_life && self.own_locks.presence.is_some() {
+            self.until = None;
+        }
         let was_present = self.has_presence();
         let has_predecessor = own_locks.has_predecessor && !self.own_locks.has_predecessor;
         self.own_locks = own_locks;
@@ -229,16 +243,17 @@ impl Holder {
     /// A command was applied at `index`.
     pub fn on_committed(&mut self, now: Instant, command: u64, index: Index, reply: Reply) {
         self.give_up(now);
-        let Some(Sent { at, renews, waiter }) = self.sent.remove(&command) else { return };
+        let Some(Sent { at, lasts, renews, waiter }) = self.sent.remove(&command) else { return };
         // A presence that was opened after the command is a new one. The command has renewed only the one before it.
         let is_present = self.own_locks.presence.as_ref().is_some_and(|presence| presence.opened <= index);
         if renews && is_present && reply == Reply::Done {
             let at = if mutant!(RenewalCountedFromCommit) { now } else { at };
+            let until = at + if mutant!(HeldUntilTheEnd) { lasts } else { lasts * 2 / 3 - self.margin };
             // Each event extends all holds, so the commands of one batch must make only one.
-            let is_later = self.confirmed < Some(at);
-            self.confirmed = self.confirmed.max(Some(at));
-            let until = self.until().filter(|_| is_later && self.holds());
-            self.events.extend(until.map(|until| LockEvent::Held { until }));
+            if self.until < Some(until) {
+                self.until = Some(until);
+                self.events.extend(self.holds().then_some(LockEvent::Held { until }));
+            }
         }
         if let Some(waiter) = waiter {
             self.busy.remove(&waiter);
@@ -297,8 +312,11 @@ impl Holder {
             self.end_older(now, self.owner);
         }
         let is_leaving = !self.waiters.is_empty() && self.waiters.values().all(|(_, stage)| *stage == Stage::Leaves);
-        if self.has_presence() && !is_leaving && self.own_locks.presence.is_some() {
-            self.send(now, None, true, Command::Renew { owner: self.owner, lasts: self.lasts });
+        // In a slow cluster, the first renewal must follow the command that opens the presence, not its outcome.
+        let is_opened =
+            self.own_locks.presence.is_some() || self.sent.values().any(|sent| sent.renews && sent.waiter.is_some());
+        if self.has_presence() && !is_leaving && is_opened {
+            self.send(now, None, true, Command::Renew { owner: self.owner, lasts: self.next_lasts });
         }
         self.compare_all(now);
     }
@@ -336,12 +354,6 @@ impl Holder {
         !self.waiters.is_empty() || has_keys && !self.has_ended_presence
     }
 
-    /// Until when the application may use its locks.
-    fn until(&self) -> Option<Instant> {
-        let share = if mutant!(HeldUntilTheEnd) { self.lasts } else { self.lasts * 2 / 3 - self.margin };
-        self.confirmed.map(|confirmed| confirmed + share)
-    }
-
     fn holds(&self) -> bool {
         self.held > 0
     }
@@ -349,7 +361,7 @@ impl Holder {
     /// Counts all locks as lost if the last renewal is too old. That is final, because the application may have seen
     /// it.
     fn give_up(&mut self, now: Instant) {
-        if self.until().is_some_and(|until| until <= now) && self.holds() {
+        if self.until.is_some_and(|until| until <= now) && self.holds() {
             sometimes(Situation::LocksGivenUp);
             self.lose(|_, stage| stage == Stage::Holds);
         }
@@ -367,8 +379,7 @@ impl Holder {
 
     /// Tells the application about new grants. If the last renewal is too old, they wait for the next one.
     fn pass_on_grants(&mut self, now: Instant) {
-        let (Some(until), Some(presence)) = (self.until().filter(|until| *until > now), &self.own_locks.presence)
-        else {
+        let (Some(until), Some(presence)) = (self.until.filter(|until| *until > now), &self.own_locks.presence) else {
             return;
         };
         for (token, waiter) in presence.granted.range((self.granted.next(), 0)..) {
@@ -394,7 +405,7 @@ impl Holder {
         }
         let is_logged = self.is_logged(waiter);
         let owner = self.owner;
-        let lasts = self.lasts;
+        let lasts = self.next_lasts;
         match (self.waiters.get(&waiter), is_logged) {
             (Some((request, Stage::Waits)), false) => {
                 let request = request.clone();
@@ -434,7 +445,7 @@ impl Holder {
 
     fn send(&mut self, now: Instant, waiter: Option<u64>, renews: bool, command: Command) {
         self.last_sent += 1;
-        self.sent.insert(self.last_sent, Sent { at: now, renews, waiter });
+        self.sent.insert(self.last_sent, Sent { at: now, lasts: self.next_lasts, renews, waiter });
         self.busy.extend(waiter);
         self.commands.push_back((self.last_sent, command));
     }

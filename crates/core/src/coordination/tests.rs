@@ -288,6 +288,57 @@ fn the_mutants_give_and_hold_what_has_ended() {
     }
 }
 
+#[test]
+fn a_slow_cluster_gets_a_longer_presence_and_the_next_one_is_short_again() {
+    let mut log = Log::default();
+    let mut process = Process::new(owner(1, 1), &log);
+    process.holder.allow_for(4 * SECOND);
+    process.holder.acquire(at(0), 1, lock("x"));
+    process.holder.allow_for(Duration::ZERO);
+    assert_eq!(
+        process.commit(at(4_000), &mut log),
+        [LockEvent::Granted { waiter: 1, token: Index(1), until: at(8_950) }]
+    );
+    log.wait(13 * SECOND);
+    assert_eq!(log.holders("x"), [(1, 1)]);
+
+    let mut log = Log::default();
+    let mut process = Process::new(owner(1, 1), &log);
+    process.holder.allow_for(4 * SECOND);
+    process.holder.acquire(at(0), 1, lock("x"));
+    process.commit(at(0), &mut log);
+    process.holder.release(at(0), 1);
+    process.commit(at(0), &mut log);
+    process.holder.allow_for(Duration::ZERO);
+    process.holder.acquire(at(0), 2, lock("x"));
+    assert_eq!(process.commit(at(0), &mut log), [LockEvent::Granted { waiter: 2, token: Index(3), until: at(3_950) }]);
+}
+
+#[test]
+fn the_first_lock_in_a_slow_cluster_lasts_until_its_renewal() {
+    let is_lost = |commit: &u64| {
+        let mut log = Log::default();
+        let mut process = Process::new(owner(1, 1), &log);
+        process.holder.allow_for(Duration::from_millis(*commit));
+        process.holder.acquire(at(0), 1, lock("x"));
+        let mut under_way = std::collections::VecDeque::new();
+        (0..20_000).step_by(50).any(|now| {
+            log.time = LogTime(now * 1_000);
+            process.holder.handle_timeout(at(now));
+            under_way.extend(std::iter::from_fn(|| process.holder.poll_command()).map(|sent| (now + commit, sent)));
+            while under_way.front().is_some_and(|(due, _)| *due <= now) {
+                let (_, (number, command)) = under_way.pop_front().unwrap();
+                let reply = log.apply(command);
+                process.observe(at(now));
+                process.holder.on_committed(at(now), number, Index(log.last), reply);
+            }
+            process.look(at(now)).contains(&LockEvent::Lost { waiter: 1 })
+        })
+    };
+    let lost: Vec<u64> = [100, 1_400, 1_600, 2_000, 3_000, 4_000, 5_000].into_iter().filter(is_lost).collect();
+    assert!(lost.is_empty(), "the lock is lost with commits of {lost:?} ms");
+}
+
 fn at(millis: u64) -> Instant {
     Instant::from_micros(millis * 1_000)
 }

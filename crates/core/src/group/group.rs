@@ -13,6 +13,7 @@ use super::odd_nodes::OddNodes;
 use super::readiness;
 use super::reads::Reads;
 use super::snapshots::{KeptSnapshots, SnapshotReceiver, SnapshotSender};
+use super::speed::Speed;
 use super::state::State;
 use crate::context::Context;
 use crate::coordination::{Client, Holder, LockRequest};
@@ -49,6 +50,7 @@ pub(crate) struct Group {
     changes: Changes,
     tenures: Tenures,
     transfers: LeadershipTransfers,
+    speed: Speed,
     health: Health,
 }
 
@@ -82,6 +84,7 @@ impl Group {
             changes: Changes::default(),
             tenures: Tenures::default(),
             transfers: LeadershipTransfers::default(),
+            speed: Speed::default(),
             health: Health::default(),
         }
     }
@@ -114,12 +117,14 @@ impl Group {
     /// Ends Raft. The group can be started again, and open requests wait for that.
     pub(crate) fn end(&mut self, now: Instant) -> Option<GroupEvent> {
         self.state.raft = None;
+        self.speed = Speed::default();
         self.state.leader.is_some().then(|| self.on_leader_changed(now, None))
     }
 
     /// Ends Raft for the rest of this process, and refuses all requests.
     pub(crate) fn fail(&mut self, cx: &mut Context, reason: String) {
         self.state.raft = None;
+        self.speed = Speed::default();
         self.state.leader = None;
         self.state.caught_up = None;
         self.health.on_leader_changed();
@@ -187,7 +192,7 @@ impl Group {
     }
 
     pub(crate) fn change(&mut self, cx: &mut Context, request: RequestId, change: Change) {
-        self.changes.request(cx, request, change);
+        self.changes.request(cx, &self.state, request, change);
     }
 
     pub(crate) fn leave(&mut self, cx: &Context, request: Option<RequestId>) {
@@ -283,6 +288,7 @@ impl Group {
 /// Results of the storage and the state machines.
 impl Group {
     pub(crate) fn on_written(&mut self, now: Instant, seq: WriteSeq) {
+        self.speed.on_written(now, seq);
         self.state.feed(now, raft::Input::Written(seq));
     }
 
@@ -446,6 +452,7 @@ impl Group {
                     cx.send_to_each(&peers, lane_of(&message), &PeerMessage::Raft { group, message });
                 }
                 raft::Output::Write { seq, hard_state, begins_after, runs } => {
+                    self.speed.on_write(cx.now(), seq);
                     cx.outbox_mut().write_for_raft(Write {
                         seq,
                         group,
@@ -570,6 +577,7 @@ impl Group {
         let is_ending = cx.is_stopping() || self.transfers.is_under_way();
         self.tenures.update(cx, &mut self.state, is_ending);
         self.transfers.watch_for_trouble(cx, &self.state);
+        self.transfers.maybe_yield(cx, &self.state);
     }
 
     /// Returns true if the step has outputs. The node must take them, and call again.
@@ -602,7 +610,10 @@ impl Group {
 
     pub(crate) fn judge_health(&mut self, cx: &mut Context) {
         self.odd_nodes.correct_log(cx.now(), &mut self.state);
-        self.health.judge(cx, &self.state, self.registration.is_announced(), &self.odd_nodes.problems);
+        self.speed.look(cx, &mut self.state, self.transfers.has_yielded(cx.now()));
+        self.locks.holder.allow_for(self.state.delays().commit());
+        let of_speed = self.speed.problems.iter().filter(|_| !mutant!(SlownessUnreported));
+        self.health.judge(cx, &self.state, self.registration.is_announced(), of_speed.chain(&self.odd_nodes.problems));
     }
 
     pub(crate) fn warn_of_problem(&mut self, cx: &mut Context, subject: Subject, problem: Problem) {
@@ -724,6 +735,7 @@ impl Group {
             problems: Arc::clone(&self.health.problems),
             tolerates: self.health.tolerates,
             leader_age: self.health.leader_age,
+            links: cx.links().echoes.health(),
         }
     }
 

@@ -15,6 +15,7 @@ use crate::problem::{Problem, ProblemKind};
 use crate::raft::{Configuration, Fitness, Raft};
 use crate::situations::{Situation, sometimes};
 use crate::sorted::VecMap;
+use crate::storage::Phase;
 use crate::warnings::Subject;
 use crate::{Index, Instant, NodeId};
 
@@ -22,7 +23,8 @@ use crate::{Index, Instant, NodeId};
 const LOOK_EVERY: Duration = Duration::from_millis(40);
 /// A report is repeated after this time, in case it was lost.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
-/// A node is behind if an entry takes longer than this many of the longest election timeouts: 2 s by default.
+/// A node is behind if an entry takes longer than this many of the longest election timeouts: 2 s by default. A
+/// slow cluster gets more time.
 const BEHIND_AFTER_TIMEOUTS: u32 = 5;
 
 #[derive(Debug, Default)]
@@ -38,6 +40,8 @@ pub(super) struct Health {
     /// On the leader: how the disk of each node follows the log.
     disks: VecMap<NodeId, Lag>,
     apply: Lag,
+    /// Since when the leader has reported that this node does not answer.
+    unheard_since: Option<Instant>,
     /// The problems that show only as single events, and until when each one counts.
     recent: VecMap<ProblemKind, (Instant, String)>,
     next_look: Instant,
@@ -131,14 +135,20 @@ impl Health {
     }
 
     /// `is_announced`: the log says which commands this build can read.
-    pub(super) fn judge(&mut self, cx: &mut Context, state: &State, is_announced: bool, of_builds: &[Problem]) {
+    pub(super) fn judge<'a>(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        is_announced: bool,
+        others: impl Iterator<Item = &'a Problem>,
+    ) {
         self.next_look = cx.now() + LOOK_EVERY;
         self.read_report(state);
         self.judge_nodes(cx, state);
         let now = cx.now();
         self.recent.retain(|_, (until, _)| now < *until);
         let mut problems = self.own_problems(cx, state, is_announced);
-        problems.extend_from_slice(of_builds);
+        problems.extend(others.cloned());
         self.tolerates = None;
         if let (Some(raft), Some(hindered)) = (&state.raft, &self.hindered) {
             problems.extend(problems_of_voters(cx, raft.configuration(), hindered));
@@ -158,6 +168,7 @@ impl Health {
         };
         let now = cx.now();
         let timeout = raft.options().election_timeout_max;
+        let allowance = raft.delays().allowance();
         let configuration = raft.configuration();
         self.leader_age = Some((leadership.elected, Duration::ZERO));
         self.disks.retain(|id, _| configuration.contains(*id));
@@ -170,7 +181,7 @@ impl Health {
                 None => (true, raft.durable_index(), raft.fitness()),
             };
             let disk = self.disks.get_or_insert_with(id, || Lag { awaited: None, is_behind: true });
-            let is_behind = disk.is_behind(now, has, raft.last().index, timeout * BEHIND_AFTER_TIMEOUTS);
+            let is_behind = disk.is_behind(now, has, raft.last().index, timeout * BEHIND_AFTER_TIMEOUTS + allowance);
             hindered.extend(match (answers, is_behind && !mutant!(LagIgnored), fitness) {
                 (false, ..) => Some((id, Hindrance::Silent)),
                 (true, true, _) => Some((id, Hindrance::Behind)),
@@ -180,7 +191,7 @@ impl Health {
         }
         let leads_for = now.since(leadership.elected);
         // The nodes need a moment to answer a new leader.
-        let is_early = self.hindered.is_none() && !hindered.is_empty() && leads_for < timeout;
+        let is_early = self.hindered.is_none() && !hindered.is_empty() && leads_for < timeout + allowance;
         if is_early || self.hindered.as_ref() == Some(&hindered) && now < self.next_report {
             return;
         }
@@ -207,9 +218,13 @@ impl Health {
         let due = raft.commit_index().min(raft.durable_index());
         let applies_late = self.apply.is_behind(cx.now(), state.applied, due, patience) && state.waiting.is_none();
         let has_leader = state.reachable_leader(cx).is_some();
+        // A node whose disk hangs cannot store a new term, and so cannot answer the leader of that term.
+        let is_unheard = self.is_left_out(raft, Hindrance::Silent) && !mutant!(UnheardNodeReady);
+        self.unheard_since = is_unheard.then(|| self.unheard_since.unwrap_or(cx.now()));
+        let stays_unheard = self.unheard_since.is_some_and(|since| cx.now().since(since) >= patience);
         if has_leader && state.waiting.is_none() && !(state.caught_up.is_some() && is_announced) {
             problems.push(Problem::new(ProblemKind::Behind, "this node has not caught up with the leader yet"));
-        } else if has_leader && self.is_left_behind(raft) {
+        } else if has_leader && (stays_unheard || self.is_left_out(raft, Hindrance::Behind)) {
             problems.push(Problem::new(ProblemKind::Behind, "this node does not store the leader's entries in time"));
         } else if applies_late && state.caught_up.is_some() {
             problems.push(Problem::new(ProblemKind::SlowApply, "this node needs seconds to apply a command"));
@@ -217,10 +232,10 @@ impl Health {
         problems
     }
 
-    /// Whether the other voters commit without this node.
-    fn is_left_behind(&self, raft: &Raft) -> bool {
+    /// Whether the other voters commit without this node, for this reason.
+    fn is_left_out(&self, raft: &Raft, reason: Hindrance) -> bool {
         let hindered = self.hindered.as_deref().unwrap_or_default();
-        hindrance(hindered, raft.id()) == Some(Hindrance::Behind) && can_commit(raft.configuration(), hindered)
+        hindrance(hindered, raft.id()) == Some(reason) && can_commit(raft.configuration(), hindered)
     }
 }
 
@@ -248,10 +263,27 @@ fn problems_of_voters(cx: &Context, configuration: &Configuration, hindered: &[(
     let wanted = configuration.voters_wanted();
     if voters < wanted {
         problems.push(Problem::new(ProblemKind::FewVoters, format!("the cluster has {voters} of {wanted} voters")));
+    } else if let Some(asked) = unmet_wish(cx, configuration) {
+        let text = format!(
+            "this copy asks for {asked} voters, but the cluster was founded with {wanted}, and keeps that number until \
+             you run `slimcluster voters {asked}`"
+        );
+        problems.push(Problem::new(ProblemKind::FewVoters, text));
     } else if voters == 2 {
         problems.push(Problem::new(ProblemKind::FewVoters, "the cluster has 2 voters, and needs both"));
     }
     problems
+}
+
+/// The number of nodes in the settings of this copy, if the cluster has grown but its voters have not. A number other
+/// than that of the founders is the choice of an operator.
+fn unmet_wish(cx: &Context, configuration: &Configuration) -> Option<usize> {
+    let Phase::Formed { founders, .. } = &cx.identity().phase else { return None };
+    let options = &cx.options().consensus.as_ref()?.bootstrap;
+    let wanted = configuration.voters_wanted();
+    let has_grown = wanted == founders.nodes().len() && configuration.learners().next().is_some();
+    let is_unmet = has_grown && options.may_vote && options.voters_asked > wanted;
+    (is_unmet && !mutant!(GrowthUnreported)).then_some(options.voters_asked)
 }
 
 fn names_of(state: &State, nodes: &[NodeId]) -> String {

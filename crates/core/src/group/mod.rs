@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Reading order: `state`, `group` (dispatch), `commands`, `reads`, `snapshots`, `configuration`,
-//! `leadership`, `odd_nodes`, `readiness` (whether this node can work), `health` (whether the cluster can).
+//! `leadership`, `odd_nodes`, `speed`, `readiness` (whether this node can work), `health` (whether the cluster can).
 //!
 //! Deliberately absent: a map of groups. The formats name the group, but a node hosts only one.
 
@@ -25,6 +25,7 @@ mod odd_nodes;
 mod readiness;
 mod reads;
 mod snapshots;
+mod speed;
 mod state;
 
 pub(crate) use configuration::Departure;

@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::format::LogFormat;
 use crate::machine::{Builds, REGISTERS_WITHIN, Waiting};
 use crate::mutants::mutant;
-use crate::raft::{self, LeaderInfo, Raft, Role};
+use crate::raft::{self, Delays, LeaderInfo, Raft, Role};
 use crate::{GroupId, Index, Instant, LogTime, NodeId};
 
 /// A request to the leader is repeated after this time without an answer.
@@ -64,6 +64,10 @@ impl State {
         if let Some(raft) = &mut self.raft {
             raft.handle(now, input);
         }
+    }
+
+    pub(super) fn delays(&self) -> Delays {
+        self.raft.as_ref().map(Raft::delays).unwrap_or_default()
     }
 
     pub(super) fn leads(&self) -> bool {

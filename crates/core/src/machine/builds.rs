@@ -18,7 +18,7 @@ use crate::sorted::VecMap;
 use crate::{LogTime, MachineId, NodeId};
 
 /// The names of the library's own state machines begin with this.
-const LIBRARY: &str = "slimcluster/";
+pub const LIBRARY: &str = "slimcluster/";
 
 /// The arrival of the nodes that have formed the cluster.
 pub(super) const FOUNDED: LogTime = LogTime(0);

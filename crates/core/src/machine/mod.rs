@@ -53,7 +53,7 @@ mod versions;
 #[cfg(test)]
 mod tests;
 
-pub use builds::Builds;
+pub use builds::{Builds, LIBRARY};
 pub use codec::{
     CODEC_JSON, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, CodecError, Json, MessagePack, decode_reply, encode_reply,
 };

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::message::{Hello, PeerMessage, Piece, Refusal};
+use super::echoes::{Echoes, Step};
+use super::message::{Hello, PROTOCOL_OF_ECHOES, Pace, PeerMessage, Piece, Refusal};
 use super::releases;
 use crate::io::{Lane, LinkId, Output};
 use crate::mutants::mutant;
@@ -106,8 +107,11 @@ enum State {
     /// The peer has not greeted yet. `has_opened` means that it has at least sent what only a member can send, or a
     /// copy of that.
     Accepted { source: IpAddr, has_opened: bool },
-    /// The peer has proved itself with `hello`, and this node receives on the link.
-    Inbound { hello: Box<Hello>, since: Instant, unconfirmed: usize },
+    /// The peer has proved itself with `hello`, and this node receives on the link. It last sent something back at
+    /// `answered`.
+    Inbound { hello: Box<Hello>, since: Instant, answered: Instant, unconfirmed: usize },
+    /// Carries one echo to a peer whose outbound link is silent.
+    Trial { peer: NodeId },
 }
 
 impl State {
@@ -162,13 +166,15 @@ pub(crate) struct Links {
     attempts: VecMap<Target, Attempt>,
     outputs: VecDeque<Output>,
     events: VecDeque<LinkEvent>,
+    pub(crate) echoes: Echoes,
     /// Counts refused frames by reason.
     pub(crate) drops: VecMap<String, u64>,
 }
 
 impl Links {
-    pub(crate) fn new(codec: Codec, strangers_max: usize, rng: Random) -> Self {
+    pub(crate) fn new(codec: Codec, strangers_max: usize, election_timeout: Duration, mut rng: Random) -> Self {
         Links {
+            echoes: Echoes::new(election_timeout, rng.fork(0)),
             codec,
             strangers_max,
             rng,
@@ -331,14 +337,34 @@ impl Links {
             self.failed(now, id);
             self.close(id);
         }
+        for (peer, step) in self.echoes.handle_timeout(now, &self.targets) {
+            let Some(&link) = self.outbound.get(&peer) else { continue };
+            match step {
+                Step::Echo => self.send_on(link, Lane::Control, &PeerMessage::Echo(now)),
+                Step::Trial => self.begin_trial(now, link),
+                Step::Replace => {
+                    self.count_drop("a link that was silent, although a new connection worked");
+                    self.close(link);
+                }
+            }
+        }
         for (target, to) in self.due(now) {
             self.dial(now, target, to);
         }
     }
 
+    fn begin_trial(&mut self, now: Instant, silent: LinkId) {
+        let Some(&Link { state: State::Outbound { peer, to, .. }, .. }) = self.links.get(&silent) else { return };
+        let is_under_way = |link: &Link| matches!(link.state, State::Trial { peer: other } if other == peer);
+        if !self.links.values().any(is_under_way) && self.has_room_to_dial(Target::Node(peer)) {
+            self.connect(now, to, State::Trial { peer });
+        }
+    }
+
     /// Returns the deadline of the links, or `other` if that is earlier. A later dial then costs no search.
     pub(crate) fn earliest_timeout(&self, other: Option<Instant>) -> Option<Instant> {
-        let mut due = earliest([other, self.links.values().filter_map(|link| link.deadline).min()]);
+        let mut due =
+            earliest([other, self.echoes.poll_timeout(), self.links.values().filter_map(|link| link.deadline).min()]);
         self.for_each_unlinked(|target| {
             let next = self.next_attempt(target);
             if due.is_none_or(|due| next < due) && self.address_to_dial(target).is_some() {
@@ -408,11 +434,14 @@ impl Links {
         if !self.has_room_to_dial(target) {
             return;
         }
-        self.last_dialled = if self.last_dialled == 0 { 1 } else { self.last_dialled + 2 };
-        let link = LinkId(self.last_dialled);
         let expected = if let Target::Node(id) = target { Some(id) } else { None };
         self.events.extend(expected.filter(|_| failures == FAILURES_IN_VAIN).map(LinkEvent::Unreachable));
-        let state = State::Dialling { expected, to, up: false };
+        self.connect(now, to, State::Dialling { expected, to, up: false });
+    }
+
+    fn connect(&mut self, now: Instant, to: SocketAddr, state: State) {
+        self.last_dialled = if self.last_dialled == 0 { 1 } else { self.last_dialled + 2 };
+        let link = LinkId(self.last_dialled);
         self.links.insert(link, Link { state, assembler: Assembler::unproven(), deadline: proof_deadline(now) });
         self.outputs.push_back(Output::Connect { link, to });
     }
@@ -421,7 +450,7 @@ impl Links {
     fn has_room_to_dial(&mut self, target: Target) -> bool {
         let is_dialled = |link: &&Link| match &link.state {
             State::Dialling { expected, .. } => expected.is_none_or(|peer| !self.configured.contains(&peer)),
-            State::Outbound { peer, .. } => !self.configured.contains(peer),
+            State::Outbound { peer, .. } | State::Trial { peer } => !self.configured.contains(peer),
             _ => false,
         };
         if matches!(target, Target::Node(id) if self.configured.contains(&id))
@@ -446,13 +475,15 @@ impl Links {
     }
 
     pub(crate) fn handle_connected(&mut self, link: LinkId, hello: Hello) {
-        let Some(Link { state: State::Dialling { expected, up, .. }, .. }) = self.links.get_mut(&link) else {
-            self.outputs.push_back(Output::Close(link));
-            return;
+        let first = match self.links.get_mut(&link).map(|link| &mut link.state) {
+            Some(State::Dialling { expected, up, .. }) => {
+                *up = true;
+                PeerMessage::Hello(Box::new(Hello { to: *expected, ..hello }))
+            }
+            Some(State::Trial { .. }) => PeerMessage::Echo(Instant::ZERO),
+            _ => return self.outputs.push_back(Output::Close(link)),
         };
-        *up = true;
-        let hello = Hello { to: *expected, ..hello };
-        self.send_on(link, Lane::Control, &PeerMessage::Hello(Box::new(hello)));
+        self.send_on(link, Lane::Control, &first);
     }
 
     pub(crate) fn handle_accepted(&mut self, now: Instant, link: LinkId, from: SocketAddr) {
@@ -517,7 +548,15 @@ impl Links {
         clash: impl FnOnce(&Hello) -> Option<String>,
     ) -> Option<(Sender, PeerMessage)> {
         // This node may have closed the link while the frame was on its way.
-        let entry = self.links.get_mut(&link)?;
+        let mut entry = self.links.get_mut(&link)?;
+        if let State::Inbound { hello, answered, .. } = &mut entry.state
+            && hello.protocol >= PROTOCOL_OF_ECHOES
+            && now.since(*answered) > self.echoes.sign_interval()
+        {
+            *answered = now;
+            self.send_on(link, Lane::Control, &PeerMessage::Receipt(0));
+            entry = self.links.get_mut(&link)?;
+        }
         let message = match entry.assembler.push(bytes).and_then(|done| done.map(decode_peer_message).transpose()) {
             Ok(Some(message)) => message,
             Ok(None) => {
@@ -546,7 +585,23 @@ impl Links {
             (State::Accepted { .. }, PeerMessage::Hello(hello)) => self.on_hello(now, link, *hello, own(), format),
             (State::Dialling { .. }, PeerMessage::Welcome(hello)) => self.on_welcome(now, link, *hello, &own(), format),
             (State::Dialling { .. }, PeerMessage::Refused(refusal)) => self.on_refused(now, link, &refusal),
+            (State::Accepted { .. }, PeerMessage::Echo(sent)) => {
+                self.send_on(link, Lane::Control, &PeerMessage::EchoResponse(sent, Pace::default()));
+                self.close(link);
+            }
+            (State::Trial { peer }, PeerMessage::EchoResponse(..)) => {
+                self.echoes.on_trial_answered(now, *peer);
+                self.close(link);
+            }
+            (State::Inbound { answered, .. }, PeerMessage::Echo(sent)) => {
+                *answered = now;
+                self.send_on(link, Lane::Control, &PeerMessage::EchoResponse(sent, self.echoes.own));
+            }
+            (State::Outbound { peer, .. }, PeerMessage::EchoResponse(sent, pace)) => {
+                self.echoes.on_response(now, *peer, sent, pace);
+            }
             (State::Outbound { peer, unconfirmed, .. }, PeerMessage::Receipt(bytes)) => {
+                self.echoes.on_heard(now, *peer);
                 *unconfirmed = unconfirmed.saturating_sub(bytes as usize);
                 self.events.push_back(LinkEvent::Room(*peer));
             }
@@ -655,7 +710,7 @@ impl Links {
             self.attempts.insert(Target::Node(hello.from), Attempt::first(now));
         }
         if let Some(entry) = self.links.get_mut(&link) {
-            entry.state = State::Inbound { hello: Box::new(hello.clone()), since: now, unconfirmed: 0 };
+            entry.state = State::Inbound { hello: Box::new(hello.clone()), since: now, answered: now, unconfirmed: 0 };
             entry.assembler = Assembler::default();
             entry.deadline = None;
         }
@@ -718,6 +773,7 @@ impl Links {
         self.attempts.remove(&Target::Node(hello.from));
         self.attempts.remove(&Target::Address(to));
         self.outbound.insert(hello.from, link);
+        self.echoes.on_link_up(now, hello.from, hello.protocol >= PROTOCOL_OF_ECHOES);
         if let Some(entry) = self.links.get_mut(&link) {
             entry.state =
                 State::Outbound { peer: hello.from, nonce: hello.nonce, protocol: hello.protocol, to, unconfirmed: 0 };
@@ -824,6 +880,7 @@ impl Links {
         match self.links.remove(&link).map(|link| link.state) {
             Some(State::Outbound { peer, .. }) => {
                 self.outbound.remove(&peer);
+                self.echoes.on_link_lost(peer);
                 self.events.push_back(LinkEvent::Down(peer));
             }
             Some(State::Inbound { hello, .. }) => self.events.push_back(LinkEvent::Unheard(hello.from)),

@@ -8,10 +8,12 @@ use bytes::Bytes;
 use crate::bootstrap;
 use crate::storage::Baseline;
 use crate::swim::Meta;
-use crate::{ClusterUuid, Generation, GroupId, Index, LogId, NodeId, Nonce, Run, RunKind, Term, raft};
+use crate::{ClusterUuid, Generation, GroupId, Index, Instant, LogId, NodeId, Nonce, Run, RunKind, Term, raft};
 
 /// The version of the messages on links that this build knows. Version 1 adds [`Report`] and [`Change::Voters`].
-pub const PROTOCOL: u32 = 1;
+/// Version 2 adds echoes.
+pub const PROTOCOL: u32 = 2;
+pub(crate) const PROTOCOL_OF_ECHOES: u32 = 2;
 /// The most bytes of a message or an answer of the application.
 pub const BYTES_MAX: usize = 1 << 20;
 /// Each message and each piece counts as this much longer, so that empty ones fill a queue, too.
@@ -82,6 +84,10 @@ pub enum PeerMessage {
     /// Pieces of this [cost](Piece::cost) have arrived. A receipt travels back on the link that carried them.
     Receipt(u32),
     Report(Report),
+    /// Asks for a sign of life, at this time of the sender. A link may also begin with it, and then ends.
+    Echo(Instant),
+    /// Travels back on the link that carried the echo, and repeats its time.
+    EchoResponse(Instant, Pace),
 }
 
 impl PeerMessage {
@@ -89,9 +95,28 @@ impl PeerMessage {
     pub(crate) fn since(&self) -> u32 {
         match self {
             PeerMessage::Report(_) | PeerMessage::Change { change: Change::Voters(_), .. } => 1,
+            PeerMessage::Echo(_) | PeerMessage::EchoResponse(..) => PROTOCOL_OF_ECHOES,
             _ => 0,
         }
     }
+}
+
+/// How quick a node is, by its own measurements.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pace {
+    /// The usual time until a write is durable, or the age of an unfinished write if that is more.
+    pub disk: Duration,
+    /// The time of the last write that has ended.
+    pub last_write: Duration,
+    /// The process often wakes this much too late.
+    pub lateness: Duration,
+    /// The round trip within which a quorum answers.
+    pub to_quorum: Duration,
+    pub to_leader: Duration,
+    /// The node is much slower than a quorum of the others.
+    pub is_slow: bool,
+    /// The node has recently given up the leadership because of that.
+    pub has_yielded: bool,
 }
 
 /// The leader tells the other nodes what only it knows about the health of the cluster.

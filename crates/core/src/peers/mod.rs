@@ -3,9 +3,11 @@
 //! A node sends on the links that it dialled, and receives on the links that it accepted. Each link begins with a
 //! greeting, in which the peer proves its cluster. Before that proof, only bootstrap and topics may use the link.
 //!
-//! Reading order: [`message`] (what nodes say), `links` (dials, greetings, frames), `generations` (processes on old
-//! copies of a data directory), `releases` (peers of older releases), [`topics`] (messages of the application).
+//! Reading order: [`message`] (what nodes say), `links` (dials, greetings, frames), `echoes` (round trips and silent
+//! links), `generations` (processes on old copies of a data directory), `releases` (peers of older releases),
+//! [`topics`] (messages of the application).
 
+pub(crate) mod echoes;
 pub(crate) mod generations;
 pub(crate) mod links;
 pub mod message;

@@ -2,6 +2,9 @@
 //!
 //! A candidate starts a new term only after a quorum has granted its pre-vote. So a node that is cut off keeps its
 //! term, and deposes no leader when it comes back. Only the chosen successor of a resigned leader skips the pre-vote.
+//!
+//! The votes of a term still count while the candidate asks for the next pre-votes. A voter answers in order, so its
+//! vote arrives first, however slow its disk is.
 
 use super::io::{DropReason, Fatal};
 use super::message::{Message, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse};
@@ -17,7 +20,9 @@ pub(super) struct Candidate {
     phase: Phase,
     /// Whether a leader that resigned has chosen this node as its successor.
     released: bool,
-    granted: VecSet<NodeId>,
+    pre_votes: VecSet<NodeId>,
+    /// `None` unless this candidate has opened the current term.
+    votes: Option<VecSet<NodeId>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,11 +33,12 @@ enum Phase {
 
 impl Candidate {
     /// Asks all voters for a pre-vote. A cluster's only voter starts the new term immediately.
-    pub(super) fn pre_vote(state: &mut State) -> (Self, Transition) {
+    pub(super) fn pre_vote(state: &mut State, before: Option<&mut Candidate>) -> (Self, Transition) {
         state.set_leader(None);
         state.restart_election_timer();
-        let granted = VecSet::from_iter([state.id]);
-        let candidate = Candidate { phase: Phase::PreVote, released: false, granted };
+        let pre_votes = VecSet::from_iter([state.id]);
+        let votes = before.and_then(|before| before.votes.take()).filter(|_| !mutant!(ElectionOutrunsDisk));
+        let candidate = Candidate { phase: Phase::PreVote, released: false, pre_votes, votes };
         candidate.ask_all(state);
         let transition = candidate.tally(state);
         (candidate, transition)
@@ -45,7 +51,8 @@ impl Candidate {
         }
         state.open_term();
         state.restart_election_timer();
-        let mut candidate = Candidate { phase: Phase::Vote, released, granted: VecSet::new() };
+        let mut candidate =
+            Candidate { phase: Phase::Vote, released, pre_votes: VecSet::new(), votes: Some(VecSet::new()) };
         candidate.ask_all(state);
         let transition = candidate.on_written(state);
         Ok((candidate, transition))
@@ -56,8 +63,8 @@ impl Candidate {
     }
 
     pub(super) fn on_written(&mut self, state: &State) -> Transition {
-        if self.phase == Phase::Vote && (state.is_hard_state_durable() || mutant!(OwnVoteAtOnce)) {
-            self.granted.insert(state.id);
+        if let Some(votes) = self.votes.as_mut().filter(|_| state.is_hard_state_durable() || mutant!(OwnVoteAtOnce)) {
+            votes.insert(state.id);
         }
         self.tally(state)
     }
@@ -74,7 +81,7 @@ impl Candidate {
             state.drop_part(DropReason::Stale);
             return Transition::Stay;
         }
-        self.count(state, from, response.granted)
+        self.count(state, self.phase, from, response.granted)
     }
 
     /// The vote is of the current term, because [`super::raft`] has dropped votes of other terms.
@@ -84,34 +91,43 @@ impl Candidate {
         from: NodeId,
         response: &RequestVoteResponse,
     ) -> Transition {
-        if self.phase != Phase::Vote {
+        if self.votes.is_none() {
             state.drop_part(DropReason::Stale);
             return Transition::Stay;
         }
-        self.count(state, from, response.granted)
+        self.count(state, Phase::Vote, from, response.granted)
     }
 
     /// Asks a voter again over a new connection, because the first request may be lost.
     pub(super) fn on_connected(&self, state: &mut State, peer: NodeId) {
-        if state.log.configuration().is_voter(peer) && !self.granted.contains(&peer) {
+        if state.log.configuration().is_voter(peer) && !self.has_granted(self.phase, peer) {
             self.ask(state, peer);
         }
     }
 
-    fn count(&mut self, state: &State, from: NodeId, granted: bool) -> Transition {
-        if granted || mutant!(RefusalCountsAsVote) {
-            self.granted.insert(from);
+    fn count(&mut self, state: &State, phase: Phase, from: NodeId, granted: bool) -> Transition {
+        let voters = if phase == Phase::Vote { self.votes.as_mut() } else { Some(&mut self.pre_votes) };
+        if let Some(voters) = voters.filter(|_| granted || mutant!(RefusalCountsAsVote)) {
+            voters.insert(from);
         }
         self.tally(state)
     }
 
-    fn tally(&self, state: &State) -> Transition {
-        if !quorum::reached(state.log.configuration(), |id| self.granted.contains(&id)) {
-            return Transition::Stay;
+    fn has_granted(&self, phase: Phase, voter: NodeId) -> bool {
+        match phase {
+            Phase::PreVote => self.pre_votes.contains(&voter),
+            Phase::Vote => self.votes.as_ref().is_some_and(|votes| votes.contains(&voter)),
         }
-        match self.phase {
-            Phase::PreVote => Transition::Campaign { released: false },
-            Phase::Vote => Transition::Lead,
+    }
+
+    fn tally(&self, state: &State) -> Transition {
+        let has_won = |phase| quorum::reached(state.log.configuration(), |id| self.has_granted(phase, id));
+        if has_won(Phase::Vote) {
+            Transition::Lead
+        } else if has_won(Phase::PreVote) {
+            Transition::Campaign { released: false }
+        } else {
+            Transition::Stay
         }
     }
 

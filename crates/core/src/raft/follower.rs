@@ -152,7 +152,8 @@ pub(super) fn on_resign(state: &mut State, from: NodeId, message: &Resign) -> Tr
 }
 
 pub(super) fn on_timeout(state: &mut State) -> Transition {
-    if state.may_campaign() {
+    // Until the term is durable, no message leaves. So the election of that term has not even begun.
+    if state.may_campaign() && (state.is_hard_state_durable() || mutant!(ElectionOutrunsDisk)) {
         mutant!(PreVoteSkipped => return Transition::Campaign { released: false });
         return Transition::AskPreVotes;
     }

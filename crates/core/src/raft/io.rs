@@ -1,5 +1,7 @@
 //! The inputs and outputs of a Raft group, as plain data. A [`Run`] has consecutive log entries of one term.
 
+use std::time::Duration;
+
 use super::message::{Fitness, Message};
 use crate::storage::{Baseline, Fetched, LogSummary};
 use crate::{HardState, Index, Instant, LogId, NodeId, Run, RunKind, Term, WriteSeq};
@@ -123,6 +125,8 @@ pub struct Leadership {
     pub elected: Instant,
     /// When the last round of messages began that a quorum has answered. At that time, no other leader was elected yet.
     pub heard: Option<Instant>,
+    /// A tenure of this leader ends this long after `heard`. Its first entry tells that to its successors.
+    pub tenure: Duration,
     pub is_handing_over: bool,
 }
 

@@ -4,6 +4,7 @@
 //! commit only after the copy is durable, like the copy of a peer.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -34,14 +35,16 @@ pub(super) struct Leader {
     unheard: VecDeque<(u64, Instant)>,
     /// When the last round began that a quorum has answered.
     heard: Option<Instant>,
+    tenure: Duration,
     pub(super) has_ended_tenure: bool,
     pub(super) transfer: Option<LeadershipTransfer>,
     heartbeat_due: Instant,
     /// The index of the no-op with which this leader began its term. Until this no-op is committed, the leader may not
     /// know about all committed entries (paper 5.4.2, 8).
     pub(super) opening: Index,
-    /// The commit index at the last heartbeat, and at the one before.
-    committed: Index,
+    /// The commit index at the last heartbeat, with its time, and at the one before. In a slow cluster, only heartbeats
+    /// count that are far enough apart for a peer to store an entry.
+    committed: (Index, Instant),
     pub(super) settled_before: Index,
     /// When this leadership began, and the log's own time at that moment.
     began: (Instant, LogTime),
@@ -60,8 +63,13 @@ impl Leader {
         let last = state.log.last();
         let floor = state.log.base().index.next();
         let peers = state.log.configuration().nodes().iter().filter(|node| node.id != state.id);
+        // No peer can answer earlier, so its silence counts only from then on.
+        let first_answer = state.now + state.delays.round_trip;
+        // The answers to one heartbeat must extend a tenure until those to the next one arrive.
+        let renewal = state.delays.round_trip + state.options.heartbeat_interval;
         let mut leader = Leader {
-            peers: peers.map(|node| (node.id, Progress::new(last.index.next(), floor, state.now))).collect(),
+            tenure: state.options.election_timeout_max.max(2 * renewal),
+            peers: peers.map(|node| (node.id, Progress::new(last.index.next(), floor, first_answer))).collect(),
             round: 1,
             round_for_all: 1,
             unheard: VecDeque::from([(1, state.now)]),
@@ -71,7 +79,7 @@ impl Leader {
             heartbeat_due: state.now + state.options.heartbeat_interval,
             opening: last.index.next(),
             // A new leader does not know yet what is committed, so no peer counts as caught up.
-            committed: last.index.next(),
+            committed: (last.index.next(), state.now),
             settled_before: last.index.next(),
             began: (
                 state.now,
@@ -88,7 +96,7 @@ impl Leader {
             // Any tenure in between would have left an entry of a later term.
             let is_handed_over =
                 state.tenure_ended == Some(last.term) || mutant!(TenureHandedOverAgain) && state.tenure_ended.is_some();
-            let opening = Opening { tenure: state.options.election_timeout_max, is_handed_over };
+            let opening = Opening { tenure: leader.tenure, is_handed_over };
             leader.append_noop(state, opening.encode())?;
         }
         Ok(leader)
@@ -103,6 +111,7 @@ impl Leader {
             opening: self.opening,
             elected: self.began.0,
             heard: self.heard,
+            tenure: self.tenure,
             is_handing_over: self.transfer.is_some(),
         }
     }
@@ -216,12 +225,15 @@ impl Leader {
         self.heartbeat_due = state.now + state.options.heartbeat_interval;
         self.begin_round(state.now);
         self.round_for_all = self.round;
-        self.settled_before = self.committed;
-        self.committed = self.committed.max(state.commit());
+        let (committed, since) = self.committed;
+        if state.now - since >= state.delays.farthest + state.delays.write {
+            self.settled_before = committed;
+            self.committed = (committed.max(state.commit()), state.now);
+        }
         self.forget_removed_peers(state);
         let patience = state.options.election_timeout_min.max(state.options.heartbeat_interval * 4);
         for progress in self.peers.values_mut() {
-            progress.on_heartbeat(state.now, patience);
+            progress.on_heartbeat(state.now, patience + state.delays.farthest);
         }
         Transition::Stay
     }

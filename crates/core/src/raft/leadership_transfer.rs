@@ -1,7 +1,7 @@
 //! The transfer of leadership (thesis 3.10).
 //!
 //! The leader accepts no more entries, waits until its successor has the whole log on disk, and only then resigns. So
-//! every voter can vote for the successor. If that takes longer than an election timeout, the leader continues.
+//! every voter can vote for the successor. If that takes an election timeout too long, the leader continues.
 
 use super::io::Fatal;
 use super::leader::Leader;
@@ -22,7 +22,8 @@ pub(super) struct LeadershipTransfer {
 
 impl Leader {
     pub(super) fn hand_over(&mut self, state: &State, to: Option<NodeId>) {
-        self.transfer.get_or_insert(LeadershipTransfer { to, until: state.now + state.options.election_timeout_max });
+        let until = state.now + state.options.election_timeout_max + state.delays.allowance();
+        self.transfer.get_or_insert(LeadershipTransfer { to, until });
     }
 
     /// Resigns if the successor has caught up. Continues to lead if the time is over.

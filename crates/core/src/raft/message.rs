@@ -149,7 +149,7 @@ pub struct AppendEntriesResponse {
 pub enum Fitness {
     /// The node is stopping, or its disk or its state machines do not work. No leader hands over to it.
     Unfit,
-    /// An operator has taken the work from the node.
+    /// An operator has taken the work from the node, or it is much slower than the others.
     Reluctant,
     #[default]
     Fit,

@@ -71,6 +71,8 @@ mod change;
 mod leadership_transfer;
 mod lease;
 
+mod delays;
+
 mod progress;
 
 mod log;
@@ -86,6 +88,7 @@ mod read;
 mod invariants;
 
 pub use configuration::{Configuration, ConfigurationError, ConfiguredNode, NODES_MAX, Standing};
+pub use delays::Delays;
 pub use invariants::{Observed, check_state, check_step};
 pub use io::{
     ChangeError, DropReason, Fatal, Input, LeaderInfo, Leadership, Output, PeerState, ProposeError, ReadError, ReadId,

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::candidate::Candidate;
 use super::configuration::Configuration;
+use super::delays::Delays;
 use super::follower;
 use super::invariants::{Observed, check_state, check_step};
 use super::io::{
@@ -112,6 +113,15 @@ impl Raft {
     /// Sets the wall clock of new entries. The protocol never uses it.
     pub fn set_wall_time(&mut self, wall_time: WallTime) {
         self.state.wall_time = wall_time;
+    }
+
+    /// The waits that begin from now on allow for these delays.
+    pub fn set_delays(&mut self, delays: Delays) {
+        mutant!(DelaysIgnored skips self.state.delays = delays.bounded());
+    }
+
+    pub fn delays(&self) -> Delays {
+        self.state.delays
     }
 
     /// Appends an empty entry if this node leads, so that the replicas learn how much time has passed.
@@ -574,7 +584,8 @@ impl Raft {
                 Transition::Stay => return Ok(()),
                 Transition::Follow => return self.become_part(Part::Follower),
                 Transition::AskPreVotes => {
-                    let (candidate, next) = Candidate::pre_vote(&mut self.state);
+                    let before = if let Part::Candidate(before) = &mut self.part { Some(before) } else { None };
+                    let (candidate, next) = Candidate::pre_vote(&mut self.state, before);
                     self.become_part(Part::Candidate(candidate))?;
                     next
                 }

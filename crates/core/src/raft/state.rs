@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::delays::Delays;
 use super::io::{DropReason, Fatal, LeaderInfo, Output, ReadId, RecoveredLog};
 use super::log::{Log, Lookup};
 use super::message::{AppendEntriesResponse, Conflict, Fitness, Message};
@@ -24,9 +25,12 @@ use crate::{GroupId, HardState, Index, Instant, LogId, NodeId, Run, Term, WallTi
 const GATE_MAX: usize = 1024;
 /// The most fetches under way: one for apply, one per peer that is far behind, and some that are no longer needed.
 const FETCHES_MAX: usize = 64;
+/// The wait for the result of an election doubles at most this often: to 3.2 s by default.
+const DOUBLINGS_MAX: u32 = 3;
 
 pub(super) struct State {
     pub(super) options: Options,
+    pub(super) delays: Delays,
     pub(super) id: NodeId,
     pub(super) group: GroupId,
     pub(super) now: Instant,
@@ -41,6 +45,10 @@ pub(super) struct State {
     rng: Random,
     /// When a follower stops waiting for its leader, or a candidate stops waiting for votes.
     election_deadline: Instant,
+    /// The random time that the election timer was last started with.
+    election_timeout: Duration,
+    /// The terms in which this node has voted since the last commit.
+    terms_voted: u32,
     /// Until this time, this node refuses other candidates. A lease may rest on that, even after a higher term.
     sticky_until: Instant,
     leader: Option<NodeId>,
@@ -134,6 +142,9 @@ impl State {
             fitness: Fitness::Fit,
             rng: Random::new(rng_seed),
             election_deadline: now,
+            election_timeout: Duration::ZERO,
+            terms_voted: 0,
+            delays: Delays::default(),
             sticky_until: Instant::ZERO,
             leader: None,
             leader_had: Index(0),
@@ -209,6 +220,7 @@ impl State {
     }
 
     fn set_hard_state(&mut self, hard_state: HardState) {
+        self.terms_voted = self.terms_voted.saturating_add(hard_state.vote.is_some().into());
         self.hard_state = hard_state;
         self.hard_state_queued = true;
     }
@@ -264,9 +276,16 @@ impl State {
     }
 
     pub(super) fn restart_election_timer(&mut self) {
-        let min = self.options.election_timeout_min;
-        let max = self.options.election_timeout_max;
-        self.election_deadline = self.now + self.rng.duration(min, max) + self.reluctance();
+        let Options { election_timeout_min: min, election_timeout_max: max, .. } = self.options;
+        // Candidates that begin within a round trip split the vote, so the range grows with the round trip.
+        self.election_timeout = self.rng.duration(min + self.delays.round_trip, max + 3 * self.delays.round_trip);
+        self.election_deadline = self.now + self.election_timeout + self.reluctance();
+    }
+
+    /// The vote of this node leaves only now, so the wait for the result begins now. Each failed term doubles it.
+    fn await_election(&mut self) {
+        let doublings = self.terms_voted.saturating_sub(1).min(DOUBLINGS_MAX);
+        self.election_deadline = self.now + self.election_timeout * (1 << doublings) + self.reluctance();
     }
 
     pub(super) fn fitness(&self) -> Fitness {
@@ -291,7 +310,7 @@ impl State {
     pub(super) fn hasten_election(&mut self) {
         let earliest = self.sticky_until.max(self.now);
         // A random delay of up to one heartbeat interval, so that nodes with the same hint do not split the vote.
-        let spread = self.rng.duration(Duration::ZERO, self.options.heartbeat_interval);
+        let spread = self.rng.duration(Duration::ZERO, self.options.heartbeat_interval + 2 * self.delays.round_trip);
         self.election_deadline = self.election_deadline.min(earliest + spread + self.reluctance());
     }
 
@@ -337,7 +356,11 @@ impl State {
     }
 
     pub(super) fn written(&mut self, seq: WriteSeq) -> Result<(), Fatal> {
+        let was_durable = self.is_hard_state_durable();
         self.watermark.complete(seq)?;
+        if !was_durable && self.is_hard_state_durable() && self.hard_state.vote.is_some() && self.leader.is_none() {
+            mutant!(ElectionOutrunsDisk skips self.await_election());
+        }
         self.log.evict(self.watermark.durable());
         Ok(())
     }
@@ -421,6 +444,7 @@ impl State {
             return Err(Fatal::new(format!("index {index} is committed, but the log ends at {}", self.log.last())));
         }
         self.commit = self.commit.max(index);
+        self.terms_voted = 0;
         Ok(())
     }
 

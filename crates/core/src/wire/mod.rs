@@ -8,6 +8,7 @@
 mod bootstrap;
 mod codec;
 mod datagram;
+mod echo;
 mod frame;
 mod hex;
 mod lists;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
+use super::echo::EchoResponseRecord;
 use super::frame::{Assembled, FrameError, split};
 use super::lists::{Field, Lists};
 use super::report::ReportRecord;
@@ -23,7 +24,7 @@ use crate::raft::{self, AppendEntries, AppendEntriesResponse, Conflict, Fitness,
 use crate::storage::Baseline;
 use crate::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, Tags, is_plain};
 use crate::types::COUNTER_MAX;
-use crate::{ClusterUuid, Generation, GroupId, Index, LogId, NodeId, Nonce, Run, RunKind, Term};
+use crate::{ClusterUuid, Generation, GroupId, Index, Instant, LogId, NodeId, Nonce, Run, RunKind, Term};
 
 /// Encodes a message as frames, in the order to send them.
 pub fn encode_peer_message(codec: Codec, message: &PeerMessage) -> Vec<Bytes> {
@@ -74,7 +75,7 @@ fn decode_head(codec: Codec, bytes: &[u8]) -> Option<Head> {
 struct Head {
     #[prost(
         oneof = "Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
     )]
     message: Option<Kind>,
 }
@@ -129,6 +130,10 @@ enum Kind {
     Receipt(u32),
     #[prost(message, tag = "23")]
     Report(ReportRecord),
+    #[prost(uint64, tag = "24")]
+    Echo(u64),
+    #[prost(message, tag = "25")]
+    EchoResponse(EchoResponseRecord),
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -469,6 +474,8 @@ fn to_head(message: &PeerMessage) -> (Head, &[Run]) {
         }
         PeerMessage::Receipt(bytes) => Kind::Receipt(*bytes),
         PeerMessage::Report(report) => Kind::Report(report.into()),
+        PeerMessage::Echo(sent) => Kind::Echo(sent.as_micros()),
+        PeerMessage::EchoResponse(sent, pace) => Kind::EchoResponse(EchoResponseRecord::new(*sent, pace)),
     };
     (Head { message: Some(kind) }, runs)
 }
@@ -644,6 +651,8 @@ fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
         }),
         Kind::Receipt(bytes) => Some(PeerMessage::Receipt(bytes)),
         Kind::Report(record) => record.report().map(PeerMessage::Report),
+        Kind::Echo(sent) => Some(PeerMessage::Echo(Instant::from_micros(sent))),
+        Kind::EchoResponse(record) => Some(record.message()),
         // Their bodies are no lists of runs, so they were decoded above.
         Kind::SnapshotPiece(_) | Kind::Piece(_) => None,
     }

@@ -9,14 +9,14 @@ use bytes::Bytes;
 use slimcluster_core::bootstrap;
 use slimcluster_core::io::Meta;
 use slimcluster_core::peers::message::{
-    Change, Forward, ForwardOutcome, ForwardResponse, Hello, Hindrance, Kind, PeerMessage, Piece, Refusal, Report,
+    Change, Forward, ForwardOutcome, ForwardResponse, Hello, Hindrance, Kind, Pace, PeerMessage, Piece, Refusal, Report,
 };
 use slimcluster_core::peers::topics::Unanswered;
 use slimcluster_core::raft::{self, Configuration, ConfiguredNode, Standing};
 use slimcluster_core::storage::Baseline;
 use slimcluster_core::wire::{Assembler, Codec, decode_peer_message, encode_peer_message};
 use slimcluster_core::{
-    Block, ClusterUuid, Durability, Generation, GroupId, Index, LogId, LogTime, MachineId, NodeId, Nonce, Run,
+    Block, ClusterUuid, Durability, Generation, GroupId, Index, Instant, LogId, LogTime, MachineId, NodeId, Nonce, Run,
     RunHeader, RunKind, SessionId, Term, WallTime,
 };
 
@@ -158,6 +158,22 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
         ("answer", piece(Kind::Answer(7, None))),
         ("no answer", piece(Kind::Answer(7, Some(Unanswered::TooLarge)))),
         ("receipt", PeerMessage::Receipt(70_000)),
+        ("echo", PeerMessage::Echo(Instant::from_micros(70_000))),
+        (
+            "echo_response",
+            PeerMessage::EchoResponse(
+                Instant::from_micros(70_000),
+                Pace {
+                    disk: Duration::from_millis(1),
+                    last_write: Duration::from_millis(2),
+                    lateness: Duration::from_millis(3),
+                    to_quorum: Duration::from_millis(4),
+                    to_leader: Duration::from_millis(5),
+                    is_slow: true,
+                    has_yielded: true,
+                },
+            ),
+        ),
         ("keep voters", PeerMessage::Change { group: GROUP, change: Change::KeepVoters(0) }),
         ("remove", PeerMessage::Change { group: GROUP, change: Change::Remove(NodeId(0xa2)) }),
         (

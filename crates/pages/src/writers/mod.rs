@@ -3,10 +3,11 @@
 //! A connection needs the *write lock* of its process, and the process needs the *token* of the cluster. A commit
 //! releases the lock at once, and is *pending* until the log has decided it. The next writer builds on it meanwhile.
 //!
-//! Reading order: `write_lock`, `token`, `pending`, `outgoing`, `writers` (joins them).
+//! Reading order: `write_lock`, `token`, `restraint`, `pending`, `outgoing`, `writers` (joins them).
 
 mod outgoing;
 mod pending;
+mod restraint;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -15,6 +16,7 @@ mod write_lock;
 mod writers;
 
 pub(crate) use pending::Tip;
+pub use restraint::Speed;
 pub use write_lock::Patience;
 pub(crate) use write_lock::{Claim, LockId};
 pub(crate) use writers::{Verdict, Writers};

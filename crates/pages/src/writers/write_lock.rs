@@ -25,6 +25,8 @@ pub struct Patience {
     pub deadline: Instant,
     /// The holder loses the lock once it has held up others for this time.
     pub hold_max: Duration,
+    /// No other process can do this work, such as a migration. So even a slow process gets the token for it.
+    pub is_essential: bool,
 }
 
 /// The version that a transaction wants to build on.
@@ -133,7 +135,7 @@ impl WriteLock {
     }
 
     /// Ends each wait for which `judge` has an error.
-    pub fn refuse(&mut self, answers: &mut Answers, judge: impl Fn(&Waiter) -> Option<PageError>) {
+    pub fn refuse(&mut self, answers: &mut Answers, mut judge: impl FnMut(&Waiter) -> Option<PageError>) {
         self.waiters.retain(|waiter| {
             let Some(error) = judge(waiter) else { return true };
             answers.push((waiter.answer.clone(), Err(error)));

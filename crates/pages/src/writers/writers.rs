@@ -8,6 +8,7 @@ use slimcluster_core::Instant;
 use super::Answers;
 use super::outgoing::{Outgoing, Planned};
 use super::pending::{Load, Pending, Tip};
+use super::restraint::{Restraint, Speed};
 use super::token::{Demand, Token};
 use super::write_lock::{Claim, LockId, Patience, WriteLock};
 use crate::answer::Answer;
@@ -33,6 +34,7 @@ const UNANSWERED_AFTER: Duration = Duration::from_secs(3);
 pub(crate) struct Writers {
     lock: WriteLock,
     token: Token,
+    restraint: Restraint,
     pending: Pending,
     sent: Option<Sent>,
     /// Numbers commands and commits.
@@ -113,6 +115,7 @@ impl Writers {
         Writers {
             lock: Default::default(),
             token,
+            restraint: Default::default(),
             pending,
             sent: Default::default(),
             serial: Default::default(),
@@ -143,6 +146,7 @@ impl Writers {
     }
 
     pub fn on_applied(&mut self, now: Instant, ledger: &Ledger, verdicts: &[Verdict]) {
+        self.restraint.on_ledger(now, self.token.own, &self.token.ledger, ledger);
         self.token.on_ledger(now, ledger);
         let own = self.token.own;
         for verdict in verdicts.iter().filter(|verdict| verdict.writer == own) {
@@ -191,6 +195,10 @@ impl Writers {
         self.trouble = trouble;
     }
 
+    pub fn set_speed(&mut self, speed: Speed) {
+        self.restraint.speed = speed;
+    }
+
     pub fn on_stopping(&mut self) {
         self.token.is_stopping = true;
     }
@@ -206,8 +214,16 @@ impl Writers {
         }
         mutant!(SlowHolderStays skips self.lock.revoke_if_slow(now, self.token.is_awaited()));
         let is_unanswered = self.sent.as_ref().is_some_and(|sent| now.since(sent.at) >= UNANSWERED_AFTER);
+        let is_restrained = self.restraint.applies(now);
+        self.restraint.has_refused &= is_restrained;
         self.lock.refuse(&mut self.answers, |waiter| match waiter.claim {
             _ if self.trouble.is_some() => self.trouble.clone(),
+            // This transaction goes on as a reader.
+            Claim::Guess if is_restrained && !waiter.patience.is_essential => Some(PageError::Busy),
+            _ if is_restrained && !waiter.patience.is_essential => {
+                self.restraint.has_refused = true;
+                Some(PageError::slow_copy())
+            }
             Claim::After(read) if read != self.pending.tip.id && !mutant!(OutdatedViewWritten) => {
                 Some(PageError::Outdated)
             }
@@ -236,6 +252,7 @@ impl Writers {
         Figures {
             bytes: self.token.ledger.bytes,
             has_token: self.token.is_held(),
+            is_refusing: self.restraint.has_refused,
             waiting_writers: self.lock.waiting() as u64,
             commits: self.pending.commits,
             failed_commits: self.pending.failures,

@@ -116,6 +116,11 @@ pub async fn write(mut connection: Connection, offset: u64, bytes: &[u8]) -> Res
     connection.commit(Kind::Ordinary).await
 }
 
-fn patience() -> Patience {
-    Patience { since: Instant::ZERO, deadline: Instant::ZERO + Duration::from_secs(60), hold_max: HOLD_MAX }
+pub fn patience() -> Patience {
+    Patience {
+        since: Instant::ZERO,
+        deadline: Instant::ZERO + Duration::from_secs(60),
+        hold_max: HOLD_MAX,
+        is_essential: false,
+    }
 }

@@ -3,10 +3,10 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use slimcluster_pages::{Kind, PageError};
+use slimcluster_pages::{Intent, Kind, PageError, Patience, Speed};
 use tempfile::TempDir;
 
-use crate::node::{HOLD_MAX, Node, lock, poll, run, step, write};
+use crate::node::{HOLD_MAX, Node, lock, patience, poll, run, step, write};
 
 fn cluster(count: u64) -> (Vec<Node>, Vec<TempDir>) {
     let open = |writer| {
@@ -57,4 +57,35 @@ fn a_dead_holder_and_all_dead_waiters_cost_one_second_together() {
     let living = &mut nodes[..1];
     assert_eq!(time_of_a_commit(living), Duration::from_secs(1));
     assert_eq!(time_of_a_commit(living), Duration::ZERO);
+}
+
+#[test]
+fn a_slow_node_refuses_writes_only_while_others_write() {
+    let (mut nodes, _folders) = cluster(2);
+    let writes = |nodes: &mut [Node]| {
+        let connection = nodes[1].connect();
+        let result = run(nodes, write(connection, 0, b"slow"));
+        assert_eq!(nodes[1].pages.figures().is_refusing, result.is_err());
+        result.inspect_err(|error| assert_eq!(*error, PageError::slow_copy())).is_ok()
+    };
+    nodes[1].pages.set_speed(Speed::Slow);
+    assert!(writes(&mut nodes), "no other node writes");
+    assert_eq!(time_of_a_commit(&mut nodes), Duration::ZERO);
+    assert!(!nodes[1].pages.figures().is_refusing, "a copy that only reads stays ready");
+    let commands = nodes[0].log.len();
+    assert!(!writes(&mut nodes));
+    assert_eq!(nodes[0].log.len(), commands, "the slow node does not even ask");
+
+    nodes[1].pages.set_speed(Speed::Usual);
+    assert!(writes(&mut nodes), "the node has recovered");
+    nodes[1].pages.set_speed(Speed::Slow);
+    assert!(!writes(&mut nodes));
+    nodes.iter().for_each(|node| node.pass(Duration::from_secs(30)));
+    assert!(writes(&mut nodes), "the others have stopped writing");
+    nodes[1].pages.set_speed(Speed::Behind);
+    assert!(!writes(&mut nodes), "the node cannot know what the others do");
+
+    let mut migration = nodes[1].connect();
+    run(&mut nodes, migration.begin(Intent::Write, Patience { is_essential: true, ..patience() }, async { Ok(()) }))
+        .unwrap();
 }

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use slimcluster::{Cluster, Guard, Hold, HoldPart};
+use slimcluster::{Cluster, Guard, Hold, HoldPart, ProblemKind};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::{self, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -28,6 +28,8 @@ const JOBS_END_WITHIN: Duration = Duration::from_secs(2);
 const LEAVES_WITHIN: Duration = Duration::from_secs(5);
 /// The pause of a worker for which the queue has no room.
 const NO_ROOM: Duration = Duration::from_secs(10);
+/// The node needs seconds to judge its speed.
+const SPEED_READ_EVERY: Duration = Duration::from_secs(1);
 
 /// Works until the worker or its node is stopped.
 pub(super) async fn run_all(setup: Arc<Setup>) {
@@ -239,10 +241,25 @@ impl JobRunner<'_> {
             return sleep(NO_ROOM).await;
         }
         if !is_drained {
-            cluster.drained().await;
+            tokio::select! {
+                () = cluster.drained() => {}
+                () = self.stand_back_while_slow() => {}
+            }
             self.offer(slots, true).await;
         }
         pending().await
+    }
+
+    /// A slow node would delay its jobs, and may refuse their writes. So it works only as a reserve. Never returns.
+    async fn stand_back_while_slow(&self) {
+        let mut is_reserve = false;
+        loop {
+            sleep(SPEED_READ_EVERY).await;
+            let is_slow = self.setup.cluster().status().problems.iter().any(|it| it.kind == ProblemKind::SlowNode);
+            if std::mem::replace(&mut is_reserve, is_slow) != is_slow {
+                self.offer(self.setup.work.slots, is_slow).await;
+            }
+        }
     }
 
     /// The fence keeps a late offer from bringing back a worker that was retired.

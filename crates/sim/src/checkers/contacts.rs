@@ -35,11 +35,13 @@ impl Contacts {
         leads: Option<Term>,
         (configured_at, configuration): (LogId, &Configuration),
         now: Instant,
+        round_trip: Duration,
     ) -> Verdict {
         if leads.is_none() || (leads, configured_at) != (self.term, self.configured_at) {
+            // No answer to a new leader can come earlier.
+            self.since = self.since.max(now + if leads == self.term { Duration::ZERO } else { round_trip });
             self.term = leads;
             self.configured_at = configured_at;
-            self.since = now;
             self.answered.clear();
             return Ok(());
         }
@@ -69,7 +71,9 @@ mod tests {
         let (configured, term) = ((LogId::default(), &founders), Term(4));
         let at = |millis: u64| Instant::from_micros(1_000 * millis);
         let mut contacts = Contacts::default();
-        let check = |contacts: &mut Contacts, millis| contacts.check(NodeId(1), Some(term), configured, at(millis));
+        let check = |contacts: &mut Contacts, millis| {
+            contacts.check(NodeId(1), Some(term), configured, at(millis), Duration::ZERO)
+        };
         check(&mut contacts, 100).unwrap();
         check(&mut contacts, 500).unwrap();
         contacts.on_answer(term, NodeId(3), at(500));
@@ -77,7 +81,7 @@ mod tests {
         assert!(check(&mut contacts, 1_500).is_err());
         contacts.on_answer(Term(3), NodeId(3), at(1_500));
         assert!(check(&mut contacts, 1_500).is_err(), "an answer to an earlier leadership");
-        contacts.check(NodeId(1), None, configured, at(1_500)).unwrap();
+        contacts.check(NodeId(1), None, configured, at(1_500), Duration::ZERO).unwrap();
         check(&mut contacts, 1_600).unwrap();
     }
 }

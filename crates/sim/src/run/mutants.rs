@@ -36,6 +36,7 @@ pub fn home(mutant: Mutant) -> Home {
             Home::Test("cargo test -p slimcluster-core --features mutants --test protocols -- mutant")
         }
         _ if mutant.name().starts_with("swim-") => Home::Worlds(Profile::Gossip),
+        _ if mutant.name().starts_with("slow-") => Home::Worlds(Profile::Slow),
         // Few worlds damage a block that is read before it is written again.
         Mutant::BlockNotVerified => Home::Test("cargo test -p slimcluster-pages --features mutants -- mutant"),
         _ if mutant.name().starts_with("pages-") => Home::Worlds(Profile::Pages),
@@ -90,6 +91,7 @@ pub fn home(mutant: Mutant) -> Home {
         | Mutant::LostClusterKept
         | Mutant::SilenceTakenForLoss
         | Mutant::NeededVoteKept
+        | Mutant::GrowthUnreported
         | Mutant::LagIgnored => Home::Worlds(Profile::Mishaps),
         _ => Home::Worlds(Profile::General),
     }

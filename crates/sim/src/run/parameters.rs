@@ -56,17 +56,21 @@ pub enum Profile {
     Mishaps,
     /// A world with faults under load, whose machine on disk is the page store.
     Pages,
+    /// Disks, links or processors stay slow, or links fall silent.
+    Slow,
 }
 
 impl Profile {
     /// Every profile with its name and its weight in percent.
     pub const ALL: &'static [(Profile, &'static str, u64)] = &[
-        (Profile::General, "general", 66),
+        (Profile::General, "general", 64),
+        (Profile::Slow, "slow", 2),
         (Profile::Formation, "formation", 8),
         (Profile::Damage, "damage", 10),
         (Profile::Ruin, "ruin", 4),
         (Profile::Churn, "churn", 4),
-        // These two have no phase of faults under load. With a larger share, a run would miss the medians of rule 43.
+        // These two and `Slow` have no phase of faults under load. With a larger share, a run would miss the medians of
+        // rule 43.
         (Profile::Gossip, "gossip", 4),
         (Profile::Mishaps, "mishaps", 4),
         // `Plan::draw` gives the page store to worlds that were drawn with other profiles.
@@ -246,6 +250,14 @@ impl Parameters {
             Profile::Churn => Parameters::draw_churn(rng),
             Profile::Gossip => Parameters::draw_gossip(rng),
             Profile::Mishaps => Parameters::draw_mishap(rng),
+            Profile::Slow => Parameters {
+                mishap: rng.pick(Mishap::SLOW).copied(),
+                // Three zones of one region.
+                network: NetworkFaults { latency: 800, jitter: 400, ..NetworkFaults::HEALTHY },
+                quick_swim: false,
+                snapshot_after: 1 << 20,
+                ..Parameters::draw_mishap(rng)
+            },
         }
     }
 
@@ -495,7 +507,7 @@ pub fn draw_odds(rng: &mut Random) -> u64 {
 /// because a node that they hit takes no further part.
 pub fn draw_class(rng: &mut Random, class: FaultClass, profile: Profile, odds: u64) -> bool {
     match profile {
-        Profile::Gossip | Profile::Mishaps => false,
+        Profile::Gossip | Profile::Mishaps | Profile::Slow => false,
         Profile::Churn => class == FaultClass::ProcessCrash || !class.destroys() && rng.chance(1, 8),
         Profile::General if class.destroys() => rng.chance(1, 16),
         // Each of the four kinds of attack is on in a quarter of these worlds.

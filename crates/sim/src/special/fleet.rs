@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use slimcluster_core::bootstrap::BootstrapOptions;
 use slimcluster_core::io::{
-    CommandKind, Commands, Event as NodeEvent, Input, LinkId, Outcome, Output, RequestId, Status,
+    CommandKind, Commands, Event as NodeEvent, Input, LinkId, Outcome, Output, RequestId, Status, Tenure,
 };
 use slimcluster_core::machine::disk::Fetched;
 use slimcluster_core::machine::{CODEC_MESSAGE_PACK, Codec as _, MessagePack};
 use slimcluster_core::node::Node;
 use slimcluster_core::random::Random;
-use slimcluster_core::{ClusterUuid, Durability, MachineId};
+use slimcluster_core::{ClusterUuid, Durability, Index, MachineId};
 
 use super::numbers::Numbers;
 use super::recorder::Recorder;
@@ -32,6 +32,8 @@ const PODS_MAX: usize = 32;
 const WRITE_EVERY: u64 = 100 * MILLISECOND;
 /// A command does not fit into one packet.
 const PADDING_BYTES: usize = 1_500;
+/// A throttled process runs for this time between its pauses.
+const THROTTLED_RUNS: u64 = 20 * MILLISECOND;
 
 enum Event {
     Packet(Packet),
@@ -61,6 +63,11 @@ pub(super) struct Pod {
     pub served: u64,
     /// The process stands still, and its input waits.
     pub is_paused: bool,
+    /// The process stands still for this time, and then runs for a moment, again and again.
+    pub stands: u64,
+    /// The last read that was confirmed, and the index that it waits for.
+    pub read: Option<(RequestId, Index)>,
+    pub tenure: Option<Tenure>,
 }
 
 pub(crate) struct Fleet {
@@ -129,6 +136,9 @@ impl Fleet {
                 settings: settings.clone(),
                 served: 0,
                 is_paused: false,
+                stands: 0,
+                read: None,
+                tenure: None,
             });
         }
         added.collect()
@@ -282,12 +292,17 @@ impl Fleet {
     }
 
     fn step(&mut self, endpoint: Endpoint, input: Option<Input>) -> Verdict {
-        let Pod { steady, is_paused, .. } = &mut self.pods[endpoint.place];
+        let Pod { steady, is_paused, stands, .. } = &mut self.pods[endpoint.place];
         if steady.endpoint != endpoint {
             return Ok(());
         }
         input.into_iter().for_each(|input| steady.hand(input));
         if *is_paused {
+            return Ok(());
+        }
+        let left = stands.saturating_sub(self.now % (*stands + THROTTLED_RUNS));
+        if left > 0 {
+            self.schedule.push(self.now + left, Event::Wake(endpoint));
             return Ok(());
         }
         let outputs = steady.step(self.now)?;
@@ -353,6 +368,13 @@ impl Fleet {
                 }
             }
             Output::Changed { result, .. } => self.trace.event(now, [9, place as u64, 1], || format!("{result:?}")),
+            Output::ReadReady { request, index: Ok(index) } => pod.read = Some((request, index)),
+            Output::Tenure(tenure) => {
+                pod.tenure = tenure;
+                if tenure.is_some_and(|tenure| tenure.is_ending) {
+                    pod.steady.hand(Input::TasksEnded);
+                }
+            }
             Output::Stopped => self.end(place, false),
             _ => {}
         }

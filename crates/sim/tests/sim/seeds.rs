@@ -36,6 +36,15 @@ fn every_profile_holds() {
     }
 }
 
+/// These worlds are cheap, and ordinary seeds draw few of them.
+#[test]
+fn worlds_that_stay_slow_hold() {
+    let options = RunOptions { profile: Some(Profile::Slow), ..RunOptions::default() };
+    if let Some(failure) = run_seeds(0..40, 2, options, true).1.first() {
+        panic!("{failure}");
+    }
+}
+
 const REPEATED: u64 = 4;
 const EVERY: u64 = 100;
 

@@ -275,6 +275,7 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
         members: members.into(),
         dropped: Arc::default(),
         configuration,
+        links: status.links,
     }
 }
 

@@ -109,6 +109,8 @@ pub(crate) struct View {
     pub self_node: Member,
     pub dropped: Arc<[(String, u64)]>,
     pub configuration: Configuration,
+    /// The peers whose links have had trouble.
+    pub links: Arc<[(NodeId, slimcluster_core::io::LinkHealth)]>,
 }
 
 impl Shared {
@@ -133,7 +135,7 @@ impl Shared {
         let status = Status { key: settings.key_name(), build: self_node.build.clone(), ..Status::in_stage(stage) };
         let members = Arc::new([self_node.clone()]);
         let (dropped, configuration) = Default::default();
-        let view = View { own, status, members, self_node, dropped, configuration };
+        let view = View { own, status, members, self_node, dropped, configuration, links: Arc::default() };
         Shared {
             meta: Mutex::new(settings.meta.clone()),
             settings,

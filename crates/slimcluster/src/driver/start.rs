@@ -274,6 +274,7 @@ fn consensus_options(
             initial_names: raft.initial_names.clone(),
             has_discovery,
             may_vote: raft.may_vote,
+            voters_asked: raft.node_count,
             ..bootstrap
         },
         replace_after: raft.replace_after,

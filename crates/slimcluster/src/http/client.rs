@@ -48,6 +48,8 @@ pub(super) struct Connection {
     authority: Box<str>,
     /// Whether the server has refused HTTP/2. This holds as long as the connection, because the server is the same.
     is_fallback: bool,
+    /// How often the link to that host had been replaced when this connection began.
+    replacements: u64,
     idle_since: Option<Instant>,
     pool: Weak<Pool>,
 }
@@ -64,8 +66,15 @@ pub(super) enum SendError {
 
 impl Client {
     /// Returns an idle connection or a new one. The error is a sentence with the reason.
-    pub async fn connection(&self, authority: &str, protocol: Protocol) -> Result<Connection, String> {
-        if let Some(idle) = self.take_idle(authority, protocol) {
+    ///
+    /// `replacements` counts the dead links to that host. Connections from before the last one are probably dead, too.
+    pub async fn connection(
+        &self,
+        authority: &str,
+        protocol: Protocol,
+        replacements: u64,
+    ) -> Result<Connection, String> {
+        if let Some(idle) = self.take_idle(authority, protocol, replacements) {
             return Ok(idle);
         }
         let http2 = match protocol {
@@ -85,12 +94,14 @@ impl Client {
         };
         let is_fallback = protocol == Protocol::Http2IfSpoken && matches!(sender, Sender::Http1(_));
         let pool = Arc::downgrade(&self.pool);
-        Ok(Connection { sender, authority: authority.into(), is_fallback, idle_since: None, pool })
+        Ok(Connection { sender, authority: authority.into(), is_fallback, replacements, idle_since: None, pool })
     }
 
-    fn take_idle(&self, authority: &str, protocol: Protocol) -> Option<Connection> {
+    fn take_idle(&self, authority: &str, protocol: Protocol, replacements: u64) -> Option<Connection> {
         let mut pool = without_stale(&self.pool);
-        let position = pool.iter().rposition(|idle| *idle.authority == *authority && idle.is_ready_for(protocol))?;
+        let position = pool.iter().rposition(|idle| {
+            *idle.authority == *authority && idle.replacements == replacements && idle.is_ready_for(protocol)
+        })?;
         pool.remove(position)
     }
 }
@@ -187,7 +198,7 @@ pub(super) async fn ask(
 ) -> Result<Response<Bytes>, SendError> {
     let deadline = Instant::now() + within;
     let late = || format!("{authority} has not answered in time");
-    let connected = timeout_at(deadline, Client::default().connection(authority, Protocol::Http1)).await;
+    let connected = timeout_at(deadline, Client::default().connection(authority, Protocol::Http1, 0)).await;
     let mut connection = connected.unwrap_or_else(|_| Err(late())).map_err(|reason| SendError::NotSent { reason })?;
     let answer = async {
         let (head, body) = connection.send(request).await?.into_parts();

@@ -40,7 +40,7 @@ impl StateMachine for Counter {
 /// Only a hang takes longer.
 pub const LONG: Duration = Duration::from_secs(30);
 
-/// Raft for tests that count on their leader. On a busy machine, a pause or two syncs can take more than the default
+/// Raft for tests that count on their leader. On a busy machine, a pause can take more than the default
 /// election timeout of 200 to 400 ms.
 pub fn patient(raft: Raft) -> Raft {
     raft.election_timeout(Duration::from_millis(1_500)..Duration::from_millis(2_500))

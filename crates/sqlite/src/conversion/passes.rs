@@ -128,7 +128,7 @@ impl Copier {
 
     fn begin(&self) -> Result<(), BoxError> {
         self.file.end();
-        self.file.begin(Intent::WriteSettled, WAIT_MAX)?;
+        self.file.begin(Intent::WriteSettled, WAIT_MAX, true)?;
         if self.conversion.engine.local.stage() != Stage::Converting || !self.hold.is_held() {
             return Err("another node has taken over".into());
         }

@@ -134,7 +134,7 @@ async fn a_copy_that_lacks_a_write_is_refused() {
     db.conversion.ask().await.unwrap();
     db.submit(Add::Row).await.unwrap();
     let (file, machine) = (db.engine.attached.open(), db.machine.clone());
-    file.begin(Intent::Write, HANG).unwrap();
+    file.begin(Intent::Write, HANG, true).unwrap();
     let refused = file.commit(Kind::Import, 1, Note::Converted { after }.encode(), move |command| async move {
         machine.submit_within(HANG, command.into()).await.unwrap().unwrap();
         Ok(())

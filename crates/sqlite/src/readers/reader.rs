@@ -77,7 +77,7 @@ impl Reader {
         #[allow(unused_mut, reason = "the hooks need it from rusqlite 0.41 on")]
         let mut connection = match (&mut self.storage, self.connection.take()) {
             (Storage::Pages(pages), last) => {
-                match (pages.begin(Intent::Read, Duration::ZERO).map_err(Fault::passing)?, last) {
+                match (pages.begin(Intent::Read, Duration::ZERO, false).map_err(Fault::passing)?, last) {
                     (true, Some(last)) => return Ok(last),
                     _ => pages.connect(access)?,
                 }

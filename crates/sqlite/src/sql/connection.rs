@@ -55,8 +55,8 @@ impl PagedFile {
     }
 
     /// Returns whether the last connection still fits the file. An import may have brought another layout.
-    pub fn begin(&mut self, intent: Intent, wait: Duration) -> Result<bool, PageError> {
-        if self.file.begin(intent, wait)? {
+    pub fn begin(&mut self, intent: Intent, wait: Duration, is_essential: bool) -> Result<bool, PageError> {
+        if self.file.begin(intent, wait, is_essential)? {
             return Ok(true);
         }
         let mut header = [0; 100];

@@ -36,7 +36,7 @@ struct Batch {
 pub(super) fn run(worker: &Worker, file: DirectFile) {
     let mut session = Session::new(file.clone(), Arc::clone(&worker.queue.local));
     while worker.wait_for_calls() {
-        let is_sound = match session.begin(LOCK_WAIT) {
+        let is_sound = match session.begin(LOCK_WAIT, worker.is_next_large()) {
             Ok(()) => run_batch(worker, &mut session, &file),
             Err(error) => {
                 worker.put_back(Vec::new(), Some(error));

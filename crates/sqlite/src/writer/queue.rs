@@ -150,9 +150,11 @@ impl Queue {
 
     fn end_late_waits(&self, state: &mut State, now: Instant) {
         let failure = state.failure.clone();
+        // This copy stays slow for seconds at least, and the caller can go to another one.
+        let is_hopeless = failure == Some(PageError::slow_copy()) && self.attached.pages().figures().is_refusing;
         let mut error = None;
         state.end_waits(|call| {
-            let is_over = call.is_late(now) || call.has_gone();
+            let is_over = is_hopeless && !call.is_large || call.is_late(now) || call.has_gone();
             is_over.then(|| error.get_or_insert_with(|| refused(self.why_late(failure.as_ref()))).clone())
         });
     }
@@ -224,6 +226,11 @@ pub(super) struct Worker {
 }
 
 impl Worker {
+    /// Whether the next call is a migration or an import.
+    pub fn is_next_large(&self) -> bool {
+        lock(&self.queue.state).waiting.front().is_some_and(|call| call.is_large)
+    }
+
     /// Returns false if the thread must end.
     pub fn wait_for_calls(&self) -> bool {
         let mut state = lock(&self.queue.state);

@@ -42,8 +42,8 @@ impl Session {
         Session { connection: None, pages: PagedFile::new(file, local.main_file()), local }
     }
 
-    pub fn begin(&mut self, wait: Duration) -> Result<(), PageError> {
-        if !self.pages.begin(Intent::Write, wait)? {
+    pub fn begin(&mut self, wait: Duration, is_essential: bool) -> Result<(), PageError> {
+        if !self.pages.begin(Intent::Write, wait, is_essential)? {
             self.connection = None;
         }
         Ok(())

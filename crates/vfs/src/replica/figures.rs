@@ -102,7 +102,7 @@ pub(super) async fn follow_migrations(replica: Arc<Replica>) {
 
 fn last_migration(file: &DirectFile) -> Option<u64> {
     let _entered = file.enter(WallTime(0));
-    file.begin(Intent::Read, Duration::ZERO).ok()?;
+    file.begin(Intent::Read, Duration::ZERO, false).ok()?;
     let uri = format!("file:/{}?cache=private&vfs={}", file.replica().name(), VFS.to_string_lossy());
     let connection = Handle::open(uri.as_ref(), SQLITE_OPEN_READONLY | SQLITE_OPEN_URI).ok()?;
     let number = LAST_MIGRATION.iter().find_map(|query| connection.run(query).ok()?.parse().ok());

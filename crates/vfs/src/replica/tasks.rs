@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slimcluster::metrics::ShownTable;
-use slimcluster::{Refused, SubmitError};
-use slimcluster_pages::{Command, Host, Instant, PageError};
+use slimcluster::{ProblemKind, Refused, Role, SubmitError};
+use slimcluster_pages::{Command, Host, Instant, PageError, Speed};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -17,6 +17,8 @@ const SUBMIT_FOR: Duration = Duration::from_secs(3);
 /// The same for a commit whose failure would leave a connection stuck. The node forgets a command after this time.
 const INSIST_FOR: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(50);
+/// The node needs seconds to judge its speed.
+const SPEED_READ_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) struct Signals {
     began: std::time::Instant,
@@ -57,6 +59,7 @@ pub(super) async fn run(replica: Arc<Replica>, _shown: ShownTable) {
     let tasks = [
         tokio::spawn(send_commands(Arc::clone(&replica))),
         tokio::spawn(run_checkpoints(Arc::clone(&replica))),
+        tokio::spawn(follow_speed(Arc::clone(&replica))),
         tokio::spawn(figures::follow_migrations(Arc::clone(&replica))),
     ];
     replica.cluster().stopping().await;
@@ -128,6 +131,23 @@ async fn wait_for_builds(replica: &Replica) -> Result<(), PageError> {
             return Err(PageError::Unavailable(replica.with_problems(Refused::Unreadable { nodes })));
         }
         sleep(PAUSE).await;
+    }
+}
+
+/// Tells the pages how quick the node is, and the node whether the pages refuse writes.
+async fn follow_speed(replica: Arc<Replica>) {
+    loop {
+        sleep(SPEED_READ_EVERY).await;
+        let status = replica.cluster().status();
+        let has = |kind| status.problems.iter().any(|problem| problem.kind == kind);
+        // The tasks of a leader cannot go to another copy.
+        replica.pages.set_speed(match has(ProblemKind::SlowNode) && status.role != Role::Leader {
+            true if has(ProblemKind::Behind) => Speed::Behind,
+            true => Speed::Slow,
+            false => Speed::Usual,
+        });
+        let text = || format!("this slow copy refuses writes to {:?}, so that the others stay quick", replica.name());
+        replica.report_problem(ProblemKind::SlowWriter, replica.pages.figures().is_refusing.then(text));
     }
 }
 

@@ -212,7 +212,9 @@ impl Session {
             _ if is_migration => (WAIT_OF_A_MIGRATION, TURN_MAX),
             _ => (WAIT_MIN, Duration::ZERO),
         };
-        Patience { since, deadline: since + granted.max(wait), hold_max: self.replica.options.hold_max.max(hold) }
+        let hold_max = self.replica.options.hold_max.max(hold);
+        let is_essential = is_migration || self.purpose == Purpose::Import;
+        Patience { since, deadline: since + granted.max(wait), hold_max, is_essential }
     }
 
     fn refuse(&mut self, attempt: Attempt, error: PageError) -> Failure {

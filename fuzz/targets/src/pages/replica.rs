@@ -68,7 +68,8 @@ impl Replica {
     /// Commits a write, and returns its commands.
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Vec<Command> {
         let time = Duration::from_secs(1);
-        let patience = || Patience { since: Instant::ZERO, deadline: Instant::ZERO + time, hold_max: time };
+        let patience =
+            || Patience { since: Instant::ZERO, deadline: Instant::ZERO + time, hold_max: time, is_essential: false };
         let mut connection = Connection::new(Arc::clone(&self.pages));
         let mut work = pin!(async {
             connection.begin(Intent::Write, patience(), async { Ok(()) }).await?;

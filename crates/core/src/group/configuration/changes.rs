@@ -82,12 +82,12 @@ impl PendingChange {
 
 /// The side that asks.
 impl Changes {
-    pub(crate) fn request(&mut self, cx: &mut Context, request: RequestId, change: Change) {
+    pub(crate) fn request(&mut self, cx: &mut Context, state: &State, request: RequestId, change: Change) {
         if self.pending.len() >= PENDING_MAX {
             let result = Err(Unchanged::Unavailable("too many changes are waiting: try again later".to_owned()));
             return cx.output(Output::Changed { request, result });
         }
-        self.add(cx.now(), change, Purpose::Answer(request), FULFILLED_WITHIN);
+        self.add(cx.now(), change, Purpose::Answer(request), FULFILLED_WITHIN + state.delays().allowance());
     }
 
     pub(crate) fn leave(&mut self, cx: &Context, request: Option<RequestId>) {
@@ -273,7 +273,7 @@ impl Changes {
         let Some(view) = view(cx, state, self.gives_vote_since) else { return Ok(()) };
         let next = view.fulfil(change)?;
         match *change {
-            Change::Lead(node) => transfers.begin_for(cx.now(), state, from, node)?,
+            Change::Lead(node) => transfers.begin_for(cx, state, from, node)?,
             Change::Remove(node) if node != from && view.is_present(node) => {
                 if node == cx.id() {
                     self.order_departure(cx);

@@ -8,6 +8,8 @@
 //! * The successor waits one and a half times as long after its election. It need not wait if the leader before it has
 //!   resigned after the end of its tenure.
 //!
+//! If the round trips are too long for that, the first entry of the leader states a longer time.
+//!
 //! The end is final: the leader steps down, although a late answer may show that it still leads.
 
 use std::time::Duration;
@@ -62,6 +64,10 @@ impl Tenures {
     pub(crate) fn update(&mut self, cx: &mut Context, state: &mut State, is_ending: bool) {
         let next = self.next(cx.now(), state, is_ending);
         let before = std::mem::replace(&mut self.current, next);
+        if self.is_wanted && before.or(next).is_none() && state.raft.as_ref().is_some_and(is_tenure_too_short) {
+            cx.warn("this node resigns, because the round trips have grown too long for its leader tasks".to_owned());
+            state.feed(cx.now(), raft::Input::Resign { is_final: false });
+        }
         if before == next {
             return;
         }
@@ -80,8 +86,8 @@ impl Tenures {
 
     fn next(&self, now: Instant, state: &State, is_ending: bool) -> Option<Tenure> {
         let raft = state.raft.as_ref()?;
-        let Leadership { opening, heard, .. } = raft.leadership()?;
-        let until = heard? + raft.options().election_timeout_max;
+        let Leadership { opening, heard, tenure, .. } = raft.leadership()?;
+        let until = heard? + tenure;
         let has_ended = |current: Tenure| current.until <= now && !(mutant!(TenureRevived) && now < until);
         match self.current {
             // A task may have seen the end. Or this node has lost the leadership and won it again.
@@ -132,4 +138,9 @@ impl Tenures {
     pub(super) fn has_ended_in(&self, term: Term) -> bool {
         self.ended == Some(term)
     }
+}
+
+/// Whether each tenure of this leader would end before its renewal. Only a new term can state a longer one.
+fn is_tenure_too_short(raft: &Raft) -> bool {
+    raft.leadership().is_some_and(|led| led.tenure <= raft.delays().round_trip + raft.options().heartbeat_interval)
 }

@@ -1,5 +1,5 @@
-//! Decides when a leader transfers its leadership: on request, before it stops, or because its disk or its state
-//! machines do not work. The leader tasks end first. Then Raft moves the leadership.
+//! Decides when a leader transfers its leadership: on request, before it stops, because it is slow, or because its
+//! disk or its state machines do not work. The leader tasks end first. Then Raft moves the leadership.
 
 use std::time::Duration;
 
@@ -15,6 +15,11 @@ use crate::{Index, Instant, NodeId, Term};
 
 /// A node that has begun a transfer because of its own trouble counts as unfit, and begins no other, for this time.
 const PAUSE: Duration = Duration::from_secs(10);
+/// A leader that was slow only while it led succeeds no other slow leader for this time. So the leadership
+/// does not go round in a circle if the load makes each leader slow.
+const YIELDED_FOR: Duration = Duration::from_secs(3_600);
+/// A slow leader tries again only after this time, because each attempt interrupts the writes.
+const YIELD_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(crate) struct LeadershipTransfers {
@@ -28,6 +33,8 @@ pub(crate) struct LeadershipTransfers {
     /// Since when the storage is full or the state machines have halted.
     troubled_since: Option<Instant>,
     paused_until: Instant,
+    /// When this node last began a transfer because it was slow.
+    yielded: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -82,16 +89,18 @@ impl LeadershipTransfers {
     /// Begins a transfer to `successor`. If another attempt is under way, `asker` asks again.
     pub(crate) fn begin_for(
         &mut self,
-        now: Instant,
+        cx: &Context,
         state: &State,
         asker: NodeId,
         successor: NodeId,
     ) -> Result<(), ChangeRefusal> {
         let Some(raft) = state.raft.as_ref().filter(|raft| raft.id() != successor) else { return Ok(()) };
         let patience = raft.options().election_timeout_max;
+        let is_slow = cx.links().echoes.measured(successor).is_some_and(|(_, pace)| pace.is_slow);
         let (reason, may_pass) = match raft.peer(successor).filter(|_| raft.configuration().is_voter(successor)) {
             None => ("it has no vote", false),
-            Some(peer) if now.since(peer.contact) >= patience => ("it does not answer the leader", false),
+            Some(peer) if cx.now().since(peer.contact) >= patience => ("it does not answer the leader", false),
+            Some(_) if is_slow => ("it is much slower than the others, and would hand the leadership back", false),
             Some(peer) if peer.fitness == Fitness::Reluctant => ("it is drained; restart it first", false),
             Some(peer) if peer.fitness == Fitness::Unfit => {
                 ("it is stopping, or has had trouble with its disk or a state machine", false)
@@ -121,6 +130,34 @@ impl LeadershipTransfers {
         }
     }
 
+    /// Begins a transfer to the quickest voter if this leader is slow.
+    pub(crate) fn maybe_yield(&mut self, cx: &mut Context, state: &State) {
+        let echoes = &cx.links().echoes;
+        let own = &echoes.own;
+        if !own.is_slow || self.is_under_way() || self.yielded.is_some_and(|at| cx.now() < at + YIELD_AGAIN_AFTER) {
+            return;
+        }
+        if !state.leads() {
+            // This node is still slow, so the leadership was not the cause.
+            self.yielded = None;
+            return;
+        }
+        let Some(raft) = state.raft.as_ref().filter(|_| !mutant!(SlowLeaderStays)) else { return };
+        let is_fit = |id: &NodeId| raft.peer(*id).is_some_and(|peer| peer.fitness == Fitness::Fit);
+        let paces = raft.configuration().voters().filter(is_fit).filter_map(|id| Some((id, echoes.measured(id)?.1)));
+        let better = paces.filter(|(_, pace)| !pace.has_yielded && 2 * pace.as_leader() < own.as_leader());
+        if let Some((successor, _)) = better.min_by_key(|(_, pace)| pace.as_leader())
+            && self.begin_for(cx, state, cx.id(), successor).is_ok()
+        {
+            self.yielded = Some(cx.now());
+            cx.warn(format!("this node hands the leadership over, because {}", own.slowest_part()));
+        }
+    }
+
+    pub(crate) fn has_yielded(&self, now: Instant) -> bool {
+        self.yielded.is_some_and(|at| now < at + YIELDED_FOR) && !mutant!(YieldForgotten)
+    }
+
     /// A reason not to lead that has lasted for an election timeout. A disk is slow only if the others commit without
     /// it (rule 29). So a cluster in which all disks are slow keeps its leader.
     fn lasting_trouble(&mut self, now: Instant, state: &State) -> Option<&'static str> {
@@ -135,7 +172,9 @@ impl LeadershipTransfers {
         if self.troubled_since.is_some_and(lasts) {
             return Some(if is_full { "its storage is full" } else { "its state machines have halted" });
         }
-        let hangs = self.unwritten.is_some_and(|(_, since)| lasts(since)) && !mutant!(StuckLeaderStays);
+        // Equally slow disks end their syncs at different times.
+        let hangs =
+            self.unwritten.is_some_and(|(_, since)| lasts(since + raft.delays().write)) && !mutant!(StuckLeaderStays);
         hangs.then_some("its disk is much slower than those of the other voters")
     }
 
@@ -143,7 +182,7 @@ impl LeadershipTransfers {
     pub(crate) fn fitness(&self, cx: &Context) -> Fitness {
         if self.troubled_since.is_some() || cx.now() < self.paused_until || cx.is_stopping() {
             Fitness::Unfit
-        } else if self.is_drained {
+        } else if self.is_drained || cx.links().echoes.own.is_slow {
             Fitness::Reluctant
         } else {
             Fitness::Fit

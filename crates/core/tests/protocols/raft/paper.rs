@@ -404,3 +404,20 @@ fn the_size_of_a_command_is_checked_first() {
     assert_eq!(answer, Err(ProposeError::TooLarge { bytes: 12, bytes_max: 10 }));
     assert_eq!(cluster.raft(NodeId(1)).last(), last);
 }
+
+/// 5.6 needs an election timeout well above the time of a vote. So the wait excludes the own disk, and grows.
+#[test]
+fn the_wait_for_an_election_begins_with_the_durable_vote_and_doubles_up_to_a_bound() {
+    let mut raft = node();
+    for (term, factor) in (2..).zip([1, 2, 4, 8, 8, 8]) {
+        let (asked, durable) =
+            (Instant::from_micros(term * 10_000_000), Instant::from_micros(term * 10_000_000 + 2_000_000));
+        raft.handle(asked, Input::Message { from: A, message: request(term, id(1, 1)) });
+        let Some(Output::Write { seq, .. }) = raft.poll_output() else { panic!("the vote is not written") };
+        raft.handle(durable, Input::Timeout);
+        raft.handle(durable, Input::Written(seq));
+        assert_eq!(std::iter::from_fn(|| raft.poll_output()).count(), 1, "only the vote leaves");
+        let wait = raft.poll_timeout().unwrap().since(durable).as_millis();
+        assert!((200 * factor..=400 * factor).contains(&wait), "{wait} ms in term {term}");
+    }
+}

@@ -101,8 +101,10 @@ impl Strangers {
 
     /// Checks a message from one of the two clusters to the other.
     pub(super) fn check_said(&self, message: &PeerMessage) -> Verdict {
-        use PeerMessage::{Bootstrap, Hello, Refused, Welcome};
+        use PeerMessage::{Bootstrap, Echo, EchoResponse, Hello, Receipt, Refused, Welcome};
         match (self.kind, message) {
+            // Signs of life belong to the link. The trial of a silent link reaches any process at its address.
+            (_, Echo(_) | EchoResponse(..)) | (Kind::Namesakes, Receipt(0)) => Ok(()),
             (_, Hello(_) | Refused(_)) | (Kind::Namesakes, Welcome(_) | Bootstrap(_)) => {
                 if let Refused(_) = message {
                     sometimes(Situation::StrangerRefused);

@@ -310,7 +310,7 @@ impl Caller {
     fn patience(&mut self) -> Patience {
         let since = self.application.host.now();
         let timeout = Duration::from_micros(log_uniform(&mut self.rng, 50 * MILLISECOND, 5 * SECOND));
-        Patience { since, deadline: since + timeout, hold_max: self.hold_max }
+        Patience { since, deadline: since + timeout, hold_max: self.hold_max, is_essential: false }
     }
 
     fn page_bytes(&self) -> usize {

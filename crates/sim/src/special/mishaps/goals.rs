@@ -72,6 +72,16 @@ impl Fleet {
         }
     }
 
+    /// The text of a problem that the pod reports.
+    pub(super) fn problem(&self, pod: usize, kind: ProblemKind) -> Option<String> {
+        self.status(pod)?.problems.iter().find(|problem| problem.kind == kind).map(|problem| problem.text.clone())
+    }
+
+    /// Whether a balancer would send requests to the pod.
+    pub(super) fn is_ready(&self, pod: usize) -> bool {
+        self.status(pod).is_some_and(|status| status.ready) && self.problem(pod, ProblemKind::Behind).is_none()
+    }
+
     pub(super) fn members(&self, pod: usize) -> Vec<Member> {
         self.node(pod).map(|node| node.members()).unwrap_or_default()
     }

@@ -21,6 +21,18 @@ pub enum Mishap {
     ScaleDown,
     /// A voter answers probes, but cannot store entries. Later, it stops and is removed.
     UnsoundVoter,
+    /// A cluster of one node gets further copies, which all ask for more voters.
+    Growth,
+    /// The disk, the links or the processor of one node turn slow and stay so.
+    SlowNode,
+    /// All nodes are slow, perhaps from their start, and the leader fails.
+    SlowCluster,
+    /// The work of leading makes each leader slow.
+    SlowLeaders,
+    /// A firewall forgets its connections.
+    SilentLinks,
+    /// Slowness passes, or meets another event.
+    SlowEpisodes,
 }
 
 impl Mishap {
@@ -32,5 +44,9 @@ impl Mishap {
         Mishap::PartitionInMemory,
         Mishap::ScaleDown,
         Mishap::UnsoundVoter,
+        Mishap::Growth,
     ];
+    /// These have a profile of their own. `slowness` has their scripts.
+    pub const SLOW: &'static [Mishap] =
+        &[Mishap::SlowNode, Mishap::SlowCluster, Mishap::SlowLeaders, Mishap::SilentLinks, Mishap::SlowEpisodes];
 }

@@ -5,11 +5,14 @@
 //! and times, which says what must hold afterwards. Clients write to all nodes all the time.
 //!
 //! Reading order: `mishap` (the list), `goals` (what a script can wait for), `operator` (recovery and backups), `play`
-//! (the scripts).
+//! (the scripts), `stopwatch` (times requests), `slowness` and `episodes` (the scripts of slow worlds).
 
+mod episodes;
 mod goals;
 pub(crate) mod mishap;
 mod operator;
 mod play;
+mod slowness;
+mod stopwatch;
 
 pub use mishap::Mishap;

@@ -28,6 +28,12 @@ impl Simulation for Fleet {
             Mishap::PartitionInMemory => self.partition_in_memory(nodes),
             Mishap::ScaleDown => self.scale_down(nodes),
             Mishap::UnsoundVoter => self.unsound_voter(nodes.max(3)),
+            Mishap::Growth => self.growth(nodes.max(3)),
+            Mishap::SlowNode => self.slow_node(nodes.max(3)),
+            Mishap::SlowCluster => self.slow_cluster(nodes.max(3)),
+            Mishap::SlowLeaders => self.slow_leaders(nodes.max(3)),
+            Mishap::SilentLinks => self.silent_links(nodes.max(3)),
+            Mishap::SlowEpisodes => self.slow_episodes(),
         }
     }
 
@@ -51,7 +57,12 @@ impl Simulation for Fleet {
 
 impl Fleet {
     /// Starts a cluster of `node_count` voters and `surplus` learners. No node may warn.
-    fn found(&mut self, node_count: usize, surplus: usize, durability: Durability) -> Result<Vec<usize>, Violation> {
+    pub(super) fn found(
+        &mut self,
+        node_count: usize,
+        surplus: usize,
+        durability: Durability,
+    ) -> Result<Vec<usize>, Violation> {
         let seeds = (self.pods.len()..).take(node_count + surplus).collect();
         let settings = Settings { node_count, durability, seeds, follows_pods: self.rng.chance(1, 2) };
         let pods = self.add(node_count + surplus, &settings);
@@ -71,7 +82,7 @@ impl Fleet {
         pods
     }
 
-    fn leader_first(&mut self, pods: &[usize]) -> Vec<usize> {
+    pub(super) fn leader_first(&mut self, pods: &[usize]) -> Vec<usize> {
         let mut pods = self.shuffled(pods);
         pods.sort_by_key(|&pod| self.status(pod).is_none_or(|status| status.role != Role::Leader));
         pods
@@ -286,6 +297,24 @@ impl Fleet {
         let at_once = if self.rng.chance(1, 2) { nodes } else { 1 };
         pods[1..].rchunks(at_once).try_for_each(|stopped| self.stop(stopped))?;
         self.serve(&pods[..1], &kept).map(drop)
+    }
+
+    fn growth(&mut self, nodes: usize) -> Verdict {
+        let mut pods = self.found(1, 0, Durability::Fsync)?;
+        let settings = Settings { node_count: nodes, ..self.pods[0].settings.clone() };
+        pods.extend(self.add(nodes - 1, &settings));
+        self.start(&pods, SECOND);
+        self.serve(&pods, &[])?;
+        let reports = |is_due: bool| {
+            move |fleet: &Fleet| {
+                let problem = fleet.problem(nodes - 1, ProblemKind::FewVoters);
+                (problem.is_some() != is_due).then(|| format!("a new copy reports {problem:?}"))
+            }
+        };
+        self.wait("health is true", SECOND, reports(true))?;
+        // The operator may choose fewer voters than the copies ask for.
+        self.change(0, Change::KeepVoters(3))?;
+        self.wait("health is true", 10 * SECOND, reports(false))
     }
 
     fn unsound_voter(&mut self, nodes: usize) -> Verdict {

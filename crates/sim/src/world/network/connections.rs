@@ -76,6 +76,13 @@ impl Network {
         true
     }
 
+    /// A firewall before `place` silently drops the packets of its present connections. New ones work.
+    pub fn forget_connections(&mut self, place: usize) {
+        for connection in self.connections.values_mut() {
+            connection.is_silent |= connection.ends.iter().any(|end| end.endpoint.place == place);
+        }
+    }
+
     fn break_connection(&mut self, now: u64, id: ConnectionId, rng: &mut Random) {
         let told = rng.below(3);
         for end in 0..2 {
@@ -203,7 +210,7 @@ impl Network {
         self.links.insert((endpoint, link), (id, 0));
         let black_hole = self.faults.black_hole;
         if !self.happens("black-hole", black_hole) {
-            let at = now + self.latency();
+            let at = now + self.latency() + self.delay_to(endpoint.place, to);
             self.sent.push((at, Packet::Dial(id)));
         }
         let patience = 1_000_000 + self.rng.below(2_000_000);
@@ -234,7 +241,7 @@ impl Network {
         }
         let link = LinkId(2 * self.next_accepted);
         self.next_accepted += 1;
-        let at = now + self.latency();
+        let at = now + self.latency() + self.paths.delay(listener.place, dialler.endpoint.place);
         let end = End::new(listener, link);
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.ends[0].last_arrival = at;

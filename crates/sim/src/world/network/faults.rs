@@ -65,6 +65,8 @@ struct Path {
     holes: Vec<usize>,
     /// The path has a permanent hole, which loses packets while [`NetworkFaults::holes`] is not 0.
     has_hole: bool,
+    /// Each packet takes this much longer.
+    delay: u64,
 }
 
 impl Paths {
@@ -90,6 +92,14 @@ impl Paths {
         }
     }
 
+    pub(super) fn set_delay(&mut self, from: usize, to: usize, delay: u64) {
+        self.paths[from][to].delay = delay;
+    }
+
+    pub(super) fn delay(&self, from: usize, to: usize) -> u64 {
+        self.paths[from][to].delay
+    }
+
     pub(super) fn set_reader(&mut self, place: usize, reader: Option<SlowReader>) {
         self.slow_readers[place] = reader;
     }
@@ -98,6 +108,7 @@ impl Paths {
     pub(super) fn heal(&mut self) {
         for path in self.paths.iter_mut().flatten() {
             path.cuts = 0;
+            path.delay = 0;
             path.holes.clear();
         }
         self.slow_readers.fill(None);

@@ -66,7 +66,7 @@ impl Network {
         if receiver.has_hole && receiver.open {
             return;
         }
-        at = at.max(receiver.last_arrival);
+        at = receiver.last_arrival.max(at + self.paths.delay(endpoint.place, receiver.endpoint.place));
         let reader = self.paths.slow_reader(receiver.endpoint.place);
         if let Some(reader) = reader {
             at += bytes.len() as u64 * MILLION / reader.bytes_per_second;

@@ -149,6 +149,16 @@ impl Network {
         self.paths.hole(from, to, bytes_max, is_open);
     }
 
+    /// Adds this time to the round trip between two places.
+    pub fn set_distance(&mut self, a: usize, b: usize, round_trip: u64) {
+        self.paths.set_delay(a, b, round_trip / 2);
+        self.paths.set_delay(b, a, round_trip / 2);
+    }
+
+    pub(super) fn delay_to(&self, from: usize, to: SocketAddr) -> u64 {
+        self.listeners.get(&to).map_or(0, |listener| self.paths.delay(from, listener.place))
+    }
+
     /// Makes a place read slowly. `None`: the place reads at full speed.
     pub fn set_reader(&mut self, now: u64, place: usize, reader: Option<SlowReader>) {
         self.paths.set_reader(place, reader);
@@ -157,7 +167,7 @@ impl Network {
         }
     }
 
-    /// Removes all cuts, holes and slow readers.
+    /// Removes all cuts, holes, distances and slow readers.
     pub fn heal(&mut self, now: u64) {
         let slow = |place: &usize| self.paths.slow_reader(*place).is_some();
         let slow: Vec<usize> = (0..self.powered.len()).filter(slow).collect();
@@ -250,7 +260,7 @@ impl Network {
             }
             let bytes = self.maybe_corrupt(bytes.clone());
             let late = if copy == 0 { 0 } else { self.rng.below(faults.duplicate_latency + 1) };
-            let at = now + self.latency() + late;
+            let at = now + self.latency() + late + self.delay_to(from_place, to);
             self.sent.push((at, Packet::Datagram { from, from_place, to, bytes }));
         }
     }

@@ -226,7 +226,13 @@ impl Process {
     pub fn check_contacts(&mut self, time: Instant) -> Verdict {
         let Some(raft) = self.node.raft() else { return Ok(()) };
         let leads = (raft.role() == raft::Role::Leader).then(|| raft.term());
-        self.contacts.check(raft.id(), leads, (raft.configured_at(), raft.configuration()), time)
+        self.contacts.check(
+            raft.id(),
+            leads,
+            (raft.configured_at(), raft.configuration()),
+            time,
+            raft.delays().round_trip,
+        )
     }
 
     /// Whether this process leads, and has a reason for a leadership transfer that no broken peer has caused.
@@ -244,7 +250,7 @@ impl Process {
         self.unfit = should.then(|| self.unfit.filter(|(_, then)| *then == durable).unwrap_or((time, durable)));
         let patience =
             if raft.fitness() == raft::Fitness::Unfit { TRANSFERS_LEADERSHIP_WITHIN } else { Duration::from_secs(1) };
-        if self.unfit.is_some_and(|(since, _)| time.since(since) > patience) {
+        if self.unfit.is_some_and(|(since, _)| time.since(since) > patience + raft.delays().write) {
             let Process { is_full, has_halted, endpoint, .. } = self;
             let detail = format!("n{} still leads; full: {is_full}, halted: {has_halted}", endpoint.place + 1);
             return Err(Violation::of("an unfit leader hands over", detail));

@@ -1,5 +1,5 @@
-//! A node whose disk and state machine host answer immediately and never fail. The second cluster of a world and the
-//! worlds of mishaps consist of such nodes.
+//! A node whose disk and state machine host never fail, and answer immediately unless a script slows them. The second
+//! cluster of a world and the scripted worlds consist of such nodes.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -45,6 +45,8 @@ pub(crate) struct SteadyNode {
     pub state_disk: SimDisk,
     /// No write ends while this is set.
     pub is_disk_stuck: bool,
+    /// The time that each batch of writes takes.
+    pub sync: u64,
     /// Draws the ids, nonces and random seeds of the node.
     pub rng: Random,
     process: Option<Process>,
@@ -63,6 +65,8 @@ struct Process {
     began: u64,
     inbox: VecDeque<Input>,
     step_at: Option<u64>,
+    /// The results of the running sync, and when it ends.
+    syncing: Option<(u64, Vec<Input>)>,
 }
 
 impl SteadyNode {
@@ -77,6 +81,7 @@ impl SteadyNode {
             disk,
             state_disk,
             is_disk_stuck: false,
+            sync: 0,
             rng,
             process: None,
         }
@@ -165,6 +170,7 @@ impl SteadyNode {
             began: now,
             inbox,
             step_at: None,
+            syncing: None,
         });
         Ok(())
     }
@@ -205,7 +211,8 @@ impl SteadyNode {
     /// Returns the time for the node's next step, or `None` if a step is already scheduled in time.
     pub fn plan_step(&mut self, now: u64) -> Option<u64> {
         let process = self.process.as_mut()?;
-        let at = now.max(process.began + process.node.poll_timeout()?.as_micros());
+        let due = process.began + process.node.poll_timeout()?.as_micros();
+        let at = now.max(process.syncing.as_ref().map_or(due, |(end, _)| due.min(*end)));
         if process.step_at.is_some_and(|planned| planned > now && planned <= at) {
             return None;
         }
@@ -217,7 +224,9 @@ impl SteadyNode {
     pub fn step(&mut self, now: u64) -> Result<Vec<Output>, Violation> {
         let Some(process) = &mut self.process else { return Ok(Vec::new()) };
         let mut outputs = Vec::new();
-        process.step(now, self.is_disk_stuck, &mut outputs).map_err(|error| self.broken(error))?;
+        process
+            .step(now, (!self.is_disk_stuck).then_some(self.sync), &mut outputs)
+            .map_err(|error| self.broken(error))?;
         Ok(outputs)
     }
 
@@ -227,7 +236,8 @@ impl SteadyNode {
 }
 
 impl Process {
-    fn step(&mut self, now: u64, is_disk_stuck: bool, outputs: &mut Vec<Output>) -> Result<(), String> {
+    /// `sync` is `None` while the disk hangs.
+    fn step(&mut self, now: u64, sync: Option<u64>, outputs: &mut Vec<Output>) -> Result<(), String> {
         let time = Instant::from_micros(now - self.began);
         loop {
             self.node.begin_turn(time, WallTime(EPOCH + now));
@@ -238,7 +248,10 @@ impl Process {
             }
             self.apply();
             self.apply_on_disk(time);
-            for input in if is_disk_stuck { Vec::new() } else { self.log.finish(time) } {
+            if let Some(sync) = sync.filter(|_| self.syncing.is_none()) {
+                self.syncing = Some((now + sync, self.log.finish(time))).filter(|(_, results)| !results.is_empty());
+            }
+            for input in self.syncing.take_if(|(end, _)| *end <= now).into_iter().flat_map(|(_, results)| results) {
                 match input {
                     Input::StorageFailed(reason) => return Err(reason),
                     input => self.inbox.push_back(input),

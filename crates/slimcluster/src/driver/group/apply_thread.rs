@@ -231,8 +231,11 @@ impl<O: ApplyObserver> SharedApplier<O> {
     }
 
     fn warn_of_slow_apply(&self, took: Duration) {
-        // The built-in state machine is no concern of the application.
-        if self.shared.attached.lock().unwrap_or_else(PoisonError::into_inner).len() > 1 {
+        // The application cannot change the state machines of the library.
+        let attached = self.shared.attached.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_own_machine = attached.keys().any(|name| !name.starts_with(slimcluster_core::machine::LIBRARY));
+        drop(attached);
+        if has_own_machine {
             tracing::warn!(
                 node = self.shared.settings.node_name,
                 "an INLINE state machine held up this node for {} ms, which can cause elections: if its apply is slow, \

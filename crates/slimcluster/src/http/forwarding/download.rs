@@ -9,6 +9,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::BoxError;
 use crate::http::client::Connection;
 use crate::http::grpc;
 
@@ -18,11 +19,14 @@ pub(super) struct Download {
     /// `None` after the last frame.
     held: Option<(Connection, Option<OwnedSemaphorePermit>)>,
     /// The future ends with a reason when this node must end the answer.
-    endless: Option<(Endless, BoxFuture<'static, String>)>,
+    end: BoxFuture<'static, String>,
+    kind: Kind,
 }
 
-/// The kinds of answers that may never end, and whose clients ask again after an end.
-pub(super) enum Endless {
+/// Events and gRPC may never end, and their clients ask again after an end. A broken finite answer is an error.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Finite,
     Events,
     Grpc,
 }
@@ -32,10 +36,10 @@ impl Download {
         incoming: Incoming,
         connection: Connection,
         permit: Option<OwnedSemaphorePermit>,
-        endless: Option<(Endless, BoxFuture<'static, String>)>,
+        kind: Kind,
+        end: BoxFuture<'static, String>,
     ) -> Self {
-        let endless = endless.filter(|_| incoming.size_hint().exact().is_none());
-        let mut download = Download { incoming, held: Some((connection, permit)), endless };
+        let mut download = Download { incoming, held: Some((connection, permit)), end, kind };
         if download.incoming.is_end_stream() {
             download.release();
         }
@@ -51,24 +55,31 @@ impl Download {
     /// Closes the connection to the other node. Returns the last frame, if the client needs one.
     fn break_off(&mut self, reason: &str) -> Option<Frame<Bytes>> {
         self.held = None;
-        matches!(self.endless, Some((Endless::Grpc, _))).then(|| Frame::trailers(grpc::broken_off(reason)))
+        (self.kind == Kind::Grpc).then(|| Frame::trailers(grpc::broken_off(reason)))
     }
 }
 
 impl http_body::Body for Download {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BoxError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         if self.held.is_none() {
             return Poll::Ready(None);
         }
-        if let Some((_, end)) = &mut self.endless
-            && let Poll::Ready(reason) = end.as_mut().poll(cx)
+        if self.kind != Kind::Finite
+            && let Poll::Ready(reason) = self.end.as_mut().poll(cx)
         {
             return Poll::Ready(self.break_off(&reason).map(Ok));
         }
-        Poll::Ready(match ready!(Pin::new(&mut self.incoming).poll_frame(cx)) {
+        let Poll::Ready(next) = Pin::new(&mut self.incoming).poll_frame(cx) else {
+            if self.kind != Kind::Finite {
+                return Poll::Pending;
+            }
+            let reason = ready!(self.end.as_mut().poll(cx));
+            return Poll::Ready(Some(self.break_off(&reason).ok_or(reason.into())));
+        };
+        Poll::Ready(match next.map(|frame| frame.map_err(BoxError::from)) {
             Some(Err(error)) => Some(self.break_off(&error.to_string()).ok_or(error)),
             Some(Ok(frame)) if frame.is_data() && !self.incoming.is_end_stream() => Some(Ok(frame)),
             // Do not wait for `None`, because hyper does not poll again after trailers, or after the last byte.

@@ -10,14 +10,15 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http::{Method, StatusCode, Version};
+use http_body::Body as _;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
 use super::delegate::Delegate;
-use super::download::{Download, Endless};
-use super::locator::{Pass, Place, Target, end_of_stream, next_change};
+use super::download::{Download, Kind};
+use super::locator::{Pass, Place, Target, end_of_stream, has_vanished, lasting, next_change};
 use super::payload::{Payload, PayloadError};
 use super::{outgoing, tunnel};
 use crate::http::body::Patience;
@@ -171,10 +172,15 @@ impl<'a> Forward<'a> {
 
     async fn send(&self, target: &Target) -> Result<(Response<Incoming>, Connection), Failure> {
         let client = &self.layer.shared.client;
+        let locator = &*self.layer.shared.locator;
         let authority = &target.authority;
         // The loop ends, because each attempt uses up an idle connection, and a new connection is the last attempt.
         loop {
-            let mut connection = client.connection(authority, self.protocol).await.map_err(Failure::NotAccepted)?;
+            let replacements = locator.link(target.node).replacements;
+            let is_dead =
+                || locator.link(target.node).replacements > replacements || has_vanished(locator, &self.key, target);
+            let mut connection =
+                client.connection(authority, self.protocol, replacements).await.map_err(Failure::NotAccepted)?;
             let body = self.payload.next(&self.patience);
             let Some(request) = outgoing::request(&self.parts, body, target, connection.version()) else {
                 return Err(Failure::NotAccepted(format!("the advertised address {authority:?} cannot be used")));
@@ -186,6 +192,7 @@ impl<'a> Forward<'a> {
                 () = self.patience.ends() => {
                     return Err(Failure::Unknown(format!("{authority} has not answered in time")));
                 }
+                () = lasting(is_dead) => return Err(Failure::Unknown(fallen_silent(target))),
             };
             match sent {
                 Ok(response) => return Ok((response, connection)),
@@ -202,26 +209,42 @@ impl<'a> Forward<'a> {
         self.payload.forget();
         let shared = Arc::clone(&self.layer.shared);
         let key = self.key;
-        let end = move |at_stop| -> BoxFuture<'static, String> {
-            Box::pin(async move { end_of_stream(&*shared.locator, &key, &target, at_stop).await })
+        let end = move |kind| -> BoxFuture<'static, String> {
+            Box::pin(async move {
+                let locator = &*shared.locator;
+                match kind {
+                    Kind::Grpc => end_of_stream(locator, &key, &target, LAST_MESSAGES).await,
+                    Kind::Events => end_of_stream(locator, &key, &target, Duration::ZERO).await,
+                    Kind::Finite => {
+                        lasting(|| has_vanished(locator, &key, &target)).await;
+                        fallen_silent(&target)
+                    }
+                }
+            })
         };
         headers::strip_hop_by_hop(response.headers_mut());
         let client = self.upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS);
         if let Some(client) = client {
             headers::note_web_socket(response.headers_mut());
             let server = hyper::upgrade::on(&mut response);
-            tunnel::open(client, server, end(Duration::ZERO), (connection, room));
+            tunnel::open(client, server, end(Kind::Events), (connection, room));
             return with_head(response, |_| Body::empty());
         }
-        let endless = if self.protocol == Protocol::Http2 && grpc::has_messages(response.headers()) {
-            Some((Endless::Grpc, end(LAST_MESSAGES)))
+        let kind = if response.body().size_hint().exact().is_some() {
+            Kind::Finite
+        } else if self.protocol == Protocol::Http2 && grpc::has_messages(response.headers()) {
+            Kind::Grpc
         } else if self.parts.method == Method::GET && streams::has_events(response.headers()) {
-            Some((Endless::Events, end(Duration::ZERO)))
+            Kind::Events
         } else {
-            None
+            Kind::Finite
         };
-        with_head(response, |incoming| Body::new(Download::new(incoming, connection, room.0, endless)))
+        with_head(response, |incoming| Body::new(Download::new(incoming, connection, room.0, kind, end(kind))))
     }
+}
+
+fn fallen_silent(target: &Target) -> String {
+    format!("the connection to {} has fallen silent", target.authority)
 }
 
 fn too_many(things: &str, role: &str) -> String {

@@ -2,6 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use http::HeaderValue;
+use slimcluster_core::io::LinkHealth;
 use slimcluster_core::{ClusterUuid, NodeId};
 use tokio::sync::watch;
 
@@ -22,6 +23,7 @@ pub(crate) trait LeaderSource: Send + Sync + 'static {
     fn leader_view(&self) -> LeaderView;
     /// Whether the node is a member that is neither declared dead nor has left.
     fn is_present(&self, node: NodeId) -> bool;
+    fn link(&self, node: NodeId) -> LinkHealth;
     /// Returns a receiver whose value changes after every change of the view.
     fn changes(&self) -> watch::Receiver<u64>;
     fn stopping(&self) -> BoxFuture<'static, ()>;
@@ -71,6 +73,10 @@ impl<S: LeaderSource> Locator for Leaders<S> {
         !self.0.is_present(target.node) && self.0.leader_view().leader.is_some_and(|now| now.id != target.node)
     }
 
+    fn link(&self, node: NodeId) -> LinkHealth {
+        self.0.link(node)
+    }
+
     fn changes(&self) -> watch::Receiver<u64> {
         self.0.changes()
     }
@@ -92,6 +98,11 @@ impl LeaderSource for Cluster {
         let view = self.shared().view.load();
         let member = view.members.iter().find(|member| member.id == node);
         member.is_some_and(|member| matches!(member.state, MemberState::Alive | MemberState::Suspect))
+    }
+
+    fn link(&self, node: NodeId) -> LinkHealth {
+        let view = self.shared().view.load();
+        view.links.iter().find(|(peer, _)| *peer == node).map(|(_, health)| *health).unwrap_or_default()
     }
 
     fn changes(&self) -> watch::Receiver<u64> {

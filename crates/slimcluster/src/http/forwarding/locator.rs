@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use http::{Extensions, HeaderValue};
 use slimcluster_core::NodeId;
+use slimcluster_core::io::LinkHealth;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -17,6 +18,7 @@ pub(super) trait Locator: Send + Sync + 'static {
     fn judge(&self, addressee: &HeaderValue, key: Option<&str>) -> Verdict;
     /// Whether the streams that `target` still has open for `key` must end.
     fn is_outdated(&self, key: &str, target: &Target) -> bool;
+    fn link(&self, node: NodeId) -> LinkHealth;
     /// Returns a receiver whose value changes when `locate` may have another answer.
     fn changes(&self) -> watch::Receiver<u64>;
     /// Ends when this node begins to stop.
@@ -82,6 +84,20 @@ pub(super) async fn end_of_stream(locator: &dyn Locator, key: &str, target: &Tar
     }
 }
 
+/// Whether `target` has lost its role, and its host does not answer. A former leader that lives may finish its work.
+pub(super) fn has_vanished(locator: &dyn Locator, key: &str, target: &Target) -> bool {
+    locator.link(target.node).is_silent && !matches!(locator.locate(key), Place::There(now) if now.node == target.node)
+}
+
+/// Waits until `is_true` has held for half a second. This node may itself have stood still, with the answer unread.
+pub(super) async fn lasting(is_true: impl Fn() -> bool) {
+    let mut looks = 0;
+    while looks < LOOKS_IN_A_ROW {
+        sleep(LOOK_EVERY).await;
+        looks = if is_true() { looks + 1 } else { 0 };
+    }
+}
+
 /// Waits forever if nothing can change any more.
 pub(super) async fn next_change(changes: &mut watch::Receiver<u64>) {
     if changes.changed().await.is_err() {
@@ -89,5 +105,7 @@ pub(super) async fn next_change(changes: &mut watch::Receiver<u64>) {
     }
 }
 
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+const LOOKS_IN_A_ROW: u32 = 3;
 /// A handler that ends its stream after `lost()` is faster than this, so its last message arrives.
 const LAST_WORDS: Duration = Duration::from_secs(1);

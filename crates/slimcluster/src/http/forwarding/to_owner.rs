@@ -13,10 +13,13 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http::{Extensions, HeaderValue, StatusCode};
+use slimcluster_core::NodeId;
+use slimcluster_core::io::LinkHealth;
 use tokio::sync::watch;
 use tower::{Layer, Service};
 
 use super::delegate::Delegate;
+use super::leader_view::LeaderSource;
 use super::locator::{Locator, Pass, Place, Target, Verdict};
 use crate::http::{answers, headers};
 use crate::{Shard, Shards};
@@ -206,6 +209,10 @@ impl Locator for Owners {
 
     fn is_outdated(&self, key: &str, target: &Target) -> bool {
         self.0.owner_of(key).is_some_and(|owner| owner.node != target.node)
+    }
+
+    fn link(&self, node: NodeId) -> LinkHealth {
+        LeaderSource::link(self.0.cluster(), node)
     }
 
     fn changes(&self) -> watch::Receiver<u64> {

@@ -10,7 +10,7 @@ use axum::response::IntoResponse as _;
 use slimcluster_core::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use super::super::headers;
 use super::world::*;
@@ -166,4 +166,73 @@ async fn a_request_that_breaks_off_is_the_clients_fault() {
     let _ = stream.read_to_end(&mut answer).await;
     assert!(!answer.starts_with(b"HTTP/1.1 200"));
     assert_eq!((node.handled(), leader.handled()), (0, 0));
+}
+
+/// Node 1, its router, and each connection on which node 2 has got a request. Only a sign of trouble ends a wait.
+async fn before_a_mute_leader() -> (TestNode, Router, mpsc::UnboundedReceiver<TcpStream>) {
+    let (asked, streams) = mpsc::unbounded_channel();
+    let authority = misbehaving(move |_, stream| {
+        asked.send(stream).unwrap();
+        async {}
+    });
+    let node = TestNode::follower_of(2, &authority.await);
+    let app = Router::new().fallback(|| async { "here" }).layer(node.layer().answer_timeout(Duration::from_secs(600)));
+    (node, app, streams)
+}
+
+#[tokio::test]
+async fn a_request_ends_when_its_leader_has_vanished_but_not_when_that_is_only_deposed_or_silent() {
+    for (is_deposed, is_silent) in [(true, true), (true, false), (false, true)] {
+        let (node, app, mut streams) = before_a_mute_leader().await;
+        let leader = async {
+            let mut stream = streams.recv().await.unwrap();
+            node.link.lock().unwrap().is_silent = is_silent;
+            if is_deposed {
+                node.led_by(1, TERM, None);
+            }
+            if !(is_deposed && is_silent) {
+                // The handler works for longer than a vanished leader is awaited.
+                tokio::time::sleep(Duration::from_millis(1_500)).await;
+                stream.write_all(good_answer().as_bytes()).await.unwrap();
+            }
+            stream
+        };
+        let (response, _open) = tokio::join!(soon(ask(&app, post(""))), leader);
+        assert_eq!(verdict(&response), if is_deposed && is_silent { UNKNOWN } else { (200, false, None) });
+    }
+}
+
+#[tokio::test]
+async fn half_an_answer_of_a_vanished_leader_ends_with_an_error() {
+    let (node, app, mut streams) = before_a_mute_leader().await;
+    let leader = async {
+        let mut stream = streams.recv().await.unwrap();
+        stream.write_all(good_answer().trim_end_matches('k').as_bytes()).await.unwrap();
+        stream
+    };
+    let (response, _open) = tokio::join!(ask(&app, post("")), leader);
+    node.link.lock().unwrap().is_silent = true;
+    node.led_by(1, TERM, None);
+    let error = soon(axum::body::to_bytes(response.into_body(), 2)).await.unwrap_err();
+    assert!(error.to_string().contains("has fallen silent"), "{error}");
+}
+
+#[tokio::test]
+async fn no_connection_from_before_a_dead_link_is_used_or_awaited() {
+    let (node, app, mut streams) = before_a_mute_leader().await;
+    let answers = async {
+        let mut stream = streams.recv().await.unwrap();
+        stream.write_all(good_answer().as_bytes()).await.unwrap();
+        stream
+    };
+    let (response, _idle) = tokio::join!(ask(&app, post("")), answers);
+    assert_eq!(text(response).await, "ok");
+    node.link.lock().unwrap().replacements = 1;
+    let is_forgotten = async {
+        let stream = soon(streams.recv()).await;
+        node.link.lock().unwrap().replacements = 2;
+        stream
+    };
+    let (response, _open) = tokio::join!(soon(ask(&app, post(""))), is_forgotten);
+    assert_eq!(verdict(&response), UNKNOWN);
 }

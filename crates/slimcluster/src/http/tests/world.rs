@@ -16,6 +16,7 @@ use http::Request;
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use slimcluster_core::io::LinkHealth;
 use slimcluster_core::{ClusterUuid, NodeId, Term};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -38,6 +39,8 @@ pub struct TestNode {
     pub stopping: watch::Sender<bool>,
     /// The node that is declared dead.
     pub dead: Arc<Mutex<Option<NodeId>>>,
+    /// The health of the links to node 2.
+    pub link: Arc<Mutex<LinkHealth>>,
 }
 
 impl LeaderSource for TestNode {
@@ -51,6 +54,10 @@ impl LeaderSource for TestNode {
 
     fn is_present(&self, node: NodeId) -> bool {
         *self.dead.lock().unwrap() != Some(node)
+    }
+
+    fn link(&self, node: NodeId) -> LinkHealth {
+        if node == NodeId(2) { *self.link.lock().unwrap() } else { LinkHealth::default() }
     }
 
     fn stopping(&self) -> BoxFuture<'static, ()> {
@@ -68,6 +75,7 @@ impl TestNode {
             handled: Arc::default(),
             stopping: watch::Sender::new(false),
             dead: Arc::default(),
+            link: Arc::default(),
         }
     }
 

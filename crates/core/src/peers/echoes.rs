@@ -1,0 +1,225 @@
+//! Echoes measure the round trip of each outbound link, and find the links that have fallen silent.
+//!
+//! Silence alone does not end a link. The peer may only stand still, and a new link would lose the messages on their
+//! way. So the node first dials a *trial* connection. If the peer answers there but not on the link, the link is dead:
+//! for example, a firewall has forgotten it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::message::Pace;
+use crate::gauge::Gauge;
+use crate::io::LinkHealth;
+use crate::mutants::mutant;
+use crate::random::Random;
+use crate::sorted::{VecMap, VecSet};
+use crate::{Instant, NodeId};
+
+/// Links that no commit needs get an echo only in one of this many rounds.
+const ROUNDS_PER_RARE_ECHO: u64 = 8;
+/// A new link that falls silent within this time may only be very narrow. Each time, it gets twice the patience.
+const RELAPSE_WITHIN: Duration = Duration::from_secs(5);
+const DOUBLINGS_MAX: u32 = 3;
+
+#[derive(Debug)]
+pub(crate) struct Echoes {
+    /// The longest election timeout.
+    timeout: Duration,
+    rng: Random,
+    watches: VecMap<NodeId, Watch>,
+    /// These peers get an echo in each round.
+    pub(crate) needed: VecSet<NodeId>,
+    /// The answers of this node state this pace.
+    pub(crate) own: Pace,
+    /// How late this node begins its rounds.
+    pub(crate) lateness: Gauge,
+    rounds: u64,
+    next_round: Instant,
+    deadline: Option<Instant>,
+    health: Arc<[(NodeId, LinkHealth)]>,
+}
+
+/// The knowledge about one peer. It outlasts a link.
+#[derive(Debug, Default)]
+struct Watch {
+    stage: Stage,
+    health: LinkHealth,
+    heard: Instant,
+    round_trips: Gauge,
+    pace: Option<Pace>,
+    replaced: Instant,
+    relapses: u32,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Unlinked,
+    Answered,
+    /// A trial begins at this time, unless the peer answers.
+    Awaited(Instant),
+    /// A trial has succeeded. The link ends at this time, unless the peer answers.
+    Doomed(Instant),
+}
+
+/// Work for the link to one peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Echo,
+    Trial,
+    Replace,
+}
+
+impl Echoes {
+    pub(crate) fn new(timeout: Duration, rng: Random) -> Self {
+        Echoes {
+            timeout,
+            rng,
+            watches: VecMap::new(),
+            needed: VecSet::new(),
+            own: Pace::default(),
+            lateness: Gauge::default(),
+            rounds: 0,
+            next_round: Instant::ZERO,
+            deadline: None,
+            health: Arc::default(),
+        }
+    }
+
+    /// The round trip to a peer, and its pace. `None` unless it answers echoes now.
+    pub(crate) fn measured(&self, peer: NodeId) -> Option<(Duration, Pace)> {
+        let watch = self.watches.get(&peer).filter(|watch| !watch.health.is_silent)?;
+        Some((watch.round_trips.median(), watch.pace?))
+    }
+
+    /// The peers whose links have had trouble.
+    pub(crate) fn health(&self) -> Arc<[(NodeId, LinkHealth)]> {
+        Arc::clone(&self.health)
+    }
+
+    /// An echo may wait behind much data. So a receiver of data gives a sign of life after this time.
+    pub(super) fn sign_interval(&self) -> Duration {
+        self.timeout
+    }
+
+    pub(super) fn on_link_up(&mut self, now: Instant, peer: NodeId, answers_echoes: bool) {
+        if !answers_echoes {
+            return self.retain(|other, _| other != peer);
+        }
+        if self.deadline.is_none() {
+            self.next_round = now;
+            self.deadline = Some(now);
+        }
+        self.watches.get_or_default(peer);
+        self.on_heard(now, peer);
+    }
+
+    pub(super) fn on_link_lost(&mut self, peer: NodeId) {
+        if let Some(watch) = self.watches.get_mut(&peer) {
+            watch.stage = Stage::Unlinked;
+            watch.pace = None;
+        }
+    }
+
+    /// Anything has come back on the link.
+    pub(super) fn on_heard(&mut self, now: Instant, peer: NodeId) {
+        let Some(watch) = self.watches.get_mut(&peer) else { return };
+        watch.stage = Stage::Answered;
+        watch.heard = now;
+        if std::mem::take(&mut watch.health.is_silent) {
+            self.publish();
+        }
+    }
+
+    pub(super) fn on_response(&mut self, now: Instant, peer: NodeId, sent: Instant, pace: Pace) {
+        if let Some(watch) = self.watches.get_mut(&peer) {
+            watch.round_trips.add(now, now.since(sent));
+            watch.pace = Some(pace);
+        }
+        self.on_heard(now, peer);
+    }
+
+    /// A peer that wakes up reads its connections in any order, so the link gets a last moment.
+    pub(super) fn on_trial_answered(&mut self, now: Instant, peer: NodeId) {
+        if let Some(watch) = self.watches.get_mut(&peer)
+            && watch.health.is_silent
+            && matches!(watch.stage, Stage::Awaited(_))
+        {
+            let end = now + self.timeout / 2;
+            watch.stage = Stage::Doomed(end);
+            self.deadline = self.deadline.min(Some(end));
+        }
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.deadline
+    }
+
+    /// Forgets the peers without a link, unless they are among the `targets`.
+    pub(super) fn handle_timeout(&mut self, now: Instant, targets: &VecSet<NodeId>) -> Vec<(NodeId, Step)> {
+        if self.deadline.is_none_or(|at| at > now) {
+            return Vec::new();
+        }
+        let is_round = now >= self.next_round;
+        if is_round {
+            self.rounds += 1;
+            self.lateness.add(now, now.since(self.next_round));
+            // A fixed interval could always miss the pauses of a throttled process.
+            self.next_round = now + self.rng.duration(self.timeout / 2, self.timeout);
+        }
+        let is_for_all = self.rounds.is_multiple_of(ROUNDS_PER_RARE_ECHO);
+        let mut steps = Vec::new();
+        for (&peer, watch) in self.watches.iter_mut() {
+            let is_due = is_round && (is_for_all || self.needed.contains(&peer));
+            steps.extend(watch.step(now, self.timeout, is_due).map(|step| (peer, step)));
+        }
+        self.retain(|peer, watch| watch.stage != Stage::Unlinked || targets.contains(&peer));
+        let deadlines = self.watches.values().filter_map(|watch| match watch.stage {
+            Stage::Unlinked => None,
+            Stage::Answered => Some(self.next_round),
+            Stage::Awaited(at) | Stage::Doomed(at) => Some(at.min(self.next_round)),
+        });
+        self.deadline = deadlines.min();
+        steps
+    }
+
+    fn retain(&mut self, keep: impl Fn(NodeId, &Watch) -> bool) {
+        self.watches.retain(|peer, watch| keep(*peer, watch));
+        self.publish();
+    }
+
+    fn publish(&mut self) {
+        let all = self.watches.iter().map(|(peer, watch)| (*peer, watch.health));
+        self.health = all.filter(|(_, health)| *health != LinkHealth::default()).collect();
+    }
+}
+
+impl Watch {
+    fn step(&mut self, now: Instant, timeout: Duration, is_echo_due: bool) -> Option<Step> {
+        match self.stage {
+            Stage::Doomed(at) if at <= now && !mutant!(SilentLinkKept) => {
+                self.health.replacements += 1;
+                self.replaced = now;
+                self.relapses = (self.relapses + 1).min(DOUBLINGS_MAX);
+                Some(Step::Replace)
+            }
+            Stage::Awaited(at) | Stage::Doomed(at) if at <= now => {
+                self.health.is_silent = true;
+                self.stage = Stage::Awaited(now + timeout);
+                Some(Step::Trial)
+            }
+            Stage::Answered if is_echo_due => {
+                if now.since(self.replaced) >= RELAPSE_WITHIN {
+                    self.relapses = 0;
+                }
+                let patience = timeout * (1 << self.relapses) + self.round_trips.median().min(RELAPSE_WITHIN);
+                // The next sign of life is due only an interval after the last one.
+                self.stage = Stage::Awaited(now.max(self.heard + timeout / 2) + patience);
+                Some(Step::Echo)
+            }
+            // Further echoes to a peer that stands still would all measure the same pause.
+            Stage::Awaited(_) if is_echo_due && !self.health.is_silent => Some(Step::Echo),
+            _ => None,
+        }
+    }
+}

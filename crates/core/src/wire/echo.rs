@@ -1,0 +1,60 @@
+//! The encodable form of the answer to an echo.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Instant;
+use crate::peers::message::{Pace, PeerMessage};
+
+/// All times are microseconds. With 32 bits, no sum of a peer's figures can overflow.
+#[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct EchoResponseRecord {
+    #[prost(uint64, tag = "1")]
+    sent: u64,
+    #[prost(uint32, tag = "2")]
+    disk: u32,
+    #[prost(uint32, tag = "3")]
+    last_write: u32,
+    #[prost(uint32, tag = "4")]
+    lateness: u32,
+    #[prost(uint32, tag = "5")]
+    to_quorum: u32,
+    #[prost(uint32, tag = "6")]
+    to_leader: u32,
+    #[prost(bool, tag = "7")]
+    is_slow: bool,
+    #[prost(bool, tag = "8")]
+    has_yielded: bool,
+}
+
+impl EchoResponseRecord {
+    pub(super) fn new(sent: Instant, pace: &Pace) -> Self {
+        let micros = |time: Duration| u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
+        EchoResponseRecord {
+            sent: sent.as_micros(),
+            disk: micros(pace.disk),
+            last_write: micros(pace.last_write),
+            lateness: micros(pace.lateness),
+            to_quorum: micros(pace.to_quorum),
+            to_leader: micros(pace.to_leader),
+            is_slow: pace.is_slow,
+            has_yielded: pace.has_yielded,
+        }
+    }
+
+    pub(super) fn message(&self) -> PeerMessage {
+        let time = |micros: u32| Duration::from_micros(micros.into());
+        let pace = Pace {
+            disk: time(self.disk),
+            last_write: time(self.last_write),
+            lateness: time(self.lateness),
+            to_quorum: time(self.to_quorum),
+            to_leader: time(self.to_leader),
+            is_slow: self.is_slow,
+            has_yielded: self.has_yielded,
+        };
+        PeerMessage::EchoResponse(Instant::from_micros(self.sent), pace)
+    }
+}

@@ -1,0 +1,45 @@
+//! Single requests of a script, and the time that they take.
+
+use slimcluster_core::io::{Input, RequestId};
+
+use crate::checkers::Violation;
+use crate::special::fleet::Fleet;
+use crate::world::clock::{MILLISECOND, SECOND};
+
+/// Each request has its outcome by then.
+const REQUEST_MAX: u64 = 6 * SECOND;
+const WRITES_PER_POD: usize = 15;
+
+impl Fleet {
+    /// The time of the slowest of many writes on these pods.
+    pub(super) fn slowest_write(&mut self, goal: &'static str, pods: &[usize]) -> Result<u64, Violation> {
+        let mut all = pods.iter().cycle().take(WRITES_PER_POD * pods.len());
+        all.try_fold(0, |slowest, &pod| Ok(self.time_write(goal, pod)?.max(slowest)))
+    }
+
+    pub(super) fn time_write(&mut self, goal: &'static str, pod: usize) -> Result<u64, Violation> {
+        let id = self.stats.operations + 1;
+        self.pods[pod].steady.machine().into_iter().try_for_each(|machine| self.append(pod, machine))?;
+        let time = self.time(|fleet| fleet.pods[pod].served >= id)?;
+        time.ok_or_else(|| Violation::of(goal, format!("a write on p{pod} fails")))
+    }
+
+    pub(super) fn time_read(&mut self, goal: &'static str, pod: usize) -> Result<u64, Violation> {
+        self.stats.operations += 1;
+        let request = RequestId(self.stats.operations);
+        self.tell(pod, Input::Read { request, by_lease: false })?;
+        let time = self.time(|fleet| {
+            let confirmed = fleet.pods[pod].read.filter(|(read, _)| *read == request);
+            confirmed.zip(fleet.status(pod)).is_some_and(|((_, index), status)| status.applied >= index)
+        })?;
+        time.ok_or_else(|| Violation::of(goal, format!("a read on p{pod} fails")))
+    }
+
+    fn time(&mut self, is_done: impl Fn(&Fleet) -> bool) -> Result<Option<u64>, Violation> {
+        let began = self.now;
+        while !is_done(self) && self.now < began + REQUEST_MAX {
+            self.run_for(MILLISECOND)?;
+        }
+        Ok(is_done(self).then_some(self.now - began))
+    }
+}
