@@ -22,7 +22,7 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new() -> Result<Cluster> {
-        network::create()?;
+        network::create(NODES)?;
         std::fs::create_dir(BACKUPS)?;
         Ok(Cluster {
             nodes: (0..NODES).map(Node::new).collect::<Result<_>>()?,

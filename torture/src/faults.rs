@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use crate::cluster::Cluster;
 use crate::history::note;
-use crate::hosts::network;
+use crate::hosts::{network, syncs};
 use crate::{NODES, Result};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +24,10 @@ pub enum Fault {
     Mute,
     /// Some directions between the node and its peers lose all packets.
     Partial,
+    SlowLinks,
+    /// A firewall drops the packets of the node's present TCP connections, also after the round.
+    ForgottenConnections,
+    SlowSyncs,
     FullDisk,
     WrongBits,
     /// The disk loses all writes that were not synced.
@@ -46,6 +50,9 @@ impl Fault {
         Deaf,
         Mute,
         Partial,
+        SlowLinks,
+        ForgottenConnections,
+        SlowSyncs,
         FullDisk,
         WrongBits,
         PowerLoss,
@@ -55,12 +62,13 @@ impl Fault {
         Transfer,
     ];
     /// These may strike a majority.
-    pub const PASSING: &[Fault] = &[Kill, Stop, Pause, Deaf, Mute, Partial, FullDisk, PowerLoss];
+    pub const PASSING: &[Fault] =
+        &[Kill, Stop, Pause, Deaf, Mute, Partial, SlowLinks, ForgottenConnections, SlowSyncs, FullDisk, PowerLoss];
 
     /// `bystander` is a node that takes the requests of the operator. Returns false if it has refused one.
     pub fn begin(self, cluster: &mut Cluster, victim: usize, bystander: usize, rng: &mut Rng) -> Result<bool> {
         let node = &mut cluster.nodes[victim];
-        let mut peers = (1..NODES).map(|distance| (victim + distance) % NODES);
+        let peers = (1..NODES).map(|distance| (victim + distance) % NODES);
         match self {
             Kill => node.kill()?,
             CrashLoop => {
@@ -73,15 +81,18 @@ impl Fault {
             }
             Stop => node.stop()?,
             Pause => node.signal(Signal::STOP)?,
-            Deaf => peers.try_for_each(|peer| network::cut(peer, victim))?,
-            Mute => peers.try_for_each(|peer| network::cut(victim, peer))?,
+            Deaf => peers.for_each(|peer| network::cut(peer, victim)),
+            Mute => peers.for_each(|peer| network::cut(victim, peer)),
             Partial => {
                 for (from, to) in peers.flat_map(|peer| [(victim, peer), (peer, victim)]).filter(|_| rng.u8(..3) == 0) {
                     note(format!("n{from} does not reach n{to}"));
-                    network::cut(from, to)?;
+                    network::cut(from, to);
                     cluster.cut_links.push((victim, if from == victim { to } else { from }));
                 }
             }
+            SlowLinks => network::set_round_trip(victim, delay("a round trip", victim, [40, 150, 500], rng)),
+            ForgottenConnections => network::forget_connections(victim),
+            SlowSyncs => syncs::set_delay(victim, delay("a sync", victim, [40, 300, 2_000], rng)),
             FullDisk => node.disk.fill()?,
             WrongBits => {
                 node.may_end = true;
@@ -112,17 +123,27 @@ impl Fault {
     pub fn end(self, cluster: &mut Cluster, victim: usize) -> Result<()> {
         let node = &mut cluster.nodes[victim];
         match self {
-            Kill | CrashLoop | Stop | Wipe => node.start(),
-            Pause => node.signal(Signal::CONT),
+            Kill | CrashLoop | Stop | Wipe => node.start()?,
+            Pause => node.signal(Signal::CONT)?,
             Deaf | Mute | Partial => {
                 cluster.cut_links.clear();
-                network::heal()
+                network::heal();
             }
-            FullDisk => node.disk.make_room(),
+            SlowLinks => network::set_round_trip(victim, Duration::ZERO),
+            SlowSyncs => syncs::set_delay(victim, Duration::ZERO),
+            FullDisk => node.disk.make_room()?,
             // A start verifies the files. Unnoticed damage would add up over the rounds, to a majority.
-            WrongBits | Remove => node.kill().and_then(|()| node.start()),
-            PowerLoss => node.disk.restore_power().and_then(|()| node.start()),
-            ThreeVoters | Transfer => Ok(()),
+            WrongBits | Remove => node.kill().and_then(|()| node.start())?,
+            PowerLoss => node.disk.restore_power().and_then(|()| node.start())?,
+            ForgottenConnections | ThreeVoters | Transfer => {}
         }
+        Ok(())
     }
+}
+
+/// The three choices lie below, near and above an election timeout.
+fn delay(subject: &str, victim: usize, millis: [u64; 3], rng: &mut Rng) -> Duration {
+    let time = Duration::from_millis(millis[rng.usize(..millis.len())]);
+    note(format!("{subject} of n{victim} takes {time:?}"));
+    time
 }

@@ -1,21 +1,20 @@
 //! The process of one node.
 
 use std::fs::{self};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
 use slimcluster_harness::{Process, Signal};
 
 use super::command::output;
 use super::disk::Disk;
-use super::network;
+use super::{network, syncs};
 use crate::{NODES, PATIENCE, Result};
 
 pub const BACKUPS: &str = "place";
-const KEYS: [(&str, &str); 2] = [
-    ("SLIMCLUSTER_KEY", "1111111111111111111111111111111122222222222222222222222222222222"),
-    ("SLIMCLUSTER_BACKUP_KEY", "3333333333333333333333333333333344444444444444444444444444444444"),
-];
+const KEY: (&str, &str) = ("SLIMCLUSTER_KEY", "1111111111111111111111111111111122222222222222222222222222222222");
+const BACKUP_KEY: (&str, &str) =
+    ("SLIMCLUSTER_BACKUP_KEY", "3333333333333333333333333333333344444444444444444444444444444444");
 
 pub struct Node {
     number: usize,
@@ -33,15 +32,13 @@ impl Node {
     }
 
     pub fn start(&mut self) -> Result<()> {
-        let seeds: Vec<String> = (0..NODES).map(|node| format!("{}:60001", network::address(node))).collect();
-        let mut command = Command::new(&self.program);
-        command.args(["--name", &format!("n{}", self.number), "--cluster", "torture", "--nodes", &NODES.to_string()]);
-        command.args(["--data", &self.disk.data(), "--bind", &network::address(self.number)]);
+        let mut command = command(&self.program, self.number, NODES, &self.disk.data());
         // With a short log, a node that returns often needs a snapshot, and images of the databases.
-        command.args(["--seeds", &seeds.join(","), "--snapshot-bytes", "262144", "--replace-after", "3"]);
-        command.envs(KEYS).env("SLIMCLUSTER_BACKUP", BACKUPS).env("SLIMCLUSTER_BACKUP_SCHEDULE", "*/15 * * * * *");
-        network::enter(self.number);
-        self.process = Some(Process::logged(&mut command, self.log())?);
+        command.args(["--snapshot-bytes", "262144", "--replace-after", "3"]);
+        command
+            .envs([("SLIMCLUSTER_BACKUP", BACKUPS), BACKUP_KEY])
+            .env("SLIMCLUSTER_BACKUP_SCHEDULE", "*/15 * * * * *");
+        self.process = Some(spawn(self.number, &mut command)?);
         self.may_end = false;
         Ok(())
     }
@@ -71,13 +68,13 @@ impl Node {
         if self.may_end && status.code().is_some() {
             return Ok(());
         }
-        let log = fs::read_to_string(self.log())?;
+        let log = fs::read_to_string(log(self.number))?;
         Err(format!("n{} has ended with {status}: {}", self.number, log.lines().last().unwrap_or_default()).into())
     }
 
     pub fn check_log(&self) -> Result<()> {
-        match fs::read_to_string(self.log())?.lines().find(|line| line.contains("panicked at")) {
-            Some(line) => Err(format!("{}: {line}", self.log()).into()),
+        match fs::read_to_string(log(self.number))?.lines().find(|line| line.contains("panicked at")) {
+            Some(line) => Err(format!("{}: {line}", log(self.number)).into()),
             None => Ok(()),
         }
     }
@@ -91,10 +88,28 @@ impl Node {
             .flatten()
             .inspect(|_| self.process = None))
     }
+}
 
-    fn log(&self) -> String {
-        format!("n{}.log", self.number)
-    }
+/// Prepares `torture-node` as one of `nodes` voters.
+pub fn command(program: &Path, number: usize, nodes: usize, data: &str) -> Command {
+    let seeds: Vec<String> = (0..nodes).map(|node| format!("{}:60001", network::address(node))).collect();
+    let mut command = Command::new(program);
+    command.args(["--name", &format!("n{number}"), "--cluster", "torture", "--nodes", &nodes.to_string()]);
+    command.args(["--data", data, "--bind", &network::address(number).to_string(), "--seeds", &seeds.join(",")]);
+    command.envs([KEY]);
+    command
+}
+
+/// Starts any program with the network and the syncs of a host.
+pub fn spawn(number: usize, command: &mut Command) -> Result<Process> {
+    syncs::delayed(number, || {
+        network::enter(number);
+        Ok(Process::logged(command, log(number)).map_err(|error| format!("{:?}: {error}", command.get_program()))?)
+    })
+}
+
+fn log(number: usize) -> String {
+    format!("n{number}.log")
 }
 
 /// A program beside this one.
@@ -104,5 +119,5 @@ pub fn program(name: &str) -> Result<PathBuf> {
 
 /// Runs the command-line tool, and returns its output.
 pub fn slimcluster(arguments: &[&str]) -> Result<String> {
-    output(Command::new(program("slimcluster")?).args(arguments).envs(KEYS))
+    output(Command::new(program("slimcluster")?).args(arguments).envs([KEY, BACKUP_KEY]))
 }
