@@ -4,7 +4,9 @@
 //! A seed decides the faults and the requests, but not their timing. So a failure may need several runs of its seed.
 //!
 //! Reading order: `plan` (the faults of a seed), `trial` (one run), `faults`, `cluster`, `hosts`, `clients`, `checks`.
+//! `bench` is a second command, which measures on the same hosts.
 
+mod bench;
 mod checks;
 mod clients;
 mod cluster;
@@ -15,11 +17,13 @@ mod plan;
 mod trial;
 
 use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::Duration;
 use std::{env, fs};
 
-use clap::Parser;
+use clap::{Args, Parser, Subcommand};
+
+use crate::hosts::isolation;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -28,6 +32,21 @@ const NODES: usize = 5;
 const PATIENCE: Duration = Duration::from_secs(100);
 
 #[derive(Parser)]
+#[command(args_conflicts_with_subcommands = true)]
+struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    options: Option<Options>,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Measures the writes of three nodes while one is slow or lost, and prints Markdown tables.
+    Bench(bench::Options),
+}
+
+#[derive(Args)]
 struct Options {
     /// The first seed. Odd seeds begin with the last release.
     #[arg(long, default_value_t = 1)]
@@ -53,28 +72,22 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    let options = Options::parse();
-    let result = match options.isolated {
-        // The trial mounts over `/run`, which must not be that of the machine.
-        Some(_) if std::process::id() != 1 => Err("--isolated needs its own namespaces: use --seed".into()),
-        Some(seed) => trial::run(seed, options.release, options.converts),
-        None => run_seeds(&options),
+    let result = match Arguments::parse() {
+        Arguments { command: Some(Command::Bench(options)), .. } => bench::run(&options),
+        Arguments { options: Some(Options { isolated: Some(seed), release, converts, .. }), .. } => {
+            isolation::check().and_then(|()| trial::run(seed, release, converts))
+        }
+        Arguments { options, .. } => run_seeds(&options.expect("clap requires a command or options")),
     };
     result.inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 fn run_seeds(options: &Options) -> Result<()> {
-    if !cfg!(target_os = "linux") || !rustix::process::geteuid().is_root() {
-        return Err("the torture needs root on Linux, to mount the disks of its nodes".into());
-    }
     for seed in (0..options.seeds).map(|number| options.seed.wrapping_add(number)) {
         let folder = options.folder.join(format!("seed-{seed}-{}", std::process::id()));
-        fs::create_dir_all(&folder)?;
-        // The namespaces have no way to a real network. Their processes and mounts end with this process.
-        let mut command = Command::new("setpriv");
-        command.args("--pdeathsig KILL unshare --net --pid --mount-proc --kill-child".split(' '));
-        command.arg(env::current_exe()?).args(env::args_os().skip(1)).arg(format!("--isolated={seed}"));
-        command.current_dir(&folder).envs(options.control.then_some((torture_node::CONTROL, "1")));
+        let mut command = isolation::this_program(&folder)?;
+        command.args(env::args_os().skip(1)).arg(format!("--isolated={seed}"));
+        command.envs(options.control.then_some((torture_node::CONTROL, "1")));
         if !command.status()?.success() {
             return Err(
                 format!("seed {seed} has failed; its history, logs and disks are in {}", folder.display()).into()

@@ -1,6 +1,7 @@
 //! The keys of etcd, over gRPC.
 
 use std::error::Error as _;
+use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use prost::Message;
@@ -22,14 +23,19 @@ pub struct Etcd {
     /// It runs on the caller's thread, so its sockets belong to the host that this thread has entered.
     runtime: Runtime,
     grpc: Grpc<Channel>,
+    timeout: Duration,
 }
 
 impl Etcd {
     pub fn new(node: usize) -> Etcd {
+        Etcd::with_timeout(node, PATIENCE)
+    }
+
+    pub fn with_timeout(node: usize, timeout: Duration) -> Etcd {
         let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
         let endpoint = Channel::from_shared(format!("http://{ETCD}")).expect("a URL");
         let grpc = runtime.block_on(async { Grpc::new(endpoint.connect_lazy()) });
-        Etcd { node, runtime, grpc }
+        Etcd { node, runtime, grpc, timeout }
     }
 
     fn call<A: Message + Default + 'static>(
@@ -43,7 +49,7 @@ impl Etcd {
             self.grpc.ready().await.map_err(|error| Outcome::NotCommitted(error.to_string()))?;
             self.grpc.unary(Request::new(request), path, ProstCodec::default()).await.map_err(outcome)
         };
-        let answer = self.runtime.block_on(async { timeout(PATIENCE, call).await });
+        let answer = self.runtime.block_on(async { timeout(self.timeout, call).await });
         Ok(answer.map_err(|_| Outcome::unexpected(format!("{name} of etcd hangs on n{}", self.node)))??.into_inner())
     }
 }

@@ -10,7 +10,7 @@ use ureq::{Agent, Error};
 use crate::hosts::network;
 use crate::{PATIENCE, Result};
 
-const URL: &str = "http://127.0.0.1:8081";
+pub const URL: &str = "http://127.0.0.1:8081";
 
 pub struct Http {
     pub node: usize,
@@ -20,8 +20,12 @@ pub struct Http {
 
 impl Http {
     pub fn new(node: usize) -> Http {
+        Http::with_timeout(node, PATIENCE)
+    }
+
+    pub fn with_timeout(node: usize, timeout: Duration) -> Http {
         let config = Agent::config_builder().proxy(None).http_status_as_error(false);
-        Http { node, agent: config.timeout_recv_response(Some(PATIENCE)).build().new_agent(), authorization: None }
+        Http { node, agent: config.timeout_recv_response(Some(timeout)).build().new_agent(), authorization: None }
     }
 
     pub fn with_token(self, token: &str) -> Http {

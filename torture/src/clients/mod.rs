@@ -13,5 +13,7 @@ mod registers;
 mod sql;
 mod values;
 
-pub use http::Http;
+pub use etcd::Etcd;
+pub use http::{Http, URL};
 pub use load::{read_everything, run_during};
+pub use registers::Registers;
