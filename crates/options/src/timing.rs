@@ -12,7 +12,7 @@ pub struct Timing {
     /// such as 1s..3s works, too.
     #[arg(long, value_name = "TIME", env = unless_empty("SLIMCLUSTER_ELECTION_TIMEOUT"))]
     election_timeout: Option<String>,
-    /// How often the leader sends a heartbeat; a quarter of the election timeout by default.
+    /// How often the leader sends a heartbeat; 50ms by default.
     #[arg(long, value_name = "TIME", env = unless_empty("SLIMCLUSTER_HEARTBEAT_INTERVAL"))]
     heartbeat_interval: Option<String>,
     /// How often this node probes a member; 1s by default.

@@ -235,6 +235,9 @@ pub enum Refused {
         /// The node and the remedy, in plain words.
         reason: String,
     },
+    /// This node is much slower than the others, and would hold up their writes to a database. Use another node.
+    #[error("this copy is much slower than the others, and would hold up their writes: use another one")]
+    SlowWriter,
 }
 
 impl From<Refused> for SubmitError {

@@ -162,6 +162,7 @@ mod tests {
         let id = CommandId { session: SessionId(1), number: 2 };
         for (error, status, outcome) in [
             (SubmitError::NotCommitted(Refused::NoLeader { reason: "x".into() }), 503, Some("not-applied")),
+            (SubmitError::NotCommitted(Refused::SlowWriter), 503, Some("not-applied")),
             (SubmitError::NotCommitted(Refused::Overloaded), 503, Some("not-applied")),
             (SubmitError::NotCommitted(Refused::ShuttingDown), 503, Some("not-applied")),
             (SubmitError::NotCommitted(Refused::TooLarge { bytes: 2, bytes_max: 1 }), 413, Some("not-applied")),

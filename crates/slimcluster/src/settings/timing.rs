@@ -15,7 +15,9 @@ const MINUTE: Duration = Duration::from_secs(60);
 impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
     pub(super) fn timed(&self, mut raft: Raft) -> Result<Raft, StartError> {
         if let Some(range) = self.read("SLIMCLUSTER_ELECTION_TIMEOUT", election_timeout)? {
-            raft = raft.heartbeat_interval(range.start / 4).election_timeout(range);
+            // The interval never grows by itself: during a rolling change, other nodes still have the short timeout.
+            let interval = raft.options.heartbeat_interval.min(range.start / 4);
+            raft = raft.heartbeat_interval(interval).election_timeout(range);
         }
         let shortest = raft.options.election_timeout_min;
         let most = (shortest / 2).min(raft.options.election_timeout_max - shortest);
@@ -77,7 +79,8 @@ mod tests {
     fn one_variable_is_enough() {
         for (given, expected) in [
             ("ELECTION_TIMEOUT=", "50ms 200ms..400ms 500ms 5s"),
-            ("ELECTION_TIMEOUT=1s", "250ms 1s..2s 500ms 5s"),
+            ("ELECTION_TIMEOUT=1s", "50ms 1s..2s 500ms 5s"),
+            ("ELECTION_TIMEOUT=80ms", "20ms 80ms..160ms 500ms 5s"),
             ("ELECTION_TIMEOUT=\"0.5 .. 3s\"\r,HEARTBEAT_INTERVAL=20ms", "20ms 500ms..3s 500ms 5s"),
             ("PROBE_INTERVAL=200ms", "50ms 200ms..400ms 100ms 1s"),
             ("PROBE_TIMEOUT=900ms,SUSPICION_MULT=8", "50ms 200ms..400ms 900ms 8s"),

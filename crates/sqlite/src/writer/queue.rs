@@ -170,6 +170,7 @@ impl Queue {
                 Refused::NoLeader { reason: status.waiting().unwrap_or("no leader is known").to_owned() }
             }
             _ if !nodes.is_empty() => Refused::Unreadable { nodes },
+            Some(error) if *error == PageError::slow_copy() => Refused::SlowWriter,
             Some(PageError::Unavailable(reason) | PageError::Unknown(reason)) => {
                 Refused::NoLeader { reason: reason.clone() }
             }
