@@ -1,7 +1,8 @@
 //! The transfer of leadership (thesis 3.10).
 //!
 //! The leader accepts no more entries, waits until its successor has the whole log on disk, and only then resigns. So
-//! every voter can vote for the successor. If that takes an election timeout too long, the leader continues.
+//! every voter can vote for the successor. The leader continues if that takes longer than an election timeout plus
+//! the time of two commits.
 
 use super::io::Fatal;
 use super::leader::Leader;
