@@ -30,6 +30,7 @@ tests:
       - { series: 'slimcluster_log_writes_total{instance="n1"}', values: 0+100x20 }
       - { series: 'slimcluster_keys_bytes{instance="n1"}', values: 250000000x20 }
       - { series: 'slimcluster_problem{instance="n1", kind="memory_low"}', values: 0x17 1 1 1 }
+      - { series: 'slimcluster_problem{instance="n1", kind="no_backups"}', values: 0x13 1x6 }
       - { series: 'slimcluster_task_failures_total{instance="n1", task="report"}', values: 0+1x20 }
       - { series: 'slimcluster_queue_dead{instance="n1", queue="mails"}', values: 1x20 }
       - { series: 'slimcluster_queue_oldest_seconds{instance="n1", queue="mails"}', values: 0+60x20 }
@@ -37,7 +38,7 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertstate="firing"}))
         eval_time: 20m
         exp_samples:
-          - value: 11
+          - value: 12
     alert_rule_test:
       - alertname: SlimClusterProblem
         eval_time: 20m

@@ -98,3 +98,11 @@ groups:
         annotations:
           summary: "{{ $labels.backup }} has no recent backup"
           description: "`slimcluster status` names the reason and the remedy."
+      - alert: SlimClusterNoBackups
+        expr: slimcluster_problem{kind="no_backups"} == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has SLIMCLUSTER_BACKUP, but its program makes no backups"
+          description: Add the crate slimcluster-backup, and start the node with `slimcluster_backup::start(builder).await?`.

@@ -38,6 +38,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ("crates/core/src/group/", &["node::", "cx.set_", "links_mut", "membership_mut", "bootstrap_mut"]),
     ("crates/slimcluster/src/http/server/", &["forwarding::", "routes::"]),
     ("crates/slimcluster/src/http/forwarding/", &["routes::"]),
+    ("crates/sqlite/src/writer/", &["legacy"]),
     ("crates/etcd/src/store/", &["async ", "tokio::", "watch::", "service::", "server::"]),
     ("crates/etcd/src/watch/", &["service::", "server::"]),
     ("crates/etcd/src/service/", &["server::"]),
@@ -105,7 +106,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("crates/vfs", &["slimcluster", "slimcluster-pages"]),
     ("crates/outbox", &["slimcluster", "slimcluster-queue", "slimcluster-sqlite", "slimcluster-vfs"]),
     ("crates/etcd", &["slimcluster", "slimcluster-sim"]),
-    ("crates/backup", &["slimcluster", "slimcluster-core", "slimcluster-seal", "slimcluster-wal"]),
+    ("crates/backup", &["slimcluster"]),
     ("crates/options", &["slimcluster", "slimcluster-quic"]),
     ("examples/counter", &["slimcluster", "slimcluster-options"]),
     ("examples/cache", &["slimcluster", "slimcluster-options"]),
@@ -126,6 +127,18 @@ const PACKAGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("bench", &["slimcluster", "slimcluster-backup", "slimcluster-queue", "slimcluster-sqlite"]),
+];
+/// These crates show that the public API is enough.
+const EXTENSIONS: &[&str] = &["backup", "etcd", "options", "outbox", "queue", "quic", "sqlite", "vfs"];
+/// Each hidden item outside the simulator: its file, the code that would use it, and the extensions that may.
+const HIDDEN: &[(&str, &str, &[&str])] = &[
+    ("crates/core/src/machine/state_machine.rs", "ENCODING", &[]),
+    ("crates/core/src/machine/state_machine.rs", "for_script", &[]),
+    ("crates/core/src/node/mod.rs", "slimcluster_core", &[]),
+    ("crates/slimcluster/src/contract/macros.rs", "contract_tests", &[]),
+    ("crates/slimcluster/src/lib.rs", "for_cli", &[]),
+    ("crates/slimcluster/src/replicated/wait_for.rs", "Found", &[]),
+    ("crates/vfs/src/lib.rs", "direct::", &["sqlite", "vfs"]),
 ];
 /// The tests of every package may use it.
 const HARNESS: &str = "slimcluster-harness";
@@ -150,6 +163,7 @@ pub fn check(tree: &Tree) -> Vec<String> {
         driver_names_no_service,
         http_only_translates,
         packages,
+        hidden_items,
         pins,
         release_numbers,
         sizes,
@@ -210,6 +224,22 @@ fn packages(tree: &Tree) -> Vec<String> {
                 found.push(format!("{path}: the package must not depend on `{name}`"));
             }
         }
+    }
+    found
+}
+
+/// Our extensions use only what the crate of a stranger can use.
+fn hidden_items(tree: &Tree) -> Vec<String> {
+    let mut found = Vec::new();
+    for (path, text) in rust(tree).filter(|(path, _)| path.starts_with("crates/") && !path.starts_with("crates/sim/")) {
+        if text.matches("doc(hidden)").count() != HIDDEN.iter().filter(|(file, ..)| *file == path).count() {
+            found
+                .push(format!("{path}: its hidden items differ from the list `HIDDEN`; prefer public or private ones"));
+        }
+    }
+    for name in EXTENSIONS {
+        let words: Vec<&str> = HIDDEN.iter().filter(|(.., users)| !users.contains(name)).map(|it| it.1).collect();
+        found.extend(forbidden(tree, &format!("crates/{name}/src/"), &words, ": use the public API"));
     }
     found
 }
@@ -405,6 +435,12 @@ mod tests {
         assert_eq!(violations(packages, "crates/wal/Cargo.toml", "slimcluster-sim.workspace = true"), 1);
         assert_eq!(violations(packages, "crates/wal/Cargo.toml", "tokio-util = \"1\""), 1);
         assert_eq!(violations(packages, "bench/Cargo.toml", "slimcluster = \"1\"\ntokio = \"1\""), 0);
+
+        assert_eq!(violations(packages, "crates/backup/Cargo.toml", "slimcluster-wal.workspace = true"), 1);
+        assert_eq!(violations(hidden_items, "crates/slimcluster/src/a.rs", "#[doc(hidden)]\npub fn a() {}"), 1);
+        assert_eq!(violations(hidden_items, "crates/vfs/src/a.rs", "use slimcluster::for_cli::keys;"), 1);
+        assert_eq!(violations(hidden_items, "crates/outbox/src/a.rs", "use slimcluster_vfs::direct::VFS;"), 1);
+        assert_eq!(violations(hidden_items, "crates/sqlite/src/a.rs", "use slimcluster_vfs::direct::VFS;"), 0);
 
         assert_eq!(violations(pins, "Cargo.toml", r#"slimcluster = { path = "a", version = "0.1.0" }"#), 1);
         let page = format!("| 0.1.0 | `{}` |\nSince aaaaaaaa", "a".repeat(40));

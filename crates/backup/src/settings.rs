@@ -4,11 +4,10 @@ use std::fmt;
 use std::time::Duration;
 
 use slimcluster::{StartError, settings};
-use slimcluster_seal::{Key, Keyring};
 
 use crate::error::Result;
 use crate::place::Address;
-use crate::repository::Repository;
+use crate::repository::{Key, Repository};
 
 pub(crate) const PLACE: &str = "SLIMCLUSTER_BACKUP";
 pub(crate) const SCHEDULE: &str = "SLIMCLUSTER_BACKUP_SCHEDULE";
@@ -16,6 +15,7 @@ pub(crate) const RESTORE_AFTER: &str = "SLIMCLUSTER_BACKUP_RESTORE_AFTER";
 const KEEP: &str = "SLIMCLUSTER_BACKUP_KEEP";
 const KEY: &str = "SLIMCLUSTER_BACKUP_KEY";
 const KEY_FILE: &str = "SLIMCLUSTER_BACKUP_KEY_FILE";
+pub(crate) const VARIABLES: [&str; 6] = [PLACE, SCHEDULE, RESTORE_AFTER, KEEP, KEY, KEY_FILE];
 
 /// Each backup reads the manifests of all others.
 const KEEP_MAX: usize = 1_000;
@@ -32,6 +32,7 @@ pub struct Backups {
     pub(crate) schedule: String,
     pub(crate) keep: usize,
     pub(crate) restore_after: Option<Duration>,
+    pub(crate) is_from_variables: bool,
     /// Not empty. The first one encrypts.
     keys: Vec<Key>,
 }
@@ -46,7 +47,7 @@ impl Backups {
     /// # Errors
     /// The place or the key is malformed. The place is not contacted yet.
     pub fn new(place: &str, key: &str) -> Result<Backups, StartError> {
-        Backups::with_keys(place, checked_keys(KEY, settings::keys(key))?)
+        Backups::with_keys(place, checked_keys(KEY, Key::list(key))?)
     }
 
     /// Reads the variables that [`start`](crate::start()) lists, from the environment or a command line. Returns
@@ -61,12 +62,13 @@ impl Backups {
             return stray.map_or(Ok(None), |name| Err(missing(PLACE, format!("{name} needs a folder or a bucket"))));
         };
         let keys = match (given(KEY), given(KEY_FILE)) {
-            (Some(key), None) => checked_keys(KEY, settings::keys(&key)),
+            (Some(key), None) => checked_keys(KEY, Key::list(&key)),
             (None, Some(file)) => checked_keys(KEY_FILE, keys_in(&file)),
             (Some(_), Some(_)) => checked_keys(KEY, Err(format!("{KEY_FILE} is set too; set only one of them"))),
             (None, None) => Err(missing(KEY, "give the key of the backups. `slimcluster key` prints a new one".into())),
         };
         let mut backups = Backups::with_keys(&place, keys?)?;
+        backups.is_from_variables = true;
         if let Some(cron) = given(SCHEDULE) {
             backups = backups.schedule(&cron);
         }
@@ -113,7 +115,14 @@ impl Backups {
         // A URL may have a secret before its host, or in its query.
         let shown = if place.contains("://") && place.contains(['@', '?']) { "(hidden)" } else { place };
         let address = Address::parse(place).map_err(|problem| refused(PLACE, shown, problem))?;
-        Ok(Backups { address, schedule: "0 3 * * *".to_owned(), keep: 7, restore_after: None, keys })
+        Ok(Backups {
+            address,
+            schedule: "0 3 * * *".to_owned(),
+            keep: 7,
+            restore_after: None,
+            is_from_variables: false,
+            keys,
+        })
     }
 
     pub(crate) fn check(&self) -> Result<(), StartError> {
@@ -141,18 +150,14 @@ impl fmt::Debug for Backups {
     }
 }
 
-fn keys_in(file: &str) -> Result<Keyring, String> {
-    if settings::keys(file).is_ok() {
+fn keys_in(file: &str) -> Result<Vec<Key>, String> {
+    if Key::list(file).is_ok() {
         return Err(format!("this is a key, not the path of a file: use {KEY}"));
     }
-    settings::keys_in(&settings::path(file)?)
+    Key::list(&settings::text_in(&settings::path(file)?)?)
 }
 
-fn checked_keys(origin: &str, ring: Result<Keyring, String>) -> Result<Vec<Key>, StartError> {
-    let keys = ring.and_then(|ring| match ring.accepts_plaintext() {
-        true => Err("backups are always encrypted, so remove `none`".to_owned()),
-        false => Ok(ring.keys().cloned().collect()),
-    });
+fn checked_keys(origin: &str, keys: Result<Vec<Key>, String>) -> Result<Vec<Key>, StartError> {
     keys.map_err(|problem| StartError::Key { origin: origin.to_owned(), problem })
 }
 

@@ -1,8 +1,9 @@
 //! Starts a node with backups.
 
-use slimcluster::{Cluster, ClusterBuilder, Result, settings};
+use slimcluster::discovery::BoxFuture;
+use slimcluster::{Cluster, ClusterBuilder, Extension, Result, StartError, settings};
 
-use crate::settings::{PLACE, refused};
+use crate::settings::{PLACE, VARIABLES, refused};
 use crate::{Backups, restoring, scheduling};
 
 /// Starts a node like [`ClusterBuilder::start`], with the backups that the environment describes:
@@ -25,7 +26,7 @@ pub async fn start(node: ClusterBuilder) -> Result<Cluster> {
 }
 
 impl Backups {
-    /// Starts a node like [`ClusterBuilder::start`]. It takes part in the backups until it stops.
+    /// Starts a node [with](ClusterBuilder::with) these backups. It takes part in them until it stops.
     ///
     /// With [`Backups::restore_after`] and an empty directory, the call waits until the node has joined its cluster or
     /// has restored it. Meanwhile, it answers health checks at `SLIMCLUSTER_HTTP`.
@@ -34,18 +35,34 @@ impl Backups {
     /// A setting is wrong, or the node cannot start. Nothing runs. A place that does not work is no error, but the
     /// problem [`BackupFailed`](slimcluster::ProblemKind::BackupFailed).
     pub async fn start(self, node: ClusterBuilder) -> Result<Cluster> {
-        self.check()?;
-        self.open().map_err(|error| refused(PLACE, &self.address, error))?;
-        let cluster = match self.restore_after {
-            Some(silence) => restoring::start(&self, silence, node).await?,
-            None => node.start().await?,
-        };
-        if !cluster.is_stopped()
-            && let Err(error) = scheduling::start(self, &cluster)
-        {
-            cluster.shutdown().await;
-            return Err(error);
-        }
-        Ok(cluster)
+        node.with(self).start().await.map_err(|error| match error {
+            StartError::Extension(error) => *error,
+            error => error.into(),
+        })
+    }
+}
+
+impl Extension for Backups {
+    fn variables(&self) -> &[&'static str] {
+        &VARIABLES
+    }
+
+    fn start_node(&self, node: ClusterBuilder) -> BoxFuture<'_, Result<Cluster>> {
+        Box::pin(async {
+            let is_set = |name| settings::variable(name).is_some_and(|text| !settings::clean(&text).is_empty());
+            for name in VARIABLES.into_iter().filter(|name| !self.is_from_variables && is_set(name)) {
+                tracing::warn!("{name} may have no effect, because this program describes its backups in code");
+            }
+            self.check()?;
+            self.open().map_err(|error| refused(PLACE, &self.address, error))?;
+            match self.restore_after {
+                Some(silence) => restoring::start(self, silence, node).await,
+                None => Ok(node.start().await?),
+            }
+        })
+    }
+
+    fn attach(&self, cluster: Cluster) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move { scheduling::start(self.clone(), &cluster) })
     }
 }

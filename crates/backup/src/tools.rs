@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
-use slimcluster_wal::backup::BackupError::NotEmpty;
-use slimcluster_wal::staging;
+use slimcluster::storage::StagedRestore;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -87,8 +86,9 @@ impl Backups {
         let repository = self.open()?;
         thread::run(async move || {
             let manifest = repository.find(name.as_deref()).await?;
-            if !staging::is_blank(&directory).map_err(BackupError::local)? {
-                return Err(BackupError::Refused(NotEmpty { directory: directory.display().to_string() }.to_string()));
+            if !StagedRestore::is_blank(&directory).map_err(BackupError::local)? {
+                let remedy = "move it aside, or name an empty directory";
+                return Err(BackupError::Refused(format!("{} holds data of a node: {remedy}", directory.display())));
             }
             let silence = if is_forced { None } else { Some(confirm_loss(&repository, &manifest).await?) };
             let staged = restoring::stage(&repository, &manifest, &directory, &manifest.origin.node).await?;

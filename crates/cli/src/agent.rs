@@ -4,7 +4,7 @@ use axum::Router;
 use axum::http::StatusCode;
 use clap::Args;
 use slimcluster::settings::{self, unless_empty};
-use slimcluster::{ClusterBuilder, Error, StartError};
+use slimcluster::{ClusterBuilder, Extension, StartError, for_cli};
 use slimcluster_backup::Backups;
 use slimcluster_options::{Options, Timing};
 use slimcluster_queue::Queues;
@@ -21,10 +21,10 @@ pub struct OwnOptions {
     #[arg(long, value_name = "NAME", env = unless_empty("SLIMCLUSTER_BUILD"), value_parser = settings::text)]
     build: Option<String>,
     /// The memory that this process may use, such as 2GiB; the limit of its container by default.
-    #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_MEMORY_LIMIT"), value_parser = settings::memory)]
+    #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_MEMORY_LIMIT"), value_parser = for_cli::memory)]
     memory_limit: Option<u64>,
     /// The size of each queue, for pushes through this node; 512MiB by default.
-    #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_QUEUE_BYTES_MAX"), value_parser = settings::memory)]
+    #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_QUEUE_BYTES_MAX"), value_parser = for_cli::memory)]
     queue_bytes_max: Option<u64>,
     /// Makes backups in this folder, or in s3://BUCKET/PREFIX. Their key is in SLIMCLUSTER_BACKUP_KEY.
     #[arg(long, value_name = "PLACE", env = unless_empty("SLIMCLUSTER_BACKUP"))]
@@ -45,6 +45,24 @@ pub struct OwnOptions {
     timing: Timing,
 }
 
+/// Claims the variables of the options that no library reads.
+struct OwnVariables;
+
+impl Extension for OwnVariables {
+    fn variables(&self) -> &[&'static str] {
+        &[
+            "SLIMCLUSTER_ETCD",
+            "SLIMCLUSTER_ETCD_ADVERTISE",
+            "SLIMCLUSTER_ETCD_BYTES_MAX",
+            "SLIMCLUSTER_ETCD_CERT",
+            "SLIMCLUSTER_ETCD_CLIENT_CA",
+            "SLIMCLUSTER_ETCD_KEY",
+            "SLIMCLUSTER_ETCD_USER",
+            "SLIMCLUSTER_QUEUE_BYTES_MAX",
+        ]
+    }
+}
+
 impl OwnOptions {
     pub fn backups(&self) -> Result<Option<Backups>, StartError> {
         Backups::from_variables(|name| match name {
@@ -58,7 +76,8 @@ impl OwnOptions {
     }
 
     pub fn builder(&self, options: &Options) -> Result<ClusterBuilder, StartError> {
-        let builder = options.builder_with(&self.timing)?;
+        let builder = options.builder_with(&self.timing)?.with(OwnVariables);
+        let builder = self.backups()?.into_iter().fold(builder, ClusterBuilder::with);
         let builder = self.build.iter().cloned().fold(builder, ClusterBuilder::build_name);
         let builder = self.memory_limit.into_iter().fold(builder, ClusterBuilder::memory_limit);
         // Without the flag, the variable may still say no explicitly.
@@ -70,13 +89,7 @@ impl OwnOptions {
 pub async fn serve(options: Options, own: OwnOptions, etcd: Port) -> slimcluster::Result<()> {
     // Bind first, because a node that has joined would have to leave again.
     let etcd = etcd.bind(own.require_token).map_err(of_etcd)?;
-    let node = own.builder(&options)?;
-    let started = match own.backups()? {
-        Some(backups) => backups.start(node).await,
-        None => node.start().await.map_err(Error::from),
-    };
-    let cluster =
-        started.map_err(|error| if let Error::Start(it) = error { with_variable(it).into() } else { error })?;
+    let cluster = own.builder(&options)?.start().await.map_err(with_variable)?;
     if cluster.is_stopped() {
         // A signal has ended the wait for a restore.
         return Ok(());

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use rand::TryRng as _;
 use rand::rngs::SysRng;
-use slimcluster::settings;
+use slimcluster::for_cli;
 use slimcluster_seal::{Key, KeyName};
 
 /// Returns a new random key, as text, and the name that shows it in messages.
@@ -18,12 +18,12 @@ pub fn generate() -> Result<(String, KeyName), String> {
 /// Returns the token of the first key in the list.
 pub fn token(key: Option<String>, file: Option<PathBuf>) -> Result<String, String> {
     let ring = match (key, file) {
-        (Some(key), _) => settings::keys(&key).map_err(|problem| format!("the key is refused: {problem}"))?,
+        (Some(key), _) => for_cli::keys(&key).map_err(|problem| format!("the key is refused: {problem}"))?,
         // Somebody may have given the key itself instead of a path. No message may show it.
-        (None, Some(file)) if settings::keys(&file.to_string_lossy()).is_ok() => {
+        (None, Some(file)) if for_cli::keys(&file.to_string_lossy()).is_ok() => {
             return Err("SLIMCLUSTER_KEY_FILE has a key, not the path of a file: use SLIMCLUSTER_KEY".to_owned());
         }
-        (None, Some(file)) => settings::keys_in(&file)
+        (None, Some(file)) => for_cli::keys_in(&file)
             .map_err(|problem| format!("the key file {} is refused: {problem}", file.display()))?,
         (None, None) => return Err("no key: set SLIMCLUSTER_KEY or SLIMCLUSTER_KEY_FILE, as for a node".to_owned()),
     };

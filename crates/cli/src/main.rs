@@ -258,7 +258,7 @@ fn wait_for_addresses(given: &ArgMatches) {
     for address in ["http", "etcd"].into_iter().filter_map(|option| given.get_raw(option)).flatten() {
         let text = address.to_string_lossy();
         let without_scheme = settings::clean(&text).rsplit("://").next().unwrap_or_default();
-        slimcluster::transport::wait_for_address(without_scheme.trim_end_matches('/'));
+        slimcluster::for_cli::wait_for_address(without_scheme.trim_end_matches('/'));
     }
 }
 

@@ -1,163 +1,52 @@
-//! The reasons why a node cannot take a write, or why its cluster is at risk. Each kind has a remedy.
+//! The problems that the protocols find. The facade explains each kind, and adds those of its own.
 
 use std::fmt;
 
-use crate::io::Stage;
-
 /// A reason why a node cannot take a write, or why its cluster would not survive what it should.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Problem {
-    /// The kind, which knows the remedy.
     pub kind: ProblemKind,
-    /// The problem in plain words.
     pub text: String,
 }
 
-/// Declares the kinds. Each has a name, says whether writes fail, and has a remedy.
-macro_rules! kinds {
-    ($($(#[$doc:meta])+ $kind:ident = $name:literal, $stops_writes:literal, $remedy:literal;)*) => {
-        /// The kind of a [`Problem`].
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[non_exhaustive]
-        pub enum ProblemKind {
-            $($(#[$doc])+ $kind,)*
-        }
-
-        impl ProblemKind {
-            #[doc(hidden)]
-            pub const ALL: &'static [ProblemKind] = &[$(ProblemKind::$kind,)*];
-
-            /// The name in JSON and in metrics, such as `no_leader`.
-            pub fn name(self) -> &'static str {
-                match self {
-                    $(ProblemKind::$kind => $name,)*
-                }
-            }
-
-            /// Whether writes on this node fail now. Otherwise they work, but the cluster is at risk.
-            pub fn stops_writes(self) -> bool {
-                match self {
-                    $(ProblemKind::$kind => $stops_writes,)*
-                }
-            }
-
-            /// What an operator should do.
-            pub fn remedy(self) -> &'static str {
-                match self {
-                    $(ProblemKind::$kind => $remedy,)*
-                }
-            }
-        }
-    };
-}
-
-kinds! {
-    /// This node is not part of a cluster yet.
-    NoCluster = "no_cluster", true, "Start the other nodes, and check the seeds and the key";
-    /// This node knows no leader.
-    NoLeader = "no_leader", true, "Start the missing voters, and check the network and the disks of the nodes";
-    /// There is a leader, but most voters do not store its entries.
-    NoQuorum = "no_quorum", true, "Check the disks of the voters and the network between them";
-    /// This node is stopping, or its consensus has stopped.
-    Stopped = "stopped", true, "If that is not intended, remove the cause and start the node again";
-    /// The thread that runs this node stands still.
-    Stalled = "stalled", true, "Check that the log output of the process is read, and that no plug-in blocks";
-    /// A state machine is missing on this node, or has failed.
-    StateMachine = "state_machine", true, "Deploy a build that can apply the command. If this is another program, correct its seeds";
-    /// This node needs seconds to apply a command.
-    SlowApply = "slow_apply", true,
-        "Check its disk and its processor. In a state machine of your own, look for a call that blocks, or a long read";
-    /// This node lacks entries that the cluster has committed.
-    Behind = "behind", true, "If this lasts, check its disk, and whether large packets from the leader arrive";
-    /// The disk of this node has no space, or its log has reached its limit.
-    StorageFull = "storage_full", true, "Free some space or enlarge the disk; the node then continues by itself";
-    /// This node has just refused a command, because a queue or the disk of the leader was full.
-    Overloaded = "overloaded", true, "Send fewer commands at the same time, and check the disk of the leader";
-    /// A command was just refused, because the build of some node cannot read it.
-    OlderBuild = "older_build", true, "Finish the upgrade, or remove the nodes that run another program or will not come back";
-    /// A key was just refused, because all keys together have reached their limit.
-    KeysFull = "keys_full", true, "Delete keys, or let them expire";
-    /// A state machine on disk lacks its state on this node, or its disk has no space.
-    StateOnDisk = "state_on_disk", true,
-        "A full disk needs space. A missing or damaged state comes from another node; if none has it, restore a backup";
-    /// A voter has stopped in order.
-    VoterStopped = "voter_stopped", false, "Stop no other voter until it is back, or remove it";
-    /// A voter does not answer the leader.
-    VoterSilent = "voter_silent", false,
-        "Start it, or check the network, also for large packets. If it is lost, start another node";
-    /// A voter answers, but does not store new entries in time.
-    VoterBehind = "voter_behind", false, "If this lasts, check its disk, and whether large packets reach it";
-    /// The storage of a voter is full, its disk was slow, or its state machines have halted.
-    VoterUnfit = "voter_unfit", false, "The status of that node names the reason";
-    /// The cluster has fewer voters than it should have, or exactly two.
-    FewVoters = "few_voters", false, "Start another node, or change the number with `slimcluster voters`";
-    /// This node could not save its state, so its log grows.
-    SnapshotFailed = "snapshot_failed", false, "Make room for three copies of the state, and check that it can be encoded";
-    /// The commands of a state machine on disk have changed other things here than on another node.
-    ReplicasDiffer = "replicas_differ", false,
-        "Make the commands deterministic. Then stop the node that is wrong, delete its data, and start it again";
-    /// A node of another cluster with the same cluster id and key speaks to this node.
-    OtherCluster = "other_cluster", false, "Correct the seeds, and give each cluster its own name and key";
-    /// A caller of a state machine on disk will wait forever.
-    NeedsRestart = "needs_restart", false, "Start the process again";
-    /// A migration of a database has failed. It has changed nothing.
-    Migration = "migration_failed", false, "Correct the migration or the data, and deploy again";
-    /// A database has been busy with one write for a long time, and its other writes wait.
-    SlowStatement = "slow_statement", true, "Wait for its end, and correct the statement or split it into smaller ones";
-    /// Committed jobs stay in the outbox of a database.
-    OutboxBlocked = "outbox_blocked", false, "Make room in the queue, or correct the row; the jobs then follow by themselves";
-    /// A node runs another program, or a build that is too old for the data. It cannot work, but the others do.
-    BuildsDiffer = "builds_differ", false,
-        "Start the current build there. If it is another program, stop it, remove it, and correct its seeds";
-    /// This node will soon refuse new data, because it is near its memory limit.
-    MemoryLow = "memory_low", false, "Delete data, or give the node more memory";
-    /// New data is refused, because this node or a voter is near its memory limit.
-    MemoryFull = "memory_full", true, "Delete data, or give that node more memory";
-    /// A backup that is due has failed on this node, or the node cannot reach the place of the backups.
-    BackupFailed = "backup_failed", false, "The node tries again by itself, and the older backups stay as they are";
-    /// This node has no data, and waits to join its cluster or to restore it from a backup.
-    Restoring = "restoring", true, "The node goes on by itself as soon as it can";
-    /// This node is much slower than a majority of the others, because of its disk, its links or its processor.
-    SlowNode = "slow_node", false,
-        "Repair that part, or move the copy. If the difference is intended, raise the election timeout on all copies";
-    /// A voter is much slower than a majority of the others.
-    VoterSlow = "voter_slow", false,
-        "Repair that part, or move that copy. If the difference is intended, raise the election timeout on all copies";
-    /// The disk of this node needs more than a second for a write, and the cluster cannot do without it.
-    SlowDisk = "slow_disk", false, "Check whether the volume is throttled, or whether another program keeps it busy";
-    /// This node refuses writes to a database, because it is slow and would hold up those of the other nodes.
-    SlowWriter = "slow_writer", true, "Send the writes to another copy. This one takes them again when it is quick";
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ProblemKind {
+    NoQuorum,
+    Stopped,
+    SlowApply,
+    Behind,
+    StorageFull,
+    Overloaded,
+    OlderBuild,
+    VoterStopped,
+    VoterSilent,
+    VoterBehind,
+    VoterUnfit,
+    FewVoters,
+    SnapshotFailed,
+    OtherCluster,
+    BuildsDiffer,
+    SlowNode,
+    VoterSlow,
+    SlowDisk,
 }
 
 impl Problem {
-    #[doc(hidden)]
-    pub fn new(kind: ProblemKind, text: impl Into<String>) -> Self {
-        Problem { kind, text: text.into() }
-    }
+    // The core warns of these two kinds itself.
+    pub const SNAPSHOT_REMEDY: &str = "Make room for three copies of the state, and check that it can be encoded";
+    pub const OTHER_CLUSTER_REMEDY: &str = "Correct the seeds, and give each cluster its own name and key";
 
-    /// The problem of a node that does not work in this stage.
-    #[doc(hidden)]
-    pub fn of_stage(stage: &Stage) -> Option<Problem> {
-        Some(match stage {
-            Stage::Forming { waiting } => {
-                Problem::new(ProblemKind::NoCluster, format!("there is no cluster yet: {waiting}"))
-            }
-            Stage::WaitingForLeader { waiting } => {
-                Problem::new(ProblemKind::NoLeader, format!("this node waits for a leader: {waiting}"))
-            }
-            Stage::WaitingForMachine { waiting } => {
-                Problem::new(ProblemKind::StateMachine, format!("nothing is applied: {waiting}"))
-            }
-            Stage::Stopped { reason } => Problem::new(ProblemKind::Stopped, format!("this node has stopped: {reason}")),
-            Stage::Working => return None,
-        })
+    pub(crate) fn new(kind: ProblemKind, text: impl Into<String>) -> Self {
+        Problem { kind, text: text.into() }
     }
 }
 
-/// The problem and its remedy.
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}. {}", self.text, self.kind.remedy())
+        match self.kind {
+            ProblemKind::SnapshotFailed => write!(f, "{}. {}", self.text, Problem::SNAPSHOT_REMEDY),
+            ProblemKind::OtherCluster => write!(f, "{}. {}", self.text, Problem::OTHER_CLUSTER_REMEDY),
+            _ => f.write_str(&self.text),
+        }
     }
 }

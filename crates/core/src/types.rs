@@ -152,8 +152,7 @@ impl ClusterUuid {
     }
 
     /// Whether the two clusters were founded separately.
-    #[doc(hidden)]
-    pub fn is_foreign_to(self, other: ClusterUuid) -> bool {
+    pub(crate) fn is_foreign_to(self, other: ClusterUuid) -> bool {
         self.0 as u64 != other.0 as u64
     }
 
@@ -214,6 +213,11 @@ pub struct CommandId {
     pub session: SessionId,
     /// The command's number within the session.
     pub number: u64,
+}
+
+impl CommandId {
+    /// The id that no command has.
+    pub const NONE: CommandId = CommandId { session: SessionId(0), number: 0 };
 }
 
 /// `SESSION-NUMBER`, as in the header `slimcluster-command` and in log lines.

@@ -21,10 +21,8 @@ use slimcluster::{ClusterBuilder, StartError};
 use socket2::{Domain, Socket, Type};
 use tracing_subscriber::EnvFilter;
 
-#[doc(hidden)]
 pub use naming::with_options;
 pub use timing::Timing;
-#[doc(hidden)]
 pub use values::explained;
 use values::{Words, data, seconds};
 

@@ -5,7 +5,9 @@ use slimcluster::{StartError, settings};
 
 use crate::Options;
 
-/// The text of an error. It keeps the name of a variable that has given the value, or that has no option.
+/// The text of an error for a command line of your own, with `--seeds` in the place of `SLIMCLUSTER_SEEDS`.
+///
+/// It keeps the name of a variable that has given the value, or that has no option.
 pub fn with_options(error: &StartError) -> String {
     let text = error.to_string();
     let text = match error {

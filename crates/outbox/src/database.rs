@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use slimcluster::{ProblemKind, Result};
+use slimcluster::Result;
 use slimcluster_queue::intake::JobText;
 use slimcluster_queue::{NewJob, Queue, QueueError};
 use slimcluster_sqlite::{Database, Params, SqlError, Statement, Transaction, Value};
@@ -82,10 +82,6 @@ impl Sql for Database {
 
     fn execute(&self, sql: &'static str, params: Vec<String>) -> Boxed<'_, Result<()>> {
         Box::pin(async move { Ok(self.execute(sql, params).await.map(drop)?) })
-    }
-
-    fn report(&self, text: Option<String>) {
-        self.report_problem(ProblemKind::OutboxBlocked, text);
     }
 
     fn catch_up(&self) -> Boxed<'_, Result<()>> {

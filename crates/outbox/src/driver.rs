@@ -7,7 +7,7 @@ use std::time::Duration;
 use rusqlite::{Connection, params_from_iter};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use slimcluster::{ProblemKind, Result};
+use slimcluster::Result;
 use slimcluster_queue::intake::JobText;
 use slimcluster_queue::{NewJob, Queue, QueueError};
 use slimcluster_vfs::{DatabaseFile, Failure};
@@ -43,7 +43,6 @@ pub fn param<J: Serialize + DeserializeOwned>(
 
 pub(crate) struct Driver {
     name: String,
-    report: Box<dyn Fn(ProblemKind, Option<String>) + Send + Sync>,
     latest: Arc<Lazy>,
     local: Arc<Lazy>,
 }
@@ -57,13 +56,7 @@ struct Lazy {
 impl Driver {
     pub fn new(db: &DatabaseFile) -> Self {
         let lazy = |uri| Arc::new(Lazy { uri, connection: Mutex::new(None) });
-        let report = Box::new(db.reporter());
-        Driver {
-            name: db.name().to_owned(),
-            latest: lazy(db.linearizable_uri()),
-            local: lazy(db.local().uri()),
-            report,
-        }
+        Driver { name: db.name().to_owned(), latest: lazy(db.linearizable().uri()), local: lazy(db.local().uri()) }
     }
 }
 
@@ -87,10 +80,6 @@ impl Sql for Driver {
 
     fn execute(&self, sql: &'static str, params: Vec<String>) -> Boxed<'_, Result<()>> {
         Box::pin(async move { self.latest.run(sql.to_owned(), params).await.map(drop) })
-    }
-
-    fn report(&self, text: Option<String>) {
-        (self.report)(ProblemKind::OutboxBlocked, text);
     }
 
     fn catch_up(&self) -> Boxed<'_, Result<()>> {

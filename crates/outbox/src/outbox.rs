@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use slimcluster::{Result, TaskError};
-use slimcluster_queue::{Queues, intake};
+use slimcluster_queue::Queues;
 use slimcluster_vfs::DatabaseFile;
 
 use crate::driver::Driver;
@@ -58,7 +58,7 @@ impl Outbox {
         let own_table = table.clone();
         let own_queues = queues.clone();
         let task = move |hold| relay::run(own_table.clone(), own_queues.clone(), hold);
-        intake::cluster(queues).run_on_leader(name, task)?;
+        queues.cluster().run_on_leader(name, task)?;
         Ok(Outbox { table })
     }
 }

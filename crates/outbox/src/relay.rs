@@ -11,9 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use slimcluster::{BoxError, Hold, metrics};
+use slimcluster::status::ShownProblem;
+use slimcluster::{BoxError, Hold, Problem, ProblemKind, metrics};
 use slimcluster_queue::Queues;
-use slimcluster_queue::intake::{self, Intake};
+use slimcluster_queue::intake::Intake;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::table::{Table, WINDOW};
@@ -27,6 +28,7 @@ struct Relay {
     hold: Hold,
     blocked: BTreeMap<String, Blocked>,
     figures: Arc<Figures>,
+    problem: Option<ShownProblem>,
 }
 
 /// A queue whose last batch has failed.
@@ -48,8 +50,9 @@ pub(crate) async fn run(table: Table, queues: Queues, hold: Hold) -> Result<(), 
     let name = table.0.name().to_owned();
     let figures = Arc::<Figures>::default();
     let shown = Arc::clone(&figures);
-    let _shown = intake::cluster(&queues).show_table(Figures::table(), move || vec![(name.clone(), shown.row())]);
-    let _ = hold.run(Relay { table, queues, hold: hold.clone(), blocked: BTreeMap::new(), figures }.run()).await;
+    let _shown = queues.cluster().show_table(Figures::table(), move || vec![(name.clone(), shown.row())]);
+    let relay = Relay { table, queues, hold: hold.clone(), blocked: BTreeMap::new(), figures, problem: None };
+    let _ = hold.run(relay.run()).await;
     Ok(())
 }
 
@@ -118,24 +121,19 @@ impl Relay {
         refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
     }
 
-    fn report(&self, reason: Option<String>) {
+    fn report(&mut self, reason: Option<String>) {
         let database = self.table.0.name();
-        self.table.0.report(reason.map(|reason| format!("jobs stay in the outbox of {database:?}: {reason}")));
+        let text = reason.map(|reason| format!("jobs stay in the outbox of {database:?}: {reason}"));
+        self.problem = text.map(|it| self.queues.cluster().show_problem(Problem::new(ProblemKind::OutboxBlocked, it)));
     }
 
     fn note_failure(&self, queue: Option<&str>, reason: &String, last_reason: Option<&String>) {
         self.figures.failures.fetch_add(1, Relaxed);
         if last_reason != Some(reason) {
-            let node = intake::cluster(&self.queues).node_name();
+            let node = self.queues.cluster().node_name();
             let database = self.table.0.name();
             tracing::warn!(node, database, queue, "jobs stay in the table slimcluster_outbox: {reason}");
         }
-    }
-}
-
-impl Drop for Relay {
-    fn drop(&mut self) {
-        self.report(None);
     }
 }
 

@@ -58,8 +58,6 @@ pub(crate) trait Sql: Send + Sync {
     /// Waits until such a query has a row.
     fn wait_for(&self, sql: String, params: Vec<String>) -> Boxed<'_, Result<()>>;
     fn execute(&self, sql: &'static str, params: Vec<String>) -> Boxed<'_, Result<()>>;
-    /// Sets or clears the problem `outbox_blocked`.
-    fn report(&self, text: Option<String>);
     /// Waits until this node has all commits.
     fn catch_up(&self) -> Boxed<'_, Result<()>>;
     /// Whether release 0.1.2 can still open the database.

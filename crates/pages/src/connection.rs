@@ -9,7 +9,7 @@ use crate::changes::Changes;
 use crate::command::CommitId;
 use crate::mutants::mutant;
 use crate::store::Pin;
-use crate::writers::{Claim, LockId, Patience, Tip};
+use crate::writers::{Claim, LockId, LockTimes, Tip};
 use crate::{PageError, Pages};
 
 /// The caller's knowledge of a transaction at its beginning. Each kind of transaction may write.
@@ -47,12 +47,23 @@ pub struct Mark {
 
 pub struct Connection {
     pages: Arc<Pages>,
-    view: Option<View>,
+    state: State,
+    /// The request for the write lock. It is no part of `state`: a reader may hold it, and a writer may have lost it.
     lock: Option<LockId>,
-    /// Exists from `reserve` on. After a failed write, the transaction can only end.
-    changes: Option<Result<Changes, PageError>>,
     /// The version that the caller has seen last. `None` if it has seen writes that were not committed.
     seen: Option<CommitId>,
+}
+
+#[derive(Default)]
+enum State {
+    #[default]
+    Idle,
+    /// From `begin` on, and again during and after a commit.
+    Reading(View),
+    /// From `reserve` on.
+    Writing(View, Changes),
+    /// A write has failed, so the transaction can only roll back.
+    Failed(View, PageError),
 }
 
 /// The file as a transaction finds it.
@@ -65,13 +76,13 @@ struct View {
 
 impl Connection {
     pub fn new(pages: Arc<Pages>) -> Self {
-        Connection { pages, view: None, lock: None, changes: None, seen: None }
+        Connection { pages, state: State::Idle, lock: None, seen: None }
     }
 
     /// A connection that has begun to read the current version of this node.
     pub fn reader(pages: Arc<Pages>) -> Result<Self, PageError> {
         let mut reader = Connection::new(pages);
-        reader.view = Some(reader.committed_view()?);
+        reader.state = State::Reading(reader.committed_view()?);
         Ok(reader)
     }
 
@@ -82,7 +93,7 @@ impl Connection {
     pub async fn begin(
         &mut self,
         intent: Intent,
-        patience: Patience,
+        times: LockTimes,
         catch_up: impl Future<Output = Result<(), PageError>>,
     ) -> Result<bool, PageError> {
         if intent != Intent::Write {
@@ -90,31 +101,33 @@ impl Connection {
         }
         let view = match intent {
             Intent::Read => None,
-            Intent::MayWrite => self.acquire(Claim::Guess, patience).await.ok(),
-            Intent::WriteSettled => Some(self.acquire(Claim::Settled, patience).await?),
-            Intent::Write => Some(self.acquire(Claim::Pending, patience).await?),
+            Intent::MayWrite => self.acquire(Claim::Guess, times).await.ok(),
+            Intent::WriteSettled => Some(self.acquire(Claim::Settled, times).await?),
+            Intent::Write => Some(self.acquire(Claim::Pending, times).await?),
         };
         let view = view.map_or_else(|| self.committed_view(), Ok)?;
-        let id = self.view.insert(view).tip.id;
+        let id = view.tip.id;
+        self.state = State::Reading(view);
         Ok(self.seen.replace(id) == Some(id) || mutant!(CacheKept))
     }
 
     /// Allows writes. After an error, the transaction can still read.
-    pub async fn reserve(&mut self, patience: Patience) -> Result<(), PageError> {
+    pub async fn reserve(&mut self, times: LockTimes) -> Result<(), PageError> {
         let Tip { id, bytes, .. } = self.view()?.tip;
-        if !self.lock.is_some_and(|lock| self.pages.writers(|writers, _| writers.confirm(lock, patience))) {
+        if !self.lock.is_some_and(|lock| self.pages.writers(|writers, _| writers.confirm(lock, times))) {
             self.release();
-            self.view = Some(self.acquire(Claim::After(id), patience).await?);
+            self.state = State::Reading(self.acquire(Claim::After(id), times).await?);
         }
-        self.changes = Some(Ok(Changes::new(bytes)));
+        self.enter(|view| State::Writing(view, Changes::new(bytes)));
         Ok(())
     }
 
     /// The size of the file.
     pub fn bytes(&self) -> u64 {
-        match &self.changes {
-            Some(Ok(changes)) => changes.bytes,
-            _ => self.view.as_ref().map_or(0, |view| view.tip.bytes),
+        match &self.state {
+            State::Idle => 0,
+            State::Reading(view) | State::Failed(view, _) => view.tip.bytes,
+            State::Writing(_, changes) => changes.bytes,
         }
     }
 
@@ -125,12 +138,12 @@ impl Connection {
 
     /// The version that the transaction builds on, or that it has committed.
     pub fn version(&self) -> Option<CommitId> {
-        self.view.as_ref().map(|view| view.tip.id)
+        self.view().ok().map(|view| view.tip.id)
     }
 
     /// How many blocks the transaction has written.
     pub fn written(&self) -> usize {
-        self.changes.iter().flatten().map(Changes::count).sum()
+        if let State::Writing(_, changes) = &self.state { changes.count() } else { 0 }
     }
 
     /// Returns how many bytes lie within the file. The rest of `buffer` gets zeros.
@@ -138,7 +151,11 @@ impl Connection {
         let length = self.bytes().saturating_sub(offset).min(buffer.len() as u64) as usize;
         let (within, beyond) = buffer.split_at_mut(length);
         beyond.fill(0);
-        let changes = self.changes.as_ref().map(Result::as_ref).transpose().map_err(PageError::clone)?;
+        let changes = match &self.state {
+            State::Idle | State::Reading(_) => None,
+            State::Writing(_, changes) => Some(changes),
+            State::Failed(_, error) => return Err(error.clone()),
+        };
         block::read_bytes(offset, within, |number, block| self.view()?.read(changes, number, block))?;
         Ok(length)
     }
@@ -183,16 +200,15 @@ impl Connection {
     /// Releases the write lock, and waits for the log. After an error, the transaction can only end.
     pub async fn commit(&mut self, kind: Kind) -> Result<(), PageError> {
         self.change(0, |pages, _, changes| changes.fill_holes(pages))?;
-        let (Some(Ok(changes)), Some(view), Some(lock)) = (self.changes.take(), &mut self.view, self.lock.take())
-        else {
-            return Err(PageError::Displaced);
-        };
-        let changes = Arc::new(changes);
+        let changes = Arc::new(self.enter(State::Reading).ok_or(PageError::Displaced)?);
+        let lock = self.lock.take().ok_or(PageError::Displaced)?;
         let (id, answer) = self.pages.writers(|writers, now| writers.commit(now, lock, Arc::clone(&changes), kind))?;
         answer.wait().await?;
-        view.tip.id = id;
-        view.tip.bytes = changes.bytes;
-        view.committed = Some(changes);
+        if let State::Reading(view) = &mut self.state {
+            view.tip.id = id;
+            view.tip.bytes = changes.bytes;
+            view.committed = Some(changes);
+        }
         self.seen = Some(id);
         Ok(())
     }
@@ -202,7 +218,7 @@ impl Connection {
     /// This waits for the pending commits that the transaction has seen. A caller that has met a duplicate key must
     /// find that row with its next read.
     pub async fn roll_back(&mut self) {
-        self.changes = None;
+        self.enter(State::Reading);
         if let Some(lock) = self.lock.take() {
             // The outcome belongs to other transactions.
             let _ = self.pages.writers(|writers, _| writers.release(lock)).wait().await;
@@ -210,7 +226,7 @@ impl Connection {
     }
 
     pub async fn end(&mut self) {
-        self.view = None;
+        self.state = State::Idle;
         self.roll_back().await;
     }
 
@@ -221,8 +237,8 @@ impl Connection {
         Ok(View { tip, pin, committed: None })
     }
 
-    async fn acquire(&mut self, claim: Claim, patience: Patience) -> Result<View, PageError> {
-        let (lock, answer) = self.pages.writers(|writers, _| writers.request(claim, patience));
+    async fn acquire(&mut self, claim: Claim, times: LockTimes) -> Result<View, PageError> {
+        let (lock, answer) = self.pages.writers(|writers, _| writers.request(claim, times));
         self.lock = Some(lock);
         let view = answer.wait().await.and_then(|()| self.pages.view_of(lock));
         view.map(|(pin, tip)| View { pin, tip, committed: None }).inspect_err(|_| self.release())
@@ -242,17 +258,31 @@ impl Connection {
         change: impl FnOnce(&Pages, &View, &mut Changes) -> Result<(), PageError>,
     ) -> Result<(), PageError> {
         self.seen = None;
-        let result = match (&self.view, &mut self.changes) {
-            (_, Some(Err(error))) => Err(error.clone()),
+        let result = match &mut self.state {
+            State::Failed(_, error) => Err(error.clone()),
             _ if end > FILE_BYTES_MAX => Err(PageError::TooLarge(FILE_BYTES_MAX)),
-            (Some(view), Some(Ok(changes))) => change(&self.pages, view, changes),
-            _ => Err(PageError::Displaced),
+            State::Writing(view, changes) => change(&self.pages, view, changes),
+            State::Idle | State::Reading(_) => Err(PageError::Displaced),
         };
-        result.inspect_err(|error| self.changes = Some(Err(error.clone())))
+        result.inspect_err(|error| drop(self.enter(|view| State::Failed(view, error.clone()))))
+    }
+
+    /// Takes the view of an open transaction into its next state. Returns the writes of the last one.
+    fn enter(&mut self, next: impl FnOnce(View) -> State) -> Option<Changes> {
+        let (view, changes) = match std::mem::take(&mut self.state) {
+            State::Idle => return None,
+            State::Reading(view) | State::Failed(view, _) => (view, None),
+            State::Writing(view, changes) => (view, Some(changes)),
+        };
+        self.state = next(view);
+        changes
     }
 
     fn view(&self) -> Result<&View, PageError> {
-        self.view.as_ref().ok_or(PageError::Expired("the transaction has ended"))
+        match &self.state {
+            State::Idle => Err(PageError::Expired("the transaction has ended")),
+            State::Reading(view) | State::Writing(view, _) | State::Failed(view, _) => Ok(view),
+        }
     }
 }
 

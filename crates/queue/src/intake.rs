@@ -1,14 +1,20 @@
-//! The side of `slimcluster-outbox` in this crate: jobs as text, and pushes that count exactly once.
+//! The side of the queues for an outbox in any database: jobs as text, and pushes that count exactly once.
+//! `slimcluster-outbox` builds on it for SQLite.
 //!
-//! A *receipt* is an idempotency key that never expires. The relay lets the queue forget it after the row is deleted.
-//! Release 0.1.2 applies and stores such a key, too.
+//! A transaction stores a [`JobText`] in a row. One relay, under a hold, then repeats three steps:
+//!
+//! 1. [`Intake::push`] adds the jobs of the oldest rows. A *receipt* of each row lets the queue drop repetitions.
+//! 2. The relay deletes these rows.
+//! 3. [`Intake::forget_except`] drops the receipts that have no row.
+
+// A receipt is an idempotency key that never expires. Release 0.1.2 applies and stores such a key, too.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use slimcluster::{Cluster, Codec, CodecError, Hold, MessagePack, Refused, Replicated, SubmitError};
+use slimcluster::{Codec, CodecError, Hold, MessagePack, Refused, Replicated, SubmitError};
 
 use crate::error::check_name;
 use crate::limits::{ALL_BYTES_MAX, AT_ONCE, KEY_BYTES_MAX, NAME_BYTES_MAX, QUEUE_BYTES_DEFAULT};
@@ -19,19 +25,23 @@ use crate::{NewJob, Pushed, Queue, QueueError, Queues};
 /// More than one batch adds, so that old receipts go away, too.
 const FORGOTTEN_MAX: usize = 8 * AT_ONCE;
 
-/// A job that has passed the checks. `options` and `payload` are JSON.
+/// A job that has passed the checks. Every later release reads these texts.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct JobText {
+    /// The name of the queue.
     pub queue: String,
+    /// The options, as JSON.
     pub options: String,
+    /// The payload, as JSON.
     pub payload: String,
 }
 
-/// A row of an outbox. No other row ever has its token.
+/// A row of an outbox. Deserialize it from three texts: `token`, and the `options` and `payload` of its [`JobText`].
 #[derive(Debug, Deserialize)]
 #[non_exhaustive]
 pub struct Pending {
+    /// No other row of this outbox ever has this token.
     pub token: String,
     options: String,
     payload: String,
@@ -52,11 +62,11 @@ pub struct Intake {
 #[derive(Clone)]
 pub(crate) struct WithReceipts;
 
-pub fn cluster(queues: &Queues) -> &Cluster {
-    queues.plain.cluster()
-}
-
 impl JobText {
+    /// Checks a job against the limits of this queue.
+    ///
+    /// # Errors
+    /// The job is invalid, or the queue is [within](Queue::within) your own state machine.
     pub fn for_queue<J, P: Serialize + DeserializeOwned>(queue: &Queue<J>, job: NewJob<P>) -> Result<Self, QueueError> {
         if !queue.service.has_own_machine() {
             return Err(QueueError::option("the queue", queue.name(), "an outbox needs a queue from Queues::queue"));
@@ -64,6 +74,10 @@ impl JobText {
         JobText::new(queue.name(), job, queue.bytes_max)
     }
 
+    /// Like [`JobText::for_queue`], for code without a handle. `bytes_max` replaces the default size of the queue.
+    ///
+    /// # Errors
+    /// The name or the job is invalid.
     pub fn new<J: Serialize + DeserializeOwned>(
         queue: &str,
         job: NewJob<J>,
@@ -132,7 +146,8 @@ impl Intake {
         Ok(self.plain.read(is_crowded).await?)
     }
 
-    /// Forgets a bounded number of receipts. They stay while a node has an older build.
+    /// Forgets a bounded number of receipts. They stay while a node has an older build. `tokens` must include each row
+    /// that still exists and may have been pushed, or its job comes twice.
     pub async fn forget_except(&self, tokens: Vec<String>) -> Result<(), QueueError> {
         let kept: BTreeSet<String> = tokens.iter().map(|token| self.receipt(token)).collect();
         let spent = |queue: &Backlog| -> Vec<String> {

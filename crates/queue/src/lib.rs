@@ -31,7 +31,6 @@ mod guide {}
 mod error;
 #[cfg(feature = "http")]
 mod http;
-#[doc(hidden)]
 pub mod intake;
 mod jobs;
 mod limits;

@@ -26,6 +26,11 @@ pub struct Queues {
 }
 
 impl Queues {
+    /// The node that the queues are attached to.
+    pub fn cluster(&self) -> &Cluster {
+        self.plain.cluster()
+    }
+
     /// Attaches the queues to this node. Call it on every node, soon after the start, as [`Cluster::replicate`].
     ///
     /// The first push is refused until all nodes have attached the queues. Until that push or a pause, you can go back

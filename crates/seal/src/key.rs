@@ -13,7 +13,6 @@ pub struct Key {
     pub(crate) datagrams: [u8; 32],
     pub(crate) streams: [u8; 32],
     admin: [u8; 32],
-    backups: [u8; 32],
 }
 
 /// The name of a key, which is no secret: 8 hexadecimal digits of its hash.
@@ -52,7 +51,6 @@ impl Key {
             datagrams: derive("slimcluster datagrams"),
             streams: derive("slimcluster streams"),
             admin: derive("slimcluster admin"),
-            backups: derive("slimcluster backups"),
         }
     }
 
@@ -63,11 +61,6 @@ impl Key {
     /// The token that allows administrative requests. It does not reveal the key.
     pub fn admin_token(&self) -> String {
         hex(&self.admin)
-    }
-
-    /// The secret with which `slimcluster-backup` encrypts. It does not reveal the key.
-    pub fn backup_secret(&self) -> &[u8; 32] {
-        &self.backups
     }
 }
 

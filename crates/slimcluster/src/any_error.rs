@@ -70,7 +70,7 @@ pub enum Error {
     /// This node owns no shards of a name.
     #[error(transparent)]
     Shard(#[from] ShardError),
-    /// An error of a queue or a database. [`Error::downcast_ref`] returns it.
+    /// An error of a queue, a database or another extension. [`Error::downcast_ref`] returns it.
     #[error(transparent)]
     Extension(#[from] ExtensionError),
 }

@@ -4,11 +4,12 @@ use std::any::TypeId;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
-use slimcluster_core::NodeId;
 use slimcluster_core::io::{Change, Unchanged};
 use slimcluster_core::machine::{CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, MessagePack, Typed};
 use slimcluster_core::swim::TagError;
+use slimcluster_core::{NodeId, WallTime};
 use tokio::sync::oneshot;
 
 use crate::StateMachine;
@@ -124,6 +125,16 @@ impl Cluster {
     /// The name of this node, for people.
     pub fn node_name(&self) -> &str {
         &self.shared().settings.node_name
+    }
+
+    /// The [`request_timeout`](crate::ClusterBuilder::request_timeout) of this node.
+    pub fn request_timeout(&self) -> Duration {
+        self.shared().settings.request_timeout
+    }
+
+    /// The wall clock of this node. A test cluster can advance it.
+    pub fn wall_time(&self) -> WallTime {
+        self.time().wall()
     }
 
     /// The leader, or `None` if this node knows none.

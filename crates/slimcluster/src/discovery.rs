@@ -23,8 +23,7 @@ pub trait Discover: Send + Sync + 'static {
     /// Names the source in log messages, as in `seeds n1:60001, n2:60001`.
     fn describe(&self) -> String;
 
-    /// Whether the last answer lacks the addresses of some names.
-    #[doc(hidden)]
+    /// Whether the last answer lacks the addresses of some names. A wrapper around another source passes this on.
     fn has_unresolved_names(&self) -> bool {
         false
     }

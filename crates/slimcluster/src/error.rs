@@ -72,9 +72,19 @@ pub enum StartError {
     /// The operating system did not provide a thread, an event loop or signals.
     #[error("the operating system refused a thread or signals: {0}")]
     Thread(std::io::Error),
+    /// An [`Extension`](crate::Extension) has failed with this error.
+    #[error(transparent)]
+    Extension(Box<crate::Error>),
 }
 
 impl StartError {
+    pub(crate) fn of_extension(error: crate::Error) -> Self {
+        match error {
+            crate::Error::Start(error) => error,
+            other => StartError::Extension(Box::new(other)),
+        }
+    }
+
     pub(crate) fn option(option: &'static str, value: impl fmt::Display, problem: impl Into<String>) -> Self {
         StartError::Option { option, value: value.to_string(), problem: problem.into() }
     }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::BoxError;
 
-/// An error of a queue or a database. It keeps its text and its HTTP response, and
+/// An error of a queue, a database or another extension. It keeps its text and its HTTP response, and
 /// [`Error::downcast_ref`](crate::Error::downcast_ref) returns the original.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only a response needs the status and the outcome"))]
@@ -17,9 +17,8 @@ pub struct ExtensionError {
     text: String,
 }
 
-#[doc(hidden)]
 impl ExtensionError {
-    /// The operation has changed nothing, and never will.
+    /// The operation has changed nothing, and never will. `status` is that of the HTTP response.
     pub fn not_applied(status: u16, original: impl Into<BoxError>) -> Self {
         ExtensionError { status, outcome: Some("not-applied"), ..ExtensionError::internal(original) }
     }
@@ -35,6 +34,7 @@ impl ExtensionError {
         ExtensionError { text: original.to_string(), original, status: 500, outcome: None }
     }
 
+    /// Shows this text instead of that of the original.
     #[must_use]
     pub fn with_text(self, text: String) -> Self {
         ExtensionError { text, ..self }

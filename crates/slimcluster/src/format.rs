@@ -1,4 +1,4 @@
-//! The facts about format 6 that the other crates of this project need.
+//! Format 6 of the log, which has the base of ids after a recovery.
 
 use std::time::{Duration, Instant};
 
@@ -22,21 +22,20 @@ pub(crate) struct KnownFormat {
 
 impl Cluster {
     /// [`ApplyContext::recovery_base`](crate::ApplyContext::recovery_base) at the last entry that this node applied.
-    #[doc(hidden)]
     pub fn recovery_base(&self) -> u64 {
         self.shared().format.load().era.base
     }
 
-    #[doc(hidden)]
+    /// [`ApplyContext::has_format_6`](crate::ApplyContext::has_format_6) at the last entry that this node applied.
     pub fn has_format_6(&self) -> bool {
         self.shared().format.load().era.is_raised
     }
 
-    /// Raises the log to format 6, unless it has that. This ends the way back to release 0.1.2.
+    /// Raises the log to format 6, unless it has that. This ends the way back to release 0.1.2. Only a state
+    /// machine that has run on that release needs it, before a command that the release cannot read.
     ///
     /// # Errors
     /// [`Refused::Unreadable`] names the nodes with an older build.
-    #[doc(hidden)]
     pub async fn use_format_6(&self) -> Result<(), Refused> {
         let shared = self.shared();
         let begin = Instant::now();

@@ -17,6 +17,7 @@
 //! * [`http`]: forwards requests to the leader or to the owner of a key, and serves health checks.
 //! * [`metrics`]: the numbers of a node, as data and for Prometheus.
 //! * [`transport`], [`storage`], [`discovery`]: the parts that you can replace.
+//! * [`Extension`]: adds a part of your own, with its [`settings`], problems, metrics and routes.
 //! * `testing`, with the feature `testing`: a cluster for your tests, with faults and a time that can be advanced.
 //! * `contract`, with the feature `contract`: tests for your own storage, transport, codec or machine on disk.
 
@@ -63,10 +64,12 @@ mod driver;
 mod error;
 mod excerpt;
 mod export;
+mod extension;
 mod extension_error;
 mod format;
 mod memory;
 mod own_server;
+mod problem;
 mod readiness;
 mod replicated;
 mod serialization;
@@ -86,17 +89,21 @@ pub mod events;
 pub mod http;
 pub mod metrics;
 pub mod prelude;
-#[cfg(not(doc))]
-#[doc(hidden)]
 pub mod settings;
-// Rustdoc's JSON drops every type of a hidden module, even one that is re-exported. It keeps those of a private module.
-#[cfg(doc)]
-mod settings;
 pub mod status;
 pub mod storage;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod transport;
+
+/// The parts that only the command `slimcluster` needs. Any release may change them.
+#[doc(hidden)]
+pub mod for_cli {
+    pub use crate::driver::rehearse;
+    pub use crate::settings::values::{keys, keys_in, memory};
+    pub use crate::transport::address_wait::wait_for_address;
+    pub use crate::transport::ip::bindable;
+}
 
 pub use any_error::{Error, Result};
 pub use cluster::{Cluster, StatusWatch};
@@ -106,6 +113,7 @@ pub use error::{
 };
 pub use events::{Event, EventKind, Events};
 pub use export::Export;
+pub use extension::Extension;
 pub use extension_error::ExtensionError;
 pub use replicated::{Emitted, EventError, EventPosition, Found, Replicated, Subscriber};
 pub use serialization::{Json, Protobuf, Serialization};

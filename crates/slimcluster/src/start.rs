@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::cluster::Cluster;
 use crate::driver;
 use crate::error::StartError;
+use crate::problem::ProblemKind;
 use crate::services::Services;
 use crate::settings;
 use crate::settings::builder::ClusterBuilder;
@@ -76,10 +77,30 @@ impl ClusterBuilder {
     ///
     /// # Errors
     /// The error names the wrong value and the remedy. Nothing runs.
-    pub async fn start(self) -> Result<Cluster, StartError> {
+    pub async fn start(mut self) -> Result<Cluster, StartError> {
+        // Extensions call this method again, and only the first call attaches them.
+        let to_attach = std::mem::take(&mut self.extensions.to_attach);
+        let cluster = match self.extensions.to_start.pop_front() {
+            Some(extension) => extension.start_node(self).await.map_err(StartError::of_extension)?,
+            None => self.start_driver().await?,
+        };
+        for extension in to_attach {
+            if !cluster.is_stopped()
+                && let Err(error) = extension.attach(cluster.unowned()).await
+            {
+                cluster.shutdown().await;
+                return Err(StartError::of_extension(error));
+            }
+        }
+        Ok(cluster)
+    }
+
+    async fn start_driver(self) -> Result<Cluster, StartError> {
         let naming = self.naming();
         let (settings, plug_ins) = self.finish().map_err(|error| naming.reword(error))?;
         let services = Arc::<Services>::default();
+        let text = || "SLIMCLUSTER_BACKUP is set, but this program makes no backups".to_owned();
+        services.reported.set(ProblemKind::NoBackups, settings.lacks_backups.then(text));
         let started = driver::start(settings, plug_ins, Arc::clone(&services), |shared| Cluster::new(shared, services));
         started.await.map_err(|error| naming.reword(error))
     }

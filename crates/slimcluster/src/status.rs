@@ -9,7 +9,9 @@ use slimcluster_core::{ClusterUuid, Index, NodeId, Term};
 
 use crate::versions::MachineVersions;
 
-pub use slimcluster_core::io::{MemberState, Problem, ProblemKind, Receiving, Role, Stage};
+pub use crate::problem::{Problem, ProblemKind};
+pub use crate::services::ShownProblem;
+pub use slimcluster_core::io::{MemberState, Receiving, Role, Stage};
 pub use slimcluster_core::storage::{StoredLog, StoredSnapshot};
 
 /// A member of the cluster, as this node sees it.

@@ -9,10 +9,10 @@ use slimcluster::disk::event_name;
 use slimcluster::{Cluster, ReplicateError, StateEvent};
 
 use crate::build::{Build, Handler, SKIP_VARIABLE, skipped_entries};
-use crate::conversion::Conversion;
 use crate::engine::Engine;
+use crate::legacy::Conversion;
 use crate::migrations::Migrations;
-use crate::writer::Terms;
+use crate::writer::CallOptions;
 use crate::{Command, Database, Result, events, health, shell};
 
 /// The migrations and the commands of one build. [`Database::builder`] creates it.
@@ -84,7 +84,8 @@ impl DatabaseBuilder {
         engine.spawn(health::watch(Arc::clone(&engine)));
         engine.spawn(health::watch_progress(Arc::clone(&engine)));
         let migrations = Migrations::start(&engine);
-        let database = Database { machine, engine, migrations, conversion, is_local: false, terms: Terms::default() };
+        let database =
+            Database { machine, engine, migrations, conversion, is_local: false, options: CallOptions::default() };
         shell::offer(&database);
         Ok(database)
     }

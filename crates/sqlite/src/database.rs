@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slimcluster::disk::OnDisk;
-use slimcluster::{Cluster, Codec as _, Hold, MessagePack, ProblemKind, Refused, SubmitError};
+use slimcluster::{Cluster, Codec as _, Hold, MessagePack, Refused, SubmitError};
 use slimcluster_vfs::DatabaseFile;
 
-use crate::conversion::Conversion;
 use crate::engine::Engine;
+use crate::legacy::Conversion;
 use crate::machine::{Body, Done, Machine};
 use crate::migrations::Migrations;
-use crate::writer::Terms;
+use crate::writer::CallOptions;
 use crate::{Command, Executed, Params, Result, SqlError, SqlErrorKind, Statement};
 
 /// A program ends if it gets no file. So that call waits while people start the other copies.
@@ -31,7 +31,7 @@ pub struct Database {
     pub(crate) engine: Arc<Engine>,
     pub(crate) conversion: Arc<Conversion>,
     pub(crate) is_local: bool,
-    pub(crate) terms: Terms,
+    pub(crate) options: CallOptions,
 }
 
 impl Database {
@@ -68,13 +68,13 @@ impl Database {
     /// Its SQL may also run for `time`, if that is more than the usual 10 s of a write or 30 s of a query.
     #[must_use]
     pub fn within(&self, time: Duration) -> Database {
-        Database { terms: Terms { patience: time, ..self.terms.clone() }, ..self.clone() }
+        Database { options: CallOptions { within: time, ..self.options.clone() }, ..self.clone() }
     }
 
     /// Returns a handle whose writes are applied only while `hold` lasts, like those of [`Hold::submit`].
     #[must_use]
     pub fn fenced(&self, hold: &Hold) -> Database {
-        Database { terms: Terms { hold: Some(hold.clone()), ..self.terms }, ..self.clone() }
+        Database { options: CallOptions { hold: Some(hold.clone()), ..self.options }, ..self.clone() }
     }
 
     /// Returns the same database for sqlx, diesel, sea-orm or rusqlite. At the first start, this waits until the
@@ -83,7 +83,7 @@ impl Database {
     /// # Errors
     /// The database is not [converted](Database::convert), or the cluster has not formed.
     pub async fn file(&self) -> Result<DatabaseFile> {
-        let wait = self.terms.patience.max(FILE_WAIT_MIN);
+        let wait = self.options.within.max(FILE_WAIT_MIN);
         self.migrations.settled_within(wait).await?;
         if !self.engine.has_pages(wait).await? {
             let reason = format!("a driver needs the database converted: run `slimcluster convert {}`", self.name());
@@ -141,15 +141,9 @@ impl Database {
         }
     }
 
-    /// For `slimcluster-outbox`.
-    #[doc(hidden)]
-    pub fn report_problem(&self, kind: ProblemKind, text: Option<String>) {
-        self.machine.report_problem(kind, text);
-    }
-
     pub(crate) async fn write(&self, body: Body) -> Result<Done> {
         self.migrations.settled().await?;
-        self.engine.write(body, &self.terms).await.map_err(|error| self.migrations.explain(error))
+        self.engine.write(body, &self.options).await.map_err(|error| self.migrations.explain(error))
     }
 }
 

@@ -1,26 +1,27 @@
-//! One database in one process. It takes each call to the pages, or to the statements until the conversion.
+//! One database in one process. It takes each call to the pages, or to `legacy` until the conversion.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use slimcluster::disk::{DiskError, OnDisk};
-use slimcluster::{Cluster, ReadError, Refused, ReplicateError, SubmitError};
+use slimcluster::{Cluster, CommandId, ReadError, Refused, ReplicateError, Status, SubmitError};
 use slimcluster_pages::Command;
 use slimcluster_vfs::direct::Attached;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use crate::build::Build;
-use crate::machine::{Body, Done, Local, Machine, PAGES, SQL, Stage, Write};
+use crate::machine::{Body, Done, Local, Machine, PAGES, SQL, Stage};
 use crate::readers::{Pending, Pool, Quick, Source, View};
 use crate::sql::{Fault, ffi};
-use crate::writer::{Queue, Task, Terms};
-use crate::{Error, Result, lock};
+use crate::writer::{CallOptions, Queue, Task};
+use crate::{Error, Result, legacy, lock};
 
 pub(crate) const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
 /// The nodes of a new cluster announce their builds one after the other. A node may also never attach the database.
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// No event tells that a full queue has room again.
+const RETRY_AFTER_MAX: Duration = Duration::from_millis(250);
 
 pub(crate) struct Engine {
     /// Does not keep the node running.
@@ -110,62 +111,40 @@ impl Engine {
     }
 
     /// Whether every node of the log has announced the database.
-    fn is_announced_by_all(&self) -> bool {
-        let machines = self.machine.cluster().status().machines;
-        let own = machines.iter().find(|machine| machine.name == self.machine.name());
+    fn is_announced_by_all(&self, status: &Status) -> bool {
+        let own = status.machines.iter().find(|machine| machine.name == self.machine.name());
         own.is_some_and(|own| own.nodes.iter().all(|node| node.version.is_some()))
     }
 }
 
 /// Writes.
 impl Engine {
-    pub async fn write(&self, body: Body, terms: &Terms) -> Result<Done> {
+    pub async fn write(&self, body: Body, options: &CallOptions) -> Result<Done> {
         // The box keeps this rare path out of every caller's future.
         if self.local.stage() != Stage::Pages
-            && let Some(done) = Box::pin(self.write_as_statement(&body, terms)).await?
+            && let Some(done) = Box::pin(legacy::write(self, &body, options)).await?
         {
             return Ok(done);
         }
-        self.writes.call(Task::Write(body), terms).await
-    }
-
-    /// Returns `None` if the database has pages.
-    async fn write_as_statement(&self, body: &Body, terms: &Terms) -> Result<Option<Done>> {
-        while self.local.is_paused() {
-            sleep(LOOK_EVERY).await;
-        }
-        if self.has_pages(terms.patience).await? {
-            return Ok(None);
-        }
-        let fenced = terms.hold.as_ref().map(|hold| self.machine.fenced(hold));
-        match fenced.as_ref().unwrap_or(&self.machine).submit_within(terms.patience, Write::Sql(body.clone())).await {
-            Ok(Ok(Done::OtherEngine)) => Ok(None),
-            Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) if self.local.stage() == Stage::Pages => {
-                Ok(None)
-            }
-            // An image has brought the entry. If the conversion came first, the entry has changed nothing.
-            Err(SubmitError::Reply(_)) if self.local.stage() == Stage::Pages => {
-                Err(unknown_outcome(&self.machine).into())
-            }
-            reply => Ok(Some(reply??)),
-        }
+        self.writes.call(Task::Write(body), options).await
     }
 
     /// A blank database gets pages now, unless a node has an older build.
-    pub async fn has_pages(&self, patience: Duration) -> Result<bool> {
+    pub async fn has_pages(&self, within: Duration) -> Result<bool> {
         let began = Instant::now();
         self.opened().await;
         while self.local.stage() <= Stage::Blank {
-            let may_wait = || began.elapsed() < patience.max(self.machine.request_timeout());
+            let may_wait = || began.elapsed() < within.max(self.machine.cluster().request_timeout());
+            let mut status = self.machine.cluster().watch_status();
             match self.begin_on_pages().await {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(Refused::NoLeader { .. } | Refused::Overloaded | Refused::Unreadable { .. }) if may_wait() => {
-                    sleep(LOOK_EVERY).await;
+                    self.wait_while_blank(RETRY_AFTER_MAX, status.changed()).await;
                 }
                 Err(refused) => {
                     if let Refused::Unreadable { nodes } = &refused {
-                        self.machine.report_refusal(nodes);
+                        self.attached.report_refusal(nodes);
                     }
                     return Err(SubmitError::from(refused).into());
                 }
@@ -182,10 +161,8 @@ impl Engine {
             ReadError::ShuttingDown => Refused::ShuttingDown,
             _ => Refused::Overloaded,
         })?;
-        let began = Instant::now();
-        while self.local.stage() == Stage::Blank && !self.is_announced_by_all() && began.elapsed() < ANNOUNCED_WITHIN {
-            sleep(LOOK_EVERY).await;
-        }
+        let mut status = self.machine.cluster().watch_status();
+        self.wait_while_blank(ANNOUNCED_WITHIN, status.wait_for(|status| self.is_announced_by_all(status))).await;
         match self.support(PAGES) {
             _ if self.local.stage() > Stage::Blank => Ok(true),
             Support::OlderBuilds(_) => Ok(false),
@@ -195,6 +172,13 @@ impl Engine {
                 Err(SubmitError::NotCommitted(refused)) => Err(refused),
                 Err(_) => Err(Refused::NoLeader { reason: "no majority has answered".to_owned() }),
             },
+        }
+    }
+
+    async fn wait_while_blank(&self, time_max: Duration, event: impl Future) {
+        tokio::select! {
+            _ = timeout(time_max, event) => {}
+            () = self.local.reaches(Stage::Statements) => {}
         }
     }
 }
@@ -220,13 +204,14 @@ impl Engine {
 
     /// Gives a starting node the time to open its files. They may be damaged.
     async fn opened(&self) {
-        while self.local.stage() == Stage::Closed && self.started.elapsed() < self.machine.request_timeout() {
-            sleep(LOOK_EVERY).await;
+        if self.local.stage() == Stage::Closed {
+            let left = self.machine.cluster().request_timeout().saturating_sub(self.started.elapsed());
+            let _ = timeout(left, self.local.reaches(Stage::Blank)).await;
         }
     }
 
-    fn pool(&self) -> &Pool {
-        if self.local.stage() == Stage::Pages { &self.pool } else { &self.local.old_pool }
+    pub fn pool(&self) -> &Pool {
+        if self.local.stage() == Stage::Pages { &self.pool } else { &self.local.legacy.pool }
     }
 
     /// Whether the files can be read, as far as this process knows.
@@ -244,9 +229,9 @@ impl Engine {
         loop {
             let stage = self.local.stage();
             let job = Arc::clone(&job);
-            match self.pool().run(self.machine.now(), time_max, move |view| job(view)).await {
+            match self.pool().run(self.machine.cluster().wall_time(), time_max, move |view| job(view)).await {
                 // A new connection to the old file may have found its WAL deleted. So even a result does not count.
-                _ if stage != Stage::Pages && Box::pin(self.has_changed_to_pages(stage)).await => {}
+                _ if stage != Stage::Pages && Box::pin(legacy::has_changed_to_pages(self, stage)).await => {}
                 result => return result.map_err(|fault| self.error_of(fault)),
             }
         }
@@ -264,7 +249,7 @@ impl Engine {
             let job = Arc::clone(&job);
             let (begun, has_begun) = oneshot::channel();
             let local = Arc::clone(&self.local);
-            let pending = self.pool().run(self.machine.now(), time_max, move |view| {
+            let pending = self.pool().run(self.machine.cluster().wall_time(), time_max, move |view| {
                 view.bookmark()?;
                 if stage != Stage::Pages && local.stage() == Stage::Pages {
                     return Err(Fault::passing("the database has just changed to pages"));
@@ -274,18 +259,10 @@ impl Engine {
                 let _ = begun.send(());
                 job(view)
             });
-            if has_begun.await.is_ok() || !self.has_changed_to_pages(stage).await {
+            if has_begun.await.is_ok() || !legacy::has_changed_to_pages(self, stage).await {
                 return Ok(pending);
             }
         }
-    }
-
-    async fn has_changed_to_pages(&self, before: Stage) -> bool {
-        // A blank database closes one engine before it opens the other.
-        if before == Stage::Blank && !self.pool().is_open() {
-            let _ = self.machine.latest().await;
-        }
-        before != Stage::Pages && self.local.stage() == Stage::Pages
     }
 
     /// The node hears of damage here, and begins its repair. The store of pages reports its own.
@@ -301,9 +278,9 @@ impl Engine {
 
 /// The error of a write whose outcome this node can no longer find out.
 pub(crate) fn unknown_outcome(machine: &OnDisk<Machine>) -> SubmitError {
-    // No command has this id.
-    match "0-0".parse() {
-        Ok(id) if !machine.cluster().is_stopped() => SubmitError::Forgotten { id },
-        _ => SubmitError::NodeStopped,
+    if machine.cluster().is_stopped() {
+        SubmitError::NodeStopped
+    } else {
+        SubmitError::Forgotten { id: CommandId::NONE }
     }
 }

@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use slimcluster::disk::{LostEvent, event_name};
+use slimcluster::disk::event_name;
 use slimcluster::{ApplyContext, Codec as _, Index, MessagePack, StateEvent, WallTime};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -127,7 +127,7 @@ impl Events {
                     Content::TooLarge => "it takes more than 1 MiB: emit less, and name it in DatabaseBuilder::event",
                 };
                 tracing::warn!("the subscribers of {name} miss an event of entry {}, because {reason}", cx.index());
-                cx.emit(LostEvent(name));
+                cx.emit_lost(name);
             }
         }
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use slimcluster::ProblemKind;
 use tokio::time::sleep;
 
-use crate::build::SKIP_VARIABLE;
 use crate::engine::Engine;
+use crate::legacy;
 
 /// An ordinary write has reached its limit by then.
 const SLOW_AFTER: Duration = Duration::from_secs(12);
@@ -16,7 +16,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 pub(crate) async fn watch(engine: Arc<Engine>) {
     loop {
         sleep(LOOK_EVERY).await;
-        engine.machine.report_problem(ProblemKind::SlowStatement, slow_entry(&engine).or_else(|| slow_call(&engine)));
+        let text = legacy::slow_entry(&engine, SLOW_AFTER).or_else(|| slow_call(&engine));
+        engine.machine.report_problem(ProblemKind::SlowStatement, text);
     }
 }
 
@@ -26,15 +27,6 @@ pub(crate) async fn watch_progress(engine: Arc<Engine>) {
         let is_current = engine.catch_up(true).await.is_ok();
         sleep(if is_current { LOOK_EVERY } else { LOOK_EVERY / 10 }).await;
     }
-}
-
-fn slow_entry(engine: &Engine) -> Option<String> {
-    let (index, _) = engine.local.running_entry().filter(|(_, since)| since.elapsed() >= SLOW_AFTER)?;
-    let name = engine.machine.name();
-    Some(format!(
-        "{name:?} has not finished the write of entry {index}. If no node ever does, each one needs \
-         {SKIP_VARIABLE}={name}:{index}, also one that joins later"
-    ))
 }
 
 fn slow_call(engine: &Engine) -> Option<String> {

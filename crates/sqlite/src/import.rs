@@ -23,13 +23,13 @@ impl Database {
     /// the database has rows. Otherwise like [`Database::execute`].
     pub async fn import(&self, path: impl AsRef<Path>, mut progress: impl FnMut(Progress)) -> Result<()> {
         let path = path.as_ref().to_owned();
-        let terms = self.within(self.terms.patience.max(WAIT_MIN)).terms;
+        let options = self.within(self.options.within.max(WAIT_MIN)).options;
         self.migrations.settled().await?;
-        if !self.engine.has_pages(terms.patience).await? {
+        if !self.engine.has_pages(options.within).await? {
             return self.import_by_rows(&path, progress).await;
         }
         let (sender, mut reports) = watch::channel(Progress { done: 0, total: 0 });
-        let mut imported = pin!(self.engine.writes.call(Task::Import(Import { path, progress: sender }), &terms));
+        let mut imported = pin!(self.engine.writes.call(Task::Import(Import { path, progress: sender }), &options));
         loop {
             tokio::select! {
                 result = &mut imported => {

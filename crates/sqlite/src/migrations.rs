@@ -9,10 +9,10 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::engine::{Engine, QUERY_TIME_MAX, Support};
+use crate::legacy::IMPORT_RUNS;
 use crate::machine::{Body, variant_of_migration};
 use crate::sql::text::check_migration;
-use crate::statements::IMPORT_RUNS;
-use crate::writer::{Terms, applied_migrations};
+use crate::writer::{CallOptions, applied_migrations};
 use crate::{Error, Result, SqlError};
 
 /// The default `request_timeout` of a node.
@@ -173,7 +173,7 @@ impl Migrator {
         }
         self.show(format!("migration {number} runs"));
         let body = Body::Migrate { number, sql: sql.to_owned() };
-        match engine.write(body, &Terms { hold: None, patience: PATIENCE }).await {
+        match engine.write(body, &CallOptions { hold: None, within: PATIENCE }).await {
             Err(Error::Submit(SubmitError::NotCommitted(large @ Refused::TooLarge { .. }))) => {
                 Err(Error::of_migration(number, SqlError::invalid(format!("{large}: split it"))))
             }

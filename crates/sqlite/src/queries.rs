@@ -48,7 +48,7 @@ impl Database {
         if engine.local.stage() == Stage::Pages {
             // A loop of quick queries must let other tasks run.
             tokio::task::coop::consume_budget().await;
-            if let Some(rows) = engine.quick.query(self.machine.now(), sql, &params) {
+            if let Some(rows) = engine.quick.query(self.machine.cluster().wall_time(), sql, &params) {
                 return Ok(rows);
             }
         }
@@ -124,6 +124,6 @@ impl Database {
     }
 
     pub(crate) fn query_time_max(&self) -> Duration {
-        self.terms.patience.max(QUERY_TIME_MAX)
+        self.options.within.max(QUERY_TIME_MAX)
     }
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use slimcluster::metrics::ActionAnswer;
 use slimcluster::{ExtensionError, SubmitError};
 use slimcluster_vfs::direct::{Boxed, RawConnection, Wrapper};
 
@@ -45,6 +46,10 @@ impl Wrapper for ForShells {
             };
             Err(ExtensionError::not_applied(409, reason).into())
         })
+    }
+
+    fn convert(&self) -> Boxed<'_, slimcluster::Result<ActionAnswer>> {
+        Box::pin(self.0.conversion.answer_operator())
     }
 
     fn equip(&self, connection: RawConnection<'_>) {

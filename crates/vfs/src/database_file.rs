@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use slimcluster::{Cluster, ProblemKind};
+use slimcluster::Cluster;
 
 use crate::address::Reads;
 use crate::replica::Replica;
@@ -67,6 +67,12 @@ impl DatabaseFile {
         DatabaseFile { reads: Reads::Leased, ..self.clone() }
     }
 
+    /// Returns a handle whose addresses see every commit that has returned, like those from [`attach`].
+    #[must_use]
+    pub fn linearizable(&self) -> Self {
+        DatabaseFile { reads: Reads::Linearizable, ..self.clone() }
+    }
+
     /// Makes an existing SQLite file the content of the empty database, in one transaction. This includes the commits
     /// in its `-wal`. The file stays as it is.
     ///
@@ -97,19 +103,6 @@ impl DatabaseFile {
     /// [`Cause::of_code`](crate::Cause::of_code), because another connection may have failed since.
     pub fn last_failure(&self) -> Option<Failure> {
         self.replica.last_failure()
-    }
-
-    /// For `slimcluster-outbox`. The function does not keep the node running.
-    #[doc(hidden)]
-    pub fn reporter(&self) -> impl Fn(ProblemKind, Option<String>) + Send + Sync + use<> {
-        let replica = Arc::clone(&self.replica);
-        move |kind, text| replica.report_problem(kind, text)
-    }
-
-    /// For `slimcluster-outbox`: the address with linearizable reads, whatever this handle has.
-    #[doc(hidden)]
-    pub fn linearizable_uri(&self) -> String {
-        DatabaseFile { reads: Reads::Linearizable, ..self.clone() }.uri()
     }
 }
 

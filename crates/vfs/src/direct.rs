@@ -12,8 +12,9 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use slimcluster::disk::{DiskStateMachine, OnDisk};
+use slimcluster::metrics::ActionAnswer;
 use slimcluster::{Cluster, WallTime};
-use slimcluster_pages::{Command, Connection, Intent, Kind, Mark, PageError, Pages, Patience};
+use slimcluster_pages::{Command, Connection, Intent, Kind, LockTimes, Mark, PageError, Pages};
 use tokio::runtime::Handle;
 
 pub use crate::ffi::RawConnection;
@@ -47,6 +48,9 @@ pub trait Wrapper: Send + Sync {
 
     /// An error is its reason, and whether the import may have happened.
     fn import<'a>(&'a self, file: &'a Path) -> Boxed<'a, Result<(), (String, bool)>>;
+
+    /// Answers `slimcluster convert`.
+    fn convert(&self) -> Boxed<'_, slimcluster::Result<ActionAnswer>>;
 }
 
 /// The names of the node and of the database whose file this thread has entered.
@@ -85,6 +89,10 @@ impl Attached {
 
     pub fn open(&self) -> DirectFile {
         DirectFile::new(&self.0)
+    }
+
+    pub fn report_refusal(&self, nodes: &[String]) {
+        self.0.report_refusal(nodes);
     }
 
     pub fn set_wrapper(&self, wrapper: Weak<dyn Wrapper>) {
@@ -127,12 +135,12 @@ impl DirectFile {
     /// write lock without a limit. A slow copy may refuse a writer unless it `is_essential`.
     pub fn begin(&self, intent: Intent, wait: Duration, is_essential: bool) -> Result<bool, PageError> {
         let since = self.0.replica.now();
-        let patience = Patience { since, deadline: since + wait, hold_max: Duration::MAX, is_essential };
+        let times = LockTimes { since, deadline: since + wait, hold_max: Duration::MAX, is_essential };
         let mut file = self.lock();
-        let is_unchanged = block_on(file.connection.begin(intent, patience, async { Ok(()) }))?;
+        let is_unchanged = block_on(file.connection.begin(intent, times, async { Ok(()) }))?;
         file.is_cache_outdated |= !is_unchanged;
         if intent != Intent::Read {
-            block_on(file.connection.reserve(patience))?;
+            block_on(file.connection.reserve(times))?;
         }
         file.start.set(Some(since));
         Ok(is_unchanged)

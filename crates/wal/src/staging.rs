@@ -23,6 +23,7 @@ const GROWING: &str = "restore.incoming";
 const WHOLE: &str = "restore.import";
 
 /// Dropping this value deletes the unfinished store.
+#[derive(Debug)]
 pub struct Staging {
     directory: PathBuf,
     /// The number that the new store has in both places.

@@ -4,6 +4,8 @@ use std::fs;
 use std::io::{self, Cursor};
 use std::sync::Arc;
 
+use blake2::Blake2sMac256;
+use blake2::digest::{KeyInit as _, Mac as _};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use slimcluster_backup::Backups;
@@ -94,7 +96,9 @@ fn read_place(manifest: &[u8]) -> Option<Vec<u8>> {
 fn encrypted(path: &str, content: &[u8]) -> Vec<u8> {
     let key: Key = KEY.parse().unwrap();
     let salt = [0; 32];
-    let secret = Salt::new(HKDF_SHA256, &salt).extract(key.backup_secret());
+    let derived = Blake2sMac256::new_from_slice(&[[0x11; 16], [0x22; 16]].concat()).unwrap();
+    let derived = derived.chain_update("slimcluster backups").finalize().into_bytes();
+    let secret = Salt::new(HKDF_SHA256, &salt).extract(&derived);
     let cipher = LessSafeKey::new(secret.expand(&[path.as_bytes()], &CHACHA20_POLY1305).unwrap().into());
     let mut object = content.to_vec();
     cipher.seal_in_place_append_tag(Nonce::assume_unique_for_key([0; 12]), Aad::empty(), &mut object).unwrap();

@@ -70,15 +70,16 @@ impl Catalog {
                 (None, Ok(_) | Err(BackupError::Damaged(_))) => continue,
                 (None, Err(error)) => return Err(error.clone()),
             };
-            let problem = if theirs.is_foreign_to(ClusterUuid(own.uuid)) {
-                format!(
-                    "another cluster, named {id:?}: restore it if this one has lost its data, or name another place"
-                )
-            } else if theirs.succeeds(ClusterUuid(own.uuid)) {
+            let own = ClusterUuid(own.uuid);
+            let problem = if theirs == own || own.succeeds(theirs) {
+                return Ok(());
+            } else if theirs.succeeds(own) {
                 "a restored copy of this cluster: stop that copy and delete its backups, or name another place"
                     .to_owned()
             } else {
-                return Ok(());
+                format!(
+                    "another cluster, named {id:?}: restore it if this one has lost its data, or name another place"
+                )
             };
             return Err(BackupError::Refused(format!("{address} has the backup {name} of {problem}")));
         }

@@ -12,8 +12,8 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SecureRandom as _, SystemRandom};
-use slimcluster_seal::{Key, KeyName};
 
+use super::key::{Key, KeyName};
 use crate::error::{BackupError, Result};
 
 const VERSION: u32 = 1;
@@ -31,7 +31,7 @@ pub(super) fn encrypt(key: &Key, path: &str, mut bytes: Vec<u8>) -> Result<Vec<u
         .seal_in_place_append_tag(nonce(), Aad::empty(), &mut bytes)
         .map_err(BackupError::local)?;
     bytes.extend(salt);
-    bytes.extend(label(key.name(), VERSION));
+    bytes.extend(label(key.name, VERSION));
     Ok(bytes)
 }
 
@@ -49,8 +49,8 @@ pub(super) fn decrypt(keys: &[Key], path: &str, mut bytes: Vec<u8>) -> Result<(V
     if version != VERSION {
         return Err(BackupError::Refused(format!("{path} has the format version {version}: use a newer build")));
     }
-    let Some(key) = keys.iter().find(|key| key.name() == name) else {
-        let known: Vec<String> = keys.iter().map(|key| key.name().to_string()).collect();
+    let Some(key) = keys.iter().find(|key| key.name == name) else {
+        let known: Vec<String> = keys.iter().map(|key| key.name.to_string()).collect();
         return Err(BackupError::Key(format!(
             "{path} needs the key {name}, not {}: correct SLIMCLUSTER_BACKUP_KEY, or list both as NEW,OLD",
             known.join(" or ")
@@ -65,14 +65,14 @@ pub(super) fn digest(bytes: &[u8]) -> String {
     STANDARD_NO_PAD.encode(ring::digest::digest(&ring::digest::SHA256, bytes))
 }
 
-pub(crate) fn random<const N: usize>() -> Result<[u8; N]> {
+pub(super) fn random<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
     SystemRandom::new().fill(&mut bytes).map_err(|_| BackupError::local("the system gives no random numbers"))?;
     Ok(bytes)
 }
 
 fn derive(key: &Key, salt: &[u8; SALT_BYTES], path: &str) -> Result<LessSafeKey> {
-    let secret = Salt::new(HKDF_SHA256, salt).extract(key.backup_secret());
+    let secret = Salt::new(HKDF_SHA256, salt).extract(&key.secret);
     Ok(LessSafeKey::new(secret.expand(&[path.as_bytes()], &CHACHA20_POLY1305).map_err(BackupError::local)?.into()))
 }
 
@@ -95,7 +95,7 @@ mod tests {
         let keys = [1, 2].map(|byte| Key::new(&[byte; 32]));
         let sealed = encrypt(&keys[1], "a", b"secret".to_vec()).unwrap();
         assert!(!sealed.windows(6).any(|bytes| bytes == b"secret"));
-        assert_eq!(decrypt(&keys, "a", sealed.clone()), Ok((b"secret".to_vec(), keys[1].name())));
+        assert_eq!(decrypt(&keys, "a", sealed.clone()), Ok((b"secret".to_vec(), keys[1].name)));
         for at in 0..sealed.len() {
             let mut changed = sealed.clone();
             changed[at] ^= 1;
@@ -104,7 +104,7 @@ mod tests {
             }
         }
         assert!(matches!(decrypt(&keys[..1], "a", sealed.clone()), Err(BackupError::Key(_))));
-        let newer = [sealed, label(keys[1].name(), 2)].concat();
+        let newer = [sealed, label(keys[1].name, 2)].concat();
         assert!(matches!(decrypt(&keys, "a", newer), Err(BackupError::Refused(_))));
     }
 }

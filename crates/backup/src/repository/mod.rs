@@ -14,11 +14,12 @@
 //! 4. A node deletes only objects that it has listed before a write under the lock. So they belong to no later holder.
 //! 5. Whole backups are deleted only after a new one is recorded. Every later backup descends from that one.
 //!
-//! Reading order: `manifest`, `cipher`, `objects`, `catalog` (what may go), `upload` (one backup), `heartbeat`.
+//! Reading order: `manifest`, `key`, `cipher`, `objects`, `catalog` (what may go), `upload` (one backup), `heartbeat`.
 
 mod catalog;
 mod cipher;
 mod heartbeat;
+mod key;
 mod manifest;
 mod objects;
 #[cfg(test)]
@@ -27,8 +28,8 @@ mod upload;
 
 pub(crate) use catalog::Catalog;
 pub use catalog::StoredBackup;
-pub(crate) use cipher::random;
 pub(crate) use heartbeat::{Heartbeat, Silence};
+pub(crate) use key::Key;
 pub use manifest::Contents;
 pub(crate) use manifest::{Manifest, Origin, unix_seconds};
 pub(crate) use objects::Repository;

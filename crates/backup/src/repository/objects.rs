@@ -1,9 +1,9 @@
 //! Reads and writes the encrypted objects of a place.
 
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use slimcluster_seal::Key;
 
 use super::cipher::{decrypt, digest, encrypt};
+use super::key::Key;
 use super::manifest::{Chunk, Manifest, Name};
 use crate::error::{BackupError, Result};
 use crate::place::Place;
@@ -105,6 +105,6 @@ impl Repository {
     async fn get(&self, path: &str) -> Result<Opened> {
         let (sealed, version) = self.place.get(path).await?.ok_or_else(|| BackupError::damaged(path, "is missing"))?;
         let (bytes, key) = decrypt(&self.keys, path, sealed)?;
-        Ok(Opened { bytes, version, has_current_key: key == self.keys[0].name() })
+        Ok(Opened { bytes, version, has_current_key: key == self.keys[0].name })
     }
 }

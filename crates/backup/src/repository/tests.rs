@@ -9,9 +9,9 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_xoshiro::Xoshiro256PlusPlus;
-use slimcluster_seal::Key;
 use tokio::time::sleep;
 
+use super::key::Key;
 use super::*;
 use crate::error::{BackupError, Result};
 use crate::place::{Object, Place};

@@ -3,27 +3,22 @@
 use std::io::{self, Cursor, Read};
 use std::path::Path;
 use std::pin::pin;
-use std::time::UNIX_EPOCH;
 
 use futures_util::TryStreamExt as _;
-use slimcluster::{BoxError, NodeId, WallTime};
-use slimcluster_core::types::StoreId;
-use slimcluster_wal::backup::Backup;
-use slimcluster_wal::staging::Staging;
-use slimcluster_wal::{FreshIds, make_only_voter};
+use slimcluster::storage::StagedRestore;
 use tokio::sync::mpsc;
 
 use crate::error::{BackupError, Result};
-use crate::repository::{Manifest, Repository, random};
+use crate::repository::{Manifest, Repository};
 use crate::thread::blocking;
 
-/// Builds the store of the only voter, named `node`. It counts after [`Staging::commit`].
+/// Builds the store of the only voter, named `node`. It counts after [`StagedRestore::commit`].
 pub(crate) async fn stage(
     repository: &Repository,
     manifest: &Manifest,
     directory: &Path,
     node: &str,
-) -> Result<Staging> {
+) -> Result<StagedRestore> {
     let (sender, chunks) = mpsc::channel(1);
     let received = async move {
         let mut chunks = pin!(repository.download(manifest));
@@ -36,20 +31,12 @@ pub(crate) async fn stage(
     let directory = directory.to_owned();
     let node = node.to_owned();
     let written = blocking(move || {
-        let backup = Backup::stream(Chunks { chunks, current: Cursor::default() }, name).map_err(BackupError::local)?;
-        write(&backup, &directory, &node).map_err(BackupError::local)
+        let export = Chunks { chunks, current: Cursor::default() };
+        StagedRestore::new(&directory, &node, export).map_err(|error| BackupError::Local(format!("{name}: {error}")))
     });
     // The writer sees a failed download only as a cut file.
     let (received, written) = tokio::join!(received, written);
     received.and(written)
-}
-
-fn write(backup: &Backup, directory: &Path, node: &str) -> Result<Staging, BoxError> {
-    let id = || random().map(u128::from_le_bytes);
-    let staging = Staging::begin(directory)?;
-    let mut wal = backup.restore(staging.disk()?, FreshIds { node: NodeId(id()?), store: StoreId(id()?) })?;
-    make_only_voter(&mut wal, NodeId(id()?), node, WallTime(0) + UNIX_EPOCH.elapsed().unwrap_or_default())?;
-    Ok(staging)
 }
 
 struct Chunks {

@@ -1,11 +1,11 @@
 //! Starts a node that must not found an empty cluster while a backup exists.
 
 use std::future::pending;
+use std::io::ErrorKind;
 use std::time::Duration;
 
+use slimcluster::storage::StagedRestore;
 use slimcluster::{Cluster, ClusterBuilder, Result, Stage, Status};
-use slimcluster_wal::backup::BackupError::NotEmpty;
-use slimcluster_wal::staging::{self, Staging};
 use tokio::time::timeout;
 
 use super::choice::{ONLY_JOINS, TAG, UNKNOWN};
@@ -20,17 +20,17 @@ enum Outcome {
     /// The node has joined a cluster, or was stopped.
     Continue,
     /// The node starts again: with this store, or as a founder.
-    Restart(Option<Staging>),
+    Restart(Option<StagedRestore>),
 }
 
 pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBuilder) -> Result<Cluster> {
-    let remedy = "a restore needs consensus and a data directory";
+    let remedy = "a restore needs consensus and a data directory. A wrapper around Wal must pass on wal_directory()";
     let directory = node.wal_directory().ok_or_else(|| refused(RESTORE_AFTER, format!("{silence:?}"), remedy))?;
     let repository = backups.open()?;
     let checked = directory.clone();
     let starts_as_usual = thread::run(async move || {
         let is_new = async { has_no_backup(&repository).await == Ok(true) };
-        let is_blank = staging::is_blank(&checked).map_err(BackupError::local)?;
+        let is_blank = StagedRestore::is_blank(&checked).map_err(BackupError::local)?;
         Ok(!is_blank || timeout(FIRST_LOOK_MAX, is_new).await == Ok(true))
     });
     if starts_as_usual.await? {
@@ -56,15 +56,17 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
             staged = restored => staged.map(Outcome::Restart),
         }
     };
-    let Outcome::Restart(staged) = with_health_checks(&cluster, node.http_address(), outcome).await? else {
+    #[cfg(feature = "http")]
+    let outcome = cluster.serve_ops_during(outcome);
+    let Outcome::Restart(staged) = outcome.await? else {
         cluster.tag(TAG, "")?;
         return Ok(cluster);
     };
     cluster.shutdown().await;
-    thread::run(async move || match staged.map(Staging::commit) {
+    thread::run(async move || match staged.map(StagedRestore::commit) {
         // The node may have joined a cluster in its last moment.
-        None | Some(Ok(()) | Err(NotEmpty { .. })) => Ok(()),
-        Some(Err(error)) => Err(BackupError::local(error)),
+        Some(Err(error)) if error.kind() != ErrorKind::DirectoryNotEmpty => Err(BackupError::local(error)),
+        _ => Ok(()),
     })
     .await?;
     Ok(node.start().await?)
@@ -74,26 +76,4 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
 /// With a leader, the program must go on, because a snapshot may need its machines.
 pub(super) fn has_joined(status: &Status) -> bool {
     status.commit_index.0 > 1 || !matches!(status.stage, Stage::Forming { .. } | Stage::WaitingForLeader { .. })
-}
-
-/// Without answers, Kubernetes would end a long restore again and again.
-#[cfg(feature = "http")]
-async fn with_health_checks<T>(cluster: &Cluster, address: Option<String>, work: impl Future<Output = T>) -> T {
-    let Some(address) = address else { return work.await };
-    let (working, done) = tokio::sync::oneshot::channel::<()>();
-    let served = async {
-        if let Err(error) = cluster.serve_ops_until(&address, async { drop(done.await) }).await {
-            tracing::info!(node = cluster.node_name(), "{address} answers no health checks for now: {error}");
-        }
-    };
-    let worked = async {
-        let _working = working;
-        work.await
-    };
-    tokio::join!(served, worked).1
-}
-
-#[cfg(not(feature = "http"))]
-async fn with_health_checks<T>(_: &Cluster, _: Option<String>, work: impl Future<Output = T>) -> T {
-    work.await
 }

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use slimcluster::storage::StagedRestore;
 use slimcluster::{Cluster, ProblemKind};
-use slimcluster_wal::staging::Staging;
 use tokio::time::sleep;
 
 use super::choice::{self, Present, TAG, UNKNOWN};
@@ -29,7 +29,7 @@ pub(super) struct Waiting {
 
 impl Waiting {
     /// Returns the restored store, or `None` if the place has no backup.
-    pub async fn until_restored(&self) -> Option<Staging> {
+    pub async fn until_restored(&self) -> Option<StagedRestore> {
         loop {
             match self.attempt().await {
                 Ok(staged) => return staged,
@@ -40,7 +40,7 @@ impl Waiting {
     }
 
     /// The silence begins anew after each error, because a living cluster may have met the same one.
-    async fn attempt(&self) -> Result<Option<Staging>> {
+    async fn attempt(&self) -> Result<Option<StagedRestore>> {
         let Waiting { cluster, repository, .. } = self;
         let newest = self.newest().await;
         let tag = if let Ok(Some(manifest)) = &newest { tag_of(manifest) } else { UNKNOWN };

@@ -53,7 +53,7 @@ pub fn examine(patient: &Patient, given: &ArgMatches) -> ExitCode {
 async fn start(given: &ArgMatches, report: &mut Report) -> Result<Vec<String>, String> {
     let Command::Agent { options, own, etcd } = as_agent(given)? else { return Ok(Vec::new()) };
     // These ports stay bound to the end, because two options may name the same one.
-    let http = std::net::TcpListener::bind(slimcluster::transport::bindable(options.http));
+    let http = std::net::TcpListener::bind(slimcluster::for_cli::bindable(options.http));
     let refused = |error| format!("{} cannot be bound: {error}; give another address with --http", options.http);
     report.add("http", http.as_ref().map(|_| format!("{} is free", options.http)).map_err(refused));
     let etcd = etcd.bind(own.require_token).map_err(of_etcd).transpose();
@@ -62,6 +62,7 @@ async fn start(given: &ArgMatches, report: &mut Report) -> Result<Vec<String>, S
     }
     if let Some(backups) = own.backups().map_err(said)? {
         report.add("backups", last_backup(&backups).await.map_err(|error| error.to_string()));
+        report.note("service", "unlike an agent, it makes backups only through slimcluster_backup::start".to_owned());
     }
     let builder = own.builder(&options).map_err(said)?;
     rehearse(builder, &options, report).await.map_err(said)
@@ -75,7 +76,7 @@ async fn last_backup(backups: &Backups) -> Result<String, BackupError> {
 }
 
 async fn rehearse(builder: ClusterBuilder, options: &Options, report: &mut Report) -> Result<Vec<String>, StartError> {
-    let (rehearsal, warnings) = builder.rehearse().await;
+    let (rehearsal, warnings) = slimcluster::for_cli::rehearse(builder).await;
     warnings.into_iter().for_each(|warning| report.note("warning", warning));
     let rehearsal = rehearsal?;
     report.add("settings", Ok("a node accepts them".to_owned()));

@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Mutex;
 
+use slimcluster::ExtensionError;
+use slimcluster::metrics::{ActionAnswer, Table};
 use slimcluster::testing::TestCluster;
 use tokio::net::TcpListener;
 use tokio::process::Command;
@@ -12,10 +14,13 @@ use super::AGENT;
 #[tokio::test(flavor = "multi_thread")]
 async fn convert_asks_until_the_database_is_done_or_refuses() {
     let nodes = TestCluster::start(1, |_| async { Ok(()) }).await.unwrap();
-    let answers = ["refused: n2 is old", "running: 1 %", "running: 1 %", "unavailable: no leader", "done", "done"];
-    let answers = Mutex::new(answers.into_iter());
-    let answer = move |_, _| std::future::ready(answers.lock().unwrap().next().unwrap());
-    nodes.node(0).answer("slimcluster/convert/shop", answer).unwrap();
+    let running = || Ok(ActionAnswer::Running("1 %".to_owned()));
+    let done = || Ok(ActionAnswer::Whole(Vec::new()));
+    let refused = Err(ExtensionError::not_applied(409, "n2 is old").into());
+    let unavailable = Err(ExtensionError::unknown(503, "no leader").into());
+    let answers = Mutex::new([refused, running(), running(), unavailable, done(), done()].into_iter());
+    let shown = nodes.node(0).show_table(Table::new("database", ""), || vec![("shop".to_owned(), Vec::new())]);
+    let _shown = shown.with_actions(move |_| std::future::ready(answers.lock().unwrap().next().unwrap()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (url, routes) = (format!("http://{}", listener.local_addr().unwrap()), nodes.node(0).admin_router::<()>());
     tokio::spawn(axum::serve(listener, routes.into_make_service_with_connect_info::<SocketAddr>()).into_future());

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use slimcluster::{BoxError, Cluster, MemoryNetwork, ProblemKind, Raft, Serialization};
+use slimcluster::storage::{OpenOptions, Opened, Storage, StorageError, Wal};
+use slimcluster::{BoxError, Cluster, Durability, MemoryNetwork, ProblemKind, Raft, Serialization};
 use slimcluster_backup::{Backups, Contents};
 use slimcluster_harness::{LOOK_INTERVAL, eventually};
 use slimcluster_queue::{Queue, Queues};
@@ -188,6 +189,48 @@ async fn nothing_is_restored_beside_a_living_cluster_and_only_one_of_two_groups_
         problem().is_some_and(|it| it.text.contains("of another cluster"))
     })
     .await;
+}
+
+struct Wrapped {
+    wal: Wal,
+    shows_directory: bool,
+}
+
+impl Storage for Wrapped {
+    fn open(&self, options: &OpenOptions) -> Result<Opened, StorageError> {
+        self.wal.open(options)
+    }
+
+    fn durability(&self) -> Durability {
+        self.wal.durability()
+    }
+
+    fn describe(&self) -> String {
+        self.wal.describe()
+    }
+
+    fn wal_directory(&self) -> Option<&Path> {
+        self.wal.wal_directory().filter(|_| self.shows_directory)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrapped_log_is_restored_or_the_error_names_the_missing_method() {
+    let [place, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let backups = Backups::new(place.path().to_str().unwrap(), KEY).unwrap().restore_after(SILENCE);
+    let alone = |folder, shows_directory| {
+        let node = shop::node(&MemoryNetwork::new(), data.path(), 1, Serialization::Protobuf).consensus(Raft::nodes(1));
+        let storage = Wrapped { wal: Wal::at(data.path().join(folder)), shows_directory };
+        node.with(backups.clone().schedule("* * * * * *")).storage(storage).start()
+    };
+    let lost = alone("lost", true).await.unwrap();
+    lost.kv().put("kept", "").await.unwrap();
+    backup_after(&backups, lost.status().commit_index.0).await;
+    lost.abort().await;
+
+    assert_says(alone("new", false).await.unwrap_err().to_string(), "wal_directory()");
+    let restored = timeout(PATIENCE, alone("new", true)).await.unwrap().unwrap();
+    assert!(restored.kv().get("kept").await.unwrap().is_some());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -74,7 +74,7 @@ impl Health {
     /// A problem has just shown itself. It counts until it has not done so for a while.
     fn note(&mut self, now: Instant, kind: ProblemKind, text: impl FnOnce() -> String) {
         // Seeds are asked about every 10 s, and snapshots are rare. Commands come often.
-        let seconds = if kind.stops_writes() { 3 } else { 30 };
+        let seconds = if matches!(kind, ProblemKind::OtherCluster | ProblemKind::SnapshotFailed) { 30 } else { 3 };
         self.recent.get_or_insert_with(kind, || (now, text())).0 = now + Duration::from_secs(seconds);
     }
 

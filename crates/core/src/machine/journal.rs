@@ -26,7 +26,7 @@ pub trait StateEvent: Serialize + Send + Sync + 'static {}
 /// Stands in the place of an event that this build cannot reconstruct, and has its [`event_name`]. The subscribers of a
 /// type with this name have missed an event. All others pass it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct LostEvent(pub String);
+pub(super) struct LostEvent(pub String);
 
 impl StateEvent for LostEvent {}
 

@@ -64,7 +64,7 @@ pub use entry::{EntryError, MachineEntry, SessionEntry};
 pub use fenced::{CODEC_FENCED, Fences, fenced_prefix};
 pub(crate) use fenced::{is_refusal, unwrap as unwrap_fenced};
 pub use host::Host;
-pub use journal::{Journal, LostEvent, Missed, Place, StateEvent, event_name};
+pub use journal::{Journal, Missed, Place, StateEvent, event_name};
 pub use outcome::{Applied, CommandOutcome, CommandStatus, Unblocked, Waiting};
 pub use readable::ReadableCommands;
 pub(crate) use readable::is_engine_free;

@@ -8,10 +8,10 @@ use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::encoding::Encoding;
-use super::journal::{StateEvent, Untyped};
+use super::journal::{LostEvent, StateEvent, Untyped};
 use crate::format::{Era, LogFormat};
 use crate::random::Random;
-use crate::{CommandId, Index, LogTime, MachineId, RunHeader, SessionId, Term, WallTime};
+use crate::{CommandId, Index, LogTime, MachineId, RunHeader, Term, WallTime};
 
 /// A replicated state: every node applies the same commands in the same order.
 ///
@@ -198,7 +198,7 @@ impl ApplyContext {
             log_time,
             wall_time,
             machine: MachineId(0),
-            command: CommandId { session: SessionId(0), number: 0 },
+            command: CommandId::NONE,
             version: 1,
             format: LogFormat::default(),
             era: Era { base: base.unwrap_or(0), is_raised: base.is_some() },
@@ -210,7 +210,7 @@ impl ApplyContext {
 
     /// Creates a context with an id that no command has.
     pub(super) fn without_command(header: &RunHeader, index: Index, version: u32) -> Self {
-        ApplyContext::new(header, index, CommandId { session: SessionId(0), number: 0 }, version)
+        ApplyContext::new(header, index, CommandId::NONE, version)
     }
 
     /// Makes this the context of another command of the same run.
@@ -238,7 +238,6 @@ impl ApplyContext {
     }
 
     /// Whether the log has format 6, so that no node of release 0.1.2 applies this command.
-    #[doc(hidden)]
     pub fn has_format_6(&self) -> bool {
         self.era.is_raised
     }
@@ -283,6 +282,12 @@ impl ApplyContext {
     pub fn emit<E: StateEvent>(&self, event: E) {
         let event = Untyped::new(event);
         self.emitted.borrow_mut().push(event);
+    }
+
+    /// Takes the place of an event that other nodes emit here, and that this build cannot make. `name` is the
+    /// `disk::event_name` of its type. The subscribers of that type learn that they have missed an event.
+    pub fn emit_lost(&self, name: String) {
+        self.emit(LostEvent(name));
     }
 
     /// Returns the context as another replica gets it for the same command: with no random numbers drawn yet.

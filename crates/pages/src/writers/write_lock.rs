@@ -19,7 +19,7 @@ pub(crate) struct LockId(u64);
 
 /// The times of one request for the write lock.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
+pub struct LockTimes {
     /// The time of the first attempt. A repeated request keeps its place by it.
     pub since: Instant,
     pub deadline: Instant,
@@ -63,7 +63,7 @@ struct Holder {
 pub(super) struct Waiter {
     id: LockId,
     pub claim: Claim,
-    pub patience: Patience,
+    pub times: LockTimes,
     answer: Answer,
 }
 
@@ -80,18 +80,18 @@ impl WriteLock {
         self.waiters.front().map(|waiter| waiter.claim)
     }
 
-    pub fn request(&mut self, claim: Claim, patience: Patience) -> (LockId, Answer) {
+    pub fn request(&mut self, claim: Claim, times: LockTimes) -> (LockId, Answer) {
         self.last_id.0 += 1;
         let id = self.last_id;
         let answer = Answer::default();
-        let place = self.waiters.partition_point(|waiter| waiter.patience.since <= patience.since);
-        self.waiters.insert(place, Waiter { id, claim, patience, answer: answer.clone() });
+        let place = self.waiters.partition_point(|waiter| waiter.times.since <= times.since);
+        self.waiters.insert(place, Waiter { id, claim, times, answer: answer.clone() });
         (id, answer)
     }
 
     pub fn grant(&mut self, now: Instant, is_awaited_elsewhere: bool, answers: &mut Answers) {
-        if let Some(Waiter { id, claim, patience, answer }) = self.waiters.pop_front() {
-            let hold_max = if claim == Claim::Guess { GUESS_HOLD_MAX } else { patience.hold_max };
+        if let Some(Waiter { id, claim, times, answer }) = self.waiters.pop_front() {
+            let hold_max = if claim == Claim::Guess { GUESS_HOLD_MAX } else { times.hold_max };
             let awaited_since = (is_awaited_elsewhere || !self.waiters.is_empty()).then_some(now);
             self.holder = Some(Holder { id, hold_max, awaited_for: Duration::ZERO, awaited_since });
             answers.push((answer, Ok(())));

@@ -10,7 +10,7 @@ use super::outgoing::{Outgoing, Planned};
 use super::pending::{Load, Pending, Tip};
 use super::restraint::{Restraint, Speed};
 use super::token::{Demand, Token};
-use super::write_lock::{Claim, LockId, Patience, WriteLock};
+use super::write_lock::{Claim, LockId, LockTimes, WriteLock};
 use crate::answer::Answer;
 use crate::changes::Changes;
 use crate::command::{Action, CommitId};
@@ -64,9 +64,9 @@ pub(crate) struct Verdict {
 
 /// The calls of connections.
 impl Writers {
-    pub fn request(&mut self, claim: Claim, patience: Patience) -> (LockId, Answer) {
+    pub fn request(&mut self, claim: Claim, times: LockTimes) -> (LockId, Answer) {
         self.expected.1 = self.expected.1.saturating_sub(1);
-        self.lock.request(claim, patience)
+        self.lock.request(claim, times)
     }
 
     pub fn tip(&self, holder: LockId) -> Result<Tip, PageError> {
@@ -77,8 +77,8 @@ impl Writers {
         self.pending.tip.clone()
     }
 
-    pub fn confirm(&mut self, holder: LockId, patience: Patience) -> bool {
-        self.lock.confirm(holder, patience.hold_max)
+    pub fn confirm(&mut self, holder: LockId, times: LockTimes) -> bool {
+        self.lock.confirm(holder, times.hold_max)
     }
 
     pub fn commit(
@@ -219,15 +219,15 @@ impl Writers {
         self.lock.refuse(&mut self.answers, |waiter| match waiter.claim {
             _ if self.trouble.is_some() => self.trouble.clone(),
             // This transaction goes on as a reader.
-            Claim::Guess if is_restrained && !waiter.patience.is_essential => Some(PageError::Busy),
-            _ if is_restrained && !waiter.patience.is_essential => {
+            Claim::Guess if is_restrained && !waiter.times.is_essential => Some(PageError::Busy),
+            _ if is_restrained && !waiter.times.is_essential => {
                 self.restraint.has_refused = true;
                 Some(PageError::slow_copy())
             }
             Claim::After(read) if read != self.pending.tip.id && !mutant!(OutdatedViewWritten) => {
                 Some(PageError::Outdated)
             }
-            _ if now < waiter.patience.deadline => None,
+            _ if now < waiter.times.deadline => None,
             _ if is_unanswered => Some(PageError::Unavailable("no majority has answered in time".to_owned())),
             _ => Some(PageError::Busy),
         });

@@ -10,7 +10,7 @@ use std::time::Duration;
 use slimcluster_core::Instant;
 use slimcluster_core::machine::disk::{Bookmark, DiskError};
 use slimcluster_pages::{
-    Command, Connection, Host, Intent, Kind, Limits, PageError, Pages, Patience, StdFolder, Store, WriterId,
+    Command, Connection, Host, Intent, Kind, Limits, LockTimes, PageError, Pages, StdFolder, Store, WriterId,
 };
 
 pub const HOLD_MAX: Duration = Duration::from_secs(3);
@@ -106,8 +106,8 @@ pub fn poll<T>(work: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
 }
 
 pub async fn lock(connection: &mut Connection) -> Result<(), PageError> {
-    connection.begin(Intent::Write, patience(), async { Ok(()) }).await?;
-    connection.reserve(patience()).await
+    connection.begin(Intent::Write, times(), async { Ok(()) }).await?;
+    connection.reserve(times()).await
 }
 
 pub async fn write(mut connection: Connection, offset: u64, bytes: &[u8]) -> Result<(), PageError> {
@@ -116,8 +116,8 @@ pub async fn write(mut connection: Connection, offset: u64, bytes: &[u8]) -> Res
     connection.commit(Kind::Ordinary).await
 }
 
-pub fn patience() -> Patience {
-    Patience {
+pub fn times() -> LockTimes {
+    LockTimes {
         since: Instant::ZERO,
         deadline: Instant::ZERO + Duration::from_secs(60),
         hold_max: HOLD_MAX,

@@ -3,10 +3,10 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use slimcluster_pages::{Intent, Kind, PageError, Patience, Speed};
+use slimcluster_pages::{Intent, Kind, LockTimes, PageError, Speed};
 use tempfile::TempDir;
 
-use crate::node::{HOLD_MAX, Node, lock, patience, poll, run, step, write};
+use crate::node::{HOLD_MAX, Node, lock, poll, run, step, times, write};
 
 fn cluster(count: u64) -> (Vec<Node>, Vec<TempDir>) {
     let open = |writer| {
@@ -86,6 +86,6 @@ fn a_slow_node_refuses_writes_only_while_others_write() {
     assert!(!writes(&mut nodes), "the node cannot know what the others do");
 
     let mut migration = nodes[1].connect();
-    run(&mut nodes, migration.begin(Intent::Write, Patience { is_essential: true, ..patience() }, async { Ok(()) }))
+    run(&mut nodes, migration.begin(Intent::Write, LockTimes { is_essential: true, ..times() }, async { Ok(()) }))
         .unwrap();
 }

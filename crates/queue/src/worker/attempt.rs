@@ -8,7 +8,7 @@ use tokio::task::JoinError;
 
 use super::handle::Setup;
 use super::isolation::Permit;
-use super::reports::insist;
+use super::reports::submit_until_done;
 use crate::state::{Claimed, Command, Ending, Reply, WorkerId};
 
 /// Keep the permit until the log knows the end. Otherwise another job could kill the process before that.
@@ -47,7 +47,7 @@ pub(super) async fn run(setup: Arc<Setup>, worker: WorkerId, job: Claimed, hold:
 /// Lets a job begin that was lost before. The log must know of that before the job can kill the process.
 async fn admit(setup: &Setup, worker: WorkerId, job: &Claimed) -> Result<Permit, Ending> {
     let permit = setup.isolation.permit(worker, job.must_run_alone()).await?;
-    let reply = insist(setup, Command::Begin(job.id, job.token), None).await;
+    let reply = submit_until_done(setup, Command::Begin(job.id, job.token), None).await;
     if reply == Some(Reply::Done) { Ok(permit) } else { Err(Ending::Returned) }
 }
 

@@ -21,12 +21,12 @@ pub(super) async fn send_all(setup: &Setup, mut ended: UnboundedReceiver<(Ended,
     let mut batch = Vec::new();
     while ended.recv_many(&mut batch, AT_ONCE).await > 0 {
         let (report, _permits): (Vec<Ended>, Vec<Option<Permit>>) = batch.drain(..).unzip();
-        insist(setup, Command::Report(report), None).await;
+        submit_until_done(setup, Command::Report(report), None).await;
     }
 }
 
 /// Returns `None` if the node stops, or the fence is lost.
-pub(super) async fn insist(setup: &Setup, command: Command, fence: Option<&Hold>) -> Option<Reply> {
+pub(super) async fn submit_until_done(setup: &Setup, command: Command, fence: Option<&Hold>) -> Option<Reply> {
     let store = &setup.service.store;
     let queue = &*setup.queue;
     loop {

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::attempt;
 use super::handle::Setup;
 use super::isolation::{CLOSED_MAX, Permit};
-use super::reports::{self, insist};
+use super::reports::{self, submit_until_done};
 use crate::JobId;
 use crate::limits::WORKERS_MAX;
 use crate::state::{Backlogs, Claimed, Command, Ended, Ending, Offer, Reply, WorkerId};
@@ -104,7 +104,7 @@ impl JobRunner<'_> {
         let (report, ended) = unbounded_channel();
         let mut leaving = pin!(async {
             reports::send_all(self.setup, ended).await;
-            insist(self.setup, Command::Leave(self.id), None).await;
+            submit_until_done(self.setup, Command::Leave(self.id), None).await;
         });
         // `leaving` cannot end first, because `run_jobs` has the sender.
         tokio::select! {
@@ -266,7 +266,12 @@ impl JobRunner<'_> {
     async fn offer(&self, slots: u32, is_reserve: bool) -> Option<Reply> {
         let node = self.setup.cluster().node_name().to_owned();
         let back_off = self.setup.work.back_off;
-        insist(self.setup, Command::Offer(self.id, Offer { node, slots, is_reserve, back_off }), Some(self.hold)).await
+        submit_until_done(
+            self.setup,
+            Command::Offer(self.id, Offer { node, slots, is_reserve, back_off }),
+            Some(self.hold),
+        )
+        .await
     }
 
     async fn time_is_over(&self) {

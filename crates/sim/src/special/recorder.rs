@@ -62,8 +62,12 @@ impl Recorder {
 
     fn fact_of(&mut self, fleet: &Fleet, endpoint: Endpoint, output: &Output) -> Option<Fact> {
         let sent = |to: usize, message| {
-            let is_deaf = fleet.node(to).is_none() || fleet.pods[to].is_paused;
-            Some(Fact::Sent { to, is_blocked: is_deaf || fleet.network.is_cut_between(endpoint.place, to), message })
+            let is_unable_to_hear = fleet.node(to).is_none() || fleet.pods[to].is_paused;
+            Some(Fact::Sent {
+                to,
+                is_blocked: is_unable_to_hear || fleet.network.is_cut_between(endpoint.place, to),
+                message,
+            })
         };
         match output {
             Output::Datagram { to, bytes } => {

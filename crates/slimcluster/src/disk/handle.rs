@@ -12,9 +12,9 @@ use slimcluster_core::{LogId, MachineId};
 use super::erased::encode;
 use super::{Bookmark, DiskStateMachine};
 use crate::driver::{Availability, DiskThread};
-use crate::replicated::{Attachment, Patience, checked_version};
+use crate::replicated::{Attachment, Retries, checked_version};
 use crate::time::until;
-use crate::{Cluster, CommandId, Found, Hold, Index, Problem, ProblemKind, ReadError, Refused, SubmitError, WallTime};
+use crate::{Cluster, CommandId, Found, Hold, Index, Problem, ProblemKind, ReadError, Refused, SubmitError};
 
 /// A state on disk that all nodes share. Clones are cheap, and every method works on every node, leader or not.
 pub struct OnDisk<M: DiskStateMachine> {
@@ -70,10 +70,10 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// # Errors
     /// The error of the last attempt.
     pub async fn submit_within(&self, time: Duration, command: M::Command) -> Result<M::Reply, SubmitError> {
-        let patience = Patience::new(time);
-        let machine = patience.known_id(&self.attachment).await?;
+        let retries = Retries::new(time);
+        let machine = retries.known_id(&self.attachment).await?;
         let (kind, bytes) = self.encoded(machine, command)?;
-        patience.submit(&self.attachment, || self.attempt(kind, bytes.clone()), |id| self.resubmit(id)).await
+        retries.submit(&self.attachment, || self.attempt(kind, bytes.clone()), |id| self.resubmit(id)).await
     }
 
     /// Like [`Replicated::resubmit`](crate::Replicated::resubmit).
@@ -224,33 +224,15 @@ impl<M: DiskStateMachine> OnDisk<M> {
         names
     }
 
-    /// Shows in the health that a write was given up, because these nodes lack the machine.
-    #[doc(hidden)]
-    pub fn report_refusal(&self, nodes: &[String]) {
-        let text = format!("{} cannot read the commands of {:?}", nodes.join(", "), self.name());
-        self.thread.health().refusal = Some((Instant::now(), Problem::new(ProblemKind::OlderBuild, text)));
-    }
-
-    /// The encoded fence that this handle would send now, or `None` if it has no hold.
+    /// The fence that this handle would send now, or `None` if it has no hold. A command has one fence, so only writes
+    /// with equal fences can share a command. The bytes have no other meaning.
     ///
     /// # Errors
     /// [`Refused::Lost`] if the hold has ended.
-    #[doc(hidden)]
     pub fn fence(&self) -> Result<Option<Vec<u8>>, Refused> {
         let Some(hold) = &self.attachment.hold else { return Ok(None) };
         let fence = hold.fence_in(self.cluster()).ok_or(Refused::Lost)?;
         fence.encode().map(Some).ok_or_else(|| Refused::Codec("its fence cannot be encoded".to_owned()))
-    }
-
-    #[doc(hidden)]
-    pub fn request_timeout(&self) -> Duration {
-        self.cluster().shared().settings.request_timeout
-    }
-
-    /// The wall clock of this node. A test cluster can advance it.
-    #[doc(hidden)]
-    pub fn now(&self) -> WallTime {
-        self.cluster().shared().settings.time.wall()
     }
 
     pub(super) async fn catch_up(&self, by_lease: bool) -> Result<Bookmark, ReadError> {

@@ -24,7 +24,6 @@ pub(crate) use erased::{Erased, encode};
 pub use handle::OnDisk;
 pub use machine::DiskStateMachine;
 pub use slimcluster_core::machine::disk::{Bookmark, Digest, DiskError, Image};
-#[doc(hidden)]
-pub use slimcluster_core::machine::{LostEvent, event_name};
+pub use slimcluster_core::machine::event_name;
 pub use slimcluster_wal::disk_error;
 pub use subscriber::DiskSubscriber;

@@ -5,13 +5,14 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use slimcluster_core::io::{Input, Output, Status};
+use slimcluster_core::io::{Input, Output};
 use slimcluster_core::machine::{Host, MachineError};
 use slimcluster_core::node::Node;
 use slimcluster_core::{Generation, Index, Instant, NodeId};
 
 use super::arrivals::Arrivals;
 use super::shared::Shared;
+use crate::status::Problem;
 
 /// The part of the services in the start and the end of a node. All calls are on the thread of the node.
 pub(crate) trait Hooks: Send + Sync + 'static {
@@ -42,7 +43,7 @@ pub(crate) trait LoopHooks: 'static {
     fn on_output(&mut self, output: Output);
 
     /// Adds the problems that the core cannot see. The loop calls this in every turn, so it must be quick.
-    fn add_problems(&mut self, now: Instant, status: &mut Status);
+    fn add_problems(&mut self, now: Instant, problems: &mut Vec<Problem>);
 
     /// The loop is about to publish a new view of `node`.
     fn before_view(&mut self, node: &Node);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use slimcluster_core::Durability;
-use slimcluster_core::io::{Member, Status};
+use slimcluster_core::io::Member;
 use slimcluster_core::node::Node;
 use slimcluster_core::storage::Stored;
 
@@ -42,10 +42,8 @@ impl MemoryState {
         }
     }
 
-    pub(super) fn add_problem(&self, status: &mut Status) {
-        if let Some(problem) = self.problem() {
-            status.problems = status.problems.iter().chain([&*problem]).cloned().collect();
-        }
+    pub(super) fn add_problem(&self, problems: &mut Vec<Problem>) {
+        problems.extend(self.problem().as_deref().cloned());
     }
 
     /// Only voters count. The cluster does not need a learner, so a small one must not stop it.

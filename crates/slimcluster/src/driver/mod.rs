@@ -57,9 +57,10 @@ pub(crate) use clock::Clock;
 pub(crate) use group::{Availability, DiskThread, Traced, Wakers};
 pub(crate) use hooks::{ApplyObserver, Hooks, LoopHooks};
 pub(crate) use inbox::{Inbox, Refusal, Request, Room, ServiceRequest};
+pub use net::rehearse;
 #[cfg(test)]
 pub(crate) use shared::tests::shared;
 pub(crate) use shared::{Attached, Note, Shared, View};
-pub(crate) use start::start;
+pub(crate) use start::{random_u128, start};
 pub(crate) use stop::OwnServer;
 pub(crate) use timings::Timings;

@@ -8,7 +8,7 @@ use slimcluster_core::Instant;
 use crate::status::{Problem, ProblemKind};
 
 #[derive(Default)]
-pub(super) struct ProblemLog(BTreeMap<ProblemKind, Course>);
+pub(super) struct ProblemLog(BTreeMap<&'static str, Course>);
 
 #[derive(Default)]
 struct Course {
@@ -21,11 +21,11 @@ impl ProblemLog {
     pub fn look(&mut self, now: Instant, node: &str, problems: &[Problem]) {
         for problem in self.due(now, problems) {
             let effect = if problem.kind.stops_writes() { "commands fail" } else { "the cluster is at risk" };
-            tracing::warn!(node, problem = problem.kind.name(), "{effect}, because {problem}");
+            tracing::warn!(node, problem = problem.name(), "{effect}, because {problem}");
         }
-        for (kind, course) in self.0.iter_mut().filter(|(kind, _)| problems.iter().all(|other| other.kind != **kind)) {
+        for (name, course) in self.0.iter_mut().filter(|(name, _)| problems.iter().all(|it| it.name() != **name)) {
             if course.since.take().is_some_and(|since| course.warned >= Some(since)) {
-                tracing::info!(node, problem = kind.name(), "the problem is over");
+                tracing::info!(node, problem = name, "the problem is over");
             }
         }
     }
@@ -33,14 +33,14 @@ impl ProblemLog {
     /// The problems that need a warning now.
     fn due<'a>(&mut self, now: Instant, problems: &'a [Problem]) -> Vec<&'a Problem> {
         let mut due = Vec::new();
-        for same in problems.chunk_by(|a, b| a.kind == b.kind) {
+        for same in problems.chunk_by(|a, b| a.name() == b.name()) {
             let kind = same[0].kind;
-            let course = self.0.entry(same[0].kind).or_default();
+            let course = self.0.entry(same[0].name()).or_default();
             let since = *course.since.get_or_insert(now);
             // A risk may last for days. A problem that comes and goes must not fill the log either.
             let is_known_risk = !kind.stops_writes() && course.warned >= Some(since);
             let pause = Duration::from_secs(if is_known_risk { 600 } else { 60 });
-            if patience(kind).is_some_and(|patience| now.since(since) >= patience)
+            if usual_time(kind).is_some_and(|usual| now.since(since) >= usual)
                 && course.warned.is_none_or(|warned| now.since(warned) >= pause)
             {
                 course.warned = Some(now);
@@ -52,11 +52,11 @@ impl ProblemLog {
 }
 
 /// How long a problem may last in a healthy cluster. `None`: it is intended, or its source has logged it.
-fn patience(kind: ProblemKind) -> Option<Duration> {
+fn usual_time(kind: ProblemKind) -> Option<Duration> {
     use ProblemKind::*;
     let seconds = match kind {
         Stopped | VoterStopped | SnapshotFailed | OtherCluster | Restoring => return None,
-        Overloaded | OlderBuild | KeysFull | MemoryLow | MemoryFull | Migration | SlowStatement => 0,
+        Overloaded | OlderBuild | KeysFull | MemoryLow | MemoryFull | Migration | SlowStatement | NoBackups => 0,
         VoterUnfit => 15,
         NoCluster | Behind | VoterBehind => 30,
         FewVoters => 60,
@@ -75,7 +75,7 @@ mod tests {
         let is_warned = |second: &u64| {
             let now = Instant::from_micros(second * 1_000_000);
             log.look(now, "n1", if exists(*second) { &problem } else { &[] });
-            log.0.get(&kind).is_some_and(|course| course.warned == Some(now))
+            log.0.get(kind.name()).is_some_and(|course| course.warned == Some(now))
         };
         (0..700).filter(is_warned).collect()
     }

@@ -19,6 +19,8 @@ pub(super) struct Publisher {
     shared: Arc<Shared>,
     /// The status that was last published, without the parts that change all the time.
     last: Option<io::Status>,
+    /// The problems outside the core that were last published.
+    last_added: Vec<Problem>,
     /// When the members were last refreshed. They are refreshed after each event, and regularly for `last_seen`.
     members_at: Instant,
     /// These events wait for the next view, so that their receivers find the members that they name.
@@ -36,6 +38,7 @@ impl Publisher {
         Publisher {
             shared,
             last: None,
+            last_added: Vec::new(),
             members_at: Instant::ZERO,
             events: Vec::new(),
             led: None,
@@ -77,16 +80,19 @@ impl Publisher {
         if refresh {
             self.shared.memory.look_at_voters(node);
         }
-        self.shared.memory.add_problem(&mut status);
-        services.add_problems(now, &mut status);
-        self.shared.disks.add_news(&mut status);
+        let mut added = Vec::new();
+        self.shared.memory.add_problem(&mut added);
+        services.add_problems(now, &mut added);
+        self.shared.disks.add_news(&mut status, &mut added);
+        // A caller that replaces a problem shows the old and the new one for a moment.
+        added.dedup();
         self.shared.commit_index.store(status.commit.0, Ordering::Relaxed);
         // These change all the time. So they alone are no reason for a new view.
         let commit = std::mem::take(&mut status.commit);
         let applied = std::mem::take(&mut status.applied);
         let receiving = status.receiving;
         status.receiving = receiving.map(|receiving| Receiving { bytes: 0, ..receiving });
-        let changed = self.last.as_ref() != Some(&status);
+        let changed = self.last.as_ref() != Some(&status) || self.last_added != added;
         if !changed && !refresh {
             return;
         }
@@ -100,6 +106,8 @@ impl Publisher {
         status = io::Status { commit, applied, receiving, ..status };
         let before = self.shared.view.load();
         let mut view = make_view(node, &self.shared, status);
+        view.status.problems.extend_from_slice(&added);
+        self.last_added = added;
         if !refresh {
             view.members = Arc::clone(&before.members);
             view.dropped = Arc::clone(&before.dropped);
@@ -246,7 +254,10 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
     View {
         own,
         status: Status {
-            problems: Problem::of_stage(&status.stage).into_iter().chain(status.problems.iter().cloned()).collect(),
+            problems: Problem::of_stage(&status.stage)
+                .into_iter()
+                .chain(status.problems.iter().map(Problem::of_core))
+                .collect(),
             tolerates: status.tolerates,
             stage: status.stage,
             role: status.role,

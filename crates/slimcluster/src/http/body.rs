@@ -20,7 +20,7 @@ use crate::spawn::boxed;
 /// The time limit of a delegated request. It is `answer_timeout`, and starts again with each piece of a streamed body.
 /// While the next piece must come from the client, `CLIENT_TIMEOUT` applies instead. As soon as the request waits for
 /// its client, it no longer counts towards `DELEGATED_MAX`.
-pub(super) struct Patience {
+pub(super) struct AnswerTimer {
     answer_timeout: Duration,
     client_timeout: Duration,
     state: Mutex<Wait>,
@@ -33,12 +33,12 @@ struct Wait {
     slot: Option<OwnedSemaphorePermit>,
 }
 
-impl Patience {
+impl AnswerTimer {
     /// If `client_may_idle`, there is no limit while the request waits for its client.
     pub fn new(answer_timeout: Duration, client_may_idle: bool, slot: OwnedSemaphorePermit) -> Self {
         let client_timeout = if client_may_idle { Duration::MAX } else { CLIENT_TIMEOUT };
         let wait = Wait { since: Instant::now(), for_client: false, slot: Some(slot) };
-        Patience { answer_timeout, client_timeout, state: Mutex::new(wait), resumed: Notify::new() }
+        AnswerTimer { answer_timeout, client_timeout, state: Mutex::new(wait), resumed: Notify::new() }
     }
 
     pub async fn ends(&self) {

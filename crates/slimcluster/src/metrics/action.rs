@@ -25,6 +25,8 @@ pub enum ActionAnswer {
     Whole(Vec<u8>),
     /// The lines in pieces. The channel closes when the client has gone, or the node stops.
     Streamed(mpsc::Receiver<Vec<u8>>),
+    /// The work goes on in the background: a 202 with this text, such as the progress.
+    Running(String),
 }
 
 impl fmt::Debug for Action {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::data::{Histogram, Metric, Metrics, Sample, Value};
 use crate::driver::Timings;
 use crate::status::state_name;
-use crate::{Cluster, MemberState, ProblemKind, Role, Status};
+use crate::{Cluster, MemberState, Role, Status};
 
 impl Cluster {
     /// The metrics of this node, as data. `docs/operations.md` explains each of them.
@@ -40,10 +40,10 @@ fn health(all: &mut Metrics, cluster: &Cluster, status: &Status) {
     all.flag("leads", "Whether this node leads.", status.role == Role::Leader);
     all.flag("has_leader", "Whether this node knows a leader.", status.leader.is_some());
     all.gauge("term", "The number of elections in the life of the cluster.", status.term.0);
-    let kinds: Vec<ProblemKind> = status.problems.iter().map(|problem| problem.kind).collect();
-    let problems = ProblemKind::ALL.iter().map(|kind| (kind.name(), u64::from(kinds.contains(kind))));
+    let has = |name| status.problems.iter().any(|problem| problem.name() == name);
+    let problems = cluster.problem_names().into_iter().map(|name| (name, u64::from(has(name))));
     all.family("problem", GAUGE, "Whether this node reports a problem of this kind.", "kind", problems);
-    let can_write = !kinds.iter().any(|kind| kind.stops_writes());
+    let can_write = !status.problems.iter().any(|problem| problem.kind.stops_writes());
     all.flag("can_write", "Whether no problem stops writes on this node.", can_write);
     let tolerates = status.tolerates.map(|count| Value::Gauge(count as f64));
     all.add("failures_tolerated", GAUGE.name, "How many more voters may fail, if a leader has said it.", tolerates);

@@ -20,6 +20,6 @@ pub(crate) use attachment::Attachment;
 pub(crate) use encoding::{CommandCodec, checked_version};
 pub use handle::Replicated;
 pub use position::EventPosition;
-pub(crate) use submit_within::Patience;
+pub(crate) use submit_within::Retries;
 pub use subscriber::{Emitted, EventError, Subscriber};
 pub use wait_for::Found;

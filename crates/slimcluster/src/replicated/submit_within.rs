@@ -26,27 +26,27 @@ impl<S: StateMachine> Replicated<S> {
     /// The error of the last attempt. All errors that waiting cannot cure end the call at once.
     pub async fn submit_within(&self, time: Duration, command: S::Command) -> Result<S::Reply, SubmitError> {
         let attachment = &self.attachment;
-        let patience = Patience::new(time);
-        let machine = patience.known_id(attachment).await?;
+        let retries = Retries::new(time);
+        let machine = retries.known_id(attachment).await?;
         let (kind, bytes) = self.encoded(machine, &command, |kind, bytes| (kind, bytes.clone()))?;
         drop(command);
         let attempt = || async {
             let outcome = attachment.send(kind, &mut bytes.clone())?;
             self.reply(outcome.await.or(Err(SubmitError::NodeStopped))?)
         };
-        patience.submit(attachment, attempt, |id| self.resubmit(id)).await
+        retries.submit(attachment, attempt, |id| self.resubmit(id)).await
     }
 }
 
 /// The time in which new attempts may begin.
-pub(crate) struct Patience {
+pub(crate) struct Retries {
     began: Instant,
     time: Duration,
 }
 
-impl Patience {
+impl Retries {
     pub fn new(time: Duration) -> Self {
-        Patience { began: Instant::now(), time }
+        Retries { began: Instant::now(), time }
     }
 
     pub async fn known_id(&self, attachment: &Attachment) -> Result<MachineId, Refused> {

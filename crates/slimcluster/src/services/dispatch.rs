@@ -4,7 +4,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use slimcluster_core::coordination::{Observer, Owner, Position};
-use slimcluster_core::io::{Input, Output, Status};
+use slimcluster_core::io::{Input, Output};
 use slimcluster_core::machine::{BUILT_IN, Host, MachineError};
 use slimcluster_core::node::Node;
 use slimcluster_core::{Generation, Index, Instant, NodeId};
@@ -16,6 +16,7 @@ use super::state::Services;
 use super::tasks;
 use crate::driver::{ApplyObserver, Arrivals, Hooks, LoopHooks, Shared};
 use crate::spawn::spawn_local;
+use crate::status::Problem;
 
 impl Hooks for Services {
     type Observer = ServicesOnApply;
@@ -90,9 +91,9 @@ impl LoopHooks for ServicesOnLoop {
         }
     }
 
-    fn add_problems(&mut self, now: Instant, status: &mut Status) {
-        self.keys.add_problems(now, &self.services.keys, status);
-        self.services.reported.add_to(status);
+    fn add_problems(&mut self, now: Instant, problems: &mut Vec<Problem>) {
+        self.keys.add_problems(now, &self.services.keys, problems);
+        self.services.reported.add_to(problems);
     }
 
     fn before_view(&mut self, node: &Node) {

@@ -38,6 +38,7 @@ pub use keys::{Change, Entry, Kv, Watch, Write, WriteError};
 pub use locks::{Guard, Holder, Lock, LockError};
 pub use messages::{Message, MessageError, Subscription};
 pub use rates::{RateError, RateLimit};
+pub use reported::ShownProblem;
 pub use shards::{Shard, ShardError, Shards};
 pub(crate) use state::Services;
 pub use tasks::{Task, TaskError, Tick};

@@ -1,22 +1,51 @@
 //! The problems that other crates report about this node.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use arc_swap::ArcSwap;
-use slimcluster_core::io::Status;
 
 use crate::{Cluster, Problem, ProblemKind};
 
+/// A problem that a node shows. Dropping this value ends it.
+#[derive(Debug)]
+#[must_use = "the problem ends when this value is dropped"]
+#[non_exhaustive]
+pub struct ShownProblem {
+    cluster: Cluster,
+    problem: Arc<Problem>,
+}
+
 #[derive(Default)]
-pub(super) struct Reported(ArcSwap<Vec<Problem>>);
+pub(crate) struct Reported(ArcSwap<Problems>);
+
+#[derive(Clone, Default)]
+struct Problems {
+    one_of_each_kind: Vec<Problem>,
+    shown: Vec<Arc<Problem>>,
+    /// The metric of a custom kind must fall to 0, or an average over time would never see its end.
+    names_ever_shown: BTreeSet<&'static str>,
+}
 
 impl Reported {
-    pub fn add_to(&self, status: &mut Status) {
+    pub fn add_to(&self, problems: &mut Vec<Problem>) {
         let reported = self.0.load();
-        if !reported.is_empty() {
-            // The reason of a restore says better why there is no cluster.
-            let restores = reported.iter().any(|problem| problem.kind == ProblemKind::Restoring);
-            let own = status.problems.iter().filter(|problem| !restores || problem.kind != ProblemKind::NoCluster);
-            status.problems = own.chain(reported.iter()).cloned().collect();
-        }
+        problems.extend(reported.one_of_each_kind.iter().chain(reported.shown.iter().map(|it| &**it)).cloned());
+    }
+
+    pub fn set(&self, kind: ProblemKind, text: Option<String>) {
+        self.change(|problems| {
+            problems.one_of_each_kind.retain(|problem| problem.kind != kind);
+            problems.one_of_each_kind.extend(text.as_ref().map(|text| Problem::new(kind, text)));
+        });
+    }
+
+    fn change(&self, change: impl Fn(&mut Problems)) {
+        self.0.rcu(|before| {
+            let mut problems = Problems::clone(before);
+            change(&mut problems);
+            problems
+        });
     }
 }
 
@@ -24,9 +53,31 @@ impl Cluster {
     /// Sets a problem in the status of this node, or clears it with `None`. A later call with the same kind replaces
     /// it. The problems that the node finds by itself stay.
     pub fn report_problem(&self, kind: ProblemKind, text: Option<String>) {
-        self.services().reported.0.rcu(|before| {
-            let others = before.iter().filter(|problem| problem.kind != kind).cloned();
-            others.chain(text.clone().map(|text| Problem::new(kind, text))).collect::<Vec<_>>()
+        self.services().reported.set(kind, text);
+    }
+
+    /// Shows a problem in the status, the log, the metrics and the page of this node, within a second. Unlike with
+    /// [`Cluster::report_problem`], it may have a [kind of your own](Problem::custom), and replaces no other one.
+    pub fn show_problem(&self, problem: Problem) -> ShownProblem {
+        let problem = Arc::new(problem);
+        self.services().reported.change(|problems| {
+            problems.shown.push(Arc::clone(&problem));
+            problems.shown.sort_by(|a, b| (a.name(), &a.text).cmp(&(b.name(), &b.text)));
+            problems.names_ever_shown.insert(problem.name());
         });
+        ShownProblem { cluster: self.unowned(), problem }
+    }
+
+    /// The names of all known kinds, and of the custom ones that this node has shown.
+    pub(crate) fn problem_names(&self) -> BTreeSet<&'static str> {
+        let mut names = self.services().reported.0.load().names_ever_shown.clone();
+        names.extend(ProblemKind::ALL.iter().map(|kind| kind.name()));
+        names
+    }
+}
+
+impl Drop for ShownProblem {
+    fn drop(&mut self) {
+        self.cluster.services().reported.change(|problems| problems.shown.retain(|it| !Arc::ptr_eq(it, &self.problem)));
     }
 }

@@ -22,6 +22,6 @@ pub(crate) struct Services {
     pub(super) shards: Tables,
     pub(super) budgets: Budgets,
     pub(super) topics: Topics,
-    pub(super) reported: Reported,
+    pub(crate) reported: Reported,
     pub(crate) tables: Sources,
 }

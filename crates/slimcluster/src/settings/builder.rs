@@ -8,6 +8,7 @@ use std::time::Duration;
 use slimcluster_core::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, TAGS_BYTES_MAX, Tags, is_plain};
 use slimcluster_seal::Keyring;
 
+use super::claims::{BACKUP, Claims};
 use super::consensus::Raft;
 use super::deployment::Deployment;
 use super::environment::{self, BUILD, REQUIRE_TOKEN};
@@ -17,6 +18,7 @@ use super::node::{PlugIns, Settings};
 use super::values;
 use crate::discovery::{Discover, Seeds, check_address_text};
 use crate::error::StartError;
+use crate::extension::{Extension, Extensions};
 use crate::serialization::Serialization;
 use crate::status::BUILD_TAG;
 use crate::storage::Storage;
@@ -45,6 +47,8 @@ use crate::transport::Transport;
 pub struct ClusterBuilder {
     settings: Settings,
     plug_ins: PlugIns,
+    pub(crate) extensions: Extensions,
+    claims: Claims,
     /// `None` unless the options come from variables.
     deployment: Option<Deployment>,
     // These four enter `settings` at the start, because reading or checking them can fail.
@@ -62,6 +66,8 @@ impl ClusterBuilder {
         ClusterBuilder {
             settings,
             plug_ins,
+            extensions: Extensions::default(),
+            claims: Claims::default(),
             deployment: None,
             node_name: None,
             build: None,
@@ -71,12 +77,14 @@ impl ClusterBuilder {
     }
 
     #[cfg(feature = "testing")]
-    pub(crate) fn time(mut self, time: Arc<crate::time::Time>) -> Self {
+    pub(crate) fn in_test(mut self, time: Arc<crate::time::Time>) -> Self {
         self.settings.time = time;
+        self.claims.covers_all = true;
         self
     }
 
-    pub(super) fn of_variables(self, deployment: Deployment) -> Self {
+    pub(super) fn of_variables(mut self, deployment: Deployment, names: Vec<&'static str>) -> Self {
+        self.claims.names = names;
         ClusterBuilder { deployment: Some(deployment), ..self }
     }
 
@@ -233,6 +241,15 @@ impl ClusterBuilder {
         self
     }
 
+    /// Adds an [`Extension`]. Extensions take each step in the order of these calls.
+    pub fn with(mut self, extension: impl Extension) -> Self {
+        self.claims.names.extend(extension.variables());
+        let extension: Arc<dyn Extension> = Arc::new(extension);
+        self.extensions.to_start.push_back(Arc::clone(&extension));
+        self.extensions.to_attach.push(extension);
+        self
+    }
+
     pub(crate) fn naming(&self) -> Naming {
         match self.deployment {
             Some(_) => Naming::Variables { advertise: self.settings.advertise.clone() },
@@ -243,7 +260,11 @@ impl ClusterBuilder {
     /// Checks and completes the settings.
     pub(crate) fn finish(mut self) -> Result<(Settings, PlugIns), StartError> {
         let deployment = self.deployment.take();
+        let claims = std::mem::take(&mut self.claims);
         let (mut settings, plug_ins) = self.validated()?;
+        claims.warn_of_others(&settings.node_name);
+        let wants_backups = deployment.as_ref().is_some_and(|it| it.wants_backups) || environment::wants_backups();
+        settings.lacks_backups = wants_backups && settings.has_consensus() && !claims.covers(BACKUP);
         if let Some(deployment) = deployment {
             deployment.enforce(&mut settings, &plug_ins)?;
             environment::warn_of_slips(&settings.cluster_id, &settings.node_name);
@@ -321,19 +342,14 @@ impl ClusterBuilder {
     }
 }
 
-/// For `slimcluster-backup`, which restores a cluster instead of founding a new one.
-#[doc(hidden)]
+/// For an extension that restores a cluster instead of founding a new one.
 impl ClusterBuilder {
+    /// The [`Storage::wal_directory`] of a node with consensus.
     pub fn wal_directory(&self) -> Option<PathBuf> {
         self.settings.consensus.as_ref().and(self.plug_ins.storage.as_ref()?.wal_directory()).map(PathBuf::from)
     }
 
-    /// The value of `SLIMCLUSTER_HTTP`.
-    pub fn http_address(&self) -> Option<String> {
-        self.deployment.as_ref()?.http.clone()
-    }
-
-    /// Lets the node only join. Returns the number of nodes with which it would have founded a cluster.
+    /// Lets the node only join. Returns the number of nodes with which it would have founded a cluster, if any.
     pub fn forbid_founding(&mut self) -> Option<usize> {
         let only_joins = self.deployment.as_ref().is_some_and(|given| given.joins || given.never_votes);
         let raft = self.settings.consensus.as_mut()?;

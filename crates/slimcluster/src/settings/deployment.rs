@@ -19,11 +19,13 @@ pub(super) struct Deployment {
     pub is_ephemeral: bool,
     pub joins: bool,
     pub never_votes: bool,
+    pub wants_backups: bool,
 }
 
 impl Deployment {
     pub fn enforce(self, settings: &mut Settings, plug_ins: &PlugIns) -> Result<(), StartError> {
         settings.tidy_cluster_id = Some(self.cluster).filter(|tidy| *tidy != settings.cluster_id);
+        settings.http = self.http;
         // A program may replace `Raft` for its timing. The node must not found a second cluster because of that.
         if let Some(raft) = &mut settings.consensus {
             raft.may_found &= !self.joins && !self.never_votes;

@@ -1,10 +1,12 @@
 //! Reads the options of a node from environment variables.
 
+use std::cell::RefCell;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use slimcluster_core::swim::{NAME_BYTES_MAX, is_plain};
 
 use super::builder::ClusterBuilder;
+use super::claims::BACKUP;
 use super::consensus::Raft;
 use super::deployment::Deployment;
 use super::node::PORT_DEFAULT;
@@ -16,6 +18,12 @@ use crate::transport::IpTransport;
 
 /// Describes a node by variables. [`Cluster::from_env`](crate::Cluster::from_env) lists them.
 pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) -> Result<ClusterBuilder, StartError> {
+    let wants_backups = Variables(&variable).get(BACKUP).is_some();
+    let asked = RefCell::new(Vec::new());
+    let variable = |name| {
+        asked.borrow_mut().push(name);
+        variable(name)
+    };
     let variables = Variables(&variable);
     let remedy = "give tcp, or quic to a program that calls slimcluster_quic::from_env()";
     variables.read("SLIMCLUSTER_TRANSPORT", |text| values::word(text, &["tcp"]).map_err(|_| remedy.to_owned()))?;
@@ -25,7 +33,7 @@ pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) ->
     let never_votes = variables.flag("SLIMCLUSTER_NO_VOTE")?;
     let seeds = variables.get("SLIMCLUSTER_SEEDS").unwrap_or_default();
     let seeds = values::list(&seeds);
-    let transport = IpTransport::from_variables(&variable)?;
+    let transport = IpTransport::from_variables(variable)?;
     let is_alone = nodes == 1 && !joins && !never_votes;
     if seeds.is_empty() && variables.get("SLIMCLUSTER_MULTICAST").is_none() && !is_alone {
         let remedy = "how are the other nodes found? Give addresses of some, or a group in SLIMCLUSTER_MULTICAST";
@@ -76,8 +84,8 @@ pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) ->
         builder = builder.serialization(Serialization::Json);
     }
     let http = variables.get("SLIMCLUSTER_HTTP");
-    let deployment = Deployment { cluster: tidy, data, http, is_ephemeral, joins, never_votes };
-    variables.advertised(builder.of_variables(deployment))
+    let deployment = Deployment { cluster: tidy, data, http, is_ephemeral, joins, never_votes, wants_backups };
+    Ok(variables.advertised(builder)?.of_variables(deployment, asked.take()))
 }
 
 /// Warns of variables that are probably not meant as they stand. Release 0.1.1 accepted them, so they are no errors.
@@ -87,19 +95,15 @@ pub(super) fn warn_of_slips(cluster_id: &str, node_name: &str) {
             tracing::warn!(node = node_name, "{variable} {value:?} counts as it stands, although {problem}");
         }
     }
-    for (name, _) in std::env::vars_os() {
-        let name = name.to_string_lossy();
-        let is_known =
-            name.strip_prefix("SLIMCLUSTER_").is_some_and(|rest| KNOWN.split(' ').any(|known| known == rest));
-        if !is_known && values::clean(&name).to_uppercase().starts_with("SLIMCLUSTER_") {
-            tracing::warn!(node = node_name, "the variable {name:?} is unknown, and has no effect: check its spelling");
-        }
-    }
 }
 
 /// Reads `SLIMCLUSTER_REQUIRE_TOKEN`. Like the key, it counts for every node of the process.
 pub(super) fn requires_token() -> Result<Option<bool>, StartError> {
     Variables(values::variable).read(REQUIRE_TOKEN, values::flag)
+}
+
+pub(super) fn wants_backups() -> bool {
+    Variables(values::variable).get(BACKUP).is_some()
 }
 
 /// Reads `SLIMCLUSTER_BUILD`, which also counts for every node of the process.
@@ -205,13 +209,6 @@ fn multicast(text: &str) -> Result<SocketAddr, StartError> {
 pub(super) const BUILD: &str = "SLIMCLUSTER_BUILD";
 pub(super) const REQUIRE_TOKEN: &str = "SLIMCLUSTER_REQUIRE_TOKEN";
 const MEMORY_LIMIT: &str = "SLIMCLUSTER_MEMORY_LIMIT";
-/// The variables of nodes and of the command `slimcluster`, without their prefix.
-const KNOWN: &str = "ADVERTISE BACKUP BACKUP_KEEP BACKUP_KEY BACKUP_KEY_FILE BACKUP_RESTORE_AFTER BACKUP_SCHEDULE \
-                     BIND BUILD CLUSTER DATA ELECTION_TIMEOUT EPHEMERAL ETCD ETCD_ADVERTISE ETCD_BYTES_MAX ETCD_CERT \
-                     ETCD_CLIENT_CA ETCD_FROM_USER ETCD_KEY ETCD_USER HEARTBEAT_INTERVAL HTTP JOIN KEY KEY_FILE \
-                     LEASES MEMORY_LIMIT MULTICAST NAME NODES NO_VOTE PORT PROBE_INTERVAL PROBE_TIMEOUT \
-                     QUEUE_BYTES_MAX REPLACE_AFTER REQUIRE_TOKEN SEEDS SERIALIZATION SNAPSHOT_BYTES SQL_SKIP \
-                     SUSPICION_MULT TOKEN TRANSPORT URL";
 const BIND: &str = "127.0.0.1";
 /// The default port of multicast announcements, shared by all nodes of a host.
 const MULTICAST_PORT: u16 = 60_000;

@@ -1,16 +1,22 @@
-//! The settings of a node, from the text that a person writes to the values that the start reads.
+//! Reads settings as people and platforms write them, for extensions and command lines.
 //!
-//! * `node` has the settings of one node and their defaults. A new setting is a field there and a method in `builder`.
-//! * `builder` fills and checks them. `consensus` and `membership` are the settings of Raft and of SWIM.
-//! * `environment` fills a builder from variables. `naming` makes its errors name these variables.
-//!   `deployment` guards the variables that protect data, and `timing` reads those for Raft and SWIM.
-//! * `values` parses single values. Its functions are public, because `slimcluster-options` and the command
-//!   `slimcluster` read their options with them.
-//!
-//! This folder starts nothing, and knows neither the driver nor a service.
+//! The node reads its own variables with these functions. The error of a parser is the remedy, such as "give true or
+//! false". Put it into a [`StartError::Option`](crate::StartError::Option), with the name and the value of the setting.
+
+// The folder has the whole way from a text to the values that the start reads:
+//
+// * `node` has the settings of one node and their defaults. A new setting is a field there and a method in `builder`.
+// * `builder` fills and checks them. `consensus` and `membership` are the settings of Raft and of SWIM.
+// * `environment` fills a builder from variables. `naming` makes its errors name these variables.
+//   `deployment` guards the variables that protect data, `timing` reads those for Raft and SWIM, and `claims` finds
+//   those that nothing reads.
+// * `values` parses single values.
+//
+// This folder starts nothing, and knows neither the driver nor a service.
 
 // The crate root exports the public types of these modules. A `pub use` here would give them a second path.
 pub(crate) mod builder;
+mod claims;
 pub(crate) mod consensus;
 mod deployment;
 mod environment;
@@ -18,8 +24,10 @@ pub(crate) mod membership;
 mod naming;
 mod node;
 mod timing;
-mod values;
+pub(crate) mod values;
 
 pub(crate) use environment::builder_from;
 pub(crate) use node::{PlugIns, Settings};
-pub use values::*;
+pub use values::{
+    address, bytes, clean, duration, flag, list, nodes, path, port, share, text, text_in, unless_empty, variable, word,
+};

@@ -24,6 +24,10 @@ pub(crate) struct Settings {
     pub advertise: Option<String>,
     /// The HTTP address and the tags at the start. The application may advertise others later.
     pub meta: Meta,
+    /// The value of `SLIMCLUSTER_HTTP`.
+    pub http: Option<String>,
+    /// A variable asks for backups, and no extension has claimed it.
+    pub lacks_backups: bool,
     pub ring: Keyring,
     /// Whether clients on this host need the token, too. `None` if the user has not decided it.
     pub requires_token: Option<bool>,
@@ -56,6 +60,8 @@ impl Settings {
             node_name: String::new(),
             advertise: None,
             meta: Meta::default(),
+            http: None,
+            lacks_backups: false,
             ring: Keyring::plaintext(),
             requires_token: None,
             allow_insecure: false,

@@ -1,7 +1,4 @@
-//! Reads settings as people and platforms write them.
-//!
-//! The environment variables, `slimcluster-options` and the command `slimcluster` all use these functions. An error is
-//! the remedy. The caller adds the name of the setting and its value.
+//! The parsers of single values.
 
 use std::ffi::OsStr;
 use std::net::SocketAddr;
@@ -29,7 +26,7 @@ pub fn unless_empty(name: &'static str) -> Option<&'static str> {
     variable(name).is_none_or(|value| !clean(&value).is_empty()).then_some(name)
 }
 
-/// Any text.
+/// Any text, [cleaned](clean).
 pub fn text(text: &str) -> Result<String, String> {
     Ok(clean(text).to_owned())
 }
@@ -59,7 +56,7 @@ pub fn port(text: &str) -> Result<u16, String> {
     parsed(text, "give a port from 1 to 65535")
 }
 
-/// The address of the HTTP server. Host names are refused, because a name may have several addresses.
+/// The address of a server. Host names are refused, because a name may have several addresses.
 pub fn address(text: &str) -> Result<SocketAddr, String> {
     parsed(text, "give an IP address and a port, such as 127.0.0.1:8081 or [::1]:8081")
 }

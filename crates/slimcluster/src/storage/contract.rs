@@ -23,8 +23,8 @@ pub trait Storage: Send + Sync + 'static {
     /// The kind and place of the storage, for messages.
     fn describe(&self) -> String;
 
-    /// The directory, if this is a [`Wal`](super::Wal). Only such a storage can be restored from a backup.
-    #[doc(hidden)]
+    /// The directory, if its files are those of a [`Wal`](super::Wal). Only such a storage can be restored from a
+    /// backup. A wrapper passes this on, unless it changes the stored bytes.
     fn wal_directory(&self) -> Option<&Path> {
         None
     }

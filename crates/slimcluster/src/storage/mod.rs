@@ -10,10 +10,12 @@
 
 mod contract;
 mod memory;
+mod restore;
 mod wal;
 
 pub use contract::{OpenOptions, Opened, Storage};
 pub use memory::Memory;
+pub use restore::StagedRestore;
 pub use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
 pub use slimcluster_core::snapshots::{PIECE_BYTES, Snapshot, SnapshotStore};
 pub use slimcluster_core::storage::{

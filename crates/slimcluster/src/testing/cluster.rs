@@ -205,7 +205,7 @@ impl<T> Plan<T> {
             .consensus(Raft::initial_names((0..self.count).map(name_of)).replace_after(REPLACE_AFTER))
             .storage(Wal::at(self.directory(node)))
             .handle_signals(false);
-        let builder = (self.settings)(node, builder).time(Arc::clone(&self.time));
+        let builder = (self.settings)(node, builder).in_test(Arc::clone(&self.time));
         let setup = Arc::clone(&self.setup);
         async move {
             let cluster = builder.start().await?;

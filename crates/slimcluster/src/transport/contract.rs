@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::patience::PATIENCE;
+use super::address_wait::ADDRESS_WAIT_MAX;
 use crate::discovery::BoxFuture;
 use crate::error::StartError;
 
@@ -37,13 +37,13 @@ pub struct BindOptions {
     #[deprecated(note = "use `allow_other_hosts`, which is also true for a node with a key")]
     pub allow_insecure: bool,
     /// How long to wait for an address or a name that does not exist yet.
-    pub(crate) patience: Duration,
+    pub(crate) address_wait_max: Duration,
 }
 
 #[expect(deprecated, reason = "transports for 0.1.0 read and set `allow_insecure`")]
 impl BindOptions {
     pub(crate) fn new(has_key: bool, allow_insecure: bool) -> Self {
-        BindOptions { allow_other_hosts: has_key || allow_insecure, allow_insecure, patience: PATIENCE }
+        BindOptions { allow_other_hosts: has_key || allow_insecure, allow_insecure, address_wait_max: ADDRESS_WAIT_MAX }
     }
 
     pub(crate) fn allows_other_hosts(self) -> bool {

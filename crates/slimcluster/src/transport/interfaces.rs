@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use super::patience::is_absent;
+use super::address_wait::is_absent;
 
 /// One address of a network interface.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,8 +10,8 @@ use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::ReadBuf;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 
+use super::address_wait::{AddressWait, Missing, is_absent};
 use super::multicast::{self, Group};
-use super::patience::{Missing, Patience, is_absent};
 use super::{BindOptions, DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener, Transport};
 use crate::descriptors;
 use crate::discovery::BoxFuture;
@@ -86,12 +86,12 @@ impl IpTransport {
         options: BindOptions,
     ) -> Result<Option<Box<dyn MulticastSocket>>, StartError> {
         let Some(group) = self.group else { return Ok(None) };
-        multicast::join(group, bound.ip(), Patience::new(options.patience)).await.map(Some)
+        multicast::join(group, bound.ip(), AddressWait::new(options.address_wait_max)).await.map(Some)
     }
 
     /// Each attempt resolves the name again, because it may still have the address of an earlier host.
     async fn awaited_address(&self, options: BindOptions) -> Result<SocketAddr, StartError> {
-        let mut patience = Patience::new(options.patience);
+        let mut wait = AddressWait::new(options.address_wait_max);
         loop {
             let found = self.resolve().await;
             let missing = match found {
@@ -99,7 +99,7 @@ impl IpTransport {
                 Ok(wanted) => return Ok(wanted),
                 Err(_) => Missing::Name(&self.host),
             };
-            if !patience.waits_for(missing).await {
+            if !wait.waits_for(missing).await {
                 return found;
             }
         }
@@ -165,7 +165,6 @@ impl Transport for IpTransport {
 }
 
 /// `::` stands for all addresses, also on a host whose kernel has no IPv6.
-#[doc(hidden)]
 pub fn bindable(address: SocketAddr) -> SocketAddr {
     let is_without_ipv6 = || Socket::new(Domain::IPV6, Type::DGRAM, None).is_err();
     if address.ip().is_unspecified() && is_without_ipv6() {

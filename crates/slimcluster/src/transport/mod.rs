@@ -3,17 +3,13 @@
 //! [`IpTransport`] uses UDP and TCP on one port number; [`MemoryTransport`] connects nodes of one process. Transports
 //! know neither frames nor messages. The driver frames the bytes, and the core interprets them.
 
+pub(crate) mod address_wait;
 mod contract;
 pub(crate) mod interfaces;
-mod ip;
+pub(crate) mod ip;
 mod memory;
 mod multicast;
-pub(crate) mod patience;
 
 pub use contract::{BindOptions, DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener, Transport};
-#[doc(hidden)]
-pub use ip::bindable;
 pub use ip::{IpTransport, UdpEndpoint};
 pub use memory::{MemoryNetwork, MemoryTransport};
-#[doc(hidden)]
-pub use patience::wait_for_address;

@@ -16,9 +16,9 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::UdpSocket;
 
 use super::MulticastSocket;
+use super::address_wait::{AddressWait, Missing};
 use super::interfaces::{Interface, interfaces};
 use super::ip::receive;
-use super::patience::{Missing, Patience};
 use crate::error::StartError;
 use crate::spawn::boxed;
 
@@ -53,7 +53,7 @@ impl Group {
 pub(super) async fn join(
     group: Group,
     bound: IpAddr,
-    mut patience: Patience,
+    mut wait: AddressWait,
 ) -> Result<Box<dyn MulticastSocket>, StartError> {
     let to = SocketAddr::new(group.address, group.port);
     let refuse = |problem: String| StartError::address(to, problem);
@@ -61,7 +61,7 @@ pub(super) async fn join(
         let found = chosen(group.address, bound)
             .map_err(|error| refuse(format!("the interfaces of this host cannot be listed ({error})")))?;
         let is_early = bound.is_unspecified() && !found.iter().any(|interface| interface.leads_out);
-        if !is_early || !patience.waits_for(Missing::Network).await {
+        if !is_early || !wait.waits_for(Missing::Network).await {
             break found;
         }
     };

@@ -60,16 +60,16 @@ async fn a_machine_has_one_problem_of_each_kind_and_its_node_stays_ready() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handle_has_the_fence_of_its_hold_and_the_time_of_its_node() {
     let mut nodes = start(1).await;
-    assert_eq!((nodes[0].fence(), nodes[0].request_timeout()), (Ok(None), LONG));
+    assert_eq!((nodes[0].fence(), nodes.node(0).request_timeout()), (Ok(None), LONG));
     let guard = nodes.node(0).lock("x").acquire().await.unwrap();
     let fenced = nodes[0].fenced(&guard);
     assert!(matches!(fenced.fence(), Ok(Some(_))));
     guard.release().await.unwrap();
     assert_eq!(fenced.fence(), Err(Refused::Lost));
 
-    let (before, day) = (fenced.now(), Duration::from_secs(86_400));
+    let (before, day) = (fenced.cluster().wall_time(), Duration::from_secs(86_400));
     nodes.advance(day).await.unwrap();
-    assert!(fenced.now() >= before + day);
+    assert!(fenced.cluster().wall_time() >= before + day);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -17,7 +17,7 @@ use crate::sql::limits::{self, Caller, Limits};
 use crate::sql::results::{self, Limit};
 use crate::sql::versions::{self, Checked as _};
 use crate::sql::{Fault, slow_log, text};
-use crate::{Rows, SqlError, SqlErrorKind, Value, statements};
+use crate::{Rows, SqlError, SqlErrorKind, Value, legacy};
 
 #[derive(Clone)]
 pub(crate) enum Source {
@@ -71,7 +71,7 @@ impl Reader {
     }
 
     fn begin(&mut self) -> Result<Connection, Fault> {
-        statements::begin_query();
+        legacy::begin_query();
         Fault::of_files();
         let access = OpenFlags::SQLITE_OPEN_READ_ONLY;
         #[allow(unused_mut, reason = "the hooks need it from rusqlite 0.41 on")]
@@ -83,7 +83,7 @@ impl Reader {
                 }
             }
             (Storage::File(_), Some(last)) => return Ok(last),
-            (Storage::File(path), None) => equip(statements::connect(path, access)?)?,
+            (Storage::File(path), None) => equip(legacy::connect(path, access)?)?,
         };
         connection.pragma_update(None, "cache_size", -self.cache_kib)?;
         connection.authorizer(Some(authorize)).checked()?;
@@ -104,7 +104,7 @@ impl View<'_> {
             return pages.file.with(|it| it.bookmark()).map_err(Fault::passing);
         }
         self.connection.execute_batch("BEGIN")?;
-        statements::bookmark(self.connection).map_err(Fault::Node)
+        legacy::bookmark(self.connection).map_err(Fault::Node)
     }
 
     pub fn query(&self, sql: &str, params: &[Value], limit: Limit<'_>) -> Result<Rows, Fault> {

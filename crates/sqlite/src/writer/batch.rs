@@ -10,7 +10,7 @@ use slimcluster_vfs::direct::DirectFile;
 use super::call::Call;
 use super::commit;
 use super::queue::{Worker, refused};
-use super::session::{Session, Spoiled};
+use super::session::{BatchAborted, Session};
 use crate::Result;
 use crate::events::{EVENTS_BYTES_MAX, Events};
 use crate::machine::{Done, Machine, Note};
@@ -55,7 +55,7 @@ fn run_batch(worker: &Worker, session: &mut Session, file: &DirectFile) -> bool 
     let Batch { results, events, fence, .. } = match filled {
         Ok(_) if calls.is_empty() => return true,
         Ok(batch) => batch,
-        Err(Spoiled(error)) => {
+        Err(BatchAborted(error)) => {
             calls.last().inspect(|culprit| culprit.answer(Err(error)));
             worker.put_back(calls, None);
             return false;
@@ -76,13 +76,13 @@ fn run_batch(worker: &Worker, session: &mut Session, file: &DirectFile) -> bool 
     false
 }
 
-fn fill(worker: &Worker, session: &mut Session, file: &DirectFile) -> Result<Batch, Spoiled> {
+fn fill(worker: &Worker, session: &mut Session, file: &DirectFile) -> Result<Batch, BatchAborted> {
     let machine = &worker.queue.machine;
     let began = Instant::now();
     let mut batch = Batch::default();
     while let Some(call) = worker.take(|call| batch.fits(machine, call)) {
         let result = match batch.add_fence(machine, &call) {
-            Ok(()) => session.run(&call, machine.now())?,
+            Ok(()) => session.run(&call, machine.cluster().wall_time())?,
             Err(lost) => Err(lost),
         };
         batch.results.push(result.map(|(done, events)| {

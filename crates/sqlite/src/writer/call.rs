@@ -25,9 +25,10 @@ pub(crate) enum Task {
 
 /// The settings of the handle that makes a call.
 #[derive(Clone, Default)]
-pub(crate) struct Terms {
+pub(crate) struct CallOptions {
     pub hold: Option<Hold>,
-    pub patience: Duration,
+    /// The time from [`Database::within`](crate::Database::within).
+    pub within: Duration,
 }
 
 pub(super) struct Call {
@@ -43,7 +44,7 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub fn new(task: Task, terms: &Terms, timeout: Duration, answer: oneshot::Sender<Result<Done>>) -> Self {
+    pub fn new(task: Task, options: &CallOptions, timeout: Duration, answer: oneshot::Sender<Result<Done>>) -> Self {
         let size = |it: &Statement| it.sql.len() + it.params.iter().map(Value::size).sum::<usize>();
         let (is_large, bytes) = match &task {
             Task::Write(Body::Statements(all)) => (script::is_script(all), all.iter().map(size).sum()),
@@ -52,12 +53,12 @@ impl Call {
         };
         Call {
             task,
-            hold: terms.hold.clone(),
+            hold: options.hold.clone(),
             is_large,
-            time_max: terms.patience.max(if is_large { TIME_OF_LARGE_MAX } else { TIME_MAX }),
+            time_max: options.within.max(if is_large { TIME_OF_LARGE_MAX } else { TIME_MAX }),
             bytes: bytes + OVERHEAD_BYTES,
             began: Instant::now(),
-            wait_max: terms.patience.max(timeout),
+            wait_max: options.within.max(timeout),
             answer: Mutex::new(Some(answer)),
         }
     }

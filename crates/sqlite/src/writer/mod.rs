@@ -27,7 +27,7 @@ mod script;
 mod session;
 mod transaction;
 
-pub(crate) use call::{Task, Terms};
+pub(crate) use call::{CallOptions, Task};
 pub(crate) use import::Import;
 pub(crate) use queue::Queue;
 pub(crate) use schema::applied_migrations;

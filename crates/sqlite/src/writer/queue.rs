@@ -12,7 +12,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
 use super::batch;
-use super::call::{Call, Task, Terms};
+use super::call::{Call, CallOptions, Task};
 use crate::machine::{Done, Local, Machine, PAGES};
 use crate::sql::limits::{self, Caller as _, STACK_BYTES};
 use crate::{Error, Result, lock};
@@ -68,11 +68,11 @@ impl Queue {
     }
 
     /// Dropping the future ends the call, unless it has run to its end.
-    pub async fn call(self: &Arc<Self>, task: Task, terms: &Terms) -> Result<Done> {
+    pub async fn call(self: &Arc<Self>, task: Task, options: &CallOptions) -> Result<Done> {
         let (answer, answered) = oneshot::channel();
-        let call = Arc::new(Call::new(task, terms, self.machine.request_timeout(), answer));
+        let call = Arc::new(Call::new(task, options, self.machine.cluster().request_timeout(), answer));
         while let Err(reason) = self.push(&call) {
-            if reason != Refused::Overloaded || call.began.elapsed() >= terms.patience {
+            if reason != Refused::Overloaded || call.began.elapsed() >= options.within {
                 return Err(refused(reason));
             }
             Box::pin(sleep(LOOK_FOR_ROOM_EVERY)).await;
@@ -250,7 +250,7 @@ impl Worker {
     /// Moves the next call into the batch, if it `fits`.
     pub fn take(&self, fits: impl FnOnce(&Call) -> bool) -> Option<Arc<Call>> {
         let mut state = Some(lock(&self.queue.state)).filter(|state| state.thread == self.number)?;
-        // Such a call would end at its first statement, and spoil the batch.
+        // Such a call would end at its first statement, and abort the batch.
         while state.waiting.front().is_some_and(|call| call.has_gone()) {
             state.waiting_bytes -= state.waiting.pop_front()?.bytes;
         }

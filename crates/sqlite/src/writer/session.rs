@@ -26,7 +26,7 @@ use crate::sql::{Fault, text};
 use crate::{Error, Executed, Result, SqlError, SqlErrorKind, Statement, Transaction, Value};
 
 /// The call has failed, and may have left changes. Its batch must not commit.
-pub(super) struct Spoiled(pub Error);
+pub(super) struct BatchAborted(pub Error);
 
 /// The reply, and the events with their size.
 pub(super) type Effect = (Done, Option<(Events, usize)>);
@@ -55,34 +55,34 @@ impl Session {
         self.pages.file.end();
     }
 
-    pub fn run(&mut self, call: &Arc<Call>, now: WallTime) -> Result<Result<Effect>, Spoiled> {
+    pub fn run(&mut self, call: &Arc<Call>, now: WallTime) -> Result<Result<Effect>, BatchAborted> {
         Fault::of_files();
         let _entered = self.pages.file.enter(now);
         self.pages.file.limit_space(!call.is_large);
         let result = catch_unwind(AssertUnwindSafe(|| self.try_run(call, now)));
-        let result = result.unwrap_or_else(|panic| Err(Spoiled(panicked(&*panic).into())));
+        let result = result.unwrap_or_else(|panic| Err(BatchAborted(panicked(&*panic).into())));
         // Some functions of SQLite hide the errors of files.
-        result.and_then(|result| Fault::of_files().map_or(Ok(result), |fault| Err(Spoiled(fault.into()))))
+        result.and_then(|result| Fault::of_files().map_or(Ok(result), |fault| Err(BatchAborted(fault.into()))))
     }
 
     pub(super) fn connect(&self) -> Result<Guarded, Fault> {
         Ok(self.pages.connect(OpenFlags::SQLITE_OPEN_READ_WRITE).and_then(Guarded::new)?)
     }
 
-    fn try_run(&mut self, call: &Arc<Call>, now: WallTime) -> Result<Result<Effect>, Spoiled> {
-        let spoiled = |fault: Fault| Spoiled(fault.into());
-        let connection = self.connection.take().map_or_else(|| self.connect(), Ok).map_err(spoiled)?;
+    fn try_run(&mut self, call: &Arc<Call>, now: WallTime) -> Result<Result<Effect>, BatchAborted> {
+        let aborted = |fault: Fault| BatchAborted(fault.into());
+        let connection = self.connection.take().map_or_else(|| self.connect(), Ok).map_err(aborted)?;
         let limits = || Limits::set(call.time_max, Some(Arc::clone(call) as _));
         if call.is_large {
             let _limits = limits();
-            return self.run_large(connection, &call.task).map(|done| Ok((done, None))).map_err(Spoiled);
+            return self.run_large(connection, &call.task).map(|done| Ok((done, None))).map_err(BatchAborted);
         }
         let is_bare = matches!(&call.task, Task::Write(Body::Statements(all)) if is_one_change(all));
         let writes_before = self.pages.file.writes();
         let mut work = if is_bare {
             CallTransaction::bare(&connection)
         } else {
-            CallTransaction::begin(&connection).map_err(spoiled)?
+            CallTransaction::begin(&connection).map_err(aborted)?
         };
         let limits = limits();
         let effect = match &call.task {
@@ -91,13 +91,13 @@ impl Session {
             _ => Err(SqlError::invalid("the write needs a batch of its own")),
         };
         drop(limits);
-        let effect = work.end(effect).map_err(spoiled)?;
+        let effect = work.end(effect).map_err(aborted)?;
         // SQLite commits a part of a failed statement after `OR FAIL`.
         if let Err(error) = &effect
             && is_bare
             && self.pages.file.writes() != writes_before
         {
-            return Err(Spoiled(error.clone().into()));
+            return Err(BatchAborted(error.clone().into()));
         }
         self.connection = Some(connection).filter(Guarded::is_clean);
         Ok(effect.map_err(Error::from))

@@ -97,7 +97,7 @@ impl File {
     fn after_failure(&mut self) {
         self.owner.watch_rollback();
         if let Content::Database(session) = &mut self.content
-            && self.owner.is_deaf()
+            && self.owner.ignores_commit_error()
         {
             let _ = catch_unwind(AssertUnwindSafe(|| session.give_up()));
             // Any return would tell the program that its write has succeeded.
@@ -225,7 +225,7 @@ unsafe extern "C" fn file_control(file: *mut sqlite3_file, operation: c_int, arg
     let file = unsafe { File::of(file) };
     match operation {
         SQLITE_FCNTL_COMMIT_PHASETWO => {
-            file.call_session(SQLITE_IOERR, |session, owner| session.commit(owner.is_deaf()))
+            file.call_session(SQLITE_IOERR, |session, owner| session.commit(owner.ignores_commit_error()))
         }
         // The argument names the journal of a commit in several files.
         SQLITE_FCNTL_SYNC if !argument.is_null() => {

@@ -42,7 +42,7 @@ impl Owner {
     }
 
     /// Whether the driver has taken a row of a write as its success, and may ignore the error of its commit.
-    pub fn is_deaf(&self) -> bool {
+    pub fn ignores_commit_error(&self) -> bool {
         // SAFETY: the statement lives during this call. These functions only read fields.
         self.running().any(|statement| unsafe {
             sqlite3_data_count(statement) > 0

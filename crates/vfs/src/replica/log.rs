@@ -21,7 +21,6 @@ pub(super) trait Log: Send + Sync {
     fn name(&self) -> &str;
     fn cluster(&self) -> &Cluster;
     fn nodes_without_pages(&self) -> Vec<String>;
-    fn report_refusal(&self, nodes: &[String]);
     fn catch_up(&self, reads: Reads) -> Outcome<'_, ReadError>;
     fn submit_within(&self, time: Duration, command: Command) -> Outcome<'_, SubmitError>;
     fn resubmit(&self, id: CommandId) -> Outcome<'_, SubmitError>;
@@ -39,10 +38,6 @@ impl<M: DiskStateMachine<Command: From<Command>>> Log for OnDisk<M> {
 
     fn nodes_without_pages(&self) -> Vec<String> {
         self.nodes_without(VARIANT)
-    }
-
-    fn report_refusal(&self, nodes: &[String]) {
-        self.report_refusal(nodes);
     }
 
     fn catch_up(&self, reads: Reads) -> Outcome<'_, ReadError> {

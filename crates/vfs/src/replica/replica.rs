@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use slimcluster::disk::{DiskStateMachine, OnDisk};
-use slimcluster::{Cluster, ProblemKind, ReadError};
+use slimcluster::status::ShownProblem;
+use slimcluster::{Cluster, Problem, ProblemKind, ReadError};
 use slimcluster_pages::{Command, Connection, Host as _, Instant, PageError, Pages, WriterId};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -27,9 +28,12 @@ const START_WAIT_MAX: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// A copy without a majority may fail thousands of statements per second.
 const LOG_EVERY: Duration = Duration::from_secs(1);
+/// A caller that tries again and again is refused within this time.
+const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(8);
 
-const DEAF: &str = "the driver reads only the first row of a write with RETURNING, and ignores errors of its commit";
-const DEAF_REMEDY: &str = "Put such statements into a transaction, or fetch all their rows";
+const IGNORED_ERROR: &str =
+    "the driver reads only the first row of a write with RETURNING, and ignores errors of its commit";
+const IGNORED_ERROR_REMEDY: &str = "Put such statements into a transaction, or fetch all their rows";
 
 pub(crate) struct Replica {
     pub pages: Arc<Pages>,
@@ -48,10 +52,11 @@ pub(crate) struct Replica {
     has_found_state: Arc<AtomicBool>,
     has_started: AtomicBool,
     /// Each commit that must not be given up early has a clone.
-    insisting: Arc<()>,
-    has_insisted: AtomicBool,
+    long_retries: Arc<()>,
+    has_warned_of_ignored_errors: AtomicBool,
     /// With the time at which its cause was last logged.
     last_failure: Mutex<Option<(Failure, Instant)>>,
+    last_refusal: Mutex<Option<(ShownProblem, Instant)>>,
 }
 
 impl Replica {
@@ -89,9 +94,10 @@ impl Replica {
             path,
             has_found_state,
             has_started: Default::default(),
-            insisting: Default::default(),
-            has_insisted: Default::default(),
+            long_retries: Default::default(),
+            has_warned_of_ignored_errors: Default::default(),
             last_failure: Default::default(),
+            last_refusal: Default::default(),
         });
         replica.background.runtime.spawn(tasks::run(Arc::clone(&replica), tasks::show(&replica)));
         Ok((replica, machine))
@@ -170,28 +176,45 @@ impl Replica {
     }
 
     /// Commands are tried for much longer as long as the result exists.
-    pub fn insist(&self) -> Arc<()> {
-        if !self.has_insisted.swap(true, Ordering::Relaxed) {
+    pub fn retry_for_long(&self) -> Arc<()> {
+        if !self.has_warned_of_ignored_errors.swap(true, Ordering::Relaxed) {
             let node = self.cluster().node_name();
             let database = self.name();
-            tracing::warn!(node, database, "{DEAF}. If such a commit ever fails, its call hangs. {DEAF_REMEDY}");
+            tracing::warn!(
+                node,
+                database,
+                "{IGNORED_ERROR}. If such a commit ever fails, its call hangs. {IGNORED_ERROR_REMEDY}"
+            );
         }
-        Arc::clone(&self.insisting)
+        Arc::clone(&self.long_retries)
     }
 
-    pub(super) fn is_insisting(&self) -> bool {
-        Arc::strong_count(&self.insisting) > 1 && !self.cluster().is_stopped()
+    pub(super) fn needs_long_retries(&self) -> bool {
+        Arc::strong_count(&self.long_retries) > 1 && !self.cluster().is_stopped()
     }
 
     pub fn report_stuck(&self) {
-        let text =
-            format!("a connection to {:?} hangs after a failed commit, because {DEAF}. {DEAF_REMEDY}", self.name());
+        let text = format!(
+            "a connection to {:?} hangs after a failed commit, because {IGNORED_ERROR}. {IGNORED_ERROR_REMEDY}",
+            self.name()
+        );
         tracing::error!(node = self.cluster().node_name(), "{text}");
         self.report_problem(ProblemKind::NeedsRestart, Some(text));
     }
 
     pub fn report_problem(&self, kind: ProblemKind, text: Option<String>) {
         self.machine.report_problem(kind, text);
+    }
+
+    /// Shows in the health that a write was given up, because these nodes lack the database.
+    pub fn report_refusal(&self, nodes: &[String]) {
+        let text = format!("{} cannot read the commands of {:?}", nodes.join(", "), self.name());
+        let shown = self.cluster().show_problem(Problem::new(ProblemKind::OlderBuild, text));
+        *lock(&self.last_refusal) = Some((shown, self.now()));
+    }
+
+    pub(super) fn forget_old_refusal(&self) {
+        lock(&self.last_refusal).take_if(|(_, at)| self.now().since(*at) >= REFUSAL_SHOWN_FOR);
     }
 
     /// A log without space only refuses commands, or leaves them unanswered. The node knows the cause.

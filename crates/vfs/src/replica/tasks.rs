@@ -15,7 +15,7 @@ use crate::shell;
 /// A command is tried again for this time, which covers several elections.
 const SUBMIT_FOR: Duration = Duration::from_secs(3);
 /// The same for a commit whose failure would leave a connection stuck. The node forgets a command after this time.
-const INSIST_FOR: Duration = Duration::from_secs(120);
+const LONG_RETRIES_FOR: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(50);
 /// The node needs seconds to judge its speed.
 const SPEED_READ_EVERY: Duration = Duration::from_millis(500);
@@ -59,7 +59,7 @@ pub(super) async fn run(replica: Arc<Replica>, _shown: ShownTable) {
     let tasks = [
         tokio::spawn(send_commands(Arc::clone(&replica))),
         tokio::spawn(run_checkpoints(Arc::clone(&replica))),
-        tokio::spawn(follow_speed(Arc::clone(&replica))),
+        tokio::spawn(follow_health(Arc::clone(&replica))),
         tokio::spawn(figures::follow_migrations(Arc::clone(&replica))),
     ];
     replica.cluster().stopping().await;
@@ -103,7 +103,7 @@ async fn submit_unmarked(replica: &Replica, command: Command) -> Result<(), Page
     let began = replica.now();
     let attempt = || replica.machine.submit_within(SUBMIT_FOR, command.clone());
     let mut result = attempt().await;
-    while result.is_err() && replica.is_insisting() && replica.now().since(began) < INSIST_FOR {
+    while result.is_err() && replica.needs_long_retries() && replica.now().since(began) < LONG_RETRIES_FOR {
         sleep(PAUSE).await;
         result = match result {
             Err(SubmitError::Unknown { id }) => replica.machine.resubmit(id).await,
@@ -127,7 +127,7 @@ async fn wait_for_builds(replica: &Replica) -> Result<(), PageError> {
             return Ok(());
         }
         if replica.now().since(began) >= SUBMIT_FOR {
-            replica.machine.report_refusal(&nodes);
+            replica.report_refusal(&nodes);
             return Err(PageError::Unavailable(replica.with_problems(Refused::Unreadable { nodes })));
         }
         sleep(PAUSE).await;
@@ -135,9 +135,10 @@ async fn wait_for_builds(replica: &Replica) -> Result<(), PageError> {
 }
 
 /// Tells the pages how quick the node is, and the node whether the pages refuse writes.
-async fn follow_speed(replica: Arc<Replica>) {
+async fn follow_health(replica: Arc<Replica>) {
     loop {
         sleep(SPEED_READ_EVERY).await;
+        replica.forget_old_refusal();
         let status = replica.cluster().status();
         let has = |kind| status.problems.iter().any(|problem| problem.kind == kind);
         // The tasks of a leader cannot go to another copy.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use slimcluster_pages::{Connection, Instant, Intent, Kind, PageError, Patience};
+use slimcluster_pages::{Connection, Instant, Intent, Kind, LockTimes, PageError};
 
 use super::forecast::Forecast;
 use super::migrations::{Migrations, Step, TURN_MAX};
@@ -97,12 +97,12 @@ impl Session {
             }
             let first = retried.unwrap_or_else(|| self.attempt(statement));
             let mut migration = Migrations::step(&replica, statement);
-            let mut patience = self.patience(first, migration.is_some());
+            let mut times = self.times(first, migration.is_some());
             if intent == Intent::MayWrite && statement.sort == Sort::Query {
-                patience.deadline = first.since + WAIT_OF_A_QUERY;
+                times.deadline = first.since + WAIT_OF_A_QUERY;
             }
             let begun = loop {
-                match self.file.connection.begin(intent, patience, replica.catch_up(reads)).await {
+                match self.file.connection.begin(intent, times, replica.catch_up(reads)).await {
                     Err(PageError::Unavailable(_)) if migration.is_some() && may_wait(&replica, first).await => {}
                     begun => break begun,
                 }
@@ -125,8 +125,8 @@ impl Session {
             return Err(Failure::new(Cause::Busy, "another copy has filled the database"));
         }
         let attempt = first.unwrap_or_else(|| self.attempt(statement));
-        let patience = self.patience(attempt, is_migration);
-        block_on(self.file.connection.reserve(patience)).map_err(|error| self.refuse(attempt, error))?;
+        let times = self.times(attempt, is_migration);
+        block_on(self.file.connection.reserve(times)).map_err(|error| self.refuse(attempt, error))?;
         self.transaction()?.kind = Some(if self.purpose == Purpose::Import { Kind::Import } else { Kind::Ordinary });
         Ok(())
     }
@@ -160,15 +160,14 @@ impl Session {
         self.file.connection.resize(bytes).map_err(Failure::of)
     }
 
-    /// A *deaf* driver would not hear of a failure.
-    pub fn commit(&mut self, is_deaf: bool) -> Result<(), Failure> {
+    pub fn commit(&mut self, ignores_commit_error: bool) -> Result<(), Failure> {
         Failure::take_from_thread();
-        let _insists = is_deaf.then(|| self.replica.insist());
+        let _long_retries = ignores_commit_error.then(|| self.replica.retry_for_long());
         let kind = self.transaction()?.kind.take().ok_or_else(without_lock)?;
         block_on(self.file.connection.commit(kind)).map_err(Failure::of)
     }
 
-    /// The commit of a deaf driver has failed, so its call will never return.
+    /// The driver would ignore the failure of its commit, so its call will never return.
     pub fn give_up(&mut self) {
         self.end();
         self.replica.report_stuck();
@@ -206,7 +205,7 @@ impl Session {
         Attempt { statement, since: self.replica.now(), granted: Duration::ZERO }
     }
 
-    fn patience(&self, Attempt { since, granted, .. }: Attempt, is_migration: bool) -> Patience {
+    fn times(&self, Attempt { since, granted, .. }: Attempt, is_migration: bool) -> LockTimes {
         let (wait, hold) = match self.purpose {
             Purpose::Import => (IMPORT_MAX, IMPORT_MAX),
             _ if is_migration => (WAIT_OF_A_MIGRATION, TURN_MAX),
@@ -214,7 +213,7 @@ impl Session {
         };
         let hold_max = self.replica.options.hold_max.max(hold);
         let is_essential = is_migration || self.purpose == Purpose::Import;
-        Patience { since, deadline: since + granted.max(wait), hold_max, is_essential }
+        LockTimes { since, deadline: since + granted.max(wait), hold_max, is_essential }
     }
 
     fn refuse(&mut self, attempt: Attempt, error: PageError) -> Failure {

@@ -40,6 +40,10 @@ pub(crate) async fn answer(replica: Arc<Replica>, mut action: Action) -> slimclu
         "write" => Some(Mode::Write),
         "import" => Some(Mode::Import),
         "fill" => None,
+        "convert" => {
+            let other = || refused(409, format!("{:?} is no database of slimcluster-sqlite", replica.name()));
+            return replica.wrapper().ok_or_else(other)?.convert().await;
+        }
         other => return Err(refused(400, format!("{other:?} is unknown: give read, write, import or fill")).into()),
     };
     let busy = |_| refused(503, format!("this node runs the SQL of {SHELLS_MAX} shells already: ask another node"));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use slimcluster_core::machine::disk::{Bookmark, DiskError};
 use slimcluster_pages::{
-    Command, Connection, Folder as _, Host, Instant, Intent, Kind, Limits, MAIN_FILE, Pages, Patience, Store, WriterId,
+    Command, Connection, Folder as _, Host, Instant, Intent, Kind, Limits, LockTimes, MAIN_FILE, Pages, Store, WriterId,
 };
 
 use super::folder::MemoryFolder;
@@ -68,12 +68,12 @@ impl Replica {
     /// Commits a write, and returns its commands.
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Vec<Command> {
         let time = Duration::from_secs(1);
-        let patience =
-            || Patience { since: Instant::ZERO, deadline: Instant::ZERO + time, hold_max: time, is_essential: false };
+        let times =
+            || LockTimes { since: Instant::ZERO, deadline: Instant::ZERO + time, hold_max: time, is_essential: false };
         let mut connection = Connection::new(Arc::clone(&self.pages));
         let mut work = pin!(async {
-            connection.begin(Intent::Write, patience(), async { Ok(()) }).await?;
-            connection.reserve(patience()).await?;
+            connection.begin(Intent::Write, times(), async { Ok(()) }).await?;
+            connection.reserve(times()).await?;
             connection.write(offset, bytes)?;
             connection.commit(Kind::Ordinary).await
         });

@@ -20,7 +20,7 @@ impl Bookmark {
         self.last.index
     }
 
-    #[doc(hidden)]
+    /// That position with its term. Unlike the index alone, it also rises across a recovery.
     pub fn last(self) -> LogId {
         self.last
     }

@@ -212,9 +212,9 @@ impl World {
     /// A process that has handled its inputs must have counted every invalid datagram as dropped.
     pub(crate) fn check_drops(&mut self, endpoint: Endpoint) -> Verdict {
         // With a fixed membership, nodes do not read datagrams.
-        let is_deaf = self.parameters.static_members;
+        let is_unable_to_hear = self.parameters.static_members;
         let Some(process) = self.process(endpoint).filter(|process| process.garbage > 0) else { return Ok(()) };
-        if is_deaf || process.is_stopping || process.stopped {
+        if is_unable_to_hear || process.is_stopping || process.stopped {
             return Ok(());
         }
         sometimes(Situation::HostileDatagramDropped);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use slimcluster_core::Instant;
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes_if};
-use slimcluster_pages::{Connection, Host as _, Intent, Kind, Mark, PageError, Patience};
+use slimcluster_pages::{Connection, Host as _, Intent, Kind, LockTimes, Mark, PageError};
 
 use super::application::Application;
 use super::model::{Content, Header, Page};
@@ -137,16 +137,16 @@ impl Caller {
     }
 
     async fn begin(&mut self, intent: Intent, is_linearizable: bool) -> Result<(), Abort> {
-        let patience = self.patience();
+        let times = self.times();
         let application = &self.application;
         let number = self.number;
         let began = application.now.get();
         let floor = application.model.borrow().floor;
         let catch_up = async { if is_linearizable { application.catch_up(number).await } else { Ok(()) } };
         if intent == Intent::Write {
-            application.waiters.borrow_mut().insert(number, patience.since);
+            application.waiters.borrow_mut().insert(number, times.since);
         }
-        let begun = self.connection.begin(intent, patience, catch_up).await;
+        let begun = self.connection.begin(intent, times, catch_up).await;
         application.waiters.borrow_mut().remove(&number);
         if !begun? {
             self.cache.clear();
@@ -166,8 +166,8 @@ impl Caller {
     }
 
     async fn reserve(&mut self) -> Result<(), Abort> {
-        let patience = self.patience();
-        let reserved = self.connection.reserve(patience).await;
+        let times = self.times();
+        let reserved = self.connection.reserve(times).await;
         self.read_some()?;
         Ok(reserved?)
     }
@@ -307,10 +307,10 @@ impl Caller {
         }
     }
 
-    fn patience(&mut self) -> Patience {
+    fn times(&mut self) -> LockTimes {
         let since = self.application.host.now();
         let timeout = Duration::from_micros(log_uniform(&mut self.rng, 50 * MILLISECOND, 5 * SECOND));
-        Patience { since, deadline: since + timeout, hold_max: self.hold_max, is_essential: false }
+        LockTimes { since, deadline: since + timeout, hold_max: self.hold_max, is_essential: false }
     }
 
     fn page_bytes(&self) -> usize {

@@ -133,11 +133,12 @@ impl Cluster {
             others.clone().try_for_each(|receiver| self.check_losses(receiver, sender, number))?;
             self.broadcast(sender.place, 8)?;
             self.run_until(self.now + SECOND)?;
-            let is_deaf = |to: &Endpoint| self.talk.heard.get(&(*to, from)).is_none_or(|heard| heard.next <= number);
-            if let Some(deaf) = others.find(is_deaf) {
+            let has_missed_it =
+                |to: &Endpoint| self.talk.heard.get(&(*to, from)).is_none_or(|heard| heard.next <= number);
+            if let Some(behind) = others.find(has_missed_it) {
                 return Err(Violation::of(
                     "messages arrive",
-                    format!("m{} does not hear m{}", deaf.place, sender.place),
+                    format!("m{} does not hear m{}", behind.place, sender.place),
                 ));
             }
         }

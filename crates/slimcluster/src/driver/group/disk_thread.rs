@@ -25,8 +25,6 @@ const BACKLOG_BYTES_MAX: usize = 64 << 20;
 const STACK_BYTES: usize = 256 << 20;
 /// A step that holds up commands for this long is a problem.
 const SLOW_STEP: Duration = Duration::from_secs(5);
-/// A caller that tries again and again is refused within this time.
-const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(8);
 const END_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A machine that has finished its commands gets this time more to put its files in order.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(4);
@@ -173,11 +171,7 @@ impl DiskThread {
             _ => None,
         };
         let problem = text.map(|text| Problem::new(ProblemKind::StateOnDisk, text)).or_else(|| self.slowness(&health));
-        let refusal = health.refusal.iter().filter(|(at, _)| at.elapsed() < REFUSAL_SHOWN_FOR).map(|(_, it)| it);
-        (
-            problem.iter().chain(refusal).chain(&health.difference).chain(&health.reported).cloned().collect(),
-            health.receiving,
-        )
+        (problem.iter().chain(&health.difference).chain(&health.reported).cloned().collect(), health.receiving)
     }
 
     /// A machine may report the cause itself, with a better remedy.

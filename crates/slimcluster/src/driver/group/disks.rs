@@ -43,8 +43,6 @@ pub(crate) struct DiskHealth {
     pub hindrance: Option<String>,
     /// When the thread has begun its present step.
     pub busy_since: Option<Instant>,
-    /// A refusal that the log has not seen, and when it was last given.
-    pub refusal: Option<(Instant, Problem)>,
     pub difference: Option<Problem>,
     /// The problems that the machine has reported through its handle, at most one of each kind.
     pub reported: Vec<Problem>,
@@ -95,16 +93,14 @@ impl Disks {
         self.threads().by_name.values().for_each(|thread| thread.backlog.on_durable(index));
     }
 
-    pub(in crate::driver) fn add_news(&self, status: &mut Status) {
+    pub(in crate::driver) fn add_news(&self, status: &mut Status, problems: &mut Vec<Problem>) {
         if !self.has_any.load(Ordering::Relaxed) {
             return;
         }
         for thread in self.threads().by_name.values() {
-            let (problems, receiving) = thread.report();
+            let (of_machine, receiving) = thread.report();
             status.receiving = receiving.or(status.receiving);
-            if !problems.is_empty() {
-                status.problems = status.problems.iter().cloned().chain(problems).collect();
-            }
+            problems.extend(of_machine);
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::guess::guess;
 use crate::discovery::Discover;
 use crate::error::StartError;
-use crate::transport::patience::{Missing, PATIENCE, Patience};
+use crate::transport::address_wait::{ADDRESS_WAIT_MAX, AddressWait, Missing};
 
 /// The address at which other nodes reach this one.
 pub(in crate::driver) async fn advertised(
@@ -15,7 +15,7 @@ pub(in crate::driver) async fn advertised(
     bound: SocketAddr,
     sources: &[Arc<dyn Discover>],
 ) -> Result<SocketAddr, StartError> {
-    advertised_within(PATIENCE, advertise, bound, sources).await
+    advertised_within(ADDRESS_WAIT_MAX, advertise, bound, sources).await
 }
 
 pub(super) async fn advertised_within(
@@ -24,12 +24,12 @@ pub(super) async fn advertised_within(
     bound: SocketAddr,
     sources: &[Arc<dyn Discover>],
 ) -> Result<SocketAddr, StartError> {
-    let mut patience = Patience::new(time);
+    let mut wait = AddressWait::new(time);
     if let Some(advertise) = advertise {
         let name = if advertise.contains(':') { Missing::name_in(advertise) } else { Missing::Name(advertise) };
         let address = loop {
             let found = resolve_advertise(advertise, bound).await;
-            if found.is_ok() || !patience.waits_for(name).await {
+            if found.is_ok() || !wait.waits_for(name).await {
                 break found?[0];
             }
         };
@@ -40,7 +40,7 @@ pub(super) async fn advertised_within(
     }
     loop {
         let guess = guess(bound, sources).await;
-        if guess.is_early && patience.waits_for(Missing::Network).await {
+        if guess.is_early && wait.waits_for(Missing::Network).await {
             continue;
         }
         if guess.is_doubtful {

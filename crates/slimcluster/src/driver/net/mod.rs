@@ -21,3 +21,4 @@ mod warnings;
 pub(super) use address::advertised;
 pub(super) use gate::{Gate, key_name};
 pub(super) use network::Network;
+pub use rehearsal::rehearse;

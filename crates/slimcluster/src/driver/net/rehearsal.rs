@@ -18,13 +18,12 @@ use crate::error::StartError;
 use crate::memory::{Heap, Level, Limits};
 use crate::settings::builder::ClusterBuilder;
 use crate::spawn::boxed;
-use crate::transport::patience::is_absent;
+use crate::transport::address_wait::is_absent;
 use crate::transport::{BindOptions, MulticastSocket};
 
 const ECHO_WITHIN: Duration = Duration::from_millis(500);
 
 /// The results of the steps. A step is `None` if the node would not take it.
-#[doc(hidden)]
 #[non_exhaustive]
 pub struct Rehearsal {
     /// The cluster ids whose data the node would open.
@@ -41,19 +40,16 @@ pub struct Rehearsal {
 /// A seed, and those of its addresses to which the node could send.
 type Seed = (String, Result<Vec<SocketAddr>, String>);
 
-impl ClusterBuilder {
-    /// Checks the settings, binds the ports and releases them. Also returns the warnings that a node would log.
-    #[doc(hidden)]
-    pub async fn rehearse(self) -> (Result<Rehearsal, StartError>, Vec<String>) {
-        warnings::collect(rehearse(self)).await
-    }
+/// Checks the settings, binds the ports and releases them. Also returns the warnings that a node would log.
+pub async fn rehearse(builder: ClusterBuilder) -> (Result<Rehearsal, StartError>, Vec<String>) {
+    warnings::collect(take_steps(builder)).await
 }
 
-async fn rehearse(builder: ClusterBuilder) -> Result<Rehearsal, StartError> {
+async fn take_steps(builder: ClusterBuilder) -> Result<Rehearsal, StartError> {
     let naming = builder.naming();
     let (settings, plug_ins) = builder.finish().map_err(|error| naming.reword(error))?;
     let mut options = BindOptions::new(settings.has_key(), settings.allow_insecure);
-    options.patience = Duration::ZERO;
+    options.address_wait_max = Duration::ZERO;
     let endpoint = plug_ins.transport.bind(options).await;
     let mut advertised = None;
     let mut multicast = None;

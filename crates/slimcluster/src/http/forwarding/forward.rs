@@ -21,7 +21,7 @@ use super::download::{Download, Kind};
 use super::locator::{Pass, Place, Target, end_of_stream, has_vanished, lasting, next_change};
 use super::payload::{Payload, PayloadError};
 use super::{outgoing, tunnel};
-use crate::http::body::Patience;
+use crate::http::body::AnswerTimer;
 use crate::http::client::{Connection, Protocol, SendError};
 use crate::http::server::streams;
 use crate::http::server::streams::SocketSlot;
@@ -49,7 +49,7 @@ struct Forward<'a> {
     key: String,
     parts: Parts,
     payload: Payload,
-    patience: Arc<Patience>,
+    timer: Arc<AnswerTimer>,
     protocol: Protocol,
     /// The connection of the client, if it asks for a WebSocket.
     upgrade: Option<OnUpgrade>,
@@ -95,8 +95,8 @@ impl<'a> Forward<'a> {
         let slot =
             slot.map_err(|_| answers::not_applied(format_args!("not applied: {}", too_many("requests", role))))?;
         // The client of a gRPC stream may have nothing to say for hours.
-        let patience = Arc::new(Patience::new(layer.answer_timeout, protocol == Protocol::Http2, slot));
-        Ok(Forward { layer, key, parts, payload, patience, protocol, upgrade })
+        let timer = Arc::new(AnswerTimer::new(layer.answer_timeout, protocol == Protocol::Http2, slot));
+        Ok(Forward { layer, key, parts, payload, timer, protocol, upgrade })
     }
 
     async fn run(self) -> Routed {
@@ -120,7 +120,7 @@ impl<'a> Forward<'a> {
                     Err(Failure::NotAccepted(reason)) => reason,
                     Err(Failure::Unknown(reason)) => {
                         let may_repeat = self.parts.method.is_safe() && self.payload.is_whole();
-                        if unknown.replace(reason.clone()).is_some() || !may_repeat || self.patience.is_over() {
+                        if unknown.replace(reason.clone()).is_some() || !may_repeat || self.timer.is_over() {
                             break reason;
                         }
                         reason
@@ -132,7 +132,7 @@ impl<'a> Forward<'a> {
             }
             if std::mem::take(&mut is_first) {
                 match Arc::clone(&self.layer.shared.retries).try_acquire_owned() {
-                    Ok(slot) => self.patience.replace_slot(slot),
+                    Ok(slot) => self.timer.replace_slot(slot),
                     Err(_) => break format!("{}: {refusal}", too_many("requests", locator.role())),
                 }
             }
@@ -181,15 +181,15 @@ impl<'a> Forward<'a> {
                 || locator.link(target.node).replacements > replacements || has_vanished(locator, &self.key, target);
             let mut connection =
                 client.connection(authority, self.protocol, replacements).await.map_err(Failure::NotAccepted)?;
-            let body = self.payload.next(&self.patience);
+            let body = self.payload.next(&self.timer);
             let Some(request) = outgoing::request(&self.parts, body, target, connection.version()) else {
                 return Err(Failure::NotAccepted(format!("the advertised address {authority:?} cannot be used")));
             };
-            self.patience.restart();
+            self.timer.restart();
             let sent = tokio::select! {
                 biased;
                 sent = connection.send(request) => sent,
-                () = self.patience.ends() => {
+                () = self.timer.ends() => {
                     return Err(Failure::Unknown(format!("{authority} has not answered in time")));
                 }
                 () = lasting(is_dead) => return Err(Failure::Unknown(fallen_silent(target))),

@@ -11,7 +11,7 @@ use http::Version;
 use http_body::{Body as _, Frame, SizeHint};
 use tokio::time::timeout;
 
-use crate::http::body::{CLIENT_TIMEOUT, Patience};
+use crate::http::body::{AnswerTimer, CLIENT_TIMEOUT};
 
 pub(super) enum Payload {
     Whole(Bytes),
@@ -44,8 +44,8 @@ impl Payload {
     }
 
     /// The body for the next attempt. [`Payload::rewind`] must succeed between two attempts.
-    pub fn next(&self, patience: &Arc<Patience>) -> Body {
-        self.reader(Some(Arc::clone(patience)))
+    pub fn next(&self, timer: &Arc<AnswerTimer>) -> Body {
+        self.reader(Some(Arc::clone(timer)))
     }
 
     /// The body for a handler on this node.
@@ -76,12 +76,10 @@ impl Payload {
         matches!(self, Payload::Whole(_))
     }
 
-    fn reader(&self, patience: Option<Arc<Patience>>) -> Body {
+    fn reader(&self, timer: Option<Arc<AnswerTimer>>) -> Body {
         match self {
             Payload::Whole(bytes) => Body::from(bytes.clone()),
-            Payload::Stream(tape) => {
-                Body::new(Reader { attempt: lock(tape).attempt, tape: Arc::clone(tape), patience })
-            }
+            Payload::Stream(tape) => Body::new(Reader { attempt: lock(tape).attempt, tape: Arc::clone(tape), timer }),
         }
     }
 }
@@ -130,7 +128,7 @@ impl Tape {
 struct Reader {
     tape: Arc<Mutex<Tape>>,
     attempt: u64,
-    patience: Option<Arc<Patience>>,
+    timer: Option<Arc<AnswerTimer>>,
 }
 
 impl http_body::Body for Reader {
@@ -143,8 +141,8 @@ impl http_body::Body for Reader {
             return Poll::Ready(Some(Err(axum::Error::new("the request has gone to another node"))));
         }
         let polled = tape.poll_next(cx);
-        if let Some(patience) = &self.patience {
-            patience.note(polled.is_pending());
+        if let Some(timer) = &self.timer {
+            timer.note(polled.is_pending());
         }
         polled
     }

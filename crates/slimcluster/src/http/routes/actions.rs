@@ -3,12 +3,16 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
+use std::time::Duration;
 
+use axum::Json;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response, Result};
 use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
+use serde_json::json;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use crate::Cluster;
 use crate::excerpt::Excerpt;
@@ -17,6 +21,8 @@ use crate::metrics::{Action, ActionAnswer};
 
 /// Without the last header, nginx would hold the lines of a long answer back.
 const HEADERS: [(&str, &str); 2] = [("content-type", "application/x-ndjson"), ("x-accel-buffering", "no")];
+/// Less than the 30 s for which the command `slimcluster` waits.
+const CONVERSION_ANSWERS_WITHIN: Duration = Duration::from_secs(20);
 
 pub(super) async fn act(cluster: Cluster, table: String, name: String, row: String, body: Body) -> Result<Response> {
     let unknown = format!("this node has no {} {}: GET /cluster lists the tables", Excerpt(&table), Excerpt(&row));
@@ -38,12 +44,28 @@ pub(super) async fn act(cluster: Cluster, table: String, name: String, row: Stri
         answer = answering => answer?,
         never = pass_body => never,
     };
-    let body = match answer {
-        ActionAnswer::Whole(lines) => Body::from(lines),
+    Ok(response(&cluster, answer))
+}
+
+/// `POST /admin/convert` is the action `convert` of a database, with other answers for success and for a wrong name.
+pub(super) async fn convert(cluster: Cluster, row: String) -> Result<Response> {
+    let unknown = format!("{} is no database of slimcluster-sqlite on this node", Excerpt(&row));
+    let action = Action { name: "convert".to_owned(), row: row.clone(), body: mpsc::channel(1).1 };
+    let answering = cluster.act("database", action).ok_or_else(|| answers::refused(StatusCode::CONFLICT, unknown))?;
+    let late = |_| answers::unknown("the database has not answered in time: ask again");
+    Ok(match timeout(CONVERSION_ANSWERS_WITHIN, answering).await.map_err(late)?? {
+        ActionAnswer::Whole(_) => Json(json!({ "converted": row })).into_response(),
+        other => response(&cluster, other),
+    })
+}
+
+fn response(cluster: &Cluster, answer: ActionAnswer) -> Response {
+    match answer {
+        ActionAnswer::Whole(lines) => (HEADERS, lines).into_response(),
         ActionAnswer::Streamed(mut pieces) => {
             let pieces = stream::poll_fn(move |cx| pieces.poll_recv(cx)).take_until(cluster.stopping());
-            Body::from_stream(pieces.map(Ok::<_, Infallible>))
+            (HEADERS, Body::from_stream(pieces.map(Ok::<_, Infallible>))).into_response()
         }
-    };
-    Ok((HEADERS, body).into_response())
+        ActionAnswer::Running(text) => answers::text(StatusCode::ACCEPTED, text),
+    }
 }

@@ -15,14 +15,14 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::access::Access;
-use super::actions::act;
+use super::actions::{act, convert};
 use super::backup::backup;
 use super::ops_port::OnOpsPort;
 use crate::excerpt::Excerpt;
 use crate::http::answers;
 use crate::http::client::{SendError, ask};
 use crate::http::headers::strip_hop_by_hop;
-use crate::{ChangeError, Cluster, Error, MessageError, ProblemKind, Unanswered};
+use crate::{ChangeError, Cluster, Error, ProblemKind};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -88,7 +88,7 @@ impl Cluster {
             .route_layer(from_fn(move |request, next| pass_on(this.clone(), request, next)))
             .route("/admin/voters", post(resize))
             .route("/admin/run", post(|Query(Name { name })| async move { run(&scheduled, &name).await }))
-            .route("/admin/convert", post(|Query(Name { name })| async move { convert(&converted, &name).await }))
+            .route("/admin/convert", post(|Query(Name { name })| convert(converted, name)))
             .route("/admin/backup", get(|| backup(copied)))
             .route("/admin/slimcluster/{table}/{action}", post(action))
             .route("/admin/transfer", post(transfer))
@@ -169,28 +169,6 @@ async fn run(cluster: &Cluster, name: &str) -> Response {
     cluster.request_run(name).await.map(|_| Json(json!({ "requested": name }))).map_err(Error::from).into_response()
 }
 
-/// Asks a database to convert itself. `slimcluster-sqlite` builds on this crate, so it answers on a topic.
-async fn convert(cluster: &Cluster, name: &str) -> Response {
-    let topic = format!("slimcluster/convert/{name}");
-    let answer = match cluster.request(cluster.node_id(), &topic, "ask", CONVERSION_ANSWERS_WITHIN).await {
-        Ok(answer) => answer,
-        Err(MessageError::Topic { .. } | MessageError::Unanswered { reason: Unanswered::NoHandler, .. }) => {
-            let text = format_args!("{} is no database of slimcluster-sqlite on this node", Excerpt(name));
-            return answers::refused(StatusCode::CONFLICT, text);
-        }
-        Err(error) => return error.into_response(),
-    };
-    let answer = String::from_utf8_lossy(&answer);
-    match answer.split_once(": ") {
-        None if answer == "done" => Json(json!({ "converted": name })).into_response(),
-        Some(("running", text)) => answers::text(StatusCode::ACCEPTED, text),
-        Some(("refused", text)) => answers::refused(StatusCode::CONFLICT, text),
-        // The command that begins the conversion may be in the log, so the answer has no `not-applied`.
-        Some(("unavailable", text)) => answers::with_retry_after(answers::text(StatusCode::SERVICE_UNAVAILABLE, text)),
-        _ => answers::text(StatusCode::INTERNAL_SERVER_ERROR, format_args!("the database answers {answer:?}")),
-    }
-}
-
 /// Saves the state, and waits for the end for a while.
 async fn save(cluster: &Cluster) -> Response {
     let wanted = cluster.status().applied_index;
@@ -229,7 +207,5 @@ impl IntoResponse for ChangeError {
 
 /// Draining a node takes longest.
 const PASSED_ON_MAX: Duration = Duration::from_secs(25);
-/// Less than the 30 s for which the command `slimcluster` waits.
-const CONVERSION_ANSWERS_WITHIN: Duration = Duration::from_secs(20);
 /// While the state is saved.
 const LOOK_EVERY: Duration = Duration::from_millis(20);

@@ -315,8 +315,9 @@ impl TableView {
 }
 
 impl ProblemView {
-    fn of(Problem { kind, text, .. }: Problem) -> Self {
-        ProblemView { kind: kind.name(), text, remedy: kind.remedy(), stops_writes: kind.stops_writes() }
+    fn of(problem: Problem) -> Self {
+        let stops_writes = problem.kind.stops_writes();
+        ProblemView { kind: problem.name(), remedy: problem.remedy(), text: problem.text, stops_writes }
     }
 }
 

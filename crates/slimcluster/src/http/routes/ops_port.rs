@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use axum::{Extension, Router};
 use tokio::net::ToSocketAddrs;
+use tokio::sync::oneshot;
 
+use crate::http::answers;
 use crate::http::server::serve::{bind, serve_until};
 use crate::spawn::boxed;
 use crate::status::OPS_TAG;
@@ -66,14 +68,26 @@ impl Cluster {
         Ok(bound)
     }
 
-    /// For `slimcluster-backup`: answers health checks while a restore keeps the program from serving.
-    #[doc(hidden)]
-    pub async fn serve_ops_until(&self, address: &str, until: impl Future<Output = ()>) -> io::Result<()> {
-        let listener = bind(&address, async {}).await?;
-        let starting =
-            || async { crate::http::answers::not_applied("this node waits for its cluster: /readyz says why") };
-        serve_until(listener, self.unowned().ops_router().fallback(starting), until).await;
-        Ok(())
+    /// Runs `work`, and serves [`Cluster::ops_router`] at `SLIMCLUSTER_HTTP` meanwhile, if the node has read that
+    /// variable. An [`Extension`](crate::Extension) that delays the start needs this, or Kubernetes ends the process.
+    pub async fn serve_ops_during<T>(&self, work: impl Future<Output = T>) -> T {
+        let Some(address) = &self.shared().settings.http else { return work.await };
+        let (working, done) = oneshot::channel::<()>();
+        let served = async {
+            let starting = || async { answers::not_applied("this node waits for its cluster: /readyz says why") };
+            let app = self.unowned().ops_router().fallback(starting);
+            match bind(address, async {}).await {
+                Ok(listener) => serve_until(listener, app, async { drop(done.await) }).await,
+                Err(error) => {
+                    tracing::info!(node = self.node_name(), "{address} answers no health checks now: {error}")
+                }
+            }
+        };
+        let worked = async {
+            let _working = working;
+            work.await
+        };
+        tokio::join!(served, worked).1
     }
 }
 

@@ -11,8 +11,8 @@ use tokio::net::{TcpListener, ToSocketAddrs, lookup_host};
 use tokio::time::timeout;
 
 use super::accept::Server;
-use crate::transport::bindable;
-use crate::transport::patience::{Missing, PATIENCE, Patience, all_absent};
+use crate::transport::address_wait::{ADDRESS_WAIT_MAX, AddressWait, Missing, all_absent};
+use crate::transport::ip::bindable;
 use crate::{Cluster, Result, settings};
 
 impl Cluster {
@@ -95,7 +95,7 @@ pub(crate) async fn bind(
     // The address often comes straight from a variable.
     let text = address.to_string();
     let cleaned = settings::clean(&text);
-    let mut patience = Patience::new(PATIENCE);
+    let mut wait = AddressWait::new(ADDRESS_WAIT_MAX);
     let mut stop = pin!(stop);
     loop {
         let found: io::Result<Vec<SocketAddr>> = if cleaned == text {
@@ -105,7 +105,7 @@ pub(crate) async fn bind(
         };
         if let Some(missing) = found.as_deref().map_or(Some(Missing::name_in(cleaned)), all_absent) {
             tokio::select! {
-                has_time = patience.waits_for(missing) => if has_time { continue },
+                has_time = wait.waits_for(missing) => if has_time { continue },
                 () = &mut stop => {}
             }
         }

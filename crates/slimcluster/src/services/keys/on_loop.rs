@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use slimcluster_core::Instant;
-use slimcluster_core::io::Status;
 
 use super::state::KeyState;
 use crate::status::{Problem, ProblemKind};
@@ -19,14 +18,13 @@ pub(in crate::services) struct KeysOnLoop {
 }
 
 impl KeysOnLoop {
-    pub fn add_problems(&mut self, now: Instant, state: &KeyState, status: &mut Status) {
+    pub fn add_problems(&mut self, now: Instant, state: &KeyState, problems: &mut Vec<Problem>) {
         if state.has_refused_a_key.load(Ordering::Relaxed) {
             state.has_refused_a_key.store(false, Ordering::Relaxed);
             self.full_until = Some(now + FULL_FOR);
         }
         if self.full_until.is_some_and(|until| now < until) {
-            let full = Problem::new(ProblemKind::KeysFull, "new keys are refused, because the limit is reached");
-            status.problems = status.problems.iter().cloned().chain([full]).collect();
+            problems.push(Problem::new(ProblemKind::KeysFull, "new keys are refused, because the limit is reached"));
         }
     }
 }

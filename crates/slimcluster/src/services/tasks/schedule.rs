@@ -71,8 +71,10 @@ impl Cluster {
         Ok(running)
     }
 
-    /// For `slimcluster-backup`, which refuses a wrong schedule before the node starts.
-    #[doc(hidden)]
+    /// Checks an expression for [`Cluster::schedule`], so that a wrong setting is refused before the node starts.
+    ///
+    /// # Errors
+    /// The mistake, and the remedy.
     pub fn check_cron(cron: &str) -> Result<(), String> {
         let times = Times::read(cron, WallTime(0) + UNIX_EPOCH.elapsed().unwrap_or_default());
         times.map(drop).map_err(|problem| format!("{problem}; for example, \"0 3 * * *\" is every day at 03:00 UTC"))

@@ -9,9 +9,9 @@ use slimcluster_pages::{CommitId, Intent, Kind, PageError};
 use slimcluster_vfs::direct::DirectFile;
 
 use super::Conversion;
+use crate::legacy::statements::{CHECKSUM_BYTES, PAGE_BYTES, Snapshot};
 use crate::lock;
 use crate::machine::{Note, Stage};
-use crate::statements::{CHECKSUM_BYTES, PAGE_BYTES, Snapshot};
 
 /// One commit has this many pages, and a pass compares at most `LOOKED_MAX` without one.
 const PAGES_MAX: usize = 224;
@@ -88,7 +88,7 @@ impl Copier {
     /// The machine makes it when it applies the next command.
     fn snapshot(&self, note: &Note) -> Result<Snapshot, BoxError> {
         let (wish, answer) = mpsc::channel();
-        *lock(&self.conversion.engine.local.wants_snapshot) = Some(wish);
+        *lock(&self.conversion.engine.local.legacy.wants_snapshot) = Some(wish);
         self.commit_and_go_on(note)?;
         Ok(answer.recv_timeout(WAIT_MAX)??)
     }

@@ -43,10 +43,10 @@ impl Replica {
         self.files.limit_wal(&self.writer)?;
         batch::apply(&mut self.writer, local, batch).inspect_err(|error| {
             if !matches!(error, DiskError::Failed(_)) {
-                local.set_running_entry(None);
+                local.legacy.set_running_entry(None);
             }
         })?;
-        local.set_running_entry(None);
+        local.legacy.set_running_entry(None);
         self.bookmark = batch.bookmark();
         Ok(())
     }

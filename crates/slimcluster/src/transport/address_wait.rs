@@ -8,19 +8,19 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Enough for DHCP, and for a name server that remembers a missing name. A mistyped address fails after this time.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const ADDRESS_WAIT_MAX: Duration = Duration::from_secs(30);
 const TRY_EVERY: Duration = Duration::from_millis(250);
 
 /// The time that one step of a start may wait.
-pub(crate) struct Patience {
+pub(crate) struct AddressWait {
     time: Duration,
     began: Instant,
     has_warned: bool,
 }
 
-impl Patience {
+impl AddressWait {
     pub fn new(time: Duration) -> Self {
-        Patience { time, began: Instant::now(), has_warned: false }
+        AddressWait { time, began: Instant::now(), has_warned: false }
     }
 
     /// Pauses before the next attempt. Returns false if the time is over.
@@ -81,15 +81,14 @@ pub(crate) fn is_absent(mut address: SocketAddr) -> bool {
 
 /// Blocks until this host has the address `HOST:PORT`, or as long as a node would wait. For programs that bind a port
 /// before their log begins, so the warning goes to the standard error.
-#[doc(hidden)]
 pub fn wait_for_address(address: &str) {
-    let mut patience = Patience::new(PATIENCE);
+    let mut wait = AddressWait::new(ADDRESS_WAIT_MAX);
     let missing = || match address.to_socket_addrs() {
         Ok(found) => all_absent(found.as_slice()),
         Err(_) => Some(Missing::name_in(address)),
     };
     let warn = |text| drop(io::Write::write_fmt(&mut io::stderr(), format_args!("{text}\n")));
-    while missing().is_some_and(|missing| patience.has_time(missing, warn)) {
+    while missing().is_some_and(|missing| wait.has_time(missing, warn)) {
         std::thread::sleep(TRY_EVERY);
     }
 }
@@ -105,11 +104,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_wait_ends_and_a_text_that_is_no_name_gets_none() {
-        let (began, mut patience) = (Instant::now(), Patience::new(PATIENCE));
+        let (began, mut wait) = (Instant::now(), AddressWait::new(ADDRESS_WAIT_MAX));
         for address in ["n1", "n1:port", "n1:1:2", "http://n1:1", "10.0.0.256:1", ":1", "$HOST:1"] {
-            assert!(!patience.waits_for(Missing::name_in(address)).await, "{address}");
+            assert!(!wait.waits_for(Missing::name_in(address)).await, "{address}");
         }
-        while patience.waits_for(Missing::name_in("n-1.internal:1")).await {}
-        assert_eq!(began.elapsed().as_secs(), PATIENCE.as_secs());
+        while wait.waits_for(Missing::name_in("n-1.internal:1")).await {}
+        assert_eq!(began.elapsed().as_secs(), ADDRESS_WAIT_MAX.as_secs());
     }
 }

@@ -85,7 +85,10 @@ fn query(local: &Local, sql: &str) -> Vec<Vec<Value>> {
 fn try_query(local: &Local, sql: &str) -> Result<crate::Rows, crate::sql::Fault> {
     let (query, runtime) = (Statement::new(sql, ()).unwrap(), tokio::runtime::Builder::new_current_thread().build());
     runtime.unwrap().block_on(
-        local.old_pool.run(WallTime(0), Duration::MAX, move |view| view.query(&query.sql, &[], results::Limit::Whole)),
+        local
+            .legacy
+            .pool
+            .run(WallTime(0), Duration::MAX, move |view| view.query(&query.sql, &[], results::Limit::Whole)),
     )
 }
 

@@ -14,10 +14,10 @@ use slimcluster_pages::{CONVERTED_FILE, Intent, Kind, PageError};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::legacy::statements::WAL;
 use crate::machine::{Body, Note, Stage, Write};
 use crate::readers::Source;
 use crate::sql::results::Limit;
-use crate::statements::WAL;
 use crate::{Command, Database, Error, SqlError, Statement, Transaction};
 
 /// Generous: only a hang exceeds it.
@@ -153,7 +153,7 @@ async fn a_database_converts_by_itself_after_a_day() {
     for db in cluster.iter() {
         let path = db.engine.local.main_file().with_file_name("upgraded.note");
         let noted = || serde_json::from_slice::<[u64; 2]>(&fs::read(&path).ok()?).ok();
-        let is_new = |[_, seen]: [u64; 2]| seen + 3_600_000_000 >= db.machine.now().0;
+        let is_new = |[_, seen]: [u64; 2]| seen + 3_600_000_000 >= db.machine.cluster().wall_time().0;
         eventually(HANG, "a new note", async || noted().is_some_and(is_new)).await;
     }
     assert_all_have(&cluster, Stage::Statements, ROWS).await;
@@ -221,7 +221,7 @@ async fn a_query_that_is_overtaken_by_the_conversion_sees_all_rows() {
         let (engine, gate, first) = (Arc::clone(&db.engine), Arc::clone(&gate), Once::new());
         engine.catch_up(false).await.unwrap();
         // A new connection opens the WAL with its first statement.
-        engine.local.old_pool.open(Source::File(engine.local.main_file()));
+        engine.local.legacy.pool.open(Source::File(engine.local.main_file()));
         queries.spawn(async move {
             let rows = engine.read(HANG, move |view| {
                 first.call_once(|| (0..2).for_each(|_| _ = gate.wait()));

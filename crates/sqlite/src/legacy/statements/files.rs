@@ -11,6 +11,7 @@ use slimcluster::disk::{Bookmark, DiskError, Image, disk_error};
 
 use super::vfs::{self, PAGE_BYTES};
 use super::writer::Writer;
+use crate::machine::folder::sync;
 use crate::readers::Pool;
 use crate::sql::fault::node_error;
 
@@ -207,10 +208,4 @@ impl Image for Frozen {
         buffer.copy_from_slice(&pages?[skipped as usize..][..buffer.len()]);
         Ok(())
     }
-}
-
-pub(crate) fn sync(path: &Path) -> Result<(), DiskError> {
-    let file = File::open(path).map_err(|error| disk_error(path, &error))?;
-    // After a failed sync, a second one may succeed without the data.
-    file.sync_all().map_err(|error| DiskError::Failed(format!("{} cannot be synced: {error}", path.display())))
 }

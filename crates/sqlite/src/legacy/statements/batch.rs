@@ -78,7 +78,7 @@ fn try_batch(writer: &Writer, local: &Local, batch: &mut Batch<'_, Machine>, pla
                 tracing::warn!("entry {} is skipped, as {SKIP_VARIABLE} asks", cx.index());
                 return Ok(Err(SqlError::invalid("an operator has skipped this write")));
             }
-            local.set_running_entry(Some(cx.index()));
+            local.legacy.set_running_entry(Some(cx.index()));
             if let Some(failure) = plan.failure.as_ref().filter(|_| plan.proven == Some(count)) {
                 return Ok(Err(failure.clone()));
             }

@@ -39,6 +39,6 @@ mod tests;
 
 pub(crate) use apply::IMPORT_RUNS;
 pub(crate) use connection::{bookmark, connect};
-pub(crate) use files::{SHARED_MEMORY, WAL, sync};
+pub(crate) use files::{SHARED_MEMORY, WAL};
 pub(crate) use replica::{Replica, Snapshot};
 pub(crate) use vfs::{CHECKSUM_BYTES, PAGE_BYTES, begin_query};

@@ -5,14 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use slimcluster::{MessageError, ProblemKind, WallTime};
+use slimcluster::metrics::ActionAnswer;
+use slimcluster::{ExtensionError, MessageError, ProblemKind, WallTime};
 use slimcluster_pages::MAIN_FILE;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::passes;
 use crate::engine::{Engine, Support};
+use crate::legacy::statements::WAL;
 use crate::machine::{CONVERT, Stage, Write};
-use crate::statements::WAL;
 use crate::{Error, Result, SqlError, SqlErrorKind, lock};
 
 const DUE_AFTER: Duration = Duration::from_secs(24 * 3_600);
@@ -26,7 +27,7 @@ const SPARE_BYTES_MAX: u64 = 1 << 30;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-// The questions between nodes. An empty answer means yes. Any other question is that of `POST /admin/convert`.
+// The questions between nodes. An empty answer means yes.
 const IS_READY: &[u8] = b"ready";
 const IS_DUE: &[u8] = b"due";
 
@@ -48,7 +49,7 @@ impl Conversion {
         let asked = Arc::clone(&conversion);
         engine.machine.cluster().answer(&conversion.topic(), move |_, question| {
             let asked = Arc::clone(&asked);
-            async move { asked.answer(&question).await }
+            async move { asked.answer_peer(&question) }
         })?;
         engine.spawn(Arc::clone(&conversion).run());
         Ok(conversion)
@@ -91,7 +92,7 @@ impl Conversion {
     /// Returns whether the day is over. `day` is the content of [`UPGRADED`]. If that file is lost, it begins anew.
     fn count_day(&self, day: &mut Option<[WallTime; 2]>) -> bool {
         let path = self.engine.local.main_file().with_file_name(UPGRADED);
-        let now = self.engine.machine.now();
+        let now = self.engine.machine.cluster().wall_time();
         match self.engine.support(CONVERT) {
             Support::Everywhere => {}
             Support::Unattached(_) => return false,
@@ -135,16 +136,21 @@ impl Conversion {
         Ok(())
     }
 
-    async fn answer(&self, question: &[u8]) -> String {
+    fn answer_peer(&self, question: &[u8]) -> String {
         match question {
             IS_DUE if !self.is_due.load(Ordering::Relaxed) => "has not seen all nodes upgraded for a day".to_owned(),
-            IS_DUE | IS_READY => self.objection().unwrap_or_default(),
-            _ => match self.ask().await {
-                Ok(true) => "done".to_owned(),
-                Ok(false) => format!("running: {}", lock(&self.progress).as_deref().unwrap_or("a node sends its file")),
-                Err(Error::Sql(refusal)) => format!("refused: {refusal}"),
-                Err(error) => format!("unavailable: {error}"),
-            },
+            _ => self.objection().unwrap_or_default(),
+        }
+    }
+
+    pub async fn answer_operator(&self) -> slimcluster::Result<ActionAnswer> {
+        let progress = || lock(&self.progress).clone().unwrap_or_else(|| "a node sends its file".to_owned());
+        match self.ask().await {
+            Ok(true) => Ok(ActionAnswer::Whole(Vec::new())),
+            Ok(false) => Ok(ActionAnswer::Running(progress())),
+            Err(Error::Sql(refusal)) => Err(ExtensionError::not_applied(409, refusal).into()),
+            // The command that begins the conversion may be in the log.
+            Err(error) => Err(ExtensionError::unknown(503, error).into()),
         }
     }
 
@@ -175,12 +181,10 @@ impl Conversion {
     /// Begins the conversion, and waits for its end.
     pub async fn finish(&self) -> Result<()> {
         self.ask().await?;
-        while self.engine.local.stage() != Stage::Pages {
-            if self.engine.machine.cluster().is_stopped() {
-                return Err(Error::Unavailable("the node has stopped".to_owned()));
-            }
-            sleep(LOOK_EVERY / 20).await;
+        tokio::select! {
+            biased;
+            () = self.engine.local.reaches(Stage::Pages) => Ok(()),
+            () = self.engine.machine.cluster().stopped() => Err(Error::Unavailable("the node has stopped".to_owned())),
         }
-        Ok(())
     }
 }

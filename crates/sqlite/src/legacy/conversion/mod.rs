@@ -5,7 +5,7 @@
 //! The last commit names the last write that it includes, and every node refuses it if another one came first. So the
 //! lock of the converting node and the pause of the writes decide only the speed.
 //!
-//! Reading order: `start` (when it begins), `passes`. `machine` applies its commands.
+//! Reading order: `start` (when it begins), `passes`. `old_engine` applies its commands.
 
 mod passes;
 mod start;

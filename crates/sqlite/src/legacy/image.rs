@@ -12,7 +12,7 @@ use std::sync::Arc;
 use slimcluster::disk::{DiskError, Image};
 use slimcluster_pages::{CONVERTED_FILE, CONVERTING_MAGIC, File as _, MAIN_FILE, StdFile, old_bytes_in_image};
 
-use super::folder::at;
+use crate::machine::folder::at;
 
 const TAIL_BYTES: u64 = 16;
 

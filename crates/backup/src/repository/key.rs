@@ -1,0 +1,65 @@
+//! The keys of backups. They are written and named like the key of a cluster, so `slimcluster key` makes both.
+
+use std::fmt;
+
+use blake2::Blake2sMac256;
+use blake2::digest::{KeyInit as _, Mac as _};
+use slimcluster::settings;
+
+/// Only values that are derived from the user's key are kept.
+#[derive(Clone)]
+pub(crate) struct Key {
+    pub(super) name: KeyName,
+    pub(super) secret: [u8; 32],
+}
+
+/// It is no secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct KeyName(pub [u8; 4]);
+
+impl Key {
+    /// Reads a list such as `NEW,OLD`. No error shows the text, because it may be a key with a typing error.
+    pub fn list(text: &str) -> Result<Vec<Key>, String> {
+        if text.contains('#') {
+            return Err("it contains a comment; give only the key".to_owned());
+        }
+        let mut keys: Vec<Key> = Vec::new();
+        for text in settings::list(text) {
+            let key = Key::parse(text)?;
+            if keys.iter().any(|known| known.name == key.name) {
+                return Err(format!("key {} is listed twice", key.name));
+            }
+            keys.push(key);
+        }
+        if keys.is_empty() { Err("it is empty; `slimcluster key` prints a key".to_owned()) } else { Ok(keys) }
+    }
+
+    fn parse(text: &str) -> Result<Key, String> {
+        let digits: Vec<u8> = text.chars().map_while(|digit| Some(digit.to_digit(16)? as u8)).collect();
+        let problem = match (text.chars().count(), digits.len()) {
+            (64, 64) => return Ok(Key::new(&std::array::from_fn(|at| digits[2 * at] << 4 | digits[2 * at + 1]))),
+            _ if text.eq_ignore_ascii_case("none") => "backups are always encrypted, so remove `none`".to_owned(),
+            (64, valid) => format!("a key has only hexadecimal digits, but character {} is none", valid + 1),
+            (length, _) => format!("a key has 64 hexadecimal digits, not {length} characters"),
+        };
+        Err(format!("{problem}; `slimcluster key` prints a key"))
+    }
+
+    pub(super) fn new(key: &[u8; 32]) -> Key {
+        let derive = |purpose: &str| Blake2sMac256::new(key.into()).chain_update(purpose).finalize().into_bytes();
+        let [a, b, c, d, ..]: [u8; 32] = derive("slimcluster name").into();
+        Key { name: KeyName([a, b, c, d]), secret: derive("slimcluster backups").into() }
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Key({})", self.name)
+    }
+}
+
+impl fmt::Display for KeyName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}", u32::from_be_bytes(self.0))
+    }
+}

@@ -1,0 +1,55 @@
+//! The steps that change the files of a database from one engine to the other. Each can be repeated after a crash.
+
+use std::fs;
+use std::io::{ErrorKind, Write as _};
+use std::path::Path;
+
+use slimcluster::disk::{Bookmark, DiskError};
+use slimcluster_pages::{CONVERTED_FILE, MAIN_FILE};
+
+use super::statements::{SHARED_MEMORY, WAL};
+use crate::machine::folder::{at, move_in, remove, remove_file, sync};
+
+/// Exists during the conversion. Holds a bookmark that the old file has synced, and one that the pages have.
+const CONVERTING: &str = "converting.note";
+
+pub(super) fn has(folder: &Path, name: &str) -> Result<bool, DiskError> {
+    at(folder, folder.join(name).try_exists())
+}
+
+/// The WAL goes first, or SQLite could apply it to the next file.
+pub(super) fn clear(folder: &Path) -> Result<(), DiskError> {
+    remove(folder, &[WAL, SHARED_MEMORY, MAIN_FILE])?;
+    for entry in at(folder, fs::read_dir(folder))? {
+        let path = at(folder, entry)?.path();
+        if path.is_file() {
+            remove_file(&path)?;
+        }
+    }
+    sync(folder)
+}
+
+/// The store must be synced.
+pub(super) fn replace_by_converted(folder: &Path) -> Result<(), DiskError> {
+    remove(folder, &[WAL, SHARED_MEMORY, CONVERTING])?;
+    move_in(folder, &folder.join(CONVERTED_FILE))
+}
+
+/// The note itself needs no sync, because an earlier one is still true.
+pub(super) fn note_synced(folder: &Path, bookmarks: [Bookmark; 2]) -> Result<(), DiskError> {
+    let path = folder.join(CONVERTING);
+    let file = fs::File::options().write(true).create(true).truncate(false).open(&path);
+    at(&path, file.and_then(|mut file| file.write_all(&bookmarks.map(Bookmark::to_bytes).concat())))
+}
+
+/// Returns `None` outside a conversion.
+pub(super) fn synced(folder: &Path) -> Result<Option<[Bookmark; 2]>, DiskError> {
+    let path = folder.join(CONVERTING);
+    let bytes = match fs::read(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        bytes => at(&path, bytes)?,
+    };
+    let (old, pages) = bytes.split_at(bytes.len() / 2);
+    // A crash may have left the file empty.
+    Ok(Some([old, pages].map(|bytes| Bookmark::from_bytes(bytes).unwrap_or_default())))
+}

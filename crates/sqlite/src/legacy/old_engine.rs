@@ -1,0 +1,237 @@
+//! Gives each command to its engine, and changes the stage.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use slimcluster::Index;
+use slimcluster::disk::{Batch, Bookmark, DiskError, Image};
+use slimcluster_pages::{CONVERTED_FILE, MAIN_FILE, MANIFEST, Pages, StdFile, StdFolder};
+
+use super::files;
+use super::image::{self, Both};
+use super::statements::Replica;
+use crate::lock;
+use crate::machine::{Local, Machine, Note, PageStore, Stage, Write, folder};
+use crate::readers::Source;
+
+/// `DiskStateMachine` has the promises of most methods.
+pub(crate) struct OldEngine {
+    local: Arc<Local>,
+    pages: Arc<Pages>,
+    /// Open before the stage `Pages`.
+    replica: Option<Replica>,
+    /// The engine that may have unsynced commands during the conversion.
+    unsynced: Engine,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Engine {
+    Statements,
+    Pages,
+}
+
+/// Leaves a command where it is.
+enum Stop {
+    For(Engine),
+    Node(DiskError),
+}
+
+impl From<DiskError> for Stop {
+    fn from(error: DiskError) -> Self {
+        Stop::Node(error)
+    }
+}
+
+impl OldEngine {
+    pub fn new(local: Arc<Local>, pages: Arc<Pages>) -> Self {
+        OldEngine { local, pages, replica: None, unsynced: Engine::Statements }
+    }
+
+    /// Returns `None`, and opens nothing, if the folder has only pages.
+    pub fn open(&mut self, store: &mut PageStore) -> Result<Option<(Stage, Bookmark)>, DiskError> {
+        self.give_up();
+        self.unsynced = Engine::Statements;
+        let folder = self.local.folder();
+        let is_converting = files::has(folder, CONVERTED_FILE)?;
+        let synced = files::synced(folder)?;
+        if is_converting {
+            store.open(folder, CONVERTED_FILE)?;
+            if self.pages.is_imported() {
+                return files::replace_by_converted(folder).map(|()| Some((Stage::Pages, store.bookmark)));
+            }
+        } else if files::has(folder, MANIFEST)? {
+            // In a conversion, the store would overwrite the old file.
+            return synced.map_or(Ok(None), |_| Err(DiskError::Damaged(format!("{CONVERTED_FILE} is lost"))));
+        }
+        let bookmark = self.replica.insert(Replica::open(&self.local.main_file(), &self.local.legacy.pool)?).bookmark;
+        let [old_synced, store_synced] = synced.unwrap_or_default();
+        check_includes(MAIN_FILE, bookmark, old_synced)?;
+        check_includes(CONVERTED_FILE, store.bookmark, store_synced)?;
+        let stage = match (bookmark == Bookmark::default(), is_converting) {
+            (true, true) => return Err(DiskError::Damaged(format!("{MAIN_FILE} is lost"))),
+            (true, false) => Stage::Blank,
+            (false, false) => Stage::Statements,
+            (false, true) => Stage::Converting,
+        };
+        if is_converting {
+            self.sync_both(store)?;
+        }
+        self.local.legacy.pool.open(Source::File(self.local.main_file()));
+        Ok(Some((stage, if bookmark.last() > store.bookmark.last() { bookmark } else { store.bookmark })))
+    }
+
+    pub fn apply(&mut self, store: &mut PageStore, batch: &mut Batch<'_, Machine>) -> Result<(), DiskError> {
+        let stage = self.local.stage();
+        match (self.prepare(stage, store, batch)?, &mut self.replica) {
+            (Engine::Statements, Some(replica)) => {
+                replica.apply(&self.local, batch)?;
+                if stage == Stage::Blank {
+                    self.local.stage.send_replace(Stage::Statements);
+                }
+                Ok(())
+            }
+            (Engine::Pages, &mut Some(Replica { bookmark, .. })) => self.convert(bookmark.index(), store, batch),
+            (_, None) => store.apply(&self.local.build, batch),
+        }
+    }
+
+    pub fn sync(&self) -> Result<(), DiskError> {
+        self.replica.iter().try_for_each(Replica::sync)
+    }
+
+    /// Adds the old file to the image of the pages.
+    pub fn export(&mut self, pages: Option<Arc<dyn Image>>) -> Result<Option<Arc<dyn Image>>, DiskError> {
+        let Some(replica) = &mut self.replica else { return Ok(pages) };
+        Ok(replica.export()?.map(|old| match pages {
+            Some(pages) => Arc::new(Both([old, pages])),
+            None => old,
+        }))
+    }
+
+    /// Deletes the files of both engines.
+    pub fn clear(&mut self, folder: &Path) -> Result<(), DiskError> {
+        self.give_up();
+        files::clear(folder)
+    }
+
+    /// Takes an image that has an old file.
+    pub fn import(store: &mut PageStore, path: &Path, file: &Path) -> Result<(), DiskError> {
+        if !image::split(file, path)? {
+            return folder::move_in(path, file);
+        }
+        store.store.import(&*StdFolder::open(path)?, &StdFile::open(&path.join(CONVERTED_FILE))?, || Ok(()))
+    }
+
+    pub fn upkeep(&mut self) -> Result<(), DiskError> {
+        self.replica.iter_mut().try_for_each(Replica::upkeep)
+    }
+
+    pub fn close(&mut self) -> Result<(), DiskError> {
+        self.local.legacy.pool.close();
+        self.replica.take().map_or(Ok(()), Replica::close)
+    }
+
+    /// Chooses the engine by the first command, and makes it ready.
+    fn prepare(
+        &mut self,
+        stage: Stage,
+        store: &mut PageStore,
+        batch: &mut Batch<'_, Machine>,
+    ) -> Result<Engine, DiskError> {
+        let engine = match batch.apply_next(|_, command, _| Err(Stop::For(engine_of(stage, &command)))) {
+            Err(Stop::For(engine)) => engine,
+            Err(Stop::Node(error)) => return Err(error),
+            Ok(_) => Engine::Statements,
+        };
+        let wish = lock(&self.local.legacy.wants_snapshot).take();
+        if let (Some(wish), Some(replica)) = (wish, &mut self.replica) {
+            // The send fails if the conversion has given this attempt up.
+            let _ = wish.send(replica.snapshot()?);
+        }
+        if engine != self.unsynced && stage != Stage::Blank {
+            self.sync_both(store)?;
+            self.unsynced = engine;
+        }
+        match (stage, engine) {
+            (Stage::Blank, Engine::Pages) => {
+                // After a full disk, the store continues with the files that it has created.
+                if self.replica.is_some() {
+                    self.local.legacy.pool.close();
+                    files::clear(self.local.folder())?;
+                    self.replica = None;
+                }
+                store.open(self.local.folder(), MAIN_FILE)?;
+                self.local.stage.send_replace(Stage::Pages);
+            }
+            (Stage::Statements, Engine::Pages) => {
+                store.open(self.local.folder(), CONVERTED_FILE)?;
+                self.local.stage.send_replace(Stage::Converting);
+            }
+            _ => {}
+        }
+        Ok(engine)
+    }
+
+    fn sync_both(&self, store: &mut PageStore) -> Result<(), DiskError> {
+        self.sync()?;
+        if self.local.stage() >= Stage::Converting {
+            store.store.sync()?;
+        }
+        self.replica.iter().try_for_each(|old| files::note_synced(self.local.folder(), [old.bookmark, store.bookmark]))
+    }
+
+    /// Applies only one command, because the next may be for the old engine. `last` is the last entry of that engine.
+    fn convert(&mut self, last: Index, store: &mut PageStore, batch: &mut Batch<'_, Machine>) -> Result<(), DiskError> {
+        store.store.apply(|draft| {
+            let mut is_pause = false;
+            PageStore::apply_next(&self.local.build, draft, batch, |note| {
+                is_pause = matches!(note, Note::Pause);
+                match *note {
+                    Note::Converted { after } if last.0 < after => {
+                        Err(DiskError::Damaged(format!("{MAIN_FILE} lacks entry {after}")))
+                    }
+                    Note::Converted { after } => Ok(last.0 == after),
+                    _ => Ok(true),
+                }
+            })?;
+            if is_pause && draft.has_accepted() {
+                self.local.legacy.pause();
+            }
+            Ok(batch.bookmark())
+        })?;
+        store.bookmark = batch.bookmark();
+        if self.pages.is_imported() {
+            // The batch is stored, so it must not come again. The next start would finish this.
+            self.finish_conversion(store).map_err(|error| DiskError::Failed(error.to_string()))?;
+        }
+        Ok(())
+    }
+
+    fn finish_conversion(&mut self, store: &mut PageStore) -> Result<(), DiskError> {
+        self.local.stage.send_replace(Stage::Pages);
+        self.local.legacy.pool.retire();
+        store.store.sync()?;
+        self.replica = None;
+        files::replace_by_converted(self.local.folder())
+    }
+
+    fn give_up(&mut self) {
+        self.local.legacy.pool.close();
+        self.replica = None;
+    }
+}
+
+fn check_includes(file: &str, found: Bookmark, synced: Bookmark) -> Result<(), DiskError> {
+    if found.last() < synced.last() {
+        return Err(DiskError::Damaged(format!("{file} lacks entry {}", synced.index())));
+    }
+    Ok(())
+}
+
+/// An engine also gets the commands that it must refuse.
+fn engine_of(stage: Stage, command: &Write) -> Engine {
+    match (stage, command) {
+        (_, Write::Sql(_)) | (Stage::Statements, Write::Pages(_)) => Engine::Statements,
+        _ => Engine::Pages,
+    }
+}

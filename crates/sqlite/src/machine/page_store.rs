@@ -1,0 +1,61 @@
+//! Applies the commits of the log to the pages, and emits their events.
+
+use std::path::Path;
+
+use slimcluster::disk::{Batch, Bookmark, DiskError};
+use slimcluster::{Codec as _, MessagePack};
+use slimcluster_pages::{Draft, StdFolder, Store};
+
+use super::Machine;
+use super::wire::{Done, Note, Write};
+use crate::build::Build;
+
+pub(crate) struct PageStore {
+    pub store: Store,
+    pub bookmark: Bookmark,
+}
+
+impl PageStore {
+    /// The store is synced afterwards.
+    pub fn open(&mut self, folder: &Path, main: &'static str) -> Result<Bookmark, DiskError> {
+        self.bookmark = self.store.open(&(StdFolder::with_main(folder, main)? as _))?;
+        Ok(self.bookmark)
+    }
+
+    pub fn apply(&mut self, build: &Build, batch: &mut Batch<'_, Machine>) -> Result<(), DiskError> {
+        // The other notes belong to a conversion, which is over.
+        let admits = |note: &Note| Ok(matches!(note, Note::Events(_)));
+        self.store.apply(|draft| {
+            while PageStore::apply_next(build, draft, batch, admits)? && draft.has_room() {}
+            Ok(batch.bookmark())
+        })?;
+        self.bookmark = batch.bookmark();
+        Ok(())
+    }
+
+    /// Refuses a commit with a note, unless `admits` accepts that. Returns false at the end of the batch.
+    pub fn apply_next(
+        build: &Build,
+        draft: &mut Draft<'_>,
+        batch: &mut Batch<'_, Machine>,
+        mut admits: impl FnMut(&Note) -> Result<bool, DiskError>,
+    ) -> Result<bool, DiskError> {
+        batch.apply_next(|cx, command, digest| {
+            let command = match command {
+                Write::Pages(command) => command,
+                Write::Sql(_) => return Ok(Ok(Done::OtherEngine)),
+                Write::Convert => return Ok(Ok(Done::Nothing)),
+            };
+            let note = Some(&command.note).filter(|it| !it.is_empty()).and_then(|it| MessagePack.decode(it).ok());
+            if !note.as_ref().map_or(Ok(true), &mut admits)? {
+                draft.refuse(&command);
+                return Ok(Ok(Done::Nothing));
+            }
+            draft.apply(command, Some(digest))?;
+            if let Some(Note::Events(all)) = note.filter(|_| draft.has_accepted()) {
+                all.into_iter().for_each(|events| events.emit(build, cx));
+            }
+            Ok(Ok(Done::Nothing))
+        })
+    }
+}
