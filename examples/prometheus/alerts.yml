@@ -104,5 +104,5 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has SLIMCLUSTER_BACKUP, but its program makes no backups"
-          description: Add the crate slimcluster-backup, and start the node with `slimcluster_backup::start(builder).await?`.
+          summary: "{{ $labels.instance }} has variables for backups, but makes none"
+          description: Check SLIMCLUSTER_BACKUP, and start the node with `slimcluster_backup::start(builder).await?`.

@@ -38,7 +38,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ("crates/core/src/group/", &["node::", "cx.set_", "links_mut", "membership_mut", "bootstrap_mut"]),
     ("crates/slimcluster/src/http/server/", &["forwarding::", "routes::"]),
     ("crates/slimcluster/src/http/forwarding/", &["routes::"]),
-    ("crates/sqlite/src/writer/", &["legacy"]),
+    ("crates/sqlite/src/writer/", &["legacy::"]),
     ("crates/etcd/src/store/", &["async ", "tokio::", "watch::", "service::", "server::"]),
     ("crates/etcd/src/watch/", &["service::", "server::"]),
     ("crates/etcd/src/service/", &["server::"]),

@@ -20,7 +20,7 @@ pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Resu
     if variable(TRANSPORT).is_none_or(|text| settings::word(&text, &["quic"]).is_err()) {
         return Cluster::from_variables(variable);
     }
-    let builder = Cluster::from_variables(|name| variable(name).filter(|_| name != TRANSPORT))?;
+    let builder = Cluster::from_variables(|name| if name == TRANSPORT { Some("tcp".into()) } else { variable(name) })?;
     Ok(builder.transport(QuicTransport::new(IpTransport::from_variables(variable)?)))
 }
 

@@ -73,7 +73,7 @@ pub enum StartError {
     #[error("the operating system refused a thread or signals: {0}")]
     Thread(std::io::Error),
     /// An [`Extension`](crate::Extension) has failed with this error.
-    #[error(transparent)]
+    #[error("an extension has failed at the start: {0}")]
     Extension(Box<crate::Error>),
 }
 

@@ -28,7 +28,8 @@ pub trait Extension: Send + Sync + 'static {
     /// Starts the node. Override it to check settings, change the builder or prepare the storage first.
     ///
     /// `node.start()` continues with the extensions that were added later. An extension may start a clone of `node`,
-    /// stop it, and start again, as a restore does. So this method may run more than once.
+    /// stop it, and start again, as a restore does. So this method may run more than once, and so may all
+    /// methods of an extension that it adds.
     ///
     /// # Errors
     /// The start fails. Any error but a [`StartError`](crate::StartError) becomes
@@ -37,7 +38,7 @@ pub trait Extension: Send + Sync + 'static {
         Box::pin(async { Ok(node.start().await?) })
     }
 
-    /// Runs once on the started node, before the program gets it, unless a signal has stopped the node already.
+    /// Runs once on the started node, before the program gets it. A stop of the node ends it.
     ///
     /// The cluster may not have formed yet, and the program has not attached its state machines. So wait for nothing
     /// here, but spawn a task that ends with [`Cluster::stopping`]. That task must own the shown tables and problems,

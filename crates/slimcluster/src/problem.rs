@@ -129,9 +129,9 @@ kinds! {
     SlowDisk = "slow_disk", false, "Check whether the volume is throttled, or whether another program keeps it busy";
     /// This node refuses writes to a database, because it is slow and would hold up those of the other nodes.
     SlowWriter = "slow_writer", true, "Send the writes to another copy. This one takes them again when it is quick";
-    /// `SLIMCLUSTER_BACKUP` is set, but the program has nothing that makes backups.
+    /// A variable has a place or a key for backups, but the program makes none.
     NoBackups = "no_backups", false,
-        "Add the crate slimcluster-backup, and start the node with `slimcluster_backup::start(builder).await?`";
+        "Check SLIMCLUSTER_BACKUP, and start the node with `slimcluster_backup::start(builder).await?`";
     /// A kind that an extension declares. [`Problem::name`] and [`Problem::remedy`] describe it.
     Custom = "custom", false, "See the documentation of the program";
 }

@@ -85,9 +85,12 @@ impl ClusterBuilder {
             None => self.start_driver().await?,
         };
         for extension in to_attach {
-            if !cluster.is_stopped()
-                && let Err(error) = extension.attach(cluster.unowned()).await
-            {
+            let attached = tokio::select! {
+                biased;
+                () = cluster.stopped() => break,
+                attached = async { extension.attach(cluster.unowned()).await } => attached,
+            };
+            if let Err(error) = attached {
                 cluster.shutdown().await;
                 return Err(StartError::of_extension(error));
             }
@@ -99,7 +102,7 @@ impl ClusterBuilder {
         let naming = self.naming();
         let (settings, plug_ins) = self.finish().map_err(|error| naming.reword(error))?;
         let services = Arc::<Services>::default();
-        let text = || "SLIMCLUSTER_BACKUP is set, but this program makes no backups".to_owned();
+        let text = || "this program makes no backups, although it has variables for them".to_owned();
         services.reported.set(ProblemKind::NoBackups, settings.lacks_backups.then(text));
         let started = driver::start(settings, plug_ins, Arc::clone(&services), |shared| Cluster::new(shared, services));
         started.await.map_err(|error| naming.reword(error))

@@ -77,7 +77,8 @@ fn starts_and_stops_log_no_warning_and_the_leader_keeps_its_age() {
 #[test]
 fn the_alert_rules_use_only_metrics_that_exist() {
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/alerts.yml");
-    let rules = fs::read_to_string(rules).unwrap();
+    // A remedy names this function.
+    let rules = fs::read_to_string(rules).unwrap().replace("slimcluster_backup::start", "");
     let mut nodes = super::backups::start();
     await_status(&nodes, 0, "tolerates 1 failure");
     let metrics = metrics(&nodes);

@@ -10,6 +10,7 @@ mod databases;
 mod edge;
 mod errors;
 mod etcd;
+mod extensions;
 mod health;
 #[cfg(target_os = "linux")]
 mod hosts;

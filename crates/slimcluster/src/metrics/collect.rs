@@ -112,7 +112,14 @@ fn tables(all: &mut Metrics, cluster: &Cluster) {
         for (at, column) in table.columns.iter().enumerate() {
             let (kind, suffix) = if column.is_counter { (COUNTER, "_total") } else { (GAUGE, "") };
             let values = rows.iter().map(|(name, values)| (name.as_str(), values[at]));
-            all.family(&format!("{}_{}{suffix}", table.name, column.name), kind, column.help, table.name, values);
+            let name = format!("{}_{}{suffix}", table.name, column.name);
+            // Prometheus would refuse all metrics of the node.
+            let is_taken = all.iter().any(|metric| metric.name.strip_prefix("slimcluster_") == Some(&name));
+            if is_taken || name.contains(|it: char| !it.is_ascii_alphanumeric() && it != '_') {
+                tracing::warn!("the metric {name:?} is left out: give it a new name of letters, digits and `_`");
+                continue;
+            }
+            all.family(&name, kind, column.help, table.name, values);
         }
     }
 }

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::{Action, ActionAnswer};
 use crate::{Cluster, Result};
 
-/// The name and the columns of a table for [`Cluster::show_table`]. Prometheus needs names of ASCII letters, digits and
-/// `_`, and help texts of one line.
+/// The name and the columns of a table for [`Cluster::show_table`]. A column has no metric if its name is taken, or
+/// has more than ASCII letters, digits and `_`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
     pub(crate) name: &'static str,
@@ -68,7 +69,8 @@ impl Table {
 
 impl Cluster {
     /// Shows a table in the [metrics](Cluster::metrics), in `GET /cluster` and on the page. `rows` returns the name of
-    /// each row with a value for each column. It is called for every look, so it must be quick.
+    /// each row with a value for each column; a missing one counts as 0. It is called for every look, so it must be
+    /// quick.
     ///
     /// Tables of the same name are shown as one, with the columns of the first. Everybody who may read the metrics sees
     /// the names of the rows.
@@ -87,6 +89,8 @@ impl Cluster {
         table: Table,
         rows: impl Fn() -> Vec<(String, Vec<u64>)> + Send + Sync + 'static,
     ) -> ShownTable {
+        // A panic must not take the other metrics and the status with it.
+        let rows = move || catch_unwind(AssertUnwindSafe(&rows)).unwrap_or_default();
         let source = Arc::new(Source { table, rows: Box::new(rows), actions: OnceLock::new() });
         self.sources().push(Arc::clone(&source));
         ShownTable { cluster: self.unowned(), source }
@@ -160,12 +164,15 @@ mod tests {
         let table = || Table::new("cache", "Caches").counter("hits", "The hits.");
         let first = cluster.show_table(table(), || vec![("a\"\n".to_owned(), vec![1, 2])]);
         let second = cluster.show_table(table(), || vec![("b".to_owned(), Vec::new())]);
+        let broken = [Table::new("a-b", "").gauge("c", ""), Table::new("can", "").gauge("write", "")];
+        let broken = broken.map(|table| cluster.show_table(table, || panic!("on purpose")));
+        assert!(!cluster.metrics().to_string().contains("a-b"));
         let head = "# HELP slimcluster_cache_hits_total The hits.\n# TYPE slimcluster_cache_hits_total counter\n";
         let rows =
             [r#"{cache="a\"\n"} 1"#, r#"{cache="b"} 0"#].map(|row| format!("slimcluster_cache_hits_total{row}\n"));
         let text = cluster.metrics().to_string();
         assert!(text.ends_with(&format!("{head}{}", rows.concat())), "{text}");
-        drop((first, second));
+        drop((first, second, broken));
         assert_eq!(cluster.tables().count(), 0);
     }
 }

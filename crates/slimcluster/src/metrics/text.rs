@@ -7,7 +7,7 @@ use super::data::{Histogram, Metric, Metrics, Sample, Value};
 impl fmt::Display for Metrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Metric { name, help, samples, kind } in self.iter() {
-            writeln!(f, "# HELP {name} {help}\n# TYPE {name} {kind}")?;
+            writeln!(f, "# HELP {name} {}\n# TYPE {name} {kind}", help.replace('\n', " "))?;
             samples.iter().try_for_each(|sample| write_sample(f, name, sample))?;
         }
         Ok(())

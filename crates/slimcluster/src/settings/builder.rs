@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use slimcluster_core::Durability;
 use slimcluster_core::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, TAGS_BYTES_MAX, Tags, is_plain};
 use slimcluster_seal::Keyring;
 
@@ -49,6 +50,8 @@ pub struct ClusterBuilder {
     plug_ins: PlugIns,
     pub(crate) extensions: Extensions,
     claims: Claims,
+    /// The data directory at the call of `forbid_founding`. No later call may undo that one.
+    only_joins_in: Option<Option<PathBuf>>,
     /// `None` unless the options come from variables.
     deployment: Option<Deployment>,
     // These four enter `settings` at the start, because reading or checking them can fail.
@@ -68,6 +71,7 @@ impl ClusterBuilder {
             plug_ins,
             extensions: Extensions::default(),
             claims: Claims::default(),
+            only_joins_in: None,
             deployment: None,
             node_name: None,
             build: None,
@@ -259,11 +263,21 @@ impl ClusterBuilder {
 
     /// Checks and completes the settings.
     pub(crate) fn finish(mut self) -> Result<(Settings, PlugIns), StartError> {
+        if let Some(directory) = self.only_joins_in.take() {
+            if directory != self.wal_directory() {
+                let remedy = "a restore expects another one: add the backups after the extension that changes it";
+                return Err(StartError::option("storage", self.wal_directory().unwrap_or_default().display(), remedy));
+            }
+            self.forbid_founding();
+        }
         let deployment = self.deployment.take();
         let claims = std::mem::take(&mut self.claims);
         let (mut settings, plug_ins) = self.validated()?;
         claims.warn_of_others(&settings.node_name);
-        let wants_backups = deployment.as_ref().is_some_and(|it| it.wants_backups) || environment::wants_backups();
+        // A second node of the process, in memory, is not the one that the environment means.
+        let is_durable = plug_ins.storage.as_ref().is_some_and(|it| it.durability() != Durability::Ephemeral);
+        let wants_backups = deployment.as_ref().is_some_and(|it| it.wants_backups)
+            || (is_durable || deployment.is_some()) && environment::wants_backups(values::variable);
         settings.lacks_backups = wants_backups && settings.has_consensus() && !claims.covers(BACKUP);
         if let Some(deployment) = deployment {
             deployment.enforce(&mut settings, &plug_ins)?;
@@ -351,6 +365,7 @@ impl ClusterBuilder {
 
     /// Lets the node only join. Returns the number of nodes with which it would have founded a cluster, if any.
     pub fn forbid_founding(&mut self) -> Option<usize> {
+        self.only_joins_in = Some(self.wal_directory());
         let only_joins = self.deployment.as_ref().is_some_and(|given| given.joins || given.never_votes);
         let raft = self.settings.consensus.as_mut()?;
         (std::mem::take(&mut raft.may_found) && !only_joins).then_some(raft.node_count)

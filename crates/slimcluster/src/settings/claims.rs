@@ -5,15 +5,15 @@ use super::values;
 const PREFIX: &str = "SLIMCLUSTER_";
 /// The only variable of another crate whose neglect is a problem, because data is then at risk.
 pub(super) const BACKUP: &str = "SLIMCLUSTER_BACKUP";
-/// Every node reads the first five. The others belong to the command `slimcluster`, which may share the environment.
-const ALWAYS_CLAIMED: [&str; 8] =
-    ["BUILD", "KEY", "KEY_FILE", "MEMORY_LIMIT", "REQUIRE_TOKEN", "ETCD_FROM_USER", "TOKEN", "URL"];
+/// Every node reads the first five, and a database the next one after the start. The others belong to the command
+/// `slimcluster`, which may share the environment.
+const ALWAYS_CLAIMED: [&str; 9] =
+    ["BUILD", "KEY", "KEY_FILE", "MEMORY_LIMIT", "REQUIRE_TOKEN", "SQL_SKIP", "ETCD_FROM_USER", "TOKEN", "URL"];
 /// The beginnings of names that the book has, and what a program must do to read them.
-const READERS: [(&str, &str); 4] = [
+const READERS: [(&str, &str); 3] = [
     ("BACKUP", "calls slimcluster_backup::start, with a place in SLIMCLUSTER_BACKUP"),
     ("ETCD", "is `slimcluster agent`"),
     ("QUEUE", "is `slimcluster agent`"),
-    ("SQL", "attaches a Database, which reads it then"),
 ];
 
 /// The variables that the node or an extension reads.
@@ -40,7 +40,7 @@ impl Claims {
             let reader = READERS.iter().find(|(start, _)| rest.starts_with(start));
             let reader = reader.map_or("calls Cluster::from_env, or adds the right extension", |(_, reader)| reader);
             let remedy = format!("check its spelling, and that this program {reader}");
-            tracing::warn!(node, "neither the node nor an extension reads the variable {name:?}: {remedy}");
+            tracing::warn!(node, "the variable {name:?} probably has no effect: {remedy}");
         }
     }
 }

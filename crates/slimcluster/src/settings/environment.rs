@@ -18,12 +18,9 @@ use crate::transport::IpTransport;
 
 /// Describes a node by variables. [`Cluster::from_env`](crate::Cluster::from_env) lists them.
 pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) -> Result<ClusterBuilder, StartError> {
-    let wants_backups = Variables(&variable).get(BACKUP).is_some();
+    let wants_backups = wants_backups(&variable);
     let asked = RefCell::new(Vec::new());
-    let variable = |name| {
-        asked.borrow_mut().push(name);
-        variable(name)
-    };
+    let variable = |name| variable(name).inspect(|_| asked.borrow_mut().push(name));
     let variables = Variables(&variable);
     let remedy = "give tcp, or quic to a program that calls slimcluster_quic::from_env()";
     variables.read("SLIMCLUSTER_TRANSPORT", |text| values::word(text, &["tcp"]).map_err(|_| remedy.to_owned()))?;
@@ -102,8 +99,11 @@ pub(super) fn requires_token() -> Result<Option<bool>, StartError> {
     Variables(values::variable).read(REQUIRE_TOKEN, values::flag)
 }
 
-pub(super) fn wants_backups() -> bool {
-    Variables(values::variable).get(BACKUP).is_some()
+/// A key alone counts too, because the name of the place may have a typing error.
+pub(super) fn wants_backups(variable: impl Fn(&'static str) -> Option<String>) -> bool {
+    [BACKUP, "SLIMCLUSTER_BACKUP_KEY", "SLIMCLUSTER_BACKUP_KEY_FILE"]
+        .iter()
+        .any(|it| Variables(&variable).get(it).is_some())
 }
 
 /// Reads `SLIMCLUSTER_BUILD`, which also counts for every node of the process.

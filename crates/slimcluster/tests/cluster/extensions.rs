@@ -68,7 +68,9 @@ async fn a_failed_start_keeps_its_error_and_leaves_nothing_running() {
 }
 
 #[tokio::test]
-async fn a_place_for_backups_is_a_problem_unless_an_extension_claims_it() {
+async fn a_variable_for_backups_is_a_problem_unless_an_extension_claims_it() {
+    let without_place = node(&[("BACKUP_KEY", "1")]).start().await.unwrap();
+    assert!(without_place.status().problems.iter().any(|problem| problem.kind == ProblemKind::NoBackups));
     for (place, name, is_problem) in [("/b", "other", true), ("/b", "SLIMCLUSTER_BACKUP", false), (" ", "other", false)]
     {
         let cluster = node(&[("BACKUP", place)]).with(Probe { name, ..Probe::default() }).start().await.unwrap();
