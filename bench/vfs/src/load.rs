@@ -1,7 +1,6 @@
 //! The tables and the clients, which are the same for all systems.
 //!
-//! Each client has its own connection, and each transaction is one prepared statement. A pool or a `BEGIN` would cost
-//! PostgreSQL further round trips.
+//! Each client has its own connection, because a pool would cost PostgreSQL further round trips.
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -21,6 +20,8 @@ pub const CREATE_EVENTS: &str = "
     CREATE INDEX events_by_created ON events (created);
     CREATE INDEX events_by_token ON events (token)";
 const INSERT: &str = "INSERT INTO events VALUES ($1, $2, $3)";
+const INSERT_RETURNING: &str = "INSERT INTO events VALUES ($1, $2, $3) RETURNING created";
+const SCAN: &str = "SELECT count(*) FROM items WHERE id <= 5000 AND id % 7 = $1";
 const SELECT: &str = "SELECT body FROM items WHERE id = $1";
 
 pub fn create_items() -> String {
@@ -44,6 +45,14 @@ pub fn insert_events(first: u64, last: u64) -> String {
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Workload {
     Insert,
+    /// An insert with `RETURNING`, through `fetch_one`.
+    Returning,
+    /// `BEGIN`, a query, an insert and `COMMIT`.
+    Plain,
+    /// The same with `BEGIN IMMEDIATE`.
+    Immediate,
+    /// A query that looks at 5,000 rows.
+    Scan,
     Query,
     LocalQuery,
 }
@@ -108,13 +117,28 @@ impl Client {
         on_either!(self, connection => connection.close().await)
     }
 
-    async fn insert(&mut self) -> sqlx::Result<()> {
+    async fn insert(&mut self, sql: &'static str) -> sqlx::Result<()> {
         let created = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64;
         let (token, mut body) = (fastrand::i64(..), [0; BODY_BYTES]);
         fastrand::Rng::new().fill(&mut body);
         on_either!(self, connection => {
-            sqlx::query(INSERT).bind(created).bind(token).bind(&body[..]).execute(connection).await.map(drop)
+            let query = sqlx::query(sql).bind(created).bind(token).bind(&body[..]);
+            match sql {
+                INSERT => query.execute(connection).await.map(drop),
+                _ => query.fetch_one(connection).await.map(drop),
+            }
         })
+    }
+
+    async fn transact(&mut self, begin: &str) -> sqlx::Result<()> {
+        self.execute(if let Client::Sqlite(_) = self { begin } else { "BEGIN" }.to_owned()).await?;
+        let worked = async {
+            self.query().await?;
+            self.insert(INSERT).await
+        };
+        let worked = worked.await;
+        let ended = self.execute(if worked.is_ok() { "COMMIT" } else { "ROLLBACK" }.to_owned()).await;
+        worked.and(ended)
     }
 
     async fn query(&mut self) -> sqlx::Result<String> {
@@ -126,7 +150,14 @@ impl Client {
         let mut samples = Samples::default();
         loop {
             let sent = Instant::now();
-            let outcome = if work == Workload::Insert { self.insert().await } else { self.query().await.map(drop) };
+            let outcome = match work {
+                Workload::Insert => self.insert(INSERT).await,
+                Workload::Returning => self.insert(INSERT_RETURNING).await,
+                Workload::Plain => self.transact("BEGIN").await,
+                Workload::Immediate => self.transact("BEGIN IMMEDIATE").await,
+                Workload::Scan => on_either!(&mut self, it => sqlx::query(SCAN).bind(1).fetch_one(it).await.map(drop)),
+                Workload::Query | Workload::LocalQuery => self.query().await.map(drop),
+            };
             match outcome {
                 Ok(()) => samples.nanos.push(sent.elapsed().as_nanos() as u64),
                 Err(error) => {

@@ -36,7 +36,7 @@ struct Plan {
     /// Leaves out all other systems.
     #[arg(long, value_delimiter = ',')]
     only: Vec<System>,
-    /// The connections of the rows `commits` and `queries`.
+    /// The connections of the rows `commits`, `transactions` and `queries`.
     #[arg(long, value_delimiter = ',', default_value = "1,10,64")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=256))]
     connections: Vec<usize>,
@@ -62,6 +62,8 @@ struct Plan {
 enum Case {
     /// Commits on one copy.
     Commits,
+    /// Explicit transactions, `RETURNING` and scans on one copy.
+    Transactions,
     /// Commits with 10 connections on each of three copies.
     Spread,
     /// One client that takes the three copies in turn.
@@ -99,6 +101,7 @@ async fn run(plan: &Plan) -> Result<()> {
         println!("\n## {}\n", format!("{case:?}").to_lowercase());
         match case {
             Case::Commits => rows::commits(plan, &mut goals).await?,
+            Case::Transactions => rows::transactions(plan).await?,
             Case::Spread => rows::spread(plan, &mut goals).await?,
             Case::Turns => rows::turns(plan, &mut goals).await?,
             Case::Queries => rows::queries(plan, &mut goals).await?,

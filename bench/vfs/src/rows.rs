@@ -38,6 +38,27 @@ pub async fn commits(plan: &Plan, goals: &mut Goals) -> Result<()> {
     Ok(())
 }
 
+pub async fn transactions(plan: &Plan) -> Result<()> {
+    let kinds = [
+        ("BEGIN", Workload::Plain),
+        ("BEGIN IMMEDIATE", Workload::Immediate),
+        ("RETURNING", Workload::Returning),
+        ("scans", Workload::Scan),
+    ];
+    let mut tables = kinds.map(|(name, _)| Table::new(["connections", name]));
+    for system in plan.turns(&ALL) {
+        let mut cluster = Cluster::start(system).await?;
+        cluster.order::<()>(1, &Order::Execute(load::create_items()))?;
+        for ((_, work), table) in kinds.into_iter().zip(&mut tables) {
+            for &count in &plan.connections {
+                table.add(count, system.name(), under_load(plan, &mut cluster, 1, count, work)?);
+            }
+        }
+    }
+    tables.iter().for_each(Table::print_medians);
+    Ok(())
+}
+
 pub async fn spread(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let (mut table, own) = (Table::new(HEADINGS), "three copies");
     for system in plan.turns(&[Leader, Postgresql, File]) {
