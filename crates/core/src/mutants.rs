@@ -287,6 +287,10 @@ mutants! {
     PendingBlocksRead = "pages-pending-blocks-read",
     /// Pages: a writer builds on a hidden commit that is still pending.
     HiddenCommitSeen = "pages-hidden-commit-seen",
+    /// Pages: a rollback does not say that the transaction has read a commit that was then lost.
+    LostReadsBelieved = "pages-lost-reads-believed",
+    /// Pages: an answer is confirmed, although an open transaction has read a commit that was then lost.
+    LostReadsUncounted = "pages-lost-reads-uncounted",
     /// Pages: a transaction may write although another one has committed since it read.
     OutdatedViewWritten = "pages-outdated-view-written",
     /// Pages: the next writer builds on pending commits that have failed.

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use rusqlite::{Connection, params_from_iter};
 use serde::Serialize;
@@ -10,12 +9,9 @@ use serde::de::DeserializeOwned;
 use slimcluster::Result;
 use slimcluster_queue::intake::JobText;
 use slimcluster_queue::{NewJob, Queue, QueueError};
-use slimcluster_vfs::{DatabaseFile, Failure};
+use slimcluster_vfs::{Commits, DatabaseFile, Failure};
 
 use crate::table::{Boxed, Sql, param_of};
-
-/// A file does not announce its commits. A look reads only this node's copy.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// Returns the parameter with which [`INSERT`](crate::INSERT) pushes this job. Each run of the statement adds one job.
 ///
@@ -43,6 +39,7 @@ pub fn param<J: Serialize + DeserializeOwned>(
 
 pub(crate) struct Driver {
     name: String,
+    commits: Commits,
     latest: Arc<Lazy>,
     local: Arc<Lazy>,
 }
@@ -56,7 +53,12 @@ struct Lazy {
 impl Driver {
     pub fn new(db: &DatabaseFile) -> Self {
         let lazy = |uri| Arc::new(Lazy { uri, connection: Mutex::new(None) });
-        Driver { name: db.name().to_owned(), latest: lazy(db.linearizable().uri()), local: lazy(db.local().uri()) }
+        Driver {
+            name: db.name().to_owned(),
+            commits: db.commits(),
+            latest: lazy(db.linearizable().uri()),
+            local: lazy(db.local().uri()),
+        }
     }
 }
 
@@ -71,8 +73,9 @@ impl Sql for Driver {
 
     fn wait_for(&self, sql: String, params: Vec<String>) -> Boxed<'_, Result<()>> {
         Box::pin(async move {
+            let mut commits = self.commits.clone();
             while self.query(sql.clone(), params.clone()).await?.is_empty() {
-                tokio::time::sleep(LOOK_EVERY).await;
+                commits.changed().await?;
             }
             Ok(())
         })

@@ -67,8 +67,8 @@ impl Changes {
             },
             Blocks::Large(spill) => spill.write(number, block)?,
         }
-        if (self.count() * BLOCK_BYTES) as u64 > pages.limits.transaction_bytes_max {
-            return Err(PageError::TooLarge(pages.limits.transaction_bytes_max));
+        if (self.count() * BLOCK_BYTES) as u64 > pages.transaction_bytes_max() {
+            return Err(PageError::TooLarge(pages.transaction_bytes_max()));
         }
         self.leave_room(pages, 0)
     }

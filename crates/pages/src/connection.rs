@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use slimcluster_core::machine::disk::Bookmark;
 
+use crate::answer::Answer;
 use crate::block::{self, BLOCK_BYTES, Block, FILE_BYTES_MAX, ZEROS};
 use crate::changes::Changes;
 use crate::command::CommitId;
@@ -21,7 +22,9 @@ pub enum Intent {
     MayWrite,
     /// Takes the write lock, and reads a committed version.
     WriteSettled,
-    /// Takes the write lock, and reads the pending commits of this node, too. This needs no round between the nodes.
+    /// Takes the write lock, and reads the pending commits of this node, too.
+    WriteCaughtUp,
+    /// The same without a round between the nodes. Only its commit shows that it has missed no other one.
     Write,
 }
 
@@ -50,6 +53,8 @@ pub struct Connection {
     state: State,
     /// The request for the write lock. It is no part of `state`: a reader may hold it, and a writer may have lost it.
     lock: Option<LockId>,
+    /// The outcome of the pending commits that the transaction has read.
+    rests_on: Option<Answer>,
     /// The version that the caller has seen last. `None` if it has seen writes that were not committed.
     seen: Option<CommitId>,
 }
@@ -76,7 +81,7 @@ struct View {
 
 impl Connection {
     pub fn new(pages: Arc<Pages>) -> Self {
-        Connection { pages, state: State::Idle, lock: None, seen: None }
+        Connection { pages, state: State::Idle, lock: None, rests_on: None, seen: None }
     }
 
     /// A connection that has begun to read the current version of this node.
@@ -103,7 +108,7 @@ impl Connection {
             Intent::Read => None,
             Intent::MayWrite => self.acquire(Claim::Guess, times).await.ok(),
             Intent::WriteSettled => Some(self.acquire(Claim::Settled, times).await?),
-            Intent::Write => Some(self.acquire(Claim::Pending, times).await?),
+            Intent::WriteCaughtUp | Intent::Write => Some(self.acquire(Claim::Pending, times).await?),
         };
         let view = view.map_or_else(|| self.committed_view(), Ok)?;
         let id = view.tip.id;
@@ -117,6 +122,8 @@ impl Connection {
         if !self.lock.is_some_and(|lock| self.pages.writers(|writers, _| writers.confirm(lock, times))) {
             self.release();
             self.state = State::Reading(self.acquire(Claim::After(id), times).await?);
+        } else if let (Some(kept), Some(_)) = (self.lock, &self.view()?.committed) {
+            self.state = State::Reading(self.view_of(kept)?);
         }
         self.enter(|view| State::Writing(view, Changes::new(bytes)));
         Ok(())
@@ -199,10 +206,18 @@ impl Connection {
 
     /// Releases the write lock, and waits for the log. After an error, the transaction can only end.
     pub async fn commit(&mut self, kind: Kind) -> Result<(), PageError> {
+        self.commit_and(kind, false).await
+    }
+
+    /// With `keeps_lock`, other writers wait a moment longer, so that this connection can `reserve` again.
+    pub async fn commit_and(&mut self, kind: Kind, keeps_lock: bool) -> Result<(), PageError> {
         self.change(0, |pages, _, changes| changes.fill_holes(pages))?;
         let changes = Arc::new(self.enter(State::Reading).ok_or(PageError::Displaced)?);
-        let lock = self.lock.take().ok_or(PageError::Displaced)?;
-        let (id, answer) = self.pages.writers(|writers, now| writers.commit(now, lock, Arc::clone(&changes), kind))?;
+        let lock = self.lock.ok_or(PageError::Displaced)?;
+        self.lock.take_if(|_| !keeps_lock);
+        self.rests_on = None;
+        let (id, answer) =
+            self.pages.writers(|writers, now| writers.commit(now, lock, Arc::clone(&changes), kind, keeps_lock))?;
         answer.wait().await?;
         if let State::Reading(view) = &mut self.state {
             view.tip.id = id;
@@ -215,19 +230,19 @@ impl Connection {
 
     /// Drops the writes, and releases the write lock. Reads may go on.
     ///
-    /// This waits for the pending commits that the transaction has seen. A caller that has met a duplicate key must
-    /// find that row with its next read.
-    pub async fn roll_back(&mut self) {
+    /// This waits for the pending commits that the transaction has read, and returns whether they have all happened.
+    /// If not, no answer may rest on its reads, such as a duplicate key.
+    pub async fn roll_back(&mut self) -> bool {
         self.enter(State::Reading);
-        if let Some(lock) = self.lock.take() {
-            // The outcome belongs to other transactions.
-            let _ = self.pages.writers(|writers, _| writers.release(lock)).wait().await;
-        }
+        self.release();
+        let Some(outcome) = self.rests_on.take() else { return true };
+        outcome.wait().await.is_ok() || mutant!(LostReadsBelieved)
     }
 
-    pub async fn end(&mut self) {
+    /// Like [`Connection::roll_back`], and ends the reads.
+    pub async fn end(&mut self) -> bool {
         self.state = State::Idle;
-        self.roll_back().await;
+        self.roll_back().await
     }
 
     fn committed_view(&self) -> Result<View, PageError> {
@@ -240,8 +255,14 @@ impl Connection {
     async fn acquire(&mut self, claim: Claim, times: LockTimes) -> Result<View, PageError> {
         let (lock, answer) = self.pages.writers(|writers, _| writers.request(claim, times));
         self.lock = Some(lock);
-        let view = answer.wait().await.and_then(|()| self.pages.view_of(lock));
-        view.map(|(pin, tip)| View { pin, tip, committed: None }).inspect_err(|_| self.release())
+        let view = answer.wait().await.and_then(|()| self.view_of(lock));
+        view.inspect_err(|_| self.release())
+    }
+
+    fn view_of(&mut self, lock: LockId) -> Result<View, PageError> {
+        let (pin, tip, rests_on) = self.pages.view_of(lock)?;
+        self.rests_on = rests_on;
+        Ok(View { pin, tip, committed: None })
     }
 
     /// Gives up the write lock at once. The commit then fails.

@@ -1,13 +1,14 @@
 //! The file in one process: everything that its connections, its store and its host share.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use slimcluster_core::Instant;
 
-use crate::answer::lock;
+use crate::answer::{Answer, lock};
 use crate::store::{Checkpoints, Pin, Version, Versions};
 use crate::writers::{LockId, Speed, Tip, Verdict, Writers};
-use crate::{Command, File, Limits, PageError, WriterId};
+use crate::{Command, CommitId, File, Limits, PageError, WriterId};
 
 /// The process around the file. Any thread may call it, and no call may block.
 pub trait Host: Send + Sync {
@@ -18,11 +19,15 @@ pub trait Host: Send + Sync {
 
     /// The host must call [`Pages::step_checkpoint`] until that returns false.
     fn wake_checkpoint(&self);
+
+    /// Readers get the version after this commit from now on. The call may repeat.
+    fn on_version(&self, _head: CommitId) {}
 }
 
 pub struct Pages {
     pub(crate) host: Arc<dyn Host>,
     pub(crate) limits: Limits,
+    transaction_bytes_max: AtomicU64,
     pub(crate) versions: Versions,
     pub(crate) checkpoints: Checkpoints,
     /// A new version appears only under this lock, so that the pending commits always fit the current version.
@@ -44,7 +49,14 @@ pub struct Figures {
 impl Pages {
     pub fn new(host: Arc<dyn Host>, own: WriterId, limits: Limits) -> Arc<Self> {
         let writers = Mutex::new(Writers::new(own, limits.command_blocks_max));
-        Arc::new(Pages { host, limits, versions: Versions::default(), checkpoints: Checkpoints::default(), writers })
+        Arc::new(Pages {
+            host,
+            limits,
+            transaction_bytes_max: limits.transaction_bytes_max.into(),
+            versions: Versions::default(),
+            checkpoints: Checkpoints::default(),
+            writers,
+        })
     }
 
     /// The next command for the log. This may read from the disk. No other command follows until the store has applied
@@ -101,13 +113,38 @@ impl Pages {
         Ok(self.versions.current()?.main.folder.scratch()?)
     }
 
+    pub fn transaction_bytes_max(&self) -> u64 {
+        self.transaction_bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Replaces the value in the [`Limits`].
+    pub fn set_transaction_bytes_max(&self, bytes: u64) {
+        self.transaction_bytes_max.store(bytes, Ordering::Relaxed);
+    }
+
+    /// How often this process has lost a commit that another transaction had read.
+    pub fn lost_reads(&self) -> u64 {
+        lock(&self.writers).lost_reads()
+    }
+
+    /// Waits for the pending commits that open or rolled-back transactions have read. Returns whether all their reads
+    /// count, from the moment at which [`Pages::lost_reads`] returned `lost_before`.
+    pub async fn confirm_reads(&self, lost_before: u64) -> bool {
+        let outcome = lock(&self.writers).watch_reads();
+        if let Some(outcome) = outcome {
+            let _ = outcome.wait().await;
+        }
+        self.lost_reads() == lost_before
+    }
+
     pub fn figures(&self) -> Figures {
         lock(&self.writers).figures()
     }
 
-    pub(crate) fn view_of(&self, holder: LockId) -> Result<(Pin, Tip), PageError> {
-        let writers = lock(&self.writers);
-        Ok((self.versions.pin()?, writers.tip(holder)?))
+    pub(crate) fn view_of(&self, holder: LockId) -> Result<(Pin, Tip, Option<Answer>), PageError> {
+        let mut writers = lock(&self.writers);
+        let pin = self.versions.pin()?;
+        writers.read_tip(holder).map(|(tip, outcome)| (pin, tip, outcome))
     }
 
     pub(crate) fn publish(&self, version: &Arc<Version>, verdicts: &[Verdict]) {
@@ -116,6 +153,7 @@ impl Pages {
             writers.on_applied(now, &version.position.ledger, verdicts);
             self.versions.publish(Arc::clone(version))
         });
+        self.host.on_version(version.position.ledger.head);
     }
 
     /// Changes the writers, and then wakes everybody whom that concerns.

@@ -2,13 +2,19 @@
 
 use crate::{Cluster, Problem, ProblemKind, Role, Stage, Status};
 
+const LATE_DATABASES: &str = "A program that attaches databases late must call slimcluster_vfs::attach_stored";
+
 impl Cluster {
     /// The reason why this node should get no requests now, or `None` if it is ready. `GET /readyz` answers with this,
     /// and so can the health check of any other server.
     pub fn why_not_ready(&self) -> Option<String> {
         let stopping = *self.shared().stop_begun.borrow();
         let drained = *self.shared().drained.borrow();
-        judge(&self.status(), self.has_consensus(), stopping, drained)
+        let status = self.status();
+        let reason = judge(&status, self.has_consensus(), stopping, drained)?;
+        let may_lack_database =
+            matches!(status.stage, Stage::WaitingForMachine { .. }) && !self.shared().disks.all().is_empty();
+        Some(if may_lack_database { format!("{reason}. {LATE_DATABASES}") } else { reason })
     }
 }
 
@@ -36,7 +42,11 @@ fn judge(status: &Status, has_consensus: bool, stopping: bool, drained: bool) ->
     let cannot_serve = |problem: &&Problem| {
         matches!(
             problem.kind,
-            ProblemKind::Behind | ProblemKind::Stalled | ProblemKind::StateOnDisk | ProblemKind::SlowWriter
+            ProblemKind::Behind
+                | ProblemKind::Stalled
+                | ProblemKind::StateOnDisk
+                | ProblemKind::SlowWriter
+                | ProblemKind::NeedsRestart
         )
     };
     status.problems.iter().find(cannot_serve).map(Problem::to_string)

@@ -68,27 +68,31 @@ impl fmt::Display for MachineVersions {
     }
 }
 
-/// The versions in the log, each with the highest version that this node has seen write data.
 #[derive(Default)]
-pub(crate) struct KnownVersions(Vec<(Versions, u32)>);
+pub(crate) struct KnownVersions {
+    /// The versions in the log, each with the highest version that this node has seen write data.
+    in_log: Vec<(Versions, u32)>,
+    /// The node cannot use a snapshot before it has these machines. After a recovery, the log does not name them.
+    pub in_snapshot: Vec<Versions>,
+}
 
 impl KnownVersions {
     /// Returns whether anything has changed.
     pub fn update(&mut self, machines: Vec<Versions>) -> bool {
         let with_written = |now: Versions| {
             // The version in force falls if a node goes back too late. The data of the higher version stays.
-            let before = self.0.iter().find(|(before, _)| before.name == now.name && now.is_used);
+            let before = self.in_log.iter().find(|(before, _)| before.name == now.name && now.is_used);
             let written = before.map_or(0, |(before, written)| before.in_force.max(*written));
             (now, written)
         };
         let known: Vec<_> = machines.into_iter().map(with_written).collect();
-        std::mem::replace(&mut self.0, known) != self.0
+        std::mem::replace(&mut self.in_log, known) != self.in_log
     }
 
     /// Notes that the build of the node `own` saves its state. Returns whether anything has changed.
     pub fn note_snapshot(&mut self, own: NodeId) -> bool {
         let mut has_changed = false;
-        for (versions, written) in self.0.iter_mut().filter(|(versions, _)| versions.is_used) {
+        for (versions, written) in self.in_log.iter_mut().filter(|(versions, _)| versions.is_used) {
             let version = versions.nodes.iter().find(|(node, _)| *node == own).and_then(|(_, version)| *version);
             if let Some(version) = version.filter(|version| *version > versions.in_force.max(*written)) {
                 *written = version;
@@ -99,7 +103,13 @@ impl KnownVersions {
     }
 
     pub fn of(&self, machine: &str) -> Option<&Versions> {
-        self.0.iter().map(|(versions, _)| versions).find(|versions| versions.name == machine)
+        self.in_log.iter().map(|(versions, _)| versions).find(|versions| versions.name == machine)
+    }
+
+    pub fn names_with(&self, variant: &str) -> Vec<String> {
+        let has_it = |machine: &&Versions| machine.variants.iter().flat_map(|(_, all)| all).any(|it| it == variant);
+        let stored = self.in_snapshot.iter().filter(|machine| machine.is_used && self.of(&machine.name).is_none());
+        self.in_log.iter().map(|(machine, _)| machine).chain(stored).filter(has_it).map(|it| it.name.clone()).collect()
     }
 
     /// The machines, sorted by name.
@@ -121,7 +131,7 @@ impl KnownVersions {
             let lowest_usable = *in_force.max(written);
             MachineVersions { name: name.clone(), in_force: *in_force, lowest_usable, can_go_back, nodes }
         };
-        let mut machines: Vec<MachineVersions> = self.0.iter().map(machine).collect();
+        let mut machines: Vec<MachineVersions> = self.in_log.iter().map(machine).collect();
         machines.sort_by(|a, b| a.name.cmp(&b.name));
         machines
     }

@@ -5,6 +5,8 @@ use std::ffi::CStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
+use slimcluster::Cluster;
+
 use crate::replica::{Replica, lock};
 use crate::{Cause, Failure};
 
@@ -44,6 +46,13 @@ pub(crate) fn register(name: &str, replica: impl FnOnce(String) -> Replica) -> A
     let replica = Arc::new(replica(path.clone()));
     replicas.insert(path, Arc::downgrade(&replica));
     replica
+}
+
+/// The databases of a running node.
+pub(crate) fn of_node(node: &Cluster) -> Vec<Arc<Replica>> {
+    let mut all: Vec<_> = lock(&REPLICAS).values().filter_map(Weak::upgrade).collect();
+    all.retain(|replica| replica.cluster().node_id() == node.node_id() && !replica.cluster().is_stopped());
+    all
 }
 
 /// With `cache=shared`, connections to an equal path would share their locks, and so read outdated versions.

@@ -8,12 +8,14 @@ use slimcluster::Cluster;
 
 use crate::address::Reads;
 use crate::replica::Replica;
+use crate::session::Migrations;
 use crate::{Error, Failure, Options, transfer};
 
 /// Attaches a SQLite database. All nodes that use the same name share it. Its files are in the data directory.
 ///
 /// Returns immediately. The first statements wait until the cluster has formed, for up to five minutes. Attach all
-/// databases and state machines of the program before the first statement.
+/// databases and state machines of the program before the first statement, or call
+/// [`attach_stored`](crate::attach_stored).
 ///
 /// # Errors
 /// The node has no consensus or is stopping, or the name is in use. A name has 1 to 40 of the characters `a-z`, `0-9`,
@@ -29,7 +31,7 @@ pub async fn attach(cluster: &Cluster, name: &str) -> Result<DatabaseFile, Error
 #[non_exhaustive]
 pub struct DatabaseFile {
     cluster: Cluster,
-    replica: Arc<Replica>,
+    pub(crate) replica: Arc<Replica>,
     reads: Reads,
 }
 
@@ -71,6 +73,20 @@ impl DatabaseFile {
     #[must_use]
     pub fn linearizable(&self) -> Self {
         DatabaseFile { reads: Reads::Linearizable, ..self.clone() }
+    }
+
+    /// Runs `migrations` while no other copy runs its own, and returns their result. They may use any driver, and take
+    /// any time. Put blocking ones into an async block.
+    ///
+    /// The call waits for its turn without a limit, and says so in the log and in the health. During the turn,
+    /// [`Options::hold_max`] does not limit the transactions of this copy, so migrate before you serve. If the copy is
+    /// cut off and loses its turn, its commits fail until the call has ended. Do not nest two such calls.
+    ///
+    /// # Errors
+    /// The node has stopped. No migration has run.
+    pub async fn migrate<T>(&self, migrations: impl Future<Output = T>) -> Result<T, Error> {
+        let _turn = self.replica.background.run(Migrations::take_exact_turn(Arc::clone(&self.replica))).await??;
+        Ok(migrations.await)
     }
 
     /// Makes an existing SQLite file the content of the empty database, in one transaction. This includes the commits

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::ffi::c_int;
 use std::fmt;
 
-use libsqlite3_sys::{SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_IOERR};
+use libsqlite3_sys::{SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_INTERRUPT, SQLITE_IOERR};
 use slimcluster::disk::DiskError;
 use slimcluster_pages::PageError;
 
@@ -46,11 +46,15 @@ pub struct Failure {
 
 impl Cause {
     /// Reads an extended error code of SQLite. Returns `None` for other errors, such as a duplicate key.
+    ///
+    /// `SQLITE_INTERRUPT` gives [`Cause::Unknown`], because a write with `RETURNING` has no other code for a failed
+    /// commit. Its [`Failure`] has the true cause.
     pub fn of_code(extended_code: i32) -> Option<Self> {
         use Cause::*;
         let all = [Unknown, Unavailable, Interrupted, TooSlow, TooLarge, DiskFull, Refused];
         match extended_code & 0xff {
             SQLITE_BUSY => Some(Busy),
+            SQLITE_INTERRUPT => Some(Unknown),
             SQLITE_CANTOPEN | SQLITE_FULL | SQLITE_IOERR => all.into_iter().find(|it| *it as i32 == extended_code >> 8),
             _ => None,
         }

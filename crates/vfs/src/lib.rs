@@ -14,6 +14,7 @@
 //!
 //! Where to read on:
 //! * [`DatabaseFile`]: the addresses for drivers, and the ways into the cluster and out of it.
+//! * [`DatabaseFile::migrate`] and [`DatabaseFile::confirm_layer`]: the two lines that every service should have.
 //! * [`Cause`]: whether a failed commit may have happened.
 //! * [`Options`]: the limits.
 
@@ -27,6 +28,8 @@ mod guide {}
 // A call of SQLite goes through `ffi` to a `session`, and from there to `slimcluster-pages`, which has the decisions
 // that safety rests on. `replica` connects that crate to the node, and `shell` answers `slimcluster sql`.
 mod address;
+mod commits;
+mod confirm;
 mod database_file;
 #[doc(hidden)]
 pub mod direct;
@@ -38,9 +41,13 @@ mod options;
 mod replica;
 mod session;
 mod shell;
+mod stored;
 mod transfer;
 
+pub use commits::Commits;
+pub use confirm::{Confirm, ConfirmService};
 pub use database_file::{DatabaseFile, attach};
 pub use error::Error;
 pub use failure::{Cause, Failure};
 pub use options::Options;
+pub use stored::attach_stored;

@@ -5,8 +5,7 @@ use std::time::Duration;
 use slimcluster::Cluster;
 use slimcluster_pages::Limits;
 
-use crate::replica::{Machine, Replica};
-use crate::{DatabaseFile, Error};
+use crate::{DatabaseFile, Error, stored};
 
 const HOLD_MIN: Duration = Duration::from_millis(100);
 const TRANSACTION_BYTES_MIN: u64 = 64 << 10;
@@ -46,8 +45,9 @@ impl Options {
 
     /// Whether a writer begins while earlier commits of this copy are still on their way. This is the default.
     ///
-    /// Such a writer may read rows that are lost a moment later. It then cannot commit. Switch this off if your program
-    /// acts on the reads of a writing transaction before its commit. Each commit then needs a round of its own.
+    /// Such a writer may read rows that are lost a moment later. It then cannot commit. [`DatabaseFile::confirm`] holds
+    /// the answers that rest on such reads. Switch this off if your program acts on them in another way before its
+    /// commit. Each commit then needs a round of its own.
     #[must_use]
     pub fn pipelined(mut self, is_pipelined: bool) -> Self {
         self.is_pipelined = is_pipelined;
@@ -68,7 +68,6 @@ impl Options {
                 "transaction_bytes_max is {bytes}: give it at least {TRANSACTION_BYTES_MIN}"
             )));
         }
-        let (replica, _) = Replica::start(cluster, name, self, Machine::new).await?;
-        Ok(DatabaseFile::new(cluster, replica))
+        Ok(DatabaseFile::new(cluster, stored::attach_or_claim(cluster, name, self).await?))
     }
 }

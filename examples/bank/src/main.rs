@@ -17,8 +17,8 @@ use axum::{Json, Router, routing::get};
 use serde::{Deserialize, Serialize};
 use slimcluster_options::{Options, Program};
 use slimcluster_vfs::Cause;
-use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
-use sqlx::{SqliteConnection, SqlitePool};
+use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
+use sqlx::{Executor as _, SqliteConnection, SqlitePool};
 
 #[derive(Serialize, sqlx::FromRow)]
 struct Account {
@@ -100,7 +100,14 @@ impl IntoResponse for Error {
 async fn open(url: &str) -> sqlx::Result<SqlitePool> {
     let options = url.parse::<SqliteConnectOptions>()?.create_if_missing(true).foreign_keys(true);
     let options = options.journal_mode(SqliteJournalMode::Wal).synchronous(SqliteSynchronous::Normal);
-    let pool = SqlitePool::connect_with(options).await?;
+    // After another copy has added a column, sqlx would answer `SELECT *` with no rows.
+    const CHECK: &str = "PRAGMA slimcluster_same_schema";
+    let pool = SqlitePoolOptions::new()
+        .after_connect(|db, _| Box::pin(async { db.execute(CHECK).await.map(drop) }))
+        .before_acquire(|db, _| Box::pin(async { Ok(db.execute(CHECK).await.is_ok()) }))
+        .test_before_acquire(false)
+        .connect_with(options)
+        .await?;
     sqlx::migrate!().run(&pool).await?;
     Ok(pool)
 }
@@ -109,10 +116,12 @@ async fn open(url: &str) -> sqlx::Result<SqlitePool> {
 async fn serve(options: Options) -> slimcluster::Result<()> {
     let cluster = options.builder()?.start().await?;
     let db = slimcluster_vfs::attach(&cluster, "bank").await?;
-    let pool = open(&db.url()).await.map_err(std::io::Error::other)?;
+    let pool = db.migrate(open(&db.url())).await?.map_err(std::io::Error::other)?;
     let app = Router::new()
         .route("/accounts", get(accounts))
         .route("/transfers", get(tags).post(transfer))
+        // "Too little" may rest on a transfer that is still on its way.
+        .layer(db.confirm_layer())
         .merge(cluster.ops_router())
         .merge(cluster.admin_router())
         .with_state(pool);

@@ -55,6 +55,8 @@ pub struct Host {
     snapshot_stage: snapshots::Stage,
     /// The commands that the machines on disk need for a complete snapshot from another node.
     unfetched: Needs,
+    /// The machines of the last snapshot that was received or restored, until the driver takes them.
+    pub in_snapshot: Option<Vec<super::Versions>>,
     /// A snapshot from another node: its index, and the pieces that have arrived.
     receiving: Option<(Index, Received)>,
     /// The node needs a snapshot to free its log, or to replace a damaged one.
@@ -103,6 +105,7 @@ impl Host {
             snapshot_at: Index(0),
             snapshot_stage: snapshots::Stage::Idle,
             unfetched: Needs::new(),
+            in_snapshot: None,
             receiving: None,
             is_demanded: false,
             baseline: Baseline::default(),

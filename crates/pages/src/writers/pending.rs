@@ -45,6 +45,8 @@ pub(super) struct Pending {
     staged: (u32, u32),
     pub commits: u64,
     pub failures: u64,
+    /// How often commits with readers have failed.
+    pub lost_reads: u64,
 }
 
 struct Transaction {
@@ -52,8 +54,10 @@ struct Transaction {
     changes: Arc<Changes>,
     kind: Kind,
     queued: Instant,
-    /// Its own caller, and those who have read it and rolled back.
+    /// Its own caller, and those whose answers rest on it.
     callers: Vec<Answer>,
+    /// The transactions that have read it, and have not committed after it.
+    readers: u32,
 }
 
 /// The part of the pending commits that one command carries.
@@ -90,16 +94,24 @@ impl Pending {
         self.tip.id = id;
         self.tip.bytes = changes.bytes;
         self.blocks += changes.count();
-        self.transactions.push_back(Transaction { id, changes, kind, queued: now, callers: Vec::new() });
-        self.watch()
+        // The outcome of its own commit tells the writer whether its reads count.
+        self.transactions.back_mut().into_iter().for_each(|last| last.readers = last.readers.saturating_sub(1));
+        let mut transaction = Transaction { id, changes, kind, queued: now, callers: Vec::new(), readers: 0 };
+        let answer = transaction.watch();
+        self.transactions.push_back(transaction);
+        answer
     }
 
-    /// The outcome of the last pending commit.
-    pub fn watch(&mut self) -> Answer {
-        let Some(last) = self.transactions.back_mut() else { return Answer::given(Ok(())) };
-        let answer = Answer::default();
-        last.callers.push(answer.clone());
-        answer
+    /// A transaction begins to read the tip. Returns `None` if that is committed.
+    pub fn add_reader(&mut self) -> Option<Answer> {
+        let last = self.transactions.back_mut().filter(|last| last.id != self.base)?;
+        last.readers += 1;
+        Some(last.watch())
+    }
+
+    /// The outcome of the last commit with readers.
+    pub fn watch_reads(&mut self) -> Option<Answer> {
+        self.transactions.iter_mut().rfind(|transaction| transaction.readers > 0).map(Transaction::watch)
     }
 
     /// The content of the next command.
@@ -145,6 +157,8 @@ impl Pending {
     /// Fails all transactions. Only those of `load` may have reached the log.
     pub fn fail(&mut self, load: Load, error: &PageError, answers: &mut Answers) {
         self.failures += self.count() as u64;
+        let has_readers = self.transactions.iter().any(|transaction| transaction.readers > 0);
+        self.lost_reads += u64::from(has_readers && !mutant!(LostReadsUncounted));
         if let Load::Transactions(count) = load {
             mutant!(UnknownIsNotCommitted skips self.finish(count, &Err(error.clone()), answers));
         }
@@ -169,6 +183,12 @@ impl Pending {
 }
 
 impl Transaction {
+    fn watch(&mut self) -> Answer {
+        let answer = Answer::default();
+        self.callers.push(answer.clone());
+        answer
+    }
+
     fn is_visible(&self) -> bool {
         let is_ordinary = self.kind == Kind::Ordinary && self.changes.mark.is_none();
         (is_ordinary || mutant!(HiddenCommitSeen)) && matches!(self.changes.blocks, Blocks::Small(_))

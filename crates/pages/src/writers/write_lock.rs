@@ -13,6 +13,8 @@ use crate::command::CommitId;
 
 /// A transaction that has not written yet may never do so. It holds up other writers for this time at most.
 const GUESS_HOLD_MAX: Duration = Duration::from_millis(100);
+/// The same for a holder that has committed, and may write again.
+const KEPT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LockId(u64);
@@ -55,6 +57,8 @@ pub(super) struct WriteLock {
 struct Holder {
     id: LockId,
     hold_max: Duration,
+    /// It has committed, and has not begun to write again.
+    is_kept: bool,
     /// How long others have waited in all, up to `awaited_since`. That is `None` while nobody waits.
     awaited_for: Duration,
     awaited_since: Option<Instant>,
@@ -93,14 +97,28 @@ impl WriteLock {
         if let Some(Waiter { id, claim, times, answer }) = self.waiters.pop_front() {
             let hold_max = if claim == Claim::Guess { GUESS_HOLD_MAX } else { times.hold_max };
             let awaited_since = (is_awaited_elsewhere || !self.waiters.is_empty()).then_some(now);
-            self.holder = Some(Holder { id, hold_max, awaited_for: Duration::ZERO, awaited_since });
+            self.holder = Some(Holder { id, hold_max, is_kept: false, awaited_for: Duration::ZERO, awaited_since });
             answers.push((answer, Ok(())));
         }
     }
 
     /// The holder begins to write. Returns false if it has lost the lock.
     pub fn confirm(&mut self, id: LockId, hold_max: Duration) -> bool {
-        self.holder.as_mut().filter(|holder| holder.id == id).map(|holder| holder.hold_max = hold_max).is_some()
+        let Some(holder) = self.holder.as_mut().filter(|holder| holder.id == id) else { return false };
+        holder.hold_max = hold_max;
+        holder.is_kept = false;
+        true
+    }
+
+    pub fn keep(&mut self) {
+        if let Some(holder) = &mut self.holder {
+            holder.hold_max = holder.hold_max.min(holder.awaited_for + KEPT_MAX);
+            holder.is_kept = true;
+        }
+    }
+
+    pub fn is_kept(&self) -> bool {
+        self.holder.as_ref().is_some_and(|holder| holder.is_kept)
     }
 
     /// Fails with the reason why `id` does not hold the lock.

@@ -69,8 +69,18 @@ impl Writers {
         self.lock.request(claim, times)
     }
 
-    pub fn tip(&self, holder: LockId) -> Result<Tip, PageError> {
-        self.lock.check(holder).map(|()| self.latest())
+    /// The version that the holder reads, and the outcome of its pending commits.
+    pub fn read_tip(&mut self, holder: LockId) -> Result<(Tip, Option<Answer>), PageError> {
+        self.lock.check(holder).map(|()| (self.latest(), self.pending.add_reader()))
+    }
+
+    /// See [`Pages::confirm_reads`](crate::Pages::confirm_reads).
+    pub fn watch_reads(&mut self) -> Option<Answer> {
+        self.pending.watch_reads()
+    }
+
+    pub fn lost_reads(&self) -> u64 {
+        self.pending.lost_reads
     }
 
     pub fn latest(&self) -> Tip {
@@ -87,9 +97,15 @@ impl Writers {
         holder: LockId,
         changes: Arc<Changes>,
         kind: Kind,
+        keeps_lock: bool,
     ) -> Result<(CommitId, Answer), PageError> {
         let held = self.lock.check(holder);
-        self.lock.release(holder);
+        if keeps_lock && held.is_ok() {
+            self.lock.keep();
+            self.token.on_transaction(now);
+        } else {
+            self.lock.release(holder);
+        }
         held.inspect_err(|_| self.pending.failures += 1)?;
         self.serial += 1;
         self.token.on_shared(changes.mark.map_or(1, |mark| mark.callers));
@@ -99,11 +115,8 @@ impl Writers {
         Ok((id, self.pending.push(now, id, changes, kind)))
     }
 
-    /// The answer comes when the commits that the holder has seen are decided.
-    pub fn release(&mut self, holder: LockId) -> Answer {
-        let held = self.lock.check(holder);
+    pub fn release(&mut self, holder: LockId) {
         self.lock.release(holder);
-        held.map_or_else(|loss| Answer::given(Err(loss)), |()| self.pending.watch())
     }
 }
 
@@ -284,10 +297,10 @@ impl Writers {
     fn gathered_at(&self, now: Instant) -> Option<Instant> {
         let queued = self.pending.oldest()?;
         let (answered, callers) = self.expected;
-        let is_small = self.pending.count() < GATHER_COUNT;
-        Some(if is_small && self.lock.is_held() {
+        let may_grow = self.pending.count() < GATHER_COUNT && !self.lock.is_kept();
+        Some(if may_grow && self.lock.is_held() {
             queued.max(answered) + GATHER_MAX
-        } else if is_small && callers > 0 && self.lock.waiting() == 0 && self.token.is_usable(now) {
+        } else if may_grow && callers > 0 && self.lock.waiting() == 0 && self.token.is_usable(now) {
             answered + RETURN_MAX
         } else {
             queued

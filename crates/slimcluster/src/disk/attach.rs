@@ -67,4 +67,11 @@ impl Cluster {
         let attachment = Attachment::new(self.clone(), &name, Arc::clone(&thread.wakers), journal);
         Ok(OnDisk::new(attachment, thread, reader))
     }
+
+    /// The names of the machines that list `variant` in [`DiskStateMachine::variants`] on any node, as far as this node
+    /// knows. So a crate finds the machines of its kind that this node has not attached yet.
+    /// [`Cluster::watch_status`] announces each change.
+    pub fn machines_with(&self, variant: &str) -> Vec<String> {
+        self.shared().machines_with(variant)
+    }
 }

@@ -215,6 +215,10 @@ impl Shared {
         known.of(machine).map(|versions| versions.nodes_without(variant)).unwrap_or_default()
     }
 
+    pub fn machines_with(&self, variant: &str) -> Vec<String> {
+        self.versions.lock().unwrap_or_else(PoisonError::into_inner).names_with(variant)
+    }
+
     /// Whether this node has a reason to think that it misses commands.
     pub fn may_be_outdated(&self) -> bool {
         let status = &self.view.load().status;

@@ -16,7 +16,7 @@ use crate::sql::connection::{PagedFile, equip};
 use crate::sql::limits::{self, Caller, Limits};
 use crate::sql::results::{self, Limit};
 use crate::sql::versions::{self, Checked as _};
-use crate::sql::{Fault, slow_log, text};
+use crate::sql::{Fault, double_quotes, slow_log, text};
 use crate::{Rows, SqlError, SqlErrorKind, Value, legacy};
 
 #[derive(Clone)]
@@ -107,13 +107,15 @@ impl View<'_> {
         legacy::bookmark(self.connection).map_err(Fault::Node)
     }
 
-    pub fn query(&self, sql: &str, params: &[Value], limit: Limit<'_>) -> Result<Rows, Fault> {
+    pub fn query(&self, sql: &str, params: &[Value], mut limit: Limit<'_>) -> Result<Rows, Fault> {
         check_text(sql)?;
-        let result = versions::prepare_one(self.connection, sql).and_then(|mut statement| {
+        let result = double_quotes::allow_in_schema(self.connection, sql, |sql| {
+            let mut statement = versions::prepare_one(self.connection, sql)?;
             if !statement.readonly() && statement.is_explain() == 0 {
                 return Err(not_allowed("a query cannot write: execute this statement").into());
             }
             results::bind(&mut statement, params)?;
+            let limit = limit.reborrow();
             match limit {
                 // A stream is as slow as its reader.
                 Limit::Parts(_) => results::collect(&mut statement, limit),

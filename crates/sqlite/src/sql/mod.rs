@@ -1,8 +1,10 @@
 //! The work with SQLite that queries and writes have in common.
 //!
-//! Reading order: `connection`, `limits`, `results`, `fault`, `text`, `slow_log`, `functions`, `versions`, `ffi`.
+//! Reading order: `connection`, `limits`, `results`, `fault`, `text`, `double_quotes`, `slow_log`, `functions`,
+//! `versions`, `ffi`.
 
 pub(crate) mod connection;
+pub(crate) mod double_quotes;
 pub(crate) mod fault;
 #[allow(unsafe_code, reason = "rusqlite does not offer these calls")]
 pub(crate) mod ffi;

@@ -25,6 +25,15 @@ pub(crate) enum Limit<'a> {
 }
 
 impl Limit<'_> {
+    pub fn reborrow(&mut self) -> Limit<'_> {
+        match self {
+            Limit::Bytes(bytes) => Limit::Bytes(*bytes),
+            Limit::Whole => Limit::Whole,
+            Limit::FirstRow => Limit::FirstRow,
+            Limit::Parts(send) => Limit::Parts(*send),
+        }
+    }
+
     pub(crate) fn too_large(bytes_max: usize) -> SqlError {
         let message = format!("the result has more than {} MiB: add a LIMIT, or stream a query", bytes_max >> 20);
         SqlError::new(SqlErrorKind::Limit, message)

@@ -93,22 +93,32 @@ pub(crate) fn split(mut script: &str) -> impl Iterator<Item = &str> {
 fn end_of_statement(sql: &str) -> usize {
     let mut at = 0;
     while at < sql.len() {
-        let (opening, closing) = match sql.as_bytes()[at..] {
-            // The body of a trigger has semicolons, too.
-            [b';', ..] if ffi::is_complete(&sql[..=at]) => return at + 1,
-            [b'\'' | b'"' | b'`', ..] => (1, &sql[at..=at]),
-            [b'[', ..] => (1, "]"),
-            [b'-', b'-', ..] => (2, "\n"),
-            [b'/', b'*', ..] => (2, "*/"),
-            _ => {
-                at += 1;
-                continue;
-            }
-        };
-        at += opening;
-        at = sql[at..].find(closing).map_or(sql.len(), |length| at + length + closing.len());
+        // The body of a trigger has semicolons, too.
+        if sql[at..].starts_with(';') && ffi::is_complete(&sql[..=at]) {
+            return at + 1;
+        }
+        at += token_length(&sql[at..]);
     }
     sql.len()
+}
+
+/// The bytes of the comment, the quoted text or the single character with which `sql` begins.
+pub(super) fn token_length(sql: &str) -> usize {
+    let end = |from: usize, closing: &str| sql[from..].find(closing).map_or(sql.len(), |at| from + at + closing.len());
+    match sql.as_bytes() {
+        [b'\'' | b'"' | b'`', ..] => {
+            let mut length = 0;
+            // A doubled quote belongs to the text.
+            while sql[length..].starts_with(&sql[..1]) {
+                length = end(length + 1, &sql[..1]);
+            }
+            length
+        }
+        [b'[', ..] => end(1, "]"),
+        [b'-', b'-', ..] => end(2, "\n"),
+        [b'/', b'*', ..] => end(2, "*/"),
+        _ => sql.chars().next().map_or(0, char::len_utf8),
+    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use rusqlite::ErrorCode;
 
 use super::rules::{self, Guarded};
 use crate::sql::results::{self, Limit, RESULT_BYTES_MAX};
-use crate::sql::{Failure, Fault, ffi, limits, slow_log, text, versions};
+use crate::sql::{Failure, Fault, double_quotes, ffi, limits, slow_log, text, versions};
 use crate::{Executed, SqlError, SqlErrorKind, Statement, Value};
 
 pub(super) struct CallTransaction<'a> {
@@ -59,7 +59,8 @@ impl<'a> CallTransaction<'a> {
         rules::check_text(sql)?;
         let connection = self.connection;
         let before = connection.total_changes();
-        let result = versions::prepare_one(connection, sql).and_then(|mut statement| {
+        let result = double_quotes::allow_in_schema(connection, sql, |sql| {
+            let mut statement = versions::prepare_one(connection, sql)?;
             results::bind(&mut statement, params)?;
             slow_log::timed(sql, || results::collect(&mut statement, Limit::Whole))
         });

@@ -115,6 +115,20 @@ async fn a_write_may_do_what_sqlite_does() {
         ];
         db.transaction(statements.map(|sql| Statement::new(sql, ()).unwrap())).await.unwrap();
     }
+    for sql in [
+        "CREATE TABLE notes (text)",
+        r#"CREATE VIEW labels AS SELECT "label" AS label"#,
+        r#"CREATE TRIGGER noted INSTEAD OF INSERT ON labels BEGIN INSERT INTO notes VALUES ("added"); END"#,
+        r#"INSERT INTO "labels" VALUES ('"')"#,
+        r#"ALTER TABLE notes RENAME TO "old""notes""#,
+    ] {
+        db.execute(sql, ()).await.expect(sql);
+    }
+    assert_eq!(
+        db.query_one(r#"SELECT label || "text" FROM labels, [old"notes]"#, ()).await,
+        Ok("labeladded".to_owned())
+    );
+    assert!(db.execute(r#"INSERT INTO labels SELECT "misspelt" FROM labels"#, ()).await.is_err());
     db.execute("PRAGMA user_version = 7", ()).await.unwrap();
     assert_eq!(other.query_one("PRAGMA user_version", ()).await, Ok(7));
     let own = "DELETE FROM _slimcluster_migrations";

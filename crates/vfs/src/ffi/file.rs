@@ -1,22 +1,22 @@
 //! The methods of an open database or journal. SQLite never calls two of them on one file at the same time.
 
-use std::ffi::{CStr, c_char, c_int, c_void};
+use std::ffi::{c_int, c_void};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::slice;
+use std::sync::Arc;
+use std::{ptr, slice};
 
 use libsqlite3_sys::*;
 
-use super::owner::Owner;
+use super::hooks::Hooks;
+use super::owner::{Asker, Owner};
+use super::{pragmas, two_files};
 use crate::direct::DirectFile;
+use crate::replica::Replica;
 use crate::session::{Journal, Session};
 use crate::{Cause, Failure};
 
-/// SQLite ignores errors in the last step of such a commit, and that step is the whole commit here.
-pub(super) const TWO_FILES: &str =
-    "one transaction cannot write a shared database and another file: use a plain BEGIN, and commit each file alone";
 const ATTACHED: &str = "a local database cannot attach a shared one: open the shared one, and attach the local one";
-const EXCLUSIVE: &CStr =
-    c"locking_mode=EXCLUSIVE cannot work, because other copies use this database too: remove the pragma";
+const ROLLED_BACK: &str = "an earlier failure has undone this transaction: roll it back, and run it again";
 /// `SQLITE_FCNTL_PDB` of SQLite 3.15, which tells a file its connection.
 const FCNTL_CONNECTION: c_int = 30;
 
@@ -24,7 +24,7 @@ const FCNTL_CONNECTION: c_int = 30;
 #[repr(C)]
 pub(super) struct File {
     base: sqlite3_file,
-    owner: Owner,
+    pub owner: Owner,
     content: Content,
 }
 
@@ -34,9 +34,11 @@ pub(super) enum Content {
     Database(Box<Session>),
     Direct(DirectFile),
     Journal(Journal),
+    /// With the path of its main file.
+    SuperJournal(Arc<Replica>, String),
 }
 
-/// Version 1 has no shared memory. So SQLite answers `PRAGMA journal_mode=WAL` with `delete`, and maps no file.
+/// Version 1 has no shared memory. So SQLite keeps its rollback journal, and maps no file.
 static METHODS: sqlite3_io_methods = sqlite3_io_methods {
     iVersion: 1,
     xClose: Some(close),
@@ -71,6 +73,17 @@ impl File {
         unsafe { &mut *file.cast() }
     }
 
+    /// # Safety
+    /// `file` is null or a file of any VFS, and nothing else uses it during `'a`.
+    pub unsafe fn if_ours<'a>(file: *mut sqlite3_file) -> Option<&'a mut File> {
+        // SAFETY: see above.
+        unsafe { ptr::eq(file.as_ref()?.pMethods, &METHODS).then(|| File::of(file)) }
+    }
+
+    pub fn session(&mut self) -> Option<&mut Session> {
+        if let Content::Database(session) = &mut self.content { Some(session) } else { None }
+    }
+
     /// Turns a failure or a panic into a code. With `SQLITE_IOERR` as `primary`, SQLite then ends the transaction and
     /// drops its cache.
     fn call(&mut self, primary: c_int, work: impl FnOnce(&mut Content, &Owner) -> Result<c_int, Failure>) -> c_int {
@@ -79,10 +92,12 @@ impl File {
             Ok(Err(failure)) => failure,
             Err(_) => Failure::new(Cause::Unknown, "slimcluster-vfs has panicked: please report this"),
         };
+        let failure = self.session().into_iter().fold(failure, |failure, session| session.explain(failure));
         let replica = match &self.content {
             Content::Database(session) => &session.replica,
             Content::Direct(file) => file.replica(),
             Content::Journal(journal) => &journal.replica,
+            Content::SuperJournal(replica, _) => replica,
         };
         let failure = catch_unwind(AssertUnwindSafe(|| replica.explain(failure.clone()))).unwrap_or(failure);
         // This runs the program's own logger.
@@ -95,11 +110,12 @@ impl File {
 
     /// Keeps the driver from mistaking the failure on this thread.
     fn after_failure(&mut self) {
-        self.owner.watch_rollback();
+        self.owner.hooks().inspect(|hooks| hooks.has_failed.set(true));
         if let Content::Database(session) = &mut self.content
             && self.owner.ignores_commit_error()
+            && !session.has_committed_all()
         {
-            let _ = catch_unwind(AssertUnwindSafe(|| session.give_up()));
+            let _ = catch_unwind(AssertUnwindSafe(|| (session.end(), session.replica.report_stuck())));
             // Any return would tell the program that its write has succeeded.
             loop {
                 std::thread::park();
@@ -107,14 +123,14 @@ impl File {
         }
     }
 
-    fn call_session(
+    pub fn call_session(
         &mut self,
         primary: c_int,
         work: impl FnOnce(&mut Session, &Owner) -> Result<(), Failure>,
     ) -> c_int {
         self.call(primary, |content, owner| match content {
             Content::Database(session) => work(session, owner).map(|()| SQLITE_OK),
-            Content::Direct(_) | Content::Journal(_) => Ok(SQLITE_OK),
+            _ => Ok(SQLITE_OK),
         })
     }
 }
@@ -138,6 +154,7 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, length: 
             Content::Database(session) => session.read(offset as u64, buffer)?,
             Content::Direct(file) => file.lock().read(offset as u64, buffer)?,
             Content::Journal(journal) => journal.read(offset as u64, buffer)?,
+            Content::SuperJournal(..) => 0,
         };
         Ok(if found == length { SQLITE_OK } else { SQLITE_IOERR_SHORT_READ })
     })
@@ -150,6 +167,7 @@ unsafe extern "C" fn write(file: *mut sqlite3_file, bytes: *const c_void, length
         Content::Database(session) => session.write(offset as u64, bytes).map(|()| SQLITE_OK),
         Content::Direct(file) => file.write(offset as u64, bytes).map(|()| SQLITE_OK),
         Content::Journal(journal) => journal.write(offset as u64, bytes).map(|()| SQLITE_OK),
+        Content::SuperJournal(_, main) => two_files::check(main, offset as u64, bytes).map(|()| SQLITE_OK),
     })
 }
 
@@ -159,6 +177,7 @@ unsafe extern "C" fn truncate(file: *mut sqlite3_file, bytes: i64) -> c_int {
         Content::Database(session) => session.truncate(bytes as u64).map(|()| SQLITE_OK),
         Content::Direct(file) => file.resize(bytes as u64).map(|()| SQLITE_OK),
         Content::Journal(journal) => journal.truncate(bytes as u64).map(|()| SQLITE_OK),
+        Content::SuperJournal(..) => Ok(SQLITE_OK),
     })
 }
 
@@ -174,6 +193,7 @@ unsafe extern "C" fn file_size(file: *mut sqlite3_file, bytes: *mut i64) -> c_in
             Content::Database(session) => session.bytes(),
             Content::Direct(file) => file.with(|it| it.bytes()),
             Content::Journal(journal) => journal.bytes,
+            Content::SuperJournal(..) => 0,
         } as i64;
     }
     SQLITE_OK
@@ -183,14 +203,22 @@ unsafe extern "C" fn file_size(file: *mut sqlite3_file, bytes: *mut i64) -> c_in
 unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
     // SAFETY: SQLite passes an open file.
     unsafe { File::of(file) }.call_session(SQLITE_CANTOPEN, |session, owner| {
-        if !session.is_reading() {
-            if owner.is_local() {
-                return Err(Failure::new(Cause::Refused, ATTACHED));
-            }
-            session.begin(owner.running_statement().unwrap_or_default())?;
+        let needs_lock = level >= SQLITE_LOCK_RESERVED && !session.is_writing();
+        if session.is_reading() && !needs_lock {
+            return Ok(());
         }
-        if level >= SQLITE_LOCK_RESERVED && !session.is_writing() {
-            session.reserve(owner.running_statement().unwrap_or_default())?;
+        if owner.is_local() {
+            return Err(Failure::new(Cause::Refused, ATTACHED));
+        }
+        if owner.hooks().is_some_and(Hooks::is_stand_in) {
+            return Err(Failure::new(Cause::Interrupted, ROLLED_BACK));
+        }
+        let Asker { statement, may_read_pending } = owner.asker();
+        if !session.is_reading() {
+            session.begin(statement, may_read_pending)?;
+        }
+        if needs_lock {
+            session.reserve(statement)?;
         }
         Ok(())
     })
@@ -200,16 +228,22 @@ unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
     // SAFETY: SQLite passes an open file.
     let file = unsafe { File::of(file) };
     // The failure may have been one of a journal, which does not know its connection. Only a writer has a journal.
-    if matches!(&file.content, Content::Database(session) if session.is_writing()) && Failure::is_on_thread() {
+    if file.session().is_some_and(|session| session.is_writing()) && Failure::is_on_thread() {
         file.after_failure();
     }
-    file.call_session(SQLITE_IOERR, |session, _| {
-        if level == SQLITE_LOCK_NONE {
-            session.end();
-        } else {
-            session.stop_writing();
+    file.call(SQLITE_IOERR, |content, owner| {
+        let Content::Database(session) = content else { return Ok(SQLITE_OK) };
+        // An error makes SQLite drop its cache, and end its open queries.
+        let code = if session.has_tried_early_commit() && level != SQLITE_LOCK_NONE { SQLITE_IOERR } else { SQLITE_OK };
+        let ended = if level == SQLITE_LOCK_NONE { session.end() } else { session.stop_writing() };
+        // SQLite ignores the errors of a rollback. A statement that has failed already keeps its cause.
+        if let Err(failure) = ended
+            && owner.hooks().is_some_and(|hooks| !hooks.has_failed.get() && hooks.can_veto() && hooks.veto.cast())
+        {
+            session.replica.note(&failure);
+            failure.leave_on_thread();
         }
-        Ok(())
+        Ok(code)
     })
 }
 
@@ -224,15 +258,11 @@ unsafe extern "C" fn file_control(file: *mut sqlite3_file, operation: c_int, arg
     // SAFETY: SQLite passes an open file.
     let file = unsafe { File::of(file) };
     match operation {
-        SQLITE_FCNTL_COMMIT_PHASETWO => {
-            file.call_session(SQLITE_IOERR, |session, owner| session.commit(owner.ignores_commit_error()))
-        }
-        // The argument names the journal of a commit in several files.
-        SQLITE_FCNTL_SYNC if !argument.is_null() => {
-            file.call(SQLITE_IOERR, |_, _| Err(Failure::new(Cause::Refused, TWO_FILES)))
-        }
+        SQLITE_FCNTL_COMMIT_PHASETWO => file.call_session(SQLITE_IOERR, |session, owner| {
+            session.commit(owner.ignores_commit_error(), owner.has_open_query())
+        }),
         // SAFETY: this operation comes with such an array.
-        SQLITE_FCNTL_PRAGMA => unsafe { pragma(&mut *argument.cast()) },
+        SQLITE_FCNTL_PRAGMA => unsafe { pragmas::on_pragma(file, &mut *argument.cast()) },
         FCNTL_CONNECTION => {
             // SAFETY: the argument points into the B-tree that owns this file.
             unsafe { file.owner.connect(argument.cast()) };
@@ -240,22 +270,6 @@ unsafe extern "C" fn file_control(file: *mut sqlite3_file, operation: c_int, arg
         }
         _ => SQLITE_NOTFOUND,
     }
-}
-
-/// # Safety
-/// `name` is a C string, and `value` is null or one.
-unsafe fn pragma([error, name, value]: &mut [*mut c_char; 3]) -> c_int {
-    // SAFETY: see above. SQLite frees the message.
-    unsafe {
-        let is = |text: *mut c_char, word: &[u8]| {
-            !text.is_null() && CStr::from_ptr(text).to_bytes().eq_ignore_ascii_case(word)
-        };
-        if !(is(*name, b"locking_mode") && is(*value, b"exclusive")) {
-            return SQLITE_NOTFOUND;
-        }
-        *error = sqlite3_mprintf(c"%s".as_ptr(), EXCLUSIVE.as_ptr());
-    }
-    SQLITE_ERROR
 }
 
 extern "C" fn sector_size(_: *mut sqlite3_file) -> c_int {

@@ -1,18 +1,22 @@
 //! All calls from and to SQLite's C interface. The code here converts pointers and codes, and catches panics.
 //!
-//! It uses only functions of SQLite 3.14, because older versions of `libsqlite3-sys` declare no others.
+//! It links only functions of SQLite 3.14, because older versions of `libsqlite3-sys` declare no others.
 //!
-//! Reading order: `vfs` (names), `file` (open files), `owner` (the connection of a file), `trace` (its hook),
-//! `rollback` (a repair for sqlx), `handle` (this crate's own connections), `operator` (that of a shell),
-//! `direct` (the VFS of `Database`).
+//! Reading order: `vfs` (names), `file` (open files), `pragmas`, `two_files`, `owner` (the connection of a file),
+//! `hooks` (its callbacks), `veto` and `early_commit` (true answers of single statements), `private_fields`,
+//! `handle` (this crate's own connections), `operator` (that of a shell), `direct` (the VFS of `Database`).
 
 mod direct;
+mod early_commit;
 mod file;
 mod handle;
+mod hooks;
 mod operator;
 mod owner;
-mod rollback;
-mod trace;
+mod pragmas;
+mod private_fields;
+mod two_files;
+mod veto;
 mod vfs;
 
 pub(crate) use handle::{Handle, SqliteError};

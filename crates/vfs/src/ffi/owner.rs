@@ -1,19 +1,29 @@
 //! The connection that a file belongs to. Its methods run within calls of that connection, so on the thread that has
 //! it.
 
+use std::cell::OnceCell;
 use std::ffi::CStr;
 use std::ptr;
+use std::sync::Arc;
 
 use libsqlite3_sys::*;
 
+use super::hooks::Hooks;
 use super::vfs::is_ours;
-use super::{rollback, trace};
 use crate::session::Statement;
 
 #[derive(Default)]
 pub(super) struct Owner {
     /// Null for a journal.
     connection: *const *mut sqlite3,
+    hooks: OnceCell<Arc<Hooks>>,
+}
+
+/// The statement that asks for a lock.
+pub(super) struct Asker {
+    pub statement: Statement,
+    /// It is a part of a transaction, or the veto watches it.
+    pub may_read_pending: bool,
 }
 
 impl Owner {
@@ -23,22 +33,40 @@ impl Owner {
         self.connection = connection;
     }
 
-    /// Returns `None` unless exactly one statement runs.
-    pub fn running_statement(&self) -> Option<Statement> {
-        let mut running = self.running();
-        let (Some(statement), None) = (running.next(), running.next()) else { return None };
-        // SAFETY: the statement lives during this call, and so does its text. These functions only read fields.
+    pub fn hooks(&self) -> Option<&Hooks> {
+        if self.hooks.get().is_none() {
+            // SAFETY: see `connect`.
+            let hooks = unsafe { Hooks::of(self.shared_main_path()?.to_bytes()) }?;
+            self.hooks.get_or_init(|| hooks);
+        }
+        self.hooks.get().map(Arc::as_ref)
+    }
+
+    /// A statement with a row only waits for the program. A write may run queries of its own, as with FTS.
+    pub fn asker(&self) -> Asker {
+        // SAFETY: the statements live during this call. These functions only read fields.
         unsafe {
-            let sql = CStr::from_ptr(Some(sqlite3_sql(statement)).filter(|sql| !sql.is_null())?);
-            let is_in_transaction = sqlite3_get_autocommit(sqlite3_db_handle(statement)) == 0;
-            Some(Statement::new(sql.to_bytes(), sqlite3_stmt_readonly(statement) != 0, is_in_transaction))
+            let working = self.running().filter(|statement| sqlite3_data_count(*statement) == 0);
+            let Some(asker) = working.min_by_key(|statement| sqlite3_stmt_readonly(*statement)) else {
+                return Asker { statement: Statement::default(), may_read_pending: false };
+            };
+            let statement = describe(asker);
+            let is_single = sqlite3_stmt_readonly(asker) == 0 && !statement.is_of_transaction;
+            let watcher =
+                self.hooks().filter(|hooks| is_single && statement != Statement::default() && hooks.can_veto());
+            watcher.inspect(|hooks| hooks.veto.watch(asker));
+            Asker { statement, may_read_pending: statement.is_of_transaction || watcher.is_some() }
         }
     }
 
     /// Whether the connection was opened on a local file. It has no hook, and its pragmas go to that file.
     pub fn is_local(&self) -> bool {
-        // SAFETY: see `connect`. The name is null or a C string.
-        unsafe { self.connection.as_ref().is_some_and(|it| !is_ours(sqlite3_db_filename(*it, c"main".as_ptr()))) }
+        !self.connection.is_null() && self.shared_main_path().is_none()
+    }
+
+    pub fn has_open_query(&self) -> bool {
+        // SAFETY: the statement lives during this call. These functions only read fields.
+        self.running().any(|it| unsafe { sqlite3_data_count(it) > 0 && sqlite3_stmt_readonly(it) != 0 })
     }
 
     /// Whether the driver has taken a row of a write as its success, and may ignore the error of its commit.
@@ -48,29 +76,49 @@ impl Owner {
             sqlite3_data_count(statement) > 0
                 && sqlite3_stmt_readonly(statement) == 0
                 && sqlite3_get_autocommit(sqlite3_db_handle(statement)) != 0
-                && !trace::is_followed(statement)
+                && !self.hooks().is_some_and(|hooks| hooks.is_followed(statement))
         })
     }
 
-    /// The running statement fails, and SQLite may end its transaction.
-    pub fn watch_rollback(&self) {
-        if let Some(statement) = self.running().next() {
-            // SAFETY: the statement lives during this call.
-            rollback::watch(unsafe { sqlite3_db_handle(statement) });
+    fn shared_main_path(&self) -> Option<&CStr> {
+        // SAFETY: see `connect`. The name is null or a C string.
+        unsafe {
+            let path = sqlite3_db_filename(*self.connection.as_ref()?, c"main".as_ptr());
+            is_ours(path).then(|| CStr::from_ptr(path))
         }
     }
 
     fn running(&self) -> impl Iterator<Item = *mut sqlite3_stmt> {
-        let mut statement = ptr::null_mut();
-        // SAFETY: see `connect`. No other thread can change the list of statements during a call of this connection.
-        std::iter::from_fn(move || unsafe {
-            loop {
-                statement = sqlite3_next_stmt(*self.connection.as_ref()?, statement);
-                if statement.is_null() || sqlite3_stmt_busy(statement) != 0 {
-                    return (!statement.is_null()).then_some(statement);
-                }
-            }
-        })
-        .fuse()
+        // SAFETY: see `connect`.
+        unsafe { self.connection.as_ref().into_iter().flat_map(|connection| running(*connection)) }
+    }
+}
+
+/// # Safety
+/// The caller runs within a call of the connection, so no other thread can change its list of statements.
+pub(super) unsafe fn statements(connection: *mut sqlite3) -> impl Iterator<Item = *mut sqlite3_stmt> {
+    // SAFETY: see above.
+    let after = move |last: &_| Some(unsafe { sqlite3_next_stmt(connection, *last) }).filter(|next| !next.is_null());
+    std::iter::successors(after(&ptr::null_mut()), after)
+}
+
+/// # Safety
+/// Like [`statements`].
+pub(super) unsafe fn running(connection: *mut sqlite3) -> impl Iterator<Item = *mut sqlite3_stmt> {
+    // SAFETY: see above.
+    unsafe { statements(connection).filter(|statement| sqlite3_stmt_busy(*statement) != 0) }
+}
+
+/// # Safety
+/// The statement lives during this call.
+pub(super) unsafe fn describe(statement: *mut sqlite3_stmt) -> Statement {
+    // SAFETY: see above. Its text is null or a C string.
+    unsafe {
+        let sql = sqlite3_sql(statement);
+        if sql.is_null() {
+            return Statement::default();
+        }
+        let is_in_transaction = sqlite3_get_autocommit(sqlite3_db_handle(statement)) == 0;
+        Statement::new(CStr::from_ptr(sql).to_bytes(), sqlite3_stmt_readonly(statement) != 0, is_in_transaction)
     }
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use libsqlite3_sys::*;
 
-use super::file::{Content, File, TWO_FILES};
-use super::{direct, trace};
+use super::file::{Content, File};
+use super::{direct, hooks, two_files, veto};
 use crate::address::{self, FOLDER, Reads};
 use crate::session::{Journal, Purpose, Session, defer_sleep};
 use crate::{Cause, Error, Failure};
@@ -26,8 +26,9 @@ macro_rules! system {
 pub(crate) fn register() -> Result<(), Error> {
     static IS_REGISTERED: OnceLock<bool> = OnceLock::new();
     let is_registered = *IS_REGISTERED.get_or_init(|| {
+        veto::try_linked_sqlite();
         // SAFETY: the function has the signature of an extension. Connections are safe without it too.
-        unsafe { sqlite3_auto_extension(Some(trace::on_open)) };
+        unsafe { sqlite3_auto_extension(Some(hooks::on_open)) };
         Reads::ALL.into_iter().all(|reads| register_one(|base| for_drivers(reads, base))) && register_one(direct::vfs)
     });
     is_registered.then_some(()).ok_or_else(|| Error::System("SQLite lacks its VFS \"unix\", or threads".to_owned()))
@@ -82,7 +83,7 @@ unsafe extern "C" fn open(
         let vfs = CStr::from_ptr((*vfs).zName);
         let is_set = |parameter: &CStr| sqlite3_uri_boolean(name, parameter.as_ptr(), 0) != 0;
         let opened = catch_unwind(|| {
-            let opened = if is_main { open_database(&path, vfs, flags, is_set) } else { open_journal(&path, flags) };
+            let opened = if is_main { open_database(&path, vfs, flags, is_set) } else { open_journal(&path) };
             opened.map_err(|failure| refuse(&path, failure))
         });
         match opened.unwrap_or(Err(SQLITE_CANTOPEN)) {
@@ -109,11 +110,12 @@ fn open_database(path: &str, vfs: &CStr, flags: c_int, is_set: impl Fn(&CStr) ->
     Ok(Content::Database(Box::new(Session::new(replica, reads, purpose))))
 }
 
-fn open_journal(path: &str, flags: c_int) -> Result<Content, Failure> {
-    match path.strip_suffix("-journal") {
-        Some(database) => Ok(Content::Journal(Journal::new(address::find(database)?))),
-        None if flags & SQLITE_OPEN_WAL != 0 => Err(Failure::new(Cause::Refused, "a shared database has no WAL")),
-        None => Err(Failure::new(Cause::Refused, TWO_FILES)),
+fn open_journal(path: &str) -> Result<Content, Failure> {
+    let replica = address::find(path)?;
+    match two_files::main_path(path) {
+        Some(main) => Ok(Content::SuperJournal(replica, main.to_owned())),
+        None if path.ends_with("-journal") => Ok(Content::Journal(Journal::new(replica))),
+        None => Err(Failure::new(Cause::Refused, "a shared database has no WAL")),
     }
 }
 
@@ -129,7 +131,16 @@ fn refuse(path: &str, failure: Failure) -> c_int {
 
 unsafe extern "C" fn delete(_: *mut sqlite3_vfs, name: *const c_char, syncs: c_int) -> c_int {
     // SAFETY: SQLite passes a C string.
-    unsafe { if is_ours(name) { SQLITE_OK } else { system!(xDelete(name, syncs)) } }
+    unsafe {
+        if !is_ours(name) {
+            return system!(xDelete(name, syncs));
+        }
+        // SQLite asks for a sync only when the deletion of a super-journal is the commit.
+        match two_files::main_path(&CStr::from_ptr(name).to_string_lossy()) {
+            Some(main) if syncs != 0 => two_files::commit(main),
+            _ => SQLITE_OK,
+        }
+    }
 }
 
 /// No journal or WAL exists for another connection to find.

@@ -14,7 +14,7 @@ mod machine;
 mod replica;
 mod tasks;
 
-pub(crate) use background::block_on;
+pub(crate) use background::{Background, block_on};
 pub(crate) use figures::TransactionStart;
 pub(crate) use machine::Machine;
 pub(crate) use replica::{Replica, lock};

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use slimcluster::disk::{DiskStateMachine, OnDisk};
 use slimcluster::status::ShownProblem;
-use slimcluster::{Cluster, Problem, ProblemKind, ReadError};
-use slimcluster_pages::{Command, Connection, Host as _, Instant, PageError, Pages, WriterId};
-use tokio::sync::Semaphore;
+use slimcluster::{Cluster, Problem, ProblemKind, ReadError, Refused};
+use slimcluster_pages::{Command, CommitId, Connection, Host as _, Instant, PageError, Pages, WriterId};
+use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 
 use super::background::Background;
@@ -19,7 +19,7 @@ use super::log::{Log, Marked};
 use super::tasks::{self, Signals};
 use crate::address::{self, Reads};
 use crate::direct::Wrapper;
-use crate::session::{Migrations, Upgrades};
+use crate::session::{Forecast, Migrations};
 use crate::shell::SHELLS_MAX;
 use crate::{Cause, Error, Failure, Options};
 
@@ -33,14 +33,18 @@ const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(8);
 
 const IGNORED_ERROR: &str =
     "the driver reads only the first row of a write with RETURNING, and ignores errors of its commit";
-const IGNORED_ERROR_REMEDY: &str = "Put such statements into a transaction, or fetch all their rows";
+const IGNORED_ERROR_REMEDY: &str = "This one cannot commit before that row, so put it into a transaction";
 
 pub(crate) struct Replica {
     pub pages: Arc<Pages>,
-    pub options: Options,
+    options: Mutex<Options>,
+    /// `attach_stored` has attached it, and the program has not asked for it yet.
+    pub is_unclaimed: AtomicBool,
+    /// Each answer that will be confirmed has a clone.
+    pub confirming: Arc<()>,
     pub background: Background,
     pub migrations: Migrations,
-    pub upgrades: Upgrades,
+    pub forecast: Forecast,
     pub marked: Marked,
     pub gauges: Gauges,
     pub shells: Arc<Semaphore>,
@@ -81,10 +85,12 @@ impl Replica {
         let machine = background.run(attached).await??;
         let replica = address::register(name, |path| Replica {
             pages,
-            options,
+            options: Mutex::new(options),
+            is_unclaimed: Default::default(),
+            confirming: Default::default(),
             background,
             migrations: Default::default(),
-            upgrades: Default::default(),
+            forecast: Default::default(),
             marked: Marked::default(),
             gauges: Gauges::default(),
             shells: Arc::new(Semaphore::new(SHELLS_MAX)),
@@ -109,6 +115,23 @@ impl Replica {
 
     pub fn cluster(&self) -> &Cluster {
         self.machine.cluster()
+    }
+
+    pub fn options(&self) -> Options {
+        lock(&self.options).clone()
+    }
+
+    pub fn set_options(&self, options: Options) {
+        self.pages.set_transaction_bytes_max(options.limits.transaction_bytes_max);
+        *lock(&self.options) = options;
+    }
+
+    pub fn confirms_answers(&self) -> bool {
+        Arc::strong_count(&self.confirming) > 1
+    }
+
+    pub fn watch_head(&self) -> watch::Receiver<CommitId> {
+        self.signals.head.subscribe()
     }
 
     /// The time since the replica began.
@@ -217,8 +240,17 @@ impl Replica {
         lock(&self.last_refusal).take_if(|(_, at)| self.now().since(*at) >= REFUSAL_SHOWN_FOR);
     }
 
-    /// A log without space only refuses commands, or leaves them unanswered. The node knows the cause.
+    /// A writer sees only that its commands are refused or unanswered. The node knows the cause.
     pub fn explain(&self, failure: Failure) -> Failure {
+        let is_new = matches!(failure.cause(), Cause::Busy | Cause::Unavailable) && self.pages.figures().bytes == 0;
+        if is_new
+            && self.has_started.load(Ordering::Relaxed)
+            && let nodes = self.machine.nodes_without_pages()
+            && !nodes.is_empty()
+        {
+            let remedy = format!("attach {:?} on all copies, or let them call attach_stored", self.name());
+            return Failure::new(Cause::Unavailable, format!("{}; {remedy}", Refused::Unreadable { nodes }));
+        }
         if failure.cause() != Cause::Unavailable {
             return failure;
         }

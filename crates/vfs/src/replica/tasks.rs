@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use slimcluster::metrics::ShownTable;
 use slimcluster::{ProblemKind, Refused, Role, SubmitError};
-use slimcluster_pages::{Command, Host, Instant, PageError, Speed};
-use tokio::sync::Notify;
+use slimcluster_pages::{Command, CommitId, Host, Instant, PageError, Speed};
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::{Replica, figures};
@@ -24,11 +24,17 @@ pub(super) struct Signals {
     began: std::time::Instant,
     sender: Notify,
     checkpoint: Notify,
+    pub head: watch::Sender<CommitId>,
 }
 
 impl Signals {
     pub fn new() -> Arc<Self> {
-        Arc::new(Signals { began: std::time::Instant::now(), sender: Notify::new(), checkpoint: Notify::new() })
+        Arc::new(Signals {
+            began: std::time::Instant::now(),
+            sender: Notify::new(),
+            checkpoint: Notify::new(),
+            head: Default::default(),
+        })
     }
 }
 
@@ -43,6 +49,10 @@ impl Host for Signals {
 
     fn wake_checkpoint(&self) {
         self.checkpoint.notify_one();
+    }
+
+    fn on_version(&self, head: CommitId) {
+        self.head.send_if_modified(|last| std::mem::replace(last, head) != head);
     }
 }
 

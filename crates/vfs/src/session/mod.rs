@@ -10,22 +10,26 @@
 //! | `SQLITE_FCNTL_COMMIT_PHASETWO` | commits them through the log |
 //! | unlock | drops them, and then the version |
 //!
-//! Reading order: `session`, `statement`, `forecast` (which transactions will write), `retry` (SQLite's busy handler),
-//! `migrations`, `page_file`, `journal`.
+//! Reading order: `session`, `writing`, `statement`, `forecast` (which transactions will write), `retry` (SQLite's busy
+//! handler), `nesting` (savepoints after a failure), `migrations`, `same_schema`, `page_file`, `journal`.
 
 mod forecast;
 mod journal;
 mod migrations;
+mod nesting;
 mod page_file;
 mod retry;
+mod same_schema;
 #[allow(clippy::module_inception)]
 mod session;
 mod statement;
+mod writing;
 
-pub(crate) use forecast::Upgrades;
+pub(crate) use forecast::Forecast;
 pub(crate) use journal::Journal;
 pub(crate) use migrations::Migrations;
+pub(crate) use nesting::Nesting;
 pub(crate) use page_file::PageFile;
 pub(crate) use retry::defer_sleep;
-pub(crate) use session::{Purpose, Session};
-pub(crate) use statement::Statement;
+pub(crate) use session::{Purpose, Session, WAIT_MIN};
+pub(crate) use statement::{Statement, without_comments};

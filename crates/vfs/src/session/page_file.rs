@@ -5,15 +5,24 @@ use std::sync::Arc;
 
 use slimcluster_pages::Connection;
 
-use crate::Failure;
 use crate::replica::{Replica, TransactionStart};
+use crate::{Cause, Failure};
 
 // Parts of the header of a database: <https://www.sqlite.org/fileformat.html#the_database_header>.
 const HEADER_BYTES: usize = 100;
+const MAGIC: &[u8] = b"SQLite format 3\0";
 const PAGE_SIZE: Range<usize> = 16..18;
 const JOURNAL_MODE: Range<usize> = 18..20;
 const CHANGE_COUNTERS: Range<usize> = 24..40;
+const PAGE_COUNT: usize = 28;
+const FREE_PAGES: usize = 36;
 const SCHEMA_COOKIE: Range<usize> = 40..44;
+/// Not zero with `auto_vacuum`.
+const LAST_ROOT_PAGE: usize = 52;
+const IS_VACUUM_INCREMENTAL: usize = 64;
+const ALWAYS_ZERO: Range<usize> = 72..92;
+/// SQLite changes these bytes in each of its commits.
+const COMMIT_STAMPS: [Range<usize>; 2] = [24..28, 92..100];
 const ROLLBACK_JOURNAL: [u8; 2] = [1, 1];
 
 pub(crate) struct PageFile {
@@ -52,7 +61,27 @@ impl PageFile {
             .is_some_and(|new| [PAGE_SIZE, SCHEMA_COOKIE].into_iter().any(|field| old[field.clone()] != new[field]))
     }
 
+    /// Whether this write would change nothing but the stamps of a commit.
+    pub fn has(&self, offset: u64, bytes: &[u8]) -> bool {
+        let mut stored = vec![0; bytes.len()];
+        let is_within = self.connection.read(offset, &mut stored) == Ok(bytes.len());
+        if header_in(offset, bytes).is_some() {
+            COMMIT_STAMPS.into_iter().for_each(|field| stored[field.clone()].copy_from_slice(&bytes[field]));
+        }
+        is_within && stored == bytes
+    }
+
+    /// SQLite would do this only at the end of its commit.
+    pub fn resize_as_in_header(&mut self) -> Result<(), Failure> {
+        let header = Header::of(&self.connection)?;
+        self.connection.resize(u64::from(header.number(PAGE_COUNT)) * header.page_bytes()).map_err(Failure::of)
+    }
+
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
+        if offset == 0 && !bytes.starts_with(MAGIC) {
+            let reason = "a shared database cannot be encrypted, as with SQLCipher: give no key, and encrypt the disks";
+            return Err(Failure::new(Cause::Refused, reason));
+        }
         self.connection.write(offset, bytes).map_err(Failure::of)?;
         let Some(new) = header_in(offset, bytes) else { return Ok(()) };
         self.header = Some(*new);
@@ -62,6 +91,39 @@ impl PageFile {
             self.connection.write(JOURNAL_MODE.start as u64, &ROLLBACK_JOURNAL).map_err(Failure::of)?;
         }
         Ok(())
+    }
+}
+
+/// The header as a transaction sees it.
+pub(super) struct Header([u8; HEADER_BYTES]);
+
+impl Header {
+    pub fn of(connection: &Connection) -> Result<Self, Failure> {
+        let mut bytes = [0; HEADER_BYTES];
+        connection.read(0, &mut bytes).map(|_| Header(bytes)).map_err(Failure::of)
+    }
+
+    pub fn schema_cookie(&self) -> u32 {
+        self.number(SCHEMA_COOKIE.start)
+    }
+
+    /// SQLCipher can leave the first bytes readable, and encrypt the rest.
+    pub fn is_plain(&self) -> bool {
+        self.0.starts_with(MAGIC) && self.0[ALWAYS_ZERO].iter().all(|byte| *byte == 0)
+    }
+
+    /// Whether SQLite's commit will move pages.
+    pub fn will_vacuum(&self) -> bool {
+        self.number(LAST_ROOT_PAGE) > 0 && self.number(IS_VACUUM_INCREMENTAL) == 0 && self.number(FREE_PAGES) > 0
+    }
+
+    /// The value 1 stands for 65,536.
+    pub fn page_bytes(&self) -> u64 {
+        u64::from(self.0[PAGE_SIZE.start]) << 8 | u64::from(self.0[PAGE_SIZE.start + 1]) << 16
+    }
+
+    fn number(&self, at: usize) -> u32 {
+        u32::from_be_bytes(std::array::from_fn(|byte| self.0[at + byte]))
     }
 }
 

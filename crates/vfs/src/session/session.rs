@@ -1,23 +1,27 @@
-//! The database file of one SQLite connection.
+//! The database file of one SQLite connection: its locks and its reads.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use slimcluster_pages::{Connection, Instant, Intent, Kind, LockTimes, PageError};
 
-use super::forecast::Forecast;
-use super::migrations::{Migrations, Step, TURN_MAX};
-use super::page_file::PageFile;
+use super::forecast::Guess;
+use super::migrations::{Migrations, Step};
+use super::page_file::{Header, PageFile};
 use super::retry;
+use super::same_schema::SameSchema;
 use super::statement::{Sort, Statement};
+use super::writing::Stage;
 use crate::address::Reads;
 use crate::replica::{Replica, block_on};
 use crate::{Cause, Failure};
 
-/// A writer waits this long even without a `busy_timeout`, which diesel does not set. The token takes time to arrive.
-const WAIT_MIN: Duration = Duration::from_secs(5);
-/// A query that only announces a write goes on as a reader after this time.
-const WAIT_OF_A_QUERY: Duration = Duration::from_secs(1);
+/// A writer waits this long even with a shorter `busy_timeout`. The token takes time to arrive.
+pub(crate) const WAIT_MIN: Duration = Duration::from_secs(5);
+/// A statement that may not write at all goes on as a reader after this time.
+const WAIT_OF_A_READER: Duration = Duration::from_secs(1);
+/// A supposed writer holds up others this long before its first write. So one wrong guess makes none of them fail.
+const HOLD_WITHOUT_WRITE: Duration = Duration::from_secs(3);
 /// A program ends if a migration fails, so these wait longer: for the write lock, and for a majority.
 const WAIT_OF_A_MIGRATION: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
@@ -35,9 +39,13 @@ pub(crate) struct Session {
     pub replica: Arc<Replica>,
     reads: Reads,
     purpose: Purpose,
-    file: PageFile,
-    forecast: Forecast,
+    pub(super) file: PageFile,
     transaction: Option<Transaction>,
+    pub(super) stage: Stage,
+    /// The open transaction, if it belongs to a turn.
+    pub(super) migration: Option<Step>,
+    has_migrated: bool,
+    pub(super) same_schema: Option<SameSchema>,
     /// The last statement that got `BUSY`.
     refused: Option<Attempt>,
 }
@@ -46,9 +54,6 @@ struct Transaction {
     first: Attempt,
     /// The first statement that has asked for the write lock.
     writer: Option<Statement>,
-    /// The kind of the commit, while writes are allowed.
-    kind: Option<Kind>,
-    migration: Option<Step>,
 }
 
 #[derive(Clone, Copy)]
@@ -67,7 +72,10 @@ impl Session {
             reads,
             purpose,
             file,
-            forecast: Default::default(),
+            stage: Stage::Reading,
+            migration: None,
+            has_migrated: false,
+            same_schema: None,
             transaction: Default::default(),
             refused: Default::default(),
         }
@@ -77,58 +85,50 @@ impl Session {
         self.transaction.is_some()
     }
 
-    pub fn is_writing(&self) -> bool {
-        self.transaction.as_ref().is_some_and(|transaction| transaction.kind.is_some())
-    }
-
-    pub fn begin(&mut self, statement: Statement) -> Result<(), Failure> {
+    /// `may_read_pending` is false for a statement whose answer could not be taken back.
+    pub fn begin(&mut self, statement: Statement, may_read_pending: bool) -> Result<(), Failure> {
         Failure::take_from_thread();
-        let refused = self.refused.take().filter(|refused| refused.statement == statement);
-        let retried = refused.zip(retry::take_deferred_sleep());
-        let retried = retried.map(|(attempt, sleep)| Attempt { granted: attempt.granted + sleep, ..attempt });
-        let intent = self.intent(statement, retried.is_some());
+        let retried = self.take_retry(statement);
+        let intent = match self.intent(statement, retried.is_some()) {
+            Intent::Write | Intent::WriteCaughtUp if !may_read_pending || !self.replica.options().is_pipelined => {
+                Intent::WriteSettled
+            }
+            intent => intent,
+        };
         let replica = Arc::clone(&self.replica);
-        let reads = self.reads;
-        replica.background.block_on(async {
-            let needs_cluster = reads != Reads::Local || statement.sort != Sort::Query;
-            replica.started(if needs_cluster { Reads::Linearizable } else { reads }).await;
-            if needs_cluster {
-                Migrations::take_turn(&replica, statement).await.map_err(Failure::of)?;
-            }
-            let first = retried.unwrap_or_else(|| self.attempt(statement));
-            let mut migration = Migrations::step(&replica, statement);
-            let mut times = self.times(first, migration.is_some());
-            if intent == Intent::MayWrite && statement.sort == Sort::Query {
-                times.deadline = first.since + WAIT_OF_A_QUERY;
-            }
-            let begun = loop {
-                match self.file.connection.begin(intent, times, replica.catch_up(reads)).await {
-                    Err(PageError::Unavailable(_)) if migration.is_some() && may_wait(&replica, first).await => {}
-                    begun => break begun,
-                }
-            };
-            self.file.is_cache_outdated |= !begun.map_err(|error| self.refuse(first, error))?;
-            migration.iter_mut().for_each(Step::count_time);
-            self.file.start.set(Some(first.since));
-            self.transaction = Some(Transaction { first, writer: None, kind: None, migration });
-            Ok(())
-        })
+        let first = replica.background.block_on(self.choose_version(statement, intent, retried));
+        let first = first.and_then(|first| self.admit(statement).map(|()| first)).inspect_err(|_| {
+            self.migration = None;
+            block_on(self.file.connection.end());
+        })?;
+        self.migration.iter_mut().for_each(Step::on_reading);
+        self.file.start.set(Some(first.since));
+        self.transaction = Some(Transaction { first, writer: None });
+        Ok(())
     }
 
     pub fn reserve(&mut self, statement: Statement) -> Result<(), Failure> {
-        let transaction = self.transaction()?;
+        let transaction = self.transaction.as_mut().ok_or_else(without_lock)?;
         let first =
             Some(transaction.first).filter(|first| first.statement == statement && transaction.writer.is_none());
-        let is_migration = transaction.migration.is_some();
         transaction.writer.get_or_insert(statement);
         if self.purpose == Purpose::Import && self.bytes() > 0 {
             return Err(Failure::new(Cause::Busy, "another copy has filled the database"));
         }
+        self.migration.iter_mut().for_each(Step::on_writing);
         let attempt = first.unwrap_or_else(|| self.attempt(statement));
-        let times = self.times(attempt, is_migration);
+        let times = self.times(attempt);
         block_on(self.file.connection.reserve(times)).map_err(|error| self.refuse(attempt, error))?;
-        self.transaction()?.kind = Some(if self.purpose == Purpose::Import { Kind::Import } else { Kind::Ordinary });
+        self.stage = Stage::Writing(if self.purpose == Purpose::Import { Kind::Import } else { Kind::Ordinary });
         Ok(())
+    }
+
+    /// Switches the check on. Fails if the connection has seen another schema than the present one.
+    pub fn keep_schema(&mut self) -> Result<(), Failure> {
+        let same_schema = self.same_schema.get_or_insert_default();
+        // A node without a version has its own errors.
+        let Ok(reader) = Connection::reader(Arc::clone(&self.replica.pages)) else { return Ok(()) };
+        same_schema.check(Header::of(&reader)?.schema_cookie())
     }
 
     pub fn bytes(&self) -> u64 {
@@ -146,73 +146,100 @@ impl Session {
         self.file.read(offset, buffer)
     }
 
-    pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
-        // Connections cache a schema by its cookie. If the commit were lost, the next schema would get the same one.
-        if self.file.changes_schema(offset, bytes) {
-            let Transaction { kind, migration, .. } = self.transaction()?;
-            *kind = kind.map(|kind| if kind == Kind::Ordinary { Kind::Hidden } else { kind });
-            migration.iter_mut().for_each(|step| step.is_progress = true);
+    /// Fails like [`Session::stop_writing`].
+    pub fn end(&mut self) -> Result<(), Failure> {
+        let Some(transaction) = self.transaction.take() else { return Ok(()) };
+        let stopped = self.stop_writing();
+        self.replica.forecast.learn(transaction.first.statement, transaction.writer);
+        self.file.start.set(None);
+        self.migration = None;
+        stopped.and(confirmed(block_on(self.file.connection.end())))
+    }
+
+    /// The earlier attempt, if SQLite's busy handler repeats this statement.
+    fn take_retry(&mut self, statement: Statement) -> Option<Attempt> {
+        let sleep = retry::take_deferred_sleep();
+        let refused = self.refused.take()?;
+        let sleep = sleep.filter(|_| refused.statement == statement);
+        // The program may have waited for its own writer, so the query must not count as one forever.
+        if sleep.is_none() && refused.statement.sort == Sort::Query {
+            self.replica.forecast.learn(refused.statement, None);
         }
-        self.file.write(offset, bytes)
-    }
-
-    pub fn truncate(&mut self, bytes: u64) -> Result<(), Failure> {
-        self.file.connection.resize(bytes).map_err(Failure::of)
-    }
-
-    pub fn commit(&mut self, ignores_commit_error: bool) -> Result<(), Failure> {
-        Failure::take_from_thread();
-        let _long_retries = ignores_commit_error.then(|| self.replica.retry_for_long());
-        let kind = self.transaction()?.kind.take().ok_or_else(without_lock)?;
-        block_on(self.file.connection.commit(kind)).map_err(Failure::of)
-    }
-
-    /// The driver would ignore the failure of its commit, so its call will never return.
-    pub fn give_up(&mut self) {
-        self.end();
-        self.replica.report_stuck();
-    }
-
-    /// Ends the writes. Reads may go on.
-    pub fn stop_writing(&mut self) {
-        if let Some(transaction) = self.transaction.as_mut().filter(|transaction| transaction.writer.is_some()) {
-            transaction.kind = None;
-            transaction.migration.iter_mut().for_each(Step::count_time);
-            block_on(self.file.connection.roll_back());
-        }
-    }
-
-    pub fn end(&mut self) {
-        if let Some(transaction) = self.transaction.take() {
-            self.forecast.learn(&self.replica.upgrades, transaction.first.statement, transaction.writer);
-            self.file.start.set(None);
-            block_on(self.file.connection.end());
-        }
+        Some(Attempt { granted: refused.granted + sleep?, ..refused })
     }
 
     fn intent(&self, first: Statement, is_retry: bool) -> Intent {
-        let intent = match self.purpose {
-            Purpose::ReadOnly => Intent::Read,
-            Purpose::Import => Intent::WriteSettled,
+        match (self.purpose, self.replica.forecast.guess(first)) {
+            (Purpose::ReadOnly, _) => Intent::Read,
+            (Purpose::Import, _) => Intent::WriteSettled,
+            (_, Guess::Change) => Intent::Write,
+            (_, Guess::NewChange) => Intent::WriteCaughtUp,
+            (_, Guess::QueryOfWriter) if self.replica.confirms_answers() => Intent::WriteCaughtUp,
+            (_, Guess::QueryOfWriter) => Intent::WriteSettled,
             // Only a writer gets `BUSY`.
-            Purpose::ReadWrite if is_retry => Intent::Write,
-            Purpose::ReadWrite => self.forecast.intent(&self.replica.upgrades, first),
-        };
-        if intent == Intent::Write && !self.replica.options.is_pipelined { Intent::WriteSettled } else { intent }
+            _ if is_retry => Intent::WriteSettled,
+            (_, Guess::MayWrite) => Intent::MayWrite,
+            (_, Guess::Reader) => Intent::Read,
+        }
+    }
+
+    async fn choose_version(
+        &mut self,
+        statement: Statement,
+        mut intent: Intent,
+        retried: Option<Attempt>,
+    ) -> Result<Attempt, Failure> {
+        let replica = Arc::clone(&self.replica);
+        let needs_cluster = self.reads != Reads::Local || statement.sort != Sort::Query;
+        replica.started(if needs_cluster { Reads::Linearizable } else { self.reads }).await;
+        if needs_cluster {
+            Migrations::guess_turn(&replica, statement).await?;
+        }
+        let first = retried.unwrap_or_else(|| self.attempt(statement));
+        self.migration = Migrations::step(&replica, statement, &mut self.has_migrated);
+        let mut times = self.times(first);
+        times.hold_max = times.hold_max.min(HOLD_WITHOUT_WRITE);
+        if intent == Intent::MayWrite {
+            times.deadline = first.since + WAIT_OF_A_READER;
+        }
+        loop {
+            match self.file.connection.begin(intent, times, replica.catch_up(self.reads)).await {
+                Ok(is_cache_current) => {
+                    self.file.is_cache_outdated |= !is_cache_current;
+                    return Ok(first);
+                }
+                Err(PageError::Unavailable(_)) if self.migration.is_some() && may_wait(&replica, first).await => {}
+                // This copy can read, but not write. The guess may be wrong, and a write gets the same error later.
+                Err(error) if self.can_only_read(&error) && !matches!(intent, Intent::Read | Intent::Write) => {
+                    intent = Intent::Read;
+                }
+                Err(error) => return Err(self.refuse(first, error)),
+            }
+        }
+    }
+
+    fn can_only_read(&self, error: &PageError) -> bool {
+        let is_own = matches!(error, PageError::Disk(_)) || *error == PageError::slow_copy();
+        is_own || self.reads == Reads::Local && matches!(error, PageError::Unavailable(_))
+    }
+
+    fn admit(&mut self, first: Statement) -> Result<(), Failure> {
+        let Some(same_schema) = &mut self.same_schema else { return Ok(()) };
+        same_schema.admit(first, Header::of(&self.file.connection)?.schema_cookie())
     }
 
     fn attempt(&self, statement: Statement) -> Attempt {
         Attempt { statement, since: self.replica.now(), granted: Duration::ZERO }
     }
 
-    fn times(&self, Attempt { since, granted, .. }: Attempt, is_migration: bool) -> LockTimes {
-        let (wait, hold) = match self.purpose {
-            Purpose::Import => (IMPORT_MAX, IMPORT_MAX),
-            _ if is_migration => (WAIT_OF_A_MIGRATION, TURN_MAX),
+    fn times(&self, Attempt { since, granted, .. }: Attempt) -> LockTimes {
+        let (wait, hold) = match (self.purpose, &self.migration) {
+            (Purpose::Import, _) => (IMPORT_MAX, IMPORT_MAX),
+            (_, Some(step)) => (WAIT_OF_A_MIGRATION, step.hold_max()),
             _ => (WAIT_MIN, Duration::ZERO),
         };
-        let hold_max = self.replica.options.hold_max.max(hold);
-        let is_essential = is_migration || self.purpose == Purpose::Import;
+        let hold_max = self.replica.options().hold_max.max(hold);
+        let is_essential = self.migration.is_some() || self.purpose == Purpose::Import;
         LockTimes { since, deadline: since + granted.max(wait), hold_max, is_essential }
     }
 
@@ -223,10 +250,6 @@ impl Session {
         }
         Failure::of(error)
     }
-
-    fn transaction(&mut self) -> Result<&mut Transaction, Failure> {
-        self.transaction.as_mut().ok_or_else(without_lock)
-    }
 }
 
 /// Pauses before the next attempt of a migration. Returns false if there is none.
@@ -235,6 +258,11 @@ async fn may_wait(replica: &Replica, attempt: Attempt) -> bool {
     replica.now().since(attempt.since) < WAIT_OF_A_MIGRATION && !replica.cluster().is_stopped()
 }
 
-fn without_lock() -> Failure {
+pub(super) fn confirmed(do_reads_count: bool) -> Result<(), Failure> {
+    let reason = "the statement has read a commit of this copy that has then failed: run it again";
+    if do_reads_count { Ok(()) } else { Err(Failure::new(Cause::Interrupted, reason)) }
+}
+
+pub(super) fn without_lock() -> Failure {
     Failure::new(Cause::Refused, "SQLite writes without taking a lock: leave `PRAGMA locking_mode` at NORMAL")
 }

@@ -1,21 +1,24 @@
 //! The facts about the statement that asks for a lock.
 
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The tables in which sqlx, diesel, sea-orm and refinery record migrations end like this.
 const HISTORY_TABLES: [&str; 2] = ["_migrations", "_schema_history"];
 /// A statement names its table within this many bytes. The rest may be large, and holds the user's data.
 const HEAD_BYTES: usize = 96;
 
+/// The default stands for work without SQL, such as loading the schema.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Statement {
-    /// Stands for the text.
+    /// Stands for the text, and for whether a transaction was open.
     pub hash: u64,
     pub sort: Sort,
-    /// It belongs to a transaction that has begun before it.
-    pub is_in_transaction: bool,
     /// It prepares, reads or writes the record of migrations.
     pub is_about_migrations: bool,
+    /// It begins a transaction, or belongs to one.
+    pub is_of_transaction: bool,
+    /// The schema may decide which columns it returns.
+    pub has_star: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,14 +27,16 @@ pub(crate) enum Sort {
     Query,
     /// It takes the write lock of the same files each time, such as `INSERT` and `BEGIN IMMEDIATE`.
     Change,
-    /// It may write, such as `CREATE TABLE IF NOT EXISTS`.
+    /// It may change the schema, such as `CREATE TABLE IF NOT EXISTS`.
+    Definition,
+    /// It may write, such as a pragma.
     Other,
 }
 
 impl Statement {
     pub fn new(sql: &[u8], is_read_only: bool, is_in_transaction: bool) -> Self {
         let text = without_comments(sql);
-        let head = &text[..text.len().min(HEAD_BYTES)];
+        let head = text[..text.len().min(HEAD_BYTES)].split(|byte| *byte == b'\'').next().unwrap_or_default();
         let begins = |word: &&str| head.get(..word.len()).is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()));
         let names = |word: &&str| head.windows(word.len()).any(|it| it.eq_ignore_ascii_case(word.as_bytes()));
         let sort = match is_read_only {
@@ -39,20 +44,36 @@ impl Statement {
             // It writes only its target, whose name is new each time, so no forecast could learn that.
             false if begins(&"vacuum") && names(&"into") => Sort::Query,
             false if ["insert", "update", "delete", "replace", "with", "begin"].iter().any(begins) => Sort::Change,
+            false if ["create", "alter", "drop"].iter().any(begins) => Sort::Definition,
             false => Sort::Other,
         };
         let is_about_migrations =
             if begins(&"pragma") { names(&"user_version") } else { !is_read_only && HISTORY_TABLES.iter().any(names) };
-        Statement { hash: xxh3_64(sql), sort, is_in_transaction, is_about_migrations }
+        Statement {
+            hash: xxh3_64_with_seed(sql, is_in_transaction.into()),
+            sort,
+            is_about_migrations,
+            is_of_transaction: is_in_transaction || begins(&"begin"),
+            has_star: text.contains(&b'*'),
+        }
+    }
+
+    /// Whether it notes a migration as done.
+    pub fn records_migration(self) -> bool {
+        self.is_about_migrations && matches!(self.sort, Sort::Change | Sort::Other)
     }
 }
 
-/// Skips the comments and spaces at the beginning.
-fn without_comments(mut sql: &[u8]) -> &[u8] {
+/// Skips everything at the beginning that SQLite skips.
+pub(crate) fn without_comments(mut sql: &[u8]) -> &[u8] {
     loop {
         let (rest, end): (_, &[u8]) = match sql.trim_ascii_start() {
             [b'-', b'-', rest @ ..] => (rest, b"\n"),
             [b'/', b'*', rest @ ..] => (rest, b"*/"),
+            [b';', rest @ ..] | [0xef, 0xbb, 0xbf, rest @ ..] => {
+                sql = rest;
+                continue;
+            }
             text => return text,
         };
         sql = rest.windows(end.len()).position(|it| it == end).map_or(&[], |at| &rest[at + end.len()..]);
@@ -69,9 +90,10 @@ mod tests {
             ("SELECT * FROM _sqlx_migrations", true, Sort::Query, false),
             ("PRAGMA user_version", true, Sort::Query, true),
             (" -- insert\r\n/* a */ Insert INTO t VALUES (1)", false, Sort::Change, false),
-            ("/* insert */ CREATE TABLE IF NOT EXISTS t (a)", false, Sort::Other, false),
-            ("\nCREATE TABLE IF NOT EXISTS __diesel_schema_migrations (", false, Sort::Other, true),
+            ("/* insert */ CREATE TABLE IF NOT EXISTS t (a)", false, Sort::Definition, false),
+            ("\nCREATE TABLE IF NOT EXISTS __diesel_schema_migrations (", false, Sort::Definition, true),
             ("INSERT INTO \"seaql_migrations\" VALUES (?)", false, Sort::Change, true),
+            ("\u{feff} ;; DELETE FROM t WHERE a = 'bird_migrations'", false, Sort::Change, false),
             ("/* open", false, Sort::Other, false),
         ] {
             let statement = Statement::new(sql.as_bytes(), is_read_only, false);

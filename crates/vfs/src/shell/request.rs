@@ -85,7 +85,7 @@ fn receive(replica: &Arc<Replica>, mode: Option<Mode>, action: &mut Action) -> R
         Some(mode) => Upload::Script(mode, Script { file: Journal::new(Arc::clone(replica)), read: 0 }),
         None => Upload::File(NamedTempFile::new().map_err(no_room)?),
     };
-    let bytes_max = replica.options.limits.transaction_bytes_max;
+    let bytes_max = replica.pages.transaction_bytes_max();
     let mut bytes = 0;
     while let Some(piece) = action.body.blocking_recv().transpose()? {
         match &mut upload {

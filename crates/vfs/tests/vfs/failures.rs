@@ -54,12 +54,49 @@ async fn sqlx_can_roll_back_a_transaction_that_has_already_failed() {
     run(&db, "BEGIN; INSERT INTO t VALUES (1); SAVEPOINT _sqlx_savepoint_1");
     assert_eq!(cause(db.execute_batch("INSERT INTO t VALUES (randomblob(9000000))")), Some(Cause::TooLarge));
     run(&db, "ROLLBACK TO SAVEPOINT _sqlx_savepoint_1");
-    run(&db, "INSERT INTO t VALUES (2)");
+    assert_eq!(cause(db.execute_batch("INSERT INTO t VALUES (2)")), Some(Cause::Interrupted));
     assert!(db.execute_batch("COMMIT").is_err(), "half of a transaction was committed");
     run(&db, "ROLLBACK");
 
     ["BEGIN", "INSERT INTO t VALUES (3)", "COMMIT"].into_iter().for_each(|sql| run(&db, sql));
     assert_eq!(count(&connect(&copies[0])), 2);
+}
+
+#[tokio::test]
+async fn no_way_of_nesting_commits_half_of_a_transaction() {
+    let copies = copies_with(1, Options::default().transaction_bytes_max(1 << 20), |_, node| node).await;
+    let db = connect(&copies[0]);
+    run(&db, "CREATE TABLE t (a)");
+    for [outer, inner, undo, commit] in [
+        ["BEGIN", "", "", "COMMIT"],
+        ["begin immediate", "SAVEPOINT diesel_savepoint_1", "ROLLBACK TO SAVEPOINT diesel_savepoint_1", "END"],
+        ["SAVEPOINT a", "SAVEPOINT a", "ROLLBACK TO a; RELEASE a", "RELEASE a"],
+        ["SAVEPOINT [x y]", "SAVEPOINT \"to\"\";\" -- b", "ROLLBACK TRANSACTION TO \"to\"\";\"", "RELEASE 'X Y'"],
+    ] {
+        [outer, "INSERT INTO t VALUES ('debit')", inner].into_iter().for_each(|sql| run(&db, sql));
+        assert_eq!(cause(db.execute_batch("INSERT INTO t VALUES (zeroblob(9000000))")), Some(Cause::TooLarge));
+        assert!(!db.is_autocommit(), "{outer}");
+        run(&db, undo);
+        assert_eq!(cause(db.execute_batch("INSERT INTO t VALUES ('credit')")), Some(Cause::Interrupted));
+        assert!(db.execute_batch(commit).is_err(), "{outer}");
+        assert_eq!((db.is_autocommit(), count(&db)), (true, 0), "{outer}");
+    }
+    // This program relies on SQLite's own rollback.
+    assert!(db.execute_batch("BEGIN; INSERT INTO t VALUES (zeroblob(9000000))").is_err());
+    run(&db, "BEGIN IMMEDIATE; INSERT INTO t VALUES (1); COMMIT");
+    assert_eq!(count(&db), 1);
+}
+
+/// SQLite ignores the errors in the last step of such a commit.
+#[tokio::test]
+async fn a_commit_beside_an_attached_file_reports_its_failure() {
+    let copies = copies_with(1, Options::default().hold_max(Duration::from_millis(100)), |_, node| node).await;
+    let (db, folder) = (connect(&copies[0]), tempfile::tempdir().unwrap());
+    run(&db, &format!("{}; VACUUM INTO '{1}'; ATTACH '{1}' AS other", fill(2), folder.path().join("a").display()));
+    run(&db, "BEGIN IMMEDIATE; DELETE FROM main.t");
+    run(&connect(&copies[0]), "BEGIN IMMEDIATE; ROLLBACK");
+    assert_eq!(cause(db.execute_batch("COMMIT")), Some(Cause::TooSlow));
+    assert_eq!(count(&db), 2);
 }
 
 #[tokio::test]
@@ -83,16 +120,17 @@ async fn connections_outlive_their_node() {
 async fn a_lost_write_with_returning_is_never_a_success() {
     const WRITE: &str = "INSERT INTO t VALUES (randomblob(1200000)) RETURNING rowid";
     let copies = copies_with(1, Options::default().transaction_bytes_max(1 << 20), |_, node| node).await;
-    let (db, deaf) = (connect(&copies[0]), connect(&copies[0]));
+    let [db, careless] = [(); 2].map(|()| with_late_commits(&copies[0]));
     run(&db, "CREATE TABLE t (a)");
     let all_rows: Result<Vec<i64>, _> = db.prepare(WRITE).unwrap().query_map((), |row| row.get(0)).unwrap().collect();
     assert_eq!(cause(all_rows), Some(Cause::TooLarge));
 
-    let call = std::thread::spawn(move || one::<i64>(&deaf, WRITE));
+    let call = std::thread::spawn(move || one::<i64>(&careless, WRITE));
     let is_reported = || copies.node(0).status().problems.iter().any(|it| it.kind == ProblemKind::NeedsRestart);
     wait_until(|| is_reported() || call.is_finished());
     assert_eq!(one::<i64>(&db, "INSERT INTO t VALUES (1) RETURNING rowid"), 1);
     assert!(!call.is_finished());
+    assert!(copies.node(0).why_not_ready().is_some());
     let livez = Request::get("/livez").body(Body::empty()).unwrap();
     assert_eq!(copies.node(0).health_router::<()>().oneshot(livez).await.unwrap().status(), 503);
 }

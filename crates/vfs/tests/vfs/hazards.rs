@@ -34,7 +34,7 @@ fn for_each_row(db: &Connection, sql: &str, action: impl Fn()) -> rusqlite::Resu
 #[tokio::test]
 async fn a_reader_of_all_returned_rows_gets_its_error_after_a_change_of_the_schema() {
     let copies = copy_with_small_transactions().await;
-    let db = connect(&copies[0]);
+    let db = with_late_commits(&copies[0]);
     assert_eq!(count(&db), 20);
     run(&connect(&copies[0]), "CREATE TABLE other (a)");
     assert_eq!(cause(without_hang(&copies, move || for_each_row(&db, LARGE_WRITE, || ()))), Some(Cause::TooLarge));
@@ -43,7 +43,7 @@ async fn a_reader_of_all_returned_rows_gets_its_error_after_a_change_of_the_sche
 #[tokio::test]
 async fn a_reader_of_all_returned_rows_gets_its_error_if_it_uses_another_connection_meanwhile() {
     let copies = copy_with_small_transactions().await;
-    let (db, other) = (connect(&copies[0]), connect(&copies[0]));
+    let (db, other) = (with_late_commits(&copies[0]), connect(&copies[0]));
     let call = move || for_each_row(&db, LARGE_WRITE, || drop(one::<String>(&other, "PRAGMA journal_mode = WAL")));
     assert_eq!(cause(without_hang(&copies, call)), Some(Cause::TooLarge));
 }

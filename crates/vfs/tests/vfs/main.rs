@@ -2,12 +2,16 @@
 //!
 //! Each test blocks the only thread of its runtime in SQLite, so each also shows that no commit needs that thread.
 
+mod answers;
 mod archive;
 mod failures;
 mod files;
 mod hazards;
+mod late;
+mod migrations;
 mod random;
 mod replicas;
+mod returning;
 mod transactions;
 mod using;
 
@@ -56,6 +60,13 @@ fn main_file(folder: &Path, node: usize) -> PathBuf {
 fn connect(db: &DatabaseFile) -> Connection {
     let connection = Connection::open(db.uri()).unwrap();
     connection.busy_timeout(HANG).unwrap();
+    connection
+}
+
+/// A commit hook could refuse the commit, so no statement commits before its first row.
+fn with_late_commits(db: &DatabaseFile) -> Connection {
+    let mut connection = connect(db);
+    connection.commit_hook(Some(|| false)).unwrap();
     connection
 }
 

@@ -109,3 +109,46 @@ async fn a_transaction_that_was_expected_to_write_blocks_nobody_if_it_only_reads
     assert_eq!(count(&reader), 1);
     run(&reader, "COMMIT");
 }
+
+/// Starts a write on another connection, and returns once it waits.
+fn rival(copies: &Copies) -> std::thread::JoinHandle<()> {
+    let db = connect(&copies[0]);
+    let rival = std::thread::spawn(move || run(&db, "INSERT INTO other VALUES (1)"));
+    wait_until(|| has_metric(copies.node(0), "waiting_writers", 1) || rival.is_finished());
+    rival
+}
+
+#[tokio::test]
+async fn a_new_connection_knows_that_a_query_leads_to_a_write_and_waits_beyond_a_second() {
+    let copies = copies(1).await;
+    let [holder, new] = [(); 2].map(|()| connect(&copies[0]));
+    let transact = |db: &Connection| {
+        run(db, "BEGIN");
+        run(db, &format!("INSERT INTO t VALUES ({}); COMMIT", count(db)));
+    };
+    run(&holder, "CREATE TABLE t (a)");
+    transact(&holder);
+    run(&holder, "BEGIN; INSERT INTO t VALUES (1)");
+    let waiting = std::thread::spawn(move || transact(&new));
+    wait_until(|| has_metric(copies.node(0), "waiting_writers", 1));
+    // Each of these gives up after a second, and writes nothing.
+    run(&connect(&copies[0]), "CREATE TABLE IF NOT EXISTS t (a); CREATE TABLE IF NOT EXISTS t (b)");
+    run(&holder, "COMMIT");
+    waiting.join().unwrap();
+    assert_eq!(one::<String>(&holder, "SELECT group_concat(a) FROM t"), "0,1,2");
+}
+
+#[tokio::test]
+async fn a_loop_over_an_open_query_keeps_the_write_lock_between_its_commits() {
+    let copies = copies(1).await;
+    let db = connect(&copies[0]);
+    run(&db, "CREATE TABLE t (a); CREATE TABLE other (a); INSERT INTO t VALUES (0), (0)");
+    let mut query = db.prepare("SELECT rowid FROM t").unwrap();
+    let mut waiting = None;
+    for row in query.query_map((), |row| row.get::<_, i64>(0)).unwrap() {
+        db.execute("UPDATE t SET a = 1 WHERE rowid = ?", [row.unwrap()]).unwrap();
+        waiting.get_or_insert_with(|| rival(&copies));
+    }
+    waiting.unwrap().join().unwrap();
+    assert_eq!(one::<i64>(&db, "SELECT sum(a) FROM t"), 2);
+}

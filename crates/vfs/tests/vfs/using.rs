@@ -21,7 +21,11 @@ async fn sql_runs_once_so_any_function_gives_all_copies_the_same_rows() {
 async fn the_pragmas_of_drivers_work_and_each_journal_mode_rolls_back() {
     let copies = copies(1).await;
     let db = connect(&copies[0]);
-    assert_eq!(one::<String>(&db, "PRAGMA journal_mode = WAL"), "delete");
+    assert_eq!(one::<String>(&db, "PRAGMA journal_mode"), "delete");
+    for sql in ["PRAGMA journal_mode = WAL", "PRAGMA journal_mode", "pragma main.journal_mode('wal')"] {
+        assert_eq!(db.query_row(sql, (), |row| row.get("journal_mode")), Ok("wal".to_owned()), "{sql}");
+    }
+    assert_eq!(one::<String>(&db, "PRAGMA temp.journal_mode"), "delete");
     run(&db, "PRAGMA synchronous = OFF; PRAGMA foreign_keys = ON; PRAGMA cache_size = 5; PRAGMA optimize");
     for pragma in ["mmap_size = 1000000", "wal_checkpoint(TRUNCATE)", "locking_mode = NORMAL", "wal_autocheckpoint = 1"]
     {
@@ -60,6 +64,12 @@ async fn other_files_stay_local_and_cannot_share_a_commit() {
     assert_eq!(cause(both), Some(Cause::Refused));
     assert!(Failure::take_from_thread().unwrap().to_string().contains("another file"));
     assert_eq!((count(&db), count(&local)), (2, 4));
+    for mode in ["delete", "persist", "truncate", "wal"] {
+        one::<String>(&db, &format!("PRAGMA other.journal_mode = {mode}"));
+        run(&db, "UPDATE other.t SET a = random(); DELETE FROM main.t");
+        run(&db, "BEGIN IMMEDIATE; INSERT INTO main.t SELECT * FROM other.t; COMMIT; BEGIN IMMEDIATE; COMMIT");
+        assert_eq!(count(&connect(&copies[0])), 4, "{mode}");
+    }
     assert_eq!(cause(local.execute("ATTACH ? AS other", [copies[0].uri()])), Some(Cause::Refused));
 }
 

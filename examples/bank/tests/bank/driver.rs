@@ -4,9 +4,9 @@
 //! `SQLX_OFFLINE_DIR` set to that folder, and `DATABASE_URL` set to a local file that has the migrations.
 
 use slimcluster::testing::TestCluster;
-use slimcluster_vfs::{Cause, DatabaseFile};
+use slimcluster_vfs::{Cause, DatabaseFile, Options};
 use sqlx::sqlite::{SqliteAutoVacuum, SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
-use sqlx::{Acquire as _, Executor as _, SqliteExecutor, SqlitePool};
+use sqlx::{Acquire as _, Executor as _, Row as _, SqliteExecutor, SqlitePool};
 use tokio::task::JoinSet;
 
 use crate::PATIENCE;
@@ -190,23 +190,62 @@ async fn a_pool_works_again_after_a_failed_commit() {
     assert_on_all(&test, AMOUNT, 102).await;
 }
 
-/// Outside a transaction, the commit runs inside `sqlite3_reset`, and `fetch_one` ignores the result of that call.
-/// So a call whose write is lost must fail earlier, or never return.
+/// `fetch_one` ignores the result of `sqlite3_reset`, where SQLite commits.
 #[tokio::test]
-async fn fetch_one_acknowledges_no_lost_write() {
+async fn fetch_one_reports_a_lost_write() {
     const SQL: &str = "UPDATE accounts SET amount = amount + 1 WHERE id = 0 RETURNING amount";
     let mut test = start().await;
-    let mut connection = test[0].pool.acquire().await.unwrap().detach();
-    assert_eq!(number(&mut connection, SQL).await, 101);
+    let mut connection = test[0].pool.acquire().await.unwrap();
+    assert_eq!(number(&mut *connection, SQL).await, 101);
     test.cut(0).unwrap();
-    let call = tokio::spawn(async move { sqlx::query(SQL).fetch_one(&mut connection).await.is_ok() });
+    let call = tokio::time::timeout(PATIENCE, sqlx::query(SQL).fetch_one(&mut *connection));
+    assert!(cause(&call.await.unwrap().unwrap_err()).is_some());
     test.ready().await.unwrap();
     assert_eq!(number(&test[1].pool, SQL).await, 102);
     test.heal();
     test.ready().await.unwrap();
-    // This write waits until the node knows the outcome of the earlier one.
-    test[0].pool.execute(DEPOSIT).await.unwrap();
-    if call.is_finished() && call.await.unwrap() {
-        assert_on_all(&test, AMOUNT, 104).await;
+    assert_eq!(number(&mut *connection, SQL).await, 103);
+}
+
+#[tokio::test]
+async fn a_failed_nested_transaction_fails_the_outer_one() {
+    let small = || Options::default().transaction_bytes_max(1 << 20);
+    let test =
+        TestCluster::start(1, move |node| async move { Ok(small().attach(&node, "bank").await?) }).await.unwrap();
+    let pool = SqlitePoolOptions::new().max_connections(1).connect(&test[0].url()).await.unwrap();
+    pool.execute("CREATE TABLE t (a)").await.unwrap();
+    let mut outer = pool.begin().await.unwrap();
+    outer.execute("INSERT INTO t VALUES ('debit')").await.unwrap();
+    outer.begin().await.unwrap().execute("INSERT INTO t VALUES (zeroblob(9000000))").await.unwrap_err();
+    assert_eq!(cause(&outer.execute("INSERT INTO t VALUES ('credit')").await.unwrap_err()), Some(Cause::Interrupted));
+    outer.commit().await.unwrap_err();
+    let mut next = pool.begin_with("BEGIN IMMEDIATE").await.unwrap();
+    assert_eq!(number(&mut *next, "SELECT count(*) FROM t").await, 0);
+    next.commit().await.unwrap();
+}
+
+#[tokio::test]
+async fn after_a_new_column_the_recipe_gives_the_rows_or_an_error() {
+    const CHECK: &str = "PRAGMA slimcluster_same_schema";
+    const ALL: &str = "SELECT * FROM accounts";
+    const WRITE: &str = "UPDATE accounts SET amount = amount + 1 WHERE id = 0 RETURNING *";
+    let test = start().await;
+    let pool = SqlitePoolOptions::new()
+        .after_connect(|db, _| Box::pin(async { db.execute(CHECK).await.map(drop) }))
+        .before_acquire(|db, _| Box::pin(async { Ok(db.execute(CHECK).await.is_ok()) }));
+    let pool = pool.connect(&test[0].db.url()).await.unwrap();
+    let mut held = pool.acquire().await.unwrap();
+    assert_eq!(sqlx::query(ALL).fetch_all(&mut *held).await.unwrap().len(), 10);
+    assert_eq!(sqlx::query(ALL).fetch_all(&pool).await.unwrap().len(), 10);
+
+    test[1].db.migrate(test[1].pool.execute("ALTER TABLE accounts ADD note")).await.unwrap().unwrap();
+    for sql in [ALL, WRITE] {
+        assert_eq!(cause(&sqlx::query(sql).fetch_all(&mut *held).await.unwrap_err()), Some(Cause::Interrupted));
+    }
+    assert_eq!(number(&mut *held, AMOUNT).await, 100);
+    drop(held);
+    for _ in 0..3 {
+        assert_eq!(sqlx::query(ALL).fetch_all(&pool).await.unwrap().len(), 10);
+        assert_eq!(sqlx::query(WRITE).fetch_one(&pool).await.unwrap().len(), 3);
     }
 }

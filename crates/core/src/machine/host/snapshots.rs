@@ -183,6 +183,9 @@ impl Host {
         }
         if received.is_complete {
             let snapshot = self.snapshots.open_unfinished(index).map_err(|error| error.to_string())?;
+            // The application may learn only here which machines it must attach.
+            let contents = snapshot::read(PieceReader::new(Arc::clone(&snapshot)), index);
+            self.in_snapshot = contents.ok().map(|contents| contents.replicated.versions());
             self.unfetched = last_commands_on_disk(snapshot).map_err(|error| error.to_string())?;
             received.awaits_disk = !self.disks.have_fetched(&self.unfetched)?;
         }
@@ -225,6 +228,7 @@ impl Host {
         let applied = baseline.last.index;
         self.baseline = baseline;
         self.newest = None;
+        self.in_snapshot = Some(self.replicated.versions());
         self.snapshot_at = applied;
         self.spacing.restart();
         self.waiting = None;

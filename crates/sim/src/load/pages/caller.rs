@@ -18,8 +18,16 @@ use crate::world::clock::{MILLISECOND, SECOND};
 
 /// The writers look at their deadlines every 25 ms.
 const HOLD_PRECISION: Duration = Duration::from_millis(25);
-const INTENTS: [Intent; 7] =
-    [Intent::Read, Intent::Read, Intent::MayWrite, Intent::WriteSettled, Intent::Write, Intent::Write, Intent::Write];
+const INTENTS: [Intent; 8] = [
+    Intent::Read,
+    Intent::Read,
+    Intent::MayWrite,
+    Intent::WriteSettled,
+    Intent::WriteCaughtUp,
+    Intent::Write,
+    Intent::Write,
+    Intent::Write,
+];
 
 pub(super) struct Caller {
     application: Rc<Application>,
@@ -119,11 +127,12 @@ impl Caller {
     async fn transact(&mut self) -> Result<(), Abort> {
         let intent = INTENTS[self.below(INTENTS.len())];
         let is_linearizable = self.rng.chance(3, 4);
+        let lost_before = self.application.pages.lost_reads();
         self.begin(intent, is_linearizable).await?;
         self.read_some()?;
         self.linger(if intent == Intent::Read { 6 } else { 100 }).await?;
-        if self.rng.chance(1, if matches!(intent, Intent::Read | Intent::MayWrite) { 2 } else { 16 }) {
-            return Ok(());
+        if self.rng.chance(1, if matches!(intent, Intent::Read | Intent::MayWrite) { 2 } else { 6 }) {
+            return self.answer_without_commit(lost_before).await;
         }
         self.write().await?;
         // A statement may still read after the commit, and another one may write meanwhile.
@@ -132,6 +141,18 @@ impl Caller {
             if self.rng.chance(1, 3) {
                 self.write().await?;
             }
+        }
+        Ok(())
+    }
+
+    /// The program acts on its reads: after a rollback, or while the transaction is still open.
+    async fn answer_without_commit(&mut self, lost_before: u64) -> Result<(), Abort> {
+        let is_confirmed = match self.rng.chance(1, 2) {
+            true => self.connection.roll_back().await,
+            false => self.application.pages.confirm_reads(lost_before).await,
+        };
+        if is_confirmed {
+            self.application.model.borrow_mut().on_read(self.header, None)?;
         }
         Ok(())
     }
@@ -158,7 +179,7 @@ impl Caller {
         }
         let mut model = application.model.borrow_mut();
         self.expected = model.content(header)?;
-        if intent == Intent::Write {
+        if matches!(intent, Intent::Write | Intent::WriteCaughtUp) {
             return Ok(model.on_built_upon(header)?);
         }
         application.served[1].update(|last| last.max(is_linearizable.then_some(began)));
@@ -274,7 +295,7 @@ impl Caller {
     /// A mark hides a commit, too. Its note may leave no room for the blocks.
     async fn commit_as(&mut self, kind: Kind) -> Result<(), PageError> {
         if kind != Kind::Hidden || self.rng.chance(1, 2) {
-            return self.connection.commit(kind).await;
+            return self.connection.commit_and(kind, self.rng.chance(1, 5)).await;
         }
         let mark = Mark { number: self.rng.next(), note_bytes: self.below(32 << 10), callers: self.below(3) };
         self.connection.mark(mark)?;

@@ -200,6 +200,10 @@ impl<O: ApplyObserver> SharedApplier<O> {
             Job::CommandStatus(id, answer) => drop(answer.send(applier.host.command_status(id))),
             Job::End => return true,
         }
+        if let Some(machines) = applier.host.in_snapshot.take() {
+            self.shared
+                .change_versions(|known| std::mem::replace(&mut known.in_snapshot, machines) != known.in_snapshot);
+        }
         self.queued.fetch_sub(1, Ordering::SeqCst);
         false
     }

@@ -1,0 +1,48 @@
+//! Texts in double quotes. A call must not have them, or a misspelt "column" would be a text. But SQLite stores a
+//! trigger or a view without that check, and those of an imported file must work.
+
+use rusqlite::config::DbConfig::SQLITE_DBCONFIG_DQS_DML;
+use rusqlite::{Connection, Error};
+
+use super::{Failure, text};
+
+/// Runs a statement. If it fails at an unknown column, it runs again, and only the schema may have such texts.
+pub(crate) fn allow_in_schema<T>(
+    connection: &Connection,
+    sql: &str,
+    mut run: impl FnMut(&str) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let was_autocommit = connection.is_autocommit();
+    match run(sql) {
+        Err(first) if is_unknown_column(&first) && connection.is_autocommit() == was_autocommit => {
+            connection.set_db_config(SQLITE_DBCONFIG_DQS_DML, true)?;
+            let second = run(&with_backticks(sql));
+            connection.set_db_config(SQLITE_DBCONFIG_DQS_DML, false)?;
+            second
+        }
+        result => result,
+    }
+}
+
+fn is_unknown_column(failure: &Failure) -> bool {
+    match failure {
+        Failure::Sqlite(
+            Error::SqliteFailure(code, Some(message)) | Error::SqlInputError { error: code, msg: message, .. },
+        ) => code.code == rusqlite::ErrorCode::Unknown && message.contains("no such column"),
+        _ => false,
+    }
+}
+
+/// A name in backticks is never a text.
+fn with_backticks(mut sql: &str) -> String {
+    let mut strict = String::new();
+    while !sql.is_empty() {
+        let token;
+        (token, sql) = sql.split_at(text::token_length(sql));
+        match token.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+            Some(name) => strict.extend(["`", &name.replace("\"\"", "\"").replace('`', "``"), "`"]),
+            None => strict.push_str(token),
+        }
+    }
+    strict
+}

@@ -1,0 +1,237 @@
+//! The state of one connection to a shared database, and its trace hook. A program may replace that hook by its own.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ffi::{CStr, CString, c_char, c_int, c_uint, c_void};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::ptr;
+use std::sync::{Arc, Mutex};
+
+use libsqlite3_sys::*;
+
+use super::early_commit::{self, EarlyCommit};
+use super::file::File;
+use super::owner::{describe, running};
+use super::veto::{self, Veto};
+use super::vfs::is_ours;
+use crate::replica::lock;
+use crate::session::{Nesting, Session, WAIT_MIN};
+
+// `SQLITE_TRACE_STMT`, `_PROFILE` and `_ROW`, whose type differs between the versions of `libsqlite3-sys`.
+const BEGINS: c_uint = 1;
+/// This event follows a commit in `sqlite3_step`, and precedes one in `sqlite3_reset`.
+const ENDS: c_uint = 2;
+/// After a change of the schema, a statement ends and runs again without `BEGINS`. Only this event shows that.
+const HAS_ROW: c_uint = 4;
+
+/// By the path of the main file, which is unique. Each entry stays until its connection closes.
+static ALL: Mutex<BTreeMap<Vec<u8>, Arc<Hooks>>> = Mutex::new(BTreeMap::new());
+
+/// All methods run within calls of the connection. So it is open, and no other thread uses it.
+pub(super) struct Hooks {
+    pub connection: *mut sqlite3,
+    path: Vec<u8>,
+    pub veto: Veto,
+    pub early: EarlyCommit,
+    pub wants_wal: Cell<bool>,
+    /// A file has failed the running statement.
+    pub has_failed: Cell<bool>,
+    /// This crate runs statements of its own.
+    is_quiet: Cell<bool>,
+    nesting: RefCell<Nesting>,
+    /// The writes whose rows the driver still reads, so that it will see the result of their commit.
+    followed: RefCell<Vec<*mut sqlite3_stmt>>,
+}
+
+// SAFETY: see above.
+unsafe impl Send for Hooks {}
+// SAFETY: see above.
+unsafe impl Sync for Hooks {}
+
+/// SQLite calls this for each new connection of the process. The type of the message differs between the versions.
+pub(super) unsafe extern "C" fn on_open<M>(
+    connection: *mut sqlite3,
+    _: *mut M,
+    routines: *const sqlite3_api_routines,
+) -> c_int {
+    // SAFETY: the connection is open, and its name is null or a C string. `ALL` keeps the hooks until `on_close`.
+    unsafe {
+        let path = sqlite3_db_filename(connection, c"main".as_ptr());
+        if !is_ours(path) {
+            return SQLITE_OK;
+        }
+        early_commit::find_functions(routines);
+        let hooks = Arc::new(Hooks {
+            connection,
+            path: CStr::from_ptr(path).to_bytes().to_vec(),
+            veto: Veto::new(connection),
+            early: Default::default(),
+            wants_wal: Default::default(),
+            has_failed: Default::default(),
+            is_quiet: Default::default(),
+            nesting: Default::default(),
+            followed: Default::default(),
+        });
+        lock(&ALL).insert(hooks.path.clone(), Arc::clone(&hooks));
+        let this = Arc::as_ptr(&hooks).cast_mut().cast();
+        // This function has only a destructor. Unlike a hook, a module or the main file, it lasts to the end.
+        let name = c"slimcluster_hooks".as_ptr();
+        let code = sqlite3_create_function_v2(
+            connection,
+            name,
+            0,
+            SQLITE_UTF8,
+            this,
+            Some(nothing),
+            None,
+            None,
+            Some(on_close),
+        );
+        if code == SQLITE_OK {
+            sqlite3_trace_v2(connection, BEGINS | ENDS | HAS_ROW, Some(trace), this);
+            // diesel sets none. Only the busy handler repeats a statement that was not expected to write.
+            sqlite3_busy_timeout(connection, WAIT_MIN.as_millis() as c_int);
+            hooks.veto.arm();
+            hooks.add_failing_table();
+        }
+        code
+    }
+}
+
+extern "C" fn nothing(_: *mut sqlite3_context, _: c_int, _: *mut *mut sqlite3_value) {}
+
+unsafe extern "C" fn on_close(hooks: *mut c_void) {
+    // SAFETY: `on_open` has passed this value.
+    let path = unsafe { (*hooks.cast::<Hooks>()).path.clone() };
+    lock(&ALL).remove(&path);
+}
+
+#[inline(never)]
+unsafe extern "C" fn trace(event: c_uint, hooks: *mut c_void, statement: *mut c_void, sql: *mut c_void) -> c_int {
+    // SAFETY: `on_open` has passed the hooks. SQLite passes a statement of their connection, and with `BEGINS` a text.
+    let _ = catch_unwind(AssertUnwindSafe(|| unsafe {
+        let hooks = &*hooks.cast::<Hooks>();
+        match event {
+            _ if hooks.is_quiet.get() => {}
+            BEGINS => hooks.on_begin(statement.cast(), sql.cast()),
+            HAS_ROW => hooks.on_row(statement.cast()),
+            _ => hooks.on_end(statement.cast()),
+        }
+    }));
+    0
+}
+
+impl Hooks {
+    /// # Safety
+    /// The caller runs within a call of the connection that has this main file.
+    pub unsafe fn of(path: &[u8]) -> Option<Arc<Hooks>> {
+        lock(&ALL).get(path).cloned()
+    }
+
+    /// Whether the program has left both callbacks alone.
+    pub fn can_veto(&self) -> bool {
+        // SAFETY: see `Hooks`.
+        let hook = veto::callbacks().map(|callbacks| unsafe { callbacks.trace.read(self.connection) });
+        hook == Some(trace as *const () as usize) && self.veto.is_armed()
+    }
+
+    pub fn is_followed(&self, statement: *mut sqlite3_stmt) -> bool {
+        self.followed.borrow().contains(&statement)
+    }
+
+    pub fn is_stand_in(&self) -> bool {
+        self.nesting.borrow().is_stand_in() && self.is_in_transaction()
+    }
+
+    /// No method of the main file may run, and `work` must not make SQLite call one.
+    pub fn with_file<T>(&self, work: impl FnOnce(&mut File) -> T) -> Option<T> {
+        let mut file: *mut sqlite3_file = ptr::null_mut();
+        // SAFETY: see `Hooks`, and above.
+        unsafe {
+            sqlite3_file_control(self.connection, c"main".as_ptr(), SQLITE_FCNTL_FILE_POINTER, (&raw mut file).cast());
+            File::if_ours(file).map(work)
+        }
+    }
+
+    pub fn with_session<T>(&self, work: impl FnOnce(&mut Session) -> T) -> Option<T> {
+        self.with_file(|file| file.session().map(work))?
+    }
+
+    pub fn quietly<T>(&self, work: impl FnOnce() -> T) -> T {
+        let before = self.is_quiet.replace(true);
+        let result = work();
+        self.is_quiet.set(before);
+        result
+    }
+
+    pub fn run(&self, sql: &CStr) -> c_int {
+        // SAFETY: see `Hooks`.
+        self.quietly(|| unsafe { sqlite3_exec(self.connection, sql.as_ptr(), None, ptr::null_mut(), ptr::null_mut()) })
+    }
+
+    unsafe fn on_begin(&self, statement: *mut sqlite3_stmt, sql: *const c_char) {
+        self.veto.on_step();
+        // SAFETY: the statement runs. These functions only read its fields.
+        unsafe {
+            // Triggers, and the statements that SQLite runs within another one, come with a comment as their text.
+            if sql != sqlite3_sql(statement) {
+                return;
+            }
+            // A blob or a compilation may have failed.
+            if self.has_failed.get() {
+                self.follow_transaction();
+            }
+            let has_rows = sqlite3_column_count(statement) > 0;
+            let first = if has_rows { None } else { self.nesting.borrow_mut().before(CStr::from_ptr(sql).to_bytes()) };
+            self.run_text(first);
+            if sqlite3_stmt_readonly(statement) == 0 {
+                self.with_session(|session| session.on_write_statement(|| describe(statement)));
+                if has_rows && !self.is_in_transaction() {
+                    self.prepare_early_commit();
+                }
+            }
+        }
+    }
+
+    unsafe fn on_row(&self, statement: *mut sqlite3_stmt) {
+        self.veto.on_step();
+        self.veto.arm();
+        // SAFETY: the statement runs, and has a row.
+        unsafe {
+            if sqlite3_stmt_readonly(statement) == 0
+                && sqlite3_column_count(statement) > 0
+                && !self.is_followed(statement)
+            {
+                self.followed.borrow_mut().push(statement);
+                self.answer_journal_mode(statement);
+                self.commit_early(statement);
+            }
+        }
+    }
+
+    fn on_end(&self, statement: *mut sqlite3_stmt) {
+        self.followed.borrow_mut().retain(|followed| *followed != statement);
+        self.veto.on_end(statement);
+        // SAFETY: see `Hooks`.
+        let is_inner = || unsafe { running(self.connection).any(|it| it != statement && sqlite3_data_count(it) == 0) };
+        if !(self.has_failed.get() && is_inner()) {
+            self.follow_transaction();
+        }
+    }
+
+    fn follow_transaction(&self) {
+        let stand_in = self.nesting.borrow_mut().after(self.is_in_transaction(), self.has_failed.take());
+        self.run_text(stand_in.as_deref());
+    }
+
+    fn run_text(&self, sql: Option<&str>) {
+        if let Some(Ok(sql)) = sql.map(CString::new) {
+            self.run(&sql);
+        }
+    }
+
+    fn is_in_transaction(&self) -> bool {
+        // SAFETY: see `Hooks`.
+        unsafe { sqlite3_get_autocommit(self.connection) == 0 }
+    }
+}

@@ -1,0 +1,59 @@
+//! A transaction that has locked a shared database and attached files, as `BEGIN IMMEDIATE` does.
+//!
+//! SQLite lists the journals of all these files in a *super-journal*. Deleting that is its commit, and it ignores all
+//! later errors. So the shared database commits at this moment. No commit can be atomic in both, so the transaction
+//! must have left the other files alone.
+
+use std::ffi::{OsStr, c_int};
+use std::io::{ErrorKind, Read as _};
+use std::os::unix::ffi::OsStrExt as _;
+
+use libsqlite3_sys::SQLITE_IOERR;
+
+use super::hooks::Hooks;
+use crate::address::FOLDER;
+use crate::session::Statement;
+use crate::{Cause, Failure};
+
+/// SQLite appends this and a random number to the path of the main file.
+const MARK: &str = "-mj";
+/// A journal that is not in use is missing, is empty, or begins with this many zeros.
+const HEADER_BYTES: u64 = 28;
+
+/// The path of the main file, if this is a super-journal.
+pub(super) fn main_path(path: &str) -> Option<&str> {
+    path.rsplit_once(MARK).map(|(main, _)| main).filter(|main| main.contains('~'))
+}
+
+/// SQLite lists a journal. That of the main file comes first.
+pub(super) fn check(main: &str, offset: u64, journal: &[u8]) -> Result<(), Failure> {
+    let journal = journal.strip_suffix(b"\0").unwrap_or(journal);
+    let is_allowed = match offset {
+        0 => journal.strip_suffix(b"-journal") == Some(main.as_bytes()),
+        _ => !journal.starts_with(FOLDER.as_bytes()) && is_unused(OsStr::from_bytes(journal)),
+    };
+    let reason = "one transaction cannot write a shared database and another file: use a plain BEGIN, and commit each \
+                  file alone";
+    if is_allowed { Ok(()) } else { Err(Failure::new(Cause::Refused, reason)) }
+}
+
+/// # Safety
+/// SQLite deletes the super-journal of the connection with this main file.
+pub(super) unsafe fn commit(main: &str) -> c_int {
+    // SAFETY: see above.
+    let Some(hooks) = (unsafe { Hooks::of(main.as_bytes()) }) else { return SQLITE_IOERR };
+    let committed = hooks.with_file(|file| {
+        file.call_session(SQLITE_IOERR, |session, owner| {
+            session.commit_early(Statement::default(), owner.has_open_query())
+        })
+    });
+    committed.unwrap_or(SQLITE_IOERR)
+}
+
+fn is_unused(journal: &OsStr) -> bool {
+    let mut header = Vec::new();
+    match std::fs::File::open(journal).and_then(|file| file.take(HEADER_BYTES).read_to_end(&mut header)) {
+        Ok(_) => header.iter().all(|byte| *byte == 0),
+        Err(error) => error.kind() == ErrorKind::NotFound,
+    }
+}

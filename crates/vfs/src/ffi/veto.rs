@@ -1,0 +1,164 @@
+//! Turns the answer of a single statement into an error, after SQLite has computed it.
+//!
+//! SQLite asks its progress handler once more before a step returns: after the trace of a row, and after the rollback
+//! of a failed statement. "Stop" then gives `SQLITE_INTERRUPT`. That rests on SQLite's source, so the first `attach`
+//! tries it. The handler must be set before the step begins, with an interval of one instruction.
+
+use std::cell::Cell;
+use std::ffi::{CStr, c_int, c_void};
+use std::ptr;
+use std::sync::OnceLock;
+
+use libsqlite3_sys::*;
+
+use super::Handle;
+use super::owner::statements;
+use super::private_fields::Callbacks;
+
+/// The handler would slow a scan by up to a half. So it steps back after this many instructions without a row.
+const CALLS_MAX: u32 = 2_000;
+
+/// Set only if the linked SQLite has passed the trial.
+static CALLBACKS: OnceLock<Callbacks> = OnceLock::new();
+
+pub(super) struct Veto {
+    connection: *mut sqlite3,
+    /// The write outside a transaction that runs now.
+    watched: Cell<*mut sqlite3_stmt>,
+    is_cast: Cell<bool>,
+    /// 0 while the handler does not count.
+    calls_left: Cell<u32>,
+    has_long_interval: Cell<bool>,
+}
+
+pub(super) fn callbacks() -> Option<&'static Callbacks> {
+    CALLBACKS.get()
+}
+
+pub(super) fn try_linked_sqlite() {
+    let trial = || {
+        let handle = Handle::open(":memory:".as_ref(), SQLITE_OPEN_READWRITE).ok()?;
+        handle.run(c"CREATE TABLE t (a UNIQUE); INSERT INTO t VALUES (1)").ok()?;
+        let veto = Veto::new(handle.0);
+        // SAFETY: the connection is this function's own, and runs no statement after `veto` is dropped.
+        unsafe {
+            let callbacks = Callbacks::find(handle.0)?;
+            veto.set_interval(1);
+            let is_vetoed = |sql: &CStr| {
+                sqlite3_prepare_v2(handle.0, sql.as_ptr(), -1, veto.watched.as_ptr(), ptr::null_mut());
+                veto.is_cast.set(true);
+                let error = handle.check(sqlite3_step(veto.watched.get()));
+                sqlite3_finalize(veto.watched.get());
+                error.is_err_and(|error| error.code == SQLITE_INTERRUPT && error.message == "interrupted")
+            };
+            [c"SELECT a FROM t", c"INSERT INTO t VALUES (1)"].into_iter().all(is_vetoed).then_some(callbacks)
+        }
+    };
+    match trial() {
+        Some(callbacks) => drop(CALLBACKS.set(callbacks)),
+        None => tracing::warn!("this SQLite cannot take an answer back, so writes outside a transaction are slower"),
+    }
+}
+
+/// All methods run within calls of the connection, which outlives them.
+impl Veto {
+    pub fn new(connection: *mut sqlite3) -> Self {
+        Veto {
+            connection,
+            watched: Cell::default(),
+            is_cast: false.into(),
+            calls_left: 0.into(),
+            has_long_interval: false.into(),
+        }
+    }
+
+    /// Sets the handler, unless the program has its own. This value must not move afterwards.
+    pub fn arm(&self) {
+        if self.handler() == Some(0) || self.has_long_interval.take() && self.is_armed() {
+            self.set_interval(1);
+        }
+    }
+
+    pub fn is_armed(&self) -> bool {
+        self.handler() == Some(on_progress as *const () as usize) && !self.has_long_interval.get()
+    }
+
+    pub fn watch(&self, statement: *mut sqlite3_stmt) {
+        self.watched.set(statement);
+    }
+
+    pub fn watched(&self) -> *mut sqlite3_stmt {
+        self.watched.get()
+    }
+
+    /// Makes the present step of the watched statement fail. Returns false if there is none.
+    pub fn cast(&self) -> bool {
+        self.is_cast.set(!self.watched.get().is_null());
+        self.is_cast.get()
+    }
+
+    /// A statement begins, or has a row.
+    pub fn on_step(&self) {
+        self.calls_left.set(CALLS_MAX);
+    }
+
+    pub fn on_end(&self, statement: *mut sqlite3_stmt) {
+        self.calls_left.set(0);
+        if self.watched.get() == statement {
+            self.watched.take();
+            self.is_cast.take();
+        }
+        self.arm();
+    }
+
+    fn handler(&self) -> Option<usize> {
+        // SAFETY: see above.
+        callbacks().map(|callbacks| unsafe { callbacks.progress.read(self.connection) })
+    }
+
+    fn set_interval(&self, instructions: c_int) {
+        self.has_long_interval.set(instructions > 1);
+        let this = ptr::from_ref(self).cast_mut().cast();
+        // SAFETY: see above.
+        unsafe { sqlite3_progress_handler(self.connection, instructions, Some(on_progress), this) };
+    }
+
+    #[cold]
+    fn strike(&self) -> bool {
+        let statement = self.watched.get();
+        // SAFETY: the statement is in the list of the connection. SQLite has halted it before the reset.
+        unsafe {
+            if statements(self.connection).all(|known| known != statement) {
+                self.is_cast.take();
+                return false;
+            }
+            let has_halted = sqlite3_stmt_busy(statement) == 0;
+            if !has_halted && sqlite3_data_count(statement) == 0 {
+                return false;
+            }
+            self.is_cast.take();
+            // Otherwise the message would stay, such as "UNIQUE constraint failed".
+            if has_halted {
+                sqlite3_reset(statement);
+            }
+        }
+        true
+    }
+}
+
+#[inline(never)]
+unsafe extern "C" fn on_progress(veto: *mut c_void) -> c_int {
+    // SAFETY: `set_interval` has passed this value.
+    let veto = unsafe { &*veto.cast::<Veto>() };
+    if veto.is_cast.get() {
+        return veto.strike().into();
+    }
+    let calls_left = veto.calls_left.replace(veto.calls_left.get().saturating_sub(1));
+    if veto.has_long_interval.get() {
+        // The running step has just planned its next call by the long interval. Later steps get the short one.
+        veto.set_interval(1);
+    } else if calls_left == 1 && veto.watched.get().is_null() {
+        veto.set_interval(c_int::MAX);
+    }
+    0
+}

@@ -1,0 +1,91 @@
+//! Attaches the databases that the cluster has, before the program knows their names.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use slimcluster::{Cluster, ReplicateError};
+use slimcluster_pages::VARIANT;
+use tokio::sync::Mutex;
+
+use crate::replica::{Background, Machine, Replica};
+use crate::{Error, Options, address};
+
+/// A `Database` has this kind of command too, and only `slimcluster-sqlite` can attach it.
+const VARIANT_OF_DATABASE: &str = "sql";
+/// Each database has threads, timers and an entry in each status. 300 of them hardly work.
+const DATABASES_ADVISED_MAX: usize = 128;
+
+/// The program and the task below may want the same name at the same time.
+static ATTACHING: Mutex<()> = Mutex::const_new(());
+
+/// Attaches all databases that the cluster has, and each one that another copy attaches later. Call it on every copy,
+/// soon after the start, if the program attaches databases late, such as one for each tenant.
+///
+/// A copy applies the log in order, so it stops at the first commit of a database that it lacks. And a new database
+/// takes no write until all copies have it. This call removes both obstacles. It returns immediately, and works until
+/// the node stops. [`attach`](crate::attach) still gives you each handle, once, with your [`Options`].
+///
+/// # Errors
+/// The node has no consensus, or the system refuses a thread.
+pub async fn attach_stored(cluster: &Cluster) -> Result<(), Error> {
+    if !cluster.has_consensus() {
+        return Err(ReplicateError::NoConsensus.into());
+    }
+    let background = Background::start().await?;
+    let cluster = cluster.unowned();
+    background.runtime.clone().spawn(async move {
+        follow(cluster).await;
+        drop(background);
+    });
+    Ok(())
+}
+
+/// Attaches a database for the program, or gives it one that [`attach_stored`] has attached.
+pub(crate) async fn attach_or_claim(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Replica>, Error> {
+    let cluster = cluster.unowned();
+    let name = name.to_owned();
+    // A driver may block the caller's thread while this future holds the lock.
+    let attached = async move {
+        let _alone = ATTACHING.lock().await;
+        let is_free = |it: &Arc<Replica>| it.name() == name && it.is_unclaimed.swap(false, Ordering::Relaxed);
+        let Some(replica) = address::of_node(&cluster).into_iter().find(is_free) else {
+            return start(&cluster, &name, options).await;
+        };
+        replica.set_options(options);
+        Ok(replica)
+    };
+    Background::start().await?.run(attached).await?
+}
+
+async fn follow(cluster: Cluster) {
+    let mut status = cluster.watch_status();
+    let mut failed = BTreeSet::new();
+    loop {
+        let alone = ATTACHING.lock().await;
+        // In this order, no new `Database` can be in the first list alone.
+        let names = cluster.machines_with(VARIANT);
+        let mut known = BTreeSet::from_iter(cluster.machines_with(VARIANT_OF_DATABASE));
+        known.extend(address::of_node(&cluster).iter().map(|replica| replica.name().to_owned()));
+        for name in names.into_iter().filter(|name| !known.contains(name)) {
+            match start(&cluster, &name, Options::default()).await {
+                Ok(replica) => replica.is_unclaimed.store(true, Ordering::Relaxed),
+                Err(error) if failed.insert(name.clone()) => tracing::warn!(node = cluster.node_name(), "{error}"),
+                Err(_) => {}
+            }
+        }
+        drop(alone);
+        if status.changed().await.is_none() {
+            return;
+        }
+    }
+}
+
+async fn start(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Replica>, Error> {
+    let (replica, _) = Replica::start(cluster, name, options, Machine::new).await?;
+    if address::of_node(cluster).len() == DATABASES_ADVISED_MAX + 1 {
+        let remedy = "let tenants share a database, or use several clusters";
+        tracing::warn!(node = cluster.node_name(), "more than {DATABASES_ADVISED_MAX} databases are slow: {remedy}");
+    }
+    Ok(replica)
+}

@@ -1,0 +1,86 @@
+//! No answer rests on a commit that is then lost.
+
+use std::thread::{self, JoinHandle};
+
+use axum::body::Body;
+use axum::http::Request;
+use axum::routing::post;
+use tower::ServiceExt as _;
+
+use super::*;
+
+const INSERT: &str = "INSERT INTO t VALUES ('rent')";
+
+/// Lets `second` wait for the write lock, and then gives it a pending commit that no majority gets.
+async fn behind_a_lost_commit<T>(second: impl FnOnce(&DatabaseFile, Connection) -> JoinHandle<T>) -> T {
+    let mut copies = copies(2).await;
+    let [first, other] = [(); 2].map(|()| connect(&copies[0]));
+    run(&first, "CREATE TABLE t (a UNIQUE)");
+    [INSERT, "DELETE FROM t", "BEGIN IMMEDIATE", "COMMIT"].into_iter().for_each(|sql| run(&other, sql));
+    run(&first, &format!("BEGIN; {INSERT}"));
+    let second = second(&copies[0], other);
+    wait_until(|| has_metric(copies.node(0), "waiting_writers", 1));
+    copies.cut(1).unwrap();
+    assert!(first.execute_batch("COMMIT").is_err());
+    second.join().unwrap()
+}
+
+#[tokio::test]
+async fn a_single_statement_reports_no_duplicate_of_a_lost_row() {
+    for has_own_handler in [false, true] {
+        let answer = behind_a_lost_commit(|_, mut db| {
+            if has_own_handler {
+                db.progress_handler(1_000, Some(|| false)).unwrap();
+            }
+            thread::spawn(move || db.execute_batch(INSERT))
+        });
+        let answer = answer.await;
+        assert!(!format!("{answer:?}").contains("UNIQUE"), "{answer:?}");
+        assert!(cause(answer).is_some());
+    }
+}
+
+#[tokio::test]
+async fn the_layer_holds_the_answer_of_a_transaction_that_is_still_open() {
+    let response = behind_a_lost_commit(|file, db| {
+        let db = std::sync::Arc::new(std::sync::Mutex::new(db));
+        let handler = async move || {
+            let db = db.lock().unwrap();
+            format!("{:?}", db.execute_batch("BEGIN IMMEDIATE").and_then(|()| db.execute_batch(INSERT)))
+        };
+        let app = axum::Router::new().route("/", post(handler)).layer(file.confirm_layer());
+        let answer = app.oneshot(Request::post("/").body(Body::empty()).unwrap());
+        thread::spawn(|| tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(answer).unwrap())
+    });
+    let (head, body) = response.await.into_parts();
+    let body = format!("{:?}", axum::body::to_bytes(body, 1_000).await.unwrap());
+    // On a busy machine, the token is too old for a further transaction, and `BEGIN` fails.
+    let is_unknown = head.status == 504 && head.headers["slimcluster-outcome"] == "unknown";
+    assert!(is_unknown || body.contains("Err(") && !body.contains("UNIQUE"), "{body}");
+}
+
+#[tokio::test]
+async fn a_true_duplicate_stays_one() {
+    let copies = copies(1).await;
+    let db = connect(&copies[0]);
+    run(&db, &format!("CREATE TABLE t (a UNIQUE); {INSERT}"));
+    let answer = copies[0].confirm(async { db.execute_batch(INSERT) }).await.unwrap();
+    assert!(answer.unwrap_err().to_string().contains("UNIQUE"));
+}
+
+#[tokio::test]
+async fn a_watcher_hears_of_the_commits_of_another_copy_and_of_the_stop() {
+    let copies = copies(2).await;
+    let writer = connect(&copies[0]);
+    run(&writer, "CREATE TABLE t (a)");
+    assert_eq!(count(&connect(&copies[1])), 0);
+    let mut commits = copies[1].commits();
+    run(&writer, INSERT);
+    tokio::time::timeout(HANG, commits.changed()).await.unwrap().unwrap();
+    assert_eq!(count(&connect(&copies[1].local())), 1);
+    run(&writer, "BEGIN IMMEDIATE; COMMIT");
+    assert_eq!(count(&connect(&copies[1])), 1);
+    assert!(tokio::time::timeout(Duration::ZERO, commits.changed()).await.is_err());
+    copies.node(1).abort().await;
+    assert!(commits.changed().await.is_err());
+}
