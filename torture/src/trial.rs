@@ -75,7 +75,7 @@ impl Trial {
     /// Goes to this build, back to the release, and forward again. A fault strikes each mixed cluster.
     fn upgrade(&mut self, release: &Path, converts: bool) -> Result<()> {
         sleep(FOUNDING);
-        let current = program("torture-node")?;
+        let current = program("torture-drivers")?;
         for (build, fault) in [(&*current, Fault::Kill), (release, Fault::Pause), (&*current, Fault::Deaf)] {
             note(format!("all nodes change to {}", if build == release { "the release" } else { "this build" }));
             let struck_at = self.rng.usize(..NODES - 1);

@@ -50,10 +50,12 @@ impl Pools {
             self.idle().entry(way).or_default().push(connection);
             result
         });
-        result.map_err(|error| match error.sqlite_error().and_then(|error| Cause::of_code(error.extended_code.get())) {
-            Some(Cause::Unknown) => Outcome::Unknown("reported by the node".to_owned()),
-            Some(cause) => Outcome::NotCommitted(format!("{cause:?}")),
-            None => Outcome::unexpected(format!("{way:?}: {error:?}")),
+        result.map_err(|error| {
+            match error.sqlite_error().and_then(|error| Cause::of_code(error.extended_code.into())) {
+                Some(Cause::Unknown) => Outcome::Unknown("reported by the node".to_owned()),
+                Some(cause) => Outcome::NotCommitted(format!("{cause:?}")),
+                None => Outcome::unexpected(format!("{way:?}: {error:?}")),
+            }
         })
     }
 

@@ -28,7 +28,7 @@ pub struct Node {
 impl Node {
     pub fn new(number: usize) -> Result<Node> {
         let disk = Disk::new(format!("n{number}"))?;
-        Ok(Node { number, process: None, program: program("torture-node")?, disk, may_end: false })
+        Ok(Node { number, process: None, program: program("torture-drivers")?, disk, may_end: false })
     }
 
     pub fn start(&mut self) -> Result<()> {
