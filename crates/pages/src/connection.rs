@@ -209,7 +209,7 @@ impl Connection {
         self.commit_and(kind, false).await
     }
 
-    /// With `keeps_lock`, other writers wait a moment longer, so that this connection can `reserve` again.
+    /// With `keeps_lock`, other writers go on waiting, so that this connection can `reserve` again.
     pub async fn commit_and(&mut self, kind: Kind, keeps_lock: bool) -> Result<(), PageError> {
         self.change(0, |pages, _, changes| changes.fill_holes(pages))?;
         let changes = Arc::new(self.enter(State::Reading).ok_or(PageError::Displaced)?);
@@ -226,6 +226,13 @@ impl Connection {
         }
         self.seen = Some(id);
         Ok(())
+    }
+
+    /// The connection has kept the lock, but may never write again. Other writers wait only a moment longer.
+    pub fn shorten_hold(&mut self) {
+        if let Some(lock) = self.lock {
+            self.pages.writers(|writers, _| writers.shorten_hold(lock));
+        }
     }
 
     /// Drops the writes, and releases the write lock. Reads may go on.

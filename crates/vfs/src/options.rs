@@ -68,6 +68,6 @@ impl Options {
                 "transaction_bytes_max is {bytes}: give it at least {TRANSACTION_BYTES_MIN}"
             )));
         }
-        Ok(DatabaseFile::new(cluster, stored::attach_or_claim(cluster, name, self).await?))
+        Ok(DatabaseFile::new(cluster, stored::attach_or_find(cluster, name, self).await?))
     }
 }

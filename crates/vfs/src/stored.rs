@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use slimcluster::{Cluster, ReplicateError};
 use slimcluster_pages::VARIANT;
@@ -16,15 +15,18 @@ const VARIANT_OF_DATABASE: &str = "sql";
 /// Each database has threads, timers and an entry in each status. 300 of them hardly work.
 const DATABASES_ADVISED_MAX: usize = 128;
 
-/// The program and the task below may want the same name at the same time.
-static ATTACHING: Mutex<()> = Mutex::const_new(());
+/// The nodes that have called [`attach_stored`]. Each attach holds this lock, because the program and that task may
+/// want the same name at the same time.
+static FOLLOWING: Mutex<Vec<Cluster>> = Mutex::const_new(Vec::new());
 
 /// Attaches all databases that the cluster has, and each one that another copy attaches later. Call it on every copy,
 /// soon after the start, if the program attaches databases late, such as one for each tenant.
 ///
 /// A copy applies the log in order, so it stops at the first commit of a database that it lacks. And a new database
-/// takes no write until all copies have it. This call removes both obstacles. It returns immediately, and works until
-/// the node stops. [`attach`](crate::attach) still gives you each handle, once, with your [`Options`].
+/// takes no write until all copies have it. With this call, they only have to run. It returns immediately, and works
+/// until the node stops.
+///
+/// [`attach`](crate::attach) still gives you each handle, and may now be repeated. Its last [`Options`] count.
 ///
 /// # Errors
 /// The node has no consensus, or the system refuses a thread.
@@ -34,22 +36,26 @@ pub async fn attach_stored(cluster: &Cluster) -> Result<(), Error> {
     }
     let background = Background::start().await?;
     let cluster = cluster.unowned();
+    let listed = cluster.clone();
+    background.run(async move { FOLLOWING.lock().await.push(listed) }).await?;
     background.runtime.clone().spawn(async move {
         follow(cluster).await;
+        FOLLOWING.lock().await.retain(|node| !node.is_stopped());
         drop(background);
     });
     Ok(())
 }
 
-/// Attaches a database for the program, or gives it one that [`attach_stored`] has attached.
-pub(crate) async fn attach_or_claim(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Replica>, Error> {
+/// Attaches a database for the program, unless the node follows the stored ones and has it already.
+pub(crate) async fn attach_or_find(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Replica>, Error> {
     let cluster = cluster.unowned();
     let name = name.to_owned();
     // A driver may block the caller's thread while this future holds the lock.
     let attached = async move {
-        let _alone = ATTACHING.lock().await;
-        let is_free = |it: &Arc<Replica>| it.name() == name && it.is_unclaimed.swap(false, Ordering::Relaxed);
-        let Some(replica) = address::of_node(&cluster).into_iter().find(is_free) else {
+        let following = FOLLOWING.lock().await;
+        let may_repeat = following.iter().any(|node| node.node_id() == cluster.node_id() && !node.is_stopped());
+        let is_meant = |it: &Arc<Replica>| may_repeat && it.name() == name && it.has_own_machine;
+        let Some(replica) = address::of_node(&cluster).into_iter().find(is_meant) else {
             return start(&cluster, &name, options).await;
         };
         replica.set_options(options);
@@ -62,16 +68,16 @@ async fn follow(cluster: Cluster) {
     let mut status = cluster.watch_status();
     let mut failed = BTreeSet::new();
     loop {
-        let alone = ATTACHING.lock().await;
+        let alone = FOLLOWING.lock().await;
         // In this order, no new `Database` can be in the first list alone.
         let names = cluster.machines_with(VARIANT);
         let mut known = BTreeSet::from_iter(cluster.machines_with(VARIANT_OF_DATABASE));
         known.extend(address::of_node(&cluster).iter().map(|replica| replica.name().to_owned()));
         for name in names.into_iter().filter(|name| !known.contains(name)) {
-            match start(&cluster, &name, Options::default()).await {
-                Ok(replica) => replica.is_unclaimed.store(true, Ordering::Relaxed),
-                Err(error) if failed.insert(name.clone()) => tracing::warn!(node = cluster.node_name(), "{error}"),
-                Err(_) => {}
+            if let Err(error) = start(&cluster, &name, Options::default()).await
+                && failed.insert(name)
+            {
+                tracing::warn!(node = cluster.node_name(), "{error}");
             }
         }
         drop(alone);

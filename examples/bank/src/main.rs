@@ -116,7 +116,7 @@ async fn open(url: &str) -> sqlx::Result<SqlitePool> {
 async fn serve(options: Options) -> slimcluster::Result<()> {
     let cluster = options.builder()?.start().await?;
     let db = slimcluster_vfs::attach(&cluster, "bank").await?;
-    let pool = db.migrate(open(&db.url())).await?.map_err(std::io::Error::other)?;
+    let pool = cluster.serve_ops_during(db.migrate(open(&db.url()))).await?.map_err(std::io::Error::other)?;
     let app = Router::new()
         .route("/accounts", get(accounts))
         .route("/transfers", get(tags).post(transfer))

@@ -15,6 +15,8 @@ use crate::command::CommitId;
 const GUESS_HOLD_MAX: Duration = Duration::from_millis(100);
 /// The same for a holder that has committed, and may write again.
 const KEPT_MAX: Duration = Duration::from_secs(1);
+/// A series of such commits gives way before the other writers fail.
+const KEPT_IN_ALL_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LockId(u64);
@@ -111,9 +113,12 @@ impl WriteLock {
     }
 
     pub fn keep(&mut self) {
-        if let Some(holder) = &mut self.holder {
-            holder.hold_max = holder.hold_max.min(holder.awaited_for + KEPT_MAX);
-            holder.is_kept = true;
+        self.holder.iter_mut().for_each(|holder| holder.is_kept = true);
+    }
+
+    pub fn shorten_hold(&mut self, id: LockId) {
+        if let Some(holder) = self.holder.as_mut().filter(|holder| holder.id == id) {
+            holder.hold_max = holder.hold_max.min(holder.awaited_for + KEPT_MAX).min(KEPT_IN_ALL_MAX);
         }
     }
 

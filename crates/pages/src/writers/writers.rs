@@ -115,6 +115,10 @@ impl Writers {
         Ok((id, self.pending.push(now, id, changes, kind)))
     }
 
+    pub fn shorten_hold(&mut self, holder: LockId) {
+        self.lock.shorten_hold(holder);
+    }
+
     pub fn release(&mut self, holder: LockId) {
         self.lock.release(holder);
     }

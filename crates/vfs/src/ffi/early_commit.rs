@@ -98,6 +98,7 @@ impl Hooks {
             })
         };
         if !is_intact || self.with_file(commit) != Some(SQLITE_OK) {
+            self.veto.watch(statement);
             self.veto.cast();
         }
     }
@@ -106,7 +107,8 @@ impl Hooks {
     fn nothing_else_decides(&self, statement: *mut sqlite3_stmt) -> bool {
         // SAFETY: see `Hooks`.
         unsafe {
-            self.veto.watched() == statement
+            !self.is_in_transaction()
+                && self.can_veto()
                 && veto::callbacks().is_some_and(|callbacks| callbacks.commit.read(self.connection) == 0)
                 && self.status(SQLITE_DBSTATUS_DEFERRED_FKS) == 0
                 && running(self.connection).all(|other| other == statement || sqlite3_stmt_readonly(other) != 0)

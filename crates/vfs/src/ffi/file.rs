@@ -104,7 +104,10 @@ impl File {
         let _ = catch_unwind(AssertUnwindSafe(|| replica.note(&failure)));
         let code = failure.code(primary);
         failure.leave_on_thread();
-        self.after_failure();
+        // This code ends no transaction, and the busy handler may try again.
+        if code != SQLITE_BUSY {
+            self.after_failure();
+        }
         code
     }
 

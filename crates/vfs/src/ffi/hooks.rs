@@ -185,7 +185,12 @@ impl Hooks {
             let first = if has_rows { None } else { self.nesting.borrow_mut().before(CStr::from_ptr(sql).to_bytes()) };
             self.run_text(first);
             if sqlite3_stmt_readonly(statement) == 0 {
-                self.with_session(|session| session.on_write_statement(|| describe(statement)));
+                let admit = |file: &mut File| {
+                    file.call_session(SQLITE_IOERR, |it, _| it.on_write_statement(|| describe(statement)))
+                };
+                if self.with_file(admit).is_some_and(|code| code != SQLITE_OK) {
+                    sqlite3_interrupt(self.connection);
+                }
                 if has_rows && !self.is_in_transaction() {
                     self.prepare_early_commit();
                 }
@@ -230,7 +235,7 @@ impl Hooks {
         }
     }
 
-    fn is_in_transaction(&self) -> bool {
+    pub fn is_in_transaction(&self) -> bool {
         // SAFETY: see `Hooks`.
         unsafe { sqlite3_get_autocommit(self.connection) == 0 }
     }

@@ -87,10 +87,6 @@ impl Veto {
         self.watched.set(statement);
     }
 
-    pub fn watched(&self) -> *mut sqlite3_stmt {
-        self.watched.get()
-    }
-
     /// Makes the present step of the watched statement fail. Returns false if there is none.
     pub fn cast(&self) -> bool {
         self.is_cast.set(!self.watched.get().is_null());

@@ -1,5 +1,6 @@
 //! The parts that all connections to one database share.
 
+use std::any::TypeId;
 use std::fmt::Display;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,8 +39,8 @@ const IGNORED_ERROR_REMEDY: &str = "This one cannot commit before that row, so p
 pub(crate) struct Replica {
     pub pages: Arc<Pages>,
     options: Mutex<Options>,
-    /// `attach_stored` has attached it, and the program has not asked for it yet.
-    pub is_unclaimed: AtomicBool,
+    /// False for a `Database`.
+    pub has_own_machine: bool,
     /// Each answer that will be confirmed has a clone.
     pub confirming: Arc<()>,
     pub background: Background,
@@ -86,7 +87,7 @@ impl Replica {
         let replica = address::register(name, |path| Replica {
             pages,
             options: Mutex::new(options),
-            is_unclaimed: Default::default(),
+            has_own_machine: TypeId::of::<M>() == TypeId::of::<super::Machine>(),
             confirming: Default::default(),
             background,
             migrations: Default::default(),
@@ -248,7 +249,7 @@ impl Replica {
             && let nodes = self.machine.nodes_without_pages()
             && !nodes.is_empty()
         {
-            let remedy = format!("attach {:?} on all copies, or let them call attach_stored", self.name());
+            let remedy = format!("all copies must run, and must attach {:?} or call attach_stored", self.name());
             return Failure::new(Cause::Unavailable, format!("{}; {remedy}", Refused::Unreadable { nodes }));
         }
         if failure.cause() != Cause::Unavailable {

@@ -28,10 +28,8 @@ pub(super) enum Guess {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sequel {
     Nothing,
-    /// SQLite's own commit has changed more pages.
-    Pages,
-    /// The program has written between two rows.
-    Statements,
+    /// The program has written between two rows, or a virtual table in SQLite's own commit.
+    Writes,
 }
 
 /// The experience of all connections to one database.

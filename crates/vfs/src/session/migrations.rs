@@ -210,7 +210,7 @@ async fn acquire(replica: &Replica) -> Result<Guard, Failure> {
         sleep(WAIT_SHOWN_AFTER).await;
         let text = format!("this copy waits for its turn to migrate {:?}", replica.name());
         tracing::info!(node = replica.cluster().node_name(), "{text}");
-        let remedy = "It goes on by itself. `slimcluster locks` names the copy that has the turn";
+        let remedy = "It goes on by itself when a majority runs, and the other copies have finished their migrations";
         let _shown = replica.cluster().show_problem(Problem::custom("migration_waits", text, remedy));
         pending().await
     };

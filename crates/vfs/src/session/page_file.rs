@@ -71,6 +71,11 @@ impl PageFile {
         is_within && stored == bytes
     }
 
+    /// SQLite believes that it has made this write.
+    pub fn note_header(&mut self, offset: u64, bytes: &[u8]) {
+        self.header = header_in(offset, bytes).copied().or(self.header);
+    }
+
     /// SQLite would do this only at the end of its commit.
     pub fn resize_as_in_header(&mut self) -> Result<(), Failure> {
         let header = Header::of(&self.connection)?;

@@ -29,6 +29,8 @@ pub(super) enum Stage {
 pub(super) struct Early {
     statement: Statement,
     sequel: Sequel,
+    /// SQLite's own commit will move pages. No row depends on that.
+    will_vacuum: bool,
 }
 
 impl Session {
@@ -43,7 +45,7 @@ impl Session {
 
     /// Whether a failure can no longer lose a write of the program.
     pub fn has_committed_all(&mut self) -> bool {
-        self.early().is_some_and(|early| early.sequel < Sequel::Statements)
+        self.early().is_some_and(|early| early.sequel == Sequel::Nothing)
     }
 
     /// No failure after an early commit may claim that nothing is committed.
@@ -57,15 +59,24 @@ impl Session {
     }
 
     /// The program begins a statement that writes, perhaps within a transaction or between the rows of another one.
-    pub fn on_write_statement(&mut self, statement: impl FnOnce() -> Statement) {
-        self.early().into_iter().for_each(|early| early.sequel = Sequel::Statements);
+    pub fn on_write_statement(&mut self, statement: impl FnOnce() -> Statement) -> Result<(), Failure> {
         if let Some(step) = &mut self.migration {
             step.is_progress |= statement().records_migration();
         }
+        let Some(&mut before) = self.early() else { return Ok(()) };
+        self.replica.forecast.learn_sequel(before.statement, Sequel::Writes);
+        // SQLite asks for no lock, because it believes that it has one.
+        let admitted = self.needs_change(|_| false).map(drop);
+        if let Some(early) = self.early() {
+            // The program sees a refusal, so that write cannot be lost.
+            early.sequel = if admitted.is_ok() { Sequel::Writes } else { before.sequel };
+        }
+        admitted
     }
 
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
         if !self.needs_change(|session| session.file.has(offset, bytes))? {
+            self.file.note_header(offset, bytes);
             return Ok(());
         }
         if self.file.changes_schema(offset, bytes) {
@@ -97,6 +108,7 @@ impl Session {
             Stage::Committed(_) => {}
             Stage::Continuing(_) => self.commit_pages(Kind::Hidden, has_open_query)?,
         }
+        self.file.connection.shorten_hold();
         self.leave_stage();
         Ok(())
     }
@@ -104,7 +116,7 @@ impl Session {
     /// The size of a page, if this statement may commit before its first row.
     pub fn may_commit_early(&self, statement: Statement) -> Option<u64> {
         // The writes between its rows belong into the same commit.
-        let is_alone = self.replica.forecast.sequel(statement) != Some(Sequel::Statements);
+        let is_alone = self.replica.forecast.sequel(statement) != Some(Sequel::Writes);
         let is_allowed = matches!(self.stage, Stage::Writing(_)) && statement.sort == Sort::Change && is_alone;
         Header::of(&self.file.connection).ok().filter(|it| is_allowed && it.is_plain()).map(|it| it.page_bytes())
     }
@@ -118,27 +130,28 @@ impl Session {
             }
             // A second commit needs the version of the first.
             let has_no_sequel = self.replica.forecast.sequel(statement) == Some(Sequel::Nothing);
-            let keeps_lock = has_open_query || !has_no_sequel || Header::of(&self.file.connection)?.will_vacuum();
-            self.commit_pages(kind, keeps_lock)
+            let will_vacuum = Header::of(&self.file.connection)?.will_vacuum();
+            self.commit_pages(kind, has_open_query || !has_no_sequel || will_vacuum).map(|()| will_vacuum)
         };
         let committed = commit();
         self.stage = match committed.clone() {
-            Ok(()) => Stage::Committed(Early { statement, sequel: Sequel::Nothing }),
+            Ok(will_vacuum) => Stage::Committed(Early { statement, sequel: Sequel::Nothing, will_vacuum }),
             Err(failure) => Stage::Failed(None, failure),
         };
-        committed
+        committed.map(drop)
     }
 
     /// Drops the writes. Reads may go on, except after an early commit.
     ///
-    /// Fails if the transaction has read a commit that was then lost.
+    /// Fails if the transaction has read a commit that was then lost, or has committed early.
     pub fn stop_writing(&mut self) -> Result<(), Failure> {
         match self.leave_stage() {
             Stage::Reading => Ok(()),
             Stage::Writing(_) => confirmed(block_on(self.file.connection.roll_back())),
             Stage::Committed(_) | Stage::Continuing(_) | Stage::Failed(..) => {
                 self.file.is_cache_outdated = true;
-                confirmed(block_on(self.file.connection.end()))
+                block_on(self.file.connection.end());
+                Err(Failure::new(Cause::Unknown, "the statement has committed before its first row, and then failed"))
             }
         }
     }
@@ -149,7 +162,7 @@ impl Session {
             if is_made(self) {
                 return Ok(false);
             }
-            let early = Early { sequel: early.sequel.max(Sequel::Pages), ..early };
+            let early = if early.will_vacuum { early } else { Early { sequel: Sequel::Writes, ..early } };
             self.stage = match self.reserve(early.statement) {
                 Ok(()) => Stage::Continuing(early),
                 Err(failure) => Stage::Failed(Some(early), failure),
@@ -164,7 +177,7 @@ impl Session {
     }
 
     fn leave_stage(&mut self) -> Stage {
-        if let Some(&mut Early { statement, sequel }) = self.early() {
+        if let Some(&mut Early { statement, sequel, .. }) = self.early() {
             self.replica.forecast.learn_sequel(statement, sequel);
         }
         std::mem::replace(&mut self.stage, Stage::Reading)

@@ -32,7 +32,7 @@ async fn one_copy_adds_a_tenant_and_the_others_have_it_after_a_restart_and_a_los
     let claimed = connect(&small.attach(copies.node(2), "north").await.unwrap());
     assert_eq!(count(&claimed), 1);
     assert_eq!(cause(claimed.execute_batch(&fill(2_000))), Some(Cause::TooLarge));
-    assert!(attach(copies.node(2), "north").await.is_err());
+    assert_eq!(count(&connect(&attach(copies.node(2), "north").await.unwrap())), 1);
 }
 
 #[tokio::test]

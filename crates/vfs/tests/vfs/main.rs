@@ -4,12 +4,15 @@
 
 mod answers;
 mod archive;
+mod between_rows;
 mod failures;
 mod files;
 mod hazards;
 mod late;
+mod long_waits;
 mod migrations;
 mod random;
+mod random_returning;
 mod replicas;
 mod returning;
 mod transactions;

@@ -35,7 +35,7 @@ async fn other_connections_see_the_whole_write_while_its_first_row_is_open() {
         let (db, other, plain) = (connect(&copies[0]), connect(&copies[0]), Connection::open_in_memory().unwrap());
         [&db, &plain].into_iter().for_each(|db| run(db, &format!("{setup}; {SCHEMA}")));
         for step in 0..90 {
-            let (slug, bytes) = (step * 7 % 31, step * 977 % 20_000);
+            let (slug, bytes) = (step % 30 * 7 % 31, step % 30 * 977);
             let sql = match step % 6 {
                 4 => format!("UPDATE posts SET body = zeroblob({bytes}) WHERE slug <= {slug} RETURNING id"),
                 5 => format!("DELETE FROM posts WHERE slug % 3 = {slug} % 3 RETURNING id"),

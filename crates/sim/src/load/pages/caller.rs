@@ -135,6 +135,7 @@ impl Caller {
             return self.answer_without_commit(lost_before).await;
         }
         self.write().await?;
+        self.connection.shorten_hold();
         // A statement may still read after the commit, and another one may write meanwhile.
         if self.rng.chance(1, 4) {
             self.linger(8).await?;
