@@ -129,6 +129,7 @@ async fn a_write_may_do_what_sqlite_does() {
         Ok("labeladded".to_owned())
     );
     assert!(db.execute(r#"INSERT INTO labels SELECT "misspelt" FROM labels"#, ()).await.is_err());
+    db.execute(r#"DROP TABLE [old"notes]"#, ()).await.unwrap();
     db.execute("PRAGMA user_version = 7", ()).await.unwrap();
     assert_eq!(other.query_one("PRAGMA user_version", ()).await, Ok(7));
     let own = "DELETE FROM _slimcluster_migrations";
