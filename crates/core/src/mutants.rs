@@ -291,6 +291,10 @@ mutants! {
     LostReadsBelieved = "pages-lost-reads-believed",
     /// Pages: an answer is confirmed, although an open transaction has read a commit that was then lost.
     LostReadsUncounted = "pages-lost-reads-uncounted",
+    /// Pages: the commits behind one with an unknown outcome count as not committed.
+    LaterCommitNotCommitted = "pages-later-commit-not-committed",
+    /// Pages: a patch ignores the commits that are under way before it.
+    PatchOfOldBlocks = "pages-patch-of-old-blocks",
     /// Pages: a transaction may write although another one has committed since it read.
     OutdatedViewWritten = "pages-outdated-view-written",
     /// Pages: the next writer builds on pending commits that have failed.
@@ -385,6 +389,20 @@ mutants! {
     LeaseWithoutDrift = "lease-without-drift",
     /// Lease: a new leader serves reads before its first commit.
     LeaseBeforeOwnCommit = "lease-before-own-commit",
+    /// Reads: the question of a learner counts toward the quorum.
+    AskingLearnerCounted = "asking-learner-counted",
+    /// Reads: the leader and the asker count as a quorum of any joint configuration.
+    AskerSufficesWhileJoint = "asker-suffices-while-joint",
+    /// Reads: a question of another term counts toward the quorum.
+    AskerTermIgnored = "asker-term-ignored",
+    /// Reads: a new leader answers a question before its first commit.
+    AskerBeforeOwnCommit = "asker-before-own-commit",
+    /// Reads: an answer confirms reads that began after its question was sent.
+    LaterReadAnswered = "later-read-answered",
+    /// Reads: a round that was under way confirms a read that has begun later.
+    MarkJoinsEarlierRound = "mark-joins-earlier-round",
+    /// Reads: a leader hands over before the reads that have already run are confirmed.
+    HandoverSkipsRound = "handover-skips-round",
     /// Lease: a voter forgets its promise when it learns of a higher term.
     PromiseEndsWithTerm = "promise-ends-with-term",
     /// Lease: a voter that has just started votes immediately.

@@ -107,6 +107,8 @@ situations! {
     // Reads.
     ReadConfirmed: "a quorum confirmed a read",
     ReadsShared: "one round of answers confirmed several reads",
+    ReadWithoutRound: "a leader and the asking peer were a quorum for a read",
+    QuestionsOverlapped: "a node asked for a read index before its last question was answered",
     ReadByLease: "a leader confirmed a read by its lease",
     LeaseRanOutUnseen: "a leader was elected while the one before it still believed that it led, with leases on",
     ReadWaitedForNoop: "a read waited until the leader had committed an entry of its own term",
@@ -195,6 +197,7 @@ situations! {
     // The page store.
     TokenTaken: "a process took the write token from a silent holder",
     PredecessorRefused: "the ledger refused a commit of the holder, because it did not follow the last one",
+    CommitsOverlapped: "a commit of pages was sent while an earlier one was under way",
     CommitsGrouped: "one command committed several transactions",
     PendingCommitRead: "a writer read a pending commit",
     UnknownCommitHappened: "a commit appeared after its caller was told that the outcome is unknown",

@@ -108,7 +108,8 @@ impl Connection {
             Intent::Read => None,
             Intent::MayWrite => self.acquire(Claim::Guess, times).await.ok(),
             Intent::WriteSettled => Some(self.acquire(Claim::Settled, times).await?),
-            Intent::WriteCaughtUp | Intent::Write => Some(self.acquire(Claim::Pending, times).await?),
+            Intent::WriteCaughtUp => Some(self.acquire(Claim::Pending, times).await?),
+            Intent::Write => Some(self.acquire(Claim::Unchecked, times).await?),
         };
         let view = view.map_or_else(|| self.committed_view(), Ok)?;
         let id = view.tip.id;

@@ -59,8 +59,8 @@ impl Pages {
         })
     }
 
-    /// The next command for the log. This may read from the disk. No other command follows until the store has applied
-    /// this one, or the host has called [`Pages::on_failure`].
+    /// The next command for the log. This may read from the disk. The host should keep the order of the commands.
+    /// Each one must end: the store applies it, or the host calls [`Pages::on_failure`].
     pub fn poll_command(&self) -> Option<Command> {
         let (outgoing, pin) = self.writers(|writers, now| Some((writers.send(now)?, self.versions.pin())))?;
         let serial = outgoing.serial;
@@ -86,6 +86,16 @@ impl Pages {
     /// The host calls this regularly. A slow process refuses writes while other processes write.
     pub fn set_speed(&self, speed: Speed) {
         self.writers(|writers, _| writers.set_speed(speed));
+    }
+
+    /// The home gets the writes of all copies. It keeps the token while no other process asks. Only the leader should
+    /// be the home, because the others take the token from a dead leader sooner.
+    pub fn set_home(&self, is_home: bool) {
+        self.writers(|writers, _| writers.set_home(is_home));
+    }
+
+    pub fn on_new_leader(&self) {
+        self.writers(Writers::on_new_leader);
     }
 
     /// The node will stop soon. From now on, it holds the token only while it writes.

@@ -22,16 +22,19 @@ pub(crate) enum Reads {
     Linearizable,
     Leased,
     Local,
+    /// Like `Linearizable`, but statements share the round of a running request.
+    PerRequest,
 }
 
 impl Reads {
-    pub const ALL: [Reads; 3] = [Reads::Linearizable, Reads::Leased, Reads::Local];
+    pub const ALL: [Reads; 4] = [Reads::Linearizable, Reads::Leased, Reads::Local, Reads::PerRequest];
 
     pub fn vfs(self) -> &'static CStr {
         match self {
             Reads::Linearizable => c"slimcluster",
             Reads::Leased => c"slimcluster-leased",
             Reads::Local => c"slimcluster-local",
+            Reads::PerRequest => c"slimcluster-per-request",
         }
     }
 }

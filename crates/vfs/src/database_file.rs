@@ -32,7 +32,7 @@ pub async fn attach(cluster: &Cluster, name: &str) -> Result<DatabaseFile, Error
 pub struct DatabaseFile {
     cluster: Cluster,
     pub(crate) replica: Arc<Replica>,
-    reads: Reads,
+    pub(crate) reads: Reads,
 }
 
 impl DatabaseFile {
@@ -67,6 +67,16 @@ impl DatabaseFile {
     #[must_use]
     pub fn leased(&self) -> Self {
         DatabaseFile { reads: Reads::Leased, ..self.clone() }
+    }
+
+    /// Returns a handle that needs one round between the nodes for each request, instead of one for each query. Take
+    /// both the address and [`confirm`](DatabaseFile::confirm), or its layer, from this handle.
+    ///
+    /// A query within a request sees every commit that had returned before the request. Any other query may lack the
+    /// last second, while requests are running. But a job or the holder of a lock always sees the commits before it.
+    #[must_use]
+    pub fn per_request(&self) -> Self {
+        DatabaseFile { reads: Reads::PerRequest, ..self.clone() }
     }
 
     /// Returns a handle whose addresses see every commit that has returned, like those from [`attach`].

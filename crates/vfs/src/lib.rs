@@ -37,6 +37,8 @@ mod error;
 mod failure;
 #[allow(unsafe_code)]
 mod ffi;
+#[cfg(feature = "http")]
+mod layer;
 mod options;
 mod replica;
 mod session;
@@ -45,9 +47,10 @@ mod stored;
 mod transfer;
 
 pub use commits::Commits;
-pub use confirm::{Confirm, ConfirmService};
 pub use database_file::{DatabaseFile, attach};
 pub use error::Error;
 pub use failure::{Cause, Failure};
+#[cfg(feature = "http")]
+pub use layer::{Confirm, ConfirmService};
 pub use options::Options;
 pub use stored::attach_stored;

@@ -106,6 +106,7 @@ async fn open(url: &str) -> sqlx::Result<SqlitePool> {
         .after_connect(|db, _| Box::pin(async { db.execute(CHECK).await.map(drop) }))
         .before_acquire(|db, _| Box::pin(async { Ok(db.execute(CHECK).await.is_ok()) }))
         .test_before_acquire(false)
+        .max_connections(32)
         .connect_with(options)
         .await?;
     sqlx::migrate!().run(&pool).await?;
@@ -115,12 +116,12 @@ async fn open(url: &str) -> sqlx::Result<SqlitePool> {
 #[tokio::main]
 async fn serve(options: Options) -> slimcluster::Result<()> {
     let cluster = options.builder()?.start().await?;
-    let db = slimcluster_vfs::attach(&cluster, "bank").await?;
+    let db = slimcluster_vfs::attach(&cluster, "bank").await?.per_request();
     let pool = cluster.serve_ops_during(db.migrate(open(&db.url()))).await?.map_err(std::io::Error::other)?;
     let app = Router::new()
         .route("/accounts", get(accounts))
         .route("/transfers", get(tags).post(transfer))
-        // "Too little" may rest on a transfer that is still on its way.
+        // Each request catches up once, and transfers run on the leader.
         .layer(db.confirm_layer())
         .merge(cluster.ops_router())
         .merge(cluster.admin_router())

@@ -14,7 +14,7 @@ use slimcluster_core::io::{CommandBuffer, CommandKind, Input, LinkId, Meta, Outp
 use slimcluster_core::machine::{Budget, CODEC_MESSAGE_PACK, Host};
 use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions, bootstrap};
 use slimcluster_core::peers::message::{
-    Change, Forward, ForwardOutcome, ForwardResponse, Hello, Kind, PeerMessage, Piece,
+    Change, Forward, ForwardOutcome, ForwardResponse, Hello, Kind, PeerMessage, Piece, Question,
 };
 use slimcluster_core::raft::{
     self, AppendEntries, AppendEntriesResponse, Configuration, ConfiguredNode, Conflict, PreVote, PreVoteResponse,
@@ -404,7 +404,7 @@ impl Trial {
                     PeerMessage::ChangeRefused { group, change, reason: "no".to_owned(), may_pass: draw.bool() }
                 }
             }
-            0 => PeerMessage::ReadIndex { group, id: draw.edgy(), by_lease: draw.bool() },
+            0 => PeerMessage::ReadIndex { group, question: Question { id: draw.edgy(), by_lease: draw.bool(), term } },
             1 => PeerMessage::ReadIndexResponse { group, id: draw.edgy(), index: Some(Index(draw.edgy())) },
             2 => {
                 use ForwardOutcome::{Appended, NotLeading, Overloaded};

@@ -69,7 +69,8 @@ impl Drivers {
             stuck.map(|status| Outcome::unexpected(format!("{:?}", status.problems)))
         });
         Arc::new(Drivers {
-            file: file.clone(),
+            // A further round would hide a fault of the layer.
+            file: file.linearizable(),
             sqlx: SqlitePool::connect_lazy(&file.url()).expect("a valid address"),
             diesel: Arc::new(with_diesel::Pool::new(file.uri())),
             tables: OnceCell::new(),

@@ -225,10 +225,12 @@ impl Group {
             PeerMessage::ForwardResponse(response) if response.group == state.id => {
                 self.on_forward_response(cx.now(), &response);
             }
-            PeerMessage::ReadIndex { group, id, by_lease } if group == state.id => {
-                self.reads.on_question(cx, state, from, id, by_lease);
+            PeerMessage::ReadIndex { group, question } if group == state.id => {
+                self.reads.on_question(cx, state, from, question);
             }
-            PeerMessage::ReadIndexResponse { group, id, index } if group == state.id => self.reads.answered(id, index),
+            PeerMessage::ReadIndexResponse { group, id, index } if group == state.id => {
+                self.reads.answered(cx.now(), id, index)
+            }
             PeerMessage::SnapshotOffer { group, baseline } if group == state.id => {
                 self.receiver.on_offer(cx, state, from, baseline);
             }

@@ -10,7 +10,7 @@
 //!  change, leave ──► configuration ─────────►└──────┘◄─── resignation ──────── leadership
 //! ```
 //!
-//! Reading order: `state`, `group` (dispatch), `commands`, `reads`, `snapshots`, `configuration`,
+//! Reading order: `state`, `group` (dispatch), `commands`, `reads`, `questions`, `snapshots`, `configuration`,
 //! `leadership`, `odd_nodes`, `speed`, `readiness` (whether this node can work), `health` (whether the cluster can).
 //!
 //! Deliberately absent: a map of groups. The formats name the group, but a node hosts only one.
@@ -22,6 +22,7 @@ mod group;
 mod health;
 mod leadership;
 mod odd_nodes;
+mod questions;
 mod readiness;
 mod reads;
 mod snapshots;

@@ -1,52 +1,36 @@
 //! Linearizable reads on any node (thesis 6.4). A node asks the leader for the index that its reads must wait for.
 //!
-//! One question covers all waiting reads of a node. Its id is higher than all earlier ids of the node, also those of
-//! its earlier processes. So a late or repeated answer only confirms reads that were already waiting when the question
-//! was asked.
+//! Leased reads have their own [`Questions`], with odd ids. So they wait for no round of the others, and a lease
+//! confirms none of those.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use super::questions::Questions;
 use super::state::State;
 use crate::context::Context;
 use crate::io::{Lane, Output, Refused, RequestId};
 use crate::mutants::mutant;
 use crate::outbox::Outbox;
-use crate::peers::message::PeerMessage;
-use crate::raft::ReadId;
+use crate::peers::message::{PeerMessage, Question};
+use crate::raft::{Raft, ReadId};
 use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant, NodeId};
 
-const REPEAT_AFTER: Duration = Duration::from_millis(300);
 const WAITING_MAX: usize = 65_536;
 /// The most questions that a leader confirms at the same time. It answers further questions as if it did not lead.
 const ASKED_MAX: usize = 4_096;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asker {
-    /// This node itself asked, with this id.
-    Own(u64),
-    Peer(NodeId, u64),
-}
-
-#[derive(Debug)]
-struct Waiting {
-    request: RequestId,
-    by_lease: bool,
-    leader_deadline: Instant,
-    /// The first question that included this read. An answer to this or any later question confirms the read.
-    asked_as: Option<u64>,
-}
-
 #[derive(Debug)]
 pub(super) struct Reads {
     leader_wait: Duration,
+    /// Always even.
     next_id: u64,
-    waiting: Vec<Waiting>,
-    /// The latest question without an answer, and when it was asked.
-    outstanding: Option<(u64, Instant)>,
-    /// As leader: the reads that Raft is confirming, and who asked for them.
-    confirming: BTreeMap<u64, Asker>,
+    /// Those of the leased reads come second.
+    questions: [Questions; 2],
+    /// As leader: the reads that Raft is confirming, with their askers and the ids of their questions.
+    confirming: BTreeMap<u64, (NodeId, u64)>,
+    last_confirming: u64,
     outputs: VecDeque<Output>,
 }
 
@@ -55,10 +39,10 @@ impl Reads {
     pub(super) fn new(leader_wait: Duration, first_id: u64) -> Self {
         Reads {
             leader_wait,
-            next_id: first_id,
-            waiting: Vec::new(),
-            outstanding: None,
+            next_id: first_id.next_multiple_of(2),
+            questions: Default::default(),
             confirming: BTreeMap::new(),
+            last_confirming: 0,
             outputs: VecDeque::new(),
         }
     }
@@ -69,153 +53,110 @@ impl Reads {
     }
 
     pub(super) fn read(&mut self, now: Instant, request: RequestId, by_lease: bool) {
-        if self.waiting.len() >= WAITING_MAX {
+        if self.waiting() >= WAITING_MAX {
             self.outputs.push_back(Output::ReadReady { request, index: Err(Refused::Overloaded) });
             return;
         }
-        self.waiting.push(Waiting { request, by_lease, leader_deadline: now + self.leader_wait, asked_as: None });
+        self.questions[usize::from(by_lease)].push(request, now + self.leader_wait);
     }
 
-    fn ask(&mut self, now: Instant) -> Option<u64> {
-        if self.waiting.is_empty() || self.outstanding.is_some_and(|(_, at)| now.since(at) < REPEAT_AFTER) {
-            return None;
-        }
-        let id = self.next_id;
-        self.next_id += 1;
-        self.outstanding = Some((id, now));
-        for waiting in &mut self.waiting {
-            waiting.asked_as.get_or_insert(id);
-        }
-        Some(id)
-    }
-
-    /// Sends one question for all waiting reads, if one is due. Returns false if none is.
+    /// Sends the questions that are due. Returns false if there are none.
     pub(super) fn ask_leader(&mut self, cx: &mut Context, state: &mut State, leader: NodeId) -> bool {
-        let Some(id) = self.ask(cx.now()) else { return false };
-        let by_lease = self.waiting.iter().all(|waiting| waiting.by_lease);
-        if leader == cx.id() {
-            self.confirm(cx, state, Asker::Own(id), by_lease);
-        } else {
-            cx.send(leader, Lane::Control, &PeerMessage::ReadIndex { group: state.id, id, by_lease });
+        let first_id = self.next_id;
+        for by_lease in [false, true] {
+            let id = first_id + u64::from(by_lease);
+            if !self.questions[usize::from(by_lease)].ask(cx.now(), id) {
+                continue;
+            }
+            self.next_id = first_id + 2;
+            let question = Question { id, by_lease, term: state.raft.as_ref().map(Raft::term).unwrap_or_default() };
+            if leader == cx.id() {
+                self.confirm(cx, state, leader, question);
+            } else {
+                cx.send(leader, Lane::Control, &PeerMessage::ReadIndex { group: state.id, question });
+            }
         }
-        true
+        self.next_id > first_id
     }
 
     /// Handles the answer to a question. The confirmed reads must see everything up to `index`.
-    pub(super) fn answered(&mut self, id: u64, index: Option<Index>) {
+    pub(super) fn answered(&mut self, now: Instant, id: u64, index: Option<Index>) {
         // Without an index, the reads wait. The question is repeated later, or immediately when the leader changes.
         let Some(index) = index.filter(|_| !mutant!(ReadAnswersIgnored)) else { return };
-        if self.outstanding.is_some_and(|(latest, _)| latest == id) {
-            self.outstanding = None;
-        }
-        for waiting in self.waiting.extract_if(.., |waiting| waiting.asked_as.is_some_and(|first| first <= id)) {
-            self.outputs.push_back(Output::ReadReady { request: waiting.request, index: Ok(index) });
-        }
+        let confirmed = self.questions[(id % 2) as usize].answered(now, id);
+        self.outputs.extend(confirmed.map(|request| Output::ReadReady { request, index: Ok(index) }));
     }
 
-    /// The leader changed or cannot be reached, so the question must be asked again.
+    /// The leader changed or cannot be reached, so the questions must be asked again.
     pub(super) fn reset(&mut self) {
-        self.outstanding = None;
+        self.questions.iter_mut().for_each(Questions::reset);
     }
 
-    pub(super) fn on_question(&mut self, cx: &mut Context, state: &mut State, from: NodeId, id: u64, by_lease: bool) {
-        if !self.confirm(cx, state, Asker::Peer(from, id), by_lease) {
+    pub(super) fn on_question(&mut self, cx: &mut Context, state: &mut State, from: NodeId, question: Question) {
+        let Some(raft) = &mut state.raft else { return self.answer(cx, state, from, question.id, None) };
+        raft.announce_commit();
+        if let Some(index) = raft.index_for(from, question.term) {
+            sometimes(Situation::ReadWithoutRound);
+            self.answer(cx, state, from, question.id, Some(index));
+        } else if !self.confirm(cx, state, from, question) {
             sometimes(Situation::ReadAskedElsewhere);
-            self.answer(cx, state, Asker::Peer(from, id), None);
+            self.answer(cx, state, from, question.id, None);
         }
     }
 
     /// Lets Raft confirm a read. Returns false if this node does not lead, or if too many questions are waiting.
-    fn confirm(&mut self, cx: &mut Context, state: &mut State, asker: Asker, by_lease: bool) -> bool {
-        if self.confirming.len() >= ASKED_MAX {
-            return false;
-        }
-        let id = self.next_id;
-        self.next_id += 1;
-        if by_lease && let Some(index) = state.raft.as_ref().and_then(|raft| raft.leased_index(cx.now())) {
+    fn confirm(&mut self, cx: &mut Context, state: &mut State, asker: NodeId, question: Question) -> bool {
+        let Some(raft) = &mut state.raft else { return false };
+        if question.by_lease
+            && let Some(index) = raft.leased_index(cx.now())
+        {
             sometimes(Situation::ReadByLease);
-            self.answer(cx, state, asker, Some(index));
+            self.answer(cx, state, asker, question.id, Some(index));
             return true;
         }
-        let is_taken = state.raft.as_mut().is_some_and(|raft| raft.read(cx.now(), ReadId(id)).is_ok());
+        self.last_confirming += 1;
+        let is_taken = self.confirming.len() < ASKED_MAX && raft.read(cx.now(), ReadId(self.last_confirming)).is_ok();
         if is_taken {
-            self.confirming.insert(id, asker);
+            self.confirming.insert(self.last_confirming, (asker, question.id));
         }
         is_taken
     }
 
     /// Raft has confirmed a read with this index, or has failed to.
     pub(super) fn on_confirmed(&mut self, cx: &mut Context, state: &State, id: ReadId, index: Option<Index>) {
-        if let Some(asker) = self.confirming.remove(&id.0) {
-            self.answer(cx, state, asker, index);
+        if let Some((asker, id)) = self.confirming.remove(&id.0) {
+            self.answer(cx, state, asker, id, index);
         }
     }
 
-    fn answer(&mut self, cx: &mut Context, state: &State, asker: Asker, index: Option<Index>) {
-        match asker {
-            Asker::Own(id) => self.answered(id, index),
-            Asker::Peer(peer, id) => {
-                cx.send(peer, Lane::Control, &PeerMessage::ReadIndexResponse { group: state.id, id, index });
-            }
+    fn answer(&mut self, cx: &mut Context, state: &State, asker: NodeId, id: u64, index: Option<Index>) {
+        if asker == cx.id() {
+            self.answered(cx.now(), id, index);
+        } else {
+            cx.send(asker, Lane::Control, &PeerMessage::ReadIndexResponse { group: state.id, id, index });
         }
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.waiting.is_empty()
+        self.waiting() == 0
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
-        for waiting in self.waiting.extract_if(.., |waiting| waiting.leader_deadline <= now) {
-            self.outputs.push_back(Output::ReadReady { request: waiting.request, index: Err(Refused::NoLeader) });
-        }
+        let late = self.questions.iter_mut().flat_map(|questions| questions.handle_timeout(now));
+        self.outputs.extend(late.map(|request| Output::ReadReady { request, index: Err(Refused::NoLeader) }));
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        // All reads wait equally long, so the first one is due first.
-        let first = self.waiting.first()?.leader_deadline;
-        Some(self.outstanding.map_or(first, |(_, at)| first.min(at + REPEAT_AFTER)))
+        self.questions.iter().filter_map(Questions::poll_timeout).min()
     }
 
     pub(super) fn shut_down(&mut self, reason: &Refused) {
-        for waiting in std::mem::take(&mut self.waiting) {
-            self.outputs.push_back(Output::ReadReady { request: waiting.request, index: Err(reason.clone()) });
-        }
+        let waiting = self.questions.iter_mut().flat_map(Questions::drain);
+        self.outputs.extend(waiting.map(|request| Output::ReadReady { request, index: Err(reason.clone()) }));
         self.confirming.clear();
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_answer_to_an_earlier_process_confirms_nothing() {
-        let now = Instant::ZERO;
-        let mut earlier = Reads::new(Duration::from_secs(3), 1);
-        earlier.read(now, RequestId(1), false);
-        let asked = earlier.ask(now).unwrap();
-        let mut later = Reads::new(Duration::from_secs(3), 1 << 32);
-        later.read(now, RequestId(1), false);
-        let asked_again = later.ask(now).unwrap();
-        later.answered(asked, Some(Index(5)));
-        assert_eq!(later.outputs.len(), 0);
-        later.answered(asked_again, Some(Index(9)));
-        assert_eq!(later.outputs.len(), 1);
-    }
-
-    #[test]
-    fn a_question_without_an_answer_is_asked_again_in_its_time() {
-        let asked = Instant::ZERO;
-        let mut reads = Reads::new(Duration::from_secs(3), 1);
-        reads.read(asked, RequestId(1), false);
-        let first = reads.ask(asked).unwrap();
-        assert_eq!(reads.ask(asked + (REPEAT_AFTER - Duration::from_micros(1))), None);
-        assert_eq!(reads.poll_timeout(), Some(asked + REPEAT_AFTER));
-        let second = reads.ask(asked + REPEAT_AFTER).unwrap();
-        assert!(second > first);
-        // Either answer is enough, because the read was already waiting when the first question was asked.
-        reads.answered(first, Some(Index(5)));
-        assert_eq!(reads.outputs.len(), 1);
-        assert!(reads.is_idle());
+    fn waiting(&self) -> usize {
+        self.questions.iter().map(Questions::len).sum()
     }
 }

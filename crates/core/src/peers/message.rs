@@ -11,8 +11,8 @@ use crate::swim::Meta;
 use crate::{ClusterUuid, Generation, GroupId, Index, Instant, LogId, NodeId, Nonce, Run, RunKind, Term, raft};
 
 /// The version of the messages on links that this build knows. Version 1 adds [`Report`] and [`Change::Voters`].
-/// Version 2 adds echoes.
-pub const PROTOCOL: u32 = 2;
+/// Version 2 adds echoes. Version 3 adds the term of a [`Question`], which older nodes ignore.
+pub const PROTOCOL: u32 = 3;
 pub(crate) const PROTOCOL_OF_ECHOES: u32 = 2;
 /// The most bytes of a message or an answer of the application.
 pub const BYTES_MAX: usize = 1 << 20;
@@ -38,10 +38,7 @@ pub enum PeerMessage {
     /// Asks the leader for the index that a linearizable read must wait for.
     ReadIndex {
         group: GroupId,
-        /// The id is higher than all earlier ids of the asking node, also those of its earlier processes.
-        id: u64,
-        /// The leader may answer by its lease, without asking a quorum.
-        by_lease: bool,
+        question: Question,
     },
     ReadIndexResponse {
         group: GroupId,
@@ -99,6 +96,17 @@ impl PeerMessage {
             _ => 0,
         }
     }
+}
+
+/// Stands for the reads that wait at one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Question {
+    /// The asking node has never used this id, not even in an earlier process.
+    pub id: u64,
+    /// The leader may answer by its lease, without asking a quorum.
+    pub by_lease: bool,
+    /// The term of the asking node. It is 0 up to release 0.1.3, and no leader has that term.
+    pub term: Term,
 }
 
 /// How quick a node is, by its own measurements.

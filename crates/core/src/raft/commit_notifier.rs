@@ -32,6 +32,12 @@ impl CommitNotifier {
         self.expects_command = self.committed_at.is_some_and(|at| now.since(at) < PAUSE_MAX);
     }
 
+    /// The reads of a peer wait for this commit index.
+    pub(super) fn on_read(&mut self, commit: Index) {
+        self.urgent = commit;
+        self.due = None;
+    }
+
     /// No further command will come, so the commit index must not wait for one.
     pub(super) fn on_resign(&mut self) {
         self.expects_command = false;

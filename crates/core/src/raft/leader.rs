@@ -15,16 +15,18 @@ use super::log::{Lookup, within};
 use super::message::{AppendEntries, AppendEntriesResponse, Message};
 use super::progress::{Allowance, Progress};
 use super::raft::Transition;
-use super::read::Reads;
+use super::read::{ReadMark, Reads};
 use super::staged::Staged;
 use super::state::State;
 use super::{lease, quorum};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::sorted::VecMap;
-use crate::{Index, Instant, LogId, LogTime, NodeId, Opening, Run, RunHeader, RunKind};
+use crate::{Index, Instant, LogId, LogTime, NodeId, Opening, Run, RunHeader, RunKind, Term};
 
 pub(super) struct Leader {
+    /// A leader that succeeds itself retires after the node has begun the next term.
+    term: Term,
     /// All other nodes of the configuration, voters and learners, and removed nodes that still answer.
     pub(super) peers: VecMap<NodeId, Progress>,
     /// The latest round of messages. Each heartbeat and each batch of reads begins a new round.
@@ -68,6 +70,7 @@ impl Leader {
         // The answers to one heartbeat must extend a tenure until those to the next one arrive.
         let renewal = state.delays.round_trip + state.options.heartbeat_interval;
         let mut leader = Leader {
+            term: state.term(),
             tenure: state.options.election_timeout_max.max(2 * renewal),
             peers: peers.map(|node| (node.id, Progress::new(last.index.next(), floor, first_answer))).collect(),
             round: 1,
@@ -114,6 +117,27 @@ impl Leader {
             tenure: self.tenure,
             is_handing_over: self.transfer.is_some(),
         }
+    }
+
+    pub(super) fn read_mark(&self, state: &State) -> ReadMark {
+        ReadMark {
+            index: Some(state.commit()).filter(|commit| *commit >= self.opening && self.transfer.is_none()),
+            term: self.term,
+            appended: state.log.last().index,
+            committed: state.commit(),
+            round_begun: self.round,
+            round_answered: self.round_answered(),
+        }
+    }
+
+    /// The last round that a quorum has answered.
+    fn round_answered(&self) -> u64 {
+        self.unheard.front().map_or(self.round, |(round, _)| round - 1)
+    }
+
+    pub(super) fn begin_round_for_all(&mut self, now: Instant) {
+        self.begin_round(now);
+        self.round_for_all = self.round;
     }
 
     fn begin_round(&mut self, now: Instant) {
@@ -223,8 +247,7 @@ impl Leader {
             return Transition::Follow;
         }
         self.heartbeat_due = state.now + state.options.heartbeat_interval;
-        self.begin_round(state.now);
-        self.round_for_all = self.round;
+        self.begin_round_for_all(state.now);
         let (committed, since) = self.committed;
         if state.now - since >= state.delays.farthest + state.delays.write {
             self.settled_before = committed;
@@ -284,8 +307,9 @@ impl Leader {
         let begins_reads = self.reads.wants_round() && has_opened;
         if begins_reads {
             mutant!(ReadJoinsEarlierRound skips self.begin_round(state.now));
-            self.reads.begin(state.now, self.round, state.commit());
-        } else if self.reads.widen(state.now) {
+            self.reads.begin(state.now + state.delays.round_trip, self.round, state.commit());
+        }
+        if self.reads.widen(state.now) {
             self.round_for_all = self.round;
         }
         let urgent = self.commit_notifier.look(
@@ -313,7 +337,7 @@ impl Leader {
             self.heard = Some(if mutant!(TenureFromAnswer) { state.now } else { *began });
             self.unheard.pop_front();
         }
-        if let Some((reads, index)) = self.reads.confirmed(heard) {
+        while let Some((reads, index)) = self.reads.confirmed(self.round_answered()) {
             sometimes(if reads.len() > 1 { Situation::ReadsShared } else { Situation::ReadConfirmed });
             for id in reads {
                 state.read_ready(id, index);
@@ -324,7 +348,7 @@ impl Leader {
                 progress.is_quick = progress.round() >= round && state.log.configuration().is_voter(id);
             }
         }
-        // Reads that arrived during the confirmed round need the next one now. No further answer may come.
+        // Reads that have waited for room need their round now. No further answer may come.
         if self.reads.wants_round() && has_opened { self.flush(state) } else { Ok(()) }
     }
 

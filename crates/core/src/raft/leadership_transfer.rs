@@ -2,13 +2,14 @@
 //!
 //! The leader accepts no more entries, waits until its successor has the whole log on disk, and only then resigns. So
 //! every voter can vote for the successor. The leader continues if that takes longer than an election timeout plus
-//! the time of two commits.
+//! the time of two commits. It also waits for one more round, which confirms the reads that run before theirs.
 
 use super::io::Fatal;
 use super::leader::Leader;
 use super::message::{Fitness, Message, Resign};
 use super::progress::Progress;
 use super::raft::Transition;
+use super::read::ReadMark;
 use super::state::State;
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
@@ -19,17 +20,22 @@ pub(super) struct LeadershipTransfer {
     /// `None`: any voter may be the successor.
     to: Option<NodeId>,
     until: Instant,
+    /// The last mark that a read may have taken.
+    mark: ReadMark,
 }
 
 impl Leader {
     pub(super) fn hand_over(&mut self, state: &State, to: Option<NodeId>) {
         let until = state.now + state.options.election_timeout_max + state.delays.allowance();
-        self.transfer.get_or_insert(LeadershipTransfer { to, until });
+        if self.transfer.is_none() {
+            self.transfer = Some(LeadershipTransfer { to, until, mark: self.read_mark(state) });
+            self.begin_round_for_all(state.now);
+        }
     }
 
     /// Resigns if the successor has caught up. Continues to lead if the time is over.
     pub(super) fn go_on_handing_over(&mut self, state: &mut State) -> Result<Transition, Fatal> {
-        let Some(LeadershipTransfer { to, until }) = self.transfer else { return Ok(Transition::Stay) };
+        let Some(LeadershipTransfer { to, until, mark }) = self.transfer else { return Ok(Transition::Stay) };
         let last = state.log.last().index;
         let has_all = |id: &NodeId| self.peers.get(id).is_some_and(|peer| peer.match_index() == last);
         let mut successor = self.successor(state, to).filter(|id| has_all(id) || mutant!(SuccessorNotAwaited));
@@ -37,7 +43,8 @@ impl Leader {
             // The fittest voter may have a disk that hangs.
             successor = successor.or_else(|| self.able_voters(state).map(|(id, _)| id).find(has_all));
         }
-        if successor.is_some() {
+        let is_confirmed = mark.is_confirmed_by(&self.read_mark(state)) || mutant!(HandoverSkipsRound);
+        if successor.is_some() && (is_confirmed || state.now >= until) {
             sometimes(Situation::LeadershipHandedOver);
             return self.resign(state, successor);
         }

@@ -100,3 +100,4 @@ pub use message::{
 };
 pub use options::{Options, OptionsError};
 pub use raft::Raft;
+pub use read::ReadMark;

@@ -14,6 +14,7 @@ use super::io::{
 use super::leader::{Leader, Refusal};
 use super::message::{AppendEntriesResponse, Fitness, Message};
 use super::options::Options;
+use super::read::ReadMark;
 use super::state::State;
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes, sometimes_if};
@@ -27,6 +28,8 @@ use crate::{GroupId, HardState, Index, Instant, LogId, LogTime, NodeId, Run, Ter
 pub struct Raft {
     state: State,
     part: Part,
+    /// The mark at the end of the last leadership.
+    retired: ReadMark,
     fatal: Option<Fatal>,
     /// An input has arrived since the outputs were last computed.
     is_dirty: bool,
@@ -70,7 +73,7 @@ impl Raft {
     ) -> Result<Raft, Fatal> {
         let options = options.validated().map_err(|error| Fatal::new(error.to_string()))?;
         let state = State::new(options, id, group, recovered, rng_seed, now)?;
-        Ok(Raft { state, part: Part::Follower, fatal: None, is_dirty: true })
+        Ok(Raft { state, part: Part::Follower, retired: ReadMark::default(), fatal: None, is_dirty: true })
     }
 
     /// Several inputs may be handled before outputs are polled.
@@ -212,6 +215,29 @@ impl Raft {
         match &self.part {
             Part::Leader(leader) => leader.leased_index(&self.state, now),
             _ => None,
+        }
+    }
+
+    /// The index for the reads that waited at `asker` while it was in `term`, if this node leads and needs no round.
+    pub fn index_for(&self, asker: NodeId, term: Term) -> Option<Index> {
+        match &self.part {
+            Part::Leader(leader) => leader.index_for(&self.state, asker, term),
+            _ => None,
+        }
+    }
+
+    /// Sends the commit index at once, because the reads of a peer wait for it.
+    pub(crate) fn announce_commit(&mut self) {
+        if let Part::Leader(leader) = &mut self.part {
+            leader.commit_notifier.on_read(self.state.commit());
+            self.is_dirty = true;
+        }
+    }
+
+    pub fn read_mark(&self) -> ReadMark {
+        match &self.part {
+            Part::Leader(leader) => leader.read_mark(&self.state),
+            _ => self.retired,
         }
     }
 
@@ -604,7 +630,10 @@ impl Raft {
 
     fn become_part(&mut self, part: Part) -> Result<(), Fatal> {
         match std::mem::replace(&mut self.part, part) {
-            Part::Leader(mut leader) => leader.retire(&mut self.state),
+            Part::Leader(mut leader) => {
+                self.retired = ReadMark { index: None, ..leader.read_mark(&self.state) };
+                leader.retire(&mut self.state)
+            }
             Part::Follower | Part::Candidate(_) => Ok(()),
         }
     }

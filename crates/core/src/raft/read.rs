@@ -1,24 +1,70 @@
 //! Linearizable reads (ReadIndex, thesis 6.4). After a read has arrived, the leader sends a numbered round of messages.
 //! Answers from a quorum prove that no newer leader existed at that time, so the commit index was recent enough.
 //!
-//! Answers to earlier rounds or leaders confirm nothing. Only one round for reads is under way at a time. It serves all
-//! reads that waited when it began.
+//! Answers to earlier rounds or leaders confirm nothing. Rounds overlap, and each serves all reads that waited when it
+//! began.
 //!
 //! Such a round goes only to the voters that were the first to answer the last one. That saves half of the messages.
 //! The other peers get it if the quorum is still missing after [`WIDEN_AFTER`].
+//!
+//! The question of a peer states its term, and so proves as much as its answer to a round. With three voters, the
+//! leader needs no round for it. A question promises nothing about the future, so it renews no lease.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::io::ReadId;
-use crate::{Index, Instant};
+use super::leader::Leader;
+use super::quorum;
+use super::state::State;
+use crate::mutants::mutant;
+use crate::{Index, Instant, NodeId, Term};
 
-/// Longer than a round trip in a data centre. A read loses this time once when a peer fails.
+/// This time counts from the usual end of a round. A read loses both once when a peer fails.
 const WIDEN_AFTER: Duration = Duration::from_millis(1);
+/// The askers space their questions, so only a large cluster or a silent quorum reaches this.
+const ROUNDS_MAX: usize = 64;
+
+/// The latest leadership of a node at one moment. With it, a read can run *before* its round: it takes a mark, reads at
+/// that index, and counts only once a later mark confirms the first one. The commit of a later entry replaces the round.
+///
+/// The host must publish each new mark before it carries out the next output.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReadMark {
+    /// The commit index. `None` if a read must wait for its round.
+    pub index: Option<Index>,
+    pub term: Term,
+    pub(super) appended: Index,
+    pub(super) committed: Index,
+    pub(super) round_begun: u64,
+    pub(super) round_answered: u64,
+}
+
+impl ReadMark {
+    pub fn is_confirmed_by(&self, later: &ReadMark) -> bool {
+        let round = self.round_begun + u64::from(!mutant!(MarkJoinsEarlierRound));
+        later.term == self.term && (later.round_answered >= round || later.committed > self.appended)
+    }
+}
+
+impl Leader {
+    /// The index for the reads that waited at `asker` while it was in `term`, if they need no round.
+    pub(super) fn index_for(&self, state: &State, asker: NodeId, term: Term) -> Option<Index> {
+        let configuration = state.log.configuration();
+        let is_quorum = quorum::reached(configuration, |id| id == state.id || id == asker)
+            || mutant!(AskingLearnerCounted) && !configuration.is_voter(asker)
+            || mutant!(AskerSufficesWhileJoint) && configuration.is_joint();
+        let is_current = term == state.term() || mutant!(AskerTermIgnored);
+        let has_opened = state.commit() >= self.opening || mutant!(AskerBeforeOwnCommit);
+        (is_quorum && is_current && has_opened).then(|| state.commit())
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     waiting: Vec<ReadId>,
-    asked: Option<Asked>,
+    /// By rising round.
+    asked: VecDeque<Asked>,
 }
 
 /// Reads that wait until a quorum has answered `round` or a later one.
@@ -33,7 +79,7 @@ struct Asked {
 
 impl Reads {
     pub(super) fn len(&self) -> usize {
-        self.waiting.len() + self.asked.as_ref().map_or(0, |asked| asked.reads.len())
+        self.waiting.len() + self.asked.iter().map(|asked| asked.reads.len()).sum::<usize>()
     }
 
     pub(super) fn push(&mut self, id: ReadId) {
@@ -41,34 +87,36 @@ impl Reads {
     }
 
     pub(super) fn wants_round(&self) -> bool {
-        self.asked.is_none() && !self.waiting.is_empty()
+        self.asked.len() < ROUNDS_MAX && !self.waiting.is_empty()
     }
 
-    /// Begins a round for all waiting reads. `index` is the commit index.
-    pub(super) fn begin(&mut self, now: Instant, round: u64, index: Index) {
-        self.asked =
-            Some(Asked { round, index, reads: std::mem::take(&mut self.waiting), widen_at: Some(now + WIDEN_AFTER) });
+    /// Begins a round for all waiting reads. `index` is the commit index, and the answers are `expected` at that time.
+    pub(super) fn begin(&mut self, expected: Instant, round: u64, index: Index) {
+        let reads = std::mem::take(&mut self.waiting);
+        self.asked.push_back(Asked { round, index, reads, widen_at: Some(expected + WIDEN_AFTER) });
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.asked.as_ref()?.widen_at
+        self.asked.iter().filter_map(|asked| asked.widen_at).min()
     }
 
-    /// Returns true once, when the round must go to all peers.
+    /// Returns true once, when the latest round must go to all peers.
     pub(super) fn widen(&mut self, now: Instant) -> bool {
-        self.asked.as_mut().is_some_and(|asked| asked.widen_at.take_if(|at| *at <= now).is_some())
+        let is_due = self.deadline().is_some_and(|at| at <= now);
+        if is_due {
+            self.asked.iter_mut().for_each(|asked| asked.widen_at = None);
+        }
+        is_due
     }
 
-    /// The confirmed reads and their index. `is_answered(n)` says whether a quorum has answered round n or a later one.
-    pub(super) fn confirmed(&mut self, is_answered: impl Fn(u64) -> bool) -> Option<(Vec<ReadId>, Index)> {
-        let asked = self.asked.take_if(|asked| is_answered(asked.round))?;
-        Some((asked.reads, asked.index))
+    /// The next reads that a round up to `answered` has confirmed, and their index.
+    pub(super) fn confirmed(&mut self, answered: u64) -> Option<(Vec<ReadId>, Index)> {
+        self.asked.front().filter(|asked| asked.round <= answered)?;
+        self.asked.pop_front().map(|asked| (asked.reads, asked.index))
     }
 
     pub(super) fn drain(&mut self) -> Vec<ReadId> {
-        let mut reads = self.asked.take().map_or_else(Vec::new, |asked| asked.reads);
-        reads.append(&mut self.waiting);
-        reads
+        self.asked.drain(..).flat_map(|asked| asked.reads).chain(self.waiting.drain(..)).collect()
     }
 }
 
@@ -83,11 +131,11 @@ mod tests {
         assert!(reads.wants_round());
         reads.begin(Instant::ZERO, 7, Index(3));
         reads.push(ReadId(2));
-        assert!(!reads.wants_round());
-        assert_eq!(reads.confirmed(|round| round <= 6), None);
-        assert_eq!(reads.confirmed(|round| round <= 7), Some((vec![ReadId(1)], Index(3))));
         assert!(reads.wants_round());
         reads.begin(Instant::ZERO, 8, Index(4));
+        assert_eq!(reads.confirmed(6), None);
+        assert_eq!(reads.confirmed(7), Some((vec![ReadId(1)], Index(3))));
+        assert_eq!(reads.confirmed(7), None);
         reads.push(ReadId(3));
         assert_eq!(reads.len(), 2);
         assert_eq!(reads.drain(), [ReadId(2), ReadId(3)]);

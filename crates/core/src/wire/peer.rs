@@ -17,7 +17,7 @@ use super::report::ReportRecord;
 use super::{Codec, bootstrap, hex};
 use crate::io::Meta;
 use crate::peers::message::{
-    self, Change, Forward, ForwardOutcome, ForwardResponse, Hello, PeerMessage, Piece, Refusal,
+    self, Change, Forward, ForwardOutcome, ForwardResponse, Hello, PeerMessage, Piece, Question, Refusal,
 };
 use crate::peers::topics::{PIECE_BYTES_MAX, TOPIC_BYTES_MAX, Unanswered};
 use crate::raft::{self, AppendEntries, AppendEntriesResponse, Conflict, Fitness, NODES_MAX};
@@ -329,6 +329,9 @@ struct ReadIndexRecord {
     #[prost(bool, tag = "3")]
     #[serde(skip_serializing_if = "is_default")]
     by_lease: bool,
+    #[prost(uint64, tag = "4")]
+    #[serde(skip_serializing_if = "is_default")]
+    term: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -443,8 +446,8 @@ fn to_head(message: &PeerMessage) -> (Head, &[Run]) {
             kind: response.kind as u32,
             outcome: FORWARD_OUTCOMES.iter().take_while(|outcome| **outcome != response.outcome).count() as u32 + 1,
         }),
-        PeerMessage::ReadIndex { group, id, by_lease } => {
-            Kind::ReadIndex(ReadIndexRecord { group: group.0, id: *id, by_lease: *by_lease })
+        PeerMessage::ReadIndex { group, question: Question { id, by_lease, term } } => {
+            Kind::ReadIndex(ReadIndexRecord { group: group.0, id: *id, by_lease: *by_lease, term: term.0 })
         }
         PeerMessage::ReadIndexResponse { group, id, index } => Kind::ReadIndexResponse(ReadIndexResponseRecord {
             group: group.0,
@@ -632,7 +635,10 @@ fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
             kind: u8::try_from(m.kind).ok().and_then(RunKind::from_u8)?,
             outcome: *FORWARD_OUTCOMES.get((m.outcome as usize).checked_sub(1)?)?,
         })),
-        Kind::ReadIndex(m) => Some(PeerMessage::ReadIndex { group: GroupId(m.group), id: m.id, by_lease: m.by_lease }),
+        Kind::ReadIndex(m) => {
+            let question = Question { id: m.id, by_lease: m.by_lease, term: Term(m.term) };
+            Some(PeerMessage::ReadIndex { group: GroupId(m.group), question })
+        }
         Kind::ReadIndexResponse(m) => {
             Some(PeerMessage::ReadIndexResponse { group: GroupId(m.group), id: m.id, index: m.index.map(Index) })
         }

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use slimcluster_core::bootstrap;
 use slimcluster_core::io::Meta;
 use slimcluster_core::peers::message::{
-    Change, Forward, ForwardOutcome, ForwardResponse, Hello, Hindrance, Kind, Pace, PeerMessage, Piece, Refusal, Report,
+    Change, Forward, ForwardOutcome, ForwardResponse, Hello, Hindrance, Kind, Pace, PeerMessage, Piece, Question,
+    Refusal, Report,
 };
 use slimcluster_core::peers::topics::Unanswered;
 use slimcluster_core::raft::{self, Configuration, ConfiguredNode, Standing};
@@ -138,7 +139,14 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
                 outcome: ForwardOutcome::Overloaded,
             }),
         ),
-        ("read index", PeerMessage::ReadIndex { group: GROUP, id: 9, by_lease: false }),
+        (
+            "read index",
+            PeerMessage::ReadIndex { group: GROUP, question: Question { id: 9, by_lease: false, term: Term(0) } },
+        ),
+        (
+            "read index with a term",
+            PeerMessage::ReadIndex { group: GROUP, question: Question { id: 9, by_lease: false, term: Term(3) } },
+        ),
         ("read index response", PeerMessage::ReadIndexResponse { group: GROUP, id: 9, index: Some(Index(8)) }),
         ("snapshot offer", PeerMessage::SnapshotOffer { group: GROUP, baseline: baseline() }),
         ("snapshot request", PeerMessage::SnapshotRequest { group: GROUP, index: Index(7), piece: 3 }),

@@ -3,8 +3,9 @@
 //! A connection needs the *write lock* of its process, and the process needs the *token* of the cluster. A commit
 //! releases the lock at once, and is *pending* until the log has decided it. The next writer builds on it meanwhile.
 //!
-//! Reading order: `write_lock`, `token`, `restraint`, `pending`, `outgoing`, `writers` (joins them).
+//! Reading order: `write_lock`, `token`, `restraint`, `pending`, `outgoing`, `in_flight`, `writers` (joins them).
 
+mod in_flight;
 mod outgoing;
 mod pending;
 mod restraint;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::block::{Block, ZEROS, count_of};
 use crate::changes::Changes;
 use crate::command::{Action, Commit, CommitId, Content, Pass};
+use crate::mutants::mutant;
 use crate::store::Pin;
 use crate::{Command, Kind, PageError, WriterId, patch};
 
@@ -25,6 +26,8 @@ pub(super) enum Planned {
 #[derive(Default)]
 pub(super) struct Group {
     after: CommitId,
+    /// The transactions that lead from the committed version to `after`.
+    earlier: Vec<Arc<Changes>>,
     id: CommitId,
     bytes: u64,
     blocks: BTreeMap<u32, Arc<Block>>,
@@ -66,6 +69,16 @@ impl Group {
         self.blocks.len()
     }
 
+    /// An empty commit has the id of its predecessor, so the ledger could not keep a later one behind it.
+    pub fn may_be_followed(&self) -> bool {
+        self.id != self.after && self.pass.is_none()
+    }
+
+    pub fn follow(&mut self, id: CommitId, changes: &Arc<Changes>) {
+        self.after = id;
+        mutant!(PatchOfOldBlocks skips self.earlier.push(Arc::clone(changes)));
+    }
+
     pub fn add(&mut self, id: CommitId, changes: &Changes, kind: Kind) {
         self.id = id;
         self.bytes = changes.bytes;
@@ -81,9 +94,18 @@ impl Group {
         let mut bytes = Vec::new();
         let mut old = ZEROS;
         for (number, new) in self.blocks.range(..count_of(self.bytes)) {
-            committed.read(*number, &mut old)?;
+            self.read_old(committed, *number, &mut old)?;
             patch::append(&mut bytes, *number, &old, new);
         }
         Ok(Content::Patch(bytes.into()))
+    }
+
+    fn read_old(&self, committed: &Pin, number: u32, block: &mut Block) -> Result<(), PageError> {
+        for changes in self.earlier.iter().rev() {
+            if changes.read(number, block)? {
+                return Ok(());
+            }
+        }
+        committed.read(number, block)
     }
 }

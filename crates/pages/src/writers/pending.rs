@@ -77,8 +77,9 @@ impl Pending {
         self.transactions.len()
     }
 
-    pub fn oldest(&self) -> Option<Instant> {
-        self.transactions.front().map(|transaction| transaction.queued)
+    /// Since when the next transaction has waited, if it may follow the `sent` ones. A hidden one travels alone.
+    pub fn next_since(&self, sent: usize) -> Option<Instant> {
+        self.transactions.get(sent).filter(|next| sent == 0 || next.is_visible()).map(|next| next.queued)
     }
 
     /// Whether another transaction may build on these.
@@ -114,9 +115,9 @@ impl Pending {
         self.transactions.iter_mut().rfind(|transaction| transaction.readers > 0).map(Transaction::watch)
     }
 
-    /// The content of the next command.
-    pub fn next(&self) -> Option<(Planned, Load)> {
-        let first = self.transactions.front()?;
+    /// The content of the next command, after the `sent` transactions.
+    pub fn next(&self, sent: usize) -> Option<(Planned, Load)> {
+        let first = self.transactions.get(sent)?;
         let (before, from) = self.staged;
         if let Blocks::Large(spill) = &first.changes.blocks {
             let numbers: Vec<u32> = spill.numbers_from(from).take(self.command_blocks_max).collect();
@@ -129,8 +130,9 @@ impl Pending {
             }
         }
         let mut group = Group::new(self.base, before);
+        self.transactions.range(..sent).for_each(|earlier| group.follow(earlier.id, &earlier.changes));
         let mut count = 0;
-        for transaction in &self.transactions {
+        for transaction in self.transactions.range(sent..) {
             let fits = group.count() + transaction.changes.count() <= self.command_blocks_max;
             if count > 0 && !(fits && transaction.is_visible()) {
                 break;

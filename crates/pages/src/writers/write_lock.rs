@@ -38,6 +38,8 @@ pub struct LockTimes {
 pub(crate) enum Claim {
     /// The latest one, even if it is pending.
     Pending,
+    /// The same, for a transaction that has not caught up with the cluster.
+    Unchecked,
     /// The latest one, once it is committed.
     Settled,
     /// The same, for a transaction that may not write at all.
@@ -82,8 +84,8 @@ impl WriteLock {
         self.waiters.len()
     }
 
-    pub fn next_claim(&self) -> Option<Claim> {
-        self.waiters.front().map(|waiter| waiter.claim)
+    pub fn next_waiter(&self) -> Option<&Waiter> {
+        self.waiters.front()
     }
 
     pub fn request(&mut self, claim: Claim, times: LockTimes) -> (LockId, Answer) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use slimcluster_core::Instant;
 
 use super::Answers;
+use super::in_flight::{End, InFlight};
 use super::outgoing::{Outgoing, Planned};
 use super::pending::{Load, Pending, Tip};
 use super::restraint::{Restraint, Speed};
@@ -36,7 +37,7 @@ pub(crate) struct Writers {
     token: Token,
     restraint: Restraint,
     pending: Pending,
-    sent: Option<Sent>,
+    in_flight: InFlight,
     /// Numbers commands and commits.
     serial: u64,
     /// The store cannot apply commands.
@@ -46,13 +47,6 @@ pub(crate) struct Writers {
     expected: (Instant, usize),
     sender_wakes_at: Option<Instant>,
     answers: Answers,
-}
-
-/// The command under way.
-struct Sent {
-    serial: u64,
-    at: Instant,
-    load: Load,
 }
 
 /// The decision of the ledger about one command.
@@ -134,7 +128,7 @@ impl Writers {
             token,
             restraint: Default::default(),
             pending,
-            sent: Default::default(),
+            in_flight: Default::default(),
             serial: Default::default(),
             trouble: Default::default(),
             paused_until: Default::default(),
@@ -149,16 +143,18 @@ impl Writers {
             return None;
         }
         let for_token = || Some((Planned::Token(self.token.next_action(now, self.demand())?), Load::Nothing));
-        let (mut planned, load) = self.pending.next().or_else(for_token)?;
+        let sent = self.in_flight.transactions();
+        let (mut planned, load) = self.pending.next(sent).or_else(for_token)?;
         self.token.is_passing = match (&mut planned, load) {
-            (Planned::Commit(group), Load::Transactions(count)) if count == self.pending.count() => {
+            (Planned::Commit(group), Load::Transactions(count)) if sent + count == self.pending.count() => {
                 group.pass = self.token.pass_with_commit(now, self.demand());
                 group.pass.is_some()
             }
             (planned, _) => matches!(planned, Planned::Token(Action::Pass(_))),
         };
         self.serial += 1;
-        self.sent = Some(Sent { serial: self.serial, at: now, load });
+        let may_be_followed = matches!(&planned, Planned::Commit(group) if group.may_be_followed());
+        self.in_flight.push(now, self.serial, load, may_be_followed);
         Some(Outgoing { writer: self.token.own, serial: self.serial, planned })
     }
 
@@ -167,19 +163,11 @@ impl Writers {
         self.token.on_ledger(now, ledger);
         let own = self.token.own;
         for verdict in verdicts.iter().filter(|verdict| verdict.writer == own) {
-            let Some(sent) = self.sent.take_if(|sent| sent.serial == verdict.serial) else { continue };
-            self.token.on_answer(now, Some(sent.at));
-            if verdict.is_accepted {
-                self.pending.on_accepted(sent.load, &mut self.answers);
-                if let Load::Transactions(count) = sent.load {
-                    self.expected = (now, count);
-                }
-            } else if !matches!(sent.load, Load::Nothing) {
-                self.discard(sent.load, &PageError::Displaced);
-            }
+            self.in_flight.on_end(verdict.serial, if verdict.is_accepted { End::Accepted } else { End::Refused });
         }
+        self.take_ends(now);
         // A commit under way keeps its callers until its verdict. An image may have brought it already.
-        let awaits_verdict = self.sent.as_ref().is_some_and(|sent| !matches!(sent.load, Load::Nothing));
+        let awaits_verdict = !matches!(self.in_flight.load(), Load::Nothing);
         if self.is_displaced() && awaits_verdict {
             self.lock.revoke(PageError::Displaced);
         } else if self.is_displaced() {
@@ -188,22 +176,16 @@ impl Writers {
     }
 
     pub fn on_failure(&mut self, now: Instant, serial: u64, error: &PageError) {
-        let Some(sent) = self.sent.take_if(|sent| sent.serial == serial) else { return };
-        self.token.on_answer(now, None);
-        let kept = mutant!(LostCommitsKept).then(|| self.latest());
-        self.discard(sent.load, error);
-        mutant!(LostCommitsKept => self.pending.tip = kept.unwrap_or_default());
-        if *error != PageError::Displaced {
-            self.paused_until = now + PAUSE_AFTER_FAILURE;
-            self.lock.refuse(&mut self.answers, |_| Some(error.for_unsent()));
-        }
+        self.in_flight.on_end(serial, End::Failed(error.clone()));
+        self.take_ends(now);
     }
 
-    /// The store cannot apply commands, or can again. It would not see the verdict of the command under way in time.
+    /// The store cannot apply commands, or can again. It would not see the verdict of a command under way in time.
     pub fn on_trouble(&mut self, now: Instant, trouble: Option<PageError>) {
         if let Some(trouble) = &trouble {
-            let load = self.sent.take().map_or(Load::Nothing, |sent| sent.load);
+            let load = std::mem::take(&mut self.in_flight).load();
             self.token.on_answer(now, None);
+            self.token.end_passing();
             match load {
                 Load::Transactions(_) => self.discard(load, &PageError::Unknown(trouble.to_string())),
                 _ => self.discard(load, trouble),
@@ -214,6 +196,14 @@ impl Writers {
 
     pub fn set_speed(&mut self, speed: Speed) {
         self.restraint.speed = speed;
+    }
+
+    pub fn set_home(&mut self, is_home: bool) {
+        self.token.is_home = is_home;
+    }
+
+    pub fn on_new_leader(&mut self, now: Instant) {
+        self.token.on_new_leader(now);
     }
 
     pub fn on_stopping(&mut self) {
@@ -230,7 +220,7 @@ impl Writers {
             self.token.on_needed(now);
         }
         mutant!(SlowHolderStays skips self.lock.revoke_if_slow(now, self.token.is_awaited()));
-        let is_unanswered = self.sent.as_ref().is_some_and(|sent| now.since(sent.at) >= UNANSWERED_AFTER);
+        let is_unanswered = self.in_flight.oldest().is_some_and(|sent| now.since(sent) >= UNANSWERED_AFTER);
         let is_restrained = self.restraint.applies(now);
         self.restraint.has_refused &= is_restrained;
         self.lock.refuse(&mut self.answers, |waiter| match waiter.claim {
@@ -279,42 +269,76 @@ impl Writers {
 
 impl Writers {
     fn can_grant(&self, now: Instant) -> bool {
-        let has_version = match self.lock.next_claim() {
+        let has_version = match self.lock.next_waiter().map(|waiter| waiter.claim) {
             None => false,
-            Some(Claim::Pending | Claim::After(_)) => self.pending.has_room(),
+            Some(Claim::Pending | Claim::Unchecked | Claim::After(_)) => self.pending.has_room(),
             Some(Claim::Settled | Claim::Guess) => self.pending.count() == 0,
         };
-        has_version && !self.lock.is_held() && !self.is_displaced() && self.token.is_usable(now)
+        has_version && !self.lock.is_held() && !self.is_displaced() && self.token.is_usable(now, self.demand())
     }
 
     fn has_command(&self, now: Instant) -> bool {
-        if self.sent.is_some() || self.trouble.is_some() || now < self.paused_until {
+        if self.trouble.is_some() || now < self.paused_until {
             return false;
         }
         match self.gathered_at(now) {
             Some(gathered) => now >= gathered,
-            None => self.token.next_action(now, self.demand()).is_some(),
+            None => self.in_flight.is_empty() && self.token.next_action(now, self.demand()).is_some(),
         }
     }
 
-    /// When the pending commits should go to the log.
+    /// When the next pending commits should go to the log.
     fn gathered_at(&self, now: Instant) -> Option<Instant> {
-        let queued = self.pending.oldest()?;
+        let room = self.in_flight.has_room_at().filter(|_| self.in_flight.is_empty() || !self.is_displaced())?;
+        let sent = self.in_flight.transactions();
+        let queued = self.pending.next_since(sent)?;
         let (answered, callers) = self.expected;
-        let may_grow = self.pending.count() < GATHER_COUNT && !self.lock.is_kept();
-        Some(if may_grow && self.lock.is_held() {
+        let may_grow = self.pending.count() - sent < GATHER_COUNT && !self.lock.is_kept();
+        let gathered = if may_grow && self.lock.is_held() {
             queued.max(answered) + GATHER_MAX
-        } else if may_grow && callers > 0 && self.lock.waiting() == 0 && self.token.is_usable(now) {
+        } else if may_grow && callers > 0 && self.lock.waiting() == 0 && self.token.is_usable(now, self.demand()) {
             answered + RETURN_MAX
         } else {
             queued
-        })
+        };
+        // The commit that passes the token on keeps no distance, because the next holder waits for it.
+        Some(if self.token.is_awaited() && !self.lock.is_held() { gathered } else { gathered.max(room) })
     }
 
     fn timeout(&self, now: Instant) -> Option<Instant> {
         let gathered = self.gathered_at(now);
-        let tick = (self.is_busy() || self.token.is_in_queue()).then_some(now + TICK);
-        gathered.filter(|gathered| self.sent.is_none() && now < *gathered).or(tick)
+        let tick = (self.is_busy() || self.token.needs_ticks() || now < self.paused_until).then_some(now + TICK);
+        gathered.filter(|gathered| now < *gathered).into_iter().chain(tick).min()
+    }
+
+    fn take_ends(&mut self, now: Instant) {
+        while let Some((sent, end)) = self.in_flight.poll_end(now) {
+            self.token.on_answer(now, Some(sent.at).filter(|_| !matches!(end, End::Failed(_))));
+            match (end, sent.load) {
+                (End::Accepted, load) => {
+                    self.pending.on_accepted(load, &mut self.answers);
+                    if let Load::Transactions(count) = load {
+                        self.expected = (now, count);
+                    }
+                }
+                (End::Early, _) | (End::Refused, Load::Nothing) => {}
+                (End::Refused, load) => self.discard(load, &PageError::Displaced),
+                (End::Failed(error), load) => self.give_up(now, load, &error),
+            }
+        }
+        if self.in_flight.is_empty() {
+            self.token.end_passing();
+        }
+    }
+
+    fn give_up(&mut self, now: Instant, load: Load, error: &PageError) {
+        let kept = mutant!(LostCommitsKept).then(|| self.latest());
+        self.discard(load, error);
+        mutant!(LostCommitsKept => self.pending.tip = kept.unwrap_or_default());
+        if *error != PageError::Displaced {
+            self.paused_until = now + PAUSE_AFTER_FAILURE;
+            self.lock.refuse(&mut self.answers, |_| Some(error.for_unsent()));
+        }
     }
 
     /// Gives up all pending commits, and the transaction that builds on them.
@@ -336,6 +360,11 @@ impl Writers {
     }
 
     fn demand(&self) -> Demand {
-        Demand { is_writing: self.lock.is_held(), has_waiters: self.lock.waiting() > 0 }
+        let next = self.lock.next_waiter();
+        Demand {
+            is_writing: self.lock.is_held(),
+            waits_since: next.map(|waiter| waiter.times.since),
+            has_caught_up: next.is_some_and(|waiter| waiter.claim != Claim::Unchecked),
+        }
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use slimcluster_core::io::LinkId;
 use slimcluster_core::machine::Applied;
 use slimcluster_core::peers::message::PeerMessage;
-use slimcluster_core::raft::{Configuration, Message, Raft, Role};
+use slimcluster_core::raft::{Configuration, Message, Raft, ReadMark, Role};
 use slimcluster_core::storage::{Phase, Recovered, Write};
 use slimcluster_core::wire::cluster_tag;
 use slimcluster_core::{ClusterUuid, CommandId, HardState, Index, LogId, NodeId, Run, Term, WriteSeq};
@@ -87,6 +87,19 @@ struct Seen {
     halts_alone: bool,
     /// By link: the node id in the greeting that the process sent.
     introduced: BTreeMap<LinkId, NodeId>,
+    /// The questions of the present step.
+    answered: Vec<Answered>,
+    /// Stands for a read that runs before its round, from this time on.
+    mark: Option<(u64, ReadMark)>,
+}
+
+/// A question for a read index, with its answer.
+#[derive(Debug)]
+struct Answered {
+    asked: u64,
+    reader: NodeId,
+    term: Term,
+    index: Index,
 }
 
 #[derive(Debug, Default)]
@@ -250,18 +263,24 @@ impl Checkers {
         if let PeerMessage::Hello(hello) | PeerMessage::Welcome(hello) = message {
             introduced.insert(link, hello.from);
         }
-        let store = &self.stores[place];
         if introduced.get(&link).is_some_and(|id| *id != node) {
             // The process has taken a new id. Messages under the old id may still leave until the old links close.
             return Ok(());
         }
-        answers::check(message, peer.map(|(_, node)| node), store)?;
-        if let (PeerMessage::ReadIndexResponse { index: Some(index), .. }, Some((_, reader))) = (message, peer) {
-            let now = self.now;
-            self.history(place)?.0.confirmations.on_told(now, reader, *index);
-            return Ok(());
+        answers::check(message, peer.map(|(_, node)| node), &self.stores[place])?;
+        let now = self.now;
+        if let PeerMessage::ReadIndex { question, .. } = message {
+            self.history(place)?.0.confirmations.on_question(now, node, *question);
+        }
+        if let (&PeerMessage::ReadIndexResponse { id, index: Some(index), .. }, Some((_, reader))) = (message, peer) {
+            let confirmations = &mut self.history(place)?.0.confirmations;
+            if let Some((asked, question)) = confirmations.question(reader, id).filter(|(_, it)| !it.by_lease) {
+                confirmations.on_told(asked, reader, index);
+                self.seen[place].answered.push(Answered { asked, reader, term: question.term, index });
+            }
         }
         let PeerMessage::Raft { message, .. } = message else { return Ok(()) };
+        let store = &self.stores[place];
         if self.is_outdated(place) && peer.is_some() {
             return Err(Violation::of("an old copy never votes", format!("n{} sends {message:?}", place + 1)));
         }
@@ -372,7 +391,34 @@ impl Checkers {
                 check_commit(term, commit, log)?;
             }
         }
+        self.check_answered(place, raft)?;
+        self.check_mark(place, raft)?;
         Ok(is_new)
+    }
+
+    fn check_answered(&mut self, place: usize, raft: &Raft) -> Verdict {
+        let Seen { leads, leads_since, configured, .. } = self.seen[place];
+        for Answered { asked, reader, term, index } in std::mem::take(&mut self.seen[place].answered) {
+            let Some(own) = leads.filter(|_| asked > leads_since.max(configured)) else { continue };
+            if raft.term_at(index).is_some_and(|of_index| of_index != own) {
+                return Err(Violation::of("confirmed reads", format!("the read index {index} is not of term {own}")));
+            }
+            let asker = (term == own).then_some(reader);
+            self.history(place)?.0.confirmations.check_with(asker, raft.id(), own, asked, raft.configuration())?;
+        }
+        Ok(())
+    }
+
+    fn check_mark(&mut self, place: usize, raft: &Raft) -> Verdict {
+        let latest = raft.read_mark();
+        let mut waiting = self.seen[place].mark.filter(|(_, mark)| mark.term == latest.term);
+        if let Some((began, ReadMark { index: Some(index), .. })) =
+            waiting.take_if(|(_, it)| it.is_confirmed_by(&latest))
+        {
+            self.on_read_index(place, Some(raft).filter(|raft| raft.role() == Role::Leader), began, index)?;
+        }
+        self.seen[place].mark = waiting.or(latest.index.map(|_| (self.now, latest)));
+        Ok(())
     }
 
     pub fn on_clock_jump(&mut self, by: u64) {

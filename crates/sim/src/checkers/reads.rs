@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use slimcluster_core::peers::message::Question;
 use slimcluster_core::raft::Configuration;
 use slimcluster_core::{Index, NodeId, Term};
 
@@ -39,15 +40,17 @@ impl Reads {
 }
 
 /// Confirmed reads (thesis 6.4): a leader serves a read only after a quorum has answered the leader since the read
-/// began. Any other node serves a read only with a read index that a leader has sent since the read began.
+/// began. Any other node serves a read only with the answer to a question that it has asked since the read began.
 ///
 /// [`Reads`] notices a missing confirmation only if it causes a stale read, which is rare. This checker always notices.
 #[derive(Debug, Default)]
 pub struct Confirmations {
     /// By leader: its latest term, and the time at which each node last answered it in that term.
     answers: BTreeMap<NodeId, (Term, BTreeMap<NodeId, u64>)>,
-    /// By node: the read indices that leaders have sent it, with their times.
+    /// By node: the read indices that leaders have sent it, with the times of their questions.
     told: BTreeMap<NodeId, Vec<(u64, Index)>>,
+    /// By asker and id, with their times.
+    questions: BTreeMap<(NodeId, u64), (u64, Question)>,
 }
 
 impl Confirmations {
@@ -62,15 +65,22 @@ impl Confirmations {
         }
     }
 
-    pub fn on_told(&mut self, now: u64, reader: NodeId, index: Index) {
-        self.told.entry(reader).or_default().push((now, index));
+    pub fn on_question(&mut self, now: u64, reader: NodeId, question: Question) {
+        self.questions.insert((reader, question.id), (now, question));
+    }
+
+    pub fn question(&self, reader: NodeId, id: u64) -> Option<(u64, Question)> {
+        self.questions.get(&(reader, id)).copied()
+    }
+
+    pub fn on_told(&mut self, asked: u64, reader: NodeId, index: Index) {
+        self.told.entry(reader).or_default().push((asked, index));
     }
 
     /// `reader`, which does not lead, serves a read that began at `began`. The read sees everything up to `index`.
     pub fn check_told(&self, reader: NodeId, began: u64, index: Index) -> Verdict {
-        let told = self.told.get(&reader).into_iter().flatten().rev();
-        let mut since = told.take_while(|(at, _)| *at >= began);
-        if since.any(|(_, told)| *told == index) {
+        let mut told = self.told.get(&reader).into_iter().flatten().rev();
+        if told.any(|(asked, told)| *asked >= began && *told == index) {
             return Ok(());
         }
         let detail =
@@ -80,11 +90,23 @@ impl Confirmations {
 
     /// `leader` serves a read that began at `began`. It has led `term` since before that time.
     pub fn check(&self, leader: NodeId, term: Term, began: u64, configuration: &Configuration) -> Verdict {
+        self.check_with(None, leader, term, began, configuration)
+    }
+
+    /// The same for a question, whose `asker` was in `term`.
+    pub(super) fn check_with(
+        &self,
+        asker: Option<NodeId>,
+        leader: NodeId,
+        term: Term,
+        began: u64,
+        configuration: &Configuration,
+    ) -> Verdict {
         let answers = self.answers.get(&leader).filter(|(latest, _)| *latest == term).map(|(_, answers)| answers);
         let said = |voter: NodeId| answers.and_then(|answers| answers.get(&voter)).is_some_and(|at| *at >= began);
         check_quorum(
             configuration,
-            |voter| voter == leader || said(voter),
+            |voter| voter == leader || Some(voter) == asker || said(voter),
             |count| {
                 let detail =
                     format!("node {leader:?} lets a read of {began} us through in term {term}; heard since: {count}");

@@ -69,6 +69,9 @@ pub fn home(mutant: Mutant) -> Home {
         | Mutant::LeaseFromAnswer
         | Mutant::LeaseWithoutDrift
         | Mutant::LeaseBeforeOwnCommit
+        | Mutant::AskerSufficesWhileJoint
+        | Mutant::AskerTermIgnored
+        | Mutant::HandoverSkipsRound
         | Mutant::PromiseEndsWithTerm
         | Mutant::PromiseForgottenAtStart
         | Mutant::LostEntriesIgnored

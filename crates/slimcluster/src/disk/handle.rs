@@ -163,6 +163,28 @@ impl<M: DiskStateMachine> OnDisk<M> {
         self.reach(shown_before, None).await.map(|_| &self.reader)
     }
 
+    /// Returns the reader once its state is as new as the locks, the queues and the other machines in the memory of
+    /// this node. So it has each command that came before a job or a lock of this node. No other node is asked.
+    pub async fn applied(&self) -> Result<&M::Reader, ReadError> {
+        self.reach(self.thread.backlog.last(), None).await.map(|_| &self.reader)
+    }
+
+    /// Like [`OnDisk::latest`] and then `work`, but the leader confirms its role afterwards. It needs no round for that
+    /// if `work` has committed a command.
+    ///
+    /// # Errors
+    /// Those of `latest`. A leader that has lost its role fails **after** `work`, which may have read an old state.
+    pub async fn latest_during<T>(&self, work: impl Future<Output = T>) -> Result<T, ReadError> {
+        let deadline = self.cluster().shared().deadline();
+        let mark = self.attachment.catch_up_unconfirmed(deadline).await?;
+        self.reach(self.thread.backlog.last(), Some(deadline)).await?;
+        let result = work.await;
+        if let Some(mark) = mark {
+            self.attachment.confirm(mark).await?;
+        }
+        Ok(result)
+    }
+
     /// Like [`Replicated::wait_for`](crate::Replicated::wait_for). The condition is async, so that it can read on
     /// another thread.
     ///

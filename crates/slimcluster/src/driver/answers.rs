@@ -26,6 +26,8 @@ pub(super) struct Answers {
 pub(super) struct Answered {
     pub commands: usize,
     pub reads: usize,
+    /// Other commands still lack their outcomes.
+    pub are_more_due: bool,
 }
 
 impl Answers {
@@ -41,7 +43,7 @@ impl Answers {
     }
 
     pub fn take_answered(&mut self) -> Answered {
-        std::mem::take(&mut self.answered)
+        Answered { are_more_due: !self.submits.batches.is_empty(), ..std::mem::take(&mut self.answered) }
     }
 }
 

@@ -1,12 +1,13 @@
 //! The event loop of a node. Each turn handles everything that has arrived.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use slimcluster_core::Instant;
 use slimcluster_core::io::{Input, Output};
 use slimcluster_core::node::Node;
+use slimcluster_core::raft::Raft;
 use slimcluster_wal::backup::Head;
 
 use super::answers::{Answers, Callers};
@@ -54,7 +55,7 @@ impl<O: ApplyObserver> EventLoop<O> {
         let mut sleeper = Sleeper::new(self.clock);
         let mut gather = Gather::default();
         let end = loop {
-            match self.turn(&mut work, &mut publisher, &mut answers, &mut services, &mut stop_by) {
+            match self.turn(&mut work, &mut publisher, &mut answers, &mut services, &mut sleeper, &mut stop_by) {
                 Turn::Wait => {}
                 end => break end,
             }
@@ -70,7 +71,8 @@ impl<O: ApplyObserver> EventLoop<O> {
             if self.shared.pulse.beat(now, deadline) {
                 self.shared.changes.send_modify(|count| *count += 1);
             }
-            let (threshold, gathered_by) = gather.after_turn(now, work.taken, answers.take_answered()).unzip();
+            let (threshold, gathered_by) =
+                gather.after_turn(now, work.taken, answers.take_answered(), self.shared.syncs.last()).unzip();
             self.shared.inbox.set_threshold(threshold.unwrap_or_default());
             sleeper.wait(&self.shared.inbox, deadline.into_iter().chain(gathered_by).min()).await;
         };
@@ -85,6 +87,7 @@ impl<O: ApplyObserver> EventLoop<O> {
         publisher: &mut Publisher,
         answers: &mut Answers,
         services: &mut impl LoopHooks,
+        sleeper: &mut Sleeper,
         stop_by: &mut Option<Instant>,
     ) -> Turn {
         // Read the clock after the requests, because a lease must be valid after its read has arrived.
@@ -120,7 +123,7 @@ impl<O: ApplyObserver> EventLoop<O> {
             self.shared.begin_stop();
         }
         let mut turn = Turn::Wait;
-        while let Some(output) = self.node.poll_output() {
+        while let Some(output) = self.poll_output() {
             match output {
                 Output::Submitted { request, outcomes } => {
                     answers.on_submitted(request, outcomes, &self.shared.commits)
@@ -129,12 +132,23 @@ impl<O: ApplyObserver> EventLoop<O> {
                 Output::Changed { request, result } => answers.changes.answer(request, result),
                 Output::Event(event) => publisher.event(now, &self.node, event),
                 Output::Stopped => turn = Turn::Stopped,
+                output @ Output::Durable(_) => {
+                    sleeper.leave_core();
+                    self.carry_out(output, services);
+                }
                 output => self.carry_out(output, services),
             }
         }
         self.network.flush();
         publisher.view(now, &self.node, self.network.gate(), self.arrivals.dropped(), services);
         turn
+    }
+
+    fn poll_output(&mut self) -> Option<Output> {
+        let output = self.node.poll_output();
+        let mark = self.node.raft().map(Raft::read_mark).unwrap_or_default();
+        *self.shared.read_mark.lock().unwrap_or_else(PoisonError::into_inner) = mark;
+        output
     }
 
     fn requested(

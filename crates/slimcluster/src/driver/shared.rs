@@ -11,6 +11,7 @@ use arc_swap::ArcSwap;
 use slimcluster_core::io::Meta;
 use slimcluster_core::machine::{StateMachine, Typed};
 use slimcluster_core::raft::Configuration;
+use slimcluster_core::raft::ReadMark;
 use slimcluster_core::storage::Stored;
 use slimcluster_core::{Index, LogTime, MachineId, NodeId};
 use tokio::sync::{broadcast, watch};
@@ -54,6 +55,8 @@ pub(crate) struct Shared {
     pub stopped: watch::Sender<bool>,
     /// The current commit index. `view` may have an older index, because it is not replaced after every command.
     pub commit_index: AtomicU64,
+    /// The event loop publishes this before the outputs that follow from it.
+    pub read_mark: Mutex<ReadMark>,
     /// What the storage holds. It changes with every write, so it is not part of `view`.
     pub stored: Mutex<Stored>,
     /// How many servers of the application must end before the node.
@@ -145,6 +148,7 @@ impl Shared {
             view: ArcSwap::from_pointee(view),
             changes: watch::Sender::new(0),
             applied: watch::Sender::default(),
+            read_mark: Mutex::default(),
             was_ready: AtomicBool::new(false),
             machines: watch::Sender::default(),
             format: ArcSwap::default(),

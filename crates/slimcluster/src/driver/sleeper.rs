@@ -44,6 +44,11 @@ impl Sleeper {
         }
     }
 
+    /// Each commit now wakes the thread of a machine on disk. Spinning would only take the core from that thread.
+    pub fn leave_core(&mut self) {
+        self.pace.short_waits = 0;
+    }
+
     /// Returns whether work has arrived.
     async fn spin(&mut self, inbox: &Inbox, until: Instant) -> bool {
         let mut now = self.clock.now();

@@ -14,6 +14,7 @@ pub(crate) struct Timings {
     /// The last bucket has the durations beyond all bounds.
     counts: [AtomicU64; BOUNDS_MICROS.len() + 1],
     sum_micros: AtomicU64,
+    last_micros: AtomicU64,
 }
 
 impl Timings {
@@ -22,6 +23,11 @@ impl Timings {
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         self.counts[BOUNDS_MICROS.partition_point(|bound| *bound < micros)].fetch_add(count, Ordering::Relaxed);
         self.sum_micros.fetch_add(micros.saturating_mul(count), Ordering::Relaxed);
+        self.last_micros.store(micros, Ordering::Relaxed);
+    }
+
+    pub fn last(&self) -> Duration {
+        Duration::from_micros(self.last_micros.load(Ordering::Relaxed))
     }
 
     /// Each bound in seconds, with the number of durations up to it. The last bound is infinite.

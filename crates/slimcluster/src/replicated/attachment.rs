@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use slimcluster_core::io::{self, CommandKind, Outcome};
 use slimcluster_core::machine::{CODEC_FENCED, Journal, Missed, Place, StateEvent};
 use slimcluster_core::node::ProposalOptions;
+use slimcluster_core::raft::ReadMark;
 use slimcluster_core::storage::Reply;
 use slimcluster_core::{ClusterUuid, CommandId, Index, MachineId};
 use tokio::sync::oneshot;
@@ -134,6 +135,29 @@ impl Attachment {
         }
         let index = read_index(shared, by_lease, deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
         wait_applied(shared, index, deadline).await
+    }
+
+    /// Like [`Attachment::catch_up`], but a leader skips its round. The read then counts only after `confirm`.
+    pub async fn catch_up_unconfirmed(&self, deadline: Instant) -> Result<Option<ReadMark>, ReadError> {
+        let mark = self.read_mark();
+        match mark.index.filter(|_| self.id.get().is_some()) {
+            Some(index) => wait_applied(self.cluster.shared(), index, deadline).await.map(|()| Some(mark)),
+            None => self.catch_up(false, deadline).await.map(|()| None),
+        }
+    }
+
+    pub async fn confirm(&self, mark: ReadMark) -> Result<(), ReadError> {
+        let shared = self.cluster.shared();
+        if mark.is_confirmed_by(&self.read_mark()) {
+            return Ok(());
+        }
+        // Another leader may give this answer, so it proves nothing by itself.
+        let refused = read_index(shared, false, shared.deadline()).await.err().unwrap_or(io::Refused::NoLeader);
+        if mark.is_confirmed_by(&self.read_mark()) { Ok(()) } else { Err(ReadError::new(refused, shared)) }
+    }
+
+    fn read_mark(&self) -> ReadMark {
+        *self.cluster.shared().read_mark.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Fails unless the host has applied everything that this node has ever shown.

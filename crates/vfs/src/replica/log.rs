@@ -14,6 +14,8 @@ use super::lock;
 use crate::address::Reads;
 
 type Outcome<'a, E> = Pin<Box<dyn Future<Output = Result<(), E>> + Send + 'a>>;
+#[cfg(feature = "http")]
+type Work<'a> = Pin<&'a mut (dyn Future<Output = ()> + Send)>;
 type Submit = Box<dyn FnOnce(Command) -> Outcome<'static, PageError> + Send>;
 
 /// An [`OnDisk`] without the type of its machine.
@@ -22,6 +24,9 @@ pub(super) trait Log: Send + Sync {
     fn cluster(&self) -> &Cluster;
     fn nodes_without_pages(&self) -> Vec<String>;
     fn catch_up(&self, reads: Reads) -> Outcome<'_, ReadError>;
+    fn applied(&self) -> Outcome<'_, ReadError>;
+    #[cfg(feature = "http")]
+    fn latest_during<'a>(&'a self, work: Work<'a>) -> Outcome<'a, ReadError>;
     fn submit_within(&self, time: Duration, command: Command) -> Outcome<'_, SubmitError>;
     fn resubmit(&self, id: CommandId) -> Outcome<'_, SubmitError>;
     fn report_problem(&self, kind: ProblemKind, text: Option<String>);
@@ -43,7 +48,7 @@ impl<M: DiskStateMachine<Command: From<Command>>> Log for OnDisk<M> {
     fn catch_up(&self, reads: Reads) -> Outcome<'_, ReadError> {
         Box::pin(async move {
             let reader = match reads {
-                Reads::Linearizable => self.latest().await,
+                Reads::Linearizable | Reads::PerRequest => self.latest().await,
                 Reads::Leased => self.latest_leased().await,
                 Reads::Local => match self.local().await {
                     // A new node may have all commits before it counts as ready.
@@ -53,6 +58,15 @@ impl<M: DiskStateMachine<Command: From<Command>>> Log for OnDisk<M> {
             };
             reader.map(drop)
         })
+    }
+
+    fn applied(&self) -> Outcome<'_, ReadError> {
+        Box::pin(async move { self.applied().await.map(drop) })
+    }
+
+    #[cfg(feature = "http")]
+    fn latest_during<'a>(&'a self, work: Work<'a>) -> Outcome<'a, ReadError> {
+        Box::pin(self.latest_during(work))
     }
 
     fn submit_within(&self, time: Duration, command: Command) -> Outcome<'_, SubmitError> {

@@ -4,7 +4,7 @@
 //! runs on the program's runtime.
 //!
 //! Reading order: `replica`, `machine`, `log`, `tasks` (the commands and the checkpoints), `background` (their thread),
-//! `figures` (the metrics).
+//! `requests`, `figures` (the metrics).
 
 mod background;
 mod figures;
@@ -12,6 +12,7 @@ mod log;
 mod machine;
 #[allow(clippy::module_inception)]
 mod replica;
+mod requests;
 mod tasks;
 
 pub(crate) use background::{Background, block_on};

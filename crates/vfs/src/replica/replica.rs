@@ -17,6 +17,7 @@ use tokio::time::sleep;
 use super::background::Background;
 use super::figures::Gauges;
 use super::log::{Log, Marked};
+use super::requests::Requests;
 use super::tasks::{self, Signals};
 use crate::address::{self, Reads};
 use crate::direct::Wrapper;
@@ -41,8 +42,7 @@ pub(crate) struct Replica {
     options: Mutex<Options>,
     /// False for a `Database`.
     pub has_own_machine: bool,
-    /// Each answer that will be confirmed has a clone.
-    pub confirming: Arc<()>,
+    pub requests: Requests,
     pub background: Background,
     pub migrations: Migrations,
     pub forecast: Forecast,
@@ -88,7 +88,7 @@ impl Replica {
             pages,
             options: Mutex::new(options),
             has_own_machine: TypeId::of::<M>() == TypeId::of::<super::Machine>(),
-            confirming: Default::default(),
+            requests: Default::default(),
             background,
             migrations: Default::default(),
             forecast: Default::default(),
@@ -125,10 +125,6 @@ impl Replica {
     pub fn set_options(&self, options: Options) {
         self.pages.set_transaction_bytes_max(options.limits.transaction_bytes_max);
         *lock(&self.options) = options;
-    }
-
-    pub fn confirms_answers(&self) -> bool {
-        Arc::strong_count(&self.confirming) > 1
     }
 
     pub fn watch_head(&self) -> watch::Receiver<CommitId> {
@@ -174,9 +170,11 @@ impl Replica {
         if self.is_enough(reads) {
             return Ok(());
         }
-        let caught_up = self.machine.catch_up(reads).await;
-        caught_up
-            .map_err(|error| self.pages.trouble().unwrap_or_else(|| PageError::Unavailable(self.with_problems(error))))
+        self.machine.catch_up(reads).await.map_err(|error| self.unreadable(error))
+    }
+
+    pub(super) fn unreadable(&self, error: ReadError) -> PageError {
+        self.pages.trouble().unwrap_or_else(|| PageError::Unavailable(self.with_problems(error)))
     }
 
     pub fn wrapper(&self) -> Option<Arc<dyn Wrapper>> {

@@ -1,6 +1,8 @@
 //! The work of a replica beside its connections. It moves commands and time, and decides nothing.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use slimcluster::metrics::ShownTable;
@@ -17,6 +19,7 @@ const SUBMIT_FOR: Duration = Duration::from_secs(3);
 /// The same for a commit whose failure would leave a connection stuck. The node forgets a command after this time.
 const LONG_RETRIES_FOR: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(50);
+const RESULTS_READ_EVERY: Duration = Duration::from_millis(10);
 /// The node needs seconds to judge its speed.
 const SPEED_READ_EVERY: Duration = Duration::from_millis(500);
 
@@ -70,6 +73,7 @@ pub(super) async fn run(replica: Arc<Replica>, _shown: ShownTable) {
         tokio::spawn(send_commands(Arc::clone(&replica))),
         tokio::spawn(run_checkpoints(Arc::clone(&replica))),
         tokio::spawn(follow_health(Arc::clone(&replica))),
+        tokio::spawn(follow_leader(Arc::clone(&replica))),
         tokio::spawn(figures::follow_migrations(Arc::clone(&replica))),
     ];
     replica.cluster().stopping().await;
@@ -112,7 +116,7 @@ async fn submit_unmarked(replica: &Replica, command: Command) -> Result<(), Page
     }
     let began = replica.now();
     let attempt = || replica.machine.submit_within(SUBMIT_FOR, command.clone());
-    let mut result = attempt().await;
+    let mut result = unhurried(replica, attempt()).await;
     while result.is_err() && replica.needs_long_retries() && replica.now().since(began) < LONG_RETRIES_FOR {
         sleep(PAUSE).await;
         result = match result {
@@ -126,6 +130,17 @@ async fn submit_unmarked(replica: &Replica, command: Command) -> Result<(), Page
         SubmitError::Unknown { .. } => PageError::Unknown(replica.with_problems("no majority has answered in time")),
         error => PageError::Unknown(error.to_string()),
     })
+}
+
+/// Begins `work` at once, and looks at many results together. A success needs nothing of this thread, but would wake it
+/// twice.
+async fn unhurried<T>(replica: &Replica, mut work: impl Future<Output = T> + Unpin) -> T {
+    if let Poll::Ready(result) = Pin::new(&mut work).poll(&mut Context::from_waker(Waker::noop())) {
+        return result;
+    }
+    let every = RESULTS_READ_EVERY.as_micros() as u64;
+    sleep(Duration::from_micros(2 * every - replica.now().as_micros() % every)).await;
+    work.await
 }
 
 /// Even a refused command would give the log a format that release 0.1.2 cannot open.
@@ -159,6 +174,23 @@ async fn follow_health(replica: Arc<Replica>) {
         });
         let text = || format!("this slow copy refuses writes to {:?}, so that the others stay quick", replica.name());
         replica.report_problem(ProblemKind::SlowWriter, replica.pages.figures().is_refusing.then(text));
+    }
+}
+
+async fn follow_leader(replica: Arc<Replica>) {
+    let mut status = replica.cluster().watch_status();
+    let mut are_forwarded = replica.requests.are_forwarded.subscribe();
+    let mut term = None;
+    loop {
+        let leader = replica.cluster().leader();
+        if leader.as_ref().is_some_and(|leader| term.replace(leader.term) != Some(leader.term)) {
+            replica.pages.on_new_leader();
+        }
+        replica.pages.set_home(*are_forwarded.borrow_and_update() && leader.is_some_and(|leader| leader.is_self));
+        tokio::select! {
+            changed = status.changed() => if changed.is_none() { return },
+            _ = are_forwarded.changed() => {}
+        }
     }
 }
 

@@ -172,9 +172,10 @@ impl Session {
         match (self.purpose, self.replica.forecast.guess(first)) {
             (Purpose::ReadOnly, _) => Intent::Read,
             (Purpose::Import, _) => Intent::WriteSettled,
+            (_, Guess::Change) if self.replica.shares_round(self.reads) => Intent::WriteCaughtUp,
             (_, Guess::Change) => Intent::Write,
             (_, Guess::NewChange) => Intent::WriteCaughtUp,
-            (_, Guess::QueryOfWriter) if self.replica.confirms_answers() => Intent::WriteCaughtUp,
+            (_, Guess::QueryOfWriter) if self.replica.requests.are_running() => Intent::WriteCaughtUp,
             (_, Guess::QueryOfWriter) => Intent::WriteSettled,
             // Only a writer gets `BUSY`.
             _ if is_retry => Intent::WriteSettled,
@@ -203,7 +204,7 @@ impl Session {
             times.deadline = first.since + WAIT_OF_A_READER;
         }
         loop {
-            match self.file.connection.begin(intent, times, replica.catch_up(self.reads)).await {
+            match self.file.connection.begin(intent, times, replica.catch_up_statement(self.reads)).await {
                 Ok(is_cache_current) => {
                     self.file.is_cache_outdated |= !is_cache_current;
                     return Ok(first);

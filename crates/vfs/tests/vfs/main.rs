@@ -11,6 +11,7 @@ mod hazards;
 mod late;
 mod long_waits;
 mod migrations;
+mod per_request;
 mod random;
 mod random_returning;
 mod replicas;

@@ -141,6 +141,18 @@ impl Backlog {
         is_synced
     }
 
+    /// Adds commands. If they are not durable yet, [`Backlog::on_durable`] wakes the replica instead.
+    pub(super) fn add<R>(&self, add: impl FnOnce(&mut State) -> R) -> R {
+        let mut state = self.lock();
+        let result = add(&mut state);
+        let is_due = state.commands.front().is_some_and(|first| first.cx.index <= state.durable);
+        drop(state);
+        if is_due || mutant!(StateAheadOfLog) {
+            (self.wake)();
+        }
+        result
+    }
+
     /// Changes the state, and wakes the replica.
     pub(super) fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let result = change(&mut self.lock());

@@ -61,11 +61,11 @@ impl Machine for Deferred {
     }
 
     fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
-        self.backlog.change(|state| self.add(state, cx, command))
+        self.backlog.add(|state| self.add(state, cx, command))
     }
 
     fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
-        self.backlog.change(|state| commands.apply_each(|cx, command| Ok((self.add(state, cx, command)?, None))))
+        self.backlog.add(|state| commands.apply_each(|cx, command| Ok((self.add(state, cx, command)?, None))))
     }
 
     fn write_state(&self, _: &mut dyn io::Write) -> Result<(), MachineError> {

@@ -4,9 +4,9 @@ use super::support::{Host, SECOND, hello, turn};
 use crate::samples::command;
 use slimcluster_core::io::{CommandKind, Commands, Input, Lane, LinkId, Output, RequestId, Role};
 use slimcluster_core::machine::{Applied, BUILT_IN, MachineEntry, ReadableCommands};
-use slimcluster_core::peers::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage};
+use slimcluster_core::peers::message::{Forward, ForwardOutcome, ForwardResponse, PeerMessage, Question};
 use slimcluster_core::raft::{AppendEntries, AppendEntriesResponse, Fitness, Message};
-use slimcluster_core::wire::{Assembler, decode_peer_message};
+use slimcluster_core::wire::{Assembler, Codec, decode_peer_message, encode_peer_message};
 use slimcluster_core::{GroupId, Index, LogId, MachineId, NodeId, Run, RunHeader, RunKind, Term};
 
 const GROUP: GroupId = GroupId::DEFAULT;
@@ -54,7 +54,7 @@ fn a_forward_that_comes_twice_is_taken_once() {
 fn a_read_that_waits_is_answered_when_the_leadership_ends() {
     let (mut host, link) = led();
     host.agrees_on = None;
-    let read = PeerMessage::ReadIndex { group: GROUP, id: 9, by_lease: false };
+    let read = PeerMessage::ReadIndex { group: GROUP, question: Question { id: 9, by_lease: false, term: Term(0) } };
     assert_eq!(ask(&mut host, link, &read), [], "nothing confirms it yet");
     let (term, prev) = (host.node.status().term.next(), LogId::new(Term(1), Index(1)));
     let append = AppendEntries { term, prev, prev_chain: 0, leader_commit: Index(0), round: 1, runs: Vec::new() };
@@ -65,8 +65,19 @@ fn a_read_that_waits_is_answered_when_the_leadership_ends() {
 /// If the resignation overtook the last entries, the successor would lose the election to a node that has them.
 #[test]
 fn a_resignation_comes_after_the_entries() {
-    let (mut host, _) = led();
-    turn(&mut host.node, host.now, [Input::Shutdown]);
+    let (mut host, link) = led();
+    host.agrees_on = None;
+    host.turn([Input::Shutdown]);
+    let last_round = host.told.iter().rev().find_map(|(_, message)| match message {
+        PeerMessage::Raft { message: Message::AppendEntries(append), .. } => Some(append),
+        _ => None,
+    });
+    let &AppendEntries { term, round, prev, .. } = last_round.unwrap();
+    let answer =
+        AppendEntriesResponse { term, round, received: prev.index, match_index: prev.index, ..Default::default() };
+    let answer = PeerMessage::Raft { group: GROUP, message: Message::AppendEntriesResponse(answer) };
+    let frames = encode_peer_message(Codec::Protobuf, &answer).into_iter();
+    turn(&mut host.node, host.now, frames.map(|bytes| Input::Frame { link, bytes }));
     let mut lanes = Vec::new();
     while let Some(output) = host.node.poll_output() {
         if let Output::Frame { lane, bytes, .. } = output

@@ -29,6 +29,9 @@ fn a_lease_counts_from_the_question_and_allows_for_drift() {
 fn a_successor_has_no_lease_before_its_first_commit() {
     let mut cluster = with_leases();
     cluster.handle(N1, Input::HandOver(Some(N2)));
+    while cluster.leader().is_some() {
+        cluster.deliver(0);
+    }
     assert_eq!(cluster.raft(N1).leased_index(cluster.now), None);
     while !cluster.network.is_empty() {
         cluster.automatic.sync = cluster.leader().is_none();

@@ -6,4 +6,5 @@ mod lease;
 mod paper;
 mod print;
 mod random;
+mod reads;
 mod scripts;

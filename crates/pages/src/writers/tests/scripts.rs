@@ -16,12 +16,13 @@ fn golden_scripts() {
 struct Process {
     token: Token,
     now: Instant,
+    waiter: Option<(Instant, bool)>,
     shown: [String; 4],
 }
 
 impl Default for Process {
     fn default() -> Self {
-        Process { token: Token::new(WriterId(1)), now: Instant::ZERO, shown: Default::default() }
+        Process { token: Token::new(WriterId(1)), now: Instant::ZERO, waiter: None, shown: Default::default() }
     }
 }
 
@@ -38,9 +39,17 @@ impl Script for Process {
                 self.token.on_ledger(self.now, &ledger);
             }
             "answer" => {
-                self.token.on_answer(self.now, Some(args.time("sent").map_or(self.now, |at| Instant::ZERO + at)))
+                self.token.on_answer(self.now, Some(args.time("sent").map_or(self.now, |at| Instant::ZERO + at)));
+                self.token.end_passing();
             }
-            "failure" => self.token.on_answer(self.now, None),
+            "failure" => {
+                self.token.on_answer(self.now, None);
+                self.token.end_passing();
+            }
+            "home" => self.token.is_home = !args.flag("no"),
+            "election" => self.token.on_new_leader(self.now),
+            // Without this command, the next waiter has always just come.
+            "waiter" => self.waiter = Some((self.now, args.flag("caught_up"))),
             "needed" => self.token.on_needed(self.now),
             "transaction" => {
                 self.token.on_transaction(self.now);
@@ -68,14 +77,20 @@ impl Script for Process {
 impl Process {
     fn changes(&mut self) -> Vec<String> {
         let Process { token, now, .. } = &*self;
+        let (since, has_caught_up) = self.waiter.unwrap_or((*now, false));
+        let demand = |is_writing, has_waiters: bool| Demand {
+            is_writing,
+            waits_since: has_waiters.then_some(since),
+            has_caught_up,
+        };
         let decide = |case: &str, is_writing, has_waiters| {
-            let demand = Demand { is_writing, has_waiters };
+            let demand = demand(is_writing, has_waiters);
             let action = token.next_action(*now, demand).map_or("nothing".to_owned(), |action| format!("{action:?}"));
             let pass = token.pass_with_commit(*now, demand).filter(|_| token.is_held());
             format!("{case}: {action}{}", pass.map(|pass| format!(", or {pass:?} with a commit")).unwrap_or_default())
         };
         let decisions = [
-            (if token.is_usable(*now) { "usable" } else { "not usable" }).to_owned(),
+            (if token.is_usable(*now, demand(false, true)) { "usable" } else { "not usable" }).to_owned(),
             decide("if idle", false, false),
             decide("with waiters", false, true),
             decide("while writing", true, false),

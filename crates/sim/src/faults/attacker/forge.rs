@@ -289,7 +289,12 @@ mod tests {
         let mut rng = Random::new(2);
         for _ in 0..20 {
             tape.hear_datagram(0, ([10, 0, 0, 1], 7_000).into(), question(&mut rng));
-            let asked = PeerMessage::ReadIndex { group: GroupId::DEFAULT, id: rng.next(), by_lease: false };
+            let question = slimcluster_core::peers::message::Question {
+                id: rng.next(),
+                by_lease: false,
+                term: Default::default(),
+            };
+            let asked = PeerMessage::ReadIndex { group: GroupId::DEFAULT, question };
             encode_peer_message(Codec::Protobuf, &asked).into_iter().for_each(|frame| tape.hear_frame(frame));
         }
         tape

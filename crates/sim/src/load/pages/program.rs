@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
+use slimcluster_core::Term;
 use slimcluster_core::io::{Input, RequestId};
 use slimcluster_core::machine::disk::DiskMachine;
 use slimcluster_core::random::Random;
@@ -38,6 +39,8 @@ pub struct Program {
     pub(super) rng: Random,
     callers: Vec<Pin<Box<dyn Future<Output = Violation>>>>,
     is_answered: Arc<Answered>,
+    /// The term of the leader, and whether that is this node.
+    leader: Option<(Term, bool)>,
     last_request: u64,
     /// The next planned run, in virtual time.
     runs_at: u64,
@@ -85,6 +88,7 @@ impl Program {
             rng,
             callers,
             is_answered: Default::default(),
+            leader: None,
             last_request: Default::default(),
             runs_at: Default::default(),
             checkpoint_at: Default::default(),
@@ -118,6 +122,16 @@ impl Program {
     pub(super) fn next_request(&mut self) -> RequestId {
         self.last_request += 1;
         RequestId(REQUESTS | self.last_request)
+    }
+
+    /// Every second leader gets the writes of all copies.
+    fn follow_leader(&mut self, leader: Option<(Term, bool)>) {
+        if std::mem::replace(&mut self.leader, leader) != leader {
+            if leader.is_some() {
+                self.application.pages.on_new_leader();
+            }
+            self.application.pages.set_home(leader.is_some_and(|(term, leads)| leads && term.0.is_multiple_of(2)));
+        }
     }
 
     /// Returns whether another turn must follow at once.
@@ -160,6 +174,10 @@ impl World {
         };
         if process.is_stopping {
             application.pages.on_stopping();
+        }
+        let leader = process.node.raft().and_then(|raft| Some((raft.term(), raft.leader()? == raft.id())));
+        if let Some(program) = self.program(endpoint) {
+            program.follow_leader(leader);
         }
         application.has_load.set(has_load);
         for _ in 0..TURNS_MAX {

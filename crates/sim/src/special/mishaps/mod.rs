@@ -12,6 +12,8 @@ mod goals;
 pub(crate) mod mishap;
 mod operator;
 mod play;
+#[cfg(test)]
+mod round_trips;
 mod slowness;
 mod stopwatch;
 

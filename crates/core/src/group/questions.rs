@@ -1,0 +1,170 @@
+//! The waiting reads of a node, and when it asks the leader for their index.
+//!
+//! One question covers all waiting reads. Its id is higher than all earlier ids of the node, also those of its earlier
+//! processes. So a late or repeated answer only confirms reads that were already waiting when the question was asked.
+//!
+//! Questions overlap, so that a read never waits for the whole round of another one. Under load they keep a distance,
+//! and the reads in between share the next one.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::Instant;
+use crate::io::RequestId;
+use crate::mutants::mutant;
+use crate::situations::{Situation, sometimes_if};
+
+const REPEAT_AFTER: Duration = Duration::from_millis(300);
+/// A read waits at most this share of a round for its question.
+const QUESTIONS_PER_ROUND: u32 = 8;
+/// Within a shorter round, a second question costs more processor time than it saves.
+const DISTANCE_MIN: Duration = Duration::from_micros(500);
+const OPEN_MAX: usize = 2 * QUESTIONS_PER_ROUND as usize;
+
+#[derive(Debug, Default)]
+pub(super) struct Questions {
+    /// The oldest read first.
+    waiting: VecDeque<Waiting>,
+    /// The ids of the questions without an answer, and when they were asked.
+    open: VecDeque<(u64, Instant)>,
+    /// The time that the last answer has taken.
+    round: Duration,
+    /// The distance to the last question has passed.
+    is_spaced: bool,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    request: RequestId,
+    deadline: Instant,
+    /// The first question that included this read. An answer to this or any later question confirms the read.
+    asked_as: Option<u64>,
+}
+
+impl Questions {
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Deadlines must not fall.
+    pub(super) fn push(&mut self, request: RequestId, deadline: Instant) {
+        self.waiting.push_back(Waiting { request, deadline, asked_as: None });
+    }
+
+    /// Returns whether a question is due. It then has this `id`.
+    pub(super) fn ask(&mut self, now: Instant, id: u64) -> bool {
+        self.advance(now);
+        let is_due = !self.waiting.is_empty() && (self.open.is_empty() || self.wants_another() && self.is_spaced);
+        if is_due {
+            sometimes_if(!self.open.is_empty(), Situation::QuestionsOverlapped);
+            self.open.push_back((id, now));
+            self.is_spaced = false;
+            let new = self.waiting.iter_mut().rev().take_while(|waiting| waiting.asked_as.is_none());
+            new.for_each(|waiting| waiting.asked_as = Some(id));
+        }
+        is_due
+    }
+
+    /// Returns the reads that the answer to question `id` confirms.
+    pub(super) fn answered(&mut self, now: Instant, id: u64) -> impl Iterator<Item = RequestId> {
+        if let Some(place) = self.open.iter().position(|(open, _)| *open == id) {
+            self.round = now.since(self.open[place].1);
+            self.open.drain(..=place);
+        }
+        self.take_while(move |waiting| waiting.asked_as.is_some_and(|first| first <= id) || mutant!(LaterReadAnswered))
+    }
+
+    /// The open questions will get no answer.
+    pub(super) fn reset(&mut self) {
+        self.open.clear();
+    }
+
+    /// Returns the reads whose time is over.
+    pub(super) fn handle_timeout(&mut self, now: Instant) -> impl Iterator<Item = RequestId> {
+        self.advance(now);
+        self.take_while(move |waiting| waiting.deadline <= now)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        let deadline = self.waiting.front()?.deadline;
+        let wait = if self.wants_another() && !self.is_spaced { self.distance() } else { REPEAT_AFTER };
+        Some(self.open.back().map_or(deadline, |(_, asked)| deadline.min(*asked + wait)))
+    }
+
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = RequestId> {
+        self.take_while(|_| true)
+    }
+
+    /// Leaves no timeout in the past, even if no leader can be asked now.
+    fn advance(&mut self, now: Instant) {
+        let Some(&(_, asked)) = self.open.back() else { return };
+        self.is_spaced |= now >= asked + self.distance();
+        if now >= asked + REPEAT_AFTER {
+            self.reset();
+        }
+    }
+
+    fn wants_another(&self) -> bool {
+        self.open.len() < OPEN_MAX && self.waiting.back().is_some_and(|waiting| waiting.asked_as.is_none())
+    }
+
+    fn distance(&self) -> Duration {
+        (self.round / QUESTIONS_PER_ROUND).clamp(DISTANCE_MIN, REPEAT_AFTER)
+    }
+
+    fn take_while(&mut self, is_done: impl Fn(&Waiting) -> bool) -> impl Iterator<Item = RequestId> {
+        let count = self.waiting.partition_point(is_done);
+        self.waiting.drain(..count).map(|waiting| waiting.request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(millis: u64) -> Instant {
+        Instant::from_micros(1_000 * millis)
+    }
+
+    /// The read and its question get the time as their id.
+    fn read(questions: &mut Questions, millis: u64) -> bool {
+        questions.push(RequestId(millis), at(millis + 3_000));
+        questions.ask(at(millis), millis)
+    }
+
+    fn answer(questions: &mut Questions, millis: u64, id: u64) -> Vec<u64> {
+        questions.answered(at(millis), id).map(|request| request.0).collect()
+    }
+
+    #[test]
+    fn an_answer_to_an_earlier_process_confirms_nothing() {
+        let mut questions = Questions::default();
+        assert!(read(&mut questions, 100));
+        assert!(answer(&mut questions, 101, 1).is_empty());
+        assert_eq!(answer(&mut questions, 102, 100), [100]);
+    }
+
+    #[test]
+    fn a_question_without_an_answer_is_asked_again_in_its_time() {
+        let mut questions = Questions::default();
+        assert!(read(&mut questions, 0));
+        assert!(!questions.ask(at(299), 1));
+        assert_eq!(questions.poll_timeout(), Some(at(300)));
+        assert!(questions.ask(at(300), 1));
+        // Either answer is enough, because the read was already waiting when the first question was asked.
+        assert_eq!(answer(&mut questions, 301, 0), [0]);
+    }
+
+    #[test]
+    fn questions_overlap_at_an_eighth_of_a_round_and_up_to_a_limit() {
+        let mut questions = Questions::default();
+        read(&mut questions, 0);
+        answer(&mut questions, 40, 0);
+        assert_eq!([100, 102].map(|millis| read(&mut questions, millis)), [true, false]);
+        assert_eq!(questions.poll_timeout(), Some(at(105)));
+        assert_eq!([105, 106].map(|millis| read(&mut questions, millis)), [true, false]);
+        assert_eq!(answer(&mut questions, 140, 100), [100]);
+        assert_eq!(answer(&mut questions, 145, 105), [102, 105]);
+        assert_eq!((150..400).filter(|millis| read(&mut questions, *millis)).count(), OPEN_MAX);
+    }
+}

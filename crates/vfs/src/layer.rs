@@ -1,0 +1,140 @@
+//! The tower layer for the routes that use a database. The method of a request decides only where it runs.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use slimcluster::http::DelegateToLeader;
+use slimcluster::{Cluster, Member};
+use tower::{Layer, Service};
+
+use crate::address::Reads;
+use crate::replica::Replica;
+use crate::{Cause, DatabaseFile, Failure};
+
+/// A copy with this tag takes forwarded writes. During the deployment that adds the layer, the leader may lack it.
+const TAG: (&str, &str) = ("slimcluster.sql", "layer");
+/// A handler had no limit before it was forwarded. This is that of usual proxies.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+
+type Answer<E> = Pin<Box<dyn Future<Output = Result<Response, E>> + Send>>;
+
+/// The layer of [`DatabaseFile::confirm_layer`].
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Confirm {
+    replica: Arc<Replica>,
+    reads: Reads,
+    forwarding: Option<DelegateToLeader>,
+}
+
+/// The service of [`DatabaseFile::confirm_layer`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ConfirmService<S> {
+    layer: Confirm,
+    inner: S,
+}
+
+impl DatabaseFile {
+    /// A tower layer that does [`DatabaseFile::confirm`] for each request. It holds the head of a response, and not the
+    /// later parts of a stream. Put it outside of all layers that use the database or read the body.
+    ///
+    /// With a handle from [`per_request`](DatabaseFile::per_request), the layer also
+    /// [forwards](Cluster::delegate_to_leader) each request to the leader, unless its method is safe, like `GET`. Any
+    /// request may read and write.
+    ///
+    /// The layer answers 503 with `slimcluster-outcome: not-applied` if the handler has not run, and 504 with
+    /// `slimcluster-outcome: unknown` if the answer of the handler may be false.
+    pub fn confirm_layer(&self) -> Confirm {
+        let forwarding = (self.reads == Reads::PerRequest).then(|| forwarding(&self.replica));
+        Confirm { replica: Arc::clone(&self.replica), reads: self.reads, forwarding }
+    }
+}
+
+fn forwarding(replica: &Replica) -> DelegateToLeader {
+    let cluster = replica.cluster().clone();
+    if let Err(error) = cluster.tag(TAG.0, TAG.1) {
+        tracing::warn!(node = cluster.node_name(), "other copies will not forward their writes to this one: {error}");
+    }
+    replica.requests.are_forwarded.send_replace(true);
+    let selects = move |request: &Request| !request.method().is_safe() && leader_takes_writes(&cluster);
+    replica.cluster().delegate_to_leader(selects).answer_timeout(ANSWER_TIMEOUT)
+}
+
+fn leader_takes_writes(cluster: &Cluster) -> bool {
+    let Some(leader) = cluster.leader() else { return false };
+    let takes_them = |member: &Member| member.id == leader.id && is_reachable(member, cluster);
+    leader.is_self || cluster.members_with(TAG.0, TAG.1).iter().any(takes_them)
+}
+
+/// A server behind a proxy on its own host often listens only on loopback.
+fn is_reachable(member: &Member, from: &Cluster) -> bool {
+    let is_loopback = |http: &str| http.parse::<SocketAddr>().is_ok_and(|http| http.ip().is_loopback());
+    let host = member.address.ip();
+    member
+        .http
+        .as_ref()
+        .is_some_and(|http| !is_loopback(http) || host.is_loopback() || host == from.self_node().address.ip())
+}
+
+impl<S> Layer<S> for Confirm {
+    type Service = ConfirmService<S>;
+
+    fn layer(&self, inner: S) -> Self::Service {
+        ConfirmService { layer: self.clone(), inner }
+    }
+}
+
+impl<S> Service<Request> for ConfirmService<S>
+where
+    S: Service<Request, Response: IntoResponse, Error: Send, Future: Send> + Clone + Send + 'static,
+{
+    type Response = Response;
+    type Error = S::Error;
+    type Future = Answer<S::Error>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        let clone = self.clone();
+        // `poll_ready` was called on this value, and not on the clone.
+        let mut ready = std::mem::replace(self, clone);
+        match ready.layer.forwarding.take() {
+            Some(forwarding) => forwarding.layer(ready).call(request),
+            None => Box::pin(async move {
+                let ConfirmService { layer: Confirm { replica, reads, .. }, mut inner } = ready;
+                let writes = reads == Reads::PerRequest && !request.method().is_safe();
+                let work = async move { inner.call(request).await.map(IntoResponse::into_response) };
+                let answer = if writes {
+                    replica.run_writing_request(work).await
+                } else {
+                    replica.run_request(reads, work).await
+                };
+                answer.inspect_err(|failure| replica.note(failure)).unwrap_or_else(|failure| Ok(refusal(&failure)))
+            }),
+        }
+    }
+}
+
+fn refusal(failure: &Failure) -> Response {
+    let (status, outcome) = match failure.cause() {
+        Cause::Unknown => (StatusCode::GATEWAY_TIMEOUT, "unknown"),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, "not-applied"),
+    };
+    (status, [("slimcluster-outcome", outcome)], format!("{failure}\n")).into_response()
+}
+
+impl fmt::Debug for Confirm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Confirm").field(&self.replica.name()).finish()
+    }
+}

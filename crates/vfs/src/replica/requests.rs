@@ -1,0 +1,102 @@
+//! The requests that run on a database: one round between the nodes at their start, and a check of their answers.
+//!
+//! A driver runs a statement on any thread, so nothing tells its request. Statements skip their own round while *any*
+//! request runs that has caught up. A program that forgets the layer is therefore slow, and not wrong.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use slimcluster_pages::{Instant, PageError};
+use tokio::sync::watch;
+
+use super::{Replica, lock};
+use crate::address::Reads;
+use crate::{Cause, Failure};
+
+/// A statement outside all requests lags by at most this time, even beside an endless request.
+const ROUND_SHARED_FOR: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct Requests {
+    /// Each request has a clone.
+    running: Arc<()>,
+    /// Each request that has caught up has a clone. The value is the start of the latest round.
+    caught_up: Arc<Mutex<Instant>>,
+    /// The program has a layer that brings its writes to the leader.
+    pub are_forwarded: watch::Sender<bool>,
+}
+
+impl Requests {
+    pub fn are_running(&self) -> bool {
+        Arc::strong_count(&self.running) > 1
+    }
+
+    fn share_round(&self, began: Instant) -> Arc<Mutex<Instant>> {
+        let mut latest = lock(&self.caught_up);
+        *latest = began.max(*latest);
+        Arc::clone(&self.caught_up)
+    }
+}
+
+impl Replica {
+    /// See [`DatabaseFile::confirm`](crate::DatabaseFile::confirm).
+    pub async fn run_request<T>(&self, reads: Reads, work: impl Future<Output = T>) -> Result<T, Failure> {
+        if reads != Reads::PerRequest {
+            return self.hold_answer(work).await;
+        }
+        self.started(reads).await;
+        let began = self.now();
+        self.catch_up(reads).await.map_err(Failure::of)?;
+        let _round = self.requests.share_round(began);
+        self.hold_answer(work).await
+    }
+
+    /// The same for a request that will probably commit. On the leader, that commit replaces the round.
+    #[cfg(feature = "http")]
+    pub async fn run_writing_request<T: Send>(&self, work: impl Future<Output = T> + Send) -> Result<T, Failure> {
+        self.started(Reads::PerRequest).await;
+        let began = self.now();
+        let mut answer = None;
+        let request = async {
+            let _round = self.requests.share_round(began);
+            answer = Some(self.hold_answer(work).await);
+        };
+        let round = self.machine.latest_during(std::pin::pin!(request)).await;
+        match (answer, round) {
+            (Some(answer), Ok(())) => answer,
+            (None, Err(error)) => Err(Failure::of(self.unreadable(error))),
+            _ => Err(Failure::new(
+                Cause::Unknown,
+                "the outcome is unknown: this copy could not confirm that it still leads",
+            )),
+        }
+    }
+
+    /// Whether a statement can catch up without a round.
+    pub fn shares_round(&self, reads: Reads) -> bool {
+        let round = &self.requests.caught_up;
+        reads == Reads::PerRequest && Arc::strong_count(round) > 1 && self.now().since(*lock(round)) < ROUND_SHARED_FOR
+    }
+
+    /// Waits until the current version is new enough for a statement.
+    pub async fn catch_up_statement(&self, reads: Reads) -> Result<(), PageError> {
+        if self.shares_round(reads) {
+            // The pages have their own thread. A job may start before that has applied the transaction of the job.
+            return self.machine.applied().await.map_err(|error| self.unreadable(error));
+        }
+        let began = (reads == Reads::PerRequest).then(|| self.now());
+        self.catch_up(reads).await?;
+        if let Some(began) = began {
+            self.requests.share_round(began);
+        }
+        Ok(())
+    }
+
+    async fn hold_answer<T>(&self, work: impl Future<Output = T>) -> Result<T, Failure> {
+        let _running = Arc::clone(&self.requests.running);
+        let lost_before = self.pages.lost_reads();
+        let answer = work.await;
+        let reason = "the outcome is unknown: the answer may rest on a commit that this copy has lost";
+        if self.pages.confirm_reads(lost_before).await { Ok(answer) } else { Err(Failure::new(Cause::Unknown, reason)) }
+    }
+}

@@ -1,0 +1,124 @@
+//! One round for each request, and writes on the leader.
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::http::Request;
+use axum::routing::any;
+use tokio::net::TcpListener;
+use tower::ServiceExt as _;
+
+use super::*;
+
+const INSERT: &str = "INSERT INTO t VALUES (1)";
+
+/// Returns the leader and a follower, too.
+async fn with_table() -> (Copies, usize, usize) {
+    let copies = copies(3).await;
+    run(&connect(&copies[0]), "CREATE TABLE t (a)");
+    let leader = copies.ready().await.unwrap();
+    (copies, leader, (leader + 1) % 3)
+}
+
+/// Runs the body of a request, and answers with the number of the copy and the count of the rows.
+fn service(copies: &Copies, copy: usize) -> Router {
+    let db = copies[copy].per_request();
+    let layer = db.confirm_layer();
+    let handler = async move |sql: String| {
+        let connection = connect(&db);
+        let count = connection.execute_batch(&sql).and_then(|()| try_count(&connection));
+        count.map_or_else(|error| error.to_string(), |count| format!("{copy} {count}"))
+    };
+    Router::new().route("/", any(handler)).layer(layer)
+}
+
+fn try_count(connection: &Connection) -> rusqlite::Result<i64> {
+    connection.query_row("SELECT count(*) FROM t", (), |row| row.get(0))
+}
+
+async fn ask(service: &Router, method: &str, sql: &'static str) -> (u16, String) {
+    let request = Request::builder().method(method).uri("/").header("host", "shop").body(Body::from(sql)).unwrap();
+    let (head, body) = service.clone().oneshot(request).await.unwrap().into_parts();
+    (head.status.as_u16(), String::from_utf8(to_bytes(body, 10_000).await.unwrap().into()).unwrap())
+}
+
+#[tokio::test]
+async fn a_request_sees_each_earlier_commit() {
+    let (copies, leader, follower) = with_table().await;
+    let services = [leader, follower].map(|copy| service(&copies, copy));
+    let writer = connect(&copies[(leader + 2) % 3]);
+    for rows in 1..=60 {
+        run(&writer, INSERT);
+        let (_, answer) = ask(&services[rows % 2], ["GET", "POST"][rows / 2 % 2], "").await;
+        assert!(answer.ends_with(&format!(" {rows}")), "{rows}: {answer}");
+    }
+}
+
+#[tokio::test]
+async fn queries_need_no_majority_within_a_request_but_outside() {
+    let (mut copies, _, follower) = with_table().await;
+    let db = copies[follower].per_request();
+    let connection = connect(&db);
+    let began = Instant::now();
+    let within = db.confirm(async {
+        copies.cut(follower).unwrap();
+        (began.elapsed(), try_count(&connection))
+    });
+    let (delay, count) = within.await.unwrap();
+    // A round serves for a second.
+    assert!(count == Ok(0) || delay > Duration::from_millis(500), "{count:?}");
+    assert_eq!(cause(try_count(&connection)), Some(Cause::Unavailable));
+    assert_eq!(db.confirm(async { panic!("no work may begin") }).await.unwrap_err().cause(), Cause::Unavailable);
+}
+
+#[tokio::test]
+async fn an_endless_request_does_not_keep_a_lost_copy_reading() {
+    let (mut copies, _, follower) = with_table().await;
+    let db = copies[follower].per_request();
+    let endless = async {
+        copies.cut(follower).unwrap();
+        wait_until(|| try_count(&connect(&db)).is_err());
+    };
+    db.confirm(endless).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_post_that_only_reads_gets_no_answer_from_a_leader_that_is_cut_off() {
+    let (mut copies, leader, _) = with_table().await;
+    let service = service(&copies, leader);
+    assert_eq!(ask(&service, "POST", "").await, (200, format!("{leader} 0")));
+    copies.cut(leader).unwrap();
+    let (post, get) = tokio::join!(ask(&service, "POST", ""), ask(&service, "GET", ""));
+    // The handler does not run if the leader has already noticed its loss.
+    assert!(matches!((post.0, get.0), (503 | 504, 503)), "{post:?} {get:?}");
+}
+
+#[tokio::test]
+async fn writes_go_to_the_leader_once_it_has_the_layer() {
+    let (copies, leader, follower) = with_table().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    copies.node(leader).advertise_http(Some(listener.local_addr().unwrap().to_string()));
+    wait_until(|| copies.node(follower).leader().is_some_and(|leader| leader.http.is_some()));
+    let of_follower = service(&copies, follower);
+    assert_eq!(ask(&of_follower, "POST", INSERT).await, (200, format!("{follower} 1")));
+
+    tokio::spawn(axum::serve(listener, service(&copies, leader)).into_future());
+    wait_until(|| copies.node(follower).members_with("slimcluster.sql", "layer").len() == 2);
+    assert_eq!(ask(&of_follower, "POST", INSERT).await, (200, format!("{leader} 2")));
+    assert_eq!(ask(&of_follower, "GET", INSERT).await, (200, format!("{follower} 3")));
+}
+
+/// A job comes through the log after its transaction, like this key. The pages need longer for a large commit.
+#[tokio::test]
+async fn a_query_beside_a_request_sees_the_commits_before_a_command_that_its_node_has_applied() {
+    let (copies, leader, follower) = with_table().await;
+    let db = copies[follower].per_request();
+    let (writer, reader) = (connect(&copies[leader]), connect(&db));
+    for round in 1..=20 {
+        let job = async {
+            run(&writer, &fill(800));
+            copies.node(follower).kv().get("job").await.unwrap();
+            count(&reader)
+        };
+        assert_eq!(db.confirm(job).await.unwrap(), 800 * round);
+    }
+}
