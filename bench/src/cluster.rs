@@ -11,13 +11,13 @@ use http::Method;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::System;
 use crate::clients::{Http, Outside};
 use crate::etcd::agent;
 use crate::etcd::client::Etcd;
 use crate::load::{self, Figures, Workload};
 use crate::node::{self, Layout, Order};
 use crate::servers::empty_folder;
+use crate::{System, hosts};
 
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -311,7 +311,7 @@ impl Drop for Cluster {
 }
 
 fn node(system: System, layout: Layout, number: u16, folder: &Path) -> io::Result<Command> {
-    let mut command = Command::new(std::env::current_exe()?);
+    let mut command = hosts::command(number - 1, &std::env::current_exe()?, None);
     command.arg("node").arg(system.to_string()).arg(format!("{layout:?}")).arg(number.to_string()).arg(folder);
     Ok(command)
 }
@@ -325,7 +325,7 @@ fn other_program(path: &str, number: u16, folder: &Path) -> Command {
 fn etcd(number: u16, folder: &Path) -> Command {
     let peer = |number| format!("http://{}", node::peer_address(number));
     let all = (1..=3).map(|number| format!("n{number}={}", peer(number))).collect::<Vec<_>>().join(",");
-    let mut command = Command::new("etcd");
+    let mut command = hosts::command(number - 1, Path::new("etcd"), None);
     command.args([
         "--name",
         &format!("n{number}"),

@@ -10,6 +10,7 @@ mod coordination;
 mod etcd;
 mod growth;
 mod handover;
+mod hosts;
 mod journal;
 mod load;
 mod node;

@@ -1,7 +1,7 @@
 //! One process of a cluster. It takes orders from the standard input, and answers each with a line.
 
 use std::io::Write as _;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use axum::Router;
 use axum::extract::{Path, State};
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use crate::load::{self, Client, Put, Workload};
-use crate::{queue, sql};
+use crate::{hosts, queue, sql};
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Order {
@@ -57,11 +57,11 @@ pub trait Node: Client + Clone + Sync {
 }
 
 pub fn peer_address(number: u16) -> SocketAddr {
-    SocketAddr::from((Ipv4Addr::LOCALHOST, 23_700 + number))
+    SocketAddr::from((hosts::address(number - 1), 23_700 + number))
 }
 
 pub fn client_address(number: u16) -> SocketAddr {
-    SocketAddr::from((Ipv4Addr::LOCALHOST, 23_710 + number))
+    SocketAddr::from((hosts::address(number - 1), 23_710 + number))
 }
 
 /// Serves HTTP and carries out orders until the node stops, or until the standard input ends because the benchmark

@@ -78,7 +78,10 @@ pub fn write_secret(path: &Path, secret: &str) -> Result<()> {
 
 /// The folder for the data of one round. It is beside the program, because temporary folders are often in memory.
 pub fn empty_folder() -> Result<PathBuf> {
-    let folder = std::env::current_exe()?.with_file_name("bench-data");
+    let folder = match std::env::var_os("BENCH_FOLDER") {
+        Some(folder) => Path::new(&folder).join("bench-data"),
+        None => std::env::current_exe()?.with_file_name("bench-data"),
+    };
     drop(fs::remove_dir_all(&folder));
     fs::create_dir_all(&folder)?;
     Ok(folder)

@@ -47,7 +47,13 @@ pub async fn run(layout: Layout, number: u16, folder: &Path, has_queues: bool) -
             .seeds((1..=3).map(|number| node::peer_address(number).to_string()))
             .consensus(Raft::nodes(3));
         let port = node::peer_address(number).port();
+        let host = node::peer_address(number).ip();
         let builder = match layout {
+            // The other hosts are namespaces without a way out, and openraft encrypts nothing either.
+            Layout::Durable if !host.is_loopback() => builder
+                .allow_insecure()
+                .transport(IpTransport::port(port).bind(host.to_string()))
+                .storage(Wal::at(folder)),
             Layout::Durable => builder.transport(IpTransport::port(port)).storage(Wal::at(folder)),
             Layout::Memory => builder.transport(IpTransport::port(port)).storage(Memory),
             Layout::OneProcess => builder.transport(network.port(port)).storage(Memory),

@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::cluster::Result;
+use crate::hosts;
 use crate::servers::{Servers, write_secret};
 
 /// The defaults `fsync = on` and `synchronous_commit = on` stay: a commit waits for the disks of both servers.
@@ -36,25 +36,27 @@ pub async fn start([port, standby_port]: [u16; 2], settings: &str) -> Result<Ser
         chown(&folder, Some(user), Some(group))?;
         chown(folder.join("password"), Some(user), Some(group))?;
     }
-    let program = |name: &str, arguments: &str| {
-        let mut command = Command::new(programs.join(name));
+    let program_on = |host, name: &str, arguments: &str| {
+        let mut command = hosts::command(host, &programs.join(name), user);
         command.args(arguments.split(' ')).current_dir(&folder).env_clear().env("PGPASSWORD", &secret);
-        user.map(|(user, group)| command.uid(user).gid(group));
         command
     };
+    let program = |name: &str, arguments: &str| program_on(0, name, arguments);
+    let address = hosts::address(0);
     let expect_row = |sql: &str| -> Result<()> {
-        let mut psql = program("psql", &format!("-X -A -t -h 127.0.0.1 -p {port} -U bench -d postgres -c"));
+        let mut psql = program("psql", &format!("-X -A -t -h {address} -p {port} -U bench -d postgres -c"));
         psql.arg(sql);
         if run(psql)?.is_empty() { Err(format!("PostgreSQL has no row for {sql}").into()) } else { Ok(()) }
     };
 
     run(program("initdb", "-D primary -U bench --auth scram-sha-256 --pwfile password"))?;
     fs::write(folder.join("primary/postgresql.conf"), [SETTINGS, settings].concat())?;
-    let primary = format!("-D primary -p {port} -c synchronous_standby_names=*");
+    fs::write(folder.join("primary/pg_hba.conf"), "host all,replication all samenet scram-sha-256\n")?;
+    let primary = format!("-D primary -h {address} -p {port} -c synchronous_standby_names=*");
     servers.start("primary", &mut program("postgres", &primary))?;
     servers.until(async || expect_row("SELECT 1")).await?;
-    run(program("pg_basebackup", &format!("-D standby -h 127.0.0.1 -p {port} -U bench -R -c fast")))?;
-    servers.start("standby", &mut program("postgres", &format!("-D standby -p {standby_port}")))?;
+    run(program("pg_basebackup", &format!("-D standby -h {address} -p {port} -U bench -R -c fast")))?;
+    servers.start("standby", &mut program_on(1, "postgres", &format!("-D standby -p {standby_port}")))?;
     let standby = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync' AND state = 'streaming'";
     servers.until(async || expect_row(standby)).await?;
     Ok(servers)

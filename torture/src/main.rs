@@ -4,7 +4,7 @@
 //! A seed decides the faults and the requests, but not their timing. So a failure may need several runs of its seed.
 //!
 //! Reading order: `plan` (the faults of a seed), `trial` (one run), `faults`, `cluster`, `hosts`, `clients`, `checks`.
-//! `bench` is a second command, which measures on the same hosts.
+//! `bench` and `zones` are further commands, which measure on the same hosts.
 
 mod bench;
 mod checks;
@@ -15,6 +15,7 @@ mod history;
 mod hosts;
 mod plan;
 mod trial;
+mod zones;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -44,11 +45,13 @@ struct Arguments {
 enum Command {
     /// Measures the writes of three nodes while one is slow or lost, and prints Markdown tables.
     Bench(bench::Options),
+    /// Runs another benchmark on three hosts with slow links and slow syncs.
+    Zones(zones::Options),
 }
 
 #[derive(Args)]
 struct Options {
-    /// The first seed. Odd seeds begin with the last release.
+    /// The first seed. Odd seeds begin with the last release. Seeds 2, 3, 6, 7 and so on use the layer of the drivers.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// The number of seeds. The first failure ends the run.
@@ -74,6 +77,7 @@ struct Options {
 fn main() -> ExitCode {
     let result = match Arguments::parse() {
         Arguments { command: Some(Command::Bench(options)), .. } => bench::run(&options),
+        Arguments { command: Some(Command::Zones(options)), .. } => zones::run(&options),
         Arguments { options: Some(Options { isolated: Some(seed), release, converts, .. }), .. } => {
             isolation::check().and_then(|()| trial::run(seed, release, converts))
         }
@@ -88,6 +92,7 @@ fn run_seeds(options: &Options) -> Result<()> {
         let mut command = isolation::this_program(&folder)?;
         command.args(env::args_os().skip(1)).arg(format!("--isolated={seed}"));
         command.envs(options.control.then_some((torture_node::CONTROL, "1")));
+        command.envs((seed % 4 >= 2).then_some((torture_node::LAYER, "1")));
         if !command.status()?.success() {
             return Err(
                 format!("seed {seed} has failed; its history, logs and disks are in {}", folder.display()).into()

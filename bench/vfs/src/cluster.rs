@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use crate::load::{CREATE_EVENTS, Workload};
 use crate::node::{OTHER_DATABASE, Order, State};
 use crate::servers::{Servers, empty_folder};
-use crate::standby;
+use crate::{hosts, standby};
 
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -27,6 +27,8 @@ pub enum System {
     Leader,
     /// slimcluster-vfs, with the clients on a follower.
     Follower,
+    /// slimcluster-vfs with its layer, in the row `service`.
+    Layer,
     /// PostgreSQL with a synchronous standby, over TCP.
     Postgresql,
     /// A plain SQLite file in WAL mode, with synchronous=FULL.
@@ -38,6 +40,7 @@ impl System {
         match self {
             System::Leader => "leader",
             System::Follower => "follower",
+            System::Layer => "layer",
             System::Postgresql => "postgresql",
             System::File => "file",
         }
@@ -59,11 +62,16 @@ impl Cluster {
     pub async fn start(system: System) -> Result<Cluster> {
         let mut cluster = Cluster { copies: Vec::new(), term: None, folder: empty_folder()?, postgresql: None };
         let url = match system {
-            System::Leader | System::Follower => None,
+            System::Leader | System::Follower | System::Layer => None,
             System::File => Some(format!("sqlite:{}", cluster.folder.join("plain.db").display())),
             System::Postgresql => {
                 let servers = cluster.postgresql.insert(standby::start(POSTGRESQL_PORTS, POSTGRESQL_SETTINGS).await?);
-                Some(format!("postgres://bench:{}@127.0.0.1:{}/postgres", servers.secret, POSTGRESQL_PORTS[0]))
+                Some(format!(
+                    "postgres://bench:{}@{}:{}/postgres",
+                    servers.secret,
+                    hosts::address(0),
+                    POSTGRESQL_PORTS[0]
+                ))
             }
         };
         for number in 0..3 {
@@ -100,6 +108,15 @@ impl Cluster {
         self.copies[..copies].iter_mut().map(Process::answer).collect()
     }
 
+    /// Starts the service on each copy, and returns its sockets.
+    pub fn serve(&mut self, has_layer: bool) -> Result<Vec<PathBuf>> {
+        let sockets: Vec<_> = (0..3).map(|number| self.folder.join(format!("{number}.sock"))).collect();
+        for (copy, socket) in self.copies.iter_mut().zip(sockets.clone()) {
+            copy.order::<()>(&Order::Serve { socket, has_layer })?;
+        }
+        Ok(sockets)
+    }
+
     /// The terms that have begun since the start.
     pub fn new_terms(&mut self) -> Result<u64> {
         let Some(first) = self.term else { return Ok(0) };
@@ -124,7 +141,7 @@ pub struct Process {
 
 impl Process {
     fn start(number: u16, folder: &Path, other_database: Option<&str>) -> Result<Process> {
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = hosts::command(number, &std::env::current_exe()?, None);
         command.args(["--node", &number.to_string(), "--data"]).arg(folder.join(number.to_string()));
         command.env_remove(OTHER_DATABASE).envs(other_database.map(|url| (OTHER_DATABASE, url)));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;

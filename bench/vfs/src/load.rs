@@ -12,17 +12,17 @@ use tokio::task::JoinSet;
 use crate::cluster::Result;
 
 pub const BODY_BYTES: usize = 256;
-const ITEMS: i32 = 100_000;
+pub const ITEMS: i32 = 100_000;
 
 /// `events` has no primary key, because that would be a third index only in PostgreSQL. SQLite accepts any type name.
 pub const CREATE_EVENTS: &str = "
     CREATE TABLE events (created BIGINT NOT NULL, token BIGINT NOT NULL, body BYTEA NOT NULL);
     CREATE INDEX events_by_created ON events (created);
     CREATE INDEX events_by_token ON events (token)";
-const INSERT: &str = "INSERT INTO events VALUES ($1, $2, $3)";
+pub const INSERT: &str = "INSERT INTO events VALUES ($1, $2, $3)";
 const INSERT_RETURNING: &str = "INSERT INTO events VALUES ($1, $2, $3) RETURNING created";
 const SCAN: &str = "SELECT count(*) FROM items WHERE id <= 5000 AND id % 7 = $1";
-const SELECT: &str = "SELECT body FROM items WHERE id = $1";
+pub const SELECT: &str = "SELECT body FROM items WHERE id = $1";
 
 pub fn create_items() -> String {
     format!(
@@ -32,6 +32,12 @@ pub fn create_items() -> String {
          ANALYZE items",
         "x".repeat(BODY_BYTES)
     )
+}
+
+pub fn new_event() -> (i64, i64, [u8; BODY_BYTES]) {
+    let mut body = [0; BODY_BYTES];
+    fastrand::Rng::new().fill(&mut body);
+    (UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64, fastrand::i64(..), body)
 }
 
 /// One transaction that inserts the events after `first` up to `last`. It runs only on SQLite.
@@ -68,6 +74,16 @@ pub struct Samples {
 }
 
 impl Samples {
+    pub fn add(&mut self, sent: Instant, outcome: std::result::Result<(), impl ToString>) {
+        match outcome {
+            Ok(()) => self.nanos.push(sent.elapsed().as_nanos() as u64),
+            Err(error) => {
+                self.errors += 1;
+                self.last_error = Some(error.to_string());
+            }
+        }
+    }
+
     /// Adds the samples of a client that has run at the same time.
     pub fn merge(mut self, other: Samples) -> Samples {
         self.nanos.extend(other.nanos);
@@ -118,9 +134,7 @@ impl Client {
     }
 
     async fn insert(&mut self, sql: &'static str) -> sqlx::Result<()> {
-        let created = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64;
-        let (token, mut body) = (fastrand::i64(..), [0; BODY_BYTES]);
-        fastrand::Rng::new().fill(&mut body);
+        let (created, token, body) = new_event();
         on_either!(self, connection => {
             let query = sqlx::query(sql).bind(created).bind(token).bind(&body[..]);
             match sql {
@@ -158,13 +172,7 @@ impl Client {
                 Workload::Scan => on_either!(&mut self, it => sqlx::query(SCAN).bind(1).fetch_one(it).await.map(drop)),
                 Workload::Query | Workload::LocalQuery => self.query().await.map(drop),
             };
-            match outcome {
-                Ok(()) => samples.nanos.push(sent.elapsed().as_nanos() as u64),
-                Err(error) => {
-                    samples.errors += 1;
-                    samples.last_error = Some(error.to_string());
-                }
-            }
+            samples.add(sent, outcome);
             samples.time = began.elapsed();
             if samples.time >= time {
                 return (self, samples);

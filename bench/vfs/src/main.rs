@@ -8,11 +8,15 @@
 mod cluster;
 mod costs;
 mod goals;
+#[path = "../../src/hosts.rs"]
+mod hosts;
 mod load;
 mod node;
+mod requests;
 mod rows;
 #[path = "../../src/servers.rs"]
 mod servers;
+mod service;
 #[path = "../../src/standby.rs"]
 mod standby;
 #[path = "../../src/table.rs"]
@@ -40,6 +44,9 @@ struct Plan {
     #[arg(long, value_delimiter = ',', default_value = "1,10,64")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=256))]
     connections: Vec<usize>,
+    /// The clients of the row `service`.
+    #[arg(long, default_value_t = requests::CLIENTS)]
+    clients: usize,
     /// The row `large` always has one round.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
     rounds: u64,
@@ -60,6 +67,8 @@ struct Plan {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Case {
+    /// Requests to three copies of a small service. Run this row under `torture zones`.
+    Service,
     /// Commits on one copy.
     Commits,
     /// Explicit transactions, `RETURNING` and scans on one copy.
@@ -100,6 +109,7 @@ async fn run(plan: &Plan) -> Result<()> {
     for case in cases {
         println!("\n## {}\n", format!("{case:?}").to_lowercase());
         match case {
+            Case::Service => rows::service(plan, &mut goals).await?,
             Case::Commits => rows::commits(plan, &mut goals).await?,
             Case::Transactions => rows::transactions(plan).await?,
             Case::Spread => rows::spread(plan, &mut goals).await?,

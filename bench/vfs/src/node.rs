@@ -1,6 +1,6 @@
 //! One copy of the measured service. It reads orders as lines of JSON, and answers each with a line.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -8,8 +8,8 @@ use serde_json::json;
 use slimcluster::{Cluster, IpTransport, Raft, Wal};
 
 use crate::cluster::Result;
-use crate::costs;
 use crate::load::{self, Client, Workload};
+use crate::{costs, hosts, service};
 
 /// With this variable, the copy uses the database at that URL and starts no node.
 pub const OTHER_DATABASE: &str = "BENCH_DATABASE_URL";
@@ -28,6 +28,11 @@ pub enum Order {
         time: Duration,
     },
     Execute(String),
+    /// Starts the [`service`].
+    Serve {
+        socket: PathBuf,
+        has_layer: bool,
+    },
     CountEvents,
     HoldLock,
     /// The answer is the [`State`].
@@ -71,6 +76,9 @@ pub async fn run(number: u16, data: &Path) -> Result<()> {
             }
             Order::Run { work, time } => json!(load::run(&mut clients, work, time).await),
             Order::Execute(sql) => json!(first?.execute(sql).await?),
+            Order::Serve { socket, has_layer } => {
+                json!(service::start(number, &socket, &url, node.as_ref().filter(|_| has_layer)).await?)
+            }
             Order::CountEvents => json!(first?.count_events().await?),
             Order::HoldLock => {
                 guard = Some(cluster?.lock(format!("lock-{number}")).acquire().await?);
@@ -95,9 +103,11 @@ pub async fn run(number: u16, data: &Path) -> Result<()> {
 async fn start(number: u16, data: &Path) -> Result<Cluster> {
     let builder = Cluster::builder("bench")
         .node_name(format!("n{number}"))
-        .seeds((0..3).map(|number| format!("127.0.0.1:{}", FIRST_PORT + number)))
+        .seeds((0..3).map(|number| format!("{}:{}", hosts::address(number), FIRST_PORT + number)))
         .consensus(Raft::nodes(3))
-        .transport(IpTransport::port(FIRST_PORT + number).bind("127.0.0.1"))
+        .transport(IpTransport::port(FIRST_PORT + number).bind(hosts::address(number).to_string()))
+        // The other hosts are namespaces without a way out, and PostgreSQL has no TLS here either.
+        .allow_insecure()
         .storage(Wal::at(data));
     Ok(builder.start().await?)
 }

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use crate::cluster::System::{self, File, Follower, Leader, Postgresql};
+use crate::cluster::System::{self, File, Follower, Layer, Leader, Postgresql};
 use crate::cluster::{Cluster, Result};
 use crate::goals::Goals;
 use crate::load::{self, BODY_BYTES, Samples, Workload};
 use crate::node::{Order, State};
 use crate::table::{Row, Table, percentile};
-use crate::{Plan, costs};
+use crate::{Plan, costs, requests, service};
 
 const ALL: [System; 4] = [Leader, Follower, Postgresql, File];
 const OURS: [System; 2] = [Leader, Follower];
@@ -19,6 +19,29 @@ const ONE_COMMIT: Order = Order::Run { work: Workload::Insert, time: Duration::Z
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The size of the transactions that fill the large database. Each rewrites most of the random index.
 const FILL_MIB: u32 = 512;
+
+pub async fn service(plan: &Plan, goals: &mut Goals) -> Result<()> {
+    const REQUESTS: [&str; 3] = ["GET /page", "POST /insert", "POST /transfer"];
+    let name = |system: System| if system == Leader { "no layer" } else { system.name() };
+    let mut tables = REQUESTS.map(|request| Table::new(["clients", request]));
+    for system in plan.turns(&[Layer, Leader, Postgresql]) {
+        let mut cluster = Cluster::start(system).await?;
+        cluster.order::<()>(1, &Order::Execute(format!("{}; {}", load::create_items(), service::CREATE_ACCOUNTS)))?;
+        let sockets = cluster.serve(system == Layer)?;
+        for (request, table) in REQUESTS.into_iter().zip(&mut tables) {
+            let run = |_: &mut Cluster, time| requests::run(&sockets, plan.clients, request, time);
+            // The pools open their connections first.
+            run(&mut cluster, WARM_UP)?;
+            table.add(plan.clients, name(system), measure(plan, &mut cluster, run)?);
+        }
+    }
+    tables.iter().for_each(Table::print_medians);
+    for (row, system, goal) in [(0, Layer, 3.0), (1, Layer, 1.0), (1, Leader, 0.5), (2, Layer, 3.0)] {
+        let figure = ratio(&tables[row], plan.clients, name(system), Postgresql.name());
+        goals.at_least(goal, &format!("{}, {} / PostgreSQL", REQUESTS[row], name(system)), figure);
+    }
+    Ok(())
+}
 
 pub async fn commits(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let mut table = Table::new(HEADINGS);

@@ -1,0 +1,46 @@
+//! The clients of the `service`. Each takes the copies in turn, as behind a load balancer.
+
+use std::io;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::UnixStream;
+use tokio::task::JoinSet;
+
+use crate::cluster::Result;
+use crate::load::Samples;
+
+pub const CLIENTS: usize = 30;
+
+/// `request` is a method and a path.
+pub fn run(sockets: &[PathBuf], clients: usize, request: &str, time: Duration) -> Result<Samples> {
+    let request = format!("{request} HTTP/1.1\r\nhost: bench\r\n\r\n");
+    let tasks: JoinSet<_> = (0..clients).map(|first| repeat(sockets.to_vec(), first, request.clone(), time)).collect();
+    let results = tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(tasks.join_all()));
+    results.into_iter().try_fold(Samples::default(), |all, one| Ok(all.merge(one?)))
+}
+
+async fn repeat(sockets: Vec<PathBuf>, first: usize, request: String, time: Duration) -> io::Result<Samples> {
+    let mut copies = Vec::new();
+    for socket in &sockets {
+        copies.push(BufReader::new(UnixStream::connect(socket).await?));
+    }
+    let (began, mut samples) = (Instant::now(), Samples::default());
+    for turn in (first..).take_while(|_| began.elapsed() < time) {
+        let sent = Instant::now();
+        samples.add(sent, ask(&mut copies[turn % sockets.len()], &request).await);
+    }
+    Ok(Samples { time: began.elapsed(), ..samples })
+}
+
+/// A whole HTTP client would take processor time from the measured systems.
+async fn ask(copy: &mut BufReader<UnixStream>, request: &str) -> io::Result<()> {
+    copy.write_all(request.as_bytes()).await?;
+    let mut head = String::new();
+    while copy.read_line(&mut head).await? > "\r\n".len() {}
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    let mut body = vec![0; length.unwrap_or(0)];
+    copy.read_exact(&mut body).await?;
+    if head.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(io::Error::other(String::from_utf8_lossy(&body))) }
+}
