@@ -3,12 +3,13 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::extract::Request;
 use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use slimcluster::http::DelegateToLeader;
 use slimcluster::{Cluster, Member};
@@ -22,6 +23,7 @@ use crate::{Cause, DatabaseFile, Failure};
 const TAG: (&str, &str) = ("slimcluster.sql", "layer");
 /// A handler had no limit before it was forwarded. This is that of usual proxies.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const GRPC: &str = "application/grpc";
 
 type Answer<E> = Pin<Box<dyn Future<Output = Result<Response, E>> + Send>>;
 
@@ -31,7 +33,8 @@ type Answer<E> = Pin<Box<dyn Future<Output = Result<Response, E>> + Send>>;
 pub struct Confirm {
     replica: Arc<Replica>,
     reads: Reads,
-    forwarding: Option<DelegateToLeader>,
+    /// The first service makes it, so that a layer without forwarding announces nothing.
+    forwarding: Option<Arc<OnceLock<DelegateToLeader>>>,
 }
 
 /// The service of [`DatabaseFile::confirm_layer`].
@@ -39,12 +42,13 @@ pub struct Confirm {
 #[non_exhaustive]
 pub struct ConfirmService<S> {
     layer: Confirm,
+    forwarding: Option<DelegateToLeader>,
     inner: S,
 }
 
 impl DatabaseFile {
     /// A tower layer that does [`DatabaseFile::confirm`] for each request. It holds the head of a response, and not the
-    /// later parts of a stream. Put it outside of all layers that use the database or read the body.
+    /// later parts of a stream. Make it the outermost layer of its routes.
     ///
     /// With a handle from [`per_request`](DatabaseFile::per_request), the layer also
     /// [forwards](Cluster::delegate_to_leader) each request to the leader, unless its method is safe, like `GET`. Any
@@ -53,8 +57,17 @@ impl DatabaseFile {
     /// The layer answers 503 with `slimcluster-outcome: not-applied` if the handler has not run, and 504 with
     /// `slimcluster-outcome: unknown` if the answer of the handler may be false.
     pub fn confirm_layer(&self) -> Confirm {
-        let forwarding = (self.reads == Reads::PerRequest).then(|| forwarding(&self.replica));
+        let forwarding = (self.reads == Reads::PerRequest).then(Arc::default);
         Confirm { replica: Arc::clone(&self.replica), reads: self.reads, forwarding }
+    }
+}
+
+impl Confirm {
+    /// Leaves each request on its copy. Use it for routes that are not on the advertised server, go to the owner of a
+    /// key, or take long.
+    #[must_use]
+    pub fn without_forwarding(self) -> Self {
+        Confirm { forwarding: None, ..self }
     }
 }
 
@@ -65,30 +78,31 @@ fn forwarding(replica: &Replica) -> DelegateToLeader {
     }
     replica.requests.are_forwarded.send_replace(true);
     let selects = move |request: &Request| !request.method().is_safe() && leader_takes_writes(&cluster);
-    replica.cluster().delegate_to_leader(selects).answer_timeout(ANSWER_TIMEOUT)
+    replica.cluster().delegate_to_leader(selects).answer_timeout(ANSWER_TIMEOUT).optional()
 }
 
 fn leader_takes_writes(cluster: &Cluster) -> bool {
     let Some(leader) = cluster.leader() else { return false };
-    let takes_them = |member: &Member| member.id == leader.id && is_reachable(member, cluster);
+    let own = cluster.self_node();
+    // Another build may have other routes.
+    let takes_them =
+        |member: &Member| member.id == leader.id && member.build == own.build && is_reachable(member, &own);
     leader.is_self || cluster.members_with(TAG.0, TAG.1).iter().any(takes_them)
 }
 
 /// A server behind a proxy on its own host often listens only on loopback.
-fn is_reachable(member: &Member, from: &Cluster) -> bool {
+fn is_reachable(member: &Member, from: &Member) -> bool {
     let is_loopback = |http: &str| http.parse::<SocketAddr>().is_ok_and(|http| http.ip().is_loopback());
     let host = member.address.ip();
-    member
-        .http
-        .as_ref()
-        .is_some_and(|http| !is_loopback(http) || host.is_loopback() || host == from.self_node().address.ip())
+    member.http.as_ref().is_some_and(|http| !is_loopback(http) || host.is_loopback() || host == from.address.ip())
 }
 
 impl<S> Layer<S> for Confirm {
     type Service = ConfirmService<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        ConfirmService { layer: self.clone(), inner }
+        let forwarding = self.forwarding.as_ref().map(|it| it.get_or_init(|| forwarding(&self.replica)).clone());
+        ConfirmService { layer: self.clone(), forwarding, inner }
     }
 }
 
@@ -108,29 +122,40 @@ where
         let clone = self.clone();
         // `poll_ready` was called on this value, and not on the clone.
         let mut ready = std::mem::replace(self, clone);
-        match ready.layer.forwarding.take() {
+        match ready.forwarding.take() {
             Some(forwarding) => forwarding.layer(ready).call(request),
             None => Box::pin(async move {
-                let ConfirmService { layer: Confirm { replica, reads, .. }, mut inner } = ready;
+                let ConfirmService { layer: Confirm { replica, reads, .. }, mut inner, .. } = ready;
                 let writes = reads == Reads::PerRequest && !request.method().is_safe();
+                let is_grpc =
+                    request.headers().get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(GRPC.as_bytes()));
                 let work = async move { inner.call(request).await.map(IntoResponse::into_response) };
                 let answer = if writes {
                     replica.run_writing_request(work).await
                 } else {
                     replica.run_request(reads, work).await
                 };
-                answer.inspect_err(|failure| replica.note(failure)).unwrap_or_else(|failure| Ok(refusal(&failure)))
+                answer
+                    .inspect_err(|failure| replica.note(failure))
+                    .unwrap_or_else(|failure| Ok(refusal(&failure, is_grpc)))
             }),
         }
     }
 }
 
-fn refusal(failure: &Failure) -> Response {
-    let (status, outcome) = match failure.cause() {
-        Cause::Unknown => (StatusCode::GATEWAY_TIMEOUT, "unknown"),
-        _ => (StatusCode::SERVICE_UNAVAILABLE, "not-applied"),
+/// A client of gRPC would turn a 504 into `UNAVAILABLE`, and repeat a call that may have committed.
+fn refusal(failure: &Failure, is_grpc: bool) -> Response {
+    let (status, grpc_code, outcome) = match failure.cause() {
+        Cause::Unknown => (StatusCode::GATEWAY_TIMEOUT, "2", "unknown"),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, "14", "not-applied"),
     };
-    (status, [("slimcluster-outcome", outcome)], format!("{failure}\n")).into_response()
+    let outcome = ("slimcluster-outcome", outcome);
+    if is_grpc {
+        let message = failure.cause().to_string();
+        return [outcome, ("content-type", GRPC), ("grpc-status", grpc_code), ("grpc-message", &message)]
+            .into_response();
+    }
+    (status, [outcome], format!("{failure}\n")).into_response()
 }
 
 impl fmt::Debug for Confirm {

@@ -123,6 +123,7 @@ impl Leader {
         ReadMark {
             index: Some(state.commit()).filter(|commit| *commit >= self.opening && self.transfer.is_none()),
             term: self.term,
+            heard: self.heard.unwrap_or_default(),
             appended: state.log.last().index,
             committed: state.commit(),
             round_begun: self.round,

@@ -26,7 +26,7 @@ const WIDEN_AFTER: Duration = Duration::from_millis(1);
 const ROUNDS_MAX: usize = 64;
 
 /// The latest leadership of a node at one moment. With it, a read can run *before* its round: it takes a mark, reads at
-/// that index, and counts only once a later mark confirms the first one. The commit of a later entry replaces the round.
+/// that index, and counts only once a later mark confirms the first one. A later commit replaces the round.
 ///
 /// The host must publish each new mark before it carries out the next output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,6 +34,8 @@ pub struct ReadMark {
     /// The commit index. `None` if a read must wait for its round.
     pub index: Option<Index>,
     pub term: Term,
+    /// When the last round began that a quorum has answered.
+    pub heard: Instant,
     pub(super) appended: Index,
     pub(super) committed: Index,
     pub(super) round_begun: u64,

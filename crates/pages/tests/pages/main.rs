@@ -4,6 +4,7 @@ mod batches;
 mod files;
 mod golden;
 mod node;
+mod overlaps;
 mod rounds;
 mod scripts;
 mod stopped;

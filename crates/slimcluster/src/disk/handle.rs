@@ -173,7 +173,8 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// if `work` has committed a command.
     ///
     /// # Errors
-    /// Those of `latest`. A leader that has lost its role fails **after** `work`, which may have read an old state.
+    /// Those of `latest`. A leader that has lost its role fails **after** `work`, which may have missed the
+    /// commands of the last half second.
     pub async fn latest_during<T>(&self, work: impl Future<Output = T>) -> Result<T, ReadError> {
         let deadline = self.cluster().shared().deadline();
         let mark = self.attachment.catch_up_unconfirmed(deadline).await?;

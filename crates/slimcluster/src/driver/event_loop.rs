@@ -147,7 +147,11 @@ impl<O: ApplyObserver> EventLoop<O> {
     fn poll_output(&mut self) -> Option<Output> {
         let output = self.node.poll_output();
         let mark = self.node.raft().map(Raft::read_mark).unwrap_or_default();
-        *self.shared.read_mark.lock().unwrap_or_else(PoisonError::into_inner) = mark;
+        let [latest, earlier] = &mut *self.shared.read_marks.lock().unwrap_or_else(PoisonError::into_inner);
+        if latest.term != mark.term {
+            *earlier = *latest;
+        }
+        *latest = mark;
         output
     }
 

@@ -55,8 +55,8 @@ pub(crate) struct Shared {
     pub stopped: watch::Sender<bool>,
     /// The current commit index. `view` may have an older index, because it is not replaced after every command.
     pub commit_index: AtomicU64,
-    /// The event loop publishes this before the outputs that follow from it.
-    pub read_mark: Mutex<ReadMark>,
+    /// Of the latest leadership, and of the one before. The event loop publishes them before the outputs that follow.
+    pub read_marks: Mutex<[ReadMark; 2]>,
     /// What the storage holds. It changes with every write, so it is not part of `view`.
     pub stored: Mutex<Stored>,
     /// How many servers of the application must end before the node.
@@ -148,7 +148,7 @@ impl Shared {
             view: ArcSwap::from_pointee(view),
             changes: watch::Sender::new(0),
             applied: watch::Sender::default(),
-            read_mark: Mutex::default(),
+            read_marks: Mutex::default(),
             was_ready: AtomicBool::new(false),
             machines: watch::Sender::default(),
             format: ArcSwap::default(),

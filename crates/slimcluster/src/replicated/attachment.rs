@@ -21,6 +21,8 @@ use crate::{Cluster, Hold};
 
 /// The core always answers a read before its deadline. This margin is for a core that hangs.
 const MARGIN: Duration = Duration::from_millis(500);
+/// `OnDisk::latest_during` promises this.
+const UNCONFIRMED_AGE_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub(crate) struct Attachment {
@@ -139,8 +141,9 @@ impl Attachment {
 
     /// Like [`Attachment::catch_up`], but a leader skips its round. The read then counts only after `confirm`.
     pub async fn catch_up_unconfirmed(&self, deadline: Instant) -> Result<Option<ReadMark>, ReadError> {
-        let mark = self.read_mark();
-        match mark.index.filter(|_| self.id.get().is_some()) {
+        let [mark, _] = self.read_marks();
+        let is_recent = self.cluster.shared().pulse.clock.now().since(mark.heard) < UNCONFIRMED_AGE_MAX;
+        match mark.index.filter(|_| is_recent && self.id.get().is_some()) {
             Some(index) => wait_applied(self.cluster.shared(), index, deadline).await.map(|()| Some(mark)),
             None => self.catch_up(false, deadline).await.map(|()| None),
         }
@@ -148,16 +151,17 @@ impl Attachment {
 
     pub async fn confirm(&self, mark: ReadMark) -> Result<(), ReadError> {
         let shared = self.cluster.shared();
-        if mark.is_confirmed_by(&self.read_mark()) {
+        let is_confirmed = || self.read_marks().iter().any(|later| mark.is_confirmed_by(later));
+        if is_confirmed() {
             return Ok(());
         }
         // Another leader may give this answer, so it proves nothing by itself.
         let refused = read_index(shared, false, shared.deadline()).await.err().unwrap_or(io::Refused::NoLeader);
-        if mark.is_confirmed_by(&self.read_mark()) { Ok(()) } else { Err(ReadError::new(refused, shared)) }
+        if is_confirmed() { Ok(()) } else { Err(ReadError::new(refused, shared)) }
     }
 
-    fn read_mark(&self) -> ReadMark {
-        *self.cluster.shared().read_mark.lock().unwrap_or_else(PoisonError::into_inner)
+    fn read_marks(&self) -> [ReadMark; 2] {
+        *self.cluster.shared().read_marks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Fails unless the host has applied everything that this node has ever shown.

@@ -31,10 +31,15 @@ impl Requests {
         Arc::strong_count(&self.running) > 1
     }
 
+    #[must_use = "statements skip their round while this value exists"]
     fn share_round(&self, began: Instant) -> Arc<Mutex<Instant>> {
+        self.on_round(began);
+        Arc::clone(&self.caught_up)
+    }
+
+    fn on_round(&self, began: Instant) {
         let mut latest = lock(&self.caught_up);
         *latest = began.max(*latest);
-        Arc::clone(&self.caught_up)
     }
 }
 
@@ -55,7 +60,8 @@ impl Replica {
     #[cfg(feature = "http")]
     pub async fn run_writing_request<T: Send>(&self, work: impl Future<Output = T> + Send) -> Result<T, Failure> {
         self.started(Reads::PerRequest).await;
-        let began = self.now();
+        // Until its confirmation, the state of a leader may be half a second old.
+        let began = Instant::ZERO + self.now().since(Instant::ZERO + Duration::from_millis(500));
         let mut answer = None;
         let request = async {
             let _round = self.requests.share_round(began);
@@ -87,7 +93,7 @@ impl Replica {
         let began = (reads == Reads::PerRequest).then(|| self.now());
         self.catch_up(reads).await?;
         if let Some(began) = began {
-            self.requests.share_round(began);
+            self.requests.on_round(began);
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ mod late;
 mod long_waits;
 mod migrations;
 mod per_request;
+mod per_request_edges;
 mod random;
 mod random_returning;
 mod replicas;

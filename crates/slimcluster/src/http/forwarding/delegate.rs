@@ -14,6 +14,7 @@ use tower::Service;
 
 use super::forward::{self, Routed};
 use super::locator::{Locator, Pass, Place, Verdict};
+use super::optional::Optional;
 use crate::http::client::Client;
 use crate::http::server::streams;
 use crate::http::{answers, grpc, headers};
@@ -24,6 +25,7 @@ pub(super) struct Delegate {
     /// How long a request waits for a node that accepts it.
     pub wait: Duration,
     pub answer_timeout: Duration,
+    pub optional: Option<Arc<Optional>>,
 }
 
 pub(super) struct Shared {
@@ -58,7 +60,7 @@ impl Delegate {
         let [slots, retries] = [(); 2].map(|()| Arc::new(Semaphore::new(DELEGATED_MAX)));
         let streams = Arc::new(Semaphore::new(streams::forwarded_max()));
         let shared = Shared { locator, key_of, client: Client::default(), slots, retries, streams };
-        Delegate { shared: Arc::new(shared), wait, answer_timeout: ANSWER_TIMEOUT }
+        Delegate { shared: Arc::new(shared), wait, answer_timeout: ANSWER_TIMEOUT, optional: None }
     }
 
     pub fn call<S>(&self, request: Request, inner: &mut S) -> BoxFuture<'static, Result<Response, S::Error>>

@@ -66,7 +66,7 @@ enum Failure {
     /// Perhaps handled.
     Unknown(String),
     /// Another node or server answered.
-    Stranger,
+    Stranger(StatusCode),
 }
 
 impl<'a> Forward<'a> {
@@ -101,6 +101,7 @@ impl<'a> Forward<'a> {
 
     async fn run(self) -> Routed {
         let locator = &*self.layer.shared.locator;
+        let optional = self.layer.optional.as_deref();
         let begin = Instant::now();
         let mut unknown = None::<String>;
         let mut is_first = true;
@@ -108,16 +109,22 @@ impl<'a> Forward<'a> {
             // Subscribe first, because the place may change while the request is on its way.
             let mut changes = locator.changes();
             let refusal = match locator.locate(&self.key) {
-                Place::Here(pass) => return Routed::Here(Request::from_parts(self.parts, self.payload.last()), pass),
+                Place::Here(pass) => return self.here(pass),
+                Place::There(target) if optional.is_some_and(|it| it.avoids(&target)) => {
+                    return self.here(Pass::default());
+                }
                 Place::Never => break "this node has stopped".to_owned(),
                 Place::NotYet(reason) => reason,
                 Place::There(target) => match self.ask(&target).await {
                     Ok(answer) => return Routed::Answered(self.answer(answer, target)),
                     Err(Failure::NoRoom(reason)) => break reason,
-                    Err(Failure::Stranger) => {
-                        return Routed::Failed(answers::from_a_stranger(&target.authority, locator.role()));
+                    Err(Failure::Stranger(status)) => {
+                        return Routed::Failed(answers::from_a_stranger(&target.authority, locator.role(), status));
                     }
-                    Err(Failure::NotAccepted(reason)) => reason,
+                    Err(Failure::NotAccepted(reason)) => {
+                        optional.inspect(|optional| optional.on_refusal(&target, &reason));
+                        reason
+                    }
                     Err(Failure::Unknown(reason)) => {
                         let may_repeat = self.parts.method.is_safe() && self.payload.is_whole();
                         if unknown.replace(reason.clone()).is_some() || !may_repeat || self.timer.is_over() {
@@ -127,7 +134,7 @@ impl<'a> Forward<'a> {
                     }
                 },
             };
-            if !self.payload.rewind() || begin.elapsed() >= self.layer.wait {
+            if optional.is_some() || !self.payload.rewind() || begin.elapsed() >= self.layer.wait {
                 break refusal;
             }
             if std::mem::take(&mut is_first) {
@@ -141,8 +148,13 @@ impl<'a> Forward<'a> {
         };
         Routed::Failed(match unknown {
             Some(reason) => answers::unknown(format_args!("the outcome is unknown: {reason}")),
+            None if optional.is_some() && self.payload.rewind() => return self.here(Pass::default()),
             None => answers::not_applied(format_args!("not applied: {refusal}")),
         })
+    }
+
+    fn here(self, pass: Pass) -> Routed {
+        Routed::Here(Request::from_parts(self.parts, self.payload.last()), pass)
     }
 
     /// Returns the head of the answer, if it comes from the handler on `target`.
@@ -153,11 +165,11 @@ impl<'a> Forward<'a> {
         let role = self.layer.shared.locator.role();
         let is_echoed = headers::is_exactly(response.headers(), &headers::FROM, &target.echo);
         match response.status() {
-            StatusCode::SWITCHING_PROTOCOLS if self.upgrade.is_none() => Err(Failure::Stranger),
+            StatusCode::SWITCHING_PROTOCOLS if self.upgrade.is_none() => Err(Failure::Stranger(response.status())),
             _ if is_echoed => Ok((response, connection, room)),
             // A 421 without the expected header means that no handler saw the request (RFC 9110, 15.5.20).
             StatusCode::MISDIRECTED_REQUEST => Err(Failure::NotAccepted(format!("{authority} is not the {role}"))),
-            _ => Err(Failure::Stranger),
+            status => Err(Failure::Stranger(status)),
         }
     }
 

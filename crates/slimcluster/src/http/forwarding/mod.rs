@@ -10,6 +10,7 @@ mod download;
 mod forward;
 pub(super) mod leader_view;
 mod locator;
+mod optional;
 mod outgoing;
 mod payload;
 pub(super) mod to_leader;

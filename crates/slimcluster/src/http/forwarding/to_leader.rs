@@ -79,6 +79,14 @@ impl DelegateToLeader {
         self.0.answer_timeout = timeout;
         self
     }
+
+    /// Runs a request on its own node if the leader certainly has not taken it, instead of waiting for another attempt.
+    /// That leader then gets no request for 10 s. Use it if forwarding only saves time.
+    #[must_use]
+    pub fn optional(mut self) -> Self {
+        self.0.optional = Some(Default::default());
+        self
+    }
 }
 
 impl fmt::Debug for DelegateToLeader {
