@@ -4,7 +4,7 @@
 //! on every node, as much as ten HTTP requests do. So the first requests stay in the inbox while more keep arriving.
 //! The loop goes on with its other work meanwhile. A single caller never waits.
 //!
-//! On a slow disk, two such groups would take turns for ever, and each would wait for the sync of the other. So while a
+//! On a slow disk, two such groups would take turns forever, and each would wait for the sync of the other. So while a
 //! group is away that comes back quickly, new commands wait for it, and all go on together.
 
 use std::time::Duration;

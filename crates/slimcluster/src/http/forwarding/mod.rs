@@ -3,6 +3,7 @@
 //! * `to_leader` and `to_owner` are the tower layers. Each has a `locator`, which finds the node. That of the leader is
 //!   in `leader_view`.
 //! * `delegate` decides whether this node handles a request, and `forward` brings it to another node.
+//!   `optional` keeps a request here that the leader cannot take.
 //! * `outgoing` builds its head, `payload` and `download` carry the bodies, and `tunnel` carries a WebSocket.
 
 pub(super) mod delegate;
