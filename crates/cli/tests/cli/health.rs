@@ -88,3 +88,20 @@ fn the_alert_rules_use_only_metrics_that_exist() {
     nodes.kill_all();
     nodes.remove_data();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_working_node_is_not_ready_while_its_program_starts() {
+    let (data, http) = (tempfile::tempdir().unwrap(), slimcluster_harness::free_address());
+    let node = slimcluster::Cluster::from_variables(|name| match name {
+        "SLIMCLUSTER_CLUSTER" | "SLIMCLUSTER_NAME" | "SLIMCLUSTER_NODES" => Some("1".to_owned()),
+        "SLIMCLUSTER_DATA" => Some(data.path().display().to_string()),
+        "SLIMCLUSTER_HTTP" => Some(http.to_string()),
+        _ => None,
+    });
+    let node = node.unwrap().transport(slimcluster::MemoryNetwork::new().port(1)).handle_signals(false);
+    let cluster = node.start().await.unwrap();
+    cluster.watch_status().wait_for(|status| status.ready).await.unwrap();
+    let status = move |path| until(PATIENCE, path, || Client::new(http, PATIENCE).call("GET", path).ok()).status;
+    let asked = tokio::task::spawn_blocking(move || ["/livez", "/readyz"].map(status));
+    assert_eq!(cluster.serve_ops_during(asked).await.unwrap(), [200, 503]);
+}

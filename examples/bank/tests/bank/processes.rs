@@ -10,7 +10,7 @@ use std::thread::{sleep, spawn};
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use slimcluster_harness::{LOOK_INTERVAL, Node, Nodes, until};
+use slimcluster_harness::{Client, LOOK_INTERVAL, Node, Nodes, until};
 
 use crate::PATIENCE;
 
@@ -54,7 +54,11 @@ fn start() -> (Nodes, Vec<SocketAddr>) {
     let mut nodes = Nodes::new(Path::new(env!("CARGO_BIN_EXE_bank")), None).unwrap();
     nodes.iter_mut().try_for_each(Node::start).unwrap();
     let is_healthy = |node: &Node| node.view().is_some_and(|view| view["tolerates"] == 1);
-    until(PATIENCE, "all nodes vote", || nodes.iter().all(is_healthy));
+    let is_ready =
+        |node: &Node| Client::new(node.http(), PATIENCE).call("GET", "/readyz").is_ok_and(|it| it.status == 200);
+    until(PATIENCE, "all nodes vote, and have migrated", || {
+        nodes.iter().all(|node| is_healthy(node) && is_ready(node))
+    });
     let all = nodes.iter().map(Node::http).collect();
     (nodes, all)
 }

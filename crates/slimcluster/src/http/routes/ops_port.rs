@@ -5,7 +5,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use axum::routing::get;
 use axum::{Extension, Router};
+use http::StatusCode;
 use tokio::net::ToSocketAddrs;
 use tokio::sync::oneshot;
 
@@ -70,12 +72,19 @@ impl Cluster {
 
     /// Runs `work`, and serves [`Cluster::ops_router`] at `SLIMCLUSTER_HTTP` meanwhile, if the node has read that
     /// variable. An [`Extension`](crate::Extension) that delays the start needs this, or Kubernetes ends the process.
+    /// `/readyz` fails meanwhile, because the routes of the program are missing.
     pub async fn serve_ops_during<T>(&self, work: impl Future<Output = T>) -> T {
         let Some(address) = &self.shared().settings.http else { return work.await };
         let (working, done) = oneshot::channel::<()>();
         let served = async {
             let starting = || async { answers::not_applied("this node waits for its cluster: /readyz says why") };
-            let app = self.unowned().ops_router().fallback(starting);
+            let cluster = self.unowned();
+            let unready = move || async move {
+                let reason = cluster.why_not_ready().unwrap_or_else(|| "the program is still starting".to_owned());
+                answers::text(StatusCode::SERVICE_UNAVAILABLE, reason)
+            };
+            let others = self.unowned().ops_router().fallback(starting);
+            let app = Router::new().route("/readyz", get(unready)).fallback_service(others);
             match bind(address, async {}).await {
                 Ok(listener) => serve_until(listener, app, async { drop(done.await) }).await,
                 Err(error) => {
