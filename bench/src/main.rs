@@ -103,6 +103,8 @@ enum System {
     SqlAlone,
     /// Three voters with a database, and backups in a folder.
     SqlBackedUp,
+    /// The same, and they ship their log.
+    SqlShipped,
     /// SlimCluster, with a database that only gets inserts.
     Inserter,
     /// The same code with the crates of a release.
@@ -165,6 +167,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             Axum => node::obey(number, ceiling::Plain::default()).await,
             Openraft => openraft_node::run(layout, number, &folder).await,
             System::Sql => sql::inside::run(number, &folder, 3, None).await,
+            System::SqlShipped => sql::inside::run(number, &folder, 3, Some(sql::shipping::settings(&folder)?)).await,
             System::SqlBackedUp => sql::inside::run(number, &folder, 3, Some(sql::backup::settings(&folder)?)).await,
             System::SqlAlone => sql::inside::run(number, &folder, 1, None).await,
             System::Inserter => sql::inserter::run(number, &folder).await,

@@ -60,3 +60,16 @@ tests:
         exp_samples:
           - { labels: '{backup="old"}', value: 1 }
           - { labels: '{backup="overdue"}', value: 1 }
+  - name: the shipped log is late or has a gap, but not because one node is cut off
+    interval: 1m
+    input_series:
+      - { series: 'slimcluster_backup_log_delay_seconds{instance="n1", backup_log="late"}', values: 0+60x10 }
+      - { series: 'slimcluster_backup_log_gaps_total{instance="n1", backup_log="gap"}', values: 0x5 1x5 }
+      - { series: 'slimcluster_backup_log_delay_seconds{instance="n1", backup_log="good"}', values: 1x10 }
+      - { series: 'slimcluster_backup_log_delay_seconds{instance="n2", backup_log="good"}', values: 0+60x10 }
+    promql_expr_test:
+      - expr: count by (backup_log) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{backup_log="late"}', value: 1 }
+          - { labels: '{backup_log="gap"}', value: 1 }

@@ -98,6 +98,21 @@ groups:
         annotations:
           summary: "{{ $labels.backup }} has no recent backup"
           description: "`slimcluster status` names the reason and the remedy."
+      - alert: SlimClusterShippedLogIsLate
+        expr: min without (instance, pod) (slimcluster_backup_log_delay_seconds) > 60
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.backup_log }} lacks the latest writes"
+          description: "`slimcluster status` names the reason and the remedy."
+      - alert: SlimClusterShippedLogHasGap
+        expr: increase(slimcluster_backup_log_gaps_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.backup_log }} was too slow or away, so some moments cannot be restored"
+          description: "`slimcluster backup --list` shows the others."
       - alert: SlimClusterNoBackups
         expr: slimcluster_problem{kind="no_backups"} == 1
         for: 5m

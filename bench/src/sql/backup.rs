@@ -20,7 +20,7 @@ use crate::table::{Row, Table};
 const STEADY_BEFORE: Duration = Duration::from_secs(20);
 const BACKUP_MAX: Duration = Duration::from_secs(1_800);
 
-fn place(data: &Path) -> PathBuf {
+pub fn place(data: &Path) -> PathBuf {
     data.with_file_name("place")
 }
 
@@ -38,6 +38,7 @@ pub fn settings(data: &Path) -> Result<Backups> {
 pub(super) async fn run(plan: &Plan) -> Result<Vec<Goal>> {
     let mut cluster = Cluster::start(System::SqlBackedUp).await?;
     fill(&mut cluster, plan.mib)?;
+    settle(&cluster).await?;
     let size = plan.mib as usize;
     let mut table = Table::new(["data_mib", "backup"]);
     for round in 0..plan.rounds {
@@ -65,6 +66,12 @@ pub(super) async fn run(plan: &Plan) -> Result<Vec<Goal>> {
         goal("p99 of writes in the next one", ratio("next", "p99_ms_during", "p99_ms_before"), "at most 2"),
         goal("bytes that the next one sends", ratio("next", "sent_mib", "state_mib"), "at most 0.05"),
     ])
+}
+
+/// The growth of the data causes backups too. After this one, none is under way or due.
+pub(super) async fn settle(cluster: &Cluster) -> Result<()> {
+    let path = format!("/admin/slimcluster/backup/now?name={}", place(&cluster.data(1)).display());
+    Ok(connect(1, 1).await?[0].call(Method::POST, &path, Bytes::new()).await.map(drop).map_err(|it| it.to_string())?)
 }
 
 async fn back_up(cluster: &mut Cluster) -> Result<Row> {

@@ -8,6 +8,7 @@ mod inserts;
 pub mod inside;
 mod large;
 mod schema;
+pub mod shipping;
 
 use clap::ValueEnum;
 use serde::de::DeserializeOwned;
@@ -46,7 +47,7 @@ pub struct Plan {
     /// How long each measurement takes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// The data of the cases `large` and `backup`, in MiB. The disk must have room for five times as much.
+    /// The data of `large` and `backup`, and the log of `shipping`, in MiB. The disk needs room for six times as much.
     #[arg(long, default_value_t = 5 << 10, value_parser = clap::value_parser!(u32).range(10..1 << 20))]
     mib: u32,
 }
@@ -61,6 +62,8 @@ enum Case {
     Large,
     /// Backups of a large database on three voters: memory, the latency of writes, and the bytes that are sent.
     Backup,
+    /// The shipped log: its cost, the writes that are lost with all disks, and a restore over a long log.
+    Shipping,
 }
 
 /// One line of the summary.
@@ -79,6 +82,7 @@ pub async fn run(plan: &Plan) -> Result<()> {
             Case::Inserts => inserts::run(plan).await?,
             Case::Queries => queries(plan).await?,
             Case::Backup => backup::run(plan).await?,
+            Case::Shipping => shipping::run(plan).await?,
             Case::Large => vec![large::run(plan).await?],
         });
     }

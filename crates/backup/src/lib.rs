@@ -17,20 +17,21 @@
 #[doc = include_str!("../guide.md")]
 mod guide {}
 
-// From the top: `start` and `tools` are the calls of users, with their `settings`. `scheduling` and `restoring` work
-// beside a node, on a `thread` of their own. `repository` turns backups into objects, and `place` stores these.
+// From the top: `start` and `tools` are the calls of users, with their `settings`. `scheduling`, `shipping` and
+// `restoring` work beside a node, each on a `thread`. `repository` makes the objects, and `place` stores them.
 mod error;
 mod place;
 mod repository;
 mod restoring;
 mod scheduling;
 mod settings;
+mod shipping;
 mod start;
 mod thread;
 mod tools;
 
 pub use error::BackupError;
-pub use repository::{Contents, StoredBackup};
+pub use repository::{Contents, Span, StoredBackup, StoredLog};
 pub use settings::Backups;
 pub use start::start;
 pub use tools::Restore;

@@ -1,24 +1,28 @@
 //! The settings of backups, from code or from variables.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use slimcluster::{StartError, settings};
 
 use crate::error::Result;
 use crate::place::Address;
-use crate::repository::{Key, Repository};
+use crate::repository::{Keep, Key, Repository};
 
 pub(crate) const PLACE: &str = "SLIMCLUSTER_BACKUP";
 pub(crate) const SCHEDULE: &str = "SLIMCLUSTER_BACKUP_SCHEDULE";
 pub(crate) const RESTORE_AFTER: &str = "SLIMCLUSTER_BACKUP_RESTORE_AFTER";
 const KEEP: &str = "SLIMCLUSTER_BACKUP_KEEP";
+const LOG: &str = "SLIMCLUSTER_BACKUP_LOG";
 const KEY: &str = "SLIMCLUSTER_BACKUP_KEY";
 const KEY_FILE: &str = "SLIMCLUSTER_BACKUP_KEY_FILE";
-pub(crate) const VARIABLES: [&str; 6] = [PLACE, SCHEDULE, RESTORE_AFTER, KEEP, KEY, KEY_FILE];
+pub(crate) const VARIABLES: [&str; 7] = [PLACE, SCHEDULE, RESTORE_AFTER, KEEP, LOG, KEY, KEY_FILE];
 
 /// Each backup reads the manifests of all others.
 const KEEP_MAX: usize = 1_000;
+/// A restore lists the objects of the log, and each day may have 86,400.
+const REACH: RangeInclusive<Duration> = Duration::from_secs(3_600)..=Duration::from_secs(35 * 86_400);
 /// A shorter silence may be an election.
 const SILENCE_MIN: Duration = Duration::from_secs(4);
 const SILENCE_MAX: Duration = Duration::from_secs(86_400);
@@ -30,7 +34,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(86_400);
 pub struct Backups {
     pub(crate) address: Address,
     pub(crate) schedule: String,
-    pub(crate) keep: usize,
+    pub(crate) keep: Keep,
+    pub(crate) log_reach: Option<Duration>,
     pub(crate) restore_after: Option<Duration>,
     pub(crate) is_from_variables: bool,
     /// Not empty. The first one encrypts.
@@ -58,7 +63,7 @@ impl Backups {
     pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Result<Option<Backups>, StartError> {
         let given = |name| variable(name).filter(|text| !settings::clean(text).is_empty());
         let Some(place) = given(PLACE) else {
-            let stray = [SCHEDULE, KEEP, RESTORE_AFTER].into_iter().find(|name| given(name).is_some());
+            let stray = [SCHEDULE, KEEP, LOG, RESTORE_AFTER].into_iter().find(|name| given(name).is_some());
             return stray.map_or(Ok(None), |name| Err(missing(PLACE, format!("{name} needs a folder or a bucket"))));
         };
         let keys = match (given(KEY), given(KEY_FILE)) {
@@ -73,8 +78,17 @@ impl Backups {
             backups = backups.schedule(&cron);
         }
         if let Some(text) = given(KEEP) {
-            let count = settings::clean(&text).parse();
-            backups = backups.keep(count.map_err(|_| refused(KEEP, text, "give a number of backups, such as 7"))?);
+            backups = match (settings::clean(&text).parse(), ages_in(&text)) {
+                (Ok(count), _) => backups.keep(count),
+                (_, Some([hours, days, weeks])) => backups.keep_by_age(hours, days, weeks),
+                _ => {
+                    return Err(refused(KEEP, text, "give a number of backups, such as 7, or ages, such as 24h,7d,4w"));
+                }
+            };
+        }
+        if let Some(text) = given(LOG) {
+            let reach = settings::duration(&text).ok().filter(|reach| REACH.contains(reach));
+            backups = backups.ship_log(reach.ok_or_else(|| wrong_reach(text))?);
         }
         if let Some(text) = given(RESTORE_AFTER) {
             let time = settings::duration(&text);
@@ -89,12 +103,24 @@ impl Backups {
         Backups { schedule: cron.to_owned(), ..self }
     }
 
-    /// How many whole backups stay: 1 to 1,000. Default: 7.
+    /// Keeps this many scheduled backups, whatever their age: 1 to 1,000.
     pub fn keep(self, count: usize) -> Self {
-        Backups { keep: count, ..self }
+        Backups { keep: Keep { newest: count, ages: None }, ..self }
     }
 
-    /// Lets a cluster whose nodes all start with empty directories come back from its newest backup. That happens once
+    /// Keeps the first backup of each hour for `hours`, that of each day for `days`, and that of each week for `weeks`.
+    /// The newest seven stay too. Default: 24, 7 and 4. This replaces [`Backups::keep`].
+    pub fn keep_by_age(self, hours: u32, days: u32, weeks: u32) -> Self {
+        Backups { keep: Keep { ages: Some([hours, days, weeks]), ..Keep::DEFAULT }, ..self }
+    }
+
+    /// Also sends the committed log to the place, about every second. [`Restore::at`](crate::Restore::at) then reaches
+    /// each moment of the last `reach`: from an hour to 35 days.
+    pub fn ship_log(self, reach: Duration) -> Self {
+        Backups { log_reach: Some(reach), ..self }
+    }
+
+    /// Lets a cluster whose nodes all start with empty directories come back to its latest moment. That happens once
     /// no leader has written a heartbeat to the place for this time: from 4 s to a day. A minute is a good choice.
     ///
     /// Without this setting, such nodes found an empty cluster, which refuses to use the place.
@@ -118,7 +144,8 @@ impl Backups {
         Ok(Backups {
             address,
             schedule: "0 3 * * *".to_owned(),
-            keep: 7,
+            keep: Keep::DEFAULT,
+            log_reach: None,
             restore_after: None,
             is_from_variables: false,
             keys,
@@ -128,8 +155,15 @@ impl Backups {
     pub(crate) fn check(&self) -> Result<(), StartError> {
         slimcluster::Cluster::check_cron(&self.schedule)
             .map_err(|problem| refused(SCHEDULE, &self.schedule, problem))?;
-        if !(1..=KEEP_MAX).contains(&self.keep) {
-            return Err(refused(KEEP, self.keep, format!("keep 1 to {KEEP_MAX} backups")));
+        let (count, given) = match self.keep.ages {
+            Some([h, d, w]) => (h.saturating_add(d).saturating_add(w) as usize, format!("{h}h,{d}d,{w}w")),
+            None => (self.keep.newest, self.keep.newest.to_string()),
+        };
+        if !(1..=KEEP_MAX).contains(&count) {
+            return Err(refused(KEEP, given, format!("keep 1 to {KEEP_MAX} backups")));
+        }
+        if let Some(reach) = self.log_reach.filter(|reach| !REACH.contains(reach)) {
+            return Err(wrong_reach(format!("{reach:?}")));
         }
         match self.restore_after.filter(|time| !(SILENCE_MIN..=SILENCE_MAX).contains(time)) {
             Some(time) => Err(refused(RESTORE_AFTER, format!("{time:?}"), "give a time from 4s to 24h, such as 60s")),
@@ -146,8 +180,26 @@ impl fmt::Debug for Backups {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut fields = f.debug_struct("Backups");
         fields.field("place", &self.address.to_string()).field("keys", &self.keys).field("schedule", &self.schedule);
-        fields.field("keep", &self.keep).field("restore_after", &self.restore_after).finish()
+        fields
+            .field("keep", &self.keep)
+            .field("log", &self.log_reach)
+            .field("restore_after", &self.restore_after)
+            .finish()
     }
+}
+
+/// Reads hours, days and weeks, such as `30d,12w`. Each unit may stand once.
+fn ages_in(text: &str) -> Option<[u32; 3]> {
+    let mut ages = [None; 3];
+    for age in settings::list(&text.to_lowercase()) {
+        let (unit, count) = (0..3).zip(['h', 'd', 'w']).find_map(|(at, unit)| Some((at, age.strip_suffix(unit)?)))?;
+        ages[unit].replace(count.parse().ok()?).is_none().then_some(())?;
+    }
+    Some(ages.map(Option::unwrap_or_default))
+}
+
+fn wrong_reach(value: String) -> StartError {
+    refused(LOG, value, "say how far back a restore shall reach each second: from 1h to 35d, such as 7d")
 }
 
 fn keys_in(file: &str) -> Result<Vec<Key>, String> {
@@ -185,6 +237,8 @@ mod tests {
         let typed = [(PLACE, "\"file:///mnt/backups/\"\r"), (KEEP, " '30'"), (RESTORE_AFTER, "1m"), (SCHEDULE, "")];
         let meant = Backups::new("/mnt/backups", SECRET).unwrap().keep(30).restore_after(Duration::from_secs(60));
         assert_eq!(format!("{:?}", read(&typed).unwrap().unwrap()), format!("{meant:?}"));
+        let by_age = read(&[(KEEP, "12W, 30d"), (LOG, "2 days")]).unwrap().unwrap();
+        assert_eq!((by_age.keep.ages, by_age.log_reach), (Some([0, 30, 12]), Some(Duration::from_secs(172_800))));
         assert!(read(&[(PLACE, "")]).unwrap().is_none());
     }
 
@@ -192,7 +246,11 @@ mod tests {
     fn a_wrong_value_is_named_and_no_secret_is_shown() {
         for (variables, expected) in [
             (&[(KEEP, "0")][..], "KEEP \"0\" is refused: keep 1 to 1000"),
-            (&[(KEEP, "7d")], "give a number of backups"),
+            (&[(KEEP, "7d,6m")], "give a number of backups"),
+            (&[(KEEP, "7d,30d")], "such as 24h,7d,4w"),
+            (&[(KEEP, "0d")], "keep 1 to 1000"),
+            (&[(LOG, "true")], "LOG \"true\" is refused: say how far back"),
+            (&[(LOG, "7")], "from 1h to 35d"),
             (&[(SCHEDULE, "0 25 * * *")], "\"25\" is no valid hour"),
             (&[(RESTORE_AFTER, "true")], "such as 60s"),
             (&[(RESTORE_AFTER, "1")], "from 4s to 24h"),

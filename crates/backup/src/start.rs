@@ -4,7 +4,7 @@ use slimcluster::discovery::BoxFuture;
 use slimcluster::{Cluster, ClusterBuilder, Extension, Result, StartError, settings};
 
 use crate::settings::{PLACE, VARIABLES, refused};
-use crate::{Backups, restoring, scheduling};
+use crate::{Backups, restoring, scheduling, shipping};
 
 /// Starts a node like [`ClusterBuilder::start`], with the backups that the environment describes:
 ///
@@ -13,7 +13,8 @@ use crate::{Backups, restoring, scheduling};
 /// | `SLIMCLUSTER_BACKUP` | the place, as for [`Backups::new`]. Without it, there are no backups |
 /// | `SLIMCLUSTER_BACKUP_KEY`, `SLIMCLUSTER_BACKUP_KEY_FILE` | the key of the backups, or a file with it |
 /// | `SLIMCLUSTER_BACKUP_SCHEDULE` | [`Backups::schedule`] |
-/// | `SLIMCLUSTER_BACKUP_KEEP` | [`Backups::keep`] |
+/// | `SLIMCLUSTER_BACKUP_KEEP` | [`Backups::keep`], such as `7`, or [`Backups::keep_by_age`], such as `24h,7d,4w` |
+/// | `SLIMCLUSTER_BACKUP_LOG` | [`Backups::ship_log`], such as `7d` |
 /// | `SLIMCLUSTER_BACKUP_RESTORE_AFTER` | [`Backups::restore_after`], such as `60s` |
 ///
 /// # Errors
@@ -53,6 +54,10 @@ impl Extension for Backups {
             for name in VARIABLES.into_iter().filter(|name| !self.is_from_variables && is_set(name)) {
                 tracing::warn!("{name} may have no effect, because this program describes its backups in code");
             }
+            #[cfg(feature = "s3")]
+            if let crate::place::Address::S3(bucket) = &self.address {
+                bucket.ignored_variables().for_each(|name| tracing::warn!("{name} has no effect on backups"));
+            }
             self.check()?;
             self.open().map_err(|error| refused(PLACE, &self.address, error))?;
             match self.restore_after {
@@ -63,6 +68,9 @@ impl Extension for Backups {
     }
 
     fn attach(&self, cluster: Cluster) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move { scheduling::start(self.clone(), &cluster) })
+        Box::pin(async move {
+            let context = scheduling::start(self.clone(), &cluster)?;
+            self.log_reach.map_or(Ok(()), |reach| shipping::start(context, reach))
+        })
     }
 }

@@ -1,9 +1,12 @@
 //! The calls of operators. They need no node, and change no backup.
 
+use std::fmt;
 use std::io::Write;
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::pin::pin;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
@@ -12,7 +15,10 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::error::{BackupError, Result};
-use crate::repository::{Catalog, Contents, Manifest, Repository, Silence, StoredBackup};
+use crate::repository::{
+    Catalog, Contents, Date, Heartbeat, Manifest, Repository, Series, Silence, StoredBackup, StoredLog,
+};
+use crate::restoring::Target;
 use crate::{Backups, restoring, thread};
 
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
@@ -24,22 +30,59 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 pub struct Restore {
     directory: PathBuf,
     name: Option<String>,
+    at: Option<SystemTime>,
+    cluster_id: Option<String>,
     is_forced: bool,
+    progress: Progress,
+}
+
+#[derive(Clone)]
+struct Progress(Arc<AssertUnwindSafe<Box<Report>>>);
+
+type Report = dyn Fn(u64, u64) + Send + Sync;
+
+impl Progress {
+    fn new(report: Box<Report>) -> Self {
+        Progress(Arc::new(AssertUnwindSafe(report)))
+    }
+}
+
+impl fmt::Debug for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
 }
 
 impl Restore {
-    /// Restores the newest backup into this data directory.
+    /// Restores the latest moment into this data directory: the newest backup, and the shipped log after it.
     pub fn to(directory: impl Into<PathBuf>) -> Self {
-        Restore { directory: directory.into(), name: None, is_forced: false }
+        let progress = Progress::new(Box::new(|_, _| ()));
+        Restore { directory: directory.into(), name: None, at: None, cluster_id: None, is_forced: false, progress }
     }
 
-    /// Takes the backup with this name or number instead.
+    /// Takes the backup with this name or number instead. The log after it counts only with [`Restore::at`].
     pub fn name(self, name: impl Into<String>) -> Self {
         Restore { name: Some(name.into()), ..self }
     }
 
-    /// Does not check that the cluster is gone. **Each node of it that the restored one reaches will stop.** So try a
-    /// backup only with another network or another cluster key.
+    /// Ends before the first entry that the leader has dated after this time. This needs [`Backups::ship_log`].
+    pub fn at(self, time: SystemTime) -> Self {
+        Restore { at: Some(time), ..self }
+    }
+
+    /// Makes a separate cluster with this id, for example for staging. The original one may keep running, and the copy
+    /// never writes to its place.
+    pub fn cluster_id(self, id: impl Into<String>) -> Self {
+        Restore { cluster_id: Some(id.into()), ..self }
+    }
+
+    /// Calls `report` with the bytes that have arrived, and with all bytes.
+    pub fn progress(self, report: impl Fn(u64, u64) + Send + Sync + 'static) -> Self {
+        Restore { progress: Progress::new(Box::new(report)), ..self }
+    }
+
+    /// Does not check that the cluster is gone. **Each node of it that the restored one reaches will stop.** For a
+    /// trial, use [`Restore::cluster_id`] instead.
     pub fn force(self) -> Self {
         Restore { is_forced: true, ..self }
     }
@@ -52,7 +95,25 @@ impl Backups {
     /// [`BackupError::Place`].
     pub async fn list(&self) -> Result<Vec<StoredBackup>> {
         let repository = self.open()?;
-        thread::run(async move || Ok(Catalog::read(&repository).await?.into_list())).await
+        thread::run(async move || Ok(Catalog::read(&repository, Series::Backups).await?.into_list())).await
+    }
+
+    /// Lists the moments that the shipped log reaches. This finds missing objects, but does not read them.
+    ///
+    /// # Errors
+    /// [`BackupError::Place`].
+    pub async fn list_log(&self) -> Result<StoredLog> {
+        let repository = self.open()?;
+        thread::run(async move || repository.stored_log(false).await).await
+    }
+
+    /// Like [`Backups::list_log`], and checks every byte of the log and of its bases.
+    ///
+    /// # Errors
+    /// [`BackupError::Place`].
+    pub async fn verify_log(&self) -> Result<StoredLog> {
+        let repository = self.open()?;
+        thread::run(async move || repository.stored_log(true).await).await
     }
 
     /// Reads the backup with this name or number, or the newest one. It checks every byte, and writes the file for
@@ -76,27 +137,41 @@ impl Backups {
         .await
     }
 
-    /// Creates the data directory of one node. The other nodes then join it with empty directories.
+    /// Creates the data directory of one node. The other nodes then join it with empty directories. The result has the
+    /// time and the index of the last restored entry.
     ///
     /// If the cluster has written a heartbeat in the last ten minutes, the call first waits up to a minute for another.
     ///
     /// # Errors
-    /// [`BackupError::Refused`] if the directory has data or the cluster may live, or like [`Backups::read`].
-    pub async fn restore(&self, Restore { directory, name, is_forced }: Restore) -> Result<Contents> {
+    /// [`BackupError::Refused`] if the directory has data, the cluster may live, or the place lacks that moment.
+    /// Otherwise like [`Backups::read`].
+    pub async fn restore(&self, restore: Restore) -> Result<Contents> {
+        let Restore { directory, name, at, cluster_id, is_forced, progress } = restore;
         let repository = self.open()?;
         thread::run(async move || {
-            let manifest = repository.find(name.as_deref()).await?;
+            let find_route = async || repository.route(name.as_deref(), at.map(Date::from)).await;
+            let mut route = find_route().await?;
             if !StagedRestore::is_blank(&directory).map_err(BackupError::local)? {
                 let remedy = "move it aside, or name an empty directory";
                 return Err(BackupError::Refused(format!("{} holds data of a node: {remedy}", directory.display())));
             }
-            let silence = if is_forced { None } else { Some(confirm_loss(&repository, &manifest).await?) };
-            let staged = restoring::stage(&repository, &manifest, &directory, &manifest.origin.node).await?;
+            let cluster_id = cluster_id.filter(|id| *id != route.manifest.origin.cluster_id);
+            let mut silence = None;
+            if !is_forced && cluster_id.is_none() {
+                silence = Some(confirm_loss(&repository, &route.manifest).await?);
+                // A stopping cluster may have shipped more.
+                route = find_route().await?;
+            }
+            let node = &route.manifest.origin.node;
+            let target = Target { directory, node: node.clone(), cluster_id };
+            let (staged, reached) = restoring::stage(&repository, &route, target, &**progress.0).await?;
             if let Some(silence) = silence {
                 silence.check(&repository).await?;
+                // The new cluster need not wait for the same silence again.
+                Heartbeat::write(&repository, staged.uuid().0, node, Duration::ZERO).await?;
             }
             staged.commit().map_err(BackupError::local)?;
-            Ok(manifest.contents())
+            Ok(reached)
         })
         .await
     }

@@ -35,10 +35,13 @@ pub struct OwnOptions {
     /// When a backup is due; "0 3 * * *" by default.
     #[arg(long, value_name = "CRON", env = unless_empty("SLIMCLUSTER_BACKUP_SCHEDULE"))]
     backup_schedule: Option<String>,
-    /// How many backups stay; 7 by default.
+    /// How many scheduled backups stay, or for how long the hourly, daily and weekly ones do; 24h,7d,4w by default.
     #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_BACKUP_KEEP"))]
     backup_keep: Option<String>,
-    /// If all nodes start without data, they restore the newest backup after this much silence, such as 60s.
+    /// Also ships the log, so that a restore reaches each second of this time, such as 7d.
+    #[arg(long, value_name = "TIME", env = unless_empty("SLIMCLUSTER_BACKUP_LOG"))]
+    backup_log: Option<String>,
+    /// If all nodes start without data, they restore the latest moment after this much silence, such as 60s.
     #[arg(long, value_name = "TIME", env = unless_empty("SLIMCLUSTER_BACKUP_RESTORE_AFTER"))]
     backup_restore_after: Option<String>,
     #[command(flatten)]
@@ -69,6 +72,7 @@ impl OwnOptions {
             "SLIMCLUSTER_BACKUP" => self.backup.clone(),
             "SLIMCLUSTER_BACKUP_SCHEDULE" => self.backup_schedule.clone(),
             "SLIMCLUSTER_BACKUP_KEY_FILE" => self.backup_key_file.clone(),
+            "SLIMCLUSTER_BACKUP_LOG" => self.backup_log.clone(),
             "SLIMCLUSTER_BACKUP_KEEP" => self.backup_keep.clone(),
             "SLIMCLUSTER_BACKUP_RESTORE_AFTER" => self.backup_restore_after.clone(),
             _ => settings::variable(name),

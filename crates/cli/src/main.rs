@@ -94,20 +94,10 @@ enum Command {
     /// Creates the data directory of one node from a backup. The other nodes then join it with empty directories.
     ///
     /// The restored cluster takes the place of the original one: each original node that it reaches stops. To try a
-    /// backup, use another network or another key.
+    /// backup, use --as, another network or another key.
     Restore(recover::RestoreOptions),
     /// Takes one state machine on disk out of a backup. For a database, the result is a file that `sqlite3` opens.
-    Extract {
-        /// The file that `slimcluster backup` has written. For a database of slimcluster-vfs, this may also be the data
-        /// directory of a stopped node, which stays unchanged.
-        #[arg(value_parser = values::path())]
-        backup: PathBuf,
-        /// The name of the database or state machine.
-        machine: String,
-        /// The new file.
-        #[arg(value_parser = values::path())]
-        file: PathBuf,
-    },
+    Extract(recover::ExtractOptions),
     /// Continues a cluster whose majority is lost permanently. Writes that only the lost nodes had are gone.
     ///
     /// Stop all nodes first. The directory that holds most becomes the only voter, and the other nodes join it as new
@@ -274,7 +264,7 @@ fn run(command: Command, given: &ArgMatches) -> Result<ExitCode, Failure> {
         Command::Sql(options) => sql::run(options).map(|()| Vec::new())?,
         Command::Backup(options) => recover::backup(options)?.into_bytes(),
         Command::Restore(options) => recover::restore(options)?.into_bytes(),
-        Command::Extract { backup, machine, file } => recover::extract(&backup, &machine, &file)?.into_bytes(),
+        Command::Extract(options) => recover::extract(options)?.into_bytes(),
         Command::Recover { directories, dry_run } => recover::recover(&directories, dry_run)?.into_bytes(),
         Command::K8s(wanted) => kubernetes::manifest(&wanted).into_bytes(),
         Command::Key => {

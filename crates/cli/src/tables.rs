@@ -25,6 +25,11 @@ impl Tables {
         self.rows("database").map(|(_, row)| row.name.clone()).collect()
     }
 
+    /// The place of the backups.
+    pub fn place(&self) -> Option<&str> {
+        self.rows("backup").next().map(|(_, row)| row.name.as_str())
+    }
+
     /// A line for `status`, if the node makes backups.
     pub fn backups(&self) -> String {
         let line = |(table, row): (&Table, &Row)| {
@@ -34,7 +39,9 @@ impl Tables {
                 kept => format!("{} old, {}, {kept} kept", age(value("age_seconds")?), mebibytes(value("bytes")?)),
             };
             let due = value("due_seconds").filter(|due| *due > 0).map(|due| format!("; one is due for {}", age(due)));
-            Some(format!("backup: {last} in {}{}\n", printable(&row.name), due.unwrap_or_default()))
+            let delay = self.rows("backup_log").find_map(|(_, log)| log.values.first());
+            let log = delay.map(|delay| format!("; the log is {} behind", age(*delay))).unwrap_or_default();
+            Some(format!("backup: {last} in {}{}{log}\n", printable(&row.name), due.unwrap_or_default()))
         };
         self.rows("backup").filter_map(line).collect()
     }

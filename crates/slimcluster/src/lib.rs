@@ -55,6 +55,7 @@ mod any_error;
 mod cluster;
 #[cfg(feature = "http")]
 mod command_status;
+mod committed_log;
 mod descriptors;
 #[cfg_attr(
     not(feature = "http"),
@@ -107,6 +108,7 @@ pub mod for_cli {
 
 pub use any_error::{Error, Result};
 pub use cluster::{Cluster, StatusWatch};
+pub use committed_log::CommittedLog;
 pub use discovery::{Discover, Seeds};
 pub use error::{
     BoxError, ChangeError, LeaveError, ReadError, Refused, ReplicateError, StartError, SubmitError, TransferError,

@@ -36,7 +36,7 @@ impl Node {
         // With a short log, a node that returns often needs a snapshot, and images of the databases.
         command.args(["--snapshot-bytes", "262144", "--replace-after", "3"]);
         command
-            .envs([("SLIMCLUSTER_BACKUP", BACKUPS), BACKUP_KEY])
+            .envs([("SLIMCLUSTER_BACKUP", BACKUPS), ("SLIMCLUSTER_BACKUP_LOG", "1h"), BACKUP_KEY])
             .env("SLIMCLUSTER_BACKUP_SCHEDULE", "*/15 * * * * *");
         self.process = Some(spawn(self.number, &mut command)?);
         self.may_end = false;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use slimcluster::settings;
 
@@ -39,11 +40,11 @@ impl Address {
     }
 
     /// Sends nothing yet.
-    pub fn open(&self) -> Result<Box<dyn Place>> {
+    pub fn open(&self) -> Result<Arc<dyn Place>> {
         Ok(match self {
-            Address::Folder(path) => Box::new(Folder::new(path)),
+            Address::Folder(path) => Arc::new(Folder::new(path)),
             #[cfg(feature = "s3")]
-            Address::S3(bucket) => Box::new(S3::new(bucket)?),
+            Address::S3(bucket) => Arc::new(S3::new(bucket)?),
         })
     }
 }

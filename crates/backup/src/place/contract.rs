@@ -1,5 +1,6 @@
 //! The promises of a place. S3 gives them for single objects, so no upload has several parts.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -25,14 +26,38 @@ pub(crate) trait Place: Send + Sync {
 
     fn get<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<Option<Fetched>>>;
 
-    /// The objects in this folder and in its folders, in any order.
-    fn list<'a>(&'a self, folder: &'a str) -> LocalBoxFuture<'a, Result<Vec<Object>>>;
+    /// Visits the objects in this folder and in its folders whose paths sort after `after`. They come in any order, and
+    /// perhaps twice.
+    fn scan<'a>(&'a self, folder: &'a str, after: &'a str, visit: &'a dyn Fn(Object))
+    -> LocalBoxFuture<'a, Result<()>>;
 
     /// A missing object is no error.
     fn delete<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<()>>;
 }
 
-#[derive(Clone, Debug)]
+impl dyn Place {
+    /// The objects in this folder and in its folders, sorted by their paths.
+    pub async fn list(&self, folder: &str) -> Result<Vec<Object>> {
+        self.collect(folder, "", Some).await
+    }
+
+    /// Like [`Place::scan`]. Returns what `select` makes of the objects, sorted.
+    pub async fn collect<T: Ord>(
+        &self,
+        folder: &str,
+        after: &str,
+        select: impl Fn(Object) -> Option<T>,
+    ) -> Result<Vec<T>> {
+        let all = RefCell::new(Vec::new());
+        self.scan(folder, after, &|object| all.borrow_mut().extend(select(object))).await?;
+        let mut all = all.into_inner();
+        all.sort_unstable();
+        all.dedup();
+        Ok(all)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Object {
     pub path: String,
     pub bytes: u64,

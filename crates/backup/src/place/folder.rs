@@ -4,7 +4,7 @@ use std::fs::{self, File, Metadata, ReadDir};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::Semaphore;
@@ -22,11 +22,13 @@ const SYNCED_BYTES: usize = 256 << 10;
 pub(super) struct Folder {
     root: PathBuf,
     calls: Arc<Semaphore>,
+    /// The device and the inode of the root at the last call.
+    identity: Arc<Mutex<Option<(u64, u64)>>>,
 }
 
 impl Folder {
     pub fn new(root: &Path) -> Self {
-        Folder { root: root.to_owned(), calls: Arc::new(Semaphore::new(CALLS_MAX)) }
+        Folder { root: root.to_owned(), calls: Arc::new(Semaphore::new(CALLS_MAX)), identity: Arc::default() }
     }
 
     /// Gives `work` the full path, on a thread that may block.
@@ -38,11 +40,17 @@ impl Folder {
     ) -> Result<T> {
         let root = self.root.clone();
         let path = root.join(path);
+        let identity = Arc::clone(&self.identity);
         let call = async {
             let permit = Arc::clone(&self.calls).acquire_owned().await;
             crate::thread::blocking(move || {
                 let _permit = permit;
-                fs::metadata(&root).map_err(|error| explained(&root, &error))?;
+                let now = fs::metadata(&root).map(|it| (it.dev(), it.ino())).map_err(|it| explained(&root, &it))?;
+                // One failure makes the caller look at the place again, before it writes more.
+                if identity.lock().unwrap_or_else(PoisonError::into_inner).replace(now).is_some_and(|then| then != now)
+                {
+                    return Err(BackupError::Place(format!("{} was replaced, or its mount was", root.display())));
+                }
                 work(&path).map_err(|error| explained(&path, &error))
             })
             .await
@@ -76,25 +84,30 @@ impl Place for Folder {
         })
     }
 
-    fn list<'a>(&'a self, folder: &'a str) -> LocalBoxFuture<'a, Result<Vec<Object>>> {
+    fn scan<'a>(
+        &'a self,
+        folder: &'a str,
+        after: &'a str,
+        visit: &'a dyn Fn(Object),
+    ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let mut objects = Vec::new();
             let mut folders = vec![folder.to_owned()];
             while let Some(folder) = folders.pop() {
                 let mut rest = self.call(&folder, 0, |path| if_present(fs::read_dir(path))).await?;
                 while let Some(entries) = rest {
                     let some;
-                    (some, rest) = self.call(&folder, 0, |_| next_entries(entries)).await?;
+                    let after = after.strip_prefix(&format!("{folder}/")).unwrap_or_default().to_owned();
+                    (some, rest) = self.call(&folder, 0, move |_| next_entries(entries, &after)).await?;
                     for (name, facts) in some {
                         let path = format!("{folder}/{name}");
                         match facts.is_dir() {
                             true => folders.push(path),
-                            false => objects.push(Object { path, bytes: facts.len(), version: version(&facts) }),
+                            false => visit(Object { path, bytes: facts.len(), version: version(&facts) }),
                         }
                     }
                 }
             }
-            Ok(objects)
+            Ok(())
         })
     }
 
@@ -146,11 +159,13 @@ fn drop_cache(_file: &File) {
 type Entries = Vec<(String, Metadata)>;
 
 /// Also returns the rest, if there may be more.
-fn next_entries(mut entries: ReadDir) -> io::Result<(Entries, Option<ReadDir>)> {
+fn next_entries(mut entries: ReadDir, after: &str) -> io::Result<(Entries, Option<ReadDir>)> {
     let mut some = Vec::new();
-    while some.len() < LISTED_AT_ONCE {
+    for _ in 0..LISTED_AT_ONCE {
         let Some(entry) = entries.next().transpose()? else { return Ok((some, None)) };
-        some.extend(entry.file_name().into_string().ok().zip(if_present(entry.metadata())?));
+        if let Some(name) = entry.file_name().into_string().ok().filter(|name| name.as_str() > after) {
+            some.extend(if_present(entry.metadata())?.map(|facts| (name, facts)));
+        }
     }
     Ok((some, Some(entries)))
 }

@@ -1,6 +1,7 @@
 //! A bucket as a place. `object_store` signs the requests, follows the pages of a list, and repeats after a 5xx.
 
 use std::error::Error as _;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::TryStreamExt as _;
 use futures_util::future::LocalBoxFuture;
@@ -25,19 +26,41 @@ const REMEDIES: [(&[&str], &str); 6] = [
         "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and their rights to list, get, put and delete",
     ),
 ];
+/// A server demands a checksum with one of these words.
+const CHECKSUMS: [&str; 3] = ["content-md5", "contentmd5", "x-amz-checksum"];
+const REMEDY_OF_ANSWER: &str = "check the settings of the bucket, and that the store works and has room";
 const OTHER_REMEDY: &str = "check AWS_ENDPOINT_URL, the network, and that the store works and has room";
 /// A proxy may answer with a whole page.
 const ERROR_CHARS_MAX: usize = 400;
 
 pub(super) struct S3 {
     store: PrefixStore<AmazonS3>,
+    /// A bucket with Object Lock needs a checksum for each write. Some other servers refuse one.
+    with_checksums: PrefixStore<AmazonS3>,
+    needs_checksums: AtomicBool,
     url: String,
+    /// An answer may repeat the credentials, and everybody can read the status.
+    secrets: Vec<String>,
 }
 
 impl S3 {
     pub fn new(bucket: &Bucket) -> Result<S3> {
-        let client = bucket.client().map_err(|error| BackupError::Place(error.to_string()))?;
-        Ok(S3 { store: PrefixStore::new(client, bucket.prefix.clone()), url: bucket.to_string() })
+        let clients = bucket.clients().map_err(|error| BackupError::Place(error.to_string()))?;
+        let [store, with_checksums] = clients.map(|client| PrefixStore::new(client, bucket.prefix.clone()));
+        let needs_checksums = AtomicBool::new(false);
+        Ok(S3 { store, with_checksums, needs_checksums, url: bucket.to_string(), secrets: bucket.secrets() })
+    }
+
+    async fn write(&self, path: &Path, payload: &PutPayload) -> Result<(), Error> {
+        if !self.needs_checksums.load(Ordering::Relaxed) {
+            match self.store.put(path, payload.clone()).await {
+                Err(error) if CHECKSUMS.iter().any(|word| error.to_string().to_lowercase().contains(word)) => {}
+                result => return result.map(drop),
+            }
+        }
+        self.with_checksums.put(path, payload.clone()).await?;
+        self.needs_checksums.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Makes a second attempt after a silence, so that one dead connection does not end a long backup.
@@ -54,12 +77,15 @@ impl S3 {
         let cause = std::iter::successors(error.source(), |&error| error.source()).last().map(ToString::to_string);
         text.extend(cause.filter(|cause| !text.contains(cause)).map(|cause| format!(": {cause}")));
         let remedy = REMEDIES.iter().find(|(words, _)| words.iter().any(|word| text.contains(word)));
-        let remedy = remedy.map_or(OTHER_REMEDY, |(_, remedy)| remedy);
-        // The rest of an answer may repeat the key id and the session token, and everybody can read the status.
-        let text = match text.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<')) {
-            Some((code, _)) => format!("the store answers {code}"),
-            None => text.split(['<', '\n']).next().unwrap_or_default().to_owned(),
+        let field = |tag| text.split_once(tag).and_then(|(_, rest)| rest.split('<').next());
+        let (text, other_remedy) = match (field("<Code>"), field("<Message>")) {
+            (Some(code), Some(reason)) => (format!("the store answers {code}: {reason}"), REMEDY_OF_ANSWER),
+            (Some(code), None) => (format!("the store answers {code}"), REMEDY_OF_ANSWER),
+            _ => (text.split(['<', '\n']).next().unwrap_or_default().to_owned(), OTHER_REMEDY),
         };
+        let remedy = remedy.map_or(other_remedy, |(_, remedy)| remedy);
+        let text = self.secrets.iter().fold(text, |text, secret| text.replace(secret, "(hidden)"));
+        let text = text.replace(char::is_control, " ");
         BackupError::Place(format!("{}: {text:.ERROR_CHARS_MAX$}; {remedy}", self.url))
     }
 }
@@ -68,9 +94,7 @@ impl Place for S3 {
     fn put<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<()>> {
         let length = bytes.len() as u64;
         let payload = PutPayload::from(bytes);
-        Box::pin(self.ask(async move || {
-            Ok(in_time(&self.url, length, self.store.put(&Path::from(path), payload.clone())).await?.map(drop))
-        }))
+        Box::pin(self.ask(async move || in_time(&self.url, length, self.write(&Path::from(path), &payload)).await))
     }
 
     fn get<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<Option<(Vec<u8>, u32)>>> {
@@ -88,16 +112,21 @@ impl Place for S3 {
         }))
     }
 
-    fn list<'a>(&'a self, folder: &'a str) -> LocalBoxFuture<'a, Result<Vec<Object>>> {
+    fn scan<'a>(
+        &'a self,
+        folder: &'a str,
+        after: &'a str,
+        visit: &'a dyn Fn(Object),
+    ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(self.ask(async move || {
-            let mut listed = self.store.list(Some(&Path::from(folder)));
-            let mut objects = Vec::new();
+            let mut listed = match after {
+                "" => self.store.list(Some(&Path::from(folder))),
+                after => self.store.list_with_offset(Some(&Path::from(folder)), &Path::from(after)),
+            };
             loop {
                 match in_time(&self.url, 0, listed.try_next()).await? {
-                    Ok(Some(it)) => {
-                        objects.push(Object { version: version(&it), bytes: it.size, path: it.location.into() })
-                    }
-                    end => return Ok(end.map(|_| objects)),
+                    Ok(Some(it)) => visit(Object { version: version(&it), bytes: it.size, path: it.location.into() }),
+                    end => return Ok(end.map(drop)),
                 }
             }
         }))
@@ -118,7 +147,9 @@ fn version(object: &ObjectMeta) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
     use std::net::TcpListener;
+    use std::sync::mpsc::{Receiver, channel};
 
     use super::*;
 
@@ -134,10 +165,46 @@ mod tests {
     async fn each_call_to_a_silent_store_ends() {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let store = store(&[("AWS_ENDPOINT_URL", &format!("http://{}", silent.local_addr().unwrap()))]).unwrap();
-        let read = [store.get("a").await.err(), store.list("a").await.err()];
+        let read = [store.get("a").await.err(), store.scan("a", "", &drop).await.err()];
         for error in read.into_iter().chain([store.put("a", vec![1]).await.err(), store.delete("a").await.err()]) {
             assert!(error.unwrap().to_string().starts_with("s3://backups/shop has not answered for 20s: check"));
         }
+    }
+
+    /// Refuses each request whose head lacks `needed`. Returns its URL, and the heads.
+    fn server(needed: &'static str, reason: &'static str) -> (String, Receiver<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let (sender, heads) = channel();
+        std::thread::spawn(move || {
+            for mut client in listener.incoming().flatten() {
+                let lines = BufReader::new(&client).lines().map(Result::unwrap);
+                let head: String = lines.take_while(|line| !line.is_empty()).collect();
+                let status = if head.contains(needed) { 200 } else { 400 };
+                sender.send(head).unwrap();
+                let body = format!("<Error><Code>InvalidRequest</Code><Message>{reason}</Message><Id>7</Id></Error>");
+                let answer = format!("HTTP/1.1 {status} X\r\netag: 1\r\nconnection: close\r\n\r\n{body}");
+                client.write_all(answer.as_bytes()).unwrap();
+            }
+        });
+        (url, heads)
+    }
+
+    #[tokio::test]
+    async fn a_bucket_with_object_lock_gets_checksums_after_its_first_refusal() {
+        let (url, heads) = server("x-amz-checksum-sha256", "Content-MD5 OR x-amz-checksum- HTTP header is required");
+        let store = store(&[("AWS_ENDPOINT_URL", &url)]).unwrap();
+        assert_eq!([store.put("a", Vec::new()).await, store.put("b", Vec::new()).await], [Ok(()), Ok(())]);
+        assert_eq!(heads.try_iter().count(), 3);
+    }
+
+    #[tokio::test]
+    async fn a_proxy_carries_the_request_and_an_error_keeps_the_reason_without_credentials() {
+        let (url, heads) = server("?", "AKIAEXAMPLE must use KMS");
+        let store = store(&[("AWS_PROXY_URL", &url), ("AWS_ACCESS_KEY_ID", "AKIAEXAMPLE")]).unwrap();
+        let error = store.put("a", Vec::new()).await.unwrap_err().to_string();
+        assert!(error.contains("InvalidRequest: (hidden) must use KMS; check the settings of the bucket"), "{error}");
+        assert!(heads.recv().unwrap().starts_with("PUT http://127.0.0.1:1/backups/shop/a "));
     }
 
     #[test]
@@ -149,6 +216,7 @@ mod tests {
             ("AWS_ACCESS_KEY_ID", ""),
             ("AWS_SESSION_TOKEN", "a\nb"),
             ("AWS_REGION", "US East"),
+            ("AWS_PROXY_URL", "http://proxy:port"),
             ("AWS_CA_BUNDLE", "/no/such/file"),
         ] {
             assert!(store(&[wrong]).err().unwrap().to_string().contains(wrong.0), "{wrong:?}");

@@ -5,13 +5,19 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Setting};
+use object_store::ClientConfigKey::{AllowHttp, DefaultContentType, ProxyExcludes, ProxyUrl};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Setting, Checksum};
 use object_store::client::{HttpClient, HttpConnector};
 use object_store::path::Path;
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+use reqwest::{NoProxy, Proxy};
 use rustls::{ClientConfig, RootCertStore};
 use slimcluster::{BoxError, settings};
 
+const AMAZON: [&str; 3] = [".amazonaws.com", ".amazonaws.com.cn", ".amazonaws.eu"];
+const CREDENTIALS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+/// Through a proxy, a node would get the role of the proxy's machine.
+const SERVERS_OF_ROLES: &str = "169.254.0.0/16,fd00:ec2::/32";
 const CONNECTS_WITHIN: Duration = Duration::from_secs(5);
 /// The retries end before the store counts as silent, so that the error has its answer.
 const RETRIED_FOR: Duration = Duration::from_secs(10);
@@ -36,7 +42,8 @@ impl Bucket {
         Ok(Bucket { name: name.to_owned(), prefix, variables: all.filter(|(it, _)| it.starts_with("AWS_")).collect() })
     }
 
-    pub(super) fn client(&self) -> Result<AmazonS3, BoxError> {
+    /// The second client adds a checksum to each write.
+    pub(super) fn clients(&self) -> Result<[AmazonS3; 2], BoxError> {
         let mut builder = AmazonS3Builder::new();
         for name in self.variables.keys() {
             if let (Ok(setting), Some(value)) = (name.to_ascii_lowercase().parse(), self.variable(name)) {
@@ -47,9 +54,17 @@ impl Bucket {
         let given = |setting| builder.get_config_value(&setting);
         let endpoint = given(Setting::S3Endpoint).or_else(|| given(Setting::Endpoint));
         // Without keys, the client asks for the role of the machine or the pod. Other servers must not get that.
-        let is_amazon = endpoint.as_ref().is_none_or(|url| url.trim_end_matches('/').ends_with(".amazonaws.com"));
+        let is_amazon = endpoint.as_ref().is_none_or(|url| is_of_amazon(url));
         if !is_amazon && given(Setting::AccessKeyId).or(given(Setting::StsEndpoint)).is_none() {
             return Err("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for this endpoint".into());
+        }
+        // The client knows only the other domain.
+        if let Some(region) = given(Setting::Region).filter(|region| is_amazon && region.starts_with("cn-")) {
+            for (setting, service) in [(Setting::Endpoint, "s3"), (Setting::StsEndpoint, "sts")] {
+                if builder.get_config_value(&setting).is_none() {
+                    builder = builder.with_config(setting, format!("https://{service}.{region}.amazonaws.com.cn"));
+                }
+            }
         }
         let roots = self.roots()?;
         if roots.is_empty() && endpoint.is_none_or(|url| url.starts_with("https")) {
@@ -59,13 +74,37 @@ impl Bucket {
         #[allow(deprecated, reason = "the other provider compiles C, and the objects are encrypted before TLS")]
         let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
-        let http =
-            reqwest::Client::builder().tls_backend_preconfigured(tls).connect_timeout(CONNECTS_WITHIN).build()?;
+        let http = reqwest::Client::builder().tls_backend_preconfigured(tls).connect_timeout(CONNECTS_WITHIN);
+        let http = self.proxy()?.into_iter().fold(http, reqwest::ClientBuilder::proxy).build()?;
         let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
         let builder = builder.with_retry(RetryConfig { backoff, max_retries: 10, retry_timeout: RETRIED_FOR });
         // Not every server has the request that deletes many objects.
         let builder = builder.with_bucket_name(&self.name).with_disable_bulk_delete(true);
-        Ok(builder.with_http_connector(Connector(http)).build()?)
+        let builder = builder.with_http_connector(Connector(http));
+        Ok([builder.clone().build()?, builder.with_checksum_algorithm(Checksum::SHA256).build()?])
+    }
+
+    /// A shorter value would also match ordinary words.
+    pub(super) fn secrets(&self) -> Vec<String> {
+        let given = CREDENTIALS.iter().filter_map(|name| self.variable(name));
+        given.filter(|value| value.len() >= 8).map(str::to_owned).collect()
+    }
+
+    /// The variables that `object_store` documents for its own HTTP client, and that ours does not read.
+    pub fn ignored_variables(&self) -> impl Iterator<Item = &String> {
+        let is_ignored = |name: &&String| match name.to_ascii_lowercase().parse() {
+            Ok(Setting::Client(key)) => !matches!(key, AllowHttp | DefaultContentType | ProxyExcludes | ProxyUrl),
+            _ => false,
+        };
+        self.variables.keys().filter(is_ignored)
+    }
+
+    fn proxy(&self) -> Result<Option<Proxy>, &'static str> {
+        let Some(url) = self.variable("AWS_PROXY_URL") else { return Ok(None) };
+        // The value may have a password.
+        let proxy = Proxy::all(url).map_err(|_| "AWS_PROXY_URL is malformed: give a URL, such as http://proxy:3128")?;
+        let direct: Vec<&str> = self.variable("AWS_PROXY_EXCLUDES").into_iter().chain([SERVERS_OF_ROLES]).collect();
+        Ok(Some(proxy.no_proxy(NoProxy::from_string(&direct.join(",")))))
     }
 
     fn variable(&self, name: &str) -> Option<&str> {
@@ -84,6 +123,11 @@ impl Bucket {
             None => Ok(roots),
         }
     }
+}
+
+fn is_of_amazon(endpoint: &str) -> bool {
+    let has_domain = |host: &str| AMAZON.iter().any(|domain| host.trim_end_matches('.').ends_with(domain));
+    reqwest::Url::parse(endpoint).is_ok_and(|url| url.host_str().is_some_and(has_domain))
 }
 
 /// The client panics at values that fit into no header or URL.
@@ -116,5 +160,23 @@ struct Connector(reqwest::Client);
 impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.0.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_host_decides_whether_an_endpoint_gets_a_role() {
+        for (host, expected) in [
+            ("s3.eu-central-1.amazonaws.com:443/", true),
+            ("s3.cn-north-1.amazonaws.com.cn", true),
+            ("S3.AMAZONAWS.COM.", true),
+            ("s3.amazonaws.com.example.org", false),
+            ("example.org/s3.amazonaws.com", false),
+        ] {
+            assert_eq!(is_of_amazon(&format!("https://{host}")), expected, "{host}");
+        }
     }
 }

@@ -1,10 +1,9 @@
-//! Everything that a place holds at one moment, and the decisions about what may go.
-
-use slimcluster::ClusterUuid;
+//! The objects of one series at one moment, and which of them each backup needs.
 
 use super::cipher::OVERHEAD_BYTES;
-use super::manifest::{Chunk, Contents, Manifest, Name, Origin};
+use super::manifest::{Chunk, Contents, Manifest, Name, Series};
 use super::objects::Repository;
+use super::retention::Facts;
 use crate::error::{BackupError, Result};
 use crate::place::{Object, UNFINISHED};
 
@@ -19,6 +18,7 @@ pub struct StoredBackup {
 }
 
 pub(crate) struct Catalog {
+    series: Series,
     /// The oldest comes first.
     backups: Vec<Entry>,
     /// Sorted by their paths.
@@ -30,27 +30,26 @@ pub(super) struct Entry {
     pub name: Name,
     contents: Result<Contents>,
     /// `None` if the manifest cannot be read.
-    origin: Option<Origin>,
+    pub facts: Option<Facts>,
     /// The sorted places of its chunks in the catalog. Paths would take much memory with many backups.
     chunks: Vec<u32>,
 }
 
 impl Catalog {
-    pub async fn read(repository: &Repository) -> Result<Catalog> {
+    pub async fn read(repository: &Repository, series: Series) -> Result<Catalog> {
         // In this order, a backup that appears meanwhile does not look incomplete.
-        let manifests = repository.place.list("backups").await?;
-        let mut chunks = repository.place.list("chunks").await?;
-        chunks.sort_unstable_by(|a, b| a.path.cmp(&b.path));
-        let mut catalog = Catalog { backups: Vec::new(), chunks, unfinished_manifests: Vec::new() };
+        let manifests = repository.place.list(series.manifests()).await?;
+        let chunks = repository.place.list(series.chunks()).await?;
+        let mut catalog = Catalog { series, backups: Vec::new(), chunks, unfinished_manifests: Vec::new() };
         for Object { path, .. } in manifests {
-            if let Some(name) = Name::of_manifest(&path) {
+            if let Some(name) = Name::of_manifest(series, &path) {
                 let entry = match repository.manifest(&name).await {
                     Ok((manifest, _)) => catalog.entry(name, manifest),
                     Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => return Err(error),
-                    Err(error) => Entry { name, contents: Err(error), origin: None, chunks: Vec::new() },
+                    Err(error) => Entry { name, contents: Err(error), facts: None, chunks: Vec::new() },
                 };
                 catalog.backups.push(entry);
-            } else if path.strip_suffix(UNFINISHED).and_then(Name::of_manifest).is_some() {
+            } else if path.strip_suffix(UNFINISHED).and_then(|path| Name::of_manifest(series, path)).is_some() {
                 catalog.unfinished_manifests.push(path);
             }
         }
@@ -62,50 +61,14 @@ impl Catalog {
         self.backups.into_iter().map(|it| StoredBackup { name: it.name.to_string(), contents: it.contents }).collect()
     }
 
-    /// Refuses a place that another cluster uses. A cluster that has begun empty would push out its lost data.
-    pub(super) fn check_owner(&self, address: &str, own: &Origin) -> Result<()> {
-        for Entry { name, contents, origin, .. } in self.backups.iter().rev() {
-            let (theirs, id) = match (origin, contents) {
-                (Some(origin), _) => (ClusterUuid(origin.uuid), &origin.cluster_id),
-                (None, Ok(_) | Err(BackupError::Damaged(_))) => continue,
-                (None, Err(error)) => return Err(error.clone()),
-            };
-            let own = ClusterUuid(own.uuid);
-            let problem = if theirs == own || own.succeeds(theirs) {
-                return Ok(());
-            } else if theirs.succeeds(own) {
-                "a restored copy of this cluster: stop that copy and delete its backups, or name another place"
-                    .to_owned()
-            } else {
-                format!(
-                    "another cluster, named {id:?}: restore it if this one has lost its data, or name another place"
-                )
-            };
-            return Err(BackupError::Refused(format!("{address} has the backup {name} of {problem}")));
-        }
-        Ok(())
+    /// The backups whose manifests can be read, the oldest first.
+    pub(super) fn readable(&self) -> impl Iterator<Item = (&Entry, Facts)> {
+        self.backups.iter().filter_map(|entry| Some((entry, entry.facts?)))
     }
 
     pub(super) fn next_number(&self) -> u32 {
-        let of_chunks = self.chunks.iter().filter_map(|chunk| Some(Name::of_chunk(&chunk.path)?.number));
+        let of_chunks = self.chunks.iter().filter_map(|chunk| Some(Name::of_chunk(self.series, &chunk.path)?.number));
         of_chunks.chain(self.backups.iter().map(|it| it.name.number)).max().unwrap_or(0).saturating_add(1)
-    }
-
-    /// The backups that go once the cluster `uuid` has recorded a new one.
-    ///
-    /// Only whole backups count for `keep`. One that cannot be read stays. So does the last whole one before each
-    /// restore or recovery, because it may have writes that no later one has.
-    pub(super) fn outdated(&self, keep: usize, mut uuid: u128) -> Vec<&Entry> {
-        let mut kept = 1;
-        let is_outdated = |entry: &&Entry| {
-            let Some(origin) = &entry.origin else { return false };
-            let is_surplus = kept >= keep;
-            let is_whole = entry.contents.is_ok();
-            kept += usize::from(is_whole);
-            let is_last_of_its_cluster = is_whole && std::mem::replace(&mut uuid, origin.uuid) != origin.uuid;
-            is_surplus && !is_last_of_its_cluster
-        };
-        self.backups.iter().rev().filter(is_outdated).collect()
     }
 
     pub(super) fn count_whole_without(&self, outdated: &[&Entry]) -> usize {
@@ -118,8 +81,9 @@ impl Catalog {
         let listed = self.remaining(outdated).flat_map(|entry| entry.chunks.iter().copied());
         listed.chain(new.iter().filter_map(|chunk| self.place_of(chunk))).for_each(|at| is_needed[at as usize] = true);
         // A manifest that cannot be read may list any chunk up to its own.
-        let unknown_up_to = self.backups.iter().rfind(|entry| entry.origin.is_none()).map(|entry| entry.name.number);
-        let is_known = |path: &String| Name::of_chunk(path).is_some_and(|name| Some(name.number) > unknown_up_to);
+        let unknown_up_to = self.backups.iter().rfind(|entry| entry.facts.is_none()).map(|entry| entry.name.number);
+        let is_known =
+            |path: &String| Name::of_chunk(self.series, path).is_some_and(|name| Some(name.number) > unknown_up_to);
         let unlisted = self.chunks.iter().zip(is_needed).filter(|(_, is_needed)| !is_needed);
         unlisted
             .map(|(chunk, _)| chunk.path.clone())
@@ -149,7 +113,9 @@ impl Catalog {
         };
         let mut chunks: Vec<u32> = manifest.chunks.iter().filter_map(|chunk| self.place_of(chunk)).collect();
         chunks.sort_unstable();
-        Entry { name, contents, origin: Some(manifest.origin), chunks }
+        let Manifest { origin, time, index, details, .. } = manifest;
+        let facts = Facts { uuid: origin.uuid, time, index, details, is_whole: contents.is_ok() };
+        Entry { name, contents, facts: Some(facts), chunks }
     }
 
     fn is_complete(&self, chunk: &Chunk) -> bool {

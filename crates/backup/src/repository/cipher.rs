@@ -16,7 +16,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use super::key::{Key, KeyName};
 use crate::error::{BackupError, Result};
 
-const VERSION: u32 = 1;
+pub(super) const VERSION_MAX: u32 = 2;
 const MAGIC: &[u8; 8] = b"slimbkup";
 const TAG_BYTES: usize = 16;
 const SALT_BYTES: usize = 32;
@@ -31,7 +31,7 @@ pub(super) fn encrypt(key: &Key, path: &str, mut bytes: Vec<u8>) -> Result<Vec<u
         .seal_in_place_append_tag(nonce(), Aad::empty(), &mut bytes)
         .map_err(BackupError::local)?;
     bytes.extend(salt);
-    bytes.extend(label(key.name, VERSION));
+    bytes.extend(label(key.name, version_of(path)));
     Ok(bytes)
 }
 
@@ -46,7 +46,7 @@ pub(super) fn decrypt(keys: &[Key], path: &str, mut bytes: Vec<u8>) -> Result<(V
     if *found != *label(name, version) {
         return Err(damaged());
     }
-    if version != VERSION {
+    if version != version_of(path) {
         return Err(BackupError::Refused(format!("{path} has the format version {version}: use a newer build")));
     }
     let Some(key) = keys.iter().find(|key| key.name == name) else {
@@ -69,6 +69,11 @@ pub(super) fn random<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
     SystemRandom::new().fill(&mut bytes).map_err(|_| BackupError::local("the system gives no random numbers"))?;
     Ok(bytes)
+}
+
+/// Release 0.1.3 must still read the backups.
+fn version_of(path: &str) -> u32 {
+    if path.starts_with("backups/") || path.starts_with("chunks/") { 1 } else { VERSION_MAX }
 }
 
 fn derive(key: &Key, salt: &[u8; SALT_BYTES], path: &str) -> Result<LessSafeKey> {
@@ -104,7 +109,7 @@ mod tests {
             }
         }
         assert!(matches!(decrypt(&keys[..1], "a", sealed.clone()), Err(BackupError::Key(_))));
-        let newer = [sealed, label(keys[1].name, 2)].concat();
+        let newer = [sealed, label(keys[1].name, 3)].concat();
         assert!(matches!(decrypt(&keys, "a", newer), Err(BackupError::Refused(_))));
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::cipher::random;
+use super::cipher::{VERSION_MAX, random};
 use super::manifest::unix_seconds;
 use super::objects::Repository;
 use crate::error::{BackupError, Result};
@@ -13,7 +13,7 @@ use crate::error::{BackupError, Result};
 const PATH: &str = "heartbeat";
 const PROBE: &str = "probe";
 /// A cluster counts as gone after this many missing heartbeats.
-const MISSED: u32 = 4;
+pub(crate) const MISSED: u32 = 4;
 /// Each heartbeat is a request that S3 charges for.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// No working clock is this wrong.
@@ -26,6 +26,11 @@ pub(crate) struct Heartbeat {
     time: u64,
     pause_ms: u64,
     nonce: u32,
+    /// Version 1 lacks these two.
+    #[serde(default)]
+    version: u32,
+    #[serde(default)]
+    uuid: Option<u128>,
 }
 
 /// The time for which the heartbeat has not changed.
@@ -41,10 +46,16 @@ impl Heartbeat {
     }
 
     /// Returns the silence after this heartbeat.
-    pub async fn write(repository: &Repository, node: &str, pause: Duration) -> Result<Silence> {
+    pub async fn write(repository: &Repository, uuid: u128, node: &str, pause: Duration) -> Result<Silence> {
         let nonce = u32::from_le_bytes(random()?);
-        let heartbeat =
-            Heartbeat { node: node.to_owned(), time: unix_seconds(), pause_ms: pause.as_millis() as u64, nonce };
+        let heartbeat = Heartbeat {
+            node: node.to_owned(),
+            time: unix_seconds(),
+            pause_ms: pause.as_millis() as u64,
+            nonce,
+            version: VERSION_MAX,
+            uuid: Some(uuid),
+        };
         let bytes = serde_json::to_vec(&heartbeat).map_err(BackupError::local)?;
         repository.place.put(PATH, bytes.clone()).await?;
         Ok(Silence { last: Some(bytes), since: Instant::now() })
@@ -57,7 +68,7 @@ impl Silence {
         Ok(Silence { last, since: Instant::now() })
     }
 
-    /// Waits until the cluster counts as gone. Unlike a node at its start, this trusts the date of an old heartbeat.
+    /// Waits until the cluster counts as gone.
     pub async fn confirm(repository: &Repository) -> Result<Silence> {
         repository.place.put(PROBE, PROBE.into()).await.map_err(|error| {
             let doubt = "the place takes no writes, so a living cluster would have no heartbeat";
@@ -66,8 +77,7 @@ impl Silence {
         // It does no harm if it stays.
         let _ = repository.place.delete(PROBE).await;
         let silence = Silence::begin(repository).await?;
-        let is_old = silence.heartbeat().is_some_and(|it| unix_seconds().saturating_sub(it.time) > LONG_AGO_SECONDS);
-        while !is_old && !silence.has_lasted(Duration::ZERO) {
+        while !silence.proves_loss() {
             sleep(LOOK_EVERY).await;
             silence.check(repository).await?;
         }
@@ -77,14 +87,33 @@ impl Silence {
     /// Fails if the silence has ended.
     pub async fn check(&self, repository: &Repository) -> Result<()> {
         let now = Silence::begin(repository).await?;
-        if now.last == self.last {
+        if now.continues(self) {
             return Ok(());
         }
-        let node = now.heartbeat().map(|heartbeat| heartbeat.node).unwrap_or_default();
+        let node = now.node();
         Err(BackupError::Refused(format!(
             "the cluster lives: its node {node:?} writes heartbeats to {}. Join that cluster, or stop it first",
             repository.address
         )))
+    }
+
+    pub fn continues(&self, earlier: &Silence) -> bool {
+        self.last == earlier.last
+    }
+
+    /// The writer of the last heartbeat.
+    pub fn node(&self) -> String {
+        self.heartbeat().map(|heartbeat| heartbeat.node).unwrap_or_default()
+    }
+
+    pub fn uuid(&self) -> Option<u128> {
+        self.heartbeat()?.uuid
+    }
+
+    /// Unlike an empty node at its start, this trusts the date of an old heartbeat.
+    pub fn proves_loss(&self) -> bool {
+        let is_old = |heartbeat: Heartbeat| unix_seconds().saturating_sub(heartbeat.time) > LONG_AGO_SECONDS;
+        self.heartbeat().is_some_and(is_old) || self.has_lasted(Duration::ZERO)
     }
 
     pub fn has_lasted(&self, time: Duration) -> bool {

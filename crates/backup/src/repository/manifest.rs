@@ -1,18 +1,28 @@
 //! The name of a backup, and its description.
 
 use std::fmt;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
 use super::cipher::random;
+use super::date::Date;
 use crate::error::Result;
+
+/// A place has two series of the same form, which share no object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Series {
+    Backups,
+    /// The backups from which the shipped log goes on.
+    Bases,
+}
 
 /// Such as `000042-20270101T030000Z-9f3a01c2`. The number gives the order, so that no clock has to be right.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     pub number: u32,
     text: String,
+    pub series: Series,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -23,6 +33,22 @@ pub(crate) struct Manifest {
     pub time: u64,
     pub index: u64,
     pub chunks: Vec<Chunk>,
+    /// Version 1 lacks them.
+    #[serde(default)]
+    pub details: Option<Details>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Details {
+    pub version: u32,
+    /// The date of the last entry.
+    pub date: Date,
+    pub is_scheduled: bool,
+    /// Stands for the settings, which this cluster has had since that time.
+    pub settings: u32,
+    pub settings_since: u64,
+    /// For a base: how far back the log had to reach.
+    pub reach_seconds: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -57,7 +83,7 @@ pub struct Contents {
     pub cluster_id: String,
     /// The node that has made the backup.
     pub node: String,
-    /// The backup has every write that was acknowledged before this time, by the clock of that node.
+    /// The backup has every write that was acknowledged before this time, by the clock of the leader.
     pub time: SystemTime,
     /// The last entry of the log that the backup includes.
     pub index: u64,
@@ -67,35 +93,56 @@ pub struct Contents {
     pub sent_bytes: u64,
 }
 
+impl Series {
+    pub fn manifests(self) -> &'static str {
+        if self == Series::Backups { "backups" } else { "bases" }
+    }
+
+    pub fn chunks(self) -> &'static str {
+        if self == Series::Backups { "chunks" } else { "base-chunks" }
+    }
+}
+
+impl fmt::Display for Series {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == Series::Backups { "backup" } else { "base" })
+    }
+}
+
 impl Name {
-    pub fn new(number: u32) -> Result<Name> {
-        let date = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
-        Ok(Name { number, text: format!("{number:06}-{date}-{:08x}", u32::from_le_bytes(random()?)) })
+    pub fn new(series: Series, number: u32, date: Date) -> Result<Name> {
+        let date = date.timestamp().strftime("%Y%m%dT%H%M%SZ");
+        Ok(Name { series, number, text: format!("{number:06}-{date}-{:08x}", u32::from_le_bytes(random()?)) })
     }
 
     /// Returns `None` for the files of other programs.
-    pub fn parse(text: &str) -> Option<Name> {
+    pub fn parse(series: Series, text: &str) -> Option<Name> {
         let (number, rest) = text.split_once('-')?;
         let (date, unique) = rest.split_once("Z-")?;
         let is_ours = date.len() == 15 && unique.len() == 8 && unique.bytes().all(|byte| byte.is_ascii_hexdigit());
-        Some(Name { number: number.parse().ok().filter(|_| is_ours)?, text: text.to_owned() })
+        Some(Name { series, number: number.parse().ok().filter(|_| is_ours)?, text: text.to_owned() })
     }
 
     /// The backup that has written this chunk.
-    pub fn of_chunk(path: &str) -> Option<Name> {
-        Name::parse(path.strip_prefix("chunks/")?.split_once('/')?.0)
+    pub fn of_chunk(series: Series, path: &str) -> Option<Name> {
+        Name::parse(series, path.strip_prefix(series.chunks())?.strip_prefix('/')?.split_once('/')?.0)
     }
 
-    pub fn of_manifest(path: &str) -> Option<Name> {
-        Name::parse(path.strip_prefix("backups/")?)
+    pub fn of_manifest(series: Series, path: &str) -> Option<Name> {
+        Name::parse(series, path.strip_prefix(series.manifests())?.strip_prefix('/')?)
     }
 
     pub fn manifest_path(&self) -> String {
-        format!("backups/{self}")
+        format!("{}/{self}", self.series.manifests())
     }
 
     pub fn chunk_path(&self, number: usize) -> String {
-        format!("chunks/{self}/{number}")
+        format!("{}/{self}/{number}", self.series.chunks())
+    }
+
+    /// Later dates sort higher.
+    pub fn date(&self) -> Option<&str> {
+        self.text.split('-').nth(1)
     }
 
     pub fn as_str(&self) -> &str {
@@ -110,13 +157,17 @@ impl fmt::Display for Name {
 }
 
 impl Manifest {
+    pub fn date(&self) -> Date {
+        self.details.map_or(Date::of_seconds(self.time), |details| details.date)
+    }
+
     pub fn contents(&self) -> Contents {
         let own = self.chunks.iter().filter(|chunk| chunk.path.contains(&self.name));
         Contents {
             name: self.name.clone(),
             cluster_id: self.origin.cluster_id.clone(),
             node: self.origin.node.clone(),
-            time: UNIX_EPOCH.checked_add(Duration::from_secs(self.time)).unwrap_or(UNIX_EPOCH),
+            time: self.date().into(),
             index: self.index,
             bytes: self.chunks.iter().map(|chunk| chunk.bytes).sum(),
             sent_bytes: own.map(|chunk| chunk.bytes).sum(),

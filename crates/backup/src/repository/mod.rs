@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `backups/NAME` | the *manifest*: the origin of a backup, and the list of its chunks |
 //! | `chunks/NAME/N` | a *chunk*: about 2 MiB of a backup file. Later backups may list it too |
+//! | `bases/NAME`, `base-chunks/NAME/N` | the same for a *base*: a backup from which the shipped log goes on |
+//! | `log/HISTORY/PART` | the entries of about a second |
 //! | `heartbeat` | the last sign of life of the cluster |
 //!
 //! A lock lets one node write. But a node may stand still, lose the lock, and continue much later. So safety rests on
@@ -14,23 +16,36 @@
 //! 4. A node deletes only objects that it has listed before a write under the lock. So they belong to no later holder.
 //! 5. Whole backups are deleted only after a new one is recorded. Every later backup descends from that one.
 //!
-//! Reading order: `manifest`, `key`, `cipher`, `objects`, `catalog` (what may go), `upload` (one backup), `heartbeat`.
+//! Reading order: `date`, `manifest`, `key`, `cipher`, `objects`, `catalog`, `retention` (what may go), `heartbeat`,
+//! `owner` (who may write), `upload` (one backup), `log`, `spans` (what can be reached), `route` (the way there).
 
 mod catalog;
 mod cipher;
+mod date;
 mod heartbeat;
 mod key;
+mod log;
 mod manifest;
 mod objects;
+mod owner;
+mod retention;
+mod route;
+mod spans;
 #[cfg(test)]
 mod tests;
 mod upload;
 
 pub(crate) use catalog::Catalog;
 pub use catalog::StoredBackup;
-pub(crate) use heartbeat::{Heartbeat, Silence};
+pub(crate) use date::Date;
+pub(crate) use heartbeat::{Heartbeat, MISSED, Silence};
 pub(crate) use key::Key;
+pub(crate) use log::{Part, Tail, whole_after};
 pub use manifest::Contents;
-pub(crate) use manifest::{Manifest, Origin, unix_seconds};
+pub(crate) use manifest::{Manifest, Origin, Series, unix_seconds};
 pub(crate) use objects::Repository;
-pub(crate) use upload::{Made, Section, Source};
+pub(crate) use owner::{Claim, Pulse, Standing};
+pub(crate) use retention::{Keep, Retention};
+pub(crate) use route::Route;
+pub use spans::{Span, StoredLog};
+pub(crate) use upload::{Made, Order, Section, Source};

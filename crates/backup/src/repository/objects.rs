@@ -1,10 +1,12 @@
 //! Reads and writes the encrypted objects of a place.
 
+use std::sync::Arc;
+
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 
 use super::cipher::{decrypt, digest, encrypt};
 use super::key::Key;
-use super::manifest::{Chunk, Manifest, Name};
+use super::manifest::{Chunk, Manifest, Name, Series};
 use crate::error::{BackupError, Result};
 use crate::place::Place;
 
@@ -12,37 +14,44 @@ use crate::place::Place;
 pub(super) const TRANSFERS: usize = 4;
 
 pub(crate) struct Repository {
-    pub(super) place: Box<dyn Place>,
+    pub(super) place: Arc<dyn Place>,
     /// The place, for people.
     pub address: String,
     keys: Vec<Key>,
 }
 
 /// A decrypted object.
-struct Opened {
-    bytes: Vec<u8>,
+pub(super) struct Opened {
+    pub bytes: Vec<u8>,
     version: u32,
     has_current_key: bool,
 }
 
 impl Repository {
     /// The first key encrypts.
-    pub fn new(place: Box<dyn Place>, address: String, keys: Vec<Key>) -> Self {
+    pub fn new(place: Arc<dyn Place>, address: String, keys: Vec<Key>) -> Self {
         Repository { place, address, keys }
     }
 
-    /// The oldest backup comes first.
-    pub async fn names(&self) -> Result<Vec<Name>> {
-        let objects = self.place.list("backups").await?;
-        let mut names: Vec<Name> = objects.iter().filter_map(|object| Name::of_manifest(&object.path)).collect();
-        names.sort_unstable();
-        Ok(names)
+    /// The oldest one comes first.
+    pub async fn names(&self, series: Series) -> Result<Vec<Name>> {
+        self.place.collect(series.manifests(), "", |object| Name::of_manifest(series, &object.path)).await
     }
 
-    /// The backup with this name or number, or the newest one.
+    /// The backups, or the bases if somebody has deleted all backups.
+    pub async fn any_names(&self) -> Result<Vec<Name>> {
+        let backups = self.names(Series::Backups).await?;
+        if backups.is_empty() { self.names(Series::Bases).await } else { Ok(backups) }
+    }
+
+    /// The backup with this name or number, or the newest one. A base needs its whole name.
     pub async fn find(&self, wanted: Option<&str>) -> Result<Manifest> {
         let is_meant = |name: &Name| wanted.is_none_or(|it| it == name.as_str() || it.parse() == Ok(name.number));
-        let name = self.names().await?.into_iter().rfind(is_meant).ok_or_else(|| {
+        let name = match self.any_names().await?.into_iter().rfind(is_meant) {
+            None => self.names(Series::Bases).await?.into_iter().find(|name| wanted == Some(name.as_str())),
+            found => found,
+        };
+        let name = name.ok_or_else(|| {
             BackupError::Refused(match wanted {
                 Some(name) => {
                     format!("{} has no backup {name:?}: `slimcluster backup --list` names them", self.address)
@@ -79,10 +88,14 @@ impl Repository {
     pub(super) async fn put(&self, path: &str, bytes: &[u8]) -> Result<u32> {
         let mut copy = Vec::with_capacity(bytes.len() + super::cipher::OVERHEAD_BYTES);
         copy.extend_from_slice(bytes);
-        self.place.put(path, encrypt(&self.keys[0], path, copy)?).await?;
+        self.put_unread(path, copy).await?;
         self.version_if_equal(path, bytes).await?.ok_or_else(|| {
             BackupError::Place(format!("{}/{path} differs from what was written: check the store", self.address))
         })
+    }
+
+    pub(super) async fn put_unread(&self, path: &str, bytes: Vec<u8>) -> Result<()> {
+        self.place.put(path, encrypt(&self.keys[0], path, bytes)?).await
     }
 
     /// Reads a chunk back. Returns `None` if it is missing or damaged.
@@ -91,8 +104,12 @@ impl Repository {
         Ok(version.map(|version| Chunk { version, checked: now, ..chunk.clone() }))
     }
 
-    pub(super) async fn delete(&self, paths: &[String]) -> Result<()> {
-        stream::iter(paths).map(|path| self.place.delete(path)).buffer_unordered(TRANSFERS).try_collect().await
+    pub(super) async fn delete(&self, paths: impl IntoIterator<Item = String>) -> Result<()> {
+        stream::iter(paths)
+            .map(async |path| self.place.delete(&path).await)
+            .buffer_unordered(TRANSFERS)
+            .try_collect()
+            .await
     }
 
     async fn version_if_equal(&self, path: &str, bytes: &[u8]) -> Result<Option<u32>> {
@@ -102,7 +119,7 @@ impl Repository {
         }
     }
 
-    async fn get(&self, path: &str) -> Result<Opened> {
+    pub(super) async fn get(&self, path: &str) -> Result<Opened> {
         let (sealed, version) = self.place.get(path).await?.ok_or_else(|| BackupError::damaged(path, "is missing"))?;
         let (bytes, key) = decrypt(&self.keys, path, sealed)?;
         Ok(Opened { bytes, version, has_current_key: key == self.keys[0].name })

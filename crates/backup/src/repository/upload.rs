@@ -9,13 +9,15 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::catalog::{Catalog, Entry};
-use super::cipher::digest;
-use super::manifest::{Chunk, Manifest, Name, Origin, unix_seconds};
+use super::cipher::{VERSION_MAX, digest};
+use super::date::Date;
+use super::manifest::{Chunk, Contents, Details, Manifest, Name, Origin};
 use super::objects::{Repository, TRANSFERS};
+use super::retention::{Facts, Retention};
 use crate::error::{BackupError, Result};
 
-/// A medium may lose bits unnoticed. So a shared chunk is read again after a week.
-const TRUSTED_SECONDS: u64 = 7 * 86_400;
+/// A medium may lose bits unnoticed. So a shared chunk is read again each day, and for each request of an operator.
+const TRUSTED_SECONDS: u64 = 20 * 3_600;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 const RETRIED_FOR_MAX: Duration = Duration::from_secs(180);
 
@@ -27,8 +29,8 @@ pub(crate) trait Source {
     /// Succeeds only if no other node has had the lock since.
     async fn confirm(&self) -> Result<()>;
 
-    /// The last entry of the present state, and its bytes.
-    async fn export(&self) -> Result<(u64, Vec<Section>)>;
+    /// The last entry of the present state, the date of that entry, and the bytes.
+    async fn export(&self) -> Result<(u64, Date, Vec<Section>)>;
 
     /// Like `confirm`, and makes this backup the parent of the next one.
     async fn record(&self, made: &Made) -> Result<()>;
@@ -43,27 +45,63 @@ pub(crate) struct Made {
     pub sent_bytes: u64,
     /// The whole backups that stay, with this one.
     pub kept: u64,
+    /// Release 0.1.3 records neither the last entry, nor the checksum of the cluster's uuid.
+    #[serde(default)]
+    pub index: u64,
+    #[serde(default)]
+    pub history: Option<u32>,
+}
+
+/// The circumstances of one backup.
+pub(crate) struct Order<'a> {
+    pub origin: Origin,
+    /// The last one that the cluster has recorded.
+    pub parent: Option<&'a str>,
+    pub retention: Retention,
+    pub is_scheduled: bool,
+}
+
+impl Made {
+    /// A restored cluster has the record of its predecessor.
+    pub fn is_of(&self, uuid: u128) -> bool {
+        self.history == Some(history_of(uuid))
+    }
+}
+
+fn history_of(uuid: u128) -> u32 {
+    crc32c::crc32c(&uuid.to_le_bytes())
 }
 
 impl Repository {
-    pub async fn back_up(&self, source: &impl Source, origin: Origin, parent: Option<&str>, keep: usize) -> Result<()> {
-        let catalog = Catalog::read(self).await?;
-        catalog.check_owner(&self.address, &origin)?;
-        let known = self.chunks_by_digest(parent).await?;
+    pub async fn back_up(&self, source: &impl Source, order: Order<'_>) -> Result<()> {
+        let Order { origin, parent, retention, is_scheduled } = order;
+        let (series, uuid) = (retention.series(), origin.uuid);
+        let catalog = Catalog::read(self, series).await?;
+        self.check_owner(uuid).await?;
+        let known = self.chunks_by_digest(parent.and_then(|parent| Name::parse(series, parent))).await?;
         source.confirm().await?;
         // The chunks of failed attempts may fill the place. If they cannot go, the last step reports that.
         let shared: Vec<Chunk> = known.values().cloned().collect();
-        let _ = self.delete(&catalog.garbage(&[], &shared)).await;
+        let _ = self.delete(catalog.garbage(&[], &shared)).await;
 
-        let outdated = catalog.outdated(keep, origin.uuid);
-        let name = Name::new(catalog.next_number())?;
-        let time = unix_seconds();
-        let (index, sections) = source.export().await?;
+        let (index, date, sections) = source.export().await?;
+        let time = date.seconds();
+        let name = Name::new(series, catalog.next_number(), date)?;
+        let (entries, mut all): (Vec<_>, Vec<_>) = catalog.readable().unzip();
+        // The first backup of a place begins the schedule. The first one after a restore is not part of it.
+        let is_scheduled = all.last().is_none_or(|previous| is_scheduled && previous.uuid == uuid);
+        let details = Details { version: VERSION_MAX, date, is_scheduled, ..Details::default() };
+        let details = Some(retention.note(details, uuid, all.last().copied()));
+        all.push(Facts { uuid, time, index, details, is_whole: true });
+        let outdated: Vec<&Entry> = retention.outdated(&all).into_iter().map(|at| entries[at]).collect();
         let store = async |(number, bytes): (usize, Result<Vec<u8>>)| {
             let bytes = bytes?;
             let digest = digest(&bytes);
             if let Some(chunk) = known.get(&digest) {
-                if time.abs_diff(chunk.checked) < TRUSTED_SECONDS && catalog.vouches_for(chunk, &outdated) {
+                if is_scheduled
+                    && time.abs_diff(chunk.checked) < TRUSTED_SECONDS
+                    && catalog.vouches_for(chunk, &outdated)
+                {
                     return Ok(chunk.clone());
                 }
                 if let Some(checked) = self.check(chunk, &bytes, time).await? {
@@ -77,32 +115,57 @@ impl Repository {
         };
         let chunks = stream::iter(sections).flatten().enumerate().map(store).buffered(TRANSFERS).try_collect().await?;
 
-        let manifest = Manifest { name: name.to_string(), origin, time, index, chunks };
+        let manifest = Manifest { name: name.to_string(), origin, time, index, chunks, details };
+        self.check_presence(&name, &manifest).await?;
+        self.check_owner(uuid).await?;
         source.confirm().await?;
         self.put_manifest(&name, &manifest).await?;
-        let contents = manifest.contents();
+        let Contents { name, bytes, sent_bytes, .. } = manifest.contents();
         let kept = catalog.count_whole_without(&outdated) as u64 + 1;
-        let made = Made { name: contents.name, time, bytes: contents.bytes, sent_bytes: contents.sent_bytes, kept };
-        source.record(&made).await?;
-        self.remove(&catalog, &outdated, &manifest.chunks).await
+        source.record(&Made { name, time, bytes, sent_bytes, kept, index, history: Some(history_of(uuid)) }).await?;
+        self.remove(&catalog, &all, &outdated, &manifest.chunks, retention).await
     }
 
-    /// Repeats the last step of the `recorded` backup.
-    pub async fn clean_up(&self, source: &impl Source, origin: &Origin, recorded: &str, keep: usize) -> Result<()> {
-        let catalog = Catalog::read(self).await?;
-        catalog.check_owner(&self.address, origin)?;
+    /// Repeats the last step of the recorded backup.
+    pub async fn clean_up(&self, source: &impl Source, order: Order<'_>) -> Result<()> {
+        let catalog = Catalog::read(self, order.retention.series()).await?;
+        self.check_owner(order.origin.uuid).await?;
         source.confirm().await?;
-        let mut outdated = catalog.outdated(keep + 1, origin.uuid);
-        outdated.retain(|entry| Name::parse(recorded).is_some_and(|recorded| entry.name < recorded));
-        self.remove(&catalog, &outdated, &[]).await
+        let (entries, all): (Vec<_>, Vec<_>) = catalog.readable().unzip();
+        let recorded = entries.iter().position(|entry| Some(entry.name.as_str()) == order.parent);
+        let Some(recorded) = recorded.filter(|at| all[*at].is_whole) else { return Ok(()) };
+        let outdated: Vec<_> = order.retention.outdated(&all[..=recorded]).into_iter().map(|at| entries[at]).collect();
+        self.remove(&catalog, &all, &outdated, &[], order.retention).await
     }
 
-    async fn remove(&self, catalog: &Catalog, outdated: &[&Entry], new: &[Chunk]) -> Result<()> {
+    async fn remove(
+        &self,
+        catalog: &Catalog,
+        all: &[Facts],
+        outdated: &[&Entry],
+        new: &[Chunk],
+        retention: Retention,
+    ) -> Result<()> {
         let removed = async {
-            self.delete(&outdated.iter().map(|entry| entry.name.manifest_path()).collect::<Vec<_>>()).await?;
-            self.delete(&catalog.garbage(outdated, new)).await
+            for Entry { name, .. } in outdated {
+                self.place.delete(&name.manifest_path()).await?;
+                tracing::info!("the {} {name} in {} is outdated, and was deleted", name.series, self.address);
+            }
+            self.delete(catalog.garbage(outdated, new)).await?;
+            let Retention::Bases { reach_seconds } = retention else { return Ok(()) };
+            let gone: Vec<Facts> = outdated.iter().filter_map(|entry| entry.facts).collect();
+            self.trim_log(all, &gone, reach_seconds).await
         };
         removed.await.map_err(|error| BackupError::Place(format!("the new one is good, but old ones stay: {error}")))
+    }
+
+    /// A long backup may have outlasted a change of the mount, or somebody's tidying.
+    async fn check_presence(&self, name: &Name, manifest: &Manifest) -> Result<()> {
+        let present = self.place.collect(name.series.chunks(), "", |object| Some(object.path)).await?;
+        match manifest.chunks.iter().find(|chunk| present.binary_search(&chunk.path).is_err()) {
+            Some(Chunk { path, .. }) => Err(BackupError::Place(format!("{}/{path} has vanished", self.address))),
+            None => Ok(()),
+        }
     }
 
     /// A short trouble must not cost the work of hours. But a place that fails from the beginning is reported at once.
@@ -117,14 +180,14 @@ impl Repository {
     }
 
     /// A backup with a new key shares nothing, so that the old key can go with the old backups.
-    async fn chunks_by_digest(&self, parent: Option<&str>) -> Result<BTreeMap<String, Chunk>> {
-        let Some(parent) = parent.and_then(Name::parse) else { return Ok(BTreeMap::new()) };
+    async fn chunks_by_digest(&self, parent: Option<Name>) -> Result<BTreeMap<String, Chunk>> {
+        let Some(parent) = parent else { return Ok(BTreeMap::new()) };
         match self.manifest(&parent).await {
             Ok((manifest, true)) => Ok(manifest.chunks.into_iter().map(|it| (it.digest.clone(), it)).collect()),
             Ok((_, false)) => Ok(BTreeMap::new()),
             Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => Err(error),
             Err(_) => {
-                tracing::warn!("{} lacks the last backup, {parent}: do all nodes share this place?", self.address);
+                tracing::warn!("{} lacks {parent}, so the whole state is sent", self.address);
                 Ok(BTreeMap::new())
             }
         }

@@ -1,7 +1,7 @@
 //! Brings a cluster back from a backup.
 //!
 //! A node without data first starts as one that only joins. If its cluster lives, that is all. Otherwise one of the
-//! empty nodes restores the newest backup and restarts, and the others join it. That needs all of these:
+//! empty nodes restores the latest moment and restarts, and the others join it. That needs all of these:
 //!
 //! * As many empty nodes see each other as would found a cluster, and they see no other member.
 //! * The heartbeat in the place has been silent.
@@ -14,5 +14,5 @@ mod download;
 mod startup;
 mod waiting;
 
-pub(crate) use download::stage;
+pub(crate) use download::{Target, stage};
 pub(crate) use startup::start;

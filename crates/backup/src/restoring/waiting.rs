@@ -9,9 +9,9 @@ use slimcluster::{Cluster, ProblemKind};
 use tokio::time::sleep;
 
 use super::choice::{self, Present, TAG, UNKNOWN};
-use super::download::stage;
+use super::download::{Target, stage};
 use crate::error::{BackupError, Result};
-use crate::repository::{Heartbeat, Manifest, Repository, Silence};
+use crate::repository::{Date, Heartbeat, Manifest, Repository, Silence};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A failed download may have moved gigabytes.
@@ -61,20 +61,30 @@ impl Waiting {
             }
         }
 
-        self.report(&format!("it downloads the backup {}", manifest.name));
-        let staged = stage(repository, &manifest, &self.directory, cluster.node_name()).await;
+        let node = cluster.node_name();
+        let staged = async {
+            let route = repository.route(None, None).await?;
+            let target = Target { directory: self.directory.clone(), node: node.to_owned(), cluster_id: None };
+            let progress = |done: u64, total: u64| {
+                let tenths = 10 * done / total.max(1);
+                self.report(&format!("it downloads the backup {}, and has {} %", route.manifest.name, 10 * tenths));
+            };
+            progress(0, 0);
+            stage(repository, &route, target, progress).await
+        };
+        let staged = staged.await;
         if let Err(error) = &staged {
             self.report(&error.to_string());
             sleep(PAUSE_AFTER_DOWNLOAD.min(self.silence)).await;
         }
-        let staged = staged?;
+        let (staged, reached) = staged?;
         self.check(&manifest, &silence).await?;
         let pause = Heartbeat::pause(Some(self.silence));
-        let claim = Heartbeat::write(repository, cluster.node_name(), pause).await?;
+        let claim = Heartbeat::write(repository, staged.uuid().0, node, pause).await?;
         sleep(pause).await;
         self.check(&manifest, &claim).await?;
-        let node = cluster.node_name();
-        tracing::warn!(node, "the cluster comes back from the backup {}; later writes are lost", manifest.name);
+        let (name, date) = (reached.name, Date::from(reached.time));
+        tracing::warn!(node, "the cluster comes back from the backup {name}, to {date}; later writes are lost");
         Ok(Some(staged))
     }
 
@@ -97,7 +107,7 @@ impl Waiting {
 
     /// Fails if the place has changed.
     async fn obstacle(&self, manifest: &Manifest, silence: &Silence) -> Result<Option<String>> {
-        let newest = self.repository.names().await?.pop();
+        let newest = self.repository.any_names().await?.pop();
         silence.check(&self.repository).await?;
         if newest.is_none_or(|newest| newest.as_str() != manifest.name) {
             return Err(BackupError::Refused(format!("{} is no longer the newest backup", manifest.name)));
@@ -122,7 +132,7 @@ impl Waiting {
 }
 
 pub(super) async fn has_no_backup(repository: &Repository) -> Result<bool> {
-    let is_empty = repository.names().await?.is_empty();
+    let is_empty = repository.any_names().await?.is_empty();
     if is_empty {
         tracing::warn!("{} has no backup, so this node may found an empty cluster", repository.address);
     }

@@ -7,9 +7,11 @@ use futures_util::{StreamExt as _, stream};
 use slimcluster::{Cluster, Kv, MachineVersions};
 use tokio::time::{Instant, sleep};
 
-use super::progress::{Keys, Progress, Record};
+use super::context::{Access, Context};
+use super::progress::{Cause, Keys, Progress, Record};
+use super::requests::data_bytes;
 use crate::error::{BackupError, Result};
-use crate::repository::{Made, Origin, Repository, Section, Source};
+use crate::repository::{Date, Made, Order, Origin, Repository, Retention, Section, Source};
 use crate::thread::blocking;
 
 /// About 2 MiB. Smaller chunks cost more requests, and larger ones send more unchanged pages.
@@ -20,41 +22,47 @@ const PAUSE: Duration = Duration::from_millis(25);
 const BUSY_FOR: Duration = Duration::from_millis(100);
 
 struct Attempt<'a> {
-    cluster: &'a Cluster,
+    context: &'a Context,
     /// Its writes are applied only while this node has the lock.
     fenced: Kv,
-    keys: &'a Keys,
-    before: Record,
+    keys: Keys,
+    before: Progress,
     request: u64,
+    data_bytes: u64,
 }
 
 /// If no backup is due, this only removes the old ones.
 pub(super) async fn run(
-    cluster: &Cluster,
+    context: &Context,
     fenced: Kv,
-    keys: &Keys,
-    progress: Progress,
+    before: Progress,
     repository: &Repository,
-    keep: usize,
+    retention: Retention,
 ) -> Result<()> {
-    let is_due = progress.is_due();
-    let request = match progress.request {
+    let (cluster, keys) = (&context.cluster, context.keys(before.series));
+    if before.cause != Cause::Operator {
+        context.check_not_lost(repository).await?;
+    }
+    let request = match before.request {
         Some((revision, _)) => revision,
-        None => keys.request(&fenced).await.map_err(BackupError::local)?,
+        // This creates all keys while they have room.
+        None => keys.request(&fenced, Cause::Operator).await.map_err(BackupError::local)?,
     };
     let status = cluster.status();
     let voters = cluster.members().into_iter().filter(|member| status.voters.contains(&member.name));
     let origin = Origin {
         addresses: voters.flat_map(|member| member.http.into_iter().chain([member.address.to_string()])).collect(),
         cluster_id: cluster.cluster_id().to_owned(),
-        uuid: status.uuid.ok_or_else(|| BackupError::local("this node has no cluster"))?.0,
+        uuid: context.uuid()?,
         voters: status.voters.len().max(status.voters_wanted),
         node: cluster.node_name().to_owned(),
     };
-    let attempt = Attempt { cluster, fenced, keys, before: progress.record, request };
-    match attempt.before.last.as_ref().map(|last| last.name.as_str()) {
-        Some(last) if !is_due => repository.clean_up(&attempt, &origin, last, keep).await,
-        last => repository.back_up(&attempt, origin, last, keep).await,
+    let attempt = Attempt { context, fenced, keys, before, request, data_bytes: data_bytes(cluster) };
+    let parent = attempt.before.record.last.as_ref().map(|last| last.name.as_str());
+    let order = Order { origin, parent, retention, is_scheduled: attempt.before.cause == Cause::Schedule };
+    match attempt.before.is_due() {
+        true => repository.back_up(&attempt, order).await,
+        false => repository.clean_up(&attempt, order).await,
     }
 }
 
@@ -74,21 +82,28 @@ pub(super) fn check_way_back(cluster: &Cluster) -> Result<()> {
 
 impl Source for Attempt<'_> {
     async fn confirm(&self) -> Result<()> {
-        self.keys.write(&self.fenced, &self.before).await.map(drop).map_err(BackupError::local)
+        if !self.context.has(Access::First) {
+            return Err(BackupError::Refused("this cluster has lost the place".to_owned()));
+        }
+        self.keys.write(&self.fenced, &self.before.record).await.map(drop).map_err(BackupError::local)
     }
 
-    async fn export(&self) -> Result<(u64, Vec<Section>)> {
-        check_way_back(self.cluster)?;
-        let export = self.cluster.export().await.map_err(BackupError::local)?;
-        Ok((export.index.0, export.into_sections().into_iter().map(|it| paced(in_chunks(it), self.cluster)).collect()))
+    async fn export(&self) -> Result<(u64, Date, Vec<Section>)> {
+        let cluster = &self.context.cluster;
+        check_way_back(cluster)?;
+        let export = cluster.export().await.map_err(BackupError::local)?;
+        let last = cluster.committed_log(export.index.prev(), 0).await.map_err(BackupError::local)?;
+        // A full disk frees that entry at once.
+        let date = last.and_then(|log| log.runs.first().map(Date::of)).unwrap_or(Date(cluster.wall_time().0));
+        Ok((export.index.0, date, export.into_sections().into_iter().map(|it| paced(in_chunks(it), cluster)).collect()))
     }
 
     async fn record(&self, made: &Made) -> Result<()> {
-        let record = Record { last: Some(made.clone()), served: self.request };
+        let record = Record { last: Some(made.clone()), served: self.request, data: Some(self.data_bytes) };
         self.keys.write(&self.fenced, &record).await.map_err(BackupError::local)?;
         let Made { name, bytes, sent_bytes, .. } = made;
-        let node = self.cluster.node_name();
-        tracing::info!(node, "the backup {name} is written and checked: {sent_bytes} of its {bytes} bytes were new");
+        let (node, kind) = (self.context.cluster.node_name(), self.before.series);
+        tracing::info!(node, "the {kind} {name} is written and checked: {sent_bytes} of its {bytes} bytes were new");
         Ok(())
     }
 }

@@ -1,19 +1,23 @@
 //! `slimcluster backup` and `restore`.
 
-use std::io::Read as _;
+use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
+use slimcluster_backup::Restore;
 use slimcluster_wal::StdDisk;
 use slimcluster_wal::backup::Backup;
 use tempfile::NamedTempFile;
 
-use super::{cannot, continue_alone, folder_of, fresh_ids, persist, places, progress, said};
-use crate::node::{Failure, Node};
+use super::places::Moment;
+use super::{NEXT_STEPS, cannot, continue_alone, folder_of, fresh_ids, listing, persist, places, progress, said};
+use crate::node::{Failure, Node, encode};
+use crate::text::printable;
 use crate::values;
+use crate::view::ClusterView;
 
 /// A scheduled backup must not hang forever.
 const BACKED_UP_WITHIN: Duration = Duration::from_secs(3_600);
@@ -23,9 +27,12 @@ const STEP_BYTES: u64 = 4 << 20;
 pub struct BackupOptions {
     /// The file. It is replaced only by a complete backup. With --list or --verify, this is the place of scheduled
     /// backups: a folder or s3://BUCKET/PREFIX, and SLIMCLUSTER_BACKUP by default.
-    #[arg(value_parser = values::path(), required_unless_present_any = ["list", "verify"])]
+    #[arg(value_parser = values::path(), required_unless_present_any = ["list", "verify", "now"])]
     file: Option<PathBuf>,
-    /// Lists the backups in a place. Exit code 1 if one lacks a part, or needs another key.
+    /// Lets the cluster write a backup to its place, and waits for that. Exit code 1 if it fails.
+    #[arg(long, conflicts_with_all = ["file", "stored"])]
+    now: bool,
+    /// Lists the backups and the log in a place. Exit code 1 if one lacks a part, or needs another key.
     #[arg(long, groups = ["stored", "shown"])]
     list: bool,
     /// Reads every byte of the backups in a place, or of one file. Exit code 1 unless all are good.
@@ -52,27 +59,55 @@ pub struct RestoreOptions {
     /// The new data directory.
     #[arg(value_parser = values::path())]
     directory: PathBuf,
-    /// The name or the number of a backup in the place; the newest one by default.
-    #[arg(long)]
-    name: Option<String>,
+    #[command(flatten)]
+    moment: Moment,
+    /// Makes a separate cluster with this name from a place, for example for staging. The original may keep running.
+    #[arg(long = "as", value_name = "CLUSTER", value_parser = slimcluster::settings::text)]
+    copy: Option<String>,
     /// Restores from a place although its cluster may live.
     #[arg(long)]
     force: bool,
 }
 
-pub fn backup(BackupOptions { file, list, verify, from, name, json, node }: BackupOptions) -> Result<String, Failure> {
+pub fn backup(options: BackupOptions) -> Result<String, Failure> {
+    let BackupOptions { file, now, list, verify, from, name, json, node } = options;
     match (file, from) {
+        _ if now => await_backup(&node),
         (Some(file), _) if verify && file.is_file() => Ok(verify_file(&file, json)?),
         (Some(file), Some(place)) => Ok(places::fetch(&place, name.as_deref(), &file)?),
         (Some(file), None) if !list && !verify => save(&node, &file),
-        (place, _) => Ok(places::list(place.as_deref(), name.as_deref(), verify, json).map(|()| String::new())?),
+        (place, _) => Ok(listing::list(place.as_deref(), name.as_deref(), verify, json).map(|()| String::new())?),
     }
 }
 
-pub fn restore(RestoreOptions { file, directory, name, force }: RestoreOptions) -> Result<String, String> {
-    match places::is_place(&file) || name.is_some() {
-        true => places::restore(&file, name, &directory, force),
-        false => restore_file(&file, &directory),
+pub fn restore(RestoreOptions { file, directory, moment, copy, force }: RestoreOptions) -> Result<String, String> {
+    if !places::is_place(&file) && !moment.is_given() && copy.is_none() {
+        return restore_file(&file, &directory);
+    }
+    if !force && copy.is_none() {
+        eprintln!("This first waits up to a minute for a heartbeat of the cluster. --force skips that.");
+    }
+    let restore = copy.iter().fold(Restore::to(&directory), Restore::cluster_id);
+    let reached = places::restore(&file, moment, if force { restore.force() } else { restore })?;
+    let next_steps = match copy.filter(|name| *name != reached.cluster_id) {
+        Some(name) => {
+            format!("Start a node of the cluster {name:?} with it. It runs the copied jobs and schedules too.\n")
+        }
+        None => NEXT_STEPS.to_owned(),
+    };
+    Ok(format!("{} holds {}, as the only voter.\n{next_steps}", directory.display(), places::described(&reached)))
+}
+
+fn await_backup(node: &Node) -> Result<String, Failure> {
+    let tables = ClusterView::fetch(node)?.tables;
+    let place = tables.place().ok_or_else(|| format!("{} makes no backups: set SLIMCLUSTER_BACKUP", node.url()))?;
+    let answer = node.upload(&format!("/admin/slimcluster/backup/now?name={}", encode(place)), "", false)?;
+    let last = BufReader::new(answer.into_reader()).lines().map_while(Result::ok).find(|line| !line.is_empty());
+    let last: Value = last.and_then(|line| line.parse().ok()).unwrap_or_default();
+    match (last["backup"].as_str(), last["error"].as_str()) {
+        (Some(name), _) => Ok(printable(&format!("the backup {name} in {place} is written and checked")) + "\n"),
+        (_, Some(error)) => Err(printable(error).into()),
+        _ => Err(format!("{} has stopped before the backup was made: ask another node", node.url()).into()),
     }
 }
 
@@ -90,7 +125,7 @@ fn verify_file(file: &Path, as_json: bool) -> Result<String, String> {
 
 fn save(node: &Node, file: &Path) -> Result<String, Failure> {
     if places::is_place(file) {
-        let remedy = "name a file. `slimcluster run slimcluster/backup` lets the nodes write to their place now";
+        let remedy = "name a file. `slimcluster backup --now` lets the nodes write to their place";
         return Err(format!("cannot write {}: {remedy}", file.display()).into());
     }
     let mut new = NamedTempFile::new_in(folder_of(file)).map_err(|error| cannot("write", file, error))?;

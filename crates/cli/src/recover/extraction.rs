@@ -7,7 +7,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use clap::Args;
 use serde::de::IgnoredAny;
+use slimcluster_backup::Restore;
 use slimcluster_core::Index;
 use slimcluster_core::machine::disk::DiskError;
 use slimcluster_pages::{
@@ -15,16 +17,37 @@ use slimcluster_pages::{
 };
 use slimcluster_wal::backup::Backup;
 use slimcluster_wal::{Agreement, Flaw, History, StateOnDisk, StdDisk, WalError};
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 
+use super::places::{self, Moment};
 use super::replay::for_each_command;
 use super::{cannot, folder_of, progress, said};
+use crate::values;
 
 const OTHER_SOURCE: &str = "Name the directory of another node, or a backup";
 
-/// `source` is a backup or a data directory.
-pub fn extract(source: &Path, machine: &str, file: &Path) -> Result<String, String> {
+#[derive(Args)]
+pub struct ExtractOptions {
+    /// The file that `slimcluster backup` has written. For a database, this may also be the place of the backups, or
+    /// the data directory of a stopped node. Both stay unchanged.
+    #[arg(value_parser = values::path())]
+    backup: PathBuf,
+    /// The name of the database or state machine.
+    machine: String,
+    /// The new file.
+    #[arg(value_parser = values::path())]
+    file: PathBuf,
+    #[command(flatten)]
+    moment: Moment,
+}
+
+pub fn extract(
+    ExtractOptions { backup: ref source, ref machine, ref file, moment }: ExtractOptions,
+) -> Result<String, String> {
     let unwritten = |error| cannot("write", file, error);
+    if file.exists() {
+        return Err(format!("cannot write {}: File exists; choose another name", file.display()));
+    }
     // SQLite would apply these files of an earlier database to the new one.
     for suffix in ["-wal", "-journal"] {
         let other = PathBuf::from(OsString::from_iter([file.as_os_str(), suffix.as_ref()]));
@@ -33,15 +56,33 @@ pub fn extract(source: &Path, machine: &str, file: &Path) -> Result<String, Stri
         }
     }
     let mut new = NamedTempFile::new_in(folder_of(file)).map_err(unwritten)?;
-    let (last, note) = if source.is_dir() {
+    let (last, note) = if moment.is_given() || is_place(source) {
+        let scratch = scratch_beside(file).map_err(unwritten)?;
+        let reached = places::restore(source, moment, Restore::to(scratch.path()).force())?;
+        let note = format!("That entry has the date {}.\n", places::date(reached.time));
+        (from_directory(scratch.path(), source, machine, new.path())?, note)
+    } else if source.is_dir() {
         let note = "Other nodes may have later entries, and the last ones here may not have been committed.\n";
-        (from_directory(source, machine, new.path())?, note)
+        (from_directory(source, source, machine, new.path())?, note.to_owned())
     } else {
-        (from_backup(source, machine, &mut new)?, "")
+        (from_backup(source, machine, &mut new)?, String::new())
     };
     new.persist_noclobber(file).map_err(|error| unwritten(error.error))?;
     fs::File::open(folder_of(file)).and_then(|folder| folder.sync_all()).map_err(unwritten)?;
     Ok(format!("{} holds the state of {machine:?} after entry {last}\n{note}", file.display()))
+}
+
+/// A data directory may have a folder named `backups` too.
+fn is_place(path: &Path) -> bool {
+    let is_of_node = |entry: fs::DirEntry| entry.file_name().to_string_lossy().ends_with("identity");
+    match path.read_dir() {
+        Ok(entries) => path.join("backups").is_dir() && !entries.flatten().any(is_of_node),
+        Err(_) => !path.exists() && places::is_place(path),
+    }
+}
+
+fn scratch_beside(file: &Path) -> std::io::Result<TempDir> {
+    tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(folder_of(file))
 }
 
 fn from_backup(path: &Path, machine: &str, new: &mut NamedTempFile) -> Result<Index, String> {
@@ -61,16 +102,19 @@ fn bytes_of_database(image: &StdFile) -> Result<Option<u64>, DiskError> {
     Ok(bytes_in_image(image)?.or(old_bytes_in_image(image)?))
 }
 
-/// Replaces the file `new` by the database, with the commands that only the log has.
-fn from_directory(directory: &Path, machine: &str, new: &Path) -> Result<Index, String> {
+/// Replaces the file `new` by the database, with the commands that only the log has. Errors name `source`.
+fn from_directory(directory: &Path, source: &Path, machine: &str, new: &Path) -> Result<Index, String> {
     let unwritten = |error| cannot("write", new, error);
     let history = open(directory)?;
     let states = history.states.as_ref()?;
     let names: Vec<&str> = states.iter().map(|state| state.name.as_str()).collect();
-    let state = states[position_of(machine, &names, directory)?].clone();
-    let private = Permissions::from_mode(0o700);
-    let scratch = tempfile::Builder::new().permissions(private).tempdir_in(folder_of(new)).map_err(unwritten)?;
-    let (store, is_ahead) = beginning(state, history.last, scratch.path())?;
+    let position = position_of(machine, &names, source);
+    let scratch = scratch_beside(new).map_err(unwritten)?;
+    let (store, is_ahead) = match position {
+        Ok(at) => beginning(states[at].clone(), history.last, scratch.path())?,
+        // A database that is younger than the backup has no files.
+        Err(_) => (None, false),
+    };
     let mut copy = PlainCopy::new(StdFolder::open(scratch.path()).map_err(said)?, store.as_ref()).map_err(said)?;
     let stored = store.map_or(Index(0), |store| store.last.index);
     if !is_ahead {
@@ -83,7 +127,11 @@ fn from_directory(directory: &Path, machine: &str, new: &Path) -> Result<Index, 
             None if has_pages => Ok(()),
             None => Err(format!("it is from before the conversion of the database. {OTHER_SOURCE}")),
         };
-        for_each_command(&history, machine, stored, apply)?;
+        let replayed = for_each_command(&history, machine, stored, apply);
+        if !has_pages {
+            position?;
+        }
+        replayed?;
     }
     copy.finish().map_err(said)?;
     let finished = scratch.path().join(MAIN_FILE);

@@ -2,28 +2,28 @@
 
 mod backups;
 mod extraction;
+mod listing;
 mod places;
+mod progress;
 mod replay;
 mod survivors;
 
-use std::cell::Cell;
 use std::fmt::Display;
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 use slimcluster_core::types::StoreId;
 use slimcluster_core::{NodeId, WallTime};
-use slimcluster_wal::backup::Progress;
 use slimcluster_wal::{FreshIds, StateOnDisk, Wal};
 use tempfile::NamedTempFile;
 
 pub use backups::{BackupOptions, RestoreOptions, backup, restore};
-pub use extraction::extract;
+pub use extraction::{ExtractOptions, extract};
+use progress::progress;
 pub use survivors::recover;
 
-const SHOW_EVERY: Duration = Duration::from_secs(2);
 const NEXT_STEPS: &str = "\
 Start a node with it first, then the others with empty directories. They join by themselves.
 Each node of the former cluster stops when it meets this one, even if that cluster still works.
@@ -32,17 +32,6 @@ To stay on release 0.1.2, start all nodes with it: a later build writes a format
 
 fn folder_of(file: &Path) -> &Path {
     file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
-}
-
-/// Says on standard error how far long work has come.
-fn progress(verb: &'static str) -> Progress {
-    let shown = Cell::new(Instant::now());
-    Box::new(move |bytes, of| {
-        if shown.get().elapsed() >= SHOW_EVERY {
-            shown.set(Instant::now());
-            eprintln!("{verb} {} of {} MiB", bytes >> 20, of.max(bytes) >> 20);
-        }
-    })
 }
 
 /// Makes the store the only voter. Returns the next steps of the operator.

@@ -1,15 +1,33 @@
 //! `slimcluster backup` and `restore` for the place of scheduled backups.
 
-use std::io;
 use std::path::Path;
+use std::time::SystemTime;
 
-use serde_json::{Value, json};
+use clap::Args;
 use slimcluster::settings;
-use slimcluster_backup::{BackupError, Backups, Contents, Restore, StoredBackup};
+use slimcluster_backup::{Backups, Contents, Restore};
 use tempfile::NamedTempFile;
 
-use super::{NEXT_STEPS, cannot, folder_of, persist, said};
-use crate::text::{age, mebibytes, number, printable, table};
+use super::{cannot, folder_of, listing, persist, progress, said};
+use crate::text::printable;
+use crate::values;
+
+// The moment that a restore takes from a place: the latest one by default.
+#[derive(Args)]
+pub(super) struct Moment {
+    /// The name or the number of a backup in the place. Without it and --at, the latest moment counts.
+    #[arg(long)]
+    name: Option<String>,
+    /// A moment of the shipped log, with its zone: 2027-01-31T14:02:59Z, "2027-01-31 15:02:59 +01:00" or "10m ago".
+    #[arg(long, value_name = "TIME")]
+    at: Option<String>,
+}
+
+impl Moment {
+    pub fn is_given(&self) -> bool {
+        self.name.is_some() || self.at.is_some()
+    }
+}
 
 /// Whether the user means a place, and not the file of one backup.
 pub(super) fn is_place(path: &Path) -> bool {
@@ -17,48 +35,12 @@ pub(super) fn is_place(path: &Path) -> bool {
 }
 
 /// Without `place`, this takes the one of the nodes.
-fn open(place: Option<&Path>) -> Result<Backups, String> {
+pub(super) fn open(place: Option<&Path>) -> Result<Backups, String> {
     let backups = Backups::from_variables(|name| match (name, place) {
         ("SLIMCLUSTER_BACKUP", Some(place)) => Some(place.display().to_string()),
         _ => settings::variable(name),
     });
     backups.map_err(said)?.ok_or_else(|| "name the folder or the bucket, or set SLIMCLUSTER_BACKUP".to_owned())
-}
-
-/// Prints the backups, or the one with this name. With `verifies`, it reads them, and fails unless all are good.
-#[tokio::main(flavor = "current_thread")]
-pub(super) async fn list(
-    place: Option<&Path>,
-    name: Option<&str>,
-    verifies: bool,
-    as_json: bool,
-) -> Result<(), String> {
-    let backups = open(place)?;
-    let mut all = backups.list().await.map_err(said)?;
-    let has_number = |backup: &StoredBackup, number| backup.name.starts_with(&format!("{number:0>6}-"));
-    all.retain(|backup| name.is_none_or(|name| backup.name == name || has_number(backup, name)));
-    for backup in all.iter_mut().filter(|backup| verifies && backup.contents.is_ok()) {
-        backup.contents = backups.read(Some(&backup.name), io::sink()).await;
-    }
-    if all.iter().any(|backup| backup.contents.is_err()) {
-        // The cluster may have removed old backups meanwhile.
-        let present = backups.list().await.map_err(said)?;
-        all.retain(|backup| backup.contents.is_ok() || present.iter().any(|other| other.name == backup.name));
-    }
-    let good = if verifies { "good" } else { "whole" };
-    let text = match as_json {
-        true => format!("{}\n", all.iter().map(object).collect::<Value>()),
-        false => table(
-            ["BACKUP", "AGE", "CLUSTER", "NODE", "ENTRY", "SIZE", "SENT", "STATE"],
-            all.iter().map(|it| row(it, good)),
-        ),
-    };
-    crate::print(text.as_bytes());
-    match all.iter().filter(|backup| backup.contents.is_err()).count() {
-        0 if all.is_empty() && verifies => Err("there is no such backup: check the place, and the name".to_owned()),
-        0 => Ok(()),
-        count => Err(format!("{count} of {} backups cannot be restored, for the reasons above", all.len())),
-    }
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -71,51 +53,25 @@ pub(super) async fn fetch(place: &Path, name: Option<&str>, file: &Path) -> Resu
 }
 
 #[tokio::main(flavor = "current_thread")]
-pub(super) async fn restore(
-    place: &Path,
-    name: Option<String>,
-    directory: &Path,
-    force: bool,
-) -> Result<String, String> {
+pub(super) async fn restore(place: &Path, Moment { name, at }: Moment, restore: Restore) -> Result<Contents, String> {
+    if place.is_file() {
+        return Err(format!("{} is the file of one backup: this option needs a folder or a bucket", place.display()));
+    }
     let backups = open(Some(place))?;
-    let restore = name.into_iter().fold(Restore::to(directory), Restore::name);
-    if !force {
-        eprintln!("This first waits up to a minute for a heartbeat of the cluster. --force skips that.");
-    }
-    let contents =
-        backups.restore(if force { restore.force() } else { restore }).await.map_err(|error| match error {
-            BackupError::Damaged(text) => format!("{text}, and --name selects one"),
-            error => said(error),
-        })?;
-    Ok(format!("{} holds {}, as the only voter.\n{NEXT_STEPS}", directory.display(), described(&contents)))
+    let restore = match at.as_deref().map(values::moment).transpose() {
+        Ok(at) => at.into_iter().fold(restore, Restore::at),
+        Err(error) => {
+            return Err(format!("{error}\n{}", listing::spans(&backups.list_log().await.unwrap_or_default())));
+        }
+    };
+    backups.restore(name.into_iter().fold(restore, Restore::name).progress(progress("read"))).await.map_err(said)
 }
 
-fn described(Contents { name, cluster_id, index, .. }: &Contents) -> String {
-    printable(&format!("the backup {name}: the state of {cluster_id:?} after entry {index}"))
+pub(super) fn described(Contents { name, cluster_id, index, time, .. }: &Contents) -> String {
+    printable(&format!("the backup {name}: the state of {cluster_id:?} after entry {index}, at {}", date(*time)))
 }
 
-fn row(StoredBackup { name, contents, .. }: &StoredBackup, good: &str) -> [String; 8] {
-    match contents {
-        Ok(it) => [
-            name.clone(),
-            age(it.time.elapsed().unwrap_or_default().as_secs()),
-            it.cluster_id.clone(),
-            it.node.clone(),
-            number(it.index),
-            mebibytes(it.bytes),
-            mebibytes(it.sent_bytes),
-            good.to_owned(),
-        ],
-        Err(error) => [name, "-", "-", "-", "-", "-", "-", &error.to_string()].map(str::to_owned),
-    }
-}
-
-fn object(StoredBackup { name, contents, .. }: &StoredBackup) -> Value {
-    match contents {
-        Ok(Contents { cluster_id, node, time, index, bytes, sent_bytes, .. }) => json!({
-            "name": name, "error": null, "cluster_id": cluster_id, "node": node, "index": index, "bytes": bytes,
-            "sent_bytes": sent_bytes, "time": jiff::Timestamp::try_from(*time).ok().map(|time| time.to_string()),
-        }),
-        Err(error) => json!({ "name": name, "error": error.to_string() }),
-    }
+/// `--at` takes this form.
+pub(super) fn date(time: SystemTime) -> String {
+    jiff::Timestamp::try_from(time).unwrap_or_default().to_string()
 }

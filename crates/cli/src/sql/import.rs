@@ -1,37 +1,45 @@
-//! Imports a SQLite file, a script or a CSV file, each in one transaction.
+//! Imports a SQLite file, one of its tables, a script or a CSV file, each in one transaction.
 
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{Cursor, Read as _};
 use std::path::Path;
 
 use serde_json::json;
+use ureq::SendBody;
 
 use super::csv_file;
-use super::remote::{Remote, add_step};
+use super::remote::{Cell, Part, Remote, add_step};
 use super::statements::{Kind, Splitter};
 use crate::node::Failure;
-use crate::text::number;
+use crate::text::{line, number};
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
 
-/// Returns a sentence about the result. A file is CSV if it has a table, or ends with `.csv` or `.tsv`.
-pub fn import(remote: &Remote, path: &Path, table: Option<&str>) -> Result<String, Failure> {
+/// Returns a sentence about the result. A text is CSV if it has a table, or ends with `.csv` or `.tsv`.
+/// `into` is a new name for the table of a SQLite file.
+pub fn import(remote: &Remote, path: &Path, table: Option<&str>, into: Option<&str>) -> Result<String, Failure> {
     if !remote.may_write {
         return Err("this shell only reads: start it with --write".to_owned().into());
     }
     let named = |failure: Failure| Failure { reason: format!("{}: {}", path.display(), failure.reason), ..failure };
-    read_and_send(remote, path, table).map_err(named)
+    read_and_send(remote, path, table, into).map_err(named)
 }
 
-fn read_and_send(remote: &Remote, path: &Path, table: Option<&str>) -> Result<String, Failure> {
+fn read_and_send(remote: &Remote, path: &Path, table: Option<&str>, into: Option<&str>) -> Result<String, Failure> {
     let unread = |error: std::io::Error| error.to_string();
     let mut file = File::open(path).map_err(unread)?;
     let mut bytes = Vec::new();
     file.by_ref().take(MAGIC.len() as u64).read_to_end(&mut bytes).map_err(unread)?;
     if bytes == MAGIC {
-        check_alone(&path.canonicalize().map_err(unread)?, table)?;
+        check_alone(&path.canonicalize().map_err(unread)?)?;
+        if let Some(table) = table {
+            return one_table(remote, File::open(path).map_err(unread)?, table, into);
+        }
         remote.send("fill", File::open(path).map_err(unread)?, &mut |_| Ok(()))?;
         return Ok("the database has the content of the file".to_owned());
+    }
+    if into.is_some() {
+        return Err("only the table of a SQLite file takes a new name".to_owned().into());
     }
     file.read_to_end(&mut bytes).map_err(unread)?;
     let text = decoded(bytes)?;
@@ -44,11 +52,26 @@ fn read_and_send(remote: &Remote, path: &Path, table: Option<&str>) -> Result<St
     Ok(format!("rows imported: {}", number(remote.send("import", body, &mut |_| Ok(()))?)))
 }
 
+/// This program has no SQLite, so the node reads the file.
+fn one_table(remote: &Remote, file: File, table: &str, into: Option<&str>) -> Result<String, Failure> {
+    let head = Cursor::new(line(&json!({ "table": table, "into": into })));
+    let mut note = String::new();
+    let added = remote.send("table", SendBody::from_owned_reader(head.chain(file)), &mut |part| {
+        if let Part::Row(row) = part
+            && let [Cell::Integer(count @ 1..)] = row[..]
+        {
+            note = format!(
+                "\nrows left alone, because their keys now have other values: {}. To compare them, add --into NEW_TABLE",
+                number(count.unsigned_abs())
+            );
+        }
+        Ok(())
+    })?;
+    Ok(format!("rows imported: {}{note}", number(added)))
+}
+
 /// Only the main file travels.
-fn check_alone(path: &Path, table: Option<&str>) -> Result<(), String> {
-    if table.is_some() {
-        return Err("a SQLite file fills the whole database, so name no table".to_owned());
-    }
+fn check_alone(path: &Path) -> Result<(), String> {
     let has_content = |suffix: &&str| {
         let mut companion = path.as_os_str().to_owned();
         companion.push(suffix);

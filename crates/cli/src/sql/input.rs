@@ -37,9 +37,13 @@ pub struct Options {
     /// Imports a SQLite file into an empty database, or runs a script, or adds the rows of a CSV file.
     #[arg(long, value_name = "FILE", value_parser = values::path(), conflicts_with = "sql")]
     import: Option<PathBuf>,
-    /// The table for the rows of CSV; the name of the file by default.
+    /// The table for the rows of CSV; the name of the file by default. With a SQLite file: the only table to import.
+    /// It gets the rows whose primary keys it lacks.
     #[arg(long, value_name = "NAME", requires = "import")]
     table: Option<String>,
+    /// Copies that table of a SQLite file into a new table with this name.
+    #[arg(long, value_name = "NAME", requires = "table")]
+    into: Option<String>,
     #[command(flatten)]
     node: Node,
 }
@@ -47,7 +51,7 @@ pub struct Options {
 pub fn run(options: Options) -> Result<(), Failure> {
     let remote = Remote::open(options.node, options.database, options.write)?;
     if let Some(file) = &options.import {
-        crate::print((import(&remote, file, options.table.as_deref())? + "\n").as_bytes());
+        crate::print((import(&remote, file, options.table.as_deref(), options.into.as_deref())? + "\n").as_bytes());
         return Ok(());
     }
     let is_interactive = options.sql.is_none() && io::stdin().is_terminal();

@@ -18,7 +18,7 @@ const HELP: &str = "\
 .schema [PATTERN]      shows how they were created
 .indexes [PATTERN]     lists their indexes
 .mode table|csv|json   sets the form of results
-.import FILE [TABLE]   imports a SQLite file, a script, or CSV
+.import FILE [TABLE]   imports a SQLite file or one of its tables, a script, or CSV
 .quit
 A statement ends with a semicolon. Those after BEGIN run together, at COMMIT or ROLLBACK.";
 /// The tables of SQLite and of the library show only for a pattern.
@@ -120,7 +120,7 @@ impl Shell {
                 return Err("an import is a transaction of its own: first give COMMIT or ROLLBACK".to_owned().into());
             }
             ["import", file] | ["import", file, _] => {
-                vec![import(&self.remote, &settings::path(file)?, words.get(2).copied())?]
+                vec![import(&self.remote, &settings::path(file)?, words.get(2).copied(), None)?]
             }
             ["import", ..] => return Err("give .import FILE [TABLE], without options".to_owned().into()),
             ["mode", name] => {

@@ -17,9 +17,11 @@ mod hosts;
 mod log;
 #[cfg(target_os = "linux")]
 mod memory;
+mod moments;
 // `notes.rs` and `shop.rs` are links to the state machines that the archives hold.
 mod notes;
 mod numbers;
+mod owners;
 mod page;
 mod places;
 mod queues;

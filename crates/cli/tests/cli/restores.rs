@@ -69,7 +69,7 @@ impl Service {
     }
 }
 
-fn on_s3(place: &str, address: SocketAddr, secret: &str) -> Backups {
+pub fn on_s3(place: &str, address: SocketAddr, secret: &str) -> Backups {
     let backups = Backups::new(place, KEY).unwrap();
     s3::variables(address, secret).iter().fold(backups, |backups, (name, value)| backups.s3_variable(name, value))
 }

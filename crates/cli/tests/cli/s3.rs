@@ -3,6 +3,8 @@
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use slimcluster_harness::{Client, Process, free_port, until};
@@ -57,6 +59,11 @@ impl Server {
 
     /// A proxy that asks its first clients to slow down, as S3 does under load.
     pub fn behind_busy_proxy(&self, refusals: usize) -> SocketAddr {
+        self.behind_proxy(refusals, Arc::default())
+    }
+
+    /// While `is_away` is set, the proxy also cuts each request and each answer.
+    pub fn behind_proxy(&self, refusals: usize, is_away: Arc<AtomicBool>) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (proxy, address) = (listener.local_addr().unwrap(), self.address);
         thread::spawn(move || {
@@ -67,15 +74,26 @@ impl Server {
                         client.write_all(b"HTTP/1.1 503 Slow Down\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
                     continue;
                 }
-                let server = TcpStream::connect(address).unwrap();
-                for (mut from, mut to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)]
-                {
-                    thread::spawn(move || io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Write)));
+                let Ok(server) = TcpStream::connect(address) else { return };
+                for (from, to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)] {
+                    let is_away = Arc::clone(&is_away);
+                    thread::spawn(move || relay(from, to, &is_away));
                 }
             }
         });
         proxy
     }
+}
+
+fn relay(mut from: TcpStream, mut to: TcpStream, is_away: &AtomicBool) -> io::Result<()> {
+    let mut buffer = vec![0; 64 << 10];
+    to.set_nodelay(true)?;
+    while let Ok(length @ 1..) = from.read(&mut buffer)
+        && !is_away.load(Ordering::SeqCst)
+    {
+        to.write_all(&buffer[..length])?;
+    }
+    to.shutdown(Shutdown::Write)
 }
 
 pub fn variables(address: SocketAddr, secret: &str) -> [(&'static str, String); 4] {

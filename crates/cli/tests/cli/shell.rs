@@ -178,3 +178,23 @@ async fn no_row_is_lost_to_a_forgotten_pragma_or_savepoint() {
     assert_says(write(&format!("BEGIN; PRAGMA foreign_keys = OFF; {rebuild} COMMIT")).unwrap_err(), "has no effect");
     assert_eq!(shell.run("shop --format=csv", "SELECT * FROM parts").unwrap(), "item\n4\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_table_of_a_file_adds_its_lost_rows_and_changes_no_other() {
+    let shell = Shell::start().await;
+    let old = r#"INSERT INTO items VALUES (1, 'lost', 0.1), (2, 'old', NULL), (3, 'same', NULL);
+        CREATE TABLE "a'""b" (c); INSERT INTO "a'""b" VALUES (x'00'); CREATE INDEX i ON "a'""b" (c)"#;
+    let file = Connection::open(shell.folder.path().join("old.db")).unwrap();
+    file.execute_batch(&format!("PRAGMA journal_mode = WAL; {SCHEMA}; {old}")).unwrap();
+    drop(file);
+    shell.run("shop --write", "INSERT INTO items VALUES (2, 'new', NULL), (3, 'same', NULL)").unwrap();
+    let import = |options: &str| shell.run(&format!("shop --write --table {options} --import"), "old.db");
+    assert_says(import("ITEMS").unwrap(), "imported: 1\nrows left alone, because their keys now have other values: 1.");
+    assert_eq!(shell.items().replace('\r', ""), "id,name,price\n1,lost,0.1\n2,new,\n3,same,\n");
+    assert_eq!(import("items --into before").unwrap(), "rows imported: 3\n");
+    assert_says(import("items --into before").unwrap_err(), "already exists");
+    assert_eq!(import("a'\"b").unwrap(), "rows imported: 1\n");
+    assert_eq!(shell.run("shop", ".indexes").unwrap(), "i\n");
+    assert_says(import("a'\"b").unwrap_err(), "has no primary key");
+    assert_says(import("item").unwrap_err(), "it has these: a'\"b, items");
+}

@@ -191,6 +191,11 @@ impl<O: ApplyObserver> EventLoop<O> {
                     let _ = answer.send((head, workers.snapshots()));
                 }
             }
+            Request::ReadLog { answer } => {
+                if let (Some(workers), Some(raft)) = (&self.workers, self.node.raft()) {
+                    let _ = answer.send((workers.reader(), raft.durable_index().min(raft.commit_index())));
+                }
+            }
             Request::CommandStatus { id, answer } => {
                 if let Some(workers) = &self.workers {
                     workers.command_status(id, answer);

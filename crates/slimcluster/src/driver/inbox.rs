@@ -9,14 +9,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-use slimcluster_core::CommandId;
 use slimcluster_core::io::{self, Change, CommandBuffer, CommandKind, Input, Meta, Outcome};
 use slimcluster_core::machine::{CommandStatus, Machine};
+use slimcluster_core::{CommandId, Index};
 use slimcluster_wal::backup::Head;
 use tokio::sync::oneshot;
 
 use super::answers::{Callers, ReadAnswer, ReadIndex};
-use crate::storage::SnapshotStore;
+use crate::storage::{SnapshotStore, StorageReader};
 
 pub(crate) enum Request {
     Submit {
@@ -48,6 +48,10 @@ pub(crate) enum Request {
     /// Ask for the newest snapshot. There is no answer without one.
     Backup {
         answer: oneshot::Sender<(Head, Arc<dyn SnapshotStore>)>,
+    },
+    /// Ask for the reader of the log, and its last durable entry. There is no answer without a cluster.
+    ReadLog {
+        answer: oneshot::Sender<(Arc<dyn StorageReader>, Index)>,
     },
     /// Attach a state machine.
     Register {

@@ -289,7 +289,7 @@ impl ClusterBuilder {
     fn validated(self) -> Result<(Settings, PlugIns), StartError> {
         let mut settings = self.settings;
         let plug_ins = self.plug_ins;
-        check_text("cluster id", &settings.cluster_id, "give the cluster a name that all its nodes share")?;
+        check_cluster_id(&settings.cluster_id)?;
         settings.node_name = match self.node_name {
             Some(name) => name,
             None => host_name().ok_or_else(|| {
@@ -379,6 +379,10 @@ impl fmt::Debug for ClusterBuilder {
             .field("node_name", &self.node_name)
             .finish_non_exhaustive()
     }
+}
+
+pub(crate) fn check_cluster_id(id: &str) -> Result<(), StartError> {
+    check_text("cluster id", id, "give the cluster a name that all its nodes share")
 }
 
 #[derive(Clone)]

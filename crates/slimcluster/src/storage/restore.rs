@@ -4,13 +4,15 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
+use slimcluster_core::bootstrap::founding_uuid;
 use slimcluster_wal::backup::{Backup, BackupError};
 use slimcluster_wal::staging::{self, Staging};
 use slimcluster_wal::{FreshIds, make_only_voter};
 
-use super::StoreId;
+use super::{GroupId, Run, StoreId, Write, WriteSeq};
 use crate::driver::random_u128;
-use crate::{BoxError, NodeId, WallTime};
+use crate::settings::builder::check_cluster_id;
+use crate::{BoxError, ClusterUuid, NodeId, WallTime};
 
 /// The state of an [`Export`](crate::Export), which waits in the directory of a [`Wal`](super::Wal). Dropping this
 /// value deletes it. All methods block.
@@ -19,7 +21,10 @@ use crate::{BoxError, NodeId, WallTime};
 /// empty directories. **Each node of the old cluster that it reaches will stop.**
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct StagedRestore(Staging);
+pub struct StagedRestore {
+    staging: Staging,
+    uuid: ClusterUuid,
+}
 
 impl StagedRestore {
     /// Whether the directory has no data of a cluster. This first completes or deletes an interrupted restore, so call
@@ -36,16 +41,56 @@ impl StagedRestore {
     /// # Errors
     /// The export is damaged or has a newer format, or the directory cannot be written.
     pub fn new(directory: &Path, node_name: &str, export: impl Read + 'static) -> io::Result<Self> {
-        let stage = || -> Result<Staging, BoxError> {
-            let backup = Backup::stream(export, "the backup".to_owned())?;
+        StagedRestore::with_log(directory, node_name, None, export, [])
+    }
+
+    /// Like [`StagedRestore::new`], and adds the [entries](crate::Cluster::committed_log) that follow the export. Each
+    /// item of `log` takes one sync. The node applies them at its next start, and is not ready before.
+    ///
+    /// With another `cluster_id`, the result is a separate cluster, which never stops the original one.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::InvalidData`] if the entries do not continue the export. Otherwise like [`StagedRestore::new`].
+    pub fn with_log(
+        directory: &Path,
+        node_name: &str,
+        cluster_id: Option<&str>,
+        export: impl Read + 'static,
+        log: impl IntoIterator<Item = Vec<Run>>,
+    ) -> io::Result<Self> {
+        let mut kind = io::ErrorKind::Other;
+        let stage = || -> Result<StagedRestore, BoxError> {
+            let mut backup = Backup::stream(export, "the backup".to_owned())?;
+            if let Some(id) = cluster_id.filter(|id| *id != backup.head.cluster_id) {
+                check_cluster_id(id)?;
+                backup.head.uuid = founding_uuid(id, &backup.head.founders);
+                id.clone_into(&mut backup.head.cluster_id);
+            }
             let staging = Staging::begin(directory)?;
             let ids = FreshIds { node: NodeId(random_u128()?), store: StoreId(random_u128()?) };
             let mut wal = backup.restore(staging.disk()?, ids)?;
+            let mut next = (backup.head.baseline.last.index.next(), backup.head.baseline.chain);
+            for runs in log {
+                for run in &runs {
+                    if (run.first(), run.header().chain) != next {
+                        kind = io::ErrorKind::InvalidData;
+                        return Err(format!("entry {} is missing, or belongs to another history", next.0).into());
+                    }
+                    next = (run.last().next(), run.chain_end());
+                }
+                let (seq, group) = (WriteSeq(1), GroupId::DEFAULT);
+                wal.write(&[Write { seq, group, identity: None, hard_state: None, begins_after: None, runs }])?;
+            }
             let now = WallTime(0) + UNIX_EPOCH.elapsed().unwrap_or_default();
-            make_only_voter(&mut wal, NodeId(random_u128()?), node_name, now)?;
-            Ok(staging)
+            let uuid = make_only_voter(&mut wal, NodeId(random_u128()?), node_name, now)?;
+            Ok(StagedRestore { staging, uuid })
         };
-        stage().map(StagedRestore).map_err(io::Error::other)
+        stage().map_err(|error| io::Error::new(kind, error))
+    }
+
+    /// The uuid of the restored cluster. Each restore has a new one.
+    pub fn uuid(&self) -> ClusterUuid {
+        self.uuid
     }
 
     /// Makes this state that of the directory.
@@ -54,7 +99,7 @@ impl StagedRestore {
     /// [`io::ErrorKind::DirectoryNotEmpty`] if the directory has data, which then stays. Otherwise like
     /// [`StagedRestore::is_blank`].
     pub fn commit(self) -> io::Result<()> {
-        self.0.commit().map_err(|error| match error {
+        self.staging.commit().map_err(|error| match error {
             BackupError::NotEmpty { .. } => io::Error::new(io::ErrorKind::DirectoryNotEmpty, error),
             _ => io::Error::other(error),
         })

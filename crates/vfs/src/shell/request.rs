@@ -1,6 +1,6 @@
 //! Receives one request of a shell, and runs it on a thread of its own.
 
-use std::io::{self, BufReader, Read, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,8 @@ use tempfile::NamedTempFile;
 use tokio::sync::{mpsc, oneshot};
 
 use super::script::{self, Mode, Stop};
+use super::table;
+use crate::address::Reads;
 use crate::replica::Replica;
 use crate::session::Journal;
 use crate::{Cause, Error, transfer};
@@ -21,10 +23,13 @@ pub(crate) const SHELLS_MAX: usize = 8;
 const STACK_BYTES: usize = 256 << 20;
 /// An empty line keeps a proxy waiting, and lets the shell notice Ctrl-C.
 const EMPTY_LINE_EVERY: Duration = Duration::from_millis(250);
+const HEAD_BYTES_MAX: u64 = 64 << 10;
 
 enum Upload {
     Script(Mode, Script),
     File(NamedTempFile),
+    /// The first line of the body, and the file after it.
+    Table(Vec<u8>, NamedTempFile),
 }
 
 /// A large script goes to the disk of the database.
@@ -39,12 +44,14 @@ pub(crate) async fn answer(replica: Arc<Replica>, mut action: Action) -> slimclu
         "read" => Some(Mode::Read),
         "write" => Some(Mode::Write),
         "import" => Some(Mode::Import),
-        "fill" => None,
+        "fill" | "table" => None,
         "convert" => {
             let other = || refused(409, format!("{:?} is no database of slimcluster-sqlite", replica.name()));
             return replica.wrapper().ok_or_else(other)?.convert().await;
         }
-        other => return Err(refused(400, format!("{other:?} is unknown: give read, write, import or fill")).into()),
+        other => {
+            return Err(refused(400, format!("{other:?} is unknown: give read, write, import, fill or table")).into());
+        }
     };
     let busy = |_| refused(503, format!("this node runs the SQL of {SHELLS_MAX} shells already: ask another node"));
     let slot = Arc::clone(&replica.shells).try_acquire_owned().map_err(busy)?;
@@ -63,7 +70,10 @@ pub(crate) async fn answer(replica: Arc<Replica>, mut action: Action) -> slimclu
         }
         replica.background.runtime.spawn(send_empty_lines(lines.downgrade()));
         let outcome = match upload {
-            Upload::Script(mode, script) => script::run(&replica, mode, BufReader::new(script), &lines),
+            Upload::Script(mode, script) => script::open(&replica, mode)
+                .map_err(Stop::from)
+                .and_then(|handle| script::run(&replica, handle, mode, BufReader::new(script), &lines)),
+            Upload::Table(head, file) => table::import(&replica, &head, file.path(), &lines),
             Upload::File(file) => fill(&replica, &file).map(|()| 0),
         };
         drop(slot);
@@ -83,15 +93,25 @@ fn receive(replica: &Arc<Replica>, mode: Option<Mode>, action: &mut Action) -> R
     let no_room = |error: io::Error| format!("{error}; the node needs room for the file in its TMPDIR");
     let mut upload = match mode {
         Some(mode) => Upload::Script(mode, Script { file: Journal::new(Arc::clone(replica)), read: 0 }),
+        None if action.name == "table" => Upload::Table(Vec::new(), NamedTempFile::new().map_err(no_room)?),
         None => Upload::File(NamedTempFile::new().map_err(no_room)?),
     };
-    let bytes_max = replica.pages.transaction_bytes_max();
+    // The file of a table is an earlier version of the whole database.
+    let beside = if let Upload::Table(..) = upload { replica.snapshot(Reads::Local)?.bytes() } else { 0 };
+    let bytes_max = replica.pages.transaction_bytes_max() + beside;
     let mut bytes = 0;
     while let Some(piece) = action.body.blocking_recv().transpose()? {
         match &mut upload {
             _ if bytes > bytes_max => return Err(format!("it has more than {bytes_max} bytes; split it").into()),
             Upload::Script(_, script) => script.file.write(bytes, &piece)?,
             Upload::File(file) => file.write_all(&piece).map_err(no_room)?,
+            Upload::Table(head, file) => {
+                let mut rest = &piece[..];
+                if !head.ends_with(b"\n") {
+                    (&mut rest).take(HEAD_BYTES_MAX.saturating_sub(bytes)).read_until(b'\n', head)?;
+                }
+                file.write_all(rest).map_err(no_room)?;
+            }
         }
         bytes += piece.len() as u64;
     }

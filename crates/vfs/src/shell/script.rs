@@ -57,13 +57,14 @@ struct Output<'a> {
 /// Returns the number of changed rows.
 pub(super) fn run(
     replica: &Replica,
+    handle: Handle,
     mode: Mode,
     mut steps: impl BufRead,
     lines: &Sender<Vec<u8>>,
 ) -> Result<u64, Stop> {
     let began = Instant::now();
     let is_unwanted: &dyn Fn() -> bool = &|| lines.is_closed() || began.elapsed() > TIME_MAX;
-    let connection = OperatorConnection::new(open(replica, mode).map_err(explained)?, &is_unwanted);
+    let connection = OperatorConnection::new(handle, &is_unwanted);
     let mut output =
         Output { lines: (mode != Mode::Import).then_some(lines), unsent: Vec::new(), replica, began, is_cut: false };
     let mut statement = None;
@@ -98,7 +99,7 @@ pub(super) fn run(
     Ok(changes)
 }
 
-fn open(replica: &Replica, mode: Mode) -> Result<Handle, SqliteError> {
+pub(super) fn open(replica: &Replica, mode: Mode) -> Result<Handle, SqliteError> {
     let access = if mode == Mode::Read { SQLITE_OPEN_READONLY } else { SQLITE_OPEN_READWRITE };
     let handle =
         Handle::open(format!("file:{}", replica.address(Reads::Linearizable)).as_ref(), access | SQLITE_OPEN_URI)?;
@@ -183,8 +184,14 @@ fn too_slow() -> Stop {
     Stop::new("the SQL has run for an hour: add an index, or do the work in parts")
 }
 
+impl From<SqliteError> for Stop {
+    fn from(error: SqliteError) -> Stop {
+        explained(error)
+    }
+}
+
 impl Stop {
-    fn new(reason: impl ToString) -> Stop {
+    pub fn new(reason: impl ToString) -> Stop {
         Stop { reason: reason.to_string(), is_unknown: false }
     }
 

@@ -28,6 +28,7 @@ pub(in crate::driver) struct Workers<O> {
     wal: WalThread,
     read: ReadThread,
     apply: ApplyThread<O>,
+    reader: Arc<dyn StorageReader>,
     snapshots: Arc<dyn SnapshotStore>,
     description: String,
     shared: Arc<Shared>,
@@ -39,8 +40,9 @@ impl<O: ApplyObserver> Workers<O> {
         let name = &shared.settings.node_name;
         let workers = Workers {
             wal: WalThread::start(name, writer, Arc::clone(shared))?,
-            read: ReadThread::start(name, reader, Arc::clone(&snapshots), Arc::clone(shared))?,
+            read: ReadThread::start(name, Arc::clone(&reader), Arc::clone(&snapshots), Arc::clone(shared))?,
             apply: ApplyThread::start(name, host, observer, Arc::clone(shared))?,
+            reader,
             snapshots,
             description,
             shared: Arc::clone(shared),
@@ -76,6 +78,10 @@ impl<O: ApplyObserver> Workers<O> {
 
     pub fn command_status(&self, id: CommandId, answer: oneshot::Sender<CommandStatus>) {
         self.apply.send(Job::CommandStatus(id, answer));
+    }
+
+    pub fn reader(&self) -> Arc<dyn StorageReader> {
+        Arc::clone(&self.reader)
     }
 
     pub fn snapshots(&self) -> Arc<dyn SnapshotStore> {

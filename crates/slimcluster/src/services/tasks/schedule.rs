@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use slimcluster_core::WallTime;
-use slimcluster_core::coordination::{Notes, Schedule, Step};
+use slimcluster_core::coordination::{DueTimes as _, Notes, Schedule, Step};
 
 use super::cron::Times;
 use super::task::{NAME_BYTES_MAX, Task, TaskError};
@@ -20,6 +20,7 @@ use crate::services::keys::{Entry, WriteError};
 pub struct Tick {
     hold: Hold,
     due: WallTime,
+    is_requested: bool,
 }
 
 impl Cluster {
@@ -107,6 +108,11 @@ impl Tick {
     pub fn due(&self) -> SystemTime {
         UNIX_EPOCH + Duration::from_micros(self.due.0)
     }
+
+    /// Whether an operator has asked for this run, with `slimcluster run`.
+    pub fn is_requested(&self) -> bool {
+        self.is_requested
+    }
 }
 
 impl Deref for Tick {
@@ -141,9 +147,11 @@ impl Runner {
         let kv = hold.kv();
         let mut schedule = continued([kv.get(&progress_key).await?, kv.get(&plan_key).await?]);
         let mut requests = kv.watch(&request_key);
+        let mut has_ended_request = false;
         loop {
             match schedule.step(&*self.times, hold.cluster().time().wall(), kv.get_local(&request_key).is_some()) {
                 Step::Note(Notes { progress, plan, ends_request }) => {
+                    has_ended_request = ends_request;
                     let progress = || match kv.put(&progress_key, progress.clone()) {
                         write if ends_request => write.delete(&request_key),
                         write => write,
@@ -156,7 +164,9 @@ impl Runner {
                 }
                 Step::Run(due) => {
                     hold.cluster().services().tasks.change(&self.name, |progress| progress.set_back = None);
-                    task(Tick { hold: hold.clone(), due }).await?;
+                    // An earlier leader may have taken the request.
+                    let is_requested = has_ended_request || self.times.last(due) != Some(due);
+                    task(Tick { hold: hold.clone(), due, is_requested }).await?;
                 }
                 Step::SetBack(time) => self.report(&hold, time),
                 Step::Wait(time) => tokio::select! {

@@ -1,0 +1,51 @@
+//! The date that a leader has given to an entry of the log.
+
+use std::fmt;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use slimcluster::storage::Run;
+
+const MICROS: u64 = 1_000_000;
+
+/// Microseconds since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Date(pub u64);
+
+impl Date {
+    pub fn of(run: &Run) -> Date {
+        Date(run.header().wall_time.0)
+    }
+
+    pub fn of_seconds(seconds: u64) -> Date {
+        Date(seconds.saturating_mul(MICROS))
+    }
+
+    pub fn seconds(self) -> u64 {
+        self.0 / MICROS
+    }
+
+    pub fn timestamp(self) -> Timestamp {
+        Timestamp::from_microsecond(self.0.try_into().unwrap_or(i64::MAX)).unwrap_or(Timestamp::MAX)
+    }
+}
+
+impl From<SystemTime> for Date {
+    fn from(time: SystemTime) -> Date {
+        Date(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros().try_into().unwrap_or(u64::MAX))
+    }
+}
+
+impl From<Date> for SystemTime {
+    fn from(date: Date) -> SystemTime {
+        date.timestamp().try_into().unwrap_or(UNIX_EPOCH)
+    }
+}
+
+/// `--at` takes this form.
+impl fmt::Display for Date {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.timestamp().fmt(f)
+    }
+}

@@ -1,0 +1,209 @@
+//! The shipped log. Each restore begins a new *history*, which has a folder of *parts* with consecutive entries.
+//!
+//! Parts may overlap, because committed entries are equal on all nodes. A node writes a part only after the one before
+//! it, or says in its name that it follows a gap. So any other hole is a loss.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::{Stream, StreamExt as _, stream};
+use slimcluster::Index;
+use slimcluster::storage::Run;
+
+use super::cipher::{OVERHEAD_BYTES, random};
+use super::date::Date;
+use super::objects::{Repository, TRANSFERS};
+use super::retention::Facts;
+use crate::error::{BackupError, Result};
+use crate::place::{Object, UNFINISHED};
+
+/// Everything that the name of a part says. Parts sort by their first entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Part {
+    pub first: u64,
+    pub last: u64,
+    /// The date of the first entry, and the latest date of all.
+    pub from: Date,
+    pub to: Date,
+    pub follows_gap: bool,
+    /// Two nodes never write to the same path.
+    pub unique: u32,
+    pub bytes: u64,
+}
+
+/// The end of a history in the place, for the node that ships.
+#[derive(Debug)]
+pub(crate) struct Tail {
+    uuid: u128,
+    pub last: u64,
+    /// The hash of the log up to `last`, if a part has said it.
+    chain: Option<u64>,
+    follows_gap: bool,
+}
+
+impl Part {
+    /// The last entry comes first, so that a list can begin at any entry.
+    pub fn path(&self, uuid: u128) -> String {
+        let Part { first, last, from: Date(from), to: Date(to), unique, .. } = self;
+        format!("{}/{last:020}-{first}-{from}-{to}-{}-{unique}", folder_of(uuid), u8::from(self.follows_gap))
+    }
+
+    /// Also returns the history. Returns `None` for the files of other programs.
+    fn parse(path: &str, bytes: u64) -> Option<(u128, Part)> {
+        let (uuid, name) = path.strip_prefix("log/")?.split_once('/')?;
+        let numbers: Vec<u64> = name.split('-').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+        let [last, first, from, to, gap, unique] = numbers[..] else { return None };
+        let (follows_gap, unique, bytes) = (gap == 1, unique as u32, bytes.min(u32::MAX.into()));
+        let part = Part { first, last, from: Date(from), to: Date(to), follows_gap, unique, bytes };
+        let uuid = u128::from_str_radix(uuid, 16).ok()?;
+        ((1..=last).contains(&first) && last < u64::MAX && part.path(uuid) == path).then_some((uuid, part))
+    }
+}
+
+fn folder_of(uuid: u128) -> String {
+    format!("log/{uuid:032x}")
+}
+
+/// Takes the sorted `parts` that continue the entry `after` without a hole. Also returns those beyond the hole.
+pub(crate) fn continuing(parts: &[Part], mut after: u64) -> (Vec<Part>, &[Part]) {
+    let mut taken = Vec::new();
+    for (at, part) in parts.iter().enumerate() {
+        if part.first - 1 > after {
+            return (taken, &parts[at..]);
+        }
+        if part.last > after {
+            after = part.last;
+            taken.push(*part);
+        }
+    }
+    (taken, &[])
+}
+
+/// The entry after which the sorted `parts` have no hole.
+pub(crate) fn whole_after(mut parts: &[Part]) -> Option<u64> {
+    loop {
+        let after = parts.first()?.first - 1;
+        match continuing(parts, after).1 {
+            [] => return Some(after),
+            beyond => parts = beyond,
+        }
+    }
+}
+
+impl Tail {
+    /// Without any of the newest `parts`, the next one begins after the entry `after`.
+    pub async fn find(repository: &Repository, uuid: u128, after: u64, parts: &[Part]) -> Result<Tail> {
+        let Some(newest) = parts.iter().max_by_key(|part| part.last) else {
+            return Ok(Tail { uuid, last: after, chain: None, follows_gap: true });
+        };
+        let chain = match repository.runs_of(uuid, newest).await {
+            Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => return Err(error),
+            runs => runs.ok().and_then(|runs| runs.last().map(Run::chain_end)),
+        };
+        Ok(Tail { uuid, last: newest.last, chain, follows_gap: chain.is_none() })
+    }
+
+    /// Whether the part before the next one is missing or cannot be read.
+    pub fn is_loose(&self) -> bool {
+        self.follows_gap
+    }
+
+    /// Gives up the entries up to `last`.
+    pub fn skip_to(&mut self, last: u64) {
+        *self = Tail { last, chain: None, follows_gap: true, ..*self };
+    }
+
+    /// Writes the next entries as one part. After an error, it may still appear.
+    pub async fn append(&mut self, repository: &Repository, runs: &[Run]) -> Result<Option<Part>> {
+        let (Some(head), Some(end)) = (runs.first(), runs.last()) else { return Ok(None) };
+        if self.chain.is_some_and(|chain| chain != head.header().chain) {
+            return Err(repository.has_other_log());
+        }
+        let bytes = runs.iter().map(Run::encoded_len).sum::<usize>() + OVERHEAD_BYTES;
+        let mut encoded = BytesMut::with_capacity(bytes);
+        runs.iter().for_each(|run| run.encode(&mut encoded));
+        let part = Part {
+            first: head.first().0,
+            last: end.last().0,
+            from: Date::of(head),
+            to: runs.iter().map(Date::of).max().unwrap_or_default(),
+            follows_gap: self.follows_gap,
+            unique: u32::from_le_bytes(random()?),
+            bytes: bytes as u64,
+        };
+        repository.put_unread(&part.path(self.uuid), encoded.into()).await?;
+        *self = Tail { last: part.last, chain: Some(end.chain_end()), follows_gap: false, ..*self };
+        Ok(Some(part))
+    }
+}
+
+impl Repository {
+    /// The sorted parts that have entries after this one.
+    pub async fn parts(&self, uuid: u128, after: u64) -> Result<Vec<Part>> {
+        let folder = folder_of(uuid);
+        let part = |object: Object| Some(Part::parse(&object.path, object.bytes)?.1).filter(|part| part.last > after);
+        self.place.collect(&folder, &format!("{folder}/{after:020}"), part).await
+    }
+
+    /// The checked entries after `after`, part by part. The parts must be [`continuing`].
+    pub fn read_log(&self, uuid: u128, after: u64, parts: &[Part]) -> impl Stream<Item = Result<Vec<Run>>> {
+        let mut next = Index(after.saturating_add(1));
+        let mut chain = None;
+        let fetched = stream::iter(parts).map(move |part| async move { (part, self.runs_of(uuid, part).await) });
+        fetched.buffered(TRANSFERS).map(move |(part, runs)| {
+            let runs: Vec<Run> = runs?.iter().filter_map(|run| run.slice(next, run.last())).collect();
+            for run in &runs {
+                if run.first() != next || chain.replace(run.chain_end()).is_some_and(|it| it != run.header().chain) {
+                    return Err(BackupError::Damaged(format!("{} belongs to another history", part.path(uuid))));
+                }
+                next = run.last().next();
+            }
+            Ok(runs)
+        })
+    }
+
+    pub fn has_other_log(&self) -> BackupError {
+        BackupError::Refused(format!(
+            "{} has entries that this cluster lacks, as if its disks were copied or rolled back: name another place",
+            self.address
+        ))
+    }
+
+    /// Deletes the parts that no base leads to, once those in `gone` are deleted. The last one of `bases` is new.
+    pub(super) async fn trim_log(&self, bases: &[Facts], gone: &[Facts], reach_seconds: u64) -> Result<()> {
+        let [.., previous, new] = bases else { return Ok(()) };
+        // A base that cannot be read now may need any part, so each one also stays for the reach.
+        let old = Date::of_seconds(previous.time.min(new.time).saturating_sub(reach_seconds));
+        let mut needed_after = BTreeMap::new();
+        for base in bases.iter().filter(|base| gone.iter().all(|it| (it.uuid, it.index) != (base.uuid, base.index))) {
+            let index = needed_after.entry(base.uuid).or_insert(base.index);
+            *index = base.index.min(*index);
+        }
+        let outdated = |Object { path, .. }| {
+            let (uuid, part) = Part::parse(path.strip_suffix(UNFINISHED).unwrap_or(&path), 0)?;
+            let is_needed = needed_after.get(&uuid).is_some_and(|index| part.last > *index);
+            (new.descends_from(uuid) && !is_needed && part.to < old).then_some(path)
+        };
+        let paths = self.place.collect("log", "", outdated).await?;
+        if !paths.is_empty() {
+            let count = paths.len();
+            self.delete(paths).await?;
+            tracing::info!("{count} objects of the log in {} were deleted, all from before {old}", self.address);
+        }
+        Ok(())
+    }
+
+    async fn runs_of(&self, uuid: u128, part: &Part) -> Result<Vec<Run>> {
+        let path = part.path(uuid);
+        let damaged = || BackupError::Damaged(format!("{path} is damaged, or belongs to another history"));
+        let mut bytes = match self.get(&path).await {
+            Err(BackupError::Damaged(_)) => return Err(damaged()),
+            opened => Bytes::from(opened?.bytes),
+        };
+        let mut runs = Vec::new();
+        while !bytes.is_empty() {
+            runs.push(Run::decode_from(&mut bytes).map_err(|_| damaged())?);
+        }
+        if runs.last().is_some_and(|run| run.last().0 == part.last) { Ok(runs) } else { Err(damaged()) }
+    }
+}

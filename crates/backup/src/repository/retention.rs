@@ -1,0 +1,163 @@
+//! Decides which backups and bases may go. It sees only their facts, and no clock.
+//!
+//! Ages count from the backup before the newest one. So one wrong date, or a long pause, makes nothing old.
+
+use slimcluster::ClusterUuid;
+
+use super::manifest::{Details, Series};
+
+const HOUR: u64 = 3_600;
+const DAY: u64 = 24 * HOUR;
+const WEEK: u64 = 7 * DAY;
+/// A backup outside the schedule stays this long. So do all backups after a restore, or after a change of the settings.
+const GRACE: u64 = WEEK;
+/// A script that asks for a backup every minute must not fill the place.
+const UNSCHEDULED_MAX: usize = 200;
+/// One backup deletes two others, or this part of the outdated ones.
+const DELETED_DIVISOR: usize = 10;
+
+/// The rule for scheduled backups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Keep {
+    pub newest: usize,
+    /// The first backup of each hour, day and week stays for this many hours, days and weeks.
+    pub ages: Option<[u32; 3]>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Retention {
+    /// `settings` changes with the rule and with the schedule.
+    Backups {
+        keep: Keep,
+        settings: u32,
+    },
+    Bases {
+        reach_seconds: u64,
+    },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Facts {
+    pub uuid: u128,
+    pub time: u64,
+    pub index: u64,
+    pub details: Option<Details>,
+    pub is_whole: bool,
+}
+
+impl Keep {
+    const USUAL_AGES: [u32; 3] = [24, 7, 4];
+    pub const DEFAULT: Keep = Keep { newest: 7, ages: Some(Keep::USUAL_AGES) };
+}
+
+impl Retention {
+    pub fn of_backups(keep: Keep, schedule: &str) -> Retention {
+        let [hours, days, weeks] = keep.ages.unwrap_or_default();
+        let settings = crc32c::crc32c(format!("{} {hours} {days} {weeks} {schedule}", keep.newest).as_bytes());
+        Retention::Backups { keep, settings }
+    }
+
+    pub fn series(self) -> Series {
+        match self {
+            Retention::Backups { .. } => Series::Backups,
+            Retention::Bases { .. } => Series::Bases,
+        }
+    }
+
+    /// Adds this rule to the details of a new backup of the cluster `uuid`.
+    pub(super) fn note(self, details: Details, uuid: u128, previous: Option<Facts>) -> Details {
+        let now = details.date.seconds();
+        match self {
+            Retention::Backups { settings, .. } => {
+                let same = previous.filter(|it| it.has(uuid, settings));
+                Details { settings, settings_since: same.map_or(now, |it| it.settings_since().min(now)), ..details }
+            }
+            Retention::Bases { reach_seconds } => Details { reach_seconds, ..details },
+        }
+    }
+
+    /// The places in `all` of those that go now. The last one is new and whole.
+    pub(super) fn outdated(self, all: &[Facts]) -> Vec<usize> {
+        let [.., previous, new] = all else { return Vec::new() };
+        let now = previous.time.min(new.time);
+        let ours = (0..all.len()).filter(|at| new.descends_from(all[*at].uuid));
+        match self {
+            Retention::Bases { reach_seconds } => {
+                few(ours.filter(|at| !is_needed_for_log(&all[*at..], reach_seconds, now)).collect())
+            }
+            Retention::Backups { keep, settings } => {
+                let is_judged = |at: &usize| all[*at].has(new.uuid, settings) || !is_in_grace(&all[*at..], now);
+                let judged: Vec<usize> = ours.filter(is_judged).collect();
+                let (scheduled, others): (Vec<_>, Vec<_>) = judged.iter().partition(|at| all[**at].is_scheduled());
+                let newer = |among: &[usize], at| among.iter().filter(|it| **it > at && all[**it].is_whole).count();
+
+                let mut outdated = beyond_ages(all, &others, keep.ages.or(Keep::DEFAULT.ages), now);
+                let is_recent =
+                    |at: usize| now.saturating_sub(all[at].time) < GRACE && newer(&others, at) < UNSCHEDULED_MAX;
+                outdated.retain(|at| newer(&judged, *at) >= keep.newest && !is_recent(*at));
+                if new.is_scheduled() {
+                    // The newest go first, so that the history gets thinner before it gets shorter.
+                    let old = beyond_ages(all, &scheduled, keep.ages, now).into_iter().rev();
+                    outdated.extend(few(old.filter(|at| newer(&scheduled, *at) >= keep.newest).collect()));
+                }
+                outdated
+            }
+        }
+    }
+}
+
+impl Facts {
+    /// Whether this backup is of that cluster, or of one that has taken its place.
+    pub fn descends_from(&self, uuid: u128) -> bool {
+        self.uuid == uuid || ClusterUuid(self.uuid).succeeds(ClusterUuid(uuid))
+    }
+
+    /// Version 1 did not say, so its backups count like those of the present schedule.
+    fn is_scheduled(&self) -> bool {
+        self.details.is_none_or(|details| details.is_scheduled)
+    }
+
+    fn has(&self, uuid: u128, settings: u32) -> bool {
+        self.uuid == uuid && self.details.is_none_or(|details| details.settings == settings)
+    }
+
+    fn settings_since(&self) -> u64 {
+        self.details.map_or(self.time, |details| details.settings_since)
+    }
+}
+
+/// Those of `among` that no age keeps. The first one of each period stays, so a new backup never replaces an old one.
+///
+/// The last one before a restore or a recovery stays forever, because it may have writes that no later one has.
+fn beyond_ages(all: &[Facts], among: &[usize], ages: Option<[u32; 3]>, now: u64) -> Vec<usize> {
+    let stays = |at: usize| {
+        let Facts { time, uuid, is_whole, .. } = all[at];
+        let earlier = || among.iter().take_while(|it| **it < at).map(|it| &all[*it]).filter(|it| it.is_whole);
+        let is_kept_by = |(count, period): (u32, u64)| {
+            let is_young = count > 0 && time / period + u64::from(count) >= now / period;
+            is_young && !earlier().any(|it| it.time / period == time / period)
+        };
+        let is_last = is_whole && !all[at + 1..].iter().any(|later| later.is_whole && later.uuid == uuid);
+        is_last || ages.into_iter().flatten().zip([HOUR, DAY, WEEK]).any(is_kept_by)
+    };
+    among.iter().copied().filter(|at| !stays(*at)).collect()
+}
+
+/// Whether the cluster or the settings of the first backup were replaced lately.
+fn is_in_grace(backups: &[Facts], now: u64) -> bool {
+    let Some((own, later)) = backups.split_first() else { return false };
+    let is_other = |it: &&Facts| it.uuid != own.uuid || it.details.is_some_and(|it| !own.has(own.uuid, it.settings));
+    later.iter().find(is_other).is_none_or(|change| now.saturating_sub(change.settings_since()) < GRACE)
+}
+
+/// The first base serves the moments up to the next whole one. It keeps the reach that it was made for.
+fn is_needed_for_log(bases: &[Facts], reach_seconds: u64, now: u64) -> bool {
+    let Some((own, later)) = bases.split_first() else { return false };
+    let reach = reach_seconds.max(own.details.map_or(0, |details| details.reach_seconds));
+    later.iter().find(|it| it.is_whole).is_none_or(|next| now.saturating_sub(next.time.max(own.time)) < reach)
+}
+
+fn few(mut outdated: Vec<usize>) -> Vec<usize> {
+    outdated.truncate((outdated.len() / DELETED_DIVISOR).max(2));
+    outdated
+}

@@ -1,0 +1,39 @@
+//! A second cluster with the same place, and a place that has lost its content.
+
+use tokio::time::sleep;
+
+use super::world::{FOUNDED, PAUSE, World};
+use crate::repository::{Claim, Pulse, Standing};
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_tells_a_cluster_on_copied_disks_from_one_late_heartbeat() {
+    for (strangers, expected) in [(1, None), (2, Some("n1".to_owned()))] {
+        let world = World::new(0, 1);
+        let (mut pulse, mut rival) = (Pulse::new(), None);
+        for count in 0..3 {
+            rival = pulse.beat(&world.repository(false), FOUNDED, "n2", PAUSE).await.unwrap();
+            if count < strangers {
+                world.beat().await.unwrap();
+            }
+            sleep(PAUSE).await;
+        }
+        assert_eq!(rival, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_place_is_lost_if_it_lacks_the_recorded_backup_and_all_later_ones() {
+    let world = World::new(0, 1);
+    world.back_up_all("a").await;
+    let (first, older) = (world.last(), world.objects().by_path.clone());
+    world.back_up_all("b").await;
+    let look = async |made| Claim::default().look(&world.repository(false), FOUNDED, Some(&made)).await.unwrap();
+    assert_eq!(
+        [look(first).await, look(world.last()).await],
+        [(Standing::Unrecorded, false), (Standing::Owner, false)]
+    );
+    for content in [older, Default::default()] {
+        world.objects().by_path = content;
+        assert!(look(world.last()).await.1);
+    }
+}

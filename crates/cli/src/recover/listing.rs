@@ -1,0 +1,103 @@
+//! `slimcluster backup --list` and `--verify` for a place.
+
+use std::io;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use slimcluster_backup::{Contents, Span, StoredBackup, StoredLog};
+
+use super::places::{date, open};
+use super::said;
+use crate::text::{age, mebibytes, number, printable, table};
+
+/// Prints the backups, or the one with this name. With `verifies`, it reads them, and fails unless all are good.
+#[tokio::main(flavor = "current_thread")]
+pub(super) async fn list(
+    place: Option<&Path>,
+    name: Option<&str>,
+    verifies: bool,
+    as_json: bool,
+) -> Result<(), String> {
+    let backups = open(place)?;
+    let mut all = backups.list().await.map_err(said)?;
+    let has_number = |backup: &StoredBackup, number| backup.name.starts_with(&format!("{number:0>6}-"));
+    all.retain(|backup| name.is_none_or(|name| backup.name == name || has_number(backup, name)));
+    for backup in all.iter_mut().filter(|backup| verifies && backup.contents.is_ok()) {
+        backup.contents = backups.read(Some(&backup.name), io::sink()).await;
+    }
+    if all.iter().any(|backup| backup.contents.is_err()) {
+        // The cluster may have removed old backups meanwhile.
+        let present = backups.list().await.map_err(said)?;
+        all.retain(|backup| backup.contents.is_ok() || present.iter().any(|other| other.name == backup.name));
+    }
+    let log = match (name, verifies) {
+        (Some(_), _) => StoredLog::default(),
+        (None, true) => backups.verify_log().await.map_err(said)?,
+        (None, false) => backups.list_log().await.map_err(said)?,
+    };
+    let good = if verifies { "good" } else { "whole" };
+    let head = ["BACKUP", "AGE", "CLUSTER", "NODE", "ENTRY", "SIZE", "SENT", "STATE"];
+    let text = match as_json {
+        true => format!("{}\n", with_log(all.iter().map(object).collect(), &log)),
+        false => table(head, all.iter().map(|it| row(it, good))) + &spans(&log),
+    };
+    crate::print(text.as_bytes());
+    match all.iter().filter(|backup| backup.contents.is_err()).count() {
+        0 if all.is_empty() && verifies => Err("there is no such backup: check the place, and the name".to_owned()),
+        0 if !log.flaws.is_empty() => Err("some moments cannot be restored, for the reasons above".to_owned()),
+        0 if all.is_empty() && !as_json => {
+            eprintln!("There is no backup{}: check the place.", name.map(|it| format!(" {it:?}")).unwrap_or_default());
+            Ok(())
+        }
+        0 => Ok(()),
+        count => Err(format!("{count} of {} backups cannot be restored, for the reasons above", all.len())),
+    }
+}
+
+/// The moments that `--at` reaches, and the flaws.
+pub(super) fn spans(log: &StoredLog) -> String {
+    let row = |it: &Span| [date(it.from), date(it.to), mebibytes(it.bytes), it.base.clone(), it.history.to_string()];
+    let spans = table(["LOG FROM", "TO", "SIZE", "BASE", "HISTORY"], log.spans.iter().map(row));
+    let flaws: String = log.flaws.iter().map(|flaw| printable(&format!("flaw: {flaw}")) + "\n").collect();
+    if log.spans.is_empty() { flaws } else { format!("\n{spans}{flaws}") }
+}
+
+/// The output stays one list of backups, so the newest one carries the log.
+fn with_log(mut backups: Vec<Value>, log: &StoredLog) -> Value {
+    let object = |it: &Span| {
+        let history = it.history.to_string();
+        json!({ "from": date(it.from), "to": date(it.to), "bytes": it.bytes, "base": it.base, "history": history })
+    };
+    let spans: Value = log.spans.iter().map(object).collect();
+    let flaws: Value = log.flaws.iter().map(said).collect();
+    if let Some(newest) = backups.last_mut().filter(|_| *log != StoredLog::default()) {
+        newest["log"] = json!({ "spans": spans, "flaws": flaws });
+    }
+    backups.into()
+}
+
+fn row(StoredBackup { name, contents, .. }: &StoredBackup, good: &str) -> [String; 8] {
+    match contents {
+        Ok(it) => [
+            name.clone(),
+            age(it.time.elapsed().unwrap_or_default().as_secs()),
+            it.cluster_id.clone(),
+            it.node.clone(),
+            number(it.index),
+            mebibytes(it.bytes),
+            mebibytes(it.sent_bytes),
+            good.to_owned(),
+        ],
+        Err(error) => [name, "-", "-", "-", "-", "-", "-", &error.to_string()].map(str::to_owned),
+    }
+}
+
+fn object(StoredBackup { name, contents, .. }: &StoredBackup) -> Value {
+    match contents {
+        Ok(Contents { cluster_id, node, time, index, bytes, sent_bytes, .. }) => json!({
+            "name": name, "error": null, "cluster_id": cluster_id, "node": node, "index": index, "bytes": bytes,
+            "sent_bytes": sent_bytes, "time": jiff::Timestamp::try_from(*time).ok().map(|time| format!("{time:.0}")),
+        }),
+        Err(error) => json!({ "name": name, "error": error.to_string() }),
+    }
+}

@@ -1,0 +1,52 @@
+//! Says on standard error how far long work has come: with a bar in a terminal, and otherwise with lines.
+
+use std::io::{IsTerminal as _, stderr};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+const LINE_EVERY: Duration = Duration::from_secs(2);
+const BAR_EVERY: Duration = Duration::from_millis(200);
+const BAR_WIDTH: usize = 30;
+const CLEAR_LINE: &str = "\r\x1b[K";
+
+struct Meter {
+    shown: Instant,
+    has_bar: bool,
+}
+
+/// The result takes the bytes that are done, and all bytes.
+pub(super) fn progress(verb: &'static str) -> Box<dyn Fn(u64, u64) + Send + Sync> {
+    let meter = Mutex::new(Meter { shown: Instant::now(), has_bar: false });
+    let is_terminal = stderr().is_terminal();
+    Box::new(move |bytes, of| {
+        let mut meter = meter.lock().unwrap_or_else(PoisonError::into_inner);
+        if bytes == of {
+            return meter.clear();
+        }
+        if meter.shown.elapsed() < if is_terminal { BAR_EVERY } else { LINE_EVERY } {
+            return;
+        }
+        meter.shown = Instant::now();
+        meter.has_bar = is_terminal;
+        let of = of.max(bytes);
+        let text = format!("{verb} {} of {} MiB", bytes >> 20, of >> 20);
+        match is_terminal {
+            true => eprint!("{CLEAR_LINE}[{:BAR_WIDTH$}] {text}", "#".repeat((bytes * BAR_WIDTH as u64 / of) as usize)),
+            false => eprintln!("{text}"),
+        }
+    })
+}
+
+impl Meter {
+    fn clear(&mut self) {
+        if std::mem::take(&mut self.has_bar) {
+            eprint!("{CLEAR_LINE}");
+        }
+    }
+}
+
+impl Drop for Meter {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}
