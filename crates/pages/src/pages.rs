@@ -41,6 +41,8 @@ pub struct Figures {
     pub has_token: bool,
     /// The process refuses writes, because it is slow.
     pub is_refusing: bool,
+    /// A writer of any process has waited for the present holder of the write lock.
+    pub is_lock_awaited: bool,
     pub waiting_writers: u64,
     pub commits: u64,
     pub failed_commits: u64,

@@ -80,6 +80,10 @@ impl WriteLock {
         self.holder.is_some()
     }
 
+    pub fn is_awaited(&self) -> bool {
+        self.holder.as_ref().is_some_and(|holder| holder.awaited_since.is_some() || !holder.awaited_for.is_zero())
+    }
+
     pub fn waiting(&self) -> usize {
         self.waiters.len()
     }
