@@ -31,8 +31,8 @@ impl BackupError {
     }
 
     pub(crate) fn damaged(path: &str, how: &str) -> Self {
-        let remedy =
-            "find a good backup with `slimcluster backup --verify`, and give its --name to `slimcluster restore`";
+        let remedy = "find a good backup with `slimcluster backup --verify`, and give its --name to \
+                      `slimcluster restore`; --at adds the log";
         BackupError::Damaged(format!("{path} {how}: {remedy}"))
     }
 }

@@ -168,7 +168,7 @@ impl Backups {
             if let Some(silence) = silence {
                 silence.check(&repository).await?;
                 // The new cluster need not wait for the same silence again.
-                Heartbeat::write(&repository, staged.uuid().0, node, Duration::ZERO).await?;
+                Heartbeat::write(&repository, staged.uuid().0, node, None, Duration::ZERO).await?;
             }
             staged.commit().map_err(BackupError::local)?;
             Ok(reached)

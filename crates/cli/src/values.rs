@@ -15,7 +15,7 @@ pub fn path() -> impl TypedValueParser<Value = PathBuf> {
 pub fn moment(text: &str) -> Result<SystemTime, String> {
     let text = settings::clean(text);
     let zoned = match text.rsplit_once(' ') {
-        Some((time, zone)) if zone.eq_ignore_ascii_case("utc") => format!("{time}Z"),
+        Some((time, zone)) if ["utc", "gmt"].iter().any(|name| zone.eq_ignore_ascii_case(name)) => format!("{time}Z"),
         Some((time, zone)) if zone.starts_with(['+', '-']) => format!("{time}{zone}"),
         Some((time, zone)) if zone.contains('/') && !zone.contains('[') => format!("{time}[{zone}]"),
         _ => text.to_owned(),
@@ -28,7 +28,11 @@ pub fn moment(text: &str) -> Result<SystemTime, String> {
         .ok()
         .or_else(|| Some(exact.parse_zoned_datetime(&zoned).ok().or_else(ago)?.timestamp()));
     found.and_then(|time| time.try_into().ok()).ok_or_else(|| {
-        let problem = if text.parse::<civil::DateTime>().is_ok() { "has no time zone" } else { "is no definite time" };
+        let problem = if text.parse::<civil::DateTime>().is_ok() {
+            "has no time zone"
+        } else {
+            "is no time, or one that a change of the clocks repeats or skips"
+        };
         format!(
             "{text:?} {problem}: give one such as 2027-01-31T14:02:59Z, \"2027-01-31 15:02:59 +01:00\" or \"10m ago\""
         )

@@ -26,11 +26,14 @@ pub(crate) struct Heartbeat {
     time: u64,
     pause_ms: u64,
     nonce: u32,
-    /// Version 1 lacks these two.
+    /// Version 1 lacks these three.
     #[serde(default)]
     version: u32,
     #[serde(default)]
     uuid: Option<u128>,
+    /// A hash of the address of a leader. A cluster on copied disks has the same names, but other addresses.
+    #[serde(default)]
+    address: Option<u32>,
 }
 
 /// The time for which the heartbeat has not changed.
@@ -46,7 +49,13 @@ impl Heartbeat {
     }
 
     /// Returns the silence after this heartbeat.
-    pub async fn write(repository: &Repository, uuid: u128, node: &str, pause: Duration) -> Result<Silence> {
+    pub async fn write(
+        repository: &Repository,
+        uuid: u128,
+        node: &str,
+        address: Option<u32>,
+        pause: Duration,
+    ) -> Result<Silence> {
         let nonce = u32::from_le_bytes(random()?);
         let heartbeat = Heartbeat {
             node: node.to_owned(),
@@ -55,6 +64,7 @@ impl Heartbeat {
             nonce,
             version: VERSION_MAX,
             uuid: Some(uuid),
+            address,
         };
         let bytes = serde_json::to_vec(&heartbeat).map_err(BackupError::local)?;
         repository.place.put(PATH, bytes.clone()).await?;
@@ -104,6 +114,12 @@ impl Silence {
     /// The writer of the last heartbeat.
     pub fn node(&self) -> String {
         self.heartbeat().map(|heartbeat| heartbeat.node).unwrap_or_default()
+    }
+
+    /// Whether a leader at none of these addresses may still write its next heartbeat.
+    pub fn awaits_stranger(&self, known: &[u32]) -> bool {
+        let is_strange = self.heartbeat().and_then(|it| it.address).is_some_and(|address| !known.contains(&address));
+        is_strange && !self.proves_loss() && self.since.elapsed() < self.needed(Duration::ZERO) / MISSED * 3 / 2
     }
 
     pub fn uuid(&self) -> Option<u128> {

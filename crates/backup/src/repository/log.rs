@@ -142,7 +142,15 @@ impl Repository {
     pub async fn parts(&self, uuid: u128, after: u64) -> Result<Vec<Part>> {
         let folder = folder_of(uuid);
         let part = |object: Object| Some(Part::parse(&object.path, object.bytes)?.1).filter(|part| part.last > after);
-        self.place.collect(&folder, &format!("{folder}/{after:020}"), part).await
+        let start = format!("{folder}/{after:020}");
+        let mut parts = self.place.collect(&folder, &start, part).await?;
+        // The list of a growing folder can miss one new file, and have the next one.
+        if whole_after(&parts).is_some_and(|hole| hole > after && (after > 0 || hole >= parts[0].first)) {
+            let end = parts.iter().map(|part| part.last).max();
+            parts = self.place.collect(&folder, &start, part).await?;
+            parts.retain(|part| Some(part.last) <= end);
+        }
+        Ok(parts)
     }
 
     /// The checked entries after `after`, part by part. The parts must be [`continuing`].
@@ -164,7 +172,8 @@ impl Repository {
 
     pub fn has_other_log(&self) -> BackupError {
         BackupError::Refused(format!(
-            "{} has entries that this cluster lacks, as if its disks were copied or rolled back: name another place",
+            "{} has entries that this cluster lacks, as if its disks were copied or rolled back: name another place, \
+             or stop the copy and move the folder log/ aside",
             self.address
         ))
     }

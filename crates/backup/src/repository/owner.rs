@@ -43,6 +43,7 @@ pub(crate) struct Claim {
 /// The heartbeats of one leader.
 pub(crate) struct Pulse {
     began: Instant,
+    heard: Option<Silence>,
     last: Option<Silence>,
     strangers: u32,
 }
@@ -85,17 +86,32 @@ impl Claim {
 
 impl Pulse {
     pub fn new() -> Pulse {
-        Pulse { began: Instant::now(), last: None, strangers: 0 }
+        Pulse { began: Instant::now(), heard: None, last: None, strangers: 0 }
+    }
+
+    /// A cluster on copied disks has the same uuid. So a node writes nothing while the last heartbeat is from none of
+    /// the `members`, and may get a successor. Returns `None` if it may go on.
+    pub async fn listen(&mut self, repository: &Repository, members: &[u32]) -> Result<Option<Standing>> {
+        let earlier = self.heard.take();
+        let now = Silence::begin(repository).await?;
+        self.strangers += u32::from(earlier.as_ref().is_some_and(|it| !now.continues(it)));
+        let heard = self.heard.insert(earlier.filter(|it| now.continues(it)).unwrap_or(now));
+        if !heard.awaits_stranger(members) {
+            *self = Pulse::new();
+            return Ok(None);
+        }
+        Ok(Some(if self.strangers > STRANGERS_MAX { Standing::Rival(heard.node()) } else { Standing::Waiting }))
     }
 
     /// Writes a heartbeat, or returns the node of another cluster that does.
     ///
-    /// A cluster on copied disks has the same uuid. So a new leader first looks whether its heartbeats stay.
+    /// A copy may even have the same addresses. So a new leader first looks whether its heartbeats stay.
     pub async fn beat(
         &mut self,
         repository: &Repository,
         uuid: u128,
         node: &str,
+        address: Option<u32>,
         pause: Duration,
     ) -> Result<Option<String>> {
         if let Some(last) = self.last.take().filter(|_| self.began.elapsed() < MISSED * pause) {
@@ -105,7 +121,7 @@ impl Pulse {
                 return Ok(Some(now.node()));
             }
         }
-        self.last = Some(Heartbeat::write(repository, uuid, node, pause).await?);
+        self.last = Some(Heartbeat::write(repository, uuid, node, address, pause).await?);
         Ok(None)
     }
 }

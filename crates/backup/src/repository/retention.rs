@@ -86,7 +86,10 @@ impl Retention {
                 few(ours.filter(|at| !is_needed_for_log(&all[*at..], reach_seconds, now)).collect())
             }
             Retention::Backups { keep, settings } => {
-                let is_judged = |at: &usize| all[*at].has(new.uuid, settings) || !is_in_grace(&all[*at..], now);
+                let is_settled = now.saturating_sub(new.settings_since()) >= GRACE;
+                // Nodes with different settings never settle, so each also judges the backups of its own rule.
+                let is_judged =
+                    |at: &usize| is_settled || all[*at].has(new.uuid, settings) && !is_in_grace(&all[*at..], now);
                 let judged: Vec<usize> = ours.filter(is_judged).collect();
                 let (scheduled, others): (Vec<_>, Vec<_>) = judged.iter().partition(|at| all[**at].is_scheduled());
                 let newer = |among: &[usize], at| among.iter().filter(|it| **it > at && all[**it].is_whole).count();
@@ -146,8 +149,11 @@ fn beyond_ages(all: &[Facts], among: &[usize], ages: Option<[u32; 3]>, now: u64)
 /// Whether the cluster or the settings of the first backup were replaced lately.
 fn is_in_grace(backups: &[Facts], now: u64) -> bool {
     let Some((own, later)) = backups.split_first() else { return false };
-    let is_other = |it: &&Facts| it.uuid != own.uuid || it.details.is_some_and(|it| !own.has(own.uuid, it.settings));
-    later.iter().find(is_other).is_none_or(|change| now.saturating_sub(change.settings_since()) < GRACE)
+    let settings = backups.iter().find_map(|it| it.details).map_or(0, |details| details.settings);
+    later
+        .iter()
+        .find(|it| !it.has(own.uuid, settings))
+        .is_some_and(|change| now.saturating_sub(change.settings_since()) < GRACE)
 }
 
 /// The first base serves the moments up to the next whole one. It keeps the reach that it was made for.

@@ -14,6 +14,9 @@ use super::objects::Repository;
 use super::spans::hole;
 use crate::error::{BackupError, Result};
 
+/// Even an idle cluster ships a part within this time.
+const PARTS_APART_SECONDS: u64 = 120;
+
 pub(crate) struct Route {
     pub manifest: Manifest,
     parts: Vec<Part>,
@@ -76,9 +79,21 @@ impl Repository {
             // This also explains an empty place, and a wrong key.
             let wanted = self.find(name).await?.name;
             starts.retain(|start| start.name.as_str() == wanted);
+            if let Some(later) = starts.first().filter(|start| start.date > at) {
+                return Err(BackupError::Refused(format!(
+                    "{wanted} is from {}, after {at}: leave out --name",
+                    later.date
+                )));
+            }
         }
         starts.retain(|start| start.date <= at);
         starts.sort_by_key(|start| Reverse((start.date, start.index)));
+        // After the clock was set back, a start from after that moment can have an earlier date.
+        if let Some(uuid) = starts.first().map(|start| start.uuid).filter(|_| name.is_none()) {
+            let passes = |part: &Part| part.to > at && part.to.seconds() <= at.seconds() + PARTS_APART_SECONDS;
+            let end = self.parts(uuid, 0).await?.into_iter().find(passes).map_or(u64::MAX, |part| part.last);
+            starts.retain(|start| start.uuid != uuid || start.index < end);
+        }
         starts.dedup_by_key(|start| start.uuid);
         for start in starts {
             let all = self.parts(start.uuid, start.index).await?;
@@ -94,13 +109,25 @@ impl Repository {
             return Ok(Route { manifest: self.manifest(&start.name).await?.0, parts, until: Some(at) });
         }
         let flaw = flaws.pop().map(|flaw| format!(" ({flaw})")).unwrap_or_default();
-        Err(BackupError::Refused(format!("{} does not reach {at}{flaw}. {}", self.address, self.reachable().await?)))
+        Err(BackupError::Refused(format!(
+            "{} does not reach {at}{flaw}. {}. Without both, you get the latest moment",
+            self.address,
+            self.reachable().await?
+        )))
     }
 
     /// A missing part is an error, so that nobody loses the later writes without knowing.
     async fn route_to_latest(&self) -> Result<Route> {
-        let manifest = self.newest_start().await?;
+        let mut manifest = self.newest_start().await?;
         let uuid = manifest.origin.uuid;
+        // The log may lead past an incomplete one.
+        let whole = self.starts(&mut Vec::new()).await?.into_iter().filter(|start| start.uuid == uuid);
+        if let Some(start) = whole.max_by_key(|start| start.index).filter(|start| start.index < manifest.index) {
+            let (parts, _) = continuing(&self.parts(uuid, start.index).await?, start.index);
+            if parts.last().is_some_and(|part| part.last >= manifest.index) {
+                manifest = self.manifest(&start.name).await?.0;
+            }
+        }
         let all = self.parts(uuid, manifest.index).await?;
         let (parts, beyond) = continuing(&all, manifest.index);
         match hole(uuid, parts.last().map_or(manifest.index, |part| part.last), beyond) {

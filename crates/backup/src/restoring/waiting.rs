@@ -80,7 +80,7 @@ impl Waiting {
         let (staged, reached) = staged?;
         self.check(&manifest, &silence).await?;
         let pause = Heartbeat::pause(Some(self.silence));
-        let claim = Heartbeat::write(repository, staged.uuid().0, node, pause).await?;
+        let claim = Heartbeat::write(repository, staged.uuid().0, node, None, pause).await?;
         sleep(pause).await;
         self.check(&manifest, &claim).await?;
         let (name, date) = (reached.name, Date::from(reached.time));

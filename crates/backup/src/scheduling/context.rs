@@ -8,10 +8,12 @@ use tokio::sync::watch;
 use super::progress::{Cause, Keys};
 use crate::Backups;
 use crate::error::{BackupError, Result};
-use crate::repository::{Claim, Made, Repository, Series};
+use crate::repository::{Claim, Made, Repository, Series, unix_seconds};
 
 /// The name of the schedule, and of the lock for backups and bases.
 pub(super) const NAME: &str = "slimcluster/backup";
+/// A pipeline may ask for a backup every minute, and each base stays for the whole reach of the log.
+const REQUESTED_BASE_EVERY_SECONDS: u64 = 3_600;
 
 #[derive(Clone)]
 pub(crate) struct Context {
@@ -56,7 +58,10 @@ impl Context {
     /// damage, so the log then gets a checked base too.
     pub async fn request(&self, kv: &Kv, cause: Cause) -> Result<u64, WriteError> {
         let revision = self.keys(Series::Backups).request(kv, cause).await?;
-        if cause != Cause::Schedule && self.settings.log_reach.is_some() {
+        let is_old = |base: Made| unix_seconds().abs_diff(base.time) >= REQUESTED_BASE_EVERY_SECONDS;
+        let wants_base =
+            cause == Cause::Operator || cause == Cause::Other && self.last(Series::Bases).is_none_or(is_old);
+        if wants_base && self.settings.log_reach.is_some() {
             self.keys(Series::Bases).request(kv, Cause::Other).await?;
         }
         Ok(revision)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use slimcluster::Term;
+use slimcluster::{Member, MemberState, Term};
 use tokio::time::{Instant, sleep};
 
 use super::context::{Access, Context, NAME};
@@ -34,6 +34,7 @@ struct Lookout<'a> {
     began: Instant,
     claim: Claim,
     pulse: Pulse,
+    has_listened: bool,
     /// The last look, if it has found everything in order.
     settled: Option<Instant>,
 }
@@ -41,7 +42,17 @@ struct Lookout<'a> {
 pub(super) async fn run(context: &Context, repository: &Repository, report: impl Fn(Option<BackupError>)) {
     let (keys, pause) = (context.keys(Series::Backups), Heartbeat::pause(context.settings.restore_after));
     let (claim, pulse) = (Claim::default(), Pulse::new());
-    let mut lookout = Lookout { context, repository, keys, pause, began: Instant::now(), claim, pulse, settled: None };
+    let mut lookout = Lookout {
+        context,
+        repository,
+        keys,
+        pause,
+        began: Instant::now(),
+        claim,
+        pulse,
+        has_listened: false,
+        settled: None,
+    };
     let mut seen: Option<Situation> = None;
     let mut next = None;
     loop {
@@ -91,17 +102,27 @@ impl Lookout<'_> {
         if let Some(node) = &now.rival {
             return Err(self.taken_by(node));
         }
-        let (standing, is_lost) = match looked {
+        let (mut standing, is_lost) = match looked {
             Some(_) => (Standing::Owner, false),
             None => self.claim.look(self.repository, now.uuid, now.last.as_ref()).await?,
         };
         let leads = now.leads_in.is_some();
         let cluster = &self.context.cluster;
+        let mut members = cluster.members();
+        members.retain(|member| member.state == MemberState::Alive);
+        let address = |member: &Member| crc32c::crc32c(member.address.to_string().as_bytes());
+        if matches!(standing, Standing::Owner | Standing::Unrecorded) && !self.has_listened {
+            let doubt = self.pulse.listen(self.repository, &Vec::from_iter(members.iter().map(address))).await?;
+            self.has_listened = doubt.is_none();
+            standing = doubt.unwrap_or(standing);
+        }
+        self.has_listened |= standing == Standing::Claimed;
+        let own = members.iter().find(|member| member.id == cluster.node_id()).map(address);
         let rival = match &standing {
             _ if !leads => None,
             Standing::Waiting => None,
             Standing::Rival(node) => Some(node.clone()),
-            _ => self.pulse.beat(self.repository, now.uuid, cluster.node_name(), self.pause).await?,
+            _ => self.pulse.beat(self.repository, now.uuid, cluster.node_name(), own, self.pause).await?,
         };
         if let Some(node) = rival {
             // Without the note, the next heartbeat shows the rival again.

@@ -78,7 +78,10 @@ impl Delay {
 
     fn problem(&self) -> Option<Problem> {
         let figures = self.figures();
-        let reason = figures.reason.as_deref().unwrap_or("the place is slow, or the log waits for its base");
+        let reason = figures
+            .reason
+            .as_deref()
+            .unwrap_or("the place is slow, or the log waits for its base, or for the silence of a former owner");
         let text = format!("the log in the place of the backups is more than {LATE_AFTER:?} behind: {reason}");
         (figures.safe_until.elapsed() > LATE_AFTER).then(|| Problem::custom("backup_log_late", text, REMEDY))
     }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::coverage::Coverage;
 use super::delay::Delay;
 use crate::error::{BackupError, Result};
-use crate::repository::{Made, Part, Repository, Series, Tail, whole_after};
+use crate::repository::{Catalog, Made, Part, Repository, Series, Tail, whole_after};
 use crate::scheduling::{Access, Cause, Context};
 
 const SHIP_EVERY: Duration = Duration::from_secs(1);
@@ -19,6 +19,8 @@ const IDLE_EVERY: Duration = Duration::from_secs(60);
 const PART_BYTES: usize = 8 << 20;
 /// After this many parts, the shipper looks whether the earlier ones are still there.
 const PARTS_PER_AUDIT: u32 = 300;
+/// It also looks after this time, unless the cluster is idle.
+const AUDIT_EVERY: Duration = Duration::from_secs(300);
 
 /// Why a turn has ended early.
 pub(super) enum Stop {
@@ -37,6 +39,7 @@ pub(super) struct Shipper<'a> {
     coverage: RefCell<Coverage>,
     /// The number of parts since the last audit, and the last entry in them.
     unaudited: Cell<(u32, u64)>,
+    has_unaudited_writes: Cell<bool>,
 }
 
 impl From<BackupError> for Stop {
@@ -52,8 +55,17 @@ impl<'a> Shipper<'a> {
         delay: &'a Delay,
         lacked: Option<u64>,
     ) -> Result<Self> {
-        let (coverage, unaudited) = Default::default();
-        Ok(Shipper { context, repository, delay, uuid: context.uuid()?, lacked, coverage, unaudited })
+        let (coverage, unaudited, has_unaudited_writes) = Default::default();
+        Ok(Shipper {
+            context,
+            repository,
+            delay,
+            uuid: context.uuid()?,
+            lacked,
+            coverage,
+            unaudited,
+            has_unaudited_writes,
+        })
     }
 
     pub async fn run(&self, hold: &Hold, reach: Duration) -> Result<(), Stop> {
@@ -102,6 +114,7 @@ impl<'a> Shipper<'a> {
                 shipped = began;
                 self.delay.figures().sent_bytes += part.bytes;
                 self.unaudited.update(|(count, _)| (count + 1, part.last));
+                self.has_unaudited_writes.update(|has| has || !log.is_idle);
                 self.coverage.borrow_mut().add(part);
             }
             if is_last {
@@ -136,6 +149,7 @@ impl<'a> Shipper<'a> {
     /// Asks for bases, and audits the place. Neither holds up the next part.
     async fn watch(&self, reach: Duration) -> Result<()> {
         let (cluster, keys) = (&self.context.cluster, self.context.keys(Series::Bases));
+        let mut audited = Instant::now();
         loop {
             let is_due = keys.local(&cluster.kv()).is_due();
             let suffices = |base: Made| {
@@ -146,9 +160,16 @@ impl<'a> Shipper<'a> {
                 // The next look tries again.
                 let _ = keys.request(&cluster.kv(), Cause::Schedule).await;
             }
-            if let (PARTS_PER_AUDIT.., last) = self.unaudited.get() {
+            let (count, last) = self.unaudited.get();
+            if count >= PARTS_PER_AUDIT || self.has_unaudited_writes.get() && audited.elapsed() >= AUDIT_EVERY {
+                audited = Instant::now();
                 self.unaudited.take();
-                if self.audit().await?.iter().all(|part| part.last < last) {
+                self.has_unaudited_writes.take();
+                let end = self.audit().await?.iter().map(|part| part.last).max().unwrap_or(0);
+                if end > cluster.status().commit_index.0 {
+                    return Err(self.repository.has_other_log());
+                }
+                if end < last {
                     return Err(BackupError::Place(format!("{} has lost the newest entries", self.repository.address)));
                 }
             }
@@ -163,7 +184,8 @@ impl<'a> Shipper<'a> {
         repository.check_owner(uuid).await?;
         let mut parts = Vec::new();
         if let Some(base) = self.base() {
-            if repository.names(Series::Bases).await?.iter().all(|name| name.as_str() != base.name) {
+            let bases = Catalog::read(repository, Series::Bases).await?.into_list();
+            if !bases.iter().any(|it| it.name == base.name && it.contents.is_ok()) {
                 self.coverage.borrow_mut().break_at(base.index + 1);
             }
             parts = repository.parts(uuid, base.index).await?;

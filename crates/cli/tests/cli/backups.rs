@@ -23,8 +23,9 @@ fn sees(nodes: &Nodes, names: &str, path: &str, text: &str) {
 }
 
 /// Agents with backups in the folder `place`.
-pub fn start() -> Nodes {
+pub fn start(options: &[(&str, &str)]) -> Nodes {
     start_with(|nodes| {
+        let nodes = options.iter().fold(nodes, |nodes, (name, value)| nodes.with_option(name, value));
         let [place, key] = ["place", "key"].map(|name| nodes.dir().join(name).display().to_string());
         fs::create_dir(&place).and_then(|()| fs::write(&key, KEY)).unwrap();
         let nodes = nodes.with_option("--backup", &place).with_option("--backup-key-file", &key);
@@ -34,7 +35,7 @@ pub fn start() -> Nodes {
 
 #[test]
 fn agents_back_up_report_their_trouble_and_come_back() {
-    let mut nodes = start();
+    let mut nodes = start(&[]);
     let folder = nodes.dir().to_owned();
     let url = format!("--url={}", nodes.named("n1").unwrap().http());
     let cli = |line: &str| cli_with(KEY, &folder, line);

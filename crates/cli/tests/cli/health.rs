@@ -79,7 +79,7 @@ fn the_alert_rules_use_only_metrics_that_exist() {
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/alerts.yml");
     // A remedy names this function.
     let rules = fs::read_to_string(rules).unwrap().replace("slimcluster_backup::start", "");
-    let mut nodes = super::backups::start();
+    let mut nodes = super::backups::start(&[("--backup-log", "1d")]);
     await_status(&nodes, 0, "tolerates 1 failure");
     let metrics = metrics(&nodes);
     let words = rules.split(|letter: char| !letter.is_ascii_lowercase() && letter != '_');

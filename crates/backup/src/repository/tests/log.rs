@@ -106,3 +106,15 @@ async fn a_cluster_on_copied_disks_adds_nothing_to_the_log() {
     (13..15).for_each(|date| copy.commit_at(date));
     assert_eq!(copy.ship(&mut copy.tail().await.unwrap(), 1).await, Err(copy.repository(false).has_other_log()));
 }
+
+#[tokio::test]
+async fn the_log_leads_past_a_base_that_is_incomplete_or_has_too_early_a_date() {
+    let mut world = world(0, [20, 30, 15]).await;
+    let mut tail = world.tail().await.unwrap();
+    world.attempt(Series::Bases, Some("b")).await.unwrap();
+    world.commit_at(40);
+    world.ship(&mut tail, 1).await.unwrap();
+    assert_eq!(world.reach(Some(25)).await, Ok((FOUNDED, 2)));
+    world.objects().by_path.retain(|path, _| !path.starts_with("base-chunks"));
+    assert_eq!(world.reach(None).await, Ok((FOUNDED, 5)));
+}

@@ -165,6 +165,18 @@ async fn nothing_within_the_promised_age_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_second_change_of_the_rule_has_its_week_too() {
+    let mut model = Model::new(0).await;
+    for (count, days) in [(90, 2), (91, 9), (1, 6)] {
+        model.world.keep = newest(count);
+        for _ in 0..days * DAY / STEP {
+            model.step().await;
+        }
+    }
+    assert_eq!(model.names().await.len() as u64, 1 + 11 * DAY / STEP + 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_place_stops_growing() {
     let mut model = Model::new(0).await;
     model.step().await;

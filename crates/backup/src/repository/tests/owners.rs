@@ -11,13 +11,28 @@ async fn a_new_leader_tells_a_cluster_on_copied_disks_from_one_late_heartbeat() 
         let world = World::new(0, 1);
         let (mut pulse, mut rival) = (Pulse::new(), None);
         for count in 0..3 {
-            rival = pulse.beat(&world.repository(false), FOUNDED, "n2", PAUSE).await.unwrap();
+            rival = pulse.beat(&world.repository(false), FOUNDED, "n2", Some(1), PAUSE).await.unwrap();
             if count < strangers {
                 world.beat().await.unwrap();
             }
             sleep(PAUSE).await;
         }
         assert_eq!(rival, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_listens_before_it_writes_after_a_leader_at_another_address() {
+    for (member, beats, expected) in [(1, 3, "+"), (2, 1, "..+"), (2, 2, "...+"), (2, 3, "..-")] {
+        let (world, mut pulse) = (World::new(0, 1), Pulse::new());
+        for (count, expected) in expected.chars().enumerate() {
+            if count < beats {
+                world.beat().await.unwrap();
+            }
+            let standing = pulse.listen(&world.repository(false), &[member]).await.unwrap();
+            assert_eq!(standing.map_or('+', |it| if it == Standing::Waiting { '.' } else { '-' }), expected, "{beats}");
+            sleep(PAUSE).await;
+        }
     }
 }
 

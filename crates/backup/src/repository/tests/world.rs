@@ -179,7 +179,7 @@ impl World {
     }
 
     pub async fn beat(&self) -> Result<()> {
-        Heartbeat::write(&self.repository(false), self.uuid, "n1", PAUSE).await.map(drop)
+        Heartbeat::write(&self.repository(false), self.uuid, "n1", Some(1), PAUSE).await.map(drop)
     }
 
     /// Waits like a leader, until the place is its own or a rival shows.
