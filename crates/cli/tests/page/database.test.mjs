@@ -26,6 +26,9 @@ test('an operator sees the numbers of all copies of a database, and the last bac
   await sees(cell('database', 'last migration'), /^12$/);
   await sees(cell('database', 'size'), 'KiB');
   await sees(cell('backup', 'last good one'), / ago$/);
+  const top = async id => (await page.locator(id).boundingBox()).y;
+  const tops = await Promise.all(['#table-database', '#table-backup', '#nodes', '#leaders'].map(top));
+  assert.deepEqual(tops, tops.toSorted((a, b) => a - b), 'the things of the user come first');
   for (const width of [360, 768, 1280]) {
     await page.setViewportSize({ width, height: 900 });
     await screenshot(page, `database-${width}`);

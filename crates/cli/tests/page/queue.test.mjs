@@ -6,6 +6,7 @@ import { assertUsable, built, openPage, screenshot, sees, startCopies, until } f
 
 const KEY = { SLIMCLUSTER_KEY: '0123456789abcdef'.repeat(4) };
 const LONG = `<b>&#?${'W'.repeat(94)}`;
+const TRACEBACK = `Traceback (most recent call last):\n${'  File "tax.py", line 7\n    rate(land)\n'.repeat(90)}KeyError: 'land'\n`;
 
 test('an operator works with a queue', { timeout: 240_000 }, async t => {
   const { address } = await startCopies(t, 'jobs', 18_091, KEY);
@@ -22,7 +23,7 @@ test('an operator works with a queue', { timeout: 240_000 }, async t => {
     await post(queue, `jobs/${id}/fail`, { token, error, give_up: true });
   };
   await until('queue on all nodes', () => post('invoices', 'jobs?delay_ms=5400000', { order: 1 }));
-  for (const key of ['anna', 'anna', 'bert', 'carl']) await addDead('invoices', key, { customer: key, cents: 1_999 }, 'the tax service answers 503');
+  for (const key of ['anna', 'anna', 'bert', 'carl']) await addDead('invoices', key, { customer: key, cents: 1_999 }, key === 'carl' ? TRACEBACK : 'the tax service answers 503');
   await addDead(LONG, LONG, `<b>${'x'.repeat(900)}end`, LONG.repeat(5));
   for (let order = 2; order < 33; order++) await post('invoices', 'jobs', { order });
   await claim('invoices', 1);
@@ -59,8 +60,8 @@ test('an operator works with a queue', { timeout: 240_000 }, async t => {
     assert.equal(await row('jobs').count(), 0);
     await page.keyboard.press('Enter');
     await sees(page.locator('header .alarm'), '1 paused queue');
-    await row('jobs', LONG).locator('summary').click();
-    await sees(row('jobs').locator('pre'), /^"<b>x{900}end"$/);
+    await row('jobs', LONG).locator('summary').first().click();
+    await sees(row('jobs').locator('pre').first(), /^"<b>x{900}end"$/);
     await fitsAllScreens('long-job');
     await press(page, 'Resume');
     await press(row('jobs'), 'Delete');
@@ -80,6 +81,16 @@ test('an operator works with a queue', { timeout: 240_000 }, async t => {
     await sees(row('workers', 'worker-7'), 'HTTP client');
   });
 
+  await t.test('the newest dead job is first, with its traceback folded', async () => {
+    const error = row('jobs').first().locator('details.bad');
+    await sees(error.locator('summary'), /^KeyError: 'land'$/);
+    assert(await error.locator('pre').isHidden());
+    await error.locator('summary').click();
+    assert.match(await error.locator('pre').innerText(), /^Traceback.*\n {2}File[^]*\n\[\.\.\.\]\n[^]*\nKeyError/);
+    await error.locator('summary').click();
+    await sees(page.locator('#retry-all'), 'Retry all 4');
+  });
+
   await t.test('a phone is enough for each action', async () => {
     await press(page, 'Pause');
     await page.locator('#queue-paused').waitFor();
@@ -88,7 +99,7 @@ test('an operator works with a queue', { timeout: 240_000 }, async t => {
     await page.setViewportSize({ width: 360, height: 700 });
     await press(row('jobs', 'bert'), 'Retry');
     await find('anna');
-    await press(page, 'Retry all');
+    await press(page, 'Retry all 2');
     await sees(tabs, '33 ready1 delayed1 running1 dead');
     await find('');
     await open('delayed');

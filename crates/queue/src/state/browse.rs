@@ -29,7 +29,8 @@ pub(crate) struct WorkerView {
 type Item = (JobId, usize, (u64, u64));
 
 impl Backlog {
-    /// Delayed jobs come by their due times, ready ones by key and priority, and the others by their ids.
+    /// Delayed jobs come by their due times, ready ones by key and priority, and the others by their ids. The newest
+    /// dead job comes first.
     pub fn browse(&self, state: JobState, mut cursor: Cursor, limit: usize) -> (Vec<JobId>, Option<Cursor>) {
         let from = JobId(cursor.0[0].1);
         let items: &mut dyn Iterator<Item = Item> = match state {
@@ -37,7 +38,10 @@ impl Backlog {
             JobState::Ready if self.ready.count() == 0 => return (Vec::new(), None),
             JobState::Ready => &mut self.lines.seats_from(cursor.0[0]).map(|(id, seat)| (id, 0, seat)),
             JobState::Running => &mut self.claims.iter_from(&from).map(|(id, _)| (*id, 0, (0, id.0))),
-            JobState::Dead => &mut self.dead.iter_from(&from).map(|(id, ())| (*id, 0, (0, id.0))),
+            JobState::Dead => {
+                let end = JobId((!from.0).saturating_add(1));
+                &mut self.dead.iter_below(end).map(|(id, ())| (*id, 0, (0, !id.0)))
+            }
         };
         let mut found = Vec::new();
         for (looked_at, (id, index, (high, low))) in items.enumerate() {

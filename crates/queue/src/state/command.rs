@@ -171,10 +171,15 @@ pub(crate) enum Ending {
 }
 
 impl Ending {
-    /// Cuts a long error, so that a report of many jobs fits into one command.
+    /// Cuts a long error, so that a report of many jobs fits into one command. A traceback has its cause at either end.
     pub fn shortened(mut self) -> Self {
-        if let Ending::Failed(error, _) | Ending::GaveUp(error) | Ending::Unreadable(error) = &mut self {
-            error.truncate(beginning(error, ERROR_BYTES_MAX).len());
+        const GAP: &str = "\n[...]\n";
+        if let Ending::Failed(error, _) | Ending::GaveUp(error) | Ending::Unreadable(error) = &mut self
+            && error.len() > ERROR_BYTES_MAX
+        {
+            let head = beginning(error, ERROR_BYTES_MAX / 3);
+            let end = (error.len() + head.len() + GAP.len() - ERROR_BYTES_MAX..).find_map(|start| error.get(start..));
+            *error = [head, GAP, end.unwrap_or_default()].concat();
         }
         self
     }

@@ -46,11 +46,12 @@ async fn dead_jobs_are_listed_in_pages_and_retried_or_deleted() {
     desk.work(&test[0], 1);
     test[0].push_all([1, 2, 3]).await;
     for _ in 0..3 {
-        desk.next().await.end(Err(JobError::give_up(format!("x{}", "é".repeat(1_000)))));
+        desk.next().await.end(Err(JobError::give_up(format!("x{}z", "é".repeat(1_000)))));
     }
     until(&test[0], |counts| counts.dead == 3).await;
     let page = test[0].dead(None, 2).await.unwrap();
     assert_eq!((page.len(), page[0].error.as_ref().unwrap().len()), (2, 1_023));
+    assert!(page[0].error.as_ref().is_some_and(|error| error.starts_with("xé") && error.ends_with("éz")));
     assert_eq!(test[0].dead(Some(page[1].id), 2).await.unwrap()[0].payload(), Ok(3));
 
     assert!(!test[0].cancel(page[0].id).await.unwrap() && test[0].delete(page[0].id).await.unwrap());

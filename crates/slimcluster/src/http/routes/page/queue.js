@@ -67,8 +67,16 @@ function showQueue() {
   const hasJobs = queue?.[state] > 0 && id === undefined;
   $('retry-all').hidden = !hasJobs || state !== 'dead';
   $('delete-all').hidden = !hasJobs || state === 'running';
+  show($('retry-all'), `Retry ${allChosen()}`);
+  show($('delete-all'), `Delete ${allChosen()}`);
   if (queue) loadJobs(chosen);
   else showJobs(chosen, { jobs: [] }, 'This node knows no queue of this name.');
+}
+
+/** The jobs of one key are counted only if they fit on one page. */
+function allChosen() {
+  const count = chosen.key ? chosen.found : rowsOf(work.nodes[0], 'queue').get(chosen.queue)?.[chosen.state];
+  return count === undefined ? 'all' : `all ${number(count)}`;
 }
 
 async function loadJobs(wanted) {
@@ -93,6 +101,7 @@ function showJobs(wanted, { jobs, next }, problem) {
   const nothing = next ? 'No such job is on this page.' : `There is no such job.${/^\d+$/.test(wanted.key) ? ` For an id, give #${wanted.key}.` : ''}`;
   show($('jobs-note'), problem ?? (jobs.length ? '' : nothing), problem ? 'warn' : 'none');
   $('jobs').hidden = !jobs.length;
+  wanted.found = problem || next || wanted.pages.length ? undefined : jobs.length;
   [$('previous-page').hidden, $('next-page').hidden] = [!wanted.pages.length, !next];
   $('next-page').onclick = () => choose({ ...wanted, pages: [...wanted.pages, next] });
   list($('jobs').tBodies[0], jobs, job => `${job.id} ${job.state}`, job => createJob(wanted.queue, job), (row, job) => {
@@ -104,8 +113,17 @@ function showJobs(wanted, { jobs, next }, problem) {
     show(time.firstChild, job[field] ? `${word} ${seconds >= 1 ? `in ${age(seconds)}` : `${age(Math.max(0, -seconds))} ago`}` : '-');
     show(time.lastChild, job[field] ? new Date(job[field]).toLocaleString('sv') : '');
     show(attempts, number(job.attempt));
-    show(content.lastChild, job.error ?? '');
+    showError(content.lastChild, job.error ?? '');
   });
+}
+
+/** Python names the cause in the last line of a traceback, and most other languages in the first. */
+function showError(details, error) {
+  const lines = error.trim().split('\n');
+  const cause = lines.at(lines[0].startsWith('Traceback') ? -1 : 0);
+  details.hidden = !error;
+  show(details.firstChild, cause.length > 200 ? `${cause.slice(0, 200)}…` : cause);
+  show(details.lastChild, error);
 }
 
 const payloadOf = ({ payload }) => (typeof payload === 'string' ? payload || '(empty)' : `base64: ${payload.base64}`);
@@ -125,7 +143,9 @@ function createJob(queue, job) {
     const found = text && JSON.parse(text);
     show(whole, found ? payloadOf(found) : (error ?? 'The job has ended.'));
   };
-  content.append(details, element('small', '', 'bad'));
+  const error = element('details', '', 'bad');
+  error.append(element('summary'), Object.assign(element('pre'), { tabIndex: 0 }));
+  content.append(details, error);
   for (const [verb, action, text] of STATES.get(job.state).actions) {
     const title = `${verb}: job ${job.id}`;
     actions.append(button(verb, title, () => changeQueue({ title: `${title}?`, text, yes: verb }, action, { id: job.id })));
@@ -161,12 +181,12 @@ async function changeQueue(question, action, body) {
 
 function changeAll(verb, action, effect) {
   const { queue, state, key } = chosen;
-  const text = `This concerns all ${state} jobs of ${queue}${key ? ` with the key ${key}` : ''}, not only this page. ${effect}`;
-  changeQueue({ title: `${verb} ${state} jobs?`, text, yes: verb }, action, { state, key });
+  const text = `This concerns ${allChosen()} ${state} jobs of ${queue}${key ? ` with the key ${key}` : ''}, not only this page. ${effect}`;
+  changeQueue({ title: `${verb} ${allChosen()} ${state} jobs?`, text, yes: `${verb} all` }, action, { state, key });
 }
 
-$('retry-all').onclick = () => changeAll('Retry all', 'retry-dead', 'They become ready, with all their attempts.');
-$('delete-all').onclick = () => changeAll('Delete all', 'clear', `They are deleted permanently. ${NO_WAY_BACK}`);
+$('retry-all').onclick = () => changeAll('Retry', 'retry-dead', 'They become ready, with all their attempts.');
+$('delete-all').onclick = () => changeAll('Delete', 'clear', `They are deleted permanently. ${NO_WAY_BACK}`);
 $('previous-page').onclick = () => choose({ ...chosen, pages: chosen.pages.slice(0, -1) });
 $('find').onchange = () => choose({ ...chosen, pages: [] });
 $('pause').onclick = () => {

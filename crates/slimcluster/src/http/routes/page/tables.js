@@ -93,7 +93,8 @@ function layoutOf({ name, columns }) {
 }
 
 function showTables(nodes) {
-  const shown = (nodes[0].tables ?? []).filter(table => table.rows.length).reverse();
+  const rank = table => ['backup_log', 'backup', 'queue', 'database'].indexOf(table.name);
+  const shown = (nodes[0].tables ?? []).filter(table => table.rows.length).sort((a, b) => rank(b) - rank(a));
   list($('tables'), shown, table => table.name, createTable, () => {});
   for (const table of shown) {
     const { cells, order } = layoutOf(table);
