@@ -7,8 +7,9 @@ use std::process::Command;
 use std::sync::Arc;
 
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
-use tokio_rustls::rustls::{ALL_VERSIONS, ClientConfig, RootCertStore};
+use tokio_rustls::rustls::{ALL_VERSIONS, ClientConfig, HandshakeKind, RootCertStore};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::servers::*;
@@ -201,11 +202,33 @@ async fn a_client_is_admitted_only_if_etcd_admits_it_and_a_refusal_names_the_cau
         ("ca", "extendedKeyUsage=serverAuth", "clientAuth"),
         ("ca", &format!("{CA} 1.2.3.4=critical,ASN1:NULL"), "1.2.3.4"),
         ("root-names", "subjectAltName=DNS:a.test", ""),
-        ("root-names", "subjectAltName=DNS:b.test", "NameConstraintViolation"),
+        ("root-names", "subjectAltName=DNS:b.test", r#""b.test" outside"#),
         ("root-names", &format!("{CA} subjectAltName=DNS:b.test"), "name constraints"),
     ] {
         files.make("own", P256, issuer, "", extensions);
         expect("own", cause, true, extensions).await;
+    }
+    // The names before the double space are admitted.
+    for (constraint, names) in [
+        ("permitted;URI:a.test", "URI:spiffe://a.test/b URI:https://u@b.A.test:1 DNS:b.test  URI:spiffe://ba.test"),
+        ("permitted;URI:.a.test", "URI:s://b.a.test  URI:s://a.test URI:s://b.a.test@c.test URI:s://c.test/.a.test"),
+        (
+            "excluded;URI:a.test",
+            "URI:s://b.test  URI:s://b.a.test URI:s://10.0.0.1 URI:urn:a URI:s://b.test,URI:s://a.test",
+        ),
+        ("permitted;email:a.test", "email:u@a.test email:u@b.a.test  email:a.test@b.test"),
+        ("permitted;email:u@a.test", "email:u@A.test  email:U@a.test email:u@b.a.test"),
+        ("permitted;URI:a.test,permitted;DNS:a.test,excluded;DNS:b.a.test", "DNS:c.a.test  DNS:c.b.a.test DNS:b.test"),
+        ("permitted;URI:a.test,permitted;IP:10.0.0.0/255.0.0.0", "IP:10.1.2.3  IP:11.0.0.0 IP:a00::1"),
+    ] {
+        files.make("team", P256, "ca", "", &format!("{CA} nameConstraints=critical,{constraint}"));
+        files.make("group", P256, "team", "", CA);
+        for (names, cause) in names.split("  ").zip(["", "outside the name constraints"]) {
+            for name in names.split(' ') {
+                files.make("own", P256, "group", "", &format!("subjectAltName={name}"));
+                expect("own", cause, true, &format!("{name} below {constraint}")).await;
+            }
+        }
     }
 }
 
@@ -225,6 +248,27 @@ async fn a_client_needs_the_key_of_its_certificate_in_both_versions_of_tls() {
             let client = client.with_protocol_versions(&[version]).unwrap().with_root_certificates(roots.clone());
             let client = client.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(shown)));
             assert_eq!(files.handshake("server", "ca", client).await.is_ok(), owner == "own", "{key} {version:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_connection_shows_its_client_certificate_anew() {
+    let Some(files) = Files::new() else { return };
+    let client = files.client("server", "ca");
+    for (ca, second) in [(None, HandshakeKind::Resumed), (Some(files.pem("ca")), HandshakeKind::Full)] {
+        let server = Arc::new(tls::server_config(&files.pem("server"), &files.key("server"), ca.as_deref()).unwrap());
+        let mut client = client.clone();
+        client.resumption = Default::default();
+        let client = TlsConnector::from(Arc::new(client));
+        for kind in [HandshakeKind::Full, second] {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let accept = TlsAcceptor::from(Arc::clone(&server)).accept(far);
+            let (mut near, mut far) =
+                tokio::try_join!(client.connect("127.0.0.1".try_into().unwrap(), near), accept).unwrap();
+            // The tickets arrive with the first data.
+            tokio::try_join!(far.write_u8(1), near.read_u8()).unwrap();
+            assert_eq!(far.get_ref().1.handshake_kind(), Some(kind));
         }
     }
 }

@@ -8,9 +8,9 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, SignatureVerificationAlgor
 use tokio_rustls::rustls::{CertificateError, Error, OtherError};
 use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner, Version};
 use x509_cert::der::asn1::{AnyRef, UintRef};
-use x509_cert::der::oid::ObjectIdentifier;
 use x509_cert::der::oid::db::{DB, rfc5280};
-use x509_cert::der::{self, Decode as _, Encode as _, EncodeValue, Reader as _, SliceReader};
+use x509_cert::der::oid::{AssociatedOid, ObjectIdentifier};
+use x509_cert::der::{self, Decode, Encode as _, EncodeValue, Reader as _, SliceReader};
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
 
@@ -170,6 +170,14 @@ impl Certificate {
 
     pub fn has(&self, extension: ObjectIdentifier) -> bool {
         self.extensions().any(|it| it.extn_id == extension)
+    }
+
+    /// The extension, and whether it is critical.
+    pub fn extension<'a, T: Decode<'a, Error = der::Error> + AssociatedOid>(
+        &'a self,
+    ) -> Result<Option<(bool, T)>, Error> {
+        let malformed = |error| refusal(format!("{self} has a malformed extension ({error}); make it anew"));
+        self.body().get_extension().map_err(malformed)
     }
 
     /// No policy is checked. etcd 3.4 and release 0.1.2 accept constraints that are not critical.

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use slimcluster::{BoxError, StartError};
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::client::verify_server_name;
+use tokio_rustls::rustls::client::{Resumption, verify_server_name};
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring, verify_tls13_signature_with_raw_key};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::NoServerSessionStorage;
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, InvalidMessage,
@@ -16,7 +17,7 @@ use tokio_rustls::rustls::{
 use x509_cert::der::oid::db::rfc5280::ID_CE_SUBJECT_ALT_NAME;
 
 use super::certificate::{Certificate, Purpose, refusal};
-use super::pem::wrong_file;
+use super::pem::{self, wrong_file};
 use super::trust::Trust;
 use super::{curves, identity};
 
@@ -30,6 +31,11 @@ pub fn server_config(certificate: &Path, key: &Path, client_ca: Option<&Path>) -
     };
     let mut config = builder.with_cert_resolver(identity::load(&provider, certificate, key)?);
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    if client_ca.is_some() {
+        // rustls checks no certificate when it resumes a session, so an expired one would work forever.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+    }
     Ok(config)
 }
 
@@ -42,6 +48,7 @@ pub fn client_config(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<Clie
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = vec![b"h2".to_vec()];
+    config.resumption = Resumption::disabled();
     Ok(config)
 }
 
@@ -77,7 +84,8 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 fn trust(provider: &CryptoProvider, option: &'static str, file: &Path) -> Result<Arc<Trust>, StartError> {
-    Trust::load(file, provider.signature_verification_algorithms).map(Arc::new).map_err(wrong_file(option, file))
+    let trust = pem::certificates(file).and_then(|all| Trust::new(&all, provider.signature_verification_algorithms));
+    trust.map(Arc::new).map_err(wrong_file(option, file))
 }
 
 /// Both sides prove in the same way that they own their key. The functions of rustls refuse certificates of version 1.

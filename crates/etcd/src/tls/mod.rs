@@ -2,12 +2,13 @@
 //! rustls does with ring.
 //!
 //! Reading order: `pem` (the files), `certificate` (one of them), `curves` (the ECDSA that ring lacks), `identity` (our
-//! own key), `trust` (the chain of the other side), `handshake` (the connection to rustls).
+//! own key), `trust` (the chain of the other side), `names`, `handshake` (the connection to rustls).
 
 mod certificate;
 mod curves;
 mod handshake;
 mod identity;
+mod names;
 mod pem;
 mod trust;
 

@@ -3,16 +3,13 @@
 //! webpki then judges the same chain, unless it refuses that kind on principle. It cannot be the only judge, because it
 //! ignores the dates, the purposes and the path length of the trusted certificate.
 
-use std::path::Path;
-
 use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::{CertificateError, DistinguishedName, Error};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
-use x509_cert::der::oid::db::rfc5280::ID_CE_NAME_CONSTRAINTS;
 
 use super::certificate::{Algorithm, Certificate, Purpose, refusal};
-use super::{curves, pem};
+use super::{curves, names};
 
 #[derive(Debug)]
 pub struct Trust {
@@ -25,8 +22,8 @@ pub struct Trust {
 
 impl Trust {
     /// Skips malformed certificates, because large bundles have some.
-    pub fn load(file: &Path, usual: WebPkiSupportedAlgorithms) -> Result<Self, String> {
-        let trusted: Vec<_> = pem::certificates(file)?.iter().flat_map(Certificate::parse).collect();
+    pub fn new(trusted: &[CertificateDer<'_>], usual: WebPkiSupportedAlgorithms) -> Result<Self, String> {
+        let trusted: Vec<_> = trusted.iter().flat_map(Certificate::parse).collect();
         if trusted.is_empty() {
             return Err("its certificates are malformed; give the certificate of an authority".to_owned());
         }
@@ -99,13 +96,12 @@ impl Search<'_> {
         }
         let own = chain[0];
         let between = &chain[1..];
-        if own.is_old() || own.is_authority() || chain.iter().any(|it| it.names_any_purpose()) {
-            // Only webpki checks name constraints.
-            let Some(bound) = between.iter().chain([&root]).find(|it| it.has(ID_CE_NAME_CONSTRAINTS)) else {
-                return Ok(());
-            };
-            let remedy = "needs version 3, CA:FALSE and no anyExtendedKeyUsage";
-            return Err(refusal(format!("{bound} has name constraints, so {own} {remedy}")));
+        let mut is_usual = !(own.is_old() || own.is_authority() || chain.iter().any(|it| it.names_any_purpose()));
+        for (below, authority) in (1..).zip(between.iter().chain([&root])) {
+            is_usual &= names::check(authority, &chain[..below])?;
+        }
+        if !is_usual {
+            return Ok(());
         }
         let usage = match self.purpose {
             Purpose::Client => KeyUsage::client_auth(),

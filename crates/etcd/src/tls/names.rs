@@ -1,0 +1,87 @@
+//! Name constraints, by the rules of Go. webpki refuses all those for URIs and mail addresses.
+
+use std::mem::discriminant;
+use std::net::IpAddr;
+
+use tokio_rustls::rustls::Error;
+use x509_cert::ext::pkix::name::GeneralName::{
+    self, DirectoryName, DnsName, IpAddress, Rfc822Name, UniformResourceIdentifier as Uri,
+};
+use x509_cert::ext::pkix::{NameConstraints, SubjectAltName};
+
+use super::certificate::{Certificate, refusal};
+
+/// Go has the same limit.
+const COMPARISONS_MAX: usize = 250_000;
+
+/// Checks the certificates `below` an authority. Returns whether webpki can do so, too.
+pub fn check(authority: &Certificate, below: &[&Certificate]) -> Result<bool, Error> {
+    let Some((is_critical, constraints)) = authority.extension::<NameConstraints>()? else { return Ok(true) };
+    let [permitted, excluded] = [constraints.permitted_subtrees, constraints.excluded_subtrees]
+        .map(|trees| trees.into_iter().flatten().map(|tree| tree.base).collect::<Vec<_>>());
+    let mut all = permitted.iter().chain(&excluded);
+    if is_critical && all.clone().any(|base| matches!(base, DirectoryName(_))) {
+        return Err(refusal(format!("{authority} has critical name constraints for subjects; remove those")));
+    }
+    for certificate in below {
+        let names = certificate.extension()?.map_or_else(Vec::new, |(_, SubjectAltName(names))| names);
+        if names.len() * all.clone().count() > COMPARISONS_MAX {
+            return Err(refusal(format!("{certificate} has too many names for the constraints above it; give fewer")));
+        }
+        for name in &names {
+            let is_alike = |base: &&GeneralName| discriminant(*base) == discriminant(name);
+            let mut permits = permitted.iter().filter(is_alike).map(|base| is_within(name, base, false)).peekable();
+            let is_permitted = permits.peek().is_none() || permits.any(|it| it == Some(true));
+            if !is_permitted || excluded.iter().filter(is_alike).any(|base| is_within(name, base, true) != Some(false))
+            {
+                let name = match name {
+                    DnsName(text) | Rfc822Name(text) | Uri(text) => {
+                        format!("the name {:?}", format!("{:.100}", text.as_str()))
+                    }
+                    _ => "an address or another name".to_owned(),
+                };
+                return Err(refusal(format!("{certificate} has {name} outside the name constraints of {authority}")));
+            }
+        }
+    }
+    Ok(all.all(|base| matches!(base, DnsName(_) | IpAddress(_))))
+}
+
+/// `None` for a name that cannot be judged. For an exclusion, it is enough that a wildcard can stand for the base.
+fn is_within(name: &GeneralName, base: &GeneralName, is_exclusion: bool) -> Option<bool> {
+    match (name, base) {
+        (DnsName(name), DnsName(base)) => {
+            let parents = name.as_str().strip_prefix("*.").zip(base.as_str().split_once('.'));
+            let may_be_base = is_exclusion && parents.is_some_and(|(own, (_, other))| own.eq_ignore_ascii_case(other));
+            Some(is_in_domain(name.as_str(), base.as_str())? || may_be_base)
+        }
+        (Rfc822Name(name), Rfc822Name(base)) => {
+            let (user, host) = name.as_str().split_once('@').filter(|(user, _)| !user.contains(['"', '\\']))?;
+            match base.as_str().split_once('@') {
+                Some((only, domain)) => Some(is_in_domain(host, domain)? && user == only && host.len() == domain.len()),
+                None => is_in_domain(host, base.as_str()),
+            }
+        }
+        (Uri(name), Uri(base)) => {
+            let uri = name.as_str().parse::<http::Uri>().ok().filter(|uri| uri.scheme().is_some())?;
+            is_in_domain(uri.host().filter(|host| host.parse::<IpAddr>().is_err())?, base.as_str())
+        }
+        (IpAddress(name), IpAddress(base)) => {
+            let (name, base) = (name.as_bytes(), base.as_bytes());
+            let (network, mask) = base.split_at(base.len() / 2);
+            let is_equal = name.iter().zip(network).zip(mask).all(|((own, other), mask)| (own ^ other) & mask == 0);
+            matches!((name.len(), base.len()), (4 | 16, 8 | 32)).then_some(name.len() == mask.len() && is_equal)
+        }
+        _ => None,
+    }
+}
+
+/// A domain includes all names below it. With a leading point, it has only those.
+fn is_in_domain(host: &str, domain: &str) -> Option<bool> {
+    let is_label =
+        |label: &str| !label.is_empty() && label.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_*".contains(&it));
+    let is_name = |name: &str| name.split('.').all(is_label);
+    let parent = domain.strip_prefix('.').unwrap_or(domain).to_ascii_lowercase();
+    let is_within = host.eq_ignore_ascii_case(domain) || host.to_ascii_lowercase().ends_with(&format!(".{parent}"));
+    (is_name(host) && (domain.is_empty() || is_name(&parent))).then_some(domain.is_empty() || is_within)
+}
