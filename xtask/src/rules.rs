@@ -95,6 +95,7 @@ const BEHIND_SERVICES: &[&str] = &["coordination", "Command::", "submit(", "serv
 const PACKAGES: &[(&str, &[&str])] = &[
     ("crates/core", &[]),
     ("crates/harness", &[]),
+    ("crates/script", &[]),
     ("crates/seal", &["slimcluster-core"]),
     ("crates/wal", &["slimcluster-core"]),
     ("crates/pages", &["slimcluster-core", "slimcluster-wal"]),
@@ -102,8 +103,11 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("crates/slimcluster", &["slimcluster-core", "slimcluster-seal", "slimcluster-wal", "slimcluster"]),
     ("crates/quic", &["slimcluster"]),
     ("crates/queue", &["slimcluster", "slimcluster-sim"]),
-    ("crates/sqlite", &["slimcluster", "slimcluster-pages", "slimcluster-sqlite", "slimcluster-vfs"]),
-    ("crates/vfs", &["slimcluster", "slimcluster-pages"]),
+    (
+        "crates/sqlite",
+        &["slimcluster", "slimcluster-pages", "slimcluster-script", "slimcluster-sqlite", "slimcluster-vfs"],
+    ),
+    ("crates/vfs", &["slimcluster", "slimcluster-pages", "slimcluster-script"]),
     ("crates/outbox", &["slimcluster", "slimcluster-queue", "slimcluster-sqlite", "slimcluster-vfs"]),
     ("crates/etcd", &["slimcluster", "slimcluster-sim"]),
     ("crates/backup", &["slimcluster"]),

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::build::Build;
 use crate::machine::{Body, Done, Local, Machine, PAGES, SQL, Stage};
 use crate::readers::{Pending, Pool, Quick, Source, View};
-use crate::sql::{Fault, ffi};
+use crate::sql::Fault;
 use crate::writer::{CallOptions, Queue, Task};
 use crate::{Error, Result, legacy, lock};
 
@@ -47,7 +47,7 @@ impl Engine {
     /// Also returns a handle that keeps the node running.
     pub async fn attach(cluster: &Cluster, name: String, build: Build) -> Result<(Arc<Self>, OnDisk<Machine>)> {
         // This works only before the first use of SQLite.
-        ffi::count_memory();
+        slimcluster_vfs::direct::count_memory();
         let local = Arc::new(Local::new(build));
         let machine = |pages, has_found| Machine::new(Arc::clone(&local), pages, has_found);
         let (attached, owner) = Attached::new(cluster, &name, machine).await.map_err(|error| match error {

@@ -17,7 +17,7 @@ use slimcluster::{Cluster, WallTime};
 use slimcluster_pages::{Command, Connection, Intent, Kind, LockTimes, Mark, PageError, Pages};
 use tokio::runtime::Handle;
 
-pub use crate::ffi::RawConnection;
+pub use crate::ffi::{RawConnection, count_memory, memory_used, set_room};
 use crate::replica::{Replica, block_on, lock};
 use crate::session::{Journal, PageFile};
 pub use crate::transfer::checked_source;

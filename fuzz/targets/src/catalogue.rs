@@ -1,6 +1,6 @@
 //! All targets by name.
 
-use crate::services::{etcd_parsers, requests};
+use crate::services::{chains, etcd_parsers, requests};
 use crate::{backups, entries, files, frames, gossip, host, node, pages, peer, plan, run, sealed, settings, store};
 
 /// A fuzz target.
@@ -48,6 +48,7 @@ pub const TARGETS: &[Target] = &[
     target("settings", 512, settings::variables),
     target("etcd_json", 1_024, etcd_parsers::json),
     target("etcd_framing", 512, etcd_parsers::framing),
+    target("etcd_chain", 2_048, chains::chain),
     target("etcd_calls", 1_024, requests::etcd),
     target("queue_routes", 1_024, requests::queue),
     target("node", 4_096, node::node),

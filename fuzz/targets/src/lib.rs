@@ -47,6 +47,14 @@ mod authority;
 #[path = "../../../crates/etcd/src/proto/mod.rs"]
 #[expect(unused, reason = "the server needs more of it")]
 mod proto;
+#[path = "../../../crates/etcd/src/tls"]
+#[expect(unused, reason = "the server needs more of it")]
+mod tls {
+    pub mod certificate;
+    mod curves;
+    mod names;
+    pub mod trust;
+}
 
 mod node;
 mod plan;

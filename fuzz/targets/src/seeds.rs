@@ -8,7 +8,7 @@ use slimcluster_core::wire::{LENGTH_BYTES, put_frame};
 use slimcluster_core::{Durability, Generation, NodeId, SessionId};
 
 use crate::peer::{BOOTSTRAP, HANDSHAKE, KINDS, RAFT, REQUESTS};
-use crate::services::{etcd_parsers, requests};
+use crate::services::{chains, etcd_parsers, requests};
 use crate::{backups, bounds, host, pages, settings, store};
 
 /// A first input of a target.
@@ -61,6 +61,7 @@ pub fn all() -> Vec<Seed> {
     }
     seeds.extend(long_messages());
     seeds.extend(entries());
+    seeds.extend(chains::seeds());
     seeds.extend(hosts_and_stores());
     seeds.extend(
         [pages::seeds(), backups::seeds(), settings::seeds(), etcd_parsers::seeds(), requests::seeds()].concat(),

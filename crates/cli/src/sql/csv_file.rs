@@ -1,151 +1,172 @@
-//! Turns a CSV file into the statements of one transaction.
-
-use std::io::Read as _;
+//! Turns a CSV file into the steps that add its rows to a table.
 
 use serde_json::json;
+use slimcluster_script::{begins_with, quoted};
 
-use super::output::looks_like_formula;
-use super::remote::{Remote, add_step};
+use super::csv_cells::{NULL_ROW, Type, needs_quotes};
+use super::csv_rows::{Field, rows_of, separator_of};
+use super::import::{Content, Source};
+use super::remote::{Cell, Remote, add_step};
+use super::request::Request;
+use super::script::{Item, Sql};
 use crate::node::Failure;
 
-/// The reader of CSV takes the rest of a file for one cell if a quote is not closed. This last line shows that.
-const LAST_LINE: &str = "\0end";
-const IS_REQUIRED_TEXT: &str = "\"notnull\" AND (type = '' OR type LIKE '%text%' OR type LIKE '%char%')";
-const IS_NUMBER: &str = "lower(type) IN ('int', 'integer', 'smallint', 'bigint', 'real', 'float') \
-                         OR type LIKE 'double%' OR type LIKE 'decimal%' OR type LIKE 'numeric(%'";
+const COLUMNS: &str = "SELECT name, type, iif(hidden, 'generated', iif(\"notnull\", 'required', '')) \
+                       FROM pragma_table_xinfo(?) WHERE hidden <> 1";
 
+#[derive(Clone)]
 struct Column {
     name: String,
-    is_required_text: bool,
-    is_number: bool,
-    is_blob: bool,
+    kind: Type,
+    role: Role,
 }
 
-struct Cell {
-    text: String,
-    is_quoted: bool,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Plain,
+    /// An empty cell is an empty text.
+    RequiredText,
+    Generated,
+    /// pandas and R number their rows, in a first column without a name.
+    Counter,
 }
 
-pub fn steps(remote: &Remote, text: &str, table: &str) -> Result<Vec<u8>, Failure> {
-    let mut rows = rows_of(text);
+/// `before` are the earlier items of the same request.
+pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: &[Item]) -> Result<(), Failure> {
+    let Content::Csv { table, text } = &source.content else { return Ok(()) };
+    let separator = separator_of(text, source.path.extension().is_some_and(|it| it.eq_ignore_ascii_case("tsv")))?;
+    let mut rows = rows_of(text, separator);
     let (_, head) = rows.next().ok_or("it is empty: its first line must name the columns".to_owned())??;
-    let columns = columns_of(remote, &head, table)?;
-    let list = |suffix: &str| columns.iter().map(|column| quoted(&column.name) + suffix).collect::<Vec<_>>().join(", ");
-    let table = quoted(table);
-    let marks = (1..).zip(&columns).map(|(place, column)| column.parameter(place)).collect::<Vec<_>>().join(", ");
-    let mut insert = Some(format!("INSERT INTO {table} ({}) VALUES ({marks})", list("")));
-    let mut body = Vec::new();
-    add_step(&mut body, &json!({ "sql": "BEGIN IMMEDIATE" }));
-    add_step(&mut body, &json!({ "sql": format!("CREATE TABLE IF NOT EXISTS {table} ({})", list(" TEXT")) }));
+    let quotes_all = head.iter().any(|name| name.is_quoted && !needs_quotes(&name.text));
+    let known = columns_of_table(remote, table, before)?;
+    let columns = if source.is_by_position { by_position(&head, &known)? } else { by_name(&head, &known)? };
+    let names: Vec<_> = columns.iter().filter(|it| it.is_stored()).map(|it| quoted(&it.name, '"')).collect();
+    let table = quoted(table, '"');
+    let mut insert =
+        Some(format!("INSERT INTO {table} ({}) VALUES ({})", names.join(", "), vec!["?"; names.len()].join(", ")));
+    // An old node begins no transaction by itself.
+    remote.is_old.then(|| request.add(&Sql::own("SAVEPOINT csv")));
+    if known.is_empty() {
+        request.add(&Sql::own(&format!("CREATE TABLE IF NOT EXISTS {table} ({} TEXT)", names.join(" TEXT, "))));
+    }
+    let file = (!before.is_empty()).then(|| source.path.display().to_string());
     let mut empty_rows = 0;
+    let mut counter = None;
     for row in rows {
-        let (line, cells) = row?;
-        let filled = filled_length(&cells);
+        let (line, mut fields) = row?;
+        let filled = filled_length(&fields, quotes_all);
         if filled == 0 && columns.len() > 1 {
             empty_rows += 1;
             continue;
         }
-        if cells.len() != head.len() || filled > columns.len() {
+        if fields.len() != head.len() || filled > columns.len() {
             return Err(
-                format!("line {line} has {} cells, but the first line names {}", cells.len(), columns.len()).into()
+                format!("line {line} has {} cells, but the first line names {}", fields.len(), columns.len()).into()
             );
         }
-        let params: Result<Vec<_>, _> =
-            columns.iter().zip(&cells).map(|(column, cell)| column.value(cell, line)).collect();
-        add_step(&mut body, &json!({ "sql": insert.take(), "params": params?, "line": line }));
+        if filled == 1 && fields[0].text == NULL_ROW && !fields[0].is_quoted {
+            fields[0].text.clear();
+        }
+        if columns[0].role == Role::Counter {
+            counter = Some(count(counter, &fields[0].text, line)?);
+        }
+        let mut params = Vec::new();
+        for (Column { name, kind, role }, field) in columns.iter().zip(&fields).filter(|(it, _)| it.is_stored()) {
+            let refuse = |remedy| format!("line {line} has {:?} in the numeric column {name:?}: {remedy}", field.text);
+            params.push(match kind.read(field, quotes_all, separator).map_err(refuse)? {
+                Cell::Null if *role == Role::RequiredText => Cell::Text(String::new()),
+                Cell::Integer(number) if remote.is_old => Cell::Text(number.to_string()),
+                Cell::Real { real } if remote.is_old => Cell::Text(real),
+                Cell::Blob { .. } if remote.is_old => {
+                    return Err(
+                        format!("line {line} has a blob: upgrade the node, or use the shell of its release").into()
+                    );
+                }
+                cell => cell,
+            });
+        }
+        let mut step = json!({ "params": params, "line": line });
+        for (name, value) in [("sql", insert.take()), ("file", file.clone())] {
+            value.into_iter().for_each(|value| step[name] = value.into());
+        }
+        add_step(&mut request.steps, &step);
     }
+    remote.is_old.then(|| request.add(&Sql::own("RELEASE csv")));
     if empty_rows > 0 {
         eprintln!("empty rows left out: {empty_rows}");
     }
-    add_step(&mut body, &json!({ "sql": "COMMIT" }));
-    Ok(body)
+    if counter.is_some() {
+        eprintln!("the first column only numbers the rows, and is left out");
+    }
+    Ok(())
 }
 
 impl Column {
-    fn parameter(&self, place: usize) -> String {
-        match self.is_blob {
-            true => format!("coalesce(CASE WHEN ?{place} GLOB 'x''*''' THEN unhex(?{place}, 'x''') END, ?{place})"),
-            false => format!("?{place}"),
-        }
-    }
-
-    /// SQLite would store `1,5` as text, and count it as 1.
-    fn value<'a>(&self, cell: &'a Cell, line: u64) -> Result<Option<&'a str>, String> {
-        let is_text = self.is_required_text || cell.is_quoted && !self.is_number;
-        let cell = if self.is_number { cell.text.trim() } else { &cell.text };
-        if self.is_number && !cell.is_empty() && !cell.parse().is_ok_and(f64::is_finite) {
-            let remedy = "write numbers like -1234.5, or import into a new table";
-            return Err(format!("line {line} has {cell:?} in the numeric column {:?}: {remedy}", self.name));
-        }
-        Ok((!cell.is_empty() || is_text).then_some(cell))
+    fn is_stored(&self) -> bool {
+        matches!(self.role, Role::Plain | Role::RequiredText)
     }
 }
 
-fn columns_of(remote: &Remote, head: &[Cell], table: &str) -> Result<Vec<Column>, Failure> {
-    let those = |condition| remote.texts(&format!("SELECT name FROM pragma_table_info(?) WHERE {condition}"), table);
-    let required_texts = those(IS_REQUIRED_TEXT)?;
-    let numbers = those(IS_NUMBER)?;
-    let blobs = those("type LIKE 'blob'")?;
-    let names: Vec<String> = head.iter().take(filled_length(head).max(1)).map(|it| it.text.trim().to_owned()).collect();
-    let mut columns = Vec::new();
-    for (at, name) in names.iter().enumerate() {
-        let is_among = |names: &[String]| names.iter().any(|other| other.eq_ignore_ascii_case(name));
-        if name.is_empty() || is_among(&names[..at]) {
-            return Err(format!("column {} needs a name of its own in the first line", at + 1).into());
+/// Empty for a missing table. If the script defines the table, its definitions run on trial.
+fn columns_of_table(remote: &mut Remote, table: &str, before: &[Item]) -> Result<Vec<Column>, Failure> {
+    let defines =
+        |sql: &&Sql| begins_with(&sql.text, &["create alter drop"]) && !begins_with(&sql.text, &["create", "unique"]);
+    let definitions = || before.iter().filter_map(Item::sql).filter(defines);
+    let is_trial = definitions().any(|sql| sql.text.to_lowercase().contains(&table.to_lowercase()));
+    let mut request = Request::default();
+    if is_trial {
+        let first = ["PRAGMA foreign_keys = OFF", "BEGIN IMMEDIATE"].map(Sql::own);
+        first.iter().for_each(|sql| request.add(sql));
+        definitions().for_each(|sql| request.add(sql));
+    }
+    add_step(&mut request.steps, &json!({ "sql": COLUMNS, "params": [table] }));
+    is_trial.then(|| request.add(&Sql::own("ROLLBACK")));
+    let rows = remote.texts(&request)?.into_iter().flat_map(<[String; 3]>::try_from);
+    let columns = rows.map(|[name, declared, role]| {
+        let kind = Type::of(&declared);
+        let role = match role.as_str() {
+            "generated" => Role::Generated,
+            "required" if kind == Type::Text || declared.is_empty() => Role::RequiredText,
+            _ => Role::Plain,
+        };
+        Column { name, kind, role }
+    });
+    Ok(columns.collect())
+}
+
+fn by_name(head: &[Field], known: &[Column]) -> Result<Vec<Column>, String> {
+    let count = filled_length(head, true).max(1);
+    let mut columns: Vec<Column> = Vec::new();
+    for (at, field) in head.iter().take(count).enumerate() {
+        let name =
+            if let Ok(Cell::Text(name)) = Type::Text.read(field, false, ',') { name } else { field.text.clone() };
+        let name = name.trim().to_owned();
+        let is_meant = |other: &&Column| other.name.trim().eq_ignore_ascii_case(&name);
+        if name.is_empty() && (at > 0 || count == 1) || columns.iter().any(|it| is_meant(&it)) {
+            return Err(format!("column {} needs a name of its own in the first line", at + 1));
         }
-        columns.push(Column {
-            name: name.to_owned(),
-            is_required_text: is_among(&required_texts),
-            is_number: is_among(&numbers),
-            is_blob: is_among(&blobs),
-        });
+        let role = if name.is_empty() { Role::Counter } else { Role::Plain };
+        let found = known.iter().find(is_meant).cloned();
+        columns.push(found.unwrap_or(Column { name, kind: Type::Text, role }));
     }
     Ok(columns)
 }
 
-/// Spreadsheets also save the empty cells to the right of the data, and below it.
-fn filled_length(cells: &[Cell]) -> usize {
-    cells.iter().rposition(|cell| !cell.text.trim().is_empty()).map_or(0, |last| last + 1)
+fn by_position(head: &[Field], known: &[Column]) -> Result<Vec<Column>, String> {
+    let columns: Vec<_> = known.iter().filter(|it| it.is_stored()).cloned().collect();
+    let misfit = format!("--skip 1 needs a table with {} columns: leave it out to match them by name", head.len());
+    if columns.len() == head.len() { Ok(columns) } else { Err(misfit) }
 }
 
-/// The cells of each row, with its line. The first line shows the separator.
-fn rows_of(text: &str) -> impl Iterator<Item = Result<(u64, Vec<Cell>), String>> {
-    let first = text.split(['\r', '\n']).find(|line| !line.is_empty()).unwrap_or_default();
-    let unquoted: String = first.split('"').step_by(2).collect();
-    let separator = ['\t', ';', ','].into_iter().max_by_key(|it| unquoted.matches(*it).count()).unwrap_or(',');
-    let input = text.as_bytes().chain(&b"\n"[..]).chain(LAST_LINE.as_bytes());
-    let reader =
-        csv::ReaderBuilder::new().has_headers(false).flexible(true).delimiter(separator as u8).from_reader(input);
-    // Excel names the separator in a line of its own.
-    let records = reader.into_records().skip(usize::from(first == format!("sep={separator}")));
-    records.filter(|record| !matches!(record, Ok(it) if it.as_slice() == LAST_LINE)).map(|record| {
-        let record = record.map_err(|error| error.to_string())?;
-        // The position of a record lies before the line breaks that precede it.
-        let (line, start) = record.position().map_or((0, 0), |at| (at.line(), at.byte() as usize));
-        let rest = text.get(start..).unwrap_or_default();
-        let (breaks, raw) = rest.split_at(rest.find(|it| it != '\r' && it != '\n').unwrap_or(0));
-        let line = line + breaks.matches('\n').count() as u64;
-        if record.as_slice().ends_with(LAST_LINE) {
-            return Err(format!("line {line} opens a quote that never closes: check that the file is whole"));
-        }
-        let stray =
-            || format!("line {line} has text after a closing quote: quote the whole cell, and double its quotes");
-        Ok((line, cells_of(&record, raw).ok_or_else(stray)?))
+/// Any other values in a column without a name may be data.
+fn count(last: Option<u64>, text: &str, line: u64) -> Result<u64, String> {
+    let next = text.parse().ok().filter(|number| last.map_or(*number <= 1, |last| *number == last + 1));
+    next.ok_or_else(|| {
+        format!("line {line} has {text:?} in a column without a name: name it, or give pandas index=False")
     })
 }
 
-/// The reader does not say which cells had quotes, and drops stray ones. So this compares with the raw text.
-fn cells_of(record: &csv::StringRecord, mut raw: &str) -> Option<Vec<Cell>> {
-    let cell = |text: &str| {
-        let is_quoted = raw.starts_with('"');
-        let rest = if is_quoted { raw.strip_prefix(&quoted(text)) } else { raw.strip_prefix(text) };
-        raw = rest?.get(1..).unwrap_or_default();
-        let text = text.strip_prefix('\'').filter(|it| looks_like_formula(it)).unwrap_or(text);
-        Some(Cell { text: text.to_owned(), is_quoted })
-    };
-    record.iter().map(cell).collect()
-}
-
-fn quoted(text: &str) -> String {
-    format!("\"{}\"", text.replace('"', "\"\""))
+/// Spreadsheets also save the empty cells to the right of the data, and below it.
+fn filled_length(fields: &[Field], quotes_all: bool) -> usize {
+    fields.iter().rposition(|it| it.is_quoted && !quotes_all || !it.text.trim().is_empty()).map_or(0, |last| last + 1)
 }

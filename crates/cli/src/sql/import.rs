@@ -2,59 +2,130 @@
 
 use std::fs::File;
 use std::io::{Cursor, Read as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use slimcluster_script::{Kind, decode, is_among};
 use ureq::SendBody;
 
 use super::csv_file;
-use super::remote::{Cell, Part, Remote, add_step};
-use super::statements::{Kind, Splitter};
+use super::output::describe;
+use super::remote::{Cell, Part, Remote};
+use super::request::Request;
+use super::script::{self, Item, Sql};
+use super::transactions::{arrange, check_within};
 use crate::node::Failure;
 use crate::text::{line, number};
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
 
-/// Returns a sentence about the result. A text is CSV if it has a table, or ends with `.csv` or `.tsv`.
-/// `into` is a new name for the table of a SQLite file.
-pub fn import(remote: &Remote, path: &Path, table: Option<&str>, into: Option<&str>) -> Result<String, Failure> {
-    if !remote.may_write {
-        return Err("this shell only reads: start it with --write".to_owned().into());
-    }
-    let named = |failure: Failure| Failure { reason: format!("{}: {}", path.display(), failure.reason), ..failure };
-    read_and_send(remote, path, table, into).map_err(named)
+pub struct Source {
+    pub path: PathBuf,
+    pub content: Content,
+    /// The cells of CSV fill the columns of the table in their order, whatever the first line says.
+    pub is_by_position: bool,
 }
 
-fn read_and_send(remote: &Remote, path: &Path, table: Option<&str>, into: Option<&str>) -> Result<String, Failure> {
+pub enum Content {
+    Database { table: Option<String> },
+    Csv { table: String, text: String },
+    Script(Vec<Item>),
+}
+
+impl Source {
+    /// A text is CSV if it has a table, or an ending such as `.csv`.
+    pub fn open(path: &Path, table: Option<&str>, depth: usize) -> Result<Source, String> {
+        let content = read(path, table, depth).map_err(|reason| format!("{}: {reason}", path.display()))?;
+        Ok(Source { path: path.to_owned(), content, is_by_position: false })
+    }
+
+    pub fn is_csv(&self) -> bool {
+        matches!(self.content, Content::Csv { .. })
+    }
+
+    /// Prints the result. `into` is a new name for the table of a SQLite file.
+    pub fn import(&self, remote: &mut Remote, into: Option<&str>) -> Result<(), Failure> {
+        if !remote.may_write {
+            return Err("this shell only reads: start it with --write".to_owned().into());
+        }
+        crate::print((self.send(remote, into).map_err(|failure| self.named(failure))? + "\n").as_bytes());
+        Ok(())
+    }
+
+    pub fn named(&self, failure: Failure) -> Failure {
+        Failure { reason: format!("{}: {}", self.path.display(), failure.reason), ..failure }
+    }
+
+    fn send(&self, remote: &mut Remote, into: Option<&str>) -> Result<String, Failure> {
+        let file = || File::open(&self.path).map_err(|error| error.to_string());
+        let mut request = Request::default();
+        match &self.content {
+            Content::Database { table: Some(table) } => return one_table(remote, file()?, table, into),
+            _ if into.is_some() => return Err("only the table of a SQLite file takes a new name".to_owned().into()),
+            Content::Database { table: None } => {
+                let hint = |it: Failure| Failure { reason: it.reason + ". --table takes only one table", ..it };
+                remote.send("fill", file()?, &mut |_| Ok(()))?.check().map_err(hint)?;
+                return Ok("the database has the content of the file".to_owned());
+            }
+            Content::Csv { .. } => csv_file::add(&mut request, remote, self, &[])?,
+            Content::Script(items) if remote.is_old => request = for_old_node(items)?,
+            Content::Script(items) => request = Request::of(remote, items)?,
+        }
+        request.is_whole = true;
+        Ok(format!("rows imported: {}", describe(remote.run("import", &request, &mut |_| Ok(()))?.check()?.kept)))
+    }
+}
+
+fn read(path: &Path, table: Option<&str>, depth: usize) -> Result<Content, String> {
     let unread = |error: std::io::Error| error.to_string();
     let mut file = File::open(path).map_err(unread)?;
     let mut bytes = Vec::new();
     file.by_ref().take(MAGIC.len() as u64).read_to_end(&mut bytes).map_err(unread)?;
     if bytes == MAGIC {
         check_alone(&path.canonicalize().map_err(unread)?)?;
-        if let Some(table) = table {
-            return one_table(remote, File::open(path).map_err(unread)?, table, into);
-        }
-        remote.send("fill", File::open(path).map_err(unread)?, &mut |_| Ok(()))?;
-        return Ok("the database has the content of the file".to_owned());
-    }
-    if into.is_some() {
-        return Err("only the table of a SQLite file takes a new name".to_owned().into());
+        return Ok(Content::Database { table: table.map(str::to_owned) });
     }
     file.read_to_end(&mut bytes).map_err(unread)?;
-    let text = decoded(bytes)?;
-    let is_csv = path.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv") || it.eq_ignore_ascii_case("tsv"));
-    let mut body = match table.or(path.file_stem().and_then(|stem| stem.to_str()).filter(|_| is_csv)) {
-        Some(table) => csv_file::steps(remote, &text, table)?,
-        None => steps_of_script(&text)?,
-    };
-    body.splice(..0, remote.settings.iter().copied());
-    Ok(format!("rows imported: {}", number(remote.send("import", body, &mut |_| Ok(()))?)))
+    let text = decode(bytes)?;
+    let is_csv = path.extension().is_some_and(|it| is_among(&it.to_string_lossy(), "csv tsv psv"));
+    if let Some(table) = table.or(path.file_stem().and_then(|stem| stem.to_str()).filter(|_| is_csv)) {
+        return Ok(Content::Csv { table: table.to_owned(), text });
+    }
+    let mut items = script::parse(&text, None, depth)?;
+    items.retain(|item| matches!(item, Item::Sql(_) | Item::Import(_)));
+    if items.iter().any(Item::stands_alone) {
+        return Err("within an import, .import takes only CSV: use .read for a script".to_owned());
+    }
+    if items.is_empty() {
+        return Err("it has no statement: check that the file is whole".to_owned());
+    }
+    arrange(items, true).map(Content::Script)
+}
+
+/// A node of release 0.1.3 runs each step as it is.
+fn for_old_node(items: &[Item]) -> Result<Request, String> {
+    let is_setting =
+        |item: &&Item| matches!(item.sql(), Some(Sql { kind: Kind::Pragma(it), .. }) if it.name == "foreign_keys");
+    let (settings, rest) = items.split_at(items.iter().take_while(is_setting).count());
+    let mut request = Request::default();
+    settings.iter().filter_map(Item::sql).chain([&Sql::own("BEGIN IMMEDIATE")]).for_each(|sql| request.add(sql));
+    for item in rest {
+        check_within(item)?;
+        let sql = item.sql().ok_or("this node takes no .import within an import: upgrade it")?;
+        match sql.kind {
+            Kind::Rollback => return Err(sql.refuse("ROLLBACK ends the dump of a damaged file")),
+            Kind::Begin | Kind::Commit => request.add(&Sql { text: format!("EXPLAIN {}", sql.text), ..sql.clone() }),
+            _ => request.add(sql),
+        }
+    }
+    request.add(&Sql::own("COMMIT"));
+    Ok(request)
 }
 
 /// This program has no SQLite, so the node reads the file.
 fn one_table(remote: &Remote, file: File, table: &str, into: Option<&str>) -> Result<String, Failure> {
-    let head = Cursor::new(line(&json!({ "table": table, "into": into })));
+    let head =
+        Cursor::new(line(&json!({ "table": table, "into": into, "shell": { "hold_writers": remote.holds_writers } })));
     let mut note = String::new();
     let added = remote.send("table", SendBody::from_owned_reader(head.chain(file)), &mut |part| {
         if let Part::Row(row) = part
@@ -67,7 +138,7 @@ fn one_table(remote: &Remote, file: File, table: &str, into: Option<&str>) -> Re
         }
         Ok(())
     })?;
-    Ok(format!("rows imported: {}{note}", number(added)))
+    Ok(format!("rows imported: {}{note}", describe(added.check()?.kept)))
 }
 
 /// Only the main file travels.
@@ -80,71 +151,4 @@ fn check_alone(path: &Path) -> Result<(), String> {
     let remedy = "write a whole copy with `sqlite3 FILE \"VACUUM INTO 'copy.db'\"`, and import that";
     let companion = ["-wal", "-journal"].into_iter().find(has_content);
     companion.map_or(Ok(()), |suffix| Err(format!("its {suffix} file has a part of the data: {remedy}")))
-}
-
-/// Reads UTF-8, or UTF-16 with a byte order mark. Other encodings are refused, because a guess would change the data.
-pub fn decoded(bytes: Vec<u8>) -> Result<String, String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (units, rest) = bytes.as_chunks();
-        let text = char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<String, _>>();
-        text.ok().filter(|_| rest.is_empty()).ok_or("its UTF-16 is damaged: save it as UTF-8")
-    };
-    let mut text = match bytes[..] {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes).map_err(|error| {
-            let line = error.as_bytes()[..error.utf8_error().valid_up_to()].split(|byte| *byte == b'\n').count();
-            format!("line {line} is not UTF-8: save the file as UTF-8, or unpack it")
-        })?,
-    };
-    text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());
-    Ok(text)
-}
-
-/// The script's own `BEGIN` and `COMMIT` only show whether it is whole.
-fn steps_of_script(text: &str) -> Result<Vec<u8>, String> {
-    // Only a line feed ends a comment, so one would hide all later statements.
-    if !text.contains('\n') && text.contains('\r') {
-        return Err("its lines end with CR alone: save it with the line ends of Unix or Windows".to_owned());
-    }
-    let mut splitter = Splitter::default();
-    let mut statements: Vec<_> =
-        (1..).zip(text.split_inclusive('\n')).flat_map(|(n, it)| splitter.push(n, it)).collect();
-    statements.extend(splitter.finish());
-    let mut body = Vec::new();
-    let mut has_begun = false;
-    let mut lacks_commit = false;
-    for statement in statements {
-        let kind = statement.kind();
-        if has_begun {
-            statement.check_for_transaction()?;
-        } else if matches!(kind, Kind::Savepoint | Kind::Other) {
-            has_begun = true;
-            add_step(&mut body, &json!({ "sql": "BEGIN IMMEDIATE" }));
-        }
-        let sql = match kind {
-            Kind::Rollback => {
-                return Err(format!("line {} has ROLLBACK, like the dump of a damaged file", statement.line));
-            }
-            _ if statement.writes_schema() => {
-                let remedy = "make a SQLite file with `sqlite3 new.db < FILE`, and import that";
-                return Err(format!(
-                    "line {} edits the schema, like a dump of virtual tables: {remedy}",
-                    statement.line
-                ));
-            }
-            // Compiling it finds a missing semicolon.
-            Kind::Begin | Kind::Commit => {
-                lacks_commit = kind == Kind::Begin;
-                format!("EXPLAIN {}", statement.sql)
-            }
-            Kind::Savepoint | Kind::Setting | Kind::Other => statement.sql,
-        };
-        add_step(&mut body, &json!({ "sql": sql, "line": statement.line }));
-    }
-    if lacks_commit || !has_begun {
-        return Err("it has no statement, or BEGIN without COMMIT: check that the file is whole".to_owned());
-    }
-    add_step(&mut body, &json!({ "sql": "COMMIT" }));
-    Ok(body)
 }

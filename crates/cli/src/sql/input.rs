@@ -10,8 +10,9 @@ use rustyline::error::ReadlineError;
 use rustyline::{Behavior, Config, DefaultEditor};
 use signal_hook::consts::SIGINT;
 use signal_hook::flag;
+use slimcluster_script::{decode, is_complete};
 
-use super::import::{decoded, import};
+use super::import::Source;
 use super::output::Format;
 use super::remote::Remote;
 use super::shell::Shell;
@@ -31,6 +32,9 @@ pub struct Options {
     /// Allows statements that change the database.
     #[arg(long)]
     write: bool,
+    /// Lets a long write hold up the writers of the service, for up to an hour. Their writes fail meanwhile.
+    #[arg(long, requires = "write")]
+    hold_writers: bool,
     /// The form of the results.
     #[arg(long, default_value = "table", ignore_case = true)]
     format: Format,
@@ -49,26 +53,24 @@ pub struct Options {
 }
 
 pub fn run(options: Options) -> Result<(), Failure> {
-    let remote = Remote::open(options.node, options.database, options.write)?;
+    let mut remote = Remote::open(options.node, options.database, options.write, options.hold_writers)?;
     if let Some(file) = &options.import {
-        crate::print((import(&remote, file, options.table.as_deref(), options.into.as_deref())? + "\n").as_bytes());
-        return Ok(());
+        return Source::open(file, options.table.as_deref(), 0)?.import(&mut remote, options.into.as_deref());
     }
-    let is_interactive = options.sql.is_none() && io::stdin().is_terminal();
-    let mut shell = Shell::new(remote, options.format, is_interactive);
-    if is_interactive {
-        converse(&mut shell).map_err(|error| format!("the terminal does not work: {error}"))?;
-        shell.forget_statement();
+    let mut shell = Shell::new(remote, options.format);
+    let result = if options.sql.is_none() && io::stdin().is_terminal() {
+        shell.remote.keeps_connection = true;
+        converse(&mut shell).map_err(|error| format!("the terminal does not work: {error}").into())
     } else {
-        shell.take(&options.sql.map_or_else(standard_input, Ok)?)?;
-    }
-    shell.finish()
+        shell.run_script(&options.sql.map_or_else(standard_input, Ok)?)
+    };
+    result.and(shell.finish())
 }
 
 fn standard_input() -> Result<String, String> {
     let mut bytes = Vec::new();
     io::stdin().read_to_end(&mut bytes).map_err(|error| format!("cannot read standard input: {error}"))?;
-    decoded(bytes)
+    decode(bytes)
 }
 
 fn converse(shell: &mut Shell) -> Result<(), ReadlineError> {
@@ -87,23 +89,21 @@ fn converse(shell: &mut Shell) -> Result<(), ReadlineError> {
     eprintln!("This shell {access}. .help lists its commands.");
     let mut entry = String::new();
     while !shell.has_quit {
-        let line = match editor.readline(&shell.prompt()) {
+        let prompt = if entry.is_empty() { shell.prompt() } else { "...> ".to_owned() };
+        entry += &match editor.readline(&prompt) {
             Ok(line) => line + "\n",
             Err(ReadlineError::Interrupted) => {
-                shell.forget_statement();
                 entry.clear();
                 continue;
             }
             Err(ReadlineError::Eof) => break,
             Err(error) => return Err(error),
         };
-        is_interrupted.store(false, Ordering::Relaxed);
-        if let Err(failure) = shell.take(&line) {
-            eprintln!("{}", failure.reason);
-            shell.forget_statement();
-        }
-        entry += &line;
-        if shell.is_between_statements() {
+        if is_complete(&entry) {
+            is_interrupted.store(false, Ordering::Relaxed);
+            if let Err(failure) = shell.take_typed(&entry) {
+                eprintln!("{}", failure.reason);
+            }
             editor.add_history_entry(std::mem::take(&mut entry).trim_end())?;
             let _ = editor.append_history(&history);
         }

@@ -1,15 +1,20 @@
 //! `slimcluster sql`: a shell for a database of a running cluster. The SQL runs on the node, so this program has no
 //! SQLite.
 //!
-//! Reading order: `input` (options and the terminal), `shell` (lines), `statements` (their ends), `remote` (requests),
-//! `output`, `import`, `csv_file`.
+//! Reading order: `input` (options and the terminal), `shell`, `script` (from text to items), `transactions`, `request`
+//! (from items to a body), `remote`, `output`. Then `import`, `dump`, and for CSV `csv_rows`, `csv_cells`, `csv_file`.
 
+mod csv_cells;
 mod csv_file;
+mod csv_rows;
+mod dump;
 mod import;
 mod input;
 mod output;
 mod remote;
+mod request;
+mod script;
 mod shell;
-mod statements;
+mod transactions;
 
 pub use input::{Options, run};

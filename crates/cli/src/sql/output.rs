@@ -1,14 +1,18 @@
-//! Prints results as a table, CSV or JSON, while their rows arrive.
+//! Prints results as a table, lines, CSV or JSON, while their rows arrive.
 
+use std::collections::VecDeque;
 use std::io::{self, Write};
 
 use clap::ValueEnum;
 use serde_json::json;
 use unicode_width::UnicodeWidthStr as _;
 
-use super::remote::{Cell, Part};
-use crate::text::printable;
+use super::csv_cells::{NULL_ROW, Type};
+use super::remote::{Cell, Part, Rows};
+use crate::text::{number, printable};
 
+/// A result with this column stands for a dot command. Its rows are plain lines.
+pub const MARK: &str = "\u{1}command";
 /// The first rows of a table decide the widths of its columns.
 const ROWS_MEASURED: usize = 1_000;
 /// A longer cell does not widen the other rows.
@@ -19,45 +23,100 @@ pub enum Format {
     Table,
     Csv,
     Json,
+    Line,
+}
+
+/// A dot command for the printer.
+#[derive(Clone)]
+pub enum Change {
+    Format(Format),
+    Head(bool),
+    Timer(bool),
+    Print(String),
+    Warn(String),
 }
 
 pub struct Printer<W> {
+    /// One for each coming result with [`MARK`].
+    pub changes: VecDeque<Option<Change>>,
+    pub has_timer: bool,
     out: W,
     format: Format,
+    has_head: bool,
     /// A person reads the output, so it must not control the terminal.
     is_terminal: bool,
     /// Empty between two results.
     columns: Vec<String>,
+    types: Vec<Type>,
     rows: usize,
     unmeasured: Vec<Vec<Cell>>,
     widths: Vec<usize>,
 }
 
-/// Whether a spreadsheet would run this text. Leading apostrophes do not count, so an import can undo the protection.
-pub fn looks_like_formula(text: &str) -> bool {
-    text.trim_start_matches('\'').trim_start_matches(' ').starts_with(['=', '+', '-', '@', '\t', '\r', '\n'])
+pub fn describe(rows: Rows) -> String {
+    match rows.indirect {
+        0 => number(rows.direct),
+        more => {
+            format!("{}, and {} more by triggers, foreign keys or virtual tables", number(rows.direct), number(more))
+        }
+    }
 }
 
 impl<W: Write> Printer<W> {
     pub fn new(out: W, format: Format, is_terminal: bool) -> Self {
-        Printer { out, format, is_terminal, columns: Vec::new(), rows: 0, unmeasured: Vec::new(), widths: Vec::new() }
+        Printer {
+            changes: VecDeque::new(),
+            has_timer: false,
+            out,
+            format,
+            has_head: true,
+            is_terminal,
+            columns: Vec::new(),
+            types: Vec::new(),
+            rows: 0,
+            unmeasured: Vec::new(),
+            widths: Vec::new(),
+        }
     }
 
     pub fn take(&mut self, part: Part) -> io::Result<()> {
         match part {
-            Part::Head { columns } => self.end_result().and_then(|()| self.begin_result(columns)),
+            Part::Head { columns, types } => {
+                self.end_result()?;
+                if columns == [MARK] {
+                    return self.changes.pop_front().flatten().map_or(Ok(()), |change| self.change(change));
+                }
+                self.begin_result(columns)?;
+                self.types = types.iter().flatten().map(|declared| Type::of(declared)).collect();
+                Ok(())
+            }
+            Part::Row(row) if self.columns.is_empty() => {
+                row.iter().filter_map(text_of).try_for_each(|text| self.change(Change::Print(text)))
+            }
             Part::Row(row) => self.row(row),
         }
+    }
+
+    pub fn change(&mut self, change: Change) -> io::Result<()> {
+        match change {
+            Change::Format(format) => self.format = format,
+            Change::Head(is_on) => self.has_head = is_on,
+            Change::Timer(is_on) => self.has_timer = is_on,
+            Change::Print(text) => writeln!(self.out, "{}", safe_lines(&text, "\n"))?,
+            Change::Warn(text) => eprintln!("{text}"),
+        }
+        self.out.flush()
     }
 
     pub fn end_result(&mut self) -> io::Result<()> {
         match self.format {
             _ if self.columns.is_empty() => {}
             Format::Table => self.print_table()?,
-            Format::Csv => {}
+            Format::Csv | Format::Line => {}
             Format::Json => writeln!(self.out, "]")?,
         }
         self.columns.clear();
+        self.types.clear();
         self.widths.clear();
         self.rows = 0;
         self.out.flush()
@@ -66,7 +125,8 @@ impl<W: Write> Printer<W> {
     fn begin_result(&mut self, columns: Vec<String>) -> io::Result<()> {
         if self.format != Format::Json {
             self.columns.clone_from(&columns);
-            return self.row(columns.into_iter().map(Cell::Text).collect());
+            let is_shown = self.has_head && self.format != Format::Line;
+            return if is_shown { self.row(columns.into_iter().map(Cell::Text).collect()) } else { Ok(()) };
         }
         // A reader of JSON keeps only one of two fields with the same name.
         for name in columns {
@@ -85,9 +145,24 @@ impl<W: Write> Printer<W> {
                 if self.rows > ROWS_MEASURED { self.print_table() } else { Ok(()) }
             }
             Format::Csv => {
-                let line = row.iter().map(as_csv).collect::<Vec<_>>().join(",");
-                // Readers skip an empty line.
-                writeln!(self.out, "{}", if line.is_empty() { "\"\"".to_owned() } else { safe(line) })
+                let types = self.types.iter().chain(std::iter::repeat(&Type::Text));
+                let line = row.iter().zip(types).map(|(cell, kind)| as_csv(cell, *kind)).collect::<Vec<_>>().join(",");
+                let mark = if row.iter().all(|cell| matches!(cell, Cell::Null)) { NULL_ROW } else { "" };
+                writeln!(self.out, "{mark}{}", safe(line))
+            }
+            Format::Line => {
+                let width = self.columns.iter().map(|name| name.width()).max().unwrap_or(0).min(WIDTH_MAX);
+                let indent = format!("\n{}", " ".repeat(width + 3));
+                write!(self.out, "{}", if self.rows > 1 { "\n" } else { "" })?;
+                self.columns.iter().zip(&row).try_for_each(|(name, cell)| {
+                    let value = text_of(cell).map_or_else(|| as_text(cell), |text| safe_lines(&text, &indent));
+                    writeln!(
+                        self.out,
+                        "{}{} = {value}",
+                        " ".repeat(width.saturating_sub(name.width())),
+                        printable(name)
+                    )
+                })
             }
             Format::Json => {
                 let fields =
@@ -103,7 +178,9 @@ impl<W: Write> Printer<W> {
         if self.widths.is_empty() {
             let width = |at| rows.iter().filter_map(|row| Some(as_text(row.get(at)?).width())).max().unwrap_or(0);
             self.widths = (0..self.columns.len()).map(|at| width(at).min(WIDTH_MAX)).collect();
-            rows.insert(1, self.widths.iter().map(|width| Cell::Text("-".repeat(*width))).collect());
+            if self.has_head {
+                rows.insert(1, self.widths.iter().map(|width| Cell::Text("-".repeat(*width))).collect());
+            }
         }
         for row in rows {
             let padded = row.iter().zip(&self.widths).map(|(cell, width)| {
@@ -122,20 +199,35 @@ fn as_text(cell: &Cell) -> String {
         Cell::Null => "NULL".to_owned(),
         Cell::Integer(number) => number.to_string(),
         Cell::Real { real } => printable(real),
-        Cell::Text(text) => printable(&text.replace('\n', "\\n").replace('\r', "\\r").replace('\t', "\\t")),
+        Cell::Text(_) | Cell::Bytes { .. } => {
+            printable(&text_of(cell).unwrap_or_default().replace('\n', "\\n").replace('\r', "\\r").replace('\t', "\\t"))
+        }
         Cell::Blob { hex } => format!("x'{}'", printable(hex)),
     }
 }
 
-fn as_csv(cell: &Cell) -> String {
+fn text_of(cell: &Cell) -> Option<String> {
     match cell {
-        Cell::Null => String::new(),
-        Cell::Text(text) => {
-            let text = if looks_like_formula(text) { format!("'{text}") } else { text.clone() };
-            let needs_quotes = text.is_empty() || text.contains([',', ';', '"', '\t', '\r', '\n']);
-            if needs_quotes { format!("\"{}\"", text.replace('"', "\"\"")) } else { text }
+        Cell::Text(text) => Some(text.clone()),
+        Cell::Bytes { text } => {
+            let bytes = (0..text.len()).step_by(2).filter_map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok());
+            Some(String::from_utf8_lossy(&bytes.collect::<Vec<_>>()).into_owned())
         }
-        other => as_text(other),
+        _ => None,
+    }
+}
+
+/// Keeps lines and tabs.
+fn safe_lines(text: &str, between: &str) -> String {
+    let safe = |line: &str| line.split('\t').map(printable).collect::<Vec<_>>().join("\t");
+    text.lines().map(safe).collect::<Vec<_>>().join(between)
+}
+
+fn as_csv(cell: &Cell, kind: Type) -> String {
+    match (cell, text_of(cell)) {
+        (Cell::Null, _) => String::new(),
+        (_, Some(text)) => kind.write(&text),
+        _ => as_text(cell),
     }
 }
 
@@ -145,7 +237,7 @@ fn as_json(cell: &Cell) -> String {
         Cell::Integer(number) => number.to_string(),
         // SQLite writes infinity in this way, too.
         Cell::Real { real } => real.replace("inf", "9e999"),
-        Cell::Text(text) => json!(text).to_string(),
+        Cell::Text(_) | Cell::Bytes { .. } => json!(text_of(cell)).to_string(),
         Cell::Blob { hex } => json!({ "hex": hex }).to_string(),
     }
 }

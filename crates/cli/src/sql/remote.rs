@@ -1,35 +1,59 @@
 //! The requests of the shell. `slimcluster-vfs` describes them.
 
-use std::io::{BufRead as _, BufReader};
+use std::hash::{BuildHasher as _, RandomState};
+use std::io::{self, BufRead as _, BufReader};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use ureq::AsSendBody;
 
+use super::request::Request;
+use super::script::Sql;
 use crate::node::{Failure, Node, encode};
-use crate::text::printable;
+use crate::text::{line, printable};
 use crate::view::ClusterView;
+
+/// Behind a load balancer, only some requests reach the node that has the connection.
+const TRIES_MAX: usize = 64;
+const LOST: &str = "the node no longer has the connection of this shell, so its temporary tables are gone. \
+                    This has not run: give it again";
+
+pub type Take<'a> = &'a mut dyn FnMut(Part) -> io::Result<()>;
 
 pub struct Remote {
     node: Node,
     pub database: String,
     pub may_write: bool,
-    /// Each request has a new connection, so it begins with these pragmas.
-    pub settings: Vec<u8>,
+    pub holds_writers: bool,
+    /// The node runs release 0.1.3. It takes only texts as parameters, and no wishes.
+    pub is_old: bool,
+    /// Each request begins with these pragmas, so they outlast a lost connection and an import.
+    pub settings: Vec<Sql>,
     /// Ctrl-C sets this.
     pub is_interrupted: Arc<AtomicBool>,
+    /// The node should keep the connection after a request.
+    pub keeps_connection: bool,
+    connection: Option<u64>,
 }
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(untagged)]
 pub enum Cell {
     Null,
     Integer(i64),
     Text(String),
-    Real { real: String },
-    Blob { hex: String },
+    Real {
+        real: String,
+    },
+    Blob {
+        hex: String,
+    },
+    /// The hexadecimal bytes of a text that is no UTF-8.
+    Bytes {
+        text: String,
+    },
 }
 
 /// A part of the results.
@@ -37,25 +61,45 @@ pub enum Cell {
 #[serde(untagged)]
 pub enum Part {
     Row(Vec<Cell>),
-    Head { columns: Vec<String> },
+    Head { columns: Vec<String>, types: Option<Vec<String>> },
 }
 
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Line {
-    Part(Part),
-    Done { changes: u64 },
-    Failed { error: String, unknown: bool },
+/// The last line of an answer.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Outcome {
+    pub kept: Rows,
+    pub undone: Rows,
+    changes: Option<u64>,
+    error: Option<String>,
+    unknown: bool,
+    lost: bool,
+    version: u32,
+}
+
+#[derive(Clone, Copy, Default, Deserialize)]
+pub struct Rows {
+    pub direct: u64,
+    pub indirect: u64,
 }
 
 /// Adds one line to the body of a request.
 pub fn add_step(body: &mut Vec<u8>, step: &Value) {
-    body.extend(crate::text::line(step));
+    body.extend(line(step));
+}
+
+impl Outcome {
+    pub fn check(self) -> Result<Outcome, Failure> {
+        match &self.error {
+            Some(error) => Err(Failure { reason: printable(error), is_unknown: self.unknown }),
+            None => Ok(self),
+        }
+    }
 }
 
 impl Remote {
     /// Also checks the token, so that nobody types or uploads in vain.
-    pub fn open(node: Node, database: Option<String>, may_write: bool) -> Result<Remote, Failure> {
+    pub fn open(node: Node, database: Option<String>, may_write: bool, holds_writers: bool) -> Result<Remote, Failure> {
         let known = ClusterView::fetch(&node)?.tables.databases();
         let database = match (database, &known[..]) {
             (_, []) => return Err(format!("{} has no database, or runs an older release", node.url()).into()),
@@ -66,8 +110,22 @@ impl Remote {
                 return Err(printable(&format!("{problem}first name one of {}", known.join(", "))).into());
             }
         };
-        let remote = Remote { node, database, may_write, settings: Vec::new(), is_interrupted: Arc::default() };
-        remote.send(remote.action(), "", &mut |_| Ok(())).map_err(|failure| failure.reason)?;
+        let mut remote = Remote {
+            node,
+            database,
+            may_write,
+            holds_writers,
+            is_old: false,
+            settings: Vec::new(),
+            is_interrupted: Arc::default(),
+            keeps_connection: false,
+            connection: None,
+        };
+        let first = remote.send(remote.action(), "", &mut |_| Ok(())).and_then(Outcome::check);
+        remote.is_old = first.map_err(|failure| failure.reason)?.version == 0;
+        if remote.is_old && may_write {
+            eprintln!("This node runs release 0.1.3. It keeps no connection, and checks no script beforehand.");
+        }
         Ok(remote)
     }
 
@@ -75,27 +133,51 @@ impl Remote {
         if self.may_write { "write" } else { "read" }
     }
 
-    /// The first column of a query with one parameter.
-    pub fn texts(&self, sql: &str, param: &str) -> Result<Vec<String>, Failure> {
-        let mut texts = Vec::new();
-        self.send("read", crate::text::line(&json!({ "sql": sql, "params": [param] })), &mut |part| {
-            if let Part::Row(row) = part
-                && let Some(Cell::Text(text)) = row.into_iter().next()
-            {
-                texts.push(text);
+    /// The rows of all steps, which change nothing and select only texts.
+    pub fn texts(&mut self, request: &Request) -> Result<Vec<Vec<String>>, Failure> {
+        let mut rows = Vec::new();
+        let text = |cell| if let Cell::Text(text) = cell { text } else { String::new() };
+        let outcome = self.run(self.action(), request, &mut |part| {
+            if let Part::Row(row) = part {
+                rows.push(row.into_iter().map(text).collect());
             }
             Ok(())
-        })?;
-        Ok(texts)
+        });
+        Ok(outcome.and_then(Outcome::check).map(|_| rows).map_err(|failure| failure.reason)?)
     }
 
-    /// Returns the number of changed rows.
-    pub fn send(
-        &self,
-        action: &str,
-        body: impl AsSendBody,
-        take: &mut dyn FnMut(Part) -> std::io::Result<()>,
-    ) -> Result<u64, Failure> {
+    /// Runs statements on the connection of this shell.
+    pub fn run(&mut self, action: &str, request: &Request, take: Take<'_>) -> Result<Outcome, Failure> {
+        let resume = self.connection;
+        let keep = self.keeps_connection.then(|| resume.unwrap_or_else(|| RandomState::new().hash_one(0)));
+        let mut body = Request::default();
+        if !self.is_old {
+            let (whole, holds) = (request.is_whole, self.holds_writers);
+            let wishes = json!({ "resume": resume, "keep": keep, "whole": whole, "hold_writers": holds });
+            add_step(&mut body.steps, &json!({ "shell": wishes }));
+        }
+        self.settings.iter().for_each(|sql| body.add(sql));
+        body.steps.extend(&request.steps);
+        for _ in 0..TRIES_MAX {
+            let outcome = self.send(action, &body.steps[..], take)?;
+            if !outcome.lost {
+                self.connection = keep;
+                return Ok(outcome);
+            }
+        }
+        self.connection = None;
+        Err(LOST.to_owned().into())
+    }
+
+    /// Lets the node close the connection.
+    pub fn close(&mut self) {
+        self.keeps_connection = false;
+        if self.connection.is_some() {
+            let _ = self.run(self.action(), &Request::default(), &mut |_| Ok(()));
+        }
+    }
+
+    pub fn send(&self, action: &str, body: impl AsSendBody, take: Take<'_>) -> Result<Outcome, Failure> {
         let writes = action != "read";
         let cut = |why: &str| {
             let doubt = if writes { "; the change may have been applied" } else { "" };
@@ -105,14 +187,16 @@ impl Remote {
         let answer = self.node.upload(&path, body, writes)?;
         for line in BufReader::new(answer.into_reader()).lines().map_while(Result::ok) {
             match serde_json::from_str(&line) {
-                Ok(Line::Done { changes }) => return Ok(changes),
-                Ok(Line::Failed { error, unknown }) => {
-                    return Err(Failure { reason: printable(&error), is_unknown: unknown });
-                }
+                Err(_) if !line.is_empty() => match serde_json::from_str::<Outcome>(&line) {
+                    Ok(old @ Outcome { version: 0, changes: Some(direct), .. }) => {
+                        return Ok(Outcome { kept: Rows { direct, indirect: 0 }, ..old });
+                    }
+                    Ok(outcome) if outcome.version > 0 || outcome.error.is_some() => return Ok(outcome),
+                    _ => break,
+                },
                 _ if self.is_interrupted.load(Ordering::Relaxed) => return Err(cut("interrupted")),
-                Ok(Line::Part(part)) => take(part).map_err(|error| cut(&format!("cannot print the rows: {error}")))?,
-                Err(_) if line.is_empty() => {}
-                Err(_) => break,
+                Ok(part) => take(part).map_err(|error| cut(&format!("cannot print the rows: {error}")))?,
+                Err(_) => {}
             }
         }
         Err(cut(&format!("{}: the answer is cut off, so check that the node runs", self.node.url())))

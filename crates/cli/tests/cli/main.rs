@@ -29,6 +29,8 @@ mod restores;
 mod s3;
 mod settings;
 mod shell;
+mod shell_random;
+mod shell_scripts;
 #[expect(dead_code, reason = "the tests of the archives need more of it")]
 mod shop;
 mod single;

@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 use std::process::Command;
+use std::time::Duration;
 
 use rusqlite::Connection;
 use slimcluster::testing::TestCluster;
 use slimcluster_harness::{Process, eventually};
 use slimcluster_sqlite::Database;
-use slimcluster_vfs::DatabaseFile;
+use slimcluster_vfs::{DatabaseFile, Options};
 use tempfile::TempDir;
 
 use super::backups::KEY;
@@ -15,18 +16,22 @@ use super::{AGENT, PATIENCE, assert_says, output_of};
 
 const SCHEMA: &str = "CREATE TABLE items (id INTEGER PRIMARY KEY, name TEXT NOT NULL, price REAL, root AS (sqrt(id)))";
 
-struct Shell {
-    nodes: TestCluster<(Database, DatabaseFile)>,
+pub struct Shell {
+    pub nodes: TestCluster<(Database, DatabaseFile)>,
     address: SocketAddr,
     token: String,
-    folder: TempDir,
+    pub folder: TempDir,
 }
 
 impl Shell {
-    async fn start() -> Shell {
-        let setup = |cluster| async move {
+    pub async fn start() -> Shell {
+        Shell::with_hold_max(Duration::from_secs(10)).await
+    }
+
+    pub async fn with_hold_max(time: Duration) -> Shell {
+        let setup = move |cluster| async move {
             let shop = Database::builder("shop").migration(7, SCHEMA).attach(&cluster).await?;
-            Ok((shop, slimcluster_vfs::attach(&cluster, "plain").await?))
+            Ok((shop, Options::default().hold_max(time).attach(&cluster, "plain").await?))
         };
         let nodes = TestCluster::start_with(1, |_, node| node.key(KEY), setup).await.unwrap();
         nodes[0].0.migrated().await.unwrap();
@@ -35,19 +40,23 @@ impl Shell {
         Shell { nodes, address, token, folder: tempfile::tempdir().unwrap() }
     }
 
-    fn command(&self, options: &str, last: &str) -> Command {
+    pub fn command(&self, options: &str, last: &str) -> Command {
         let mut command = Command::new(AGENT);
         command.arg("sql").args(options.split(' ')).arg(last).current_dir(&self.folder);
         command.env("SLIMCLUSTER_URL", self.address.to_string()).env("SLIMCLUSTER_TOKEN", &self.token);
         command
     }
 
-    fn run(&self, options: &str, last: &str) -> Result<String, String> {
+    pub fn run(&self, options: &str, last: &str) -> Result<String, String> {
         output_of(&mut self.command(options, last))
     }
 
-    fn import(&self, name: &str, content: impl AsRef<[u8]>) -> Result<String, String> {
+    pub fn save(&self, name: &str, content: impl AsRef<[u8]>) {
         std::fs::write(self.folder.path().join(name), content).unwrap();
+    }
+
+    pub fn import(&self, name: &str, content: impl AsRef<[u8]>) -> Result<String, String> {
+        self.save(name, content);
         self.run("shop --write --import", name)
     }
 
@@ -66,6 +75,7 @@ async fn the_shell_needs_the_token_only_reads_and_stays_in_its_database() {
     let shell = Shell::start().await;
     assert_says(shell.run("shop --token=wrong", "SELECT 1").unwrap_err(), "refuses this token");
     assert_says(shell.run("shops", "SELECT 1").unwrap_err(), "one of plain, shop");
+    shell.save("a", "SELECT 1");
     for sql in ["WITH a AS (SELECT 1) INSERT INTO items (name) SELECT * FROM a", "PRAGMA user_version = 1", ".import a"]
     {
         assert_says(shell.run("shop", sql).unwrap_err(), "start it with --write");
@@ -114,10 +124,15 @@ async fn an_import_is_whole_or_changes_nothing() {
         ("items.csv", b"name,Name\na,b\n", "column 2 needs a name"),
         ("items.csv", b"name;price\na;1,5\n", "line 2 has \"1,5\" in the numeric column"),
         ("items.csv", b"name\n\"Weird\" Al\n", "line 2 has text after a closing quote"),
-        ("a.sql", b"PRAGMA writable_schema=ON;", "make a SQLite file"),
+        ("a.sql", b"PRAGMA writable_schema=ON; UPDATE sqlite_master SET sql = 'CREATE TABLE ('", "Nothing has changed"),
+        ("a.sql", b".read a.sql", "read each other"),
+        ("items.csv", b"name;price\na;1.234\n", "may separate thousands"),
+        ("items.csv", b"id,name\n99999999999999999999,a\n", "would lose digits"),
+        ("items.csv", b",name\n0,a\n7,b\n", "line 3 has \"7\" in a column without a name"),
+        ("new.csv", b"Name, first;Town\nLee, Ann;York\n", "sep=;"),
         ("items.csv", b"name,\na,\nb,c\n", "line 3 has 2 cells"),
         ("a.sql", b"INSERT INTO items (name) VALUES ('a');\r-- hides\rnonsense", "CR alone"),
-        ("a.sql", b"BEGIN; INSERT INTO items (name) VALUES ('a');", "BEGIN without COMMIT"),
+        ("a.sql", b"BEGIN; INSERT INTO items (name) VALUES ('a');", "has no COMMIT"),
         ("a.sql", b"BEGIN; INSERT INTO items (name) VALUES ('a'); COMMIT;\nnonsense", "line 2: near"),
     ] {
         assert_says(shell.import(name, content).unwrap_err(), expected);
@@ -185,7 +200,7 @@ async fn one_table_of_a_file_adds_its_lost_rows_and_changes_no_other() {
     let old = r#"INSERT INTO items VALUES (1, 'lost', 0.1), (2, 'old', NULL), (3, 'same', NULL);
         CREATE TABLE "a'""b" (c); INSERT INTO "a'""b" VALUES (x'00'); CREATE INDEX i ON "a'""b" (c)"#;
     let file = Connection::open(shell.folder.path().join("old.db")).unwrap();
-    file.execute_batch(&format!("PRAGMA journal_mode = WAL; {SCHEMA}; {old}")).unwrap();
+    file.execute_batch(&format!("PRAGMA journal_mode = WAL; {}; {old}", SCHEMA.replace("sqrt", "abs"))).unwrap();
     drop(file);
     shell.run("shop --write", "INSERT INTO items VALUES (2, 'new', NULL), (3, 'same', NULL)").unwrap();
     let import = |options: &str| shell.run(&format!("shop --write --table {options} --import"), "old.db");

@@ -180,7 +180,12 @@ async fn the_sql_shell_goes_on_after_an_error_and_remembers_its_statements() {
     let nodes = slimcluster::testing::TestCluster::start(1, setup).await.unwrap();
     let address = nodes.node(0).serve_ops("127.0.0.1:0", nodes.node(0).admin_router()).await.unwrap();
     let home = tempfile::tempdir().unwrap();
-    let first = [("nonsense;\r", "syntax error\nshop>"), ("SELECT\r6\r", "...> 6\n...>"), ("* 7 a;\r", "42\nshop>")];
+    let first = [
+        ("CREATE TEMP TABLE t AS SELECT 7 n; SELECT n * n a FROM t;\r", "49\nshop>"),
+        ("nonsense;\r", "syntax error\nshop>"),
+        ("SELECT\r6\r", "...> 6\n...>"),
+        ("* 7 a;\r", "42\nshop>"),
+    ];
     for steps in [&first[..], &[("\x1b[A\r", "42\nshop>")]] {
         let mut command = Command::new(SLIMCLUSTER);
         command.args(["sql", "--url", &address.to_string()]).env("HOME", home.path()).env("TERM", "xterm");

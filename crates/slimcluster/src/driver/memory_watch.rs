@@ -91,6 +91,8 @@ pub(super) fn start(shared: &Arc<Shared>, durability: Durability) -> io::Result<
         tracing::info!(node, "it has a {}", limit_text(&usage));
     } else if shared.settings.memory_limit.is_some() {
         tracing::warn!(node, "the memory limit has no effect, because this system has no /proc/self/status");
+    } else {
+        tracing::info!(node, "it finds no memory limit, so it refuses no data: SLIMCLUSTER_MEMORY_LIMIT sets one");
     }
     let (running, ended) = mpsc::channel::<Infallible>();
     std::thread::Builder::new().name(format!("memory-{node}")).spawn(move || {

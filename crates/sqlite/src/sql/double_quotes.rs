@@ -4,7 +4,7 @@
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_DQS_DML;
 use rusqlite::{Connection, Error};
 
-use super::{Failure, text};
+use super::Failure;
 
 /// Runs a statement. If it fails at an unknown column, it runs again, and only the schema may have such texts.
 pub(crate) fn allow_in_schema<T>(
@@ -38,7 +38,7 @@ fn with_backticks(mut sql: &str) -> String {
     let mut strict = String::new();
     while !sql.is_empty() {
         let token;
-        (token, sql) = sql.split_at(text::token_length(sql));
+        (token, sql) = sql.split_at(slimcluster_script::token_length(sql));
         match token.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
             Some(name) => strict.extend(["`", &name.replace("\"\"", "\"").replace('`', "``"), "`"]),
             None => strict.push_str(token),

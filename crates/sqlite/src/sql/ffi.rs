@@ -1,91 +1,7 @@
 //! Calls of SQLite's C interface.
 
-use std::cell::Cell;
-use std::ffi::{CString, c_int, c_void};
-use std::ptr;
-use std::sync::OnceLock;
-
 use rusqlite::{Connection, ffi};
 use slimcluster_vfs::direct::RawConnection;
-
-/// SQLite's own allocator.
-struct Allocator {
-    allocate: unsafe extern "C" fn(c_int) -> *mut c_void,
-    reallocate: unsafe extern "C" fn(*mut c_void, c_int) -> *mut c_void,
-    free: unsafe extern "C" fn(*mut c_void),
-    size: unsafe extern "C" fn(*mut c_void) -> c_int,
-}
-
-static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();
-
-thread_local! {
-    /// The bytes that SQLite may still take on this thread. `None` outside the statements of this crate.
-    static ROOM: Cell<Option<i64>> = const { Cell::new(None) };
-}
-
-/// Makes [`set_room`] work. Returns false if the program has used SQLite before the first call.
-///
-/// SQLite's own limit is for the whole process, so it would also end the statements of other connections.
-pub(crate) fn count_memory() -> bool {
-    static IS_COUNTED: OnceLock<bool> = OnceLock::new();
-    // SAFETY: All fields of the methods may be null. SQLite refuses both calls once it runs. Our methods pass each
-    // block on unchanged, so they can be mixed with SQLite's own.
-    let install = || unsafe {
-        let mut methods: ffi::sqlite3_mem_methods = std::mem::zeroed();
-        ffi::sqlite3_config(ffi::SQLITE_CONFIG_GETMALLOC, &raw mut methods);
-        let own = Allocator {
-            allocate: methods.xMalloc.replace(allocate)?,
-            reallocate: methods.xRealloc.replace(reallocate)?,
-            free: methods.xFree.replace(free)?,
-            size: methods.xSize?,
-        };
-        ALLOCATOR.set(own).ok()?;
-        Some(ffi::sqlite3_config(ffi::SQLITE_CONFIG_MALLOC, &raw const methods))
-    };
-    *IS_COUNTED.get_or_init(|| install() == Some(ffi::SQLITE_OK))
-}
-
-/// Returns the room that was left.
-pub(super) fn set_room(bytes: Option<i64>) -> Option<i64> {
-    ROOM.replace(bytes)
-}
-
-/// The memory of all connections of the process.
-pub(super) fn memory_used() -> i64 {
-    // SAFETY: The function only reads a counter.
-    unsafe { ffi::sqlite3_memory_used() }
-}
-
-fn take_room(bytes: c_int) -> bool {
-    let Some(room) = ROOM.get() else { return true };
-    let fits = room >= i64::from(bytes);
-    if fits {
-        ROOM.set(Some(room - i64::from(bytes)));
-    }
-    fits
-}
-
-unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
-    // SAFETY: The argument is SQLite's.
-    ALLOCATOR.get().filter(|_| take_room(bytes)).map_or(ptr::null_mut(), |own| unsafe { (own.allocate)(bytes) })
-}
-
-unsafe extern "C" fn reallocate(block: *mut c_void, bytes: c_int) -> *mut c_void {
-    // SAFETY: SQLite passes a block of its allocator.
-    unsafe {
-        let own = ALLOCATOR.get().filter(|own| take_room(bytes - (own.size)(block)));
-        own.map_or(ptr::null_mut(), |own| (own.reallocate)(block, bytes))
-    }
-}
-
-unsafe extern "C" fn free(block: *mut c_void) {
-    let Some(own) = ALLOCATOR.get() else { return };
-    // SAFETY: SQLite passes a block of its allocator.
-    unsafe {
-        take_room(-(own.size)(block));
-        (own.free)(block);
-    }
-}
 
 pub(crate) fn forget_last_rowid(connection: &Connection) {
     // SAFETY: The handle is that of an open connection of this thread.
@@ -95,10 +11,4 @@ pub(crate) fn forget_last_rowid(connection: &Connection) {
 pub(crate) fn add_functions(connection: &RawConnection<'_>) -> rusqlite::Result<()> {
     // SAFETY: The connection is open during this call, and rusqlite does not close a borrowed one.
     super::functions::add(&unsafe { Connection::from_handle(connection.as_ptr()) }?)
-}
-
-/// Whether the text ends with the semicolon after a statement.
-pub(super) fn is_complete(sql: &str) -> bool {
-    // SAFETY: The text is a C string.
-    CString::new(sql).is_ok_and(|sql| unsafe { ffi::sqlite3_complete(sql.as_ptr()) } != 0)
 }

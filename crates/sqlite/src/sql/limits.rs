@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rusqlite::ErrorCode;
+use slimcluster_vfs::direct::{count_memory, memory_used, set_room};
 
-use super::{Failure, Fault, ffi};
+use super::{Failure, Fault};
 use crate::{SqlError, SqlErrorKind};
 
 /// The size of one value, and of one stored row.
@@ -41,16 +42,16 @@ pub(crate) struct Limits {
 
 impl Limits {
     pub fn set(time_max: Duration, caller: Option<Arc<dyn Caller>>) -> Self {
-        let memory_before = (!ffi::count_memory()).then(ffi::memory_used);
+        let memory_before = (!count_memory()).then(memory_used);
         let running = Running { began: Instant::now(), time_max, caller, memory_before };
-        Limits { outer: RUNNING.replace(Some(running)), outer_room: ffi::set_room(Some(MEMORY_BYTES_MAX)) }
+        Limits { outer: RUNNING.replace(Some(running)), outer_room: set_room(Some(MEMORY_BYTES_MAX)) }
     }
 }
 
 impl Drop for Limits {
     fn drop(&mut self) {
         RUNNING.set(self.outer.take());
-        ffi::set_room(self.outer_room);
+        set_room(self.outer_room);
     }
 }
 
@@ -59,7 +60,7 @@ pub(crate) fn renew() -> Result<(), Fault> {
     RUNNING.with_borrow_mut(|running| {
         if let Some(running) = running {
             running.began = Instant::now();
-            running.memory_before = running.memory_before.map(|_| ffi::memory_used());
+            running.memory_before = running.memory_before.map(|_| memory_used());
         }
     });
     check()
@@ -71,7 +72,7 @@ pub(crate) fn check() -> Result<(), Fault> {
             Err(Fault::passing("the SQL was ended, because it held up writes, a transfer, or the stop of this node"))
         }
         Some(Running { began, time_max, .. }) if began.elapsed() > *time_max => Err(too_slow(*time_max).into()),
-        Some(Running { memory_before: Some(before), .. }) if ffi::memory_used() - before > MEMORY_BYTES_MAX => {
+        Some(Running { memory_before: Some(before), .. }) if memory_used() - before > MEMORY_BYTES_MAX => {
             Err(too_much_memory().into())
         }
         _ => Ok(()),

@@ -2,7 +2,6 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::ffi;
 use crate::{SqlError, SqlErrorKind};
 
 /// The names of the tables of this crate begin with this.
@@ -78,61 +77,4 @@ pub(crate) fn words(mut sql: &str) -> impl Iterator<Item = &str> {
         sql = &without_comments(sql)[word.len()..];
         (!word.is_empty()).then_some(word)
     })
-}
-
-/// Cuts a script into its statements. SQLite would copy the rest of the script for each one.
-pub(crate) fn split(mut script: &str) -> impl Iterator<Item = &str> {
-    std::iter::from_fn(move || {
-        let rest = without_comments(script);
-        let statement;
-        (statement, script) = rest.split_at(end_of_statement(rest));
-        (!statement.is_empty()).then_some(statement)
-    })
-}
-
-fn end_of_statement(sql: &str) -> usize {
-    let mut at = 0;
-    while at < sql.len() {
-        // The body of a trigger has semicolons, too.
-        if sql[at..].starts_with(';') && ffi::is_complete(&sql[..=at]) {
-            return at + 1;
-        }
-        at += token_length(&sql[at..]);
-    }
-    sql.len()
-}
-
-/// The bytes of the comment, the quoted text or the single character with which `sql` begins.
-pub(super) fn token_length(sql: &str) -> usize {
-    let end = |from: usize, closing: &str| sql[from..].find(closing).map_or(sql.len(), |at| from + at + closing.len());
-    match sql.as_bytes() {
-        [b'\'' | b'"' | b'`', ..] => {
-            let mut length = 0;
-            // A doubled quote belongs to the text.
-            while sql[length..].starts_with(&sql[..1]) {
-                length = end(length + 1, &sql[..1]);
-            }
-            length
-        }
-        [b'[', ..] => end(1, "]"),
-        [b'-', b'-', ..] => end(2, "\n"),
-        [b'/', b'*', ..] => end(2, "*/"),
-        _ => sql.chars().next().map_or(0, char::len_utf8),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_semicolon_after_a_statement_cuts_a_script() {
-        let statements = [
-            "SELECT 'é'';', [a;], \";\" -- ;\n /* ' */;",
-            "CREATE TRIGGER t AFTER INSERT ON a BEGIN SELECT 1; END;",
-            "SELECT 'open; end",
-        ];
-        let script = format!("\u{feff}{}", statements.join(" ; -- it's\r\n"));
-        assert_eq!(split(&script).collect::<Vec<_>>(), statements);
-    }
 }

@@ -63,7 +63,7 @@ fn by_schema(file: &Guarded, migrations: &BTreeMap<u64, String>, user_version: i
     let mut stages = vec![BTreeSet::new()];
     for sql in migrations.values() {
         // A migration may rely on tables that only the file has. It then runs on the file, like all later ones.
-        if script::run(&model, Author::Script, sql).is_err() {
+        if script::run(&model, Author::User, sql).is_err() {
             break;
         }
         stages.push(model.own(objects)?);

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags};
+use slimcluster_script::{begins_with, decode};
 use slimcluster_vfs::direct::checked_source;
 use tokio::sync::watch;
 
@@ -15,7 +16,7 @@ use super::rules::{Author, Guarded};
 use super::session::Session;
 use super::{schema, script};
 use crate::sql::connection::equip;
-use crate::sql::{Fault, limits, text};
+use crate::sql::{Fault, limits};
 use crate::{Error, Progress, Result, SqlError};
 
 const PAGES_PER_STEP: i32 = 1_024;
@@ -73,18 +74,19 @@ impl Import {
         let mut head = Vec::new();
         let read = File::open(&self.path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
         read.map_err(|error| self.unusable(error))?;
-        match head[..] {
-            [] => return Err(self.unusable("the file is empty")),
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => return Err(self.unusable("the text is UTF-16: save it as UTF-8")),
-            _ => {}
+        if head.is_empty() {
+            return Err(self.unusable("the file is empty"));
         }
-        if !text::is_any_of(text::first_word(&String::from_utf8_lossy(&head)), &["pragma", "begin", "create"]) {
+        // SQLite's header has zero bytes, and so has nearly any other binary file.
+        if head.contains(&0) && !matches!(head[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
             return Ok(None);
         }
         if self.path.metadata().is_ok_and(|file| file.len() > DUMP_BYTES_MAX) {
             return Err(self.unusable("the dump has more than 1 GiB: load it with sqlite3, and import that file"));
         }
-        fs::read_to_string(&self.path).map(Some).map_err(|error| self.unusable(error))
+        let bytes = fs::read(&self.path).map_err(|error| self.unusable(error))?;
+        let text = decode(bytes).map_err(|reason| self.unusable(reason))?;
+        Ok(Some(text).filter(|text| begins_with(text, &["pragma begin create drop . #"])))
     }
 
     fn copy(&self, path: PathBuf, mut target: Guarded) -> Result<(), Fault> {

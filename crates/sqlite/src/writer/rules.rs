@@ -26,33 +26,14 @@ const ALLOWED: [&str; 9] = [
     "recursive_triggers",
 ];
 
-/// Scripts often tune their connection with these. They mean nothing here.
-const TUNING: [&str; 8] = [
-    "journal_mode",
-    "synchronous",
-    "locking_mode",
-    "busy_timeout",
-    "cache_size",
-    "temp_store",
-    "mmap_size",
-    "wal_checkpoint",
-];
-
 /// The author of a statement decides which rules hold for it.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Author {
     #[default]
     User,
-    Script,
     /// A script that fills a whole database. It may bring this crate's tables.
     Dump,
     Library,
-}
-
-/// A setting that a script asks for. SQLite itself would ignore it.
-pub(super) enum Switch {
-    ForeignKeys(bool),
-    WritableSchema(bool),
 }
 
 /// A connection with its rules.
@@ -65,7 +46,6 @@ pub(super) struct Guarded {
 struct Rules {
     author: Author,
     refusal: Option<String>,
-    switch: Option<Switch>,
     /// A call has left a temporary object or a setting.
     is_altered: bool,
 }
@@ -105,10 +85,6 @@ impl Guarded {
 
     pub fn take_refusal(&self) -> Option<String> {
         lock(&self.rules).refusal.take()
-    }
-
-    pub fn take_switch(&self) -> Option<Switch> {
-        lock(&self.rules).switch.take()
     }
 }
 
@@ -154,15 +130,7 @@ impl Rules {
             self.is_altered = true;
             return Authorization::Allow;
         }
-        let is_on = value.is_some_and(|value| is_any_of(value, &["on", "1", "true", "yes"]));
-        let is_script = self.author != Author::User;
-        match name.to_ascii_lowercase().as_str() {
-            "foreign_keys" if is_script => self.switch = Some(Switch::ForeignKeys(is_on)),
-            "writable_schema" if is_script => self.switch = Some(Switch::WritableSchema(is_on)),
-            _ if is_script && is_any_of(name, &TUNING) => {}
-            _ => return self.deny(format!("PRAGMA {name} is not allowed, because the calls share a connection")),
-        }
-        Authorization::Ignore
+        self.deny(format!("PRAGMA {name} is not allowed, because the calls share a connection"))
     }
 
     fn deny(&mut self, reason: String) -> Authorization {

@@ -36,7 +36,7 @@ pub(super) fn migrate(connection: &Guarded, number: u64, sql: &str) -> Result<()
         _ => {}
     }
     let has_only_seeds = connection.own(has_only_seeds)?;
-    script::run(connection, Author::Script, sql)?;
+    script::run(connection, Author::User, sql)?;
     connection.own(|it| {
         if has_only_seeds && let (rows @ 1.., hash) = fingerprint(it, i64::MAX)? {
             store(it, "seed rows", rows)?;

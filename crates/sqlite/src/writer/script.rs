@@ -1,145 +1,113 @@
 //! Scripts: migrations, the output of `sqlite3 .dump`, and `VACUUM`. Their connection is not used again.
 
 use rusqlite::config::DbConfig;
-use rusqlite::{Connection, OptionalExtension as _};
+use rusqlite::{OptionalExtension as _, Row};
+use slimcluster_script::{Connection, Kind, Origin, Refusal, Script, Switch, split};
 
-use super::rules::{Author, Guarded, Switch};
+use super::rules::{Author, Guarded};
 use super::transaction::CallTransaction;
 use crate::sql::Fault;
 use crate::sql::text::{self, is_any_of};
 use crate::{Executed, SqlError, SqlErrorKind, Statement, Value};
 
-const REMEDY: &str = "`PRAGMA foreign_key_check` lists such rows";
-
 /// Whether the statements of a call begin like a dump, or are `VACUUM`.
 pub(super) fn is_script(statements: &[Statement]) -> bool {
     let Some(first) = statements.first().map(|first| first.sql.as_str()) else { return false };
-    let mut all = statements.iter().flat_map(|statement| text::split(&statement.sql));
+    let mut all = statements.iter().flat_map(|statement| split(&statement.sql));
     if is_any_of(text::first_word(first), &["vacuum"]) {
-        return all.next().is_some_and(is_vacuum) && all.next().is_none();
+        return all.next().is_some_and(|it| Kind::of(it.sql) == Kind::Vacuum) && all.next().is_none();
     }
     text::begins_with(text::without_comments(first), "PRAGMA foreign_keys") && all.nth(1).is_some()
 }
 
-fn is_vacuum(sql: &str) -> bool {
-    let mut words = text::words(sql);
-    words.next().is_some_and(|it| is_any_of(it, &["vacuum"]))
-        && words.all(|it| is_any_of(it, &["main"]))
-        && !sql.to_ascii_lowercase().contains("into")
-}
-
 pub(super) fn run(connection: &Guarded, author: Author, sql: &str) -> Result<(), Fault> {
-    let mut script = Script::begin(connection, author)?;
-    let result =
-        script.execute(sql, &[]).and_then(|_| if author == Author::Dump { script.check_whole() } else { Ok(()) });
-    script.end(result)
+    within_call(connection, author, |script, call| {
+        call.run(script, sql, &[])?;
+        if author == Author::Dump { script.check_whole::<Call<'_>>() } else { Ok(()) }
+    })
 }
 
 /// Returns the result of the last statement in each text.
 pub(super) fn run_all(connection: &Guarded, texts: &[Statement]) -> Result<Vec<Executed>, Fault> {
-    let mut script = Script::begin(connection, Author::Script)?;
-    let result: Result<_, _> = texts.iter().map(|text| script.execute(&text.sql, &text.params)).collect();
-    let result = result.and_then(|all| script.check_whole().map(|()| all));
-    script.end(result)
+    within_call(connection, Author::User, |script, call| {
+        let all = texts.iter().map(|text| call.run(script, &text.sql, &text.params)).collect::<Result<_, _>>()?;
+        script.check_whole::<Call<'_>>().map(|()| all)
+    })
 }
 
-struct Script<'a> {
+fn within_call<'a, T>(
+    connection: &'a Guarded,
+    author: Author,
+    run: impl FnOnce(&mut Script, &mut Call<'a>) -> Result<T, SqlError>,
+) -> Result<T, Fault> {
+    connection.set_author(author);
+    // The rules see a pragma only when it is compiled.
+    connection.set_prepared_statement_cache_capacity(0);
+    let mut call = Call { work: CallTransaction::begin(connection)?, count: 0, params: &[], last: Executed::default() };
+    let mut script = Script::new(Origin::Program);
+    let result = run(&mut script, &mut call).and_then(|value| script.finish(&mut call).map(|()| value));
+    Ok(call.work.end(result)??)
+}
+
+struct Call<'a> {
     work: CallTransaction<'a>,
     count: usize,
-    lacks_commit: bool,
-    has_unchecked_keys: bool,
-    has_unchecked_schema: bool,
+    params: &'a [Value],
+    last: Executed,
 }
 
-impl<'a> Script<'a> {
-    fn begin(connection: &'a Guarded, author: Author) -> Result<Self, Fault> {
-        connection.set_author(author);
-        // The rules see a pragma only when it is compiled.
-        connection.set_prepared_statement_cache_capacity(0);
-        Ok(Script {
-            work: CallTransaction::begin(connection)?,
-            count: 0,
-            lacks_commit: false,
-            has_unchecked_keys: false,
-            has_unchecked_schema: false,
-        })
-    }
-
-    fn execute(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
+impl<'a> Call<'a> {
+    fn run(&mut self, script: &mut Script, sql: &str, params: &'a [Value]) -> Result<Executed, SqlError> {
         text::check_characters(sql)?;
-        let mut last = Executed::default();
-        for statement in text::split(sql) {
+        self.params = params;
+        for statement in split(sql) {
             self.count += 1;
-            let result = self.execute_one(statement, params);
-            last = result.map_err(|error| {
-                let line = sql[..statement.as_ptr().addr() - sql.as_ptr().addr()].matches('\n').count() + 1;
-                error.within(format_args!("statement {} in line {line}", self.count))
-            })?;
+            self.last = Executed::default();
+            let result = script.execute(self, statement.sql);
+            result
+                .map_err(|error| error.within(format_args!("statement {} in line {}", self.count, statement.line)))?;
         }
-        self.work.keep(last)
-    }
-
-    fn execute_one(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
-        if is_vacuum(sql) {
-            return self.own(|it| it.execute_batch("COMMIT; VACUUM; BEGIN")).map(|()| Executed::default());
-        }
-        // The script is one transaction anyway. The statement is still compiled, which finds a missing semicolon.
-        if is_any_of(text::first_word(sql), &["begin", "commit", "end"]) {
-            self.lacks_commit = is_any_of(text::first_word(sql), &["begin"]);
-            return self.own(|it| it.prepare(sql).map(|_| Executed::default()));
-        }
-        if text::controls_transaction(sql) {
-            let reason = "ROLLBACK is not allowed. A dump ends with it if its database is damaged: use `.recover`";
-            return Err(SqlError::new(SqlErrorKind::NotAllowed, reason));
-        }
-        let executed = self.work.execute(sql, params)?;
-        match self.work.own(|it| Ok(it.take_switch()))? {
-            Some(Switch::ForeignKeys(is_on)) => {
-                self.has_unchecked_keys |= !is_on;
-                self.own(|it| it.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, is_on))?;
-            }
-            // A dump creates its virtual tables in this way.
-            Some(Switch::WritableSchema(is_on)) => {
-                self.has_unchecked_schema = true;
-                self.own(|it| it.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false))?;
-                self.own(|it| it.pragma_update(None, "writable_schema", if is_on { "ON" } else { "RESET" }))?;
-            }
-            None => {}
-        }
-        Ok(executed)
-    }
-
-    fn check_whole(&self) -> Result<(), SqlError> {
-        let reason = "the dump has BEGIN without COMMIT, so its end is missing: write it again";
-        if self.lacks_commit { Err(SqlError::invalid(reason)) } else { Ok(()) }
-    }
-
-    fn end<T>(self, result: Result<T, SqlError>) -> Result<T, Fault> {
-        let result = result.and_then(|value| {
-            if self.has_unchecked_schema {
-                self.work.own(check_schema)?;
-            }
-            if self.has_unchecked_keys {
-                self.work.own(check_keys)?;
-            }
-            Ok(value)
-        });
-        Ok(self.work.end(result)??)
-    }
-
-    fn own<T>(&self, run: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, SqlError> {
-        self.work.own(|connection| connection.own(run))
+        self.work.keep(std::mem::take(&mut self.last))
     }
 }
 
-/// Loads the schema as the next connection will.
-fn check_schema(connection: &Guarded) -> Result<(), Fault> {
-    connection.own(|it| it.execute_batch("PRAGMA writable_schema = RESET"))?;
-    let verdict: String = connection.own(|it| it.query_row("PRAGMA quick_check(1)", [], |row| row.get(0)))?;
-    if verdict != "ok" {
-        return Err(SqlError::invalid(format!("the script would damage the database: {verdict}")).into());
+impl Connection for Call<'_> {
+    type Error = SqlError;
+
+    fn execute(&mut self, sql: &str) -> Result<(), SqlError> {
+        self.last = self.work.execute(sql, self.params)?;
+        Ok(())
     }
-    raise_schema_version(connection, 0)
+
+    fn own(&mut self, sql: &str) -> Result<Option<String>, SqlError> {
+        self.work.own(|connection| first_cell(connection, sql))
+    }
+
+    fn switch(&mut self, switch: Switch) -> Result<(), SqlError> {
+        let (setting, is_on) = match switch {
+            Switch::ForeignKeys(is_on) => (DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, is_on),
+            Switch::NotDefensive => (DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false),
+        };
+        self.work.own(|connection| connection.own(|it| it.set_db_config(setting, is_on).map(drop)))
+    }
+
+    /// SQLite's transactions only change private blocks here, so the call still has one commit.
+    fn vacuum(&mut self) -> Result<(), SqlError> {
+        self.work.own(|connection| connection.own(|it| it.execute_batch("COMMIT; VACUUM; BEGIN")))
+    }
+
+    fn error(refusal: Refusal, reason: String) -> SqlError {
+        match refusal {
+            Refusal::Invalid => SqlError::invalid(reason),
+            Refusal::NotAllowed => SqlError::new(SqlErrorKind::NotAllowed, reason),
+            Refusal::Constraint => SqlError::new(SqlErrorKind::Constraint, reason),
+        }
+    }
+}
+
+fn first_cell(connection: &Guarded, sql: &str) -> Result<Option<String>, Fault> {
+    let as_text = |row: &Row<'_>| row.get(0).or_else(|_| row.get(0).map(|number: i64| number.to_string()));
+    connection.own(|it| it.query_row(sql, [], as_text).optional())
 }
 
 pub(super) fn schema_version(connection: &Guarded) -> Result<i32, Fault> {
@@ -153,13 +121,7 @@ pub(super) fn raise_schema_version(connection: &Guarded, known: i32) -> Result<(
     connection.own(|it| it.pragma_update(None, "schema_version", next))
 }
 
-/// SQLite counts violations wrongly in a table that has some already. So no script may leave one behind.
 pub(super) fn check_keys(connection: &Guarded) -> Result<(), Fault> {
-    let names = |row: &rusqlite::Row<'_>| Ok((row.get::<_, String>(0)?, row.get::<_, String>(2)?));
-    let Some((table, parent)) = connection.own(|it| it.query_row("PRAGMA foreign_key_check", [], names).optional())?
-    else {
-        return Ok(());
-    };
-    let message = format!("FOREIGN KEY constraint failed: a row of {table:?} has no parent in {parent:?}; {REMEDY}");
-    Err(SqlError::new(SqlErrorKind::Constraint, message).into())
+    let verdict = slimcluster_script::check_keys(|sql| first_cell(connection, sql))?;
+    Ok(verdict.map_err(|reason| Call::error(Refusal::Constraint, reason))?)
 }

@@ -9,6 +9,9 @@ use libsqlite3_sys::*;
 
 pub(crate) struct Handle(pub(super) *mut sqlite3);
 
+// SAFETY: `register` refuses a SQLite without threads, and only one thread at a time has a handle.
+unsafe impl Send for Handle {}
+
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct SqliteError {

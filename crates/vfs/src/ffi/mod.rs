@@ -4,13 +4,14 @@
 //!
 //! Reading order: `vfs` (names), `file` (open files), `pragmas`, `two_files`, `owner` (the connection of a file),
 //! `hooks` (its callbacks), `veto` and `early_commit` (true answers of single statements), `private_fields`,
-//! `handle` (this crate's own connections), `operator` (that of a shell), `direct` (the VFS of `Database`).
+//! `handle` (this crate's own connections), `operator` (that of a shell), `direct` (the VFS of `Database`), `memory`.
 
 mod direct;
 mod early_commit;
 mod file;
 mod handle;
 mod hooks;
+mod memory;
 mod operator;
 mod owner;
 mod pragmas;
@@ -20,6 +21,7 @@ mod veto;
 mod vfs;
 
 pub(crate) use handle::{Handle, SqliteError};
+pub use memory::{count_memory, memory_used, set_room};
 pub use operator::RawConnection;
-pub(crate) use operator::{Cell, OperatorConnection, Prepared};
+pub(crate) use operator::{Cell, OperatorConnection, Prepared, is_harmless_pragma};
 pub(crate) use vfs::register;

@@ -1,23 +1,33 @@
 //! The connection of a shell. It can reach no other file, and change no setting of the process.
 
+use std::cell::{self, RefCell};
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
-use std::marker::PhantomData;
+use std::rc::Rc;
+use std::time::Duration;
 use std::{ptr, slice};
 
 use libsqlite3_sys::*;
+use slimcluster_script::is_among;
 
 use super::handle::{Handle, SqliteError};
+use super::hooks::Hooks;
+use crate::session::Purpose;
 
-const VALUE_BYTES_MAX: c_int = 64 << 20;
 const STEPS_PER_LOOK: c_int = 1_000;
 /// With an argument, these pragmas only read, or change the database or this connection.
-const PRAGMAS: &str = "analysis_limit application_id defer_foreign_keys foreign_key_check foreign_key_list foreign_keys \
-                       incremental_vacuum index_info index_list index_xinfo integrity_check legacy_alter_table \
-                       optimize quick_check recursive_triggers table_info table_list table_xinfo user_version";
+const PRAGMAS: &str = "analysis_limit application_id auto_vacuum case_sensitive_like defer_foreign_keys \
+                       foreign_key_check foreign_key_list foreign_keys ignore_check_constraints incremental_vacuum \
+                       index_info index_list index_xinfo integrity_check legacy_alter_table optimize query_only \
+                       quick_check recursive_triggers secure_delete table_info table_list table_xinfo user_version";
 
-type IsUnwanted<'a> = &'a dyn Fn() -> bool;
+/// The rules hold until this value is dropped.
+pub(crate) struct OperatorConnection<'a>(&'a Handle, Rc<Callbacks<'a>>);
 
-pub(crate) struct OperatorConnection<'a>(Handle, PhantomData<IsUnwanted<'a>>);
+struct Callbacks<'a> {
+    is_unwanted: &'a dyn Fn() -> bool,
+    has_no_rules: cell::Cell<bool>,
+    dropped_table: RefCell<Option<String>>,
+}
 
 /// An open connection of this thread.
 pub struct RawConnection<'a>(&'a Handle);
@@ -44,19 +54,50 @@ impl RawConnection<'_> {
 
 impl<'a> OperatorConnection<'a> {
     /// A statement ends as soon as `is_unwanted` returns true.
-    pub fn new(handle: Handle, is_unwanted: &'a IsUnwanted<'a>) -> Self {
-        // SAFETY: the connection is open, and is closed before `is_unwanted` ends.
+    pub fn new(handle: &'a Handle, value_bytes_max: u64, is_unwanted: &'a dyn Fn() -> bool) -> Self {
+        let callbacks = Rc::new(Callbacks { is_unwanted, has_no_rules: false.into(), dropped_table: None.into() });
+        let state = Rc::as_ptr(&callbacks).cast_mut().cast();
+        // SAFETY: the connection is open, and `drop` removes the callbacks.
         unsafe {
-            sqlite3_limit(handle.0, SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX);
-            sqlite3_set_authorizer(handle.0, Some(authorize), ptr::null_mut());
-            sqlite3_progress_handler(
-                handle.0,
-                STEPS_PER_LOOK,
-                Some(look),
-                ptr::from_ref(is_unwanted).cast_mut().cast(),
-            );
+            sqlite3_limit(handle.0, SQLITE_LIMIT_LENGTH, value_bytes_max.try_into().unwrap_or(c_int::MAX));
+            sqlite3_set_authorizer(handle.0, Some(authorize), state);
+            sqlite3_progress_handler(handle.0, STEPS_PER_LOOK, Some(look), state);
         }
-        OperatorConnection(handle, PhantomData)
+        OperatorConnection(handle, callbacks)
+    }
+
+    /// From now on, each write waits for its turn. It may hold up others for `hold_max`, if that is more than usual.
+    pub fn take_turns(&self, hold_max: Duration) {
+        // SAFETY: the connection is open, and no other thread uses it.
+        let hooks = unsafe { text_of(sqlite3_db_filename(self.0.0, c"main".as_ptr())).and_then(|it| Hooks::of(it)) };
+        hooks.and_then(|hooks| hooks.with_session(|session| session.purpose = Purpose::Operator { hold_max }));
+    }
+
+    /// Unlike the pragma, this also works within a transaction.
+    pub fn enforce_foreign_keys(&self, is_on: bool) -> Result<(), SqliteError> {
+        let no_answer = ptr::null_mut::<c_int>();
+        // SAFETY: the connection is open, and this setting takes these arguments.
+        self.0.check(unsafe { sqlite3_db_config(self.0.0, SQLITE_DBCONFIG_ENABLE_FKEY, c_int::from(is_on), no_answer) })
+    }
+
+    /// Runs a statement of this crate, and returns the first column of up to `rows_max` rows.
+    pub fn own(&self, sql: &str, rows_max: usize) -> Result<Vec<String>, SqliteError> {
+        self.1.has_no_rules.set(true);
+        let texts = self.prepare(sql).and_then(|mut statement| {
+            let mut texts = Vec::new();
+            while texts.len() < rows_max && statement.step()? {
+                // SAFETY: the statement has a row, and the result is null or a C string.
+                texts.push(lossy(unsafe { text_of(sqlite3_column_text(statement.statement, 0).cast()) }));
+            }
+            Ok(texts)
+        });
+        self.1.has_no_rules.set(false);
+        texts
+    }
+
+    /// The table of the database that the last compiled statement drops.
+    pub fn take_dropped_table(&self) -> Option<String> {
+        self.1.dropped_table.take()
     }
 
     pub fn is_in_transaction(&self) -> bool {
@@ -74,7 +115,8 @@ impl<'a> OperatorConnection<'a> {
     pub fn prepare(&self, sql: &str) -> Result<Prepared<'_>, SqliteError> {
         let misuse = |message: &str| SqliteError { code: SQLITE_MISUSE, message: message.to_owned() };
         let sql = CString::new(sql).map_err(|_| misuse("the SQL has a NUL character: write char(0) instead"))?;
-        let mut prepared = Prepared { statement: ptr::null_mut(), connection: &self.0 };
+        self.take_dropped_table();
+        let mut prepared = Prepared { statement: ptr::null_mut(), connection: self.0 };
         let mut rest = sql.as_ptr();
         // SAFETY: the connection is open, and `rest` stays within the C string.
         let rest = unsafe {
@@ -86,6 +128,16 @@ impl<'a> OperatorConnection<'a> {
     }
 }
 
+impl Drop for OperatorConnection<'_> {
+    fn drop(&mut self) {
+        // SAFETY: the connection is open.
+        unsafe {
+            sqlite3_set_authorizer(self.0.0, None, ptr::null_mut());
+            sqlite3_progress_handler(self.0.0, 0, None, ptr::null_mut());
+        }
+    }
+}
+
 impl Handle {
     pub fn raw(&self) -> RawConnection<'_> {
         RawConnection(self)
@@ -94,18 +146,25 @@ impl Handle {
 
 impl Prepared<'_> {
     /// Makes the statement ready for a run.
-    pub fn bind(&mut self, params: &[Option<String>]) -> Result<(), SqliteError> {
-        // SAFETY: the statement lives, and SQLite copies each text.
+    pub fn bind(&mut self, params: &[Cell<'_>]) -> Result<(), SqliteError> {
+        // SAFETY: the statement lives, and SQLite copies each value.
         unsafe {
             sqlite3_reset(self.statement);
             if sqlite3_bind_parameter_count(self.statement) as usize != params.len() {
                 let message = "a parameter has no value: write the value into the statement".to_owned();
                 return Err(SqliteError { code: SQLITE_MISUSE, message });
             }
-            (1..).zip(params).try_for_each(|(place, param)| {
-                let (text, length) = param.as_ref().map_or((ptr::null(), 0), |text| (text.as_ptr(), text.len()));
-                let length = length.try_into().unwrap_or(c_int::MAX);
-                self.connection.check(sqlite3_bind_text(self.statement, place, text.cast(), length, SQLITE_TRANSIENT()))
+            let statement = self.statement;
+            let length = |bytes: &[u8]| bytes.len().try_into().unwrap_or(c_int::MAX);
+            let copy = SQLITE_TRANSIENT();
+            (1..).zip(params).try_for_each(|(at, param)| {
+                self.connection.check(match *param {
+                    Cell::Null => sqlite3_bind_null(statement, at),
+                    Cell::Integer(number) => sqlite3_bind_int64(statement, at, number),
+                    Cell::Real(number) => sqlite3_bind_double(statement, at, number),
+                    Cell::Text(text) => sqlite3_bind_text(statement, at, text.as_ptr().cast(), length(text), copy),
+                    Cell::Blob(blob) => sqlite3_bind_blob(statement, at, blob.as_ptr().cast(), length(blob), copy),
+                })
             })
         }
     }
@@ -120,29 +179,32 @@ impl Prepared<'_> {
         }
     }
 
-    pub fn columns(&self) -> Vec<String> {
-        // SAFETY: the statement lives, and each name is null or a C string.
-        unsafe {
-            let name = |at| text_of(sqlite3_column_name(self.statement, at)).unwrap_or_default();
-            (0..sqlite3_column_count(self.statement)).map(|at| String::from_utf8_lossy(name(at)).into_owned()).collect()
-        }
+    /// The names, and the declared types.
+    pub fn columns(&self) -> [Vec<String>; 2] {
+        // SAFETY: the statement lives, and each result is null or a C string.
+        [sqlite3_column_name, sqlite3_column_decltype].map(|ask| unsafe {
+            (0..sqlite3_column_count(self.statement)).map(|at| lossy(text_of(ask(self.statement, at)))).collect()
+        })
     }
 
-    /// The cells of the current row.
-    pub fn cells(&mut self) -> Vec<Cell<'_>> {
+    /// The cells of the current row. Reading one may need memory.
+    pub fn cells(&mut self) -> Result<Vec<Cell<'_>>, SqliteError> {
         let statement = self.statement;
         // SAFETY: the statement lives. The bytes of a cell stay until its next use, which this borrow prevents.
         unsafe {
             let bytes = |start: *const u8, at| match start.is_null() {
-                true => &[][..],
-                false => slice::from_raw_parts(start, sqlite3_column_bytes(statement, at) as usize),
+                true if sqlite3_errcode(self.connection.0) == SQLITE_NOMEM => {
+                    Err(SqliteError { code: SQLITE_NOMEM, message: String::new() })
+                }
+                true => Ok(&[][..]),
+                false => Ok(slice::from_raw_parts(start, sqlite3_column_bytes(statement, at) as usize)),
             };
             let cell = |at| match sqlite3_column_type(statement, at) {
-                SQLITE_INTEGER => Cell::Integer(sqlite3_column_int64(statement, at)),
-                SQLITE_FLOAT => Cell::Real(sqlite3_column_double(statement, at)),
-                SQLITE_TEXT => Cell::Text(bytes(sqlite3_column_text(statement, at), at)),
-                SQLITE_BLOB => Cell::Blob(bytes(sqlite3_column_blob(statement, at).cast(), at)),
-                _ => Cell::Null,
+                SQLITE_INTEGER => Ok(Cell::Integer(sqlite3_column_int64(statement, at))),
+                SQLITE_FLOAT => Ok(Cell::Real(sqlite3_column_double(statement, at))),
+                SQLITE_TEXT => bytes(sqlite3_column_text(statement, at), at).map(Cell::Text),
+                SQLITE_BLOB => bytes(sqlite3_column_blob(statement, at).cast(), at).map(Cell::Blob),
+                _ => Ok(Cell::Null),
             };
             (0..sqlite3_data_count(statement)).map(cell).collect()
         }
@@ -156,33 +218,42 @@ impl Drop for Prepared<'_> {
     }
 }
 
-unsafe extern "C" fn look(is_unwanted: *mut c_void) -> c_int {
+pub(crate) fn is_harmless_pragma(name: &str) -> bool {
+    is_among(name, PRAGMAS)
+}
+
+unsafe extern "C" fn look(callbacks: *mut c_void) -> c_int {
     // SAFETY: see `OperatorConnection::new`.
-    unsafe { (*is_unwanted.cast::<IsUnwanted<'_>>())().into() }
+    unsafe { ((*callbacks.cast::<Callbacks<'_>>()).is_unwanted)().into() }
 }
 
 unsafe extern "C" fn authorize(
-    _: *mut c_void,
+    callbacks: *mut c_void,
     action: c_int,
     first: *const c_char,
     second: *const c_char,
     _: *const c_char,
     _: *const c_char,
 ) -> c_int {
-    // SAFETY: SQLite passes null or C strings.
-    let (first, second) = unsafe { (text_of(first), text_of(second)) };
-    let is_among = |name: Option<&[u8]>, list: &str| {
-        name.is_some_and(|name| list.split(' ').any(|known| name.eq_ignore_ascii_case(known.as_bytes())))
-    };
+    // SAFETY: see `OperatorConnection::new`. SQLite passes null or C strings.
+    let (callbacks, first, second) = unsafe { (&*callbacks.cast::<Callbacks<'_>>(), text_of(first), text_of(second)) };
+    if action == SQLITE_DROP_TABLE {
+        callbacks.dropped_table.replace(Some(lossy(first)));
+    }
     let is_allowed = match action {
+        _ if callbacks.has_no_rules.get() => true,
         // `VACUUM` attaches a temporary file, which has no name.
         SQLITE_ATTACH => first == Some(b""),
-        SQLITE_PRAGMA => second.is_none() || is_among(first, PRAGMAS),
-        SQLITE_FUNCTION => !is_among(second, "fts3_tokenizer load_extension"),
-        SQLITE_INSERT | SQLITE_UPDATE => !is_among(first, "sqlite_dbpage"),
+        SQLITE_PRAGMA => second.is_none() || is_harmless_pragma(&lossy(first)),
+        SQLITE_FUNCTION => !is_among(&lossy(second), "fts3_tokenizer load_extension"),
+        SQLITE_INSERT | SQLITE_UPDATE => !is_among(&lossy(first), "sqlite_dbpage"),
         _ => true,
     };
     if is_allowed { SQLITE_OK } else { SQLITE_DENY }
+}
+
+fn lossy(text: Option<&[u8]>) -> String {
+    String::from_utf8_lossy(text.unwrap_or_default()).into_owned()
 }
 
 /// # Safety

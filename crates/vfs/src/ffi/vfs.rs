@@ -9,7 +9,7 @@ use std::time::Duration;
 use libsqlite3_sys::*;
 
 use super::file::{Content, File};
-use super::{direct, hooks, two_files, veto};
+use super::{direct, hooks, memory, two_files, veto};
 use crate::address::{self, FOLDER, Reads};
 use crate::session::{Journal, Purpose, Session, defer_sleep};
 use crate::{Cause, Error, Failure};
@@ -26,6 +26,7 @@ macro_rules! system {
 pub(crate) fn register() -> Result<(), Error> {
     static IS_REGISTERED: OnceLock<bool> = OnceLock::new();
     let is_registered = *IS_REGISTERED.get_or_init(|| {
+        memory::count_memory();
         veto::try_linked_sqlite();
         // SAFETY: the function has the signature of an extension. Connections are safe without it too.
         unsafe { sqlite3_auto_extension(Some(hooks::on_open)) };

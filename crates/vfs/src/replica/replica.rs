@@ -11,7 +11,7 @@ use slimcluster::disk::{DiskStateMachine, OnDisk};
 use slimcluster::status::ShownProblem;
 use slimcluster::{Cluster, Problem, ProblemKind, ReadError, Refused};
 use slimcluster_pages::{Command, CommitId, Connection, Host as _, Instant, PageError, Pages, WriterId};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::background::Background;
@@ -22,7 +22,6 @@ use super::tasks::{self, Signals};
 use crate::address::{self, Reads};
 use crate::direct::Wrapper;
 use crate::session::{Forecast, Migrations};
-use crate::shell::SHELLS_MAX;
 use crate::{Cause, Error, Failure, Options};
 
 /// A program ends if its first statements fail. So these wait while people start the other copies.
@@ -48,7 +47,6 @@ pub(crate) struct Replica {
     pub forecast: Forecast,
     pub marked: Marked,
     pub gauges: Gauges,
-    pub shells: Arc<Semaphore>,
     pub wrapper: OnceLock<Weak<dyn Wrapper>>,
     /// Does not keep the node running.
     pub(super) machine: Box<dyn Log>,
@@ -94,7 +92,6 @@ impl Replica {
             forecast: Default::default(),
             marked: Marked::default(),
             gauges: Gauges::default(),
-            shells: Arc::new(Semaphore::new(SHELLS_MAX)),
             wrapper: OnceLock::new(),
             machine: Box::new(machine.unowned()),
             signals,

@@ -61,10 +61,11 @@ impl Host for Signals {
 
 /// Shows the database to operators.
 pub(super) fn show(replica: &Arc<Replica>) -> ShownTable {
-    let [of_rows, of_shells] = [replica; 2].map(Arc::clone);
+    let shells = shell::Shells::new(Arc::clone(replica));
+    let of_rows = Arc::clone(replica);
     let rows = move || vec![(of_rows.name().to_owned(), figures::row(&of_rows))];
     let shown = replica.cluster().show_table(figures::table(), rows);
-    shown.with_actions(move |action| shell::answer(Arc::clone(&of_shells), action))
+    shown.with_actions(move |action| shell::answer(Arc::clone(&shells), action))
 }
 
 /// Keeps the replica alive and shown until the node has stopped.

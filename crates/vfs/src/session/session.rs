@@ -33,12 +33,16 @@ pub(crate) enum Purpose {
     ReadOnly,
     ReadWrite,
     Import,
+    /// A shell that may write. Its statements are new each time, so no forecast knows them.
+    Operator {
+        hold_max: Duration,
+    },
 }
 
 pub(crate) struct Session {
     pub replica: Arc<Replica>,
     reads: Reads,
-    purpose: Purpose,
+    pub purpose: Purpose,
     pub(super) file: PageFile,
     transaction: Option<Transaction>,
     pub(super) stage: Stage,
@@ -172,6 +176,7 @@ impl Session {
         match (self.purpose, self.replica.forecast.guess(first)) {
             (Purpose::ReadOnly, _) => Intent::Read,
             (Purpose::Import, _) => Intent::WriteSettled,
+            (Purpose::Operator { .. }, _) if first.sort != Sort::Query => Intent::WriteSettled,
             (_, Guess::Change) if self.replica.shares_round(self.reads) => Intent::WriteCaughtUp,
             (_, Guess::Change) => Intent::Write,
             (_, Guess::NewChange) => Intent::WriteCaughtUp,
@@ -236,6 +241,9 @@ impl Session {
     fn times(&self, Attempt { since, granted, .. }: Attempt) -> LockTimes {
         let (wait, hold) = match (self.purpose, &self.migration) {
             (Purpose::Import, _) => (IMPORT_MAX, IMPORT_MAX),
+            (Purpose::Operator { hold_max }, step) => {
+                (WAIT_OF_A_MIGRATION, step.as_ref().map_or(hold_max, |step| step.hold_max().max(hold_max)))
+            }
             (_, Some(step)) => (WAIT_OF_A_MIGRATION, step.hold_max()),
             _ => (WAIT_MIN, Duration::ZERO),
         };

@@ -7,13 +7,26 @@
 //! | `fill` | a SQLite file | no rows |
 //! | `table` | a line of `{"table": .., "into": ..}`, and a SQLite file | the number of rows that differ |
 //!
-//! The last line of an answer is `{"changes": N}`, or `{"error": .., "unknown": BOOL}`. Each request has a connection
-//! of its own, and runs only once its body is complete. So no person and no network holds the write lock.
+//! The statements may follow a line `{"shell": ..}`, with the fields of `steps::Wishes`. The last line of an answer has
+//! those of `tally::Tally`, and perhaps `"error"` and `"unknown"`. A node of release 0.1.3 names no `"version"` there,
+//! and knows no wishes.
 //!
-//! Reading order: `request`, `script`, `table`.
+//! A request runs only once its body is complete, and leaves no transaction open. So no person and no network holds
+//! the write lock.
+//!
+//! Reading order: `request`, `steps` (its lines), `connections` (between requests), `script` (all statements),
+//! `runner` (one of them), `tally`, `output`, `room` (memory), `stop` (errors), `table`.
 
+mod connections;
+mod output;
 mod request;
+mod room;
+mod runner;
 mod script;
+mod steps;
+mod stop;
 mod table;
+mod tally;
 
-pub(crate) use request::{SHELLS_MAX, answer};
+pub(crate) use connections::Shells;
+pub(crate) use request::answer;

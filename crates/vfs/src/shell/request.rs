@@ -1,44 +1,41 @@
 //! Receives one request of a shell, and runs it on a thread of its own.
 
-use std::io::{self, BufRead as _, BufReader, Read, Write as _};
+use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::Instant;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use slimcluster::metrics::{Action, ActionAnswer};
 use slimcluster::{BoxError, ExtensionError};
 use tempfile::NamedTempFile;
 use tokio::sync::{mpsc, oneshot};
 
-use super::script::{self, Mode, Stop};
-use super::table;
+use super::connections::{self, RUNNING_MAX, Shells};
+use super::room::Room;
+use super::script::{Mode, Request};
+use super::steps::{Steps, Wishes};
+use super::stop::Stop;
+use super::tally::Tally;
+use super::{output, table};
 use crate::address::Reads;
 use crate::replica::Replica;
 use crate::session::Journal;
 use crate::{Cause, Error, transfer};
 
-/// Each running request has a thread, and keeps an old version of the database.
-pub(crate) const SHELLS_MAX: usize = 8;
+const VERSION: u32 = 2;
 /// SQLite compiles nested SQL recursively. Only the used part of a stack takes memory.
 const STACK_BYTES: usize = 256 << 20;
-/// An empty line keeps a proxy waiting, and lets the shell notice Ctrl-C.
-const EMPTY_LINE_EVERY: Duration = Duration::from_millis(250);
 const HEAD_BYTES_MAX: u64 = 64 << 10;
 
 enum Upload {
-    Script(Mode, Script),
+    Script(Mode, Journal),
     File(NamedTempFile),
     /// The first line of the body, and the file after it.
     Table(Vec<u8>, NamedTempFile),
 }
 
-/// A large script goes to the disk of the database.
-struct Script {
-    file: Journal,
-    read: u64,
-}
-
-pub(crate) async fn answer(replica: Arc<Replica>, mut action: Action) -> slimcluster::Result<ActionAnswer> {
+pub(crate) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimcluster::Result<ActionAnswer> {
+    let replica = Arc::clone(&shells.replica);
     let refused = |status, reason: String| ExtensionError::not_applied(status, reason);
     let mode = match action.name.as_str() {
         "read" => Some(Mode::Read),
@@ -53,11 +50,11 @@ pub(crate) async fn answer(replica: Arc<Replica>, mut action: Action) -> slimclu
             return Err(refused(400, format!("{other:?} is unknown: give read, write, import, fill or table")).into());
         }
     };
-    let busy = |_| refused(503, format!("this node runs the SQL of {SHELLS_MAX} shells already: ask another node"));
-    let slot = Arc::clone(&replica.shells).try_acquire_owned().map_err(busy)?;
+    let busy = |_| refused(503, format!("this node runs the SQL of {RUNNING_MAX} shells already: ask another node"));
+    let slot = Arc::clone(&shells.running).try_acquire_owned().map_err(busy)?;
     replica.prepare_for_shell(mode != Some(Mode::Read)).await?;
 
-    let (lines, answer) = mpsc::channel(2);
+    let (lines, answer) = output::channel(&replica);
     let (report, received) = oneshot::channel();
     let work = move || {
         let upload = match receive(&replica, mode, &mut action) {
@@ -68,20 +65,15 @@ pub(crate) async fn answer(replica: Arc<Replica>, mut action: Action) -> slimclu
         if report.send(Ok(())).is_err() {
             return;
         }
-        replica.background.runtime.spawn(send_empty_lines(lines.downgrade()));
-        let outcome = match upload {
-            Upload::Script(mode, script) => script::open(&replica, mode)
-                .map_err(Stop::from)
-                .and_then(|handle| script::run(&replica, handle, mode, BufReader::new(script), &lines)),
-            Upload::Table(head, file) => table::import(&replica, &head, file.path(), &lines),
-            Upload::File(file) => fill(&replica, &file).map(|()| 0),
-        };
+        let mut tally = Tally::default();
+        let outcome = run(&shells, upload, &lines, &mut tally);
         drop(slot);
-        let last = match outcome {
-            Ok(changes) => json!({ "changes": changes }),
-            Err(Stop { reason, is_unknown }) => json!({ "error": reason, "unknown": is_unknown }),
-        };
-        let _ = lines.blocking_send(format!("{last}\n").into_bytes());
+        let rows = tally.kept.direct + tally.kept.indirect;
+        if mode != Some(Mode::Read) && rows > 0 {
+            let node = replica.cluster().node_name();
+            tracing::info!(node, database = replica.name(), "the statements of an operator have changed {rows} rows");
+        }
+        let _ = lines.blocking_send(format!("{}\n", last_line(outcome, &tally)).into_bytes());
     };
     std::thread::Builder::new().name("sql-shell".to_owned()).stack_size(STACK_BYTES).spawn(work)?;
     let received = received.await.map_err(io::Error::other)?;
@@ -89,10 +81,51 @@ pub(crate) async fn answer(replica: Arc<Replica>, mut action: Action) -> slimclu
     Ok(ActionAnswer::Streamed(answer))
 }
 
+/// Returns false if the connection that the shell wants is not on this node. Nothing has run then.
+fn run(shells: &Arc<Shells>, upload: Upload, answer: &mpsc::Sender<Vec<u8>>, tally: &mut Tally) -> Result<bool, Stop> {
+    let replica = &shells.replica;
+    let room = &Room::take(replica.cluster());
+    let request = |mode, wishes, body| Request { replica, mode, wishes, body, room, answer, began: Instant::now() };
+    match &upload {
+        Upload::Script(mode, body) => {
+            let wishes = Steps::new(body, room.step_bytes_max()).read()?.and_then(|first| first.shell);
+            let Wishes { resume, keep, .. } = wishes.clone().unwrap_or_default();
+            let handle = match resume.map(|number| shells.resume(number, *mode)) {
+                Some(Some(kept)) => kept,
+                Some(None) => return Ok(false),
+                None => connections::open(replica, *mode)?,
+            };
+            let result = request(*mode, wishes, body).run(&handle, tally);
+            if let Some(number) = keep {
+                shells.keep(number, *mode, handle);
+            }
+            result?;
+        }
+        Upload::Table(head, file) => {
+            let (wanted, handle, body) = table::plan(replica, head, file.path())?;
+            let request = request(Mode::Write, wanted.shell.clone(), &body);
+            request.run(&handle, tally).map_err(|stop| wanted.with_remedy(stop))?;
+        }
+        Upload::File(file) => fill(replica, file)?,
+    }
+    Ok(true)
+}
+
+fn last_line(outcome: Result<bool, Stop>, tally: &Tally) -> Value {
+    let mut line = json!(tally);
+    line["version"] = VERSION.into();
+    match outcome {
+        Ok(true) => line["changes"] = tally.changes().into(),
+        Ok(false) => line["lost"] = true.into(),
+        Err(Stop { reason, is_unknown }) => [line["error"], line["unknown"]] = [reason.into(), is_unknown.into()],
+    }
+    line
+}
+
 fn receive(replica: &Arc<Replica>, mode: Option<Mode>, action: &mut Action) -> Result<Upload, BoxError> {
     let no_room = |error: io::Error| format!("{error}; the node needs room for the file in its TMPDIR");
     let mut upload = match mode {
-        Some(mode) => Upload::Script(mode, Script { file: Journal::new(Arc::clone(replica)), read: 0 }),
+        Some(mode) => Upload::Script(mode, Journal::new(Arc::clone(replica))),
         None if action.name == "table" => Upload::Table(Vec::new(), NamedTempFile::new().map_err(no_room)?),
         None => Upload::File(NamedTempFile::new().map_err(no_room)?),
     };
@@ -103,7 +136,7 @@ fn receive(replica: &Arc<Replica>, mode: Option<Mode>, action: &mut Action) -> R
     while let Some(piece) = action.body.blocking_recv().transpose()? {
         match &mut upload {
             _ if bytes > bytes_max => return Err(format!("it has more than {bytes_max} bytes; split it").into()),
-            Upload::Script(_, script) => script.file.write(bytes, &piece)?,
+            Upload::Script(_, script) => script.write(bytes, &piece)?,
             Upload::File(file) => file.write_all(&piece).map_err(no_room)?,
             Upload::Table(head, file) => {
                 let mut rest = &piece[..];
@@ -130,18 +163,4 @@ fn fill(replica: &Replica, file: &NamedTempFile) -> Result<(), Stop> {
     transfer::remove_companions(file.path());
     let path = file.path().to_string_lossy();
     filled.map_err(|(reason, is_unknown)| Stop { reason: reason.replace(&*path, "the file"), is_unknown })
-}
-
-async fn send_empty_lines(lines: mpsc::WeakSender<Vec<u8>>) {
-    while lines.upgrade().map(|lines| lines.try_send(b"\n".to_vec())).is_some() {
-        tokio::time::sleep(EMPTY_LINE_EVERY).await;
-    }
-}
-
-impl Read for Script {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let length = self.file.read(self.read, buffer).map_err(io::Error::other)?;
-        self.read += length as u64;
-        Ok(length)
-    }
 }

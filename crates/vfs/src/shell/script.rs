@@ -1,25 +1,29 @@
-//! Runs the statements of one request, up to the first error.
+//! Runs the statements of one request, up to the first error: each by itself, or all as one transaction.
 
-use std::fmt::Write as _;
-use std::io::{BufRead, Read as _};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use libsqlite3_sys::{
-    SQLITE_AUTH, SQLITE_INTERRUPT, SQLITE_OPEN_READONLY, SQLITE_OPEN_READWRITE, SQLITE_OPEN_URI, SQLITE_READONLY,
-};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use libsqlite3_sys::SQLITE_ERROR;
+use slimcluster_script::{Kind, Origin, Script, begins_with, is_among, words};
 use tokio::sync::mpsc::Sender;
 
-use crate::address::Reads;
-use crate::ffi::{Cell, Handle, OperatorConnection, Prepared, SqliteError};
+use super::output::Output;
+use super::room::Room;
+use super::runner::Runner;
+use super::steps::{Step, Steps, Wishes};
+use super::stop::{LET_WRITERS_WAIT, REFUSED, Stop};
+use super::tally::Tally;
+use crate::ffi::{Handle, OperatorConnection, is_harmless_pragma};
 use crate::replica::Replica;
-use crate::{Cause, Failure};
+use crate::session::Journal;
 
 /// A forgotten query must not keep a core and an old version forever.
 const TIME_MAX: Duration = Duration::from_secs(3_600);
-const STEP_BYTES_MAX: u64 = 64 << 20;
-const PIECE_BYTES: usize = 32 << 10;
+/// A transaction of this size is refused soon, or keeps the write lock to its end.
+const LARGE_BYTES: u64 = 4 << 20;
+/// By now, its speed is known, and the waiting writers have not failed yet.
+const JUDGED_WITHIN: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(4);
+const NO_CHANGE: &str = "Nothing has changed";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
@@ -29,175 +33,133 @@ pub(super) enum Mode {
     Import,
 }
 
-/// Why a request has ended early.
-pub(super) struct Stop {
-    pub reason: String,
-    /// The last commit may have happened.
-    pub is_unknown: bool,
+pub(super) struct Request<'a> {
+    pub replica: &'a Replica,
+    pub mode: Mode,
+    pub wishes: Option<Wishes>,
+    pub body: &'a Journal,
+    pub room: &'a Room,
+    pub answer: &'a Sender<Vec<u8>>,
+    pub began: Instant,
 }
 
-#[derive(Deserialize)]
-struct Step {
-    sql: Option<String>,
-    #[serde(default)]
-    params: Vec<Option<String>>,
-    /// The line in the user's file.
-    line: Option<u64>,
-}
-
-/// Sends whole lines. Those of an import are dropped.
-struct Output<'a> {
-    lines: Option<&'a Sender<Vec<u8>>>,
-    unsent: Vec<u8>,
-    replica: &'a Replica,
-    began: Instant,
-    is_cut: bool,
-}
-
-/// Returns the number of changed rows.
-pub(super) fn run(
-    replica: &Replica,
-    handle: Handle,
-    mode: Mode,
-    mut steps: impl BufRead,
-    lines: &Sender<Vec<u8>>,
-) -> Result<u64, Stop> {
-    let began = Instant::now();
-    let is_unwanted: &dyn Fn() -> bool = &|| lines.is_closed() || began.elapsed() > TIME_MAX;
-    let connection = OperatorConnection::new(handle, &is_unwanted);
-    let mut output =
-        Output { lines: (mode != Mode::Import).then_some(lines), unsent: Vec::new(), replica, began, is_cut: false };
-    let mut statement = None;
-    let mut changes = 0;
-    while let Some(Step { sql, params, line }) = next_step(&mut steps)? {
-        if is_unwanted() {
-            return Err(too_slow());
+impl Request<'_> {
+    pub fn run(&self, handle: &Handle, tally: &mut Tally) -> Result<(), Stop> {
+        let Wishes { whole, hold_writers, .. } = self.wishes.clone().unwrap_or_default();
+        let is_unwanted = || self.is_unwanted();
+        let connection = OperatorConnection::new(handle, self.room.value_bytes_max(), &is_unwanted);
+        connection.enforce_foreign_keys(true)?;
+        let is_large = whole && !hold_writers && self.body.bytes >= LARGE_BYTES;
+        if self.mode != Mode::Read {
+            connection.take_turns(if hold_writers || is_large { TIME_MAX } else { Duration::ZERO });
         }
-        let was_in_transaction = connection.is_in_transaction();
-        let stopped = |error| explained(error).at(line, was_in_transaction);
-        if let Some(sql) = &sql {
-            statement = Some(connection.prepare(sql).map_err(stopped)?);
+        let wait = if is_large { self.replica.options().hold_max } else { TIME_MAX };
+        let rows = (self.mode != Mode::Import).then_some(self.answer);
+        let mut runner = Runner::new(&connection, Output::new(self.replica, rows, wait, self.wishes.is_some()), tally);
+        if whole {
+            self.run_as_one(&mut runner, is_large).map_err(|stop| stop.with_effect(NO_CHANGE))?;
+        } else {
+            self.check(&connection).map_err(|stop| stop.with_effect(NO_CHANGE))?;
+            self.run_each(&mut runner)?;
         }
-        let statement = statement.as_mut().ok_or_else(|| Stop::new("the first line has no `sql`"))?;
-        let (total_before, _) = connection.changes();
-        let result = statement.bind(&params).and_then(|()| output.send_rows(statement));
-        output.flush();
-        result.map_err(stopped)?;
-        let (total, last) = connection.changes();
-        changes += if total == total_before { 0 } else { last as u64 };
-    }
-    if output.is_cut {
-        return Err(Stop { is_unknown: mode != Mode::Read, ..too_slow() });
-    }
-    if connection.is_in_transaction() {
-        return Err(Stop::new("the transaction has no COMMIT, so it is rolled back"));
-    }
-    if mode != Mode::Read && changes > 0 {
-        let node = replica.cluster().node_name();
-        tracing::info!(node, database = replica.name(), "the statements of an operator have changed {changes} rows");
-    }
-    Ok(changes)
-}
-
-pub(super) fn open(replica: &Replica, mode: Mode) -> Result<Handle, SqliteError> {
-    let access = if mode == Mode::Read { SQLITE_OPEN_READONLY } else { SQLITE_OPEN_READWRITE };
-    let handle =
-        Handle::open(format!("file:{}", replica.address(Reads::Linearizable)).as_ref(), access | SQLITE_OPEN_URI)?;
-    handle.run(c"PRAGMA foreign_keys = ON")?;
-    replica.wrapper().inspect(|wrapper| wrapper.equip(handle.raw()));
-    Ok(handle)
-}
-
-fn next_step(steps: &mut impl BufRead) -> Result<Option<Step>, Stop> {
-    let mut line = Vec::new();
-    match steps.take(STEP_BYTES_MAX).read_until(b'\n', &mut line).map_err(Stop::new)? as u64 {
-        0 => Ok(None),
-        STEP_BYTES_MAX => Err(Stop::new(format!("a statement has more than {} MiB: split it", STEP_BYTES_MAX >> 20))),
-        _ => {
-            serde_json::from_slice(&line).map(Some).map_err(|error| Stop::new(format!("a line is malformed: {error}")))
-        }
-    }
-}
-
-impl Output<'_> {
-    /// This always runs the statement to its end or its error. A write that is left earlier would still commit.
-    fn send_rows(&mut self, statement: &mut Prepared<'_>) -> Result<(), SqliteError> {
-        let mut has_row = statement.step()?;
-        let columns = statement.columns();
-        if !columns.is_empty() {
-            self.push(&json!({ "columns": columns }));
-        }
-        while has_row {
-            self.push(&statement.cells().into_iter().map(value_of).collect());
-            has_row = statement.step()?;
+        if runner.wants_vacuum {
+            runner.run(Some("VACUUM"), &[]).map_err(|stop| stop.with_effect("All but VACUUM is committed"))?;
         }
         Ok(())
     }
 
-    fn push(&mut self, line: &Value) {
-        self.unsent.extend(format!("{line}\n").into_bytes());
-        if self.unsent.len() >= PIECE_BYTES {
-            self.flush();
+    fn run_as_one(&self, runner: &mut Runner<'_>, is_large: bool) -> Result<(), Stop> {
+        let mut script = Script::new(if self.mode == Mode::Import { Origin::Import } else { Origin::Typed });
+        runner.run(Some("BEGIN IMMEDIATE"), &[])?;
+        let locked = Instant::now();
+        self.for_each(|step, share| {
+            if is_large {
+                self.spare_writers(locked.elapsed(), share)?;
+            }
+            match (step.sql.as_deref(), step.params()) {
+                (Some(sql), params) if params.is_empty() => script.execute(runner, sql)?,
+                (sql, params) => runner.run(sql, &params)?,
+            }
+            if runner.output.is_cut { Err(Stop::new("the shell does not take the rows")) } else { Ok(()) }
+        })?;
+        script.check_whole::<Runner<'_>>()?;
+        script.finish(runner)?;
+        runner.run(Some("COMMIT"), &[])
+    }
+
+    fn run_each(&self, runner: &mut Runner<'_>) -> Result<(), Stop> {
+        self.for_each(|step, _| {
+            let was_in_transaction = runner.connection.is_in_transaction();
+            match runner.run(step.sql.as_deref(), &step.params()) {
+                Err(stop) if was_in_transaction => Err(stop.with_effect("The transaction is rolled back")),
+                Ok(()) if runner.output.is_cut => Err(Stop { is_unknown: self.mode != Mode::Read, ..Stop::unwanted() }),
+                result => result,
+            }
+        })?;
+        let is_open = runner.connection.is_in_transaction();
+        if is_open { Err(Stop::new("the transaction has no COMMIT, so it is rolled back")) } else { Ok(()) }
+    }
+
+    /// Compiles all statements before the first one commits.
+    fn check(&self, connection: &OperatorConnection<'_>) -> Result<(), Stop> {
+        if self.mode != Mode::Write {
+            return Ok(());
         }
+        let mut knows_schema = true;
+        // The script may switch them off, and then needs no parent tables.
+        connection.enforce_foreign_keys(false)?;
+        self.for_each(|step, _| {
+            let Some(sql) = step.sql.as_deref() else { return Ok(()) };
+            match Kind::of(sql) {
+                Kind::Tuning => return Ok(()),
+                // A pragma has its effect when it is compiled.
+                Kind::Pragma(pragma) if is_harmless_pragma(&pragma.name) => return Ok(()),
+                _ if begins_with(sql, &["vacuum"]) && words(sql).any(|word| is_among(word, "into")) => {
+                    return Err(Stop::new(REFUSED));
+                }
+                _ => {}
+            }
+            if let Err(error) = connection.prepare(sql).and_then(|mut statement| statement.bind(&step.params())) {
+                let lasting =
+                    ["syntax error", "incomplete input", "unrecognized token", "no such function", "not authorized"];
+                let is_lasting = |text: &&str| error.message.contains(text);
+                if knows_schema || error.code != SQLITE_ERROR || lasting.iter().any(is_lasting) {
+                    return Err(error.into());
+                }
+            }
+            knows_schema &= !begins_with(sql, &["create alter drop analyze attach"]);
+            Ok(())
+        })?;
+        Ok(connection.enforce_foreign_keys(true)?)
     }
 
-    fn flush(&mut self) {
-        let piece = std::mem::take(&mut self.unsent);
-        if let Some(lines) = self.lines.filter(|_| !piece.is_empty()) {
-            // If the client has gone or the time is over, SQLite ends the statement soon.
-            let time_left = TIME_MAX.saturating_sub(self.began.elapsed());
-            let sent = self.replica.background.block_on(lines.send_timeout(piece, time_left));
-            self.lines = sent.ok().map(|()| lines);
-            self.is_cut = self.lines.is_none();
+    /// Refuses a transaction that would hold up other writers for too long. It has done `share` of its work in `time`.
+    fn spare_writers(&self, time: Duration, share: f64) -> Result<(), Stop> {
+        let seconds = time.as_secs_f64() / share;
+        let is_too_long = JUDGED_WITHIN.contains(&time) && seconds > self.replica.options().hold_max.as_secs_f64();
+        if is_too_long && self.replica.pages.figures().is_lock_awaited {
+            return Err(Stop::new(format!(
+                "this would hold up other writers for about {seconds:.0} s: {LET_WRITERS_WAIT}"
+            )));
         }
+        Ok(())
     }
-}
 
-/// A real number travels as text, because parsers of JSON may round it.
-fn value_of(cell: Cell<'_>) -> Value {
-    match cell {
-        Cell::Null => Value::Null,
-        Cell::Integer(number) => number.into(),
-        Cell::Real(number) => json!({ "real": format!("{number:?}") }),
-        Cell::Text(text) => String::from_utf8_lossy(text).into(),
-        Cell::Blob(bytes) => {
-            let mut hex = String::with_capacity(2 * bytes.len());
-            let _ = bytes.iter().try_for_each(|byte| write!(hex, "{byte:02x}"));
-            json!({ "hex": hex })
+    /// `take` also gets the share of the body that was read.
+    fn for_each(&self, mut take: impl FnMut(&Step, f64) -> Result<(), Stop>) -> Result<(), Stop> {
+        let mut steps = Steps::new(self.body, self.room.step_bytes_max());
+        while let Some(step) = steps.read()? {
+            if self.is_unwanted() {
+                return Err(Stop::unwanted());
+            }
+            if step.shell.is_none() {
+                take(&step, steps.share()).map_err(|stop| stop.at(&step))?;
+            }
         }
-    }
-}
-
-fn explained(error: SqliteError) -> Stop {
-    match (Failure::take_from_thread(), error.code) {
-        (Some(failure), _) => Stop { is_unknown: failure.cause() == Cause::Unknown, reason: failure.to_string() },
-        (_, SQLITE_READONLY) => Stop::new("this shell only reads: start it with --write"),
-        (_, SQLITE_AUTH) => {
-            Stop::new("this is refused: the shell reaches no other file, and has only harmless pragmas")
-        }
-        (_, SQLITE_INTERRUPT) => too_slow(),
-        _ => Stop::new(error),
-    }
-}
-
-fn too_slow() -> Stop {
-    Stop::new("the SQL has run for an hour: add an index, or do the work in parts")
-}
-
-impl From<SqliteError> for Stop {
-    fn from(error: SqliteError) -> Stop {
-        explained(error)
-    }
-}
-
-impl Stop {
-    pub fn new(reason: impl ToString) -> Stop {
-        Stop { reason: reason.to_string(), is_unknown: false }
+        Ok(())
     }
 
-    fn at(self, line: Option<u64>, was_in_transaction: bool) -> Stop {
-        let place = line.map(|line| format!("line {line}: ")).unwrap_or_default();
-        let effect = if was_in_transaction && !self.is_unknown { ". The transaction is rolled back" } else { "" };
-        Stop { reason: format!("{place}{}{effect}", self.reason), ..self }
+    fn is_unwanted(&self) -> bool {
+        self.answer.is_closed() || self.began.elapsed() > TIME_MAX || self.room.is_exceeded()
     }
 }

@@ -3,20 +3,26 @@
 use std::ffi::CString;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
+use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::json;
-use tokio::sync::mpsc::Sender;
+use slimcluster_script::quoted;
 
-use super::script::{self, Mode, Stop};
+use super::connections;
+use super::script::Mode;
+use super::steps::Wishes;
+use super::stop::Stop;
 use crate::ffi::Handle;
 use crate::replica::Replica;
+use crate::session::Journal;
 use crate::transfer;
 
 const ASIDE: &str = "--into NEW_TABLE copies the rows beside it, for your own SQL";
 
 #[derive(Deserialize)]
-struct Wanted {
+pub(super) struct Wanted {
+    pub shell: Option<Wishes>,
     table: String,
     into: Option<String>,
 }
@@ -24,26 +30,31 @@ struct Wanted {
 /// A connection with the file as the schema `file`.
 struct Both(Handle);
 
-/// Returns the number of new rows.
-pub(super) fn import(replica: &Replica, head: &[u8], path: &Path, lines: &Sender<Vec<u8>>) -> Result<u64, Stop> {
+/// Returns a connection that has the file, and the steps for it.
+pub(super) fn plan(replica: &Arc<Replica>, head: &[u8], path: &Path) -> Result<(Wanted, Handle, Journal), Stop> {
     let wanted: Wanted =
         serde_json::from_slice(head).map_err(|it| Stop::new(format!("the first line is malformed: {it}")))?;
     let checked = transfer::checked_source(path).map(drop);
     transfer::remove_companions(path);
     checked.map_err(|error| Stop::new(error.to_string().replace(&*path.to_string_lossy(), "the file")))?;
 
-    let both = Both(script::open(replica, Mode::Write)?);
+    let both = Both(connections::open(replica, Mode::Write)?);
     let escaped: String = path.as_os_str().as_bytes().iter().map(|byte| format!("%{byte:02x}")).collect();
     both.value(&format!("ATTACH 'file:{escaped}?mode=ro&immutable=1&vfs=unix' AS file"))?;
     let steps: String = both.statements(&wanted)?.iter().map(|sql| format!("{}\n", json!({ "sql": sql }))).collect();
-    script::run(replica, both.0, Mode::Write, steps.as_bytes(), lines).map_err(|stop| match wanted.into {
-        None if !stop.is_unknown => Stop::new(format!("{}. {ASIDE}", stop.reason)),
-        _ => stop,
-    })
+    let mut body = Journal::new(Arc::clone(replica));
+    body.write(0, steps.as_bytes()).map_err(Stop::new)?;
+    Ok((wanted, both.0, body))
+}
+
+impl Wanted {
+    pub fn with_remedy(&self, stop: Stop) -> Stop {
+        if self.into.is_none() { stop.with_effect(ASIDE) } else { stop }
+    }
 }
 
 impl Both {
-    fn statements(&self, Wanted { table, into }: &Wanted) -> Result<Vec<String>, Stop> {
+    fn statements(&self, Wanted { table, into, .. }: &Wanted) -> Result<Vec<String>, Stop> {
         let (name, text) = (quoted(table, '"'), quoted(table, '\''));
         let schema = |of: &str, kinds: &str| {
             self.values(&format!(
@@ -99,8 +110,4 @@ impl Both {
         let all = (0..).map(|skipped| self.value(&format!("{sql} LIMIT 1 OFFSET {skipped}")));
         all.take_while(|value| !value.as_ref().is_ok_and(String::is_empty)).collect()
     }
-}
-
-fn quoted(text: &str, quote: char) -> String {
-    format!("{quote}{}{quote}", text.replace(quote, &format!("{quote}{quote}")))
 }

@@ -1,0 +1,112 @@
+//! Writes a value as a field of CSV, and reads it back. CSV has no types, so the declared type of the column decides.
+
+use slimcluster_script::{is_among, quoted};
+
+use super::csv_rows::{Field, SEPARATORS};
+use super::remote::Cell;
+
+/// Begins a row that has only `NULL`s. Spreadsheets save empty rows, so an import leaves those out.
+pub const NULL_ROW: &str = "\\N";
+const NUMBERS: &str = "int integer tinyint smallint mediumint bigint serial bigserial numeric decimal number money";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Type {
+    Text,
+    Number,
+    Real,
+    Boolean,
+    /// It takes any value, such as a column without a type, or `DATE`.
+    Any,
+}
+
+impl Type {
+    pub fn of(declared: &str) -> Type {
+        let has_word = |words| declared.split(|it: char| !it.is_ascii_alphabetic()).any(|it| is_among(it, words));
+        match () {
+            () if ["CHAR", "CLOB", "TEXT"].iter().any(|it| declared.to_uppercase().contains(it)) => Type::Text,
+            () if has_word("bool boolean bit") => Type::Boolean,
+            () if has_word("real float double") => Type::Real,
+            () if has_word(NUMBERS) => Type::Number,
+            () => Type::Any,
+        }
+    }
+
+    fn is_numeric(self) -> bool {
+        !matches!(self, Type::Text | Type::Any)
+    }
+
+    /// As in a spreadsheet, an apostrophe marks a text that would be run, or that stands among numbers.
+    fn needs_mark(self, text: &str) -> bool {
+        let start = text.trim_start_matches('\'').trim_start_matches(' ');
+        self.is_numeric() || start.starts_with(['=', '+', '-', '@', '\t', '\r', '\n'])
+    }
+
+    pub fn write(self, text: &str) -> String {
+        let text = if self.needs_mark(text) { format!("'{text}") } else { text.to_owned() };
+        if needs_quotes(&text) || self == Type::Any && exact_number(&text).is_some() {
+            quoted(&text, '"')
+        } else {
+            text
+        }
+    }
+
+    /// Returns the remedy if the field does not fit. A file that `quotes_all` fields says nothing by its quotes.
+    pub fn read(self, field: &Field, quotes_all: bool, separator: char) -> Result<Cell, &'static str> {
+        let text = field.text.as_str();
+        let is_text = field.is_quoted && (!quotes_all || self == Type::Text);
+        if let Some(text) = text.strip_prefix('\'').filter(|rest| self.needs_mark(rest)) {
+            return Ok(Cell::Text(text.to_owned()));
+        }
+        if let Some(hex) = blob(text).filter(|_| !is_text) {
+            return Ok(Cell::Blob { hex: hex.to_owned() });
+        }
+        match self {
+            _ if self.is_numeric() => self.number(text.trim(), separator),
+            _ if text.is_empty() && !field.is_quoted => Ok(Cell::Null),
+            Type::Any if !field.is_quoted => Ok(exact_number(text).unwrap_or_else(|| Cell::Text(text.to_owned()))),
+            _ => Ok(Cell::Text(text.to_owned())),
+        }
+    }
+
+    /// SQLite would store `1,5` as text, and count it as 1.
+    fn number(self, text: &str, separator: char) -> Result<Cell, &'static str> {
+        let [yes, no] = if self == Type::Boolean { ["true t yes y on", "false f no n off"] } else { ["true", "false"] };
+        let digits = text.trim_start_matches(['-', '+']);
+        let is_digits = |text: &str| text.bytes().all(|it| it.is_ascii_digit());
+        // Spreadsheets use semicolons where a point separates thousands.
+        let may_be_thousands = separator == ';'
+            && !digits.starts_with('0')
+            && digits
+                .split_once('.')
+                .is_some_and(|(high, low)| matches!(high.len(), 1..=3) && low.len() == 3 && is_digits(low));
+        match (text.parse(), text.parse::<f64>()) {
+            _ if text.is_empty() => Ok(Cell::Null),
+            _ if is_among(text, yes) || is_among(text, no) => Ok(Cell::Integer(is_among(text, yes).into())),
+            (Ok(number), _) => Ok(Cell::Integer(number)),
+            (_, Ok(_)) if self != Type::Real && is_digits(digits) => Err("it would lose digits, so use a text column"),
+            (_, Ok(_)) if may_be_thousands => {
+                Err("its point may separate thousands, so save the file with commas between its cells")
+            }
+            (_, Ok(number)) if number.is_finite() || digits == "inf" => Ok(Cell::Real { real: text.to_owned() }),
+            _ if self == Type::Boolean => Err("write true or false, or import into a new table"),
+            _ => Err("write numbers like -1234.5, or import into a new table"),
+        }
+    }
+}
+
+pub fn needs_quotes(text: &str) -> bool {
+    let is_special = text.trim().is_empty() || text == NULL_ROW || blob(text).is_some();
+    is_special || text.contains(SEPARATORS) || text.contains(['"', '\r', '\n'])
+}
+
+fn blob(text: &str) -> Option<&str> {
+    let hex = text.strip_prefix("x'")?.strip_suffix('\'')?;
+    (hex.len().is_multiple_of(2) && hex.bytes().all(|it| it.is_ascii_hexdigit())).then_some(hex)
+}
+
+/// Only the form in which the shell prints a number counts, so `007` and `1.50` stay texts.
+fn exact_number(text: &str) -> Option<Cell> {
+    let integer = text.parse().ok().filter(|number: &i64| number.to_string() == text);
+    let is_real = || text.parse().is_ok_and(|number: f64| !number.is_nan() && format!("{number:?}") == text);
+    integer.map(Cell::Integer).or_else(|| is_real().then(|| Cell::Real { real: text.to_owned() }))
+}

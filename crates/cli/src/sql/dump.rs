@@ -1,0 +1,115 @@
+//! Prints tables and their rows of one moment as SQL, in the form of `sqlite3`.
+
+use std::io::{self, BufWriter, Write as _};
+
+use serde_json::json;
+use slimcluster_script::{begins_with, is_complete, quoted};
+
+use super::remote::{Cell, Part, Remote, add_step};
+use super::request::{MATCHING, Request};
+use super::script::Sql;
+use crate::node::Failure;
+
+const VERSION: &str = "SELECT schema_version || '' FROM pragma_schema_version";
+/// The columns that an `INSERT` takes. Only ordinary tables have rows of their own.
+const COLUMNS: &str = r#"CASE WHEN type = 'table' AND rootpage
+    THEN (SELECT group_concat(printf('"%w"', it.name)) FROM pragma_table_info(tbl_name, 'main') AS it) END"#;
+/// A virtual table keeps its rows in these.
+const SHADOWS: &str = "OR name IN (SELECT part.name FROM pragma_table_list AS part, pragma_table_list AS whole
+    WHERE part.type = 'shadow' AND whole.type = 'virtual' AND whole.name LIKE ?1
+    AND rtrim(part.name, 'abcdefghijklmnopqrstuvwxyz') = whole.name || '_')";
+
+pub fn dump(remote: &mut Remote, pattern: &str) -> Result<(), Failure> {
+    let mut request = Request::default();
+    request.add(&Sql::own(VERSION));
+    let objects = format!("SELECT name, sql, {COLUMNS} {MATCHING} {SHADOWS} ORDER BY rowid");
+    add_step(&mut request.steps, &json!({ "sql": objects, "params": [pattern] }));
+    let schema = remote.texts(&request)?;
+    let Some((version, objects)) = schema.split_first() else { return Ok(()) };
+    let Plan { request, tables, end } = Plan::of(objects);
+
+    let mut out = BufWriter::new(io::stdout());
+    let mut tables = tables.into_iter();
+    let mut table = None;
+    let outcome = remote.run(remote.action(), &request, &mut |part| match (part, &table) {
+        (Part::Head { .. }, _) => {
+            let before;
+            (before, table) = tables.next().unwrap_or_default();
+            write!(out, "{before}")
+        }
+        (Part::Row(row), Some(table)) => {
+            writeln!(out, "INSERT INTO {table} VALUES({});", row.iter().map(literal).collect::<Vec<_>>().join(","))
+        }
+        (Part::Row(row), None) if matches!(&row[..], [Cell::Text(now)] if version.contains(now)) => Ok(()),
+        _ => Err(io::Error::other("the schema has just changed, so give .dump again")),
+    });
+    outcome?.check()?;
+    Ok(writeln!(out, "{end}COMMIT;").and_then(|()| out.flush()).map_err(|error| format!("cannot print: {error}"))?)
+}
+
+#[derive(Default)]
+struct Plan {
+    request: Request,
+    /// For each query: the text before its rows, and their table.
+    tables: Vec<(String, Option<String>)>,
+    /// Indexes and triggers come after all rows.
+    end: String,
+}
+
+impl Plan {
+    fn of(objects: &[Vec<String>]) -> Plan {
+        let mut plan = Plan::default();
+        plan.request.add(&Sql::own("BEGIN"));
+        plan.query(VERSION, "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n".to_owned(), None);
+        let mut counted = Vec::new();
+        for object in objects {
+            let [name, sql, columns] = &object[..] else { continue };
+            // The text may end with a comment.
+            let ended = ["", "\n", "*/"].map(|end| format!("{sql}{end};\n")).into_iter().find(|it| is_complete(it));
+            let (table, text) = (quoted(name, '"'), quoted(name, '\''));
+            if name.starts_with("sqlite_") {
+                continue;
+            } else if begins_with(sql, &["create", "virtual"]) {
+                let row = format!("INSERT INTO sqlite_master VALUES('table',{text},{text},0,{});", quoted(sql, '\''));
+                plan.end += &format!("PRAGMA writable_schema=ON;\n{row}\nPRAGMA writable_schema=RESET;\n");
+            } else if columns.is_empty() {
+                plan.end.extend(ended);
+            } else {
+                let is_counted = slimcluster_script::words(sql).any(|it| it.eq_ignore_ascii_case("autoincrement"));
+                counted.extend(is_counted.then_some(text));
+                let select = format!("SELECT {columns} FROM main.{table} NOT INDEXED");
+                plan.query(&select, ended.unwrap_or_default(), Some(table));
+            }
+        }
+        if !counted.is_empty() {
+            let those = format!("sqlite_sequence WHERE name IN ({})", counted.join(","));
+            plan.query(
+                &format!("SELECT * FROM main.{those}"),
+                format!("DELETE FROM {those};\n"),
+                Some("sqlite_sequence".to_owned()),
+            );
+        }
+        plan.request.add(&Sql::own("COMMIT"));
+        plan
+    }
+
+    fn query(&mut self, sql: &str, before: String, table: Option<String>) {
+        self.request.add(&Sql::own(sql));
+        self.tables.push((before, table));
+    }
+}
+
+fn literal(cell: &Cell) -> String {
+    match cell {
+        Cell::Null => "NULL".to_owned(),
+        Cell::Integer(number) => number.to_string(),
+        Cell::Real { real } => real.replace("inf", "9e999"),
+        Cell::Blob { hex } => format!("X'{hex}'"),
+        Cell::Bytes { text } => format!("CAST(X'{text}' AS TEXT)"),
+        // `sqlite3` drops a CR before a line feed, and a NUL would end the statement.
+        Cell::Text(text) if text.contains(|it: char| it.is_control() && !matches!(it, '\n' | '\t')) => {
+            literal(&Cell::Bytes { text: text.bytes().map(|byte| format!("{byte:02x}")).collect() })
+        }
+        Cell::Text(text) => quoted(text, '\''),
+    }
+}

@@ -1,0 +1,100 @@
+//! Checks the transactions of a script before it runs, and gives each one a plain `BEGIN` and end.
+
+use slimcluster_script::{Kind, begins_with, is_among, words};
+
+use super::script::{Item, Sql};
+
+struct Open {
+    /// The place of its `BEGIN`.
+    at: usize,
+    /// The savepoints, if the first one has begun the transaction.
+    savepoints: Option<Vec<String>>,
+}
+
+/// An import is one transaction anyway, so it may have a stray `BEGIN` or `COMMIT`.
+pub fn arrange(items: Vec<Item>, is_import: bool) -> Result<Vec<Item>, String> {
+    let mut done = Vec::new();
+    let mut open: Option<Open> = None;
+    let mut rest = items.into_iter();
+    while let Some(item) = rest.next() {
+        if open.is_some() && !matches!(item, Item::Quit) {
+            check_within(&item)?;
+        }
+        let Item::Sql(sql) = &item else {
+            done.push(item);
+            continue;
+        };
+        let mut ends = false;
+        match (&sql.kind, &mut open) {
+            (Kind::Begin, None) => open = Some(Open { at: done.len(), savepoints: None }),
+            (Kind::Savepoint(name), None) => {
+                open = Some(Open { at: done.len(), savepoints: Some(vec![name.clone()]) });
+                done.push(Item::Sql(Sql { text: "BEGIN".to_owned(), kind: Kind::Begin, ..sql.clone() }));
+            }
+            (Kind::Begin, Some(_)) if !is_import => return Err(sql.refuse("a transaction is open already")),
+            (Kind::Commit | Kind::Rollback, None) if !is_import => return Err(sql.refuse("no transaction is open")),
+            (Kind::Commit | Kind::Rollback, _) => open = None,
+            (Kind::Savepoint(name), Some(Open { savepoints: Some(all), .. })) => all.push(name.clone()),
+            (Kind::Release(name) | Kind::RollbackTo(name), Some(Open { savepoints: Some(all), .. })) => {
+                let at = all.iter().rposition(|it| it == name).ok_or_else(|| sql.refuse("no such savepoint"))?;
+                all.truncate(at + usize::from(matches!(sql.kind, Kind::RollbackTo(_))));
+                ends = all.is_empty() && !has_own_end(rest.as_slice());
+            }
+            // SQLite ignores it there.
+            (Kind::Pragma(pragma), Some(_)) if pragma.name == "foreign_keys" => continue,
+            (_, Some(open)) if may_write(sql) => make_immediate(&mut done[open.at]),
+            _ => {}
+        }
+        done.push(item);
+        if ends {
+            open = None;
+            done.push(Item::Sql(Sql::own("COMMIT")));
+        }
+    }
+    match open.and_then(|open| done[open.at].sql()) {
+        Some(begin) => {
+            Err(begin.refuse("the transaction has no COMMIT, so nothing has run: check that the text is whole"))
+        }
+        None => Ok(done),
+    }
+}
+
+pub fn check_within(item: &Item) -> Result<(), String> {
+    match item {
+        // SQLite would ignore it, and a later `DELETE` would cascade.
+        Item::Sql(sql @ Sql { kind: Kind::Pragma(pragma), .. }) if pragma.name == "foreign_keys" && !pragma.is_on => {
+            Err(sql.refuse("this pragma has no effect in a transaction: move it before BEGIN"))
+        }
+        _ if item.stands_alone() => {
+            Err("this command is a transaction of its own: first give COMMIT or ROLLBACK".to_owned())
+        }
+        _ => Ok(()),
+    }
+}
+
+pub fn may_write(sql: &Sql) -> bool {
+    match &sql.kind {
+        Kind::Other if begins_with(&sql.text, &["with"]) => {
+            words(&sql.text).any(|it| is_among(it, "into update delete"))
+        }
+        Kind::Other => !begins_with(&sql.text, &["select values explain pragma"]),
+        Kind::Pragma(pragma) => is_among(&pragma.name, "user_version application_id"),
+        _ => false,
+    }
+}
+
+/// Scripts for release 0.1.3 have a `COMMIT` after their last `RELEASE`.
+fn has_own_end(rest: &[Item]) -> bool {
+    let mut kinds = rest.iter().filter_map(Item::sql).map(|sql| &sql.kind);
+    let next = kinds.find(|kind| matches!(kind, Kind::Begin | Kind::Savepoint(_) | Kind::Commit | Kind::Rollback));
+    matches!(next, Some(Kind::Commit | Kind::Rollback))
+}
+
+/// A transaction that reads first would fail if another one commits before its first write.
+fn make_immediate(begin: &mut Item) {
+    if let Item::Sql(begin) = begin
+        && words(&begin.text).all(|word| is_among(word, "begin deferred transaction ;"))
+    {
+        "BEGIN IMMEDIATE".clone_into(&mut begin.text);
+    }
+}

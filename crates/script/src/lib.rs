@@ -1,0 +1,12 @@
+//! Scripts for SQLite, as `sqlite3`, Python and people write them. The shell uses this crate, and so do the imports,
+//! the migrations and the writes of a `Database`. Its interface may change in any release.
+//!
+//! Reading order: `text` (from bytes to statements), `kind` (their meaning), `script` (one transaction for all).
+
+mod kind;
+mod script;
+mod text;
+
+pub use kind::{Kind, Pragma};
+pub use script::{Connection, Origin, Refusal, Script, Switch, check_keys};
+pub use text::{Statement, begins_with, decode, is_among, is_complete, quoted, split, token_length, words};

@@ -1,0 +1,172 @@
+//! Runs all statements of a script within one transaction, which the caller begins and ends.
+//!
+//! SQLite would refuse `BEGIN` and `VACUUM` there, and would ignore `PRAGMA foreign_keys`. So these get replacements.
+
+use std::fmt::Display;
+
+use crate::kind::{Kind, Pragma, plain};
+use crate::text::{begins_with, quoted, words};
+
+pub trait Connection {
+    type Error: Display;
+
+    /// Runs a statement of the script, under the rules for users.
+    fn execute(&mut self, sql: &str) -> Result<(), Self::Error>;
+
+    /// Runs a statement without those rules. Returns its first cell, as text.
+    fn own(&mut self, sql: &str) -> Result<Option<String>, Self::Error>;
+
+    fn switch(&mut self, switch: Switch) -> Result<(), Self::Error>;
+
+    /// Now, or after the commit.
+    fn vacuum(&mut self) -> Result<(), Self::Error>;
+
+    fn error(refusal: Refusal, reason: String) -> Self::Error;
+}
+
+/// A call of `sqlite3_db_config`.
+#[derive(Clone, Copy)]
+pub enum Switch {
+    ForeignKeys(bool),
+    NotDefensive,
+}
+
+#[derive(Clone, Copy)]
+pub enum Refusal {
+    Invalid,
+    NotAllowed,
+    Constraint,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Origin {
+    /// A `Database`. Its foreign keys must hold at the end, even if the script has switched them off.
+    #[default]
+    Program,
+    /// A file for the shell.
+    Import,
+    /// The input of the shell. It may roll its own transactions back.
+    Typed,
+}
+
+#[derive(Default)]
+pub struct Script {
+    origin: Origin,
+    has_quit: bool,
+    lacks_commit: bool,
+    /// Whether the script begins with `BEGIN` and `CREATE TABLE`.
+    is_dump: Option<bool>,
+    are_keys_off: bool,
+    has_unchecked_keys: bool,
+    has_unchecked_schema: bool,
+}
+
+impl Script {
+    /// Foreign keys must be on.
+    pub fn new(origin: Origin) -> Self {
+        Script { origin, ..Script::default() }
+    }
+
+    pub fn execute<C: Connection>(&mut self, connection: &mut C, sql: &str) -> Result<(), C::Error> {
+        match Kind::of(sql) {
+            _ if self.has_quit => {}
+            Kind::Tuning | Kind::Display => {}
+            Kind::Quit => self.has_quit = true,
+            Kind::Command => {
+                let reason = format!("{sql:?} is no SQL: remove it, or give the script to `slimcluster sql`");
+                return Err(C::error(Refusal::NotAllowed, reason));
+            }
+            Kind::Vacuum => connection.vacuum()?,
+            kind @ (Kind::Begin | Kind::Commit | Kind::Rollback) => self.control(connection, &kind, sql)?,
+            Kind::Pragma(Pragma { name, is_on }) if name == "foreign_keys" => {
+                self.are_keys_off = !is_on;
+                self.has_unchecked_keys |= !is_on && self.origin == Origin::Program;
+                connection.switch(Switch::ForeignKeys(is_on))?;
+            }
+            // A dump creates its virtual tables and its sequences in this way.
+            Kind::Pragma(Pragma { name, is_on }) if name == "writable_schema" => {
+                self.has_unchecked_schema = true;
+                connection.switch(Switch::NotDefensive)?;
+                connection.own(if is_on { "PRAGMA writable_schema = ON" } else { "PRAGMA writable_schema = RESET" })?;
+            }
+            Kind::Other => {
+                self.is_dump.get_or_insert_with(|| {
+                    self.lacks_commit && (self.has_unchecked_schema || begins_with(sql, &["create", "table"]))
+                });
+                connection.execute(sql).or_else(|error| self.add_early_row(connection, sql, error))?;
+            }
+            _ => connection.execute(sql)?,
+        }
+        Ok(())
+    }
+
+    pub fn check_whole<C: Connection>(&self) -> Result<(), C::Error> {
+        let reason = "the dump has BEGIN without COMMIT, so its end is missing: write it again";
+        if self.lacks_commit { Err(C::error(Refusal::Invalid, reason.to_owned())) } else { Ok(()) }
+    }
+
+    /// The caller may commit after this.
+    pub fn finish<C: Connection>(self, connection: &mut C) -> Result<(), C::Error> {
+        if self.has_unchecked_schema {
+            check_schema(connection)?;
+        }
+        if self.has_unchecked_keys {
+            check_keys(|sql| connection.own(sql))?.map_err(|reason| C::error(Refusal::Constraint, reason))?;
+        }
+        Ok(())
+    }
+
+    fn control<C: Connection>(&mut self, connection: &mut C, kind: &Kind, sql: &str) -> Result<(), C::Error> {
+        // Compiling the statement finds a missing semicolon.
+        connection.own(&format!("EXPLAIN {sql}"))?;
+        self.lacks_commit = *kind == Kind::Begin;
+        let instead: &[&str] = match (self.origin, kind) {
+            (Origin::Typed, Kind::Begin) => &["SAVEPOINT"],
+            (Origin::Typed, Kind::Commit) => &["RELEASE"],
+            (Origin::Typed, _) => &["ROLLBACK TO", "RELEASE"],
+            (_, Kind::Rollback) => {
+                let reason = "ROLLBACK is not allowed. A dump ends with it if its database is damaged: use `.recover`";
+                return Err(C::error(Refusal::NotAllowed, reason.to_owned()));
+            }
+            _ => &[],
+        };
+        instead.iter().try_for_each(|verb| connection.execute(&format!("{verb} _slimcluster_script")))
+    }
+
+    /// Python dumps the tables by name, so a row may precede its parent. It also lists the rows of a virtual table
+    /// that is not loaded yet; the shadow tables have them, too.
+    fn add_early_row<C: Connection>(&mut self, connection: &mut C, sql: &str, error: C::Error) -> Result<(), C::Error> {
+        if self.is_dump != Some(true) || !self.lacks_commit || !begins_with(sql, &["insert", "into"]) {
+            return Err(error);
+        }
+        let reason = error.to_string().to_lowercase();
+        if !self.are_keys_off && ["foreign key", "no such table: main."].iter().any(|it| reason.contains(it)) {
+            self.has_unchecked_keys = true;
+            connection.switch(Switch::ForeignKeys(false))?;
+            connection.execute(sql)?;
+            return connection.switch(Switch::ForeignKeys(true));
+        }
+        let table = quoted(&words(sql).nth(2).map(plain).unwrap_or_default(), '\'');
+        let find =
+            format!("SELECT name FROM sqlite_master WHERE (type, rootpage, lower(name)) = ('table', 0, {table})");
+        if reason.contains("no such table") && connection.own(&find)?.is_some() { Ok(()) } else { Err(error) }
+    }
+}
+
+/// SQLite counts violations wrongly in a table that has some already. `ask` is like [`Connection::own`].
+pub fn check_keys<E>(ask: impl FnOnce(&str) -> Result<Option<String>, E>) -> Result<Result<(), String>, E> {
+    let first =
+        r#"SELECT printf('a row of "%w" has no parent in "%w"', "table", parent) FROM pragma_foreign_key_check"#;
+    let reason = |row| format!("FOREIGN KEY constraint failed: {row}; `PRAGMA foreign_key_check` lists such rows");
+    Ok(ask(first)?.map(reason).map_or(Ok(()), Err))
+}
+
+/// Loads the schema, and makes all other connections do so.
+fn check_schema<C: Connection>(connection: &mut C) -> Result<(), C::Error> {
+    connection.own("PRAGMA writable_schema = RESET")?;
+    if let Some(verdict) = connection.own("PRAGMA quick_check(1)")?.filter(|verdict| verdict != "ok") {
+        return Err(C::error(Refusal::Invalid, format!("the script would damage the database: {verdict}")));
+    }
+    let version = connection.own("PRAGMA schema_version")?.and_then(|text| text.parse().ok()).unwrap_or(0_i32);
+    connection.own(&format!("PRAGMA schema_version = {}", version.wrapping_add(1))).map(drop)
+}

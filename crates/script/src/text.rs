@@ -1,0 +1,137 @@
+//! Cuts a file into statements, by the rules of `sqlite3_complete`.
+
+/// One statement or dot command, without the comments before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Statement<'a> {
+    pub sql: &'a str,
+    pub line: u64,
+}
+
+/// Reads UTF-8, or UTF-16 with a byte order mark. Other encodings are refused, because a guess would change the data.
+pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        let (units, rest) = bytes.as_chunks();
+        let text = char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<String, _>>();
+        text.ok().filter(|_| rest.is_empty()).ok_or("its UTF-16 is damaged: save it as UTF-8")
+    };
+    let mut text = match bytes[..] {
+        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes)?,
+        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes)?,
+        _ => String::from_utf8(bytes).map_err(|error| {
+            let line = error.as_bytes()[..error.utf8_error().valid_up_to()].split(|byte| *byte == b'\n').count();
+            format!("line {line} is not UTF-8: save the file as UTF-8, or unpack it")
+        })?,
+    };
+    text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());
+    Ok(text)
+}
+
+/// The last statement needs no semicolon.
+pub fn split(text: &str) -> impl Iterator<Item = Statement<'_>> {
+    let (mut start, mut end, mut line) = (0, 0, 1);
+    std::iter::from_fn(move || {
+        let first = offset(text, words(&text[end..]).find(|word| *word != ";")?);
+        line += text[start..first].matches('\n').count() as u64;
+        (start, end) = (first, first + statement_length(&text[first..]));
+        Some(Statement { sql: &text[start..end], line })
+    })
+}
+
+/// Whether a further line would begin a new statement.
+pub fn is_complete(text: &str) -> bool {
+    split(&format!("{text}\n.")).last().is_some_and(|last| last.sql == ".")
+}
+
+/// The tokens, without spaces and comments.
+pub fn words(mut sql: &str) -> impl Iterator<Item = &str> + Clone {
+    let tokens = std::iter::from_fn(move || {
+        sql = sql.trim_start_matches(|it: char| it.is_whitespace() || it == '\u{feff}');
+        let name = sql.find(|it: char| it.is_ascii() && !it.is_ascii_alphanumeric() && !matches!(it, '_' | '$'));
+        let token;
+        (token, sql) = sql.split_at(if name == Some(0) { token_length(sql) } else { name.unwrap_or(sql.len()) });
+        (!token.is_empty()).then_some(token)
+    });
+    tokens.filter(|token| !token.starts_with("--") && !token.starts_with("/*"))
+}
+
+/// The bytes of the comment, the quoted text or the single character with which `sql` begins.
+pub fn token_length(sql: &str) -> usize {
+    let end = |from: usize, closing: &str| sql[from..].find(closing).map_or(sql.len(), |at| from + at + closing.len());
+    match sql.as_bytes() {
+        [b'\'' | b'"' | b'`', ..] => {
+            let mut length = 0;
+            // A doubled quote belongs to the text.
+            while sql[length..].starts_with(&sql[..1]) {
+                length = end(length + 1, &sql[..1]);
+            }
+            length
+        }
+        [b'[', ..] => end(1, "]"),
+        [b'-', b'-', ..] => end(2, "\n"),
+        [b'/', b'*', ..] => end(2, "*/"),
+        _ => sql.chars().next().map_or(0, char::len_utf8),
+    }
+}
+
+/// Each part of `pattern` lists the choices for one word, as for [`is_among`].
+pub fn begins_with(sql: &str, pattern: &[&str]) -> bool {
+    let mut words = words(sql);
+    pattern.iter().all(|choices| words.next().is_some_and(|word| is_among(word, choices)))
+}
+
+/// Spaces separate the `choices`. Case does not count.
+pub fn is_among(word: &str, choices: &str) -> bool {
+    choices.split(' ').any(|choice| word.eq_ignore_ascii_case(choice))
+}
+
+/// A name takes `"`, and a text `'`.
+pub fn quoted(text: &str, quote: char) -> String {
+    format!("{quote}{}{quote}", text.replace(quote, &format!("{quote}{quote}")))
+}
+
+/// A command ends with its line. For `sqlite3`, a line with `#` is a comment.
+pub(crate) fn is_command(text: &str) -> bool {
+    text.starts_with(['.', '#']) || begins_with(text, &["exit quit"])
+}
+
+fn statement_length(text: &str) -> usize {
+    if is_command(text) {
+        return text.lines().next().map_or(0, |line| line.trim_end().len());
+    }
+    let mut head = words(text).filter(|word| !is_among(word, "explain query plan temp temporary"));
+    let is_trigger = ["create", "trigger"].iter().all(|wanted| head.next().is_some_and(|it| is_among(it, wanted)));
+    let mut before = ["", ""];
+    for word in words(text) {
+        if word == ";" && (!is_trigger || before[0] == ";" && is_among(before[1], "end")) {
+            return offset(text, word) + 1;
+        }
+        before = [before[1], word];
+    }
+    text.len()
+}
+
+fn offset(text: &str, part: &str) -> usize {
+    part.as_ptr().addr() - text.as_ptr().addr()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_semicolon_outside_texts_comments_and_triggers_ends_a_statement() {
+        let statements = [
+            "SELECT 'é'';\r\n;', [;], \";\" /* ; ' */ -- ;\n, 1-2;",
+            "create temp trigger t after insert on a begin select case 1 when 1 then 2 end;\n END ;",
+            ".print it's; here",
+            "SELECT\n.5;",
+            "exit",
+            "SELECT 'open; end",
+        ];
+        let script = format!("\u{feff}{}", statements.join("\r\n ; -- it's\n/* a\n; */"));
+        assert_eq!(split(&script).map(|it| it.sql).collect::<Vec<_>>(), statements);
+        assert_eq!(split(&script).nth(1).unwrap().line, 6);
+        assert!(["", "a; -- b", ".a"].into_iter().all(is_complete));
+        assert!(!["a", "a; /* b", "a ';"].into_iter().any(is_complete));
+    }
+}

@@ -1,0 +1,87 @@
+//! Limits the memory that SQLite takes on one thread.
+
+use std::cell::Cell;
+use std::ffi::{c_int, c_void};
+use std::ptr;
+use std::sync::OnceLock;
+
+use libsqlite3_sys::*;
+
+/// SQLite's own allocator.
+struct Allocator {
+    allocate: unsafe extern "C" fn(c_int) -> *mut c_void,
+    reallocate: unsafe extern "C" fn(*mut c_void, c_int) -> *mut c_void,
+    free: unsafe extern "C" fn(*mut c_void),
+    size: unsafe extern "C" fn(*mut c_void) -> c_int,
+}
+
+static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();
+
+thread_local! {
+    /// The bytes that SQLite may still take on this thread. `None` within the program's own statements.
+    static ROOM: Cell<Option<i64>> = const { Cell::new(None) };
+}
+
+/// Makes [`set_room`] work. Returns false if the program has used SQLite before the first call.
+///
+/// SQLite's own limit is for the whole process, so it would also end the statements of other connections.
+pub fn count_memory() -> bool {
+    static IS_COUNTED: OnceLock<bool> = OnceLock::new();
+    // SAFETY: All fields of the methods may be null. SQLite refuses both calls once it runs. Our methods pass each
+    // block on unchanged, so they can be mixed with SQLite's own.
+    let install = || unsafe {
+        let mut methods: sqlite3_mem_methods = std::mem::zeroed();
+        sqlite3_config(SQLITE_CONFIG_GETMALLOC, &raw mut methods);
+        let own = Allocator {
+            allocate: methods.xMalloc.replace(allocate)?,
+            reallocate: methods.xRealloc.replace(reallocate)?,
+            free: methods.xFree.replace(free)?,
+            size: methods.xSize?,
+        };
+        ALLOCATOR.set(own).ok()?;
+        Some(sqlite3_config(SQLITE_CONFIG_MALLOC, &raw const methods))
+    };
+    *IS_COUNTED.get_or_init(|| install() == Some(SQLITE_OK))
+}
+
+/// Returns the room that was left.
+pub fn set_room(bytes: Option<i64>) -> Option<i64> {
+    ROOM.replace(bytes)
+}
+
+/// The memory of all connections of the process.
+pub fn memory_used() -> i64 {
+    // SAFETY: The function only reads a counter.
+    unsafe { sqlite3_memory_used() }
+}
+
+fn take_room(bytes: c_int) -> bool {
+    let Some(room) = ROOM.get() else { return true };
+    let fits = room >= i64::from(bytes);
+    if fits {
+        ROOM.set(Some(room - i64::from(bytes)));
+    }
+    fits
+}
+
+unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
+    // SAFETY: The argument is SQLite's.
+    ALLOCATOR.get().filter(|_| take_room(bytes)).map_or(ptr::null_mut(), |own| unsafe { (own.allocate)(bytes) })
+}
+
+unsafe extern "C" fn reallocate(block: *mut c_void, bytes: c_int) -> *mut c_void {
+    // SAFETY: SQLite passes a block of its allocator.
+    unsafe {
+        let own = ALLOCATOR.get().filter(|own| take_room(bytes - (own.size)(block)));
+        own.map_or(ptr::null_mut(), |own| (own.reallocate)(block, bytes))
+    }
+}
+
+unsafe extern "C" fn free(block: *mut c_void) {
+    let Some(own) = ALLOCATOR.get() else { return };
+    // SAFETY: SQLite passes a block of its allocator.
+    unsafe {
+        take_room(-(own.size)(block));
+        (own.free)(block);
+    }
+}

@@ -1,0 +1,72 @@
+//! Opens the connections of shells, and keeps those of prompts between their requests.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use libsqlite3_sys::{SQLITE_OPEN_READONLY, SQLITE_OPEN_READWRITE, SQLITE_OPEN_URI};
+use tokio::sync::{Semaphore, oneshot};
+
+use super::script::Mode;
+use crate::address::Reads;
+use crate::ffi::{Handle, SqliteError};
+use crate::replica::{Replica, lock};
+
+/// Each running request has a thread, and keeps an old version of the database.
+pub(super) const RUNNING_MAX: usize = 8;
+/// A killed shell leaves its connection behind. So a new one pushes out the oldest.
+const KEPT_MAX: usize = 32;
+/// Temporary tables take room on the disk.
+const KEPT_FOR: Duration = Duration::from_secs(12 * 3_600);
+
+/// The shells of one database.
+pub(crate) struct Shells {
+    pub(super) replica: Arc<Replica>,
+    pub(super) running: Arc<Semaphore>,
+    kept: Mutex<VecDeque<Kept>>,
+}
+
+struct Kept {
+    number: u64,
+    only_reads: bool,
+    handle: Handle,
+    _ends_timer: oneshot::Sender<()>,
+}
+
+impl Shells {
+    pub fn new(replica: Arc<Replica>) -> Arc<Self> {
+        Arc::new(Shells { replica, running: Arc::new(Semaphore::new(RUNNING_MAX)), kept: Mutex::default() })
+    }
+
+    pub(super) fn resume(&self, number: u64, mode: Mode) -> Option<Handle> {
+        let mut kept = lock(&self.kept);
+        let at = kept.iter().position(|it| it.number == number && it.only_reads == (mode == Mode::Read))?;
+        kept.remove(at).map(|it| it.handle)
+    }
+
+    pub(super) fn keep(self: &Arc<Self>, number: u64, mode: Mode, handle: Handle) {
+        let _ = handle.run(c"ROLLBACK");
+        // `BEGIN` shows that no transaction is left.
+        if handle.run(c"BEGIN; ROLLBACK; PRAGMA writable_schema = RESET; PRAGMA shrink_memory").is_err() {
+            return;
+        }
+        let (_ends_timer, ended) = oneshot::channel();
+        let shells = Arc::downgrade(self);
+        self.replica.background.runtime.spawn(async move {
+            if tokio::time::timeout(KEPT_FOR, ended).await.is_err() {
+                tokio::task::spawn_blocking(move || drop(shells.upgrade().map(|it| it.resume(number, mode))));
+            }
+        });
+        let mut kept = lock(&self.kept);
+        kept.truncate(KEPT_MAX - 1);
+        kept.push_front(Kept { number, only_reads: mode == Mode::Read, handle, _ends_timer });
+    }
+}
+
+pub(super) fn open(replica: &Replica, mode: Mode) -> Result<Handle, SqliteError> {
+    let access = if mode == Mode::Read { SQLITE_OPEN_READONLY } else { SQLITE_OPEN_READWRITE };
+    let handle =
+        Handle::open(format!("file:{}", replica.address(Reads::Linearizable)).as_ref(), access | SQLITE_OPEN_URI)?;
+    replica.wrapper().inspect(|wrapper| wrapper.equip(handle.raw()));
+    Ok(handle)
+}

@@ -1,0 +1,129 @@
+//! Sends rows in small pieces, so that a large value has no copy outside SQLite.
+
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use tokio::sync::mpsc::{self, Receiver, Sender};
+
+use crate::ffi::{Cell, Prepared, SqliteError};
+use crate::replica::Replica;
+
+const PIECE_BYTES: usize = 32 << 10;
+/// An empty line keeps a proxy waiting, and lets the shell notice Ctrl-C.
+const EMPTY_LINE_EVERY: Duration = Duration::from_millis(250);
+
+pub(super) struct Output<'a> {
+    replica: &'a Replica,
+    /// The rows of an import are dropped.
+    pieces: Option<&'a Sender<Vec<u8>>>,
+    unsent: Vec<u8>,
+    /// How much longer a slow client may hold the request up.
+    wait: Duration,
+    /// The shell takes a text that is no UTF-8 as bytes.
+    is_exact: bool,
+    pub is_cut: bool,
+}
+
+/// A channel that fills each pause between two lines with empty ones.
+pub(super) fn channel(replica: &Replica) -> (Sender<Vec<u8>>, Receiver<Vec<u8>>) {
+    let [(pieces, mut unsent), (client, answer)] = [1, 1].map(mpsc::channel::<Vec<u8>>);
+    replica.background.runtime.spawn(async move {
+        let mut is_between_lines = true;
+        loop {
+            let piece = match tokio::time::timeout(EMPTY_LINE_EVERY, unsent.recv()).await {
+                Ok(Some(piece)) => piece,
+                Ok(None) => return,
+                Err(_) if is_between_lines => b"\n".to_vec(),
+                Err(_) => continue,
+            };
+            is_between_lines = piece.ends_with(b"\n");
+            if client.send(piece).await.is_err() {
+                return;
+            }
+        }
+    });
+    (pieces, answer)
+}
+
+impl<'a> Output<'a> {
+    pub fn new(replica: &'a Replica, pieces: Option<&'a Sender<Vec<u8>>>, wait: Duration, is_exact: bool) -> Self {
+        Output { replica, pieces, unsent: Vec::new(), wait, is_exact, is_cut: false }
+    }
+
+    /// This runs a write to its end or its error. One that is left earlier would still commit.
+    pub fn send_rows(&mut self, statement: &mut Prepared<'_>) -> Result<(), SqliteError> {
+        let mut send = || {
+            let mut has_row = statement.step()?;
+            let [columns, types] = statement.columns();
+            if !columns.is_empty() {
+                let _ = writeln!(self, "{}", json!({ "columns": columns, "types": types }));
+            }
+            while has_row {
+                let _ = self.write_row(&statement.cells()?);
+                has_row = statement.step()?;
+            }
+            Ok(())
+        };
+        let sent = send();
+        let _ = self.flush();
+        sent
+    }
+
+    fn write_row(&mut self, cells: &[Cell<'_>]) -> io::Result<()> {
+        for (at, cell) in cells.iter().enumerate() {
+            self.write_all(if at == 0 { b"[" } else { b"," })?;
+            match *cell {
+                Cell::Null => write!(self, "null")?,
+                Cell::Integer(number) => write!(self, "{number}")?,
+                // A real number travels as text, because parsers of JSON may round it.
+                Cell::Real(number) => write!(self, r#"{{"real":"{number:?}"}}"#)?,
+                Cell::Text(text) if self.is_exact && str::from_utf8(text).is_err() => self.write_hex("text", text)?,
+                Cell::Text(text) => serde_json::to_writer(&mut *self, &format_args!("{}", Lossy(text)))?,
+                Cell::Blob(bytes) => self.write_hex("hex", bytes)?,
+            }
+        }
+        self.unsent.extend(b"]\n");
+        // A pause must not fall within a line. A row that was sent in parts has left at least this much.
+        if self.unsent.len() >= PIECE_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    fn write_hex(&mut self, field: &str, bytes: &[u8]) -> io::Result<()> {
+        write!(self, r#"{{"{field}":""#)?;
+        let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
+        bytes.iter().try_for_each(|byte| self.write_all(&[digit(byte >> 4), digit(byte & 15)]))?;
+        self.write_all(br#""}"#)
+    }
+
+    fn send(&mut self, bytes: usize) -> io::Result<()> {
+        let piece = self.unsent.drain(..bytes).as_slice().to_vec();
+        let pieces = self.pieces.filter(|_| !self.is_cut).ok_or(io::ErrorKind::BrokenPipe)?;
+        let began = Instant::now();
+        self.is_cut = bytes > 0 && self.replica.background.block_on(pieces.send_timeout(piece, self.wait)).is_err();
+        self.wait = self.wait.saturating_sub(began.elapsed());
+        Ok(())
+    }
+}
+
+impl Write for Output<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsent.len() >= 2 * PIECE_BYTES {
+            self.send(PIECE_BYTES)?;
+        }
+        self.unsent.write(&bytes[..bytes.len().min(PIECE_BYTES)])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.send(self.unsent.len())
+    }
+}
+
+/// Like `String::from_utf8_lossy`, without a copy.
+struct Lossy<'a>(&'a [u8]);
+
+impl std::fmt::Display for Lossy<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut chunks = self.0.utf8_chunks();
+        chunks.try_for_each(|it| write!(f, "{}{}", it.valid(), if it.invalid().is_empty() { "" } else { "\u{fffd}" }))
+    }
+}

@@ -1,0 +1,130 @@
+//! Runs one statement after another, and refuses a `DROP TABLE` that would change the rows of other tables.
+
+use libsqlite3_sys::SQLITE_CONSTRAINT;
+use slimcluster_script::{Connection, Kind, Refusal, Switch, begins_with, quoted};
+
+use super::output::Output;
+use super::stop::Stop;
+use super::tally::{Rows, Tally};
+use crate::ffi::{Cell, OperatorConnection, Prepared};
+
+/// For each key that reacts to deletes in `{table}`, a query that names its table if a row uses it.
+const QUERIES_FOR_CHILDREN: &str = r#"
+    SELECT printf('SELECT %Q FROM main."%w" WHERE "%w" NOT NULL', child.name, child.name, key."from")
+    FROM main.sqlite_master AS child, pragma_foreign_key_list(child.name, 'main') AS key, pragma_foreign_keys
+    WHERE foreign_keys AND child.type = 'table' AND key.seq = 0 AND key."table" = {table} COLLATE NOCASE
+    AND key.on_delete IN "#;
+
+pub(super) struct Runner<'a> {
+    pub connection: &'a OperatorConnection<'a>,
+    pub output: Output<'a>,
+    pub wants_vacuum: bool,
+    tally: &'a mut Tally,
+    last: Option<Compiled<'a>>,
+    /// Each table that a drop has changed, with the dropped one. That does no harm if the next statements drop it, too.
+    harmed: Vec<[String; 2]>,
+}
+
+struct Compiled<'a> {
+    statement: Prepared<'a>,
+    kind: Kind,
+    changes_rows: bool,
+}
+
+impl<'a> Runner<'a> {
+    pub fn new(connection: &'a OperatorConnection<'a>, output: Output<'a>, tally: &'a mut Tally) -> Self {
+        Runner { connection, output, wants_vacuum: false, tally, last: None, harmed: Vec::new() }
+    }
+
+    /// Without `sql`, it repeats the last statement.
+    pub fn run(&mut self, sql: Option<&str>, params: &[Cell<'_>]) -> Result<(), Stop> {
+        if let Some(sql) = sql {
+            let kind = Kind::of(sql);
+            if kind == Kind::Tuning {
+                return Ok(());
+            }
+            self.last = None;
+            let statement = self.connection.prepare(sql)?;
+            self.guard_children(sql)?;
+            let changes_rows = begins_with(sql, &["insert update delete replace with"]);
+            self.last = Some(Compiled { statement, kind, changes_rows });
+        }
+        let last = self.last.as_mut().ok_or_else(|| Stop::new("the first line has no `sql`"))?;
+        let was_in_transaction = self.connection.is_in_transaction();
+        let (before, _) = self.connection.changes();
+        let result = last.statement.bind(params).and_then(|()| self.output.send_rows(&mut last.statement));
+        let (after, direct) = self.connection.changes();
+        let all = if last.changes_rows { after.wrapping_sub(before).cast_unsigned().into() } else { 0 };
+        let direct = u64::from(direct.cast_unsigned()).min(all);
+        // `OR FAIL` commits the rows before its error.
+        if result.as_ref().err().is_none_or(|it| it.code == SQLITE_CONSTRAINT && !was_in_transaction && direct > 0) {
+            let rows = Rows { direct, indirect: all - direct };
+            self.tally.note(last.kind.clone(), rows, self.connection.is_in_transaction());
+        }
+        Ok(result?)
+    }
+
+    /// With foreign keys on, SQLite deletes all rows of a table before it drops it. So a rebuild empties its children.
+    fn guard_children(&mut self, sql: &str) -> Result<(), Stop> {
+        if let Some(table) = self.connection.take_dropped_table() {
+            let mut emptied = vec![table.clone()];
+            let mut next = 0;
+            while let Some(parent) = emptied.get(next).cloned() {
+                let changed = self.children(&parent, "('CASCADE', 'SET NULL', 'SET DEFAULT')")?;
+                self.harmed.extend(changed.into_iter().map(|child| [child, table.clone()]));
+                let mut further = self.children(&parent, "('CASCADE')")?;
+                further.retain(|child| !emptied.contains(child));
+                emptied.extend(further);
+                next += 1;
+            }
+            self.harmed.retain(|[child, _]| *child != table);
+        }
+        match self.harmed.first() {
+            Some([child, parent]) if !(begins_with(sql, &["drop"]) && self.connection.is_in_transaction()) => {
+                Err(Stop::new(format!(
+                    "DROP TABLE {parent:?} would delete or change rows of {child:?}, by a foreign key. To keep them, \
+                     begin with `PRAGMA foreign_keys = OFF;`. Otherwise delete them first"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn children(&self, table: &str, actions: &str) -> Result<Vec<String>, Stop> {
+        let sql = QUERIES_FOR_CHILDREN.replace("{table}", &quoted(table, '\'')) + actions;
+        let queries = self.connection.own(&sql, usize::MAX)?;
+        Ok(queries.iter().map(|query| self.connection.own(query, 1)).collect::<Result<Vec<_>, _>>()?.concat())
+    }
+}
+
+impl Connection for Runner<'_> {
+    type Error = Stop;
+
+    fn execute(&mut self, sql: &str) -> Result<(), Stop> {
+        // A trigger can roll everything back, with any message.
+        if !self.connection.is_in_transaction() {
+            return Err(Stop::new("the statement has rolled the transaction back"));
+        }
+        self.run(Some(sql), &[])
+    }
+
+    fn own(&mut self, sql: &str) -> Result<Option<String>, Stop> {
+        Ok(self.connection.own(sql, 1)?.pop())
+    }
+
+    fn switch(&mut self, switch: Switch) -> Result<(), Stop> {
+        match switch {
+            Switch::ForeignKeys(is_on) => Ok(self.connection.enforce_foreign_keys(is_on)?),
+            Switch::NotDefensive => Ok(()),
+        }
+    }
+
+    fn vacuum(&mut self) -> Result<(), Stop> {
+        self.wants_vacuum = true;
+        Ok(())
+    }
+
+    fn error(_: Refusal, reason: String) -> Stop {
+        Stop::new(reason)
+    }
+}

@@ -1,0 +1,112 @@
+//! The lines of a request.
+
+use std::io::{self, BufRead as _, BufReader, Read};
+
+use serde::Deserialize;
+
+use super::stop::Stop;
+use crate::ffi::Cell;
+use crate::session::Journal;
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Wishes {
+    /// Uses the connection that an earlier request has kept under this number.
+    pub resume: Option<u64>,
+    /// Keeps the connection under this number.
+    pub keep: Option<u64>,
+    /// All statements are one transaction.
+    pub whole: bool,
+    /// Other writers wait as long as it takes.
+    pub hold_writers: bool,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Step {
+    pub shell: Option<Wishes>,
+    pub sql: Option<String>,
+    #[serde(default)]
+    params: Vec<Param>,
+    /// The line in the user's file.
+    pub line: Option<u64>,
+    /// The name of that file, if another one has asked for it.
+    pub file: Option<String>,
+}
+
+/// The forms are those of cells in an answer.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Param {
+    Text(String),
+    Null,
+    Integer(i64),
+    Real { real: String },
+    Blob { hex: Hex },
+}
+
+#[derive(Deserialize)]
+#[serde(try_from = "String")]
+struct Hex(Vec<u8>);
+
+/// A large body lies on the disk of the database.
+pub(super) struct Steps<'a> {
+    body: BufReader<Body<'a>>,
+    bytes_max: u64,
+}
+
+struct Body<'a> {
+    file: &'a Journal,
+    read: u64,
+}
+
+impl<'a> Steps<'a> {
+    pub fn new(file: &'a Journal, bytes_max: u64) -> Self {
+        Steps { body: BufReader::new(Body { file, read: 0 }), bytes_max }
+    }
+
+    pub fn read(&mut self) -> Result<Option<Step>, Stop> {
+        let mut line = Vec::new();
+        let malformed = |error| Stop::new(format!("a line is malformed: {error}"));
+        match (&mut self.body).take(self.bytes_max).read_until(b'\n', &mut line).map_err(Stop::new)? as u64 {
+            0 => Ok(None),
+            bytes if bytes < self.bytes_max => serde_json::from_slice(&line).map(Some).map_err(malformed),
+            bytes => Err(Stop::new(format!("a statement has more than {} MiB: split it", bytes >> 20))),
+        }
+    }
+
+    /// The part of the body that was read, from 0 to 1.
+    pub fn share(&self) -> f64 {
+        let Body { file, read } = self.body.get_ref();
+        *read as f64 / file.bytes as f64
+    }
+}
+
+impl Step {
+    pub fn params(&self) -> Vec<Cell<'_>> {
+        let cells = self.params.iter().map(|param| match param {
+            Param::Text(text) => Cell::Text(text.as_bytes()),
+            Param::Null => Cell::Null,
+            Param::Integer(number) => Cell::Integer(*number),
+            Param::Real { real } => real.parse().map_or(Cell::Text(real.as_bytes()), Cell::Real),
+            Param::Blob { hex } => Cell::Blob(&hex.0),
+        });
+        cells.collect()
+    }
+}
+
+impl TryFrom<String> for Hex {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let bytes = (0..text.len()).step_by(2).map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok());
+        bytes.collect::<Option<_>>().map(Hex).ok_or("a blob needs pairs of hexadecimal digits")
+    }
+}
+
+impl Read for Body<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.file.read(self.read, buffer).map_err(io::Error::other)?;
+        self.read += length as u64;
+        Ok(length)
+    }
+}

@@ -1,0 +1,60 @@
+//! Counts the changed rows through transactions and savepoints.
+
+use serde::Serialize;
+use slimcluster_script::Kind;
+
+#[derive(Clone, Copy, Default, Serialize)]
+pub(super) struct Rows {
+    pub direct: u64,
+    /// By triggers, foreign keys and virtual tables.
+    pub indirect: u64,
+}
+
+#[derive(Default, Serialize)]
+pub(super) struct Tally {
+    pub kept: Rows,
+    /// The rows that a `ROLLBACK` of the user has restored.
+    undone: Rows,
+    #[serde(skip)]
+    open: Rows,
+    #[serde(skip)]
+    savepoints: Vec<(String, Rows)>,
+}
+
+impl Tally {
+    /// A statement has succeeded.
+    pub fn note(&mut self, kind: Kind, rows: Rows, is_in_transaction: bool) {
+        let find = |name: &str| self.savepoints.iter().rposition(|(known, _)| known == name).unwrap_or(0);
+        match kind {
+            Kind::Savepoint(name) => self.savepoints.push((name, self.open)),
+            Kind::Release(name) => self.savepoints.truncate(find(&name)),
+            Kind::RollbackTo(name) => {
+                self.savepoints.truncate(find(&name) + 1);
+                self.undo(self.savepoints.last().map(|(_, rows)| *rows).unwrap_or_default());
+            }
+            Kind::Rollback => self.undo(Rows::default()),
+            _ => self.open.add(rows),
+        }
+        if !is_in_transaction {
+            self.kept.add(std::mem::take(&mut self.open));
+            self.savepoints.clear();
+        }
+    }
+
+    /// The only number that a shell of release 0.1.3 knows.
+    pub fn changes(&self) -> u64 {
+        self.kept.direct + self.undone.direct
+    }
+
+    fn undo(&mut self, to: Rows) {
+        self.undone.add(Rows { direct: self.open.direct - to.direct, indirect: self.open.indirect - to.indirect });
+        self.open = to;
+    }
+}
+
+impl Rows {
+    fn add(&mut self, other: Rows) {
+        self.direct += other.direct;
+        self.indirect += other.indirect;
+    }
+}
