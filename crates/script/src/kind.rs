@@ -9,6 +9,8 @@ const TUNING: &str = "automatic_index busy_timeout cache_size cache_spill checkp
 /// These commands of `sqlite3` change only what it prints, or how it reacts to trouble.
 const DISPLAY: &str = "bail changes crlf databases echo eqp fullschema header headers indexes indices mode nullvalue \
                        print schema separator show stats tables timeout timer width";
+/// A statement without its semicolon may run on for megabytes.
+const WORDS_MAX: usize = 16;
 
 /// Names and values are in lower case, and without quotes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +46,7 @@ impl Kind {
         if !is_command(sql) && !begins_with(sql, &["begin commit end rollback savepoint release pragma vacuum"]) {
             return Kind::Other;
         }
-        let words: Vec<String> = words(sql).filter(|word| *word != ";").map(plain).collect();
+        let words: Vec<String> = words(sql).filter(|word| *word != ";").take(WORDS_MAX).map(plain).collect();
         match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             ["begin", ..] => Kind::Begin,
             ["commit" | "end", ..] => Kind::Commit,
@@ -68,6 +70,7 @@ fn of_pragma(words: &[&str]) -> Kind {
     let (name, value) = match *words {
         ["wal_checkpoint"] => return Kind::Tuning,
         [name, "=", value] | [name, "(", value, ")"] => (name, value),
+        [name, "=", "+", value] | [name, "(", "+", value, ")"] | [name, "=", value, ".", _] => (name, value),
         [name, "=", "-", _] | [name, "(", "-", _, ")"] => (name, "off"),
         _ => return Kind::Other,
     };
@@ -92,6 +95,7 @@ mod tests {
         for (sql, kind) in [
             ("PRAGMA main.\"foreign_keys\" ('ON');", keys(true)),
             ("pragma /* a */ foreign_keys=0", keys(false)),
+            ("PRAGMA foreign_keys = +0", keys(false)),
             ("PRAGMA foreign_keys", Kind::Other),
             ("PRAGMA cache_size = -2000;", Kind::Tuning),
             ("PRAGMA synchronous = OFF\nDELETE FROM a;", Kind::Other),

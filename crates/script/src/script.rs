@@ -54,8 +54,8 @@ pub struct Script {
     origin: Origin,
     has_quit: bool,
     lacks_commit: bool,
-    /// Whether the script begins with `BEGIN` and `CREATE TABLE`.
-    is_dump: Option<bool>,
+    /// The tables that the script has created since its `BEGIN`.
+    new_tables: Vec<String>,
     are_keys_off: bool,
     has_unchecked_keys: bool,
     has_unchecked_schema: bool,
@@ -90,9 +90,9 @@ impl Script {
                 connection.own(if is_on { "PRAGMA writable_schema = ON" } else { "PRAGMA writable_schema = RESET" })?;
             }
             Kind::Other => {
-                self.is_dump.get_or_insert_with(|| {
-                    self.lacks_commit && (self.has_unchecked_schema || begins_with(sql, &["create", "table"]))
-                });
+                if self.lacks_commit && begins_with(sql, &["create", "table"]) {
+                    self.new_tables.extend(words(sql).take_while(|word| *word != "(").last().map(plain));
+                }
                 connection.execute(sql).or_else(|error| self.add_early_row(connection, sql, error))?;
             }
             _ => connection.execute(sql)?,
@@ -120,6 +120,7 @@ impl Script {
         // Compiling the statement finds a missing semicolon.
         connection.own(&format!("EXPLAIN {sql}"))?;
         self.lacks_commit = *kind == Kind::Begin;
+        self.new_tables.clear();
         let instead: &[&str] = match (self.origin, kind) {
             (Origin::Typed, Kind::Begin) => &["SAVEPOINT"],
             (Origin::Typed, Kind::Commit) => &["RELEASE"],
@@ -136,20 +137,25 @@ impl Script {
     /// Python dumps the tables by name, so a row may precede its parent. It also lists the rows of a virtual table
     /// that is not loaded yet; the shadow tables have them, too.
     fn add_early_row<C: Connection>(&mut self, connection: &mut C, sql: &str, error: C::Error) -> Result<(), C::Error> {
-        if self.is_dump != Some(true) || !self.lacks_commit || !begins_with(sql, &["insert", "into"]) {
+        if !self.lacks_commit || !begins_with(sql, &["insert", "into"]) {
             return Err(error);
         }
-        let reason = error.to_string().to_lowercase();
-        if !self.are_keys_off && ["foreign key", "no such table: main."].iter().any(|it| reason.contains(it)) {
+        let reason = error.to_string().to_ascii_lowercase();
+        let table = words(sql).nth(2).map(plain).unwrap_or_default();
+        let lacks_parent = ["foreign key", "no such table: main."].iter().any(|it| reason.contains(it));
+        if lacks_parent && !self.are_keys_off && self.new_tables.contains(&table) {
             self.has_unchecked_keys = true;
             connection.switch(Switch::ForeignKeys(false))?;
             connection.execute(sql)?;
             return connection.switch(Switch::ForeignKeys(true));
         }
-        let table = quoted(&words(sql).nth(2).map(plain).unwrap_or_default(), '\'');
+        let is_unloaded = self.has_unchecked_schema
+            && reason.ends_with(&format!("no such table: {table}"))
+            && words(sql).nth(3) == Some("VALUES");
+        let table = quoted(&table, '\'');
         let find =
             format!("SELECT name FROM sqlite_master WHERE (type, rootpage, lower(name)) = ('table', 0, {table})");
-        if reason.contains("no such table") && connection.own(&find)?.is_some() { Ok(()) } else { Err(error) }
+        if is_unloaded && connection.own(&find)?.is_some() { Ok(()) } else { Err(error) }
     }
 }
 

@@ -13,6 +13,8 @@ const NUMBERS: &str = "int integer tinyint smallint mediumint bigint serial bigs
 pub enum Type {
     Text,
     Number,
+    /// A number, or a date.
+    Numeric,
     Real,
     Boolean,
     /// It takes any value, such as a column without a type, or `DATE`.
@@ -26,6 +28,7 @@ impl Type {
             () if ["CHAR", "CLOB", "TEXT"].iter().any(|it| declared.to_uppercase().contains(it)) => Type::Text,
             () if has_word("bool boolean bit") => Type::Boolean,
             () if has_word("real float double") => Type::Real,
+            () if is_among(declared, "numeric") => Type::Numeric,
             () if has_word(NUMBERS) => Type::Number,
             () => Type::Any,
         }
@@ -88,6 +91,12 @@ impl Type {
                 Err("its point may separate thousands, so save the file with commas between its cells")
             }
             (_, Ok(number)) if number.is_finite() || digits == "inf" => Ok(Cell::Real { real: text.to_owned() }),
+            // SQLite has no type for dates, and suggests `NUMERIC` for them.
+            _ if self == Type::Numeric
+                && text.get(..10).is_some_and(|day| day.parse::<jiff::civil::Date>().is_ok()) =>
+            {
+                Ok(Cell::Text(text.to_owned()))
+            }
             _ if self == Type::Boolean => Err("write true or false, or import into a new table"),
             _ => Err("write numbers like -1234.5, or import into a new table"),
         }

@@ -1,7 +1,7 @@
 //! Turns a CSV file into the steps that add its rows to a table.
 
 use serde_json::json;
-use slimcluster_script::{begins_with, quoted};
+use slimcluster_script::{begins_with, quoted, words};
 
 use super::csv_cells::{NULL_ROW, Type, needs_quotes};
 use super::csv_rows::{Field, rows_of, separator_of};
@@ -38,7 +38,7 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
     let mut rows = rows_of(text, separator);
     let (_, head) = rows.next().ok_or("it is empty: its first line must name the columns".to_owned())??;
     let quotes_all = head.iter().any(|name| name.is_quoted && !needs_quotes(&name.text));
-    let known = columns_of_table(remote, table, before)?;
+    let known = columns_of_table(remote, table, request, before)?;
     let columns = if source.is_by_position { by_position(&head, &known)? } else { by_name(&head, &known)? };
     let names: Vec<_> = columns.iter().filter(|it| it.is_stored()).map(|it| quoted(&it.name, '"')).collect();
     let table = quoted(table, '"');
@@ -107,20 +107,21 @@ impl Column {
     }
 }
 
-/// Empty for a missing table. If the script defines the table, its definitions run on trial.
-fn columns_of_table(remote: &mut Remote, table: &str, before: &[Item]) -> Result<Vec<Column>, Failure> {
-    let defines =
-        |sql: &&Sql| begins_with(&sql.text, &["create alter drop"]) && !begins_with(&sql.text, &["create", "unique"]);
-    let definitions = || before.iter().filter_map(Item::sql).filter(defines);
-    let is_trial = definitions().any(|sql| sql.text.to_lowercase().contains(&table.to_lowercase()));
+/// Empty for a missing table. If the script defines the table, it runs up to there on trial.
+fn columns_of_table(
+    remote: &mut Remote,
+    table: &str,
+    script: &Request,
+    before: &[Item],
+) -> Result<Vec<Column>, Failure> {
+    let is_meant = |word: &str| word.trim_matches(['"', '\'', '`', '[', ']']).eq_ignore_ascii_case(table);
+    let defines = |sql: &Sql| begins_with(&sql.text, &["create alter drop"]) && words(&sql.text).any(is_meant);
     let mut request = Request::default();
-    if is_trial {
-        let first = ["PRAGMA foreign_keys = OFF", "BEGIN IMMEDIATE"].map(Sql::own);
-        first.iter().for_each(|sql| request.add(sql));
-        definitions().for_each(|sql| request.add(sql));
+    if let Some(last) = before.iter().rposition(|item| item.sql().is_some_and(defines)) {
+        request =
+            Request { steps: script.steps[..script.ends[last]].to_vec(), is_whole: true, is_trial: true, ..request };
     }
     add_step(&mut request.steps, &json!({ "sql": COLUMNS, "params": [table] }));
-    is_trial.then(|| request.add(&Sql::own("ROLLBACK")));
     let rows = remote.texts(&request)?.into_iter().flat_map(<[String; 3]>::try_from);
     let columns = rows.map(|[name, declared, role]| {
         let kind = Type::of(&declared);

@@ -27,6 +27,7 @@ pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
         widths.next().is_some_and(|first| first.is_some() && widths.all(|width| width == first))
     };
     match shown[..] {
+        ['|'] if !is_tsv && !text.lines().skip(1).any(|line| line.contains('|')) && !fits(&'|') => Ok(','),
         [only] if !is_tsv || head.starts_with("sep=") => Ok(only),
         _ if is_tsv => Ok('\t'),
         [] => Ok(','),

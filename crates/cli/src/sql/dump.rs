@@ -10,6 +10,8 @@ use super::request::{MATCHING, Request};
 use super::script::Sql;
 use crate::node::Failure;
 
+/// A node takes statements of up to 64 MiB.
+const IMPORTED_BYTES_MAX: usize = 63 << 20;
 const VERSION: &str = "SELECT schema_version || '' FROM pragma_schema_version";
 /// The columns that an `INSERT` takes. Only ordinary tables have rows of their own.
 const COLUMNS: &str = r#"CASE WHEN type = 'table' AND rootpage
@@ -38,7 +40,11 @@ pub fn dump(remote: &mut Remote, pattern: &str) -> Result<(), Failure> {
             write!(out, "{before}")
         }
         (Part::Row(row), Some(table)) => {
-            writeln!(out, "INSERT INTO {table} VALUES({});", row.iter().map(literal).collect::<Vec<_>>().join(","))
+            let values = row.iter().map(literal).collect::<Vec<_>>().join(",");
+            if values.len() > IMPORTED_BYTES_MAX {
+                eprintln!("a row is too large for --import: load this dump with sqlite3, and import that file");
+            }
+            writeln!(out, "INSERT INTO {table} VALUES({values});")
         }
         (Part::Row(row), None) if matches!(&row[..], [Cell::Text(now)] if version.contains(now)) => Ok(()),
         _ => Err(io::Error::other("the schema has just changed, so give .dump again")),

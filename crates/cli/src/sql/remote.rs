@@ -133,13 +133,15 @@ impl Remote {
         if self.may_write { "write" } else { "read" }
     }
 
-    /// The rows of all steps, which change nothing and select only texts.
+    /// The rows of all steps, which change nothing and select only texts. Of a trial, only the last step counts.
     pub fn texts(&mut self, request: &Request) -> Result<Vec<Vec<String>>, Failure> {
         let mut rows = Vec::new();
         let text = |cell| if let Cell::Text(text) = cell { text } else { String::new() };
         let outcome = self.run(self.action(), request, &mut |part| {
-            if let Part::Row(row) = part {
-                rows.push(row.into_iter().map(text).collect());
+            match part {
+                Part::Row(row) => rows.push(row.into_iter().map(text).collect()),
+                Part::Head { .. } if request.is_trial => rows.clear(),
+                Part::Head { .. } => {}
             }
             Ok(())
         });
@@ -152,8 +154,9 @@ impl Remote {
         let keep = self.keeps_connection.then(|| resume.unwrap_or_else(|| RandomState::new().hash_one(0)));
         let mut body = Request::default();
         if !self.is_old {
-            let (whole, holds) = (request.is_whole, self.holds_writers);
-            let wishes = json!({ "resume": resume, "keep": keep, "whole": whole, "hold_writers": holds });
+            let (whole, trial, holds) = (request.is_whole, request.is_trial, self.holds_writers);
+            let wishes =
+                json!({ "resume": resume, "keep": keep, "whole": whole, "trial": trial, "hold_writers": holds });
             add_step(&mut body.steps, &json!({ "shell": wishes }));
         }
         self.settings.iter().for_each(|sql| body.add(sql));

@@ -22,6 +22,10 @@ pub struct Request {
     pub steps: Vec<u8>,
     /// All steps are one transaction.
     pub is_whole: bool,
+    /// That transaction is rolled back.
+    pub is_trial: bool,
+    /// The length of `steps` after each item.
+    pub ends: Vec<usize>,
     /// One for each result whose column is [`MARK`].
     pub changes: VecDeque<Option<Change>>,
 }
@@ -47,6 +51,7 @@ impl Request {
                 }
                 Item::Dump(_) | Item::Quit => {}
             }
+            request.ends.push(request.steps.len());
         }
         Ok(request)
     }
@@ -59,19 +64,25 @@ impl Request {
 /// Half of some scripts would lose rows: those in a dropped or temporary table. Dumps need the rules of an import.
 fn must_be_whole(items: &[Item]) -> bool {
     let all = || items.iter().filter_map(Item::sql);
-    let is_temporary =
-        |sql: &Sql| words(&sql.text).take(7).any(|word| is_among(word.trim_matches('"'), "temp temporary"));
     let is_fragile = |sql: &Sql| match &sql.kind {
         Kind::Pragma(pragma) => pragma.name == "writable_schema",
-        _ => begins_with(&sql.text, &["drop", "table"]) || begins_with(&sql.text, &["create"]) && is_temporary(sql),
+        _ => begins_with(&sql.text, &["drop", "table"]) || is_temporary(sql),
     };
-    // A report that only fills temporary tables must hold up no writer.
-    let mut writes = all().filter(|sql| may_write(sql) && !(begins_with(&sql.text, &["create"]) && is_temporary(sql)));
     let mut outline =
         all().map(|sql| &sql.kind).filter(|it| matches!(it, Kind::Begin | Kind::Commit | Kind::Rollback | Kind::Other));
     let is_one_transaction = outline.next() == Some(&Kind::Begin)
         && outline.next_back() == Some(&Kind::Commit)
         && outline.all(|kind| *kind == Kind::Other);
     items.iter().any(|item| matches!(item, Item::Import(_)))
-        || writes.next().is_some() && (is_one_transaction || all().any(is_fragile))
+        || items.iter().any(writes) && (is_one_transaction || all().any(is_fragile))
+}
+
+pub fn is_temporary(sql: &Sql) -> bool {
+    let mut head = words(&sql.text).take(6).take_while(|word| *word != "(");
+    begins_with(&sql.text, &["create"]) && head.any(|word| is_among(word.trim_matches('"'), "temp temporary"))
+}
+
+/// A report that only creates temporary tables must hold up no writer.
+pub fn writes(item: &Item) -> bool {
+    matches!(item, Item::Import(_)) || item.sql().is_some_and(|sql| may_write(sql) && !is_temporary(sql))
 }

@@ -88,6 +88,8 @@ pub fn parse(text: &str, file: Option<Rc<str>>, depth: usize) -> Result<Vec<Item
             depth,
         )?);
         if let Some(Item::Quit) = items.last() {
+            // As in `sqlite3`, `.quit` ends only the file that has it.
+            items.pop_if(|_| depth > 0 && statement.sql.starts_with(".q"));
             break;
         }
     }

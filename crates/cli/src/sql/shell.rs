@@ -8,13 +8,15 @@ use slimcluster_script::{Kind, is_among, split};
 use super::dump::dump;
 use super::output::{Format, Printer, describe};
 use super::remote::Remote;
-use super::request::Request;
+use super::request::{Request, is_temporary, writes};
 use super::script::{self, Item, Sql};
 use super::transactions::{arrange, check_within};
 use crate::node::Failure;
 
 /// These pragmas change the effect of later statements.
 const SETTINGS: &str = "case_sensitive_like foreign_keys legacy_alter_table query_only recursive_triggers";
+/// The node says this of one request.
+const NO_CHANGE: &str = "Nothing has changed";
 
 pub struct Shell {
     pub remote: Remote,
@@ -67,26 +69,45 @@ impl Shell {
 
     pub fn finish(mut self) -> Result<(), Failure> {
         self.remote.close();
-        Ok(arrange(self.transaction, false).map(drop)?)
+        let is_open = !self.transaction.is_empty();
+        if is_open { Err("the transaction has no COMMIT, so it has not run".to_owned().into()) } else { Ok(()) }
     }
 
     fn run(&mut self, items: Vec<Item>) -> Result<(), Failure> {
         if !self.remote.may_write && items.iter().any(|item| matches!(item, Item::Import(_))) {
             return Err("this shell only reads: start it with --write".to_owned().into());
         }
-        for part in arrange(items, false)?.chunk_by(|a, b| !a.stands_alone() && !b.stands_alone()) {
-            let began = Instant::now();
-            match part {
-                _ if self.has_quit => break,
-                [Item::Quit] => self.has_quit = true,
-                [Item::Display(change)] => self.printer.change(change.clone()).map_err(unprinted)?,
-                [Item::Import(source)] => source.import(&mut self.remote, None)?,
-                [Item::Dump(pattern)] => dump(&mut self.remote, pattern)?,
-                _ => self.send(part)?,
+        let (items, is_old) = (arrange(items, false)?, self.remote.is_old);
+        let divides = |item: &Item| item.stands_alone() || is_old && matches!(item, Item::Import(_));
+        let parts: Vec<_> = items.chunk_by(|a, b| !divides(a) && !divides(b)).collect();
+        // After an error in a later part, the rows in a temporary table would be lost.
+        let is_fragile = |part: &&&[Item]| part.iter().filter_map(Item::sql).any(is_temporary);
+        let rest = parts.iter().skip_while(|part| !is_fragile(part));
+        if rest.filter(|part| part.iter().any(writes) || is_old && is_fragile(part)).count() > 1 {
+            return Err("a .dump or .import divides the writes after a temporary table: move it".to_owned().into());
+        }
+        let mut effect = NO_CHANGE;
+        for part in parts {
+            self.run_part(part).map_err(|it| Failure { reason: it.reason.replace(NO_CHANGE, effect), ..it })?;
+            if part.iter().any(writes) {
+                effect = "The earlier parts of the script are committed";
             }
-            if self.printer.has_timer && !matches!(part, [Item::Quit | Item::Display(_)]) {
-                eprintln!("time: {:.3} s", began.elapsed().as_secs_f64());
-            }
+        }
+        Ok(())
+    }
+
+    fn run_part(&mut self, part: &[Item]) -> Result<(), Failure> {
+        let began = Instant::now();
+        match part {
+            _ if self.has_quit => return Ok(()),
+            [Item::Quit] => self.has_quit = true,
+            [Item::Display(change)] => self.printer.change(change.clone()).map_err(unprinted)?,
+            [Item::Import(source)] => source.import(&mut self.remote, None)?,
+            [Item::Dump(pattern)] => dump(&mut self.remote, pattern)?,
+            _ => self.send(part)?,
+        }
+        if self.printer.has_timer && !matches!(part, [Item::Quit | Item::Display(_)]) {
+            eprintln!("time: {:.3} s", began.elapsed().as_secs_f64());
         }
         Ok(())
     }

@@ -17,7 +17,9 @@ pub fn arrange(items: Vec<Item>, is_import: bool) -> Result<Vec<Item>, String> {
     let mut open: Option<Open> = None;
     let mut rest = items.into_iter();
     while let Some(item) = rest.next() {
-        if open.is_some() && !matches!(item, Item::Quit) {
+        // An import switches foreign keys also as the first statement of its transaction.
+        let is_within = open.as_ref().is_some_and(|open| !is_import || open.at + 1 < done.len());
+        if is_within && !matches!(item, Item::Quit) {
             check_within(&item)?;
         }
         let Item::Sql(sql) = &item else {
@@ -41,7 +43,7 @@ pub fn arrange(items: Vec<Item>, is_import: bool) -> Result<Vec<Item>, String> {
                 ends = all.is_empty() && !has_own_end(rest.as_slice());
             }
             // SQLite ignores it there.
-            (Kind::Pragma(pragma), Some(_)) if pragma.name == "foreign_keys" => continue,
+            (Kind::Pragma(pragma), _) if is_within && pragma.name == "foreign_keys" => continue,
             (_, Some(open)) if may_write(sql) => make_immediate(&mut done[open.at]),
             _ => {}
         }
@@ -66,7 +68,7 @@ pub fn check_within(item: &Item) -> Result<(), String> {
             Err(sql.refuse("this pragma has no effect in a transaction: move it before BEGIN"))
         }
         _ if item.stands_alone() => {
-            Err("this command is a transaction of its own: first give COMMIT or ROLLBACK".to_owned())
+            Err(".dump or .import is a transaction of its own: first give COMMIT or ROLLBACK".to_owned())
         }
         _ => Ok(()),
     }

@@ -42,8 +42,11 @@ const PIECES: &[&str] = &[
     "\n", "\0", "日",
 ];
 
+/// The last one inserts a row before its parent, in a script that begins like a dump.
 fn seeds() -> impl Iterator<Item = (u64, Rng)> {
-    (0..std::env::var("SQL_SEEDS").map_or(40, |it| it.parse().unwrap())).map(|seed| (seed, Rng::seed_from_u64(seed)))
+    (0..std::env::var("SQL_SEEDS").map_or(40, |it| it.parse().unwrap()))
+        .chain([421])
+        .map(|seed| (seed, Rng::seed_from_u64(seed)))
 }
 
 fn pick<T: Copy>(rng: &mut Rng, all: &[T]) -> T {

@@ -32,6 +32,11 @@ async fn a_script_is_refused_before_its_first_change() {
         ("CREATE TEMP TABLE t AS SELECT * FROM a; DELETE FROM a; INSERT INTO a SELECT 1 FROM t", "UNIQUE"),
         ("ALTER TABLE a ADD x; ATTACH 'other' AS other", "this is refused"),
         ("ALTER TABLE a ADD x; SELECT readfile(1)", "no such function"),
+        ("CREATE TRIGGER g AFTER DELETE ON b BEGIN SELECT 1; END; DROP TABLE c; DROP TABLE a; DROP TABLE b", "would"),
+        ("BEGIN; CREATE VIRTUAL TABLE v USING fts5(a); INSERT INTO v SELECT 1 FROM no; DROP TABLE c; END", "no such"),
+        ("BEGIN; CREATE TEMP TABLE t (a); INSERT INTO c VALUES (3); INSERT INTO b VALUES (3); END", "FOREIGN KEY"),
+        ("BEGIN; PRAGMA defer_foreign_keys = 1; INSERT INTO c VALUES (9); END; DROP TABLE c", "FOREIGN KEY"),
+        ("CREATE TEMP TABLE t (a);\n.dump\nDELETE FROM a", "divides the writes"),
         ("PRAGMA hard_heap_limit = 1", "this is refused"),
         ("VACUUM INTO 'copy'", "this is refused"),
         ("DELETE FROM typo", "line 2: no such table"),
@@ -60,10 +65,12 @@ async fn the_shell_reports_each_changed_row() {
 async fn dot_commands_have_their_effect_in_order() {
     let shell = Shell::start().await;
     shell.save("rows", "x|y\ntea|TRUE\n");
-    shell.save("load.sql", ".bail on\nCREATE TEMP TABLE t (name, ok BOOLEAN);\n.import --csv --skip 1 rows t\n");
+    shell.save("load.sql", ".bail on\nCREATE TEMP TABLE t (name, ok BOOLEAN);\n.import --csv --skip 1 rows t\n.q");
     let script = ".read load.sql\n.dump none\n.headers off\nSELECT * FROM t;\n.print a b\n.mode line\n.timer on\n\
                   SELECT name || char(10) || 'pot' name, ok FROM t;\nexit\nnonsense";
     assert_says(shell.says(script), "COMMIT;\ntea,1\na b\nname = tea\n       pot\n  ok = 1\nrows changed: 1\ntime: ");
+    let twice = ".import rows s\nCREATE TABLE u AS SELECT * FROM s;\n.import rows u\nSELECT count(*) n FROM u";
+    assert_says(shell.says(twice), "n\n2\n");
     for (name, text) in [("a.csv", ",\"N, n\"\n0,\"L, A\"\n"), ("b.tsv", "N, n\nL, A\n"), ("c.csv", "N, n\t\nL, A\t\n")]
     {
         shell.import(name, text).unwrap();
@@ -113,20 +120,25 @@ async fn the_shell_takes_its_turn_beside_a_writer_and_holds_it_up_only_if_told()
     shell.says("CREATE TABLE t (n)");
     let count = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 100000) SELECT count(*) FROM n;\n";
     shell.save("large.sql", format!("DROP TABLE t;{}", count.repeat(50_000)));
+    shell.save("stuck.sql", count.replace(" LIMIT 100000", "").repeat(60_000));
     let (connection, is_done) = (Connection::open(shell.nodes[0].1.uri()).unwrap(), &AtomicBool::new(false));
     let mixed = "BEGIN; SELECT count(*) FROM t; UPDATE t SET n = 2; COMMIT; CREATE INDEX i ON t (n); DROP INDEX i;";
-    let (turns, large) = std::thread::scope(|scope| {
+    let (turns, [large, stuck]) = std::thread::scope(|scope| {
         scope.spawn(move || {
             while !is_done.load(Ordering::Relaxed) {
                 let _ = connection.execute_batch("INSERT INTO t VALUES (1)");
             }
         });
-        let results = (shell.run("plain --write", &mixed.repeat(20)), shell.run("plain --write --import", "large.sql"));
+        let results = (
+            shell.run("plain --write", &mixed.repeat(20)),
+            ["large.sql", "stuck.sql"].map(|it| shell.run("plain --write --import", it)),
+        );
         is_done.store(true, Ordering::Relaxed);
         results
     });
     turns.unwrap();
     assert_says(large.unwrap_err(), "would hold up other writers for about");
+    assert_says(stuck.unwrap_err(), "--hold-writers");
     assert_eq!(shell.says(".tables"), "t\n");
 }
 

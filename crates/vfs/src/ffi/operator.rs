@@ -80,6 +80,14 @@ impl<'a> OperatorConnection<'a> {
         self.0.check(unsafe { sqlite3_db_config(self.0.0, SQLITE_DBCONFIG_ENABLE_FKEY, c_int::from(is_on), no_answer) })
     }
 
+    /// Whether a deferred foreign key would fail a commit now.
+    pub fn has_open_violations(&self) -> bool {
+        let (mut now, mut most) = (0, 0);
+        // SAFETY: the connection is open.
+        unsafe { sqlite3_db_status(self.0.0, SQLITE_DBSTATUS_DEFERRED_FKS, &mut now, &mut most, 0) };
+        now != 0
+    }
+
     /// Runs a statement of this crate, and returns the first column of up to `rows_max` rows.
     pub fn own(&self, sql: &str, rows_max: usize) -> Result<Vec<String>, SqliteError> {
         self.1.has_no_rules.set(true);

@@ -64,6 +64,15 @@ impl<'a> Runner<'a> {
         Ok(result?)
     }
 
+    /// Within one transaction for all, the script's own `COMMIT` does not reach SQLite. Deferred keys still end there.
+    pub fn settle_keys(&mut self, kind: &Kind) -> Result<(), Stop> {
+        match kind {
+            Kind::Commit if self.connection.has_open_violations() => Err(Stop::new("FOREIGN KEY constraint failed")),
+            Kind::Commit | Kind::Rollback => self.own("PRAGMA defer_foreign_keys = OFF").map(drop),
+            _ => Ok(()),
+        }
+    }
+
     /// With foreign keys on, SQLite deletes all rows of a table before it drops it. So a rebuild empties its children.
     fn guard_children(&mut self, sql: &str) -> Result<(), Stop> {
         if let Some(table) = self.connection.take_dropped_table() {
@@ -79,13 +88,17 @@ impl<'a> Runner<'a> {
             }
             self.harmed.retain(|[child, _]| *child != table);
         }
+        let mut may_wait = begins_with(sql, &["drop"]) && self.connection.is_in_transaction();
+        for [child, _] in &self.harmed {
+            // Its triggers could change further tables.
+            let triggers = "SELECT name FROM sqlite_master WHERE type = 'trigger' AND tbl_name COLLATE NOCASE = ";
+            may_wait &= self.connection.own(&(triggers.to_owned() + &quoted(child, '\'')), 1)?.is_empty();
+        }
         match self.harmed.first() {
-            Some([child, parent]) if !(begins_with(sql, &["drop"]) && self.connection.is_in_transaction()) => {
-                Err(Stop::new(format!(
-                    "DROP TABLE {parent:?} would delete or change rows of {child:?}, by a foreign key. To keep them, \
+            Some([child, parent]) if !may_wait => Err(Stop::new(format!(
+                "DROP TABLE {parent:?} would delete or change rows of {child:?}, by a foreign key. To keep them, \
                      begin with `PRAGMA foreign_keys = OFF;`. Otherwise delete them first"
-                )))
-            }
+            ))),
             _ => Ok(()),
         }
     }

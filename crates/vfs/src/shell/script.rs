@@ -1,5 +1,6 @@
 //! Runs the statements of one request, up to the first error: each by itself, or all as one transaction.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -46,7 +47,13 @@ pub(super) struct Request<'a> {
 impl Request<'_> {
     pub fn run(&self, handle: &Handle, tally: &mut Tally) -> Result<(), Stop> {
         let Wishes { whole, hold_writers, .. } = self.wishes.clone().unwrap_or_default();
-        let is_unwanted = || self.is_unwanted();
+        let (step_began, is_stuck) = (Cell::new(None), Cell::new(false));
+        let is_unwanted = || {
+            // The size of a body does not foretell a slow statement.
+            let is_slow = step_began.get().is_some_and(|at: Instant| at.elapsed() > self.replica.options().hold_max);
+            is_stuck.set(is_slow && self.replica.pages.figures().is_lock_awaited);
+            is_stuck.get() || self.is_unwanted()
+        };
         let connection = OperatorConnection::new(handle, self.room.value_bytes_max(), &is_unwanted);
         connection.enforce_foreign_keys(true)?;
         let is_large = whole && !hold_writers && self.body.bytes >= LARGE_BYTES;
@@ -57,7 +64,8 @@ impl Request<'_> {
         let rows = (self.mode != Mode::Import).then_some(self.answer);
         let mut runner = Runner::new(&connection, Output::new(self.replica, rows, wait, self.wishes.is_some()), tally);
         if whole {
-            self.run_as_one(&mut runner, is_large).map_err(|stop| stop.with_effect(NO_CHANGE))?;
+            let result = self.run_as_one(&mut runner, is_large.then_some(&step_began));
+            result.map_err(|stop| if is_stuck.get() { Stop::too_slow() } else { stop }.with_effect(NO_CHANGE))?;
         } else {
             self.check(&connection).map_err(|stop| stop.with_effect(NO_CHANGE))?;
             self.run_each(&mut runner)?;
@@ -68,20 +76,30 @@ impl Request<'_> {
         Ok(())
     }
 
-    fn run_as_one(&self, runner: &mut Runner<'_>, is_large: bool) -> Result<(), Stop> {
+    /// A large request notes the beginning of each step.
+    fn run_as_one(&self, runner: &mut Runner<'_>, step_began: Option<&Cell<Option<Instant>>>) -> Result<(), Stop> {
         let mut script = Script::new(if self.mode == Mode::Import { Origin::Import } else { Origin::Typed });
         runner.run(Some("BEGIN IMMEDIATE"), &[])?;
         let locked = Instant::now();
         self.for_each(|step, share| {
-            if is_large {
+            if let Some(began) = step_began {
+                began.set(Some(Instant::now()));
                 self.spare_writers(locked.elapsed(), share)?;
             }
             match (step.sql.as_deref(), step.params()) {
-                (Some(sql), params) if params.is_empty() => script.execute(runner, sql)?,
+                (Some(sql), params) if params.is_empty() => {
+                    runner.settle_keys(&Kind::of(sql))?;
+                    script.execute(runner, sql)?;
+                }
                 (sql, params) => runner.run(sql, &params)?,
             }
             if runner.output.is_cut { Err(Stop::new("the shell does not take the rows")) } else { Ok(()) }
         })?;
+        step_began.inspect(|began| began.set(None));
+        if self.wishes.as_ref().is_some_and(|wishes| wishes.trial) {
+            runner.wants_vacuum = false;
+            return runner.run(Some("ROLLBACK"), &[]);
+        }
         script.check_whole::<Runner<'_>>()?;
         script.finish(runner)?;
         runner.run(Some("COMMIT"), &[])
@@ -102,7 +120,7 @@ impl Request<'_> {
 
     /// Compiles all statements before the first one commits.
     fn check(&self, connection: &OperatorConnection<'_>) -> Result<(), Stop> {
-        if self.mode != Mode::Write {
+        if self.mode != Mode::Write || self.wishes.is_none() {
             return Ok(());
         }
         let mut knows_schema = true;

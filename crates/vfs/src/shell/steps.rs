@@ -17,6 +17,8 @@ pub(super) struct Wishes {
     pub keep: Option<u64>,
     /// All statements are one transaction.
     pub whole: bool,
+    /// That transaction is rolled back.
+    pub trial: bool,
     /// Other writers wait as long as it takes.
     pub hold_writers: bool,
 }

@@ -29,6 +29,10 @@ impl Stop {
         Stop::new(TOO_MUCH)
     }
 
+    pub fn too_slow() -> Stop {
+        Stop::new(format!("this has held up other writers for longer than their hold_max: {LET_WRITERS_WAIT}"))
+    }
+
     pub fn at(self, step: &Step) -> Stop {
         let file = step.file.as_ref().map(|file| format!("{file}: ")).unwrap_or_default();
         let line = step.line.map(|line| format!("line {line}: ")).unwrap_or_default();
@@ -43,11 +47,9 @@ impl Stop {
 impl From<SqliteError> for Stop {
     fn from(error: SqliteError) -> Stop {
         match (Failure::take_from_thread(), error.code) {
-            (Some(failure), _) if failure.cause() == Cause::TooSlow => {
-                Stop::new(format!("this has held up other writers for longer than their hold_max: {LET_WRITERS_WAIT}"))
-            }
+            (Some(failure), _) if failure.cause() == Cause::TooSlow => Stop::too_slow(),
             (Some(failure), _) => Stop { is_unknown: failure.cause() == Cause::Unknown, reason: failure.to_string() },
-            (_, SQLITE_READONLY) => Stop::new("this shell only reads: start it with --write"),
+            (_, SQLITE_READONLY) => Stop::new("this shell only reads: start it with --write, and leave query_only off"),
             (_, SQLITE_AUTH) => Stop::new(REFUSED),
             (_, SQLITE_INTERRUPT) => Stop::unwanted(),
             (_, SQLITE_NOMEM | SQLITE_TOOBIG) => Stop::new(TOO_LARGE),
