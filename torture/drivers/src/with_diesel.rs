@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use diesel::connection::{AnsiTransactionManager, TransactionManager as _};
 use diesel::prelude::*;
 use diesel::result::DatabaseErrorKind::UniqueViolation;
 use diesel::result::Error::DatabaseError;
@@ -30,12 +31,17 @@ impl Pool {
             let idle = || self.idle.lock().expect("no holder panics");
             let found = idle().pop();
             let mut db = found.map_or_else(|| SqliteConnection::establish(&self.uri).map_err(explained), Ok)?;
-            let result = transact(&mut db, begin, &mut steps);
-            idle().push(db);
-            result.map(|()| steps).map_err(|error| match error {
+            let result = transact(&mut db, begin, &mut steps).map(|()| steps).map_err(|error| match error {
                 DatabaseError(UniqueViolation, _) => Error::Duplicate,
                 error => explained(error),
-            })
+            });
+            // diesel still counts a transaction whose commit has failed. Its own pools drop such a connection.
+            if AnsiTransactionManager::transaction_manager_status_mut(&mut db).transaction_depth() != Ok(None) {
+                let ended = AnsiTransactionManager::rollback_transaction(&mut db);
+                ended.map_err(|error| Error::Other(format!("diesel cannot roll back: {error:?}")))?;
+            }
+            idle().push(db);
+            result
         };
         tokio::task::spawn_blocking(work).await.map_err(|_| Error::Cluster(slimcluster_vfs::Cause::Unknown))?
     }
