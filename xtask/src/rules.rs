@@ -279,8 +279,9 @@ fn sizes(tree: &Tree) -> Vec<String> {
 
 fn names(tree: &Tree) -> Vec<String> {
     let mut found = Vec::new();
-    // This package lists the forbidden names, and the other folder must name the types of diesel and sea-orm.
-    let is_exempt = |path: &str| path.starts_with("xtask/") || path.starts_with("compatibility/sqlite-programs/");
+    // This package lists the forbidden names, and the others must name the types of diesel and sea-orm.
+    let exempt = ["xtask/", "compatibility/sqlite-programs/", "torture/drivers/src/with_diesel.rs"];
+    let is_exempt = |path: &str| exempt.iter().any(|start| path.starts_with(start));
     for (path, text) in rust(tree).filter(|(path, _)| !is_exempt(path)) {
         let empty = NAMES.iter().filter(|name| text.contains(**name) || path.contains(&name.to_lowercase()));
         found.extend(empty.map(|name| format!("{path}: {name} says nothing; name the concept")));

@@ -58,6 +58,11 @@ async fn old_cluster() -> TestCluster<Database> {
                 INSERT INTO t SELECT random(), randomblob(3000) FROM c";
     cluster[1].within(HANG).execute(fill, [ROWS]).await.unwrap();
     assert_all_have(&cluster, Stage::Statements, ROWS).await;
+    // On a slow machine, that write shows as a problem until the next look. No conversion begins beside a problem.
+    let is_over = |status: &slimcluster::Status| status.problems.iter().all(|it| it.kind != ProblemKind::SlowStatement);
+    for node in cluster.nodes() {
+        timeout(HANG, node.watch_status().wait_for(is_over)).await.unwrap();
+    }
     cluster
 }
 
