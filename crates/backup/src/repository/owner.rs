@@ -34,7 +34,7 @@ pub(crate) enum Standing {
     Rival(String),
 }
 
-/// What one node has seen of the owner.
+/// The heartbeat of the owner, as one node has seen it.
 #[derive(Default)]
 pub(crate) struct Claim {
     of_others: Option<Silence>,

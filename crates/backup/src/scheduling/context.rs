@@ -1,4 +1,4 @@
-//! What the tasks of one node share.
+//! The state that the tasks of one node share.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(crate) struct Context {
     pub access: Arc<watch::Sender<Access>>,
 }
 
-/// What this node may write to the place, as far as it has seen.
+/// The right of this node to write to the place, as far as it has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Access {
     Nothing,
