@@ -75,16 +75,14 @@ impl Trial {
     /// Goes to this build, back to the release, and forward again. A fault strikes each mixed cluster.
     fn upgrade(&mut self, release: &Path, converts: bool) -> Result<()> {
         sleep(FOUNDING);
-        let current = program("torture-drivers")?;
+        // The drivers link another SQLite, which a database of 0.1.2 accepts only after its conversion.
+        let drivers = program("torture-drivers")?;
+        let current = if converts { program("torture-node")? } else { drivers.clone() };
         for (build, fault) in [(&*current, Fault::Kill), (release, Fault::Pause), (&*current, Fault::Deaf)] {
             note(format!("all nodes change to {}", if build == release { "the release" } else { "this build" }));
             let struck_at = self.rng.usize(..NODES - 1);
             for number in 0..NODES {
-                let node = &mut self.cluster.nodes[number];
-                node.stop()?;
-                node.program = build.to_owned();
-                node.start()?;
-                self.cluster.await_health()?;
+                self.deploy(number, build)?;
                 if number == struck_at {
                     let round = Round::of(&[fault], &mut self.rng);
                     self.strike(&round)?;
@@ -95,7 +93,16 @@ impl Trial {
             return Ok(());
         }
         note("the database is converted".to_owned());
-        self.cluster.wait_until(|cluster| cluster.change(0, "convert?name=lists"))
+        self.cluster.wait_until(|cluster| cluster.change(0, "convert?name=lists"))?;
+        (0..NODES).try_for_each(|number| self.deploy(number, &drivers))
+    }
+
+    fn deploy(&mut self, number: usize, build: &Path) -> Result<()> {
+        let node = &mut self.cluster.nodes[number];
+        node.stop()?;
+        node.program = build.to_owned();
+        node.start()?;
+        self.cluster.await_health().map(drop)
     }
 
     fn strike(&mut self, round: &Round) -> Result<()> {
