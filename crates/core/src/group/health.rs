@@ -172,6 +172,10 @@ impl Health {
         let configuration = raft.configuration();
         self.leader_age = Some((leadership.elected, Duration::ZERO));
         self.disks.retain(|id, _| configuration.contains(*id));
+        if self.disks.len() < configuration.nodes().len() {
+            // A new node needs the report, even if it has caught up too quickly to change it.
+            self.next_report = now;
+        }
         let mut hindered = Vec::new();
         for id in configuration.nodes().iter().map(|node| node.id) {
             let (answers, has, fitness) = match raft.peer(id) {
