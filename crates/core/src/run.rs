@@ -13,7 +13,7 @@
 //! data
 //! ```
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -171,7 +171,8 @@ pub enum RunError {
 #[derive(Clone)]
 pub struct Run {
     header: RunHeader,
-    blocks: Vec<Block>,
+    /// Shared, so that a clone of the run allocates nothing.
+    blocks: Arc<[Block]>,
     /// The length of each entry, as a little-endian u32.
     lengths: Bytes,
     data: Bytes,
@@ -219,7 +220,7 @@ impl Run {
     /// Joins the entries of `parts` into one run. All parts must have the same machine, codec and version.
     pub fn join(header: RunHeader, parts: &[Run]) -> Self {
         let mut blocks: Vec<Block> = Vec::new();
-        for block in parts.iter().flat_map(|part| &part.blocks) {
+        for block in parts.iter().flat_map(Run::blocks) {
             match blocks.last_mut() {
                 Some(last) if last.continues_in(block) => last.count += block.count,
                 _ => blocks.push(*block),
@@ -242,7 +243,7 @@ impl Run {
     }
 
     pub(crate) fn assemble(header: RunHeader, blocks: Vec<Block>, lengths: Bytes, data: Bytes) -> Self {
-        Run { header, blocks, lengths, data, chain_end: OnceLock::new() }
+        Run { header, blocks: blocks.into(), lengths, data, chain_end: OnceLock::new() }
     }
 
     /// The fields that all entries share.
@@ -447,7 +448,7 @@ impl Run {
         out.put_u32_le(self.blocks.len() as u32);
         out.put_u32_le((self.lengths.len() / 4) as u32);
         out.put_u32_le(self.data.len() as u32);
-        for block in &self.blocks {
+        for block in self.blocks() {
             out.put_u64_le(block.session.0);
             out.put_u64_le(block.first_number);
             out.put_u32_le(block.count);
