@@ -32,15 +32,25 @@ const FULL_LOAD_CLIENTS_PER_COPY: u32 = 32;
 
 #[derive(Clone, Copy, ValueEnum)]
 pub enum Row {
+    /// Each sync of the leader takes 300 ms.
     LeaderDisk,
+    /// The same for a follower.
     FollowerDisk,
+    /// A round trip to the leader takes 150 ms.
     LeaderLinks,
+    /// The same for a follower.
     FollowerLinks,
+    /// SIGSTOP holds the leader for 80 ms of every 100 ms, like a used-up quota.
     LeaderProcessor,
+    /// The same for a follower.
     FollowerProcessor,
+    /// All present TCP connections between the nodes lose their packets. New ones and UDP work.
     ForgottenConnections,
+    /// The leader is killed, and its host sends no more packets.
     VanishedLeader,
+    /// The leader is killed, and its host closes the connections.
     KilledLeader,
+    /// No fault. Each copy has 32 clients, which pause only after a failure.
     FullLoad,
 }
 
