@@ -186,7 +186,9 @@ impl Fleet {
         let end = self.now + ELECTS_WITHIN;
         loop {
             let leader = self.runner_of_tasks()?.filter(|leader| pods.contains(leader) && self.term(*leader) > old);
-            let unready = pods.iter().find(|&&pod| !self.is_ready(pod));
+            // A paused pod is still ready in the old term, and has yet to catch up with the new leader.
+            let follows = |pod: usize| leader.is_none_or(|leader| self.term(pod) == self.term(leader));
+            let unready = pods.iter().find(|&&pod| !(self.is_ready(pod) && follows(pod)));
             match (leader, unready) {
                 (Some(leader), None) => return Ok(self.term(leader)),
                 _ if self.now < end => self.run_for(20 * MILLISECOND)?,
