@@ -433,6 +433,8 @@ mutants! {
     GrowthUnreported = "growth-unreported",
     /// Slowness: the wait for votes includes the syncs, and never grows.
     ElectionOutrunsDisk = "slow-election-outruns-disk",
+    /// Slowness: the other voters campaign while the successor of a leader still stores its vote.
+    SuccessorOutrun = "slow-successor-outrun",
     /// Slowness: no wait allows for the measured round trips and writes.
     DelaysIgnored = "slow-delays-ignored",
     /// Slowness: a leader stays although it is much slower than its followers.

@@ -142,8 +142,7 @@ pub(super) fn on_resign(state: &mut State, from: NodeId, message: &Resign) -> Tr
     if message.ends_tenure {
         state.tenure_ended = Some(message.term);
     }
-    state.release();
-    state.restart_election_timer();
+    state.await_successor();
     if message.successor && state.may_campaign() {
         sometimes(Situation::SuccessorCampaigned);
         return Transition::Campaign { released: true };

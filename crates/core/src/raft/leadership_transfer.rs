@@ -80,8 +80,7 @@ impl Leader {
                 Resign { term: state.term(), successor: successor == Some(to), ends_tenure: self.has_ended_tenure };
             state.send(to, Message::Resign(resign));
         }
-        state.release();
-        state.restart_election_timer();
+        state.await_successor();
         Ok(Transition::Follow)
     }
 }

@@ -282,6 +282,14 @@ impl State {
         self.election_deadline = self.now + self.election_timeout + self.reluctance();
     }
 
+    /// The leader has resigned. Its successor asks for votes only when its own vote is on disk. A node that campaigned
+    /// before that would split the vote.
+    pub(super) fn await_successor(&mut self) {
+        self.release();
+        self.restart_election_timer();
+        mutant!(SuccessorOutrun skips self.election_deadline += self.delays.write);
+    }
+
     /// The vote of this node leaves only now, so the wait for the result begins now. Each failed term doubles it.
     fn await_election(&mut self) {
         let doublings = self.terms_voted.saturating_sub(1).min(DOUBLINGS_MAX);

@@ -95,7 +95,13 @@ impl Fleet {
         let mut rest = self.leader_first(&pods);
         let leader = rest.remove(0);
         match (self.rng.below(3), self.node(rest[0]).map(|node| node.id())) {
-            (0, Some(successor)) => self.change(leader, Change::Lead(successor))?,
+            (0, Some(successor)) => {
+                self.change(leader, Change::Lead(successor))?;
+                let next = self.elect(&rest[..1], term)?;
+                if next.0 > term.0 + 1 {
+                    return Err(Violation::of("a transfer takes one term", format!("term {next} follows {term}")));
+                }
+            }
             (way, _) => self.end(leader, way == 1),
         }
         let term = self.elect(&rest, term)?;
