@@ -97,7 +97,7 @@ impl Fleet {
         match (self.rng.below(3), self.node(rest[0]).map(|node| node.id())) {
             (0, Some(successor)) => {
                 self.change(leader, Change::Lead(successor))?;
-                let next = self.elect(&rest[..1], term)?;
+                let next = self.elect(&rest, term)?;
                 if next.0 > term.0 + 1 {
                     return Err(Violation::of("a transfer takes one term", format!("term {next} follows {term}")));
                 }
