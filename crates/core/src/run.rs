@@ -43,7 +43,7 @@ pub enum RunKind {
     /// A configuration (`raft::Configuration`), which is in force as soon as it is appended.
     Configuration = 2,
     /// Changes nothing. A leader opens its term with such an entry, whose payload is an [`Opening`]. Later ones are
-    /// empty.
+    /// empty, or state a longer tenure.
     Noop = 3,
     /// Opens or closes a session, which tracks the commands of one process (`machine::SessionEntry`).
     Session = 4,
@@ -64,7 +64,8 @@ impl RunKind {
     }
 }
 
-/// The first entry of a leader. Later leaders learn from it how long its tenure may last.
+/// The first entry of a leader. Later leaders learn from it how long its tenure may last. The leader repeats it
+/// with a longer time if the round trips grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Opening {
     /// The tenure ends this long after the last proof that the leader still leads.

@@ -31,7 +31,7 @@ pub struct Applied {
     pub builds: Option<Box<Builds>>,
     /// The earliest deadline of the machines.
     pub deadline: Option<LogTime>,
-    /// The first entry of a leader, and how long a tenure of earlier leaders may last.
+    /// The last entry that states the length of a tenure, and how long a tenure from before it may last.
     pub opened: Option<(Index, Duration)>,
     /// The format of the log at `through`.
     pub format: LogFormat,

@@ -125,7 +125,7 @@ pub struct Leadership {
     pub elected: Instant,
     /// When the last round of messages began that a quorum has answered. At that time, no other leader was elected yet.
     pub heard: Option<Instant>,
-    /// A tenure of this leader ends this long after `heard`. Its first entry tells that to its successors.
+    /// A tenure of this leader ends this long after `heard`. The log tells that to its successors.
     pub tenure: Duration,
     pub is_handing_over: bool,
 }

@@ -4,7 +4,6 @@
 //! commit only after the copy is durable, like the copy of a peer.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -18,6 +17,7 @@ use super::raft::Transition;
 use super::read::{ReadMark, Reads};
 use super::staged::Staged;
 use super::state::State;
+use super::tenure_length::TenureLength;
 use super::{lease, quorum};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes, sometimes_if};
@@ -37,7 +37,7 @@ pub(super) struct Leader {
     unheard: VecDeque<(u64, Instant)>,
     /// When the last round began that a quorum has answered.
     heard: Option<Instant>,
-    tenure: Duration,
+    tenure: TenureLength,
     pub(super) has_ended_tenure: bool,
     pub(super) transfer: Option<LeadershipTransfer>,
     heartbeat_due: Instant,
@@ -67,11 +67,9 @@ impl Leader {
         let peers = state.log.configuration().nodes().iter().filter(|node| node.id != state.id);
         // No peer can answer earlier, so its silence counts only from then on.
         let first_answer = state.now + state.delays.round_trip;
-        // The answers to one heartbeat must extend a tenure until those to the next one arrive.
-        let renewal = state.delays.round_trip + state.options.heartbeat_interval;
         let mut leader = Leader {
             term: state.term(),
-            tenure: state.options.election_timeout_max.max(2 * renewal),
+            tenure: TenureLength::new(&state.options, state.delays.round_trip),
             peers: peers.map(|node| (node.id, Progress::new(last.index.next(), floor, first_answer))).collect(),
             round: 1,
             round_for_all: 1,
@@ -99,7 +97,7 @@ impl Leader {
             // Any tenure in between would have left an entry of a later term.
             let is_handed_over =
                 state.tenure_ended == Some(last.term) || mutant!(TenureHandedOverAgain) && state.tenure_ended.is_some();
-            let opening = Opening { tenure: leader.tenure, is_handed_over };
+            let opening = Opening { tenure: leader.tenure.in_force(), is_handed_over };
             leader.append_noop(state, opening.encode())?;
         }
         Ok(leader)
@@ -114,7 +112,7 @@ impl Leader {
             opening: self.opening,
             elected: self.began.0,
             heard: self.heard,
-            tenure: self.tenure,
+            tenure: self.tenure.in_force(),
             is_handing_over: self.transfer.is_some(),
         }
     }
@@ -233,9 +231,9 @@ impl Leader {
     }
 
     /// Begins a new round if a heartbeat is due. Steps down instead if it has no contact with a quorum (check-quorum).
-    pub(super) fn on_timeout(&mut self, state: &mut State) -> Transition {
+    pub(super) fn on_timeout(&mut self, state: &mut State) -> Result<Transition, Fatal> {
         if state.now < self.heartbeat_due {
-            return Transition::Stay;
+            return Ok(Transition::Stay);
         }
         let is_in_contact = |id: NodeId| {
             let contact = self.peers.get(&id).map(Progress::contact);
@@ -245,7 +243,7 @@ impl Leader {
             sometimes(Situation::QuorumLost);
             state.release();
             state.restart_election_timer();
-            return Transition::Follow;
+            return Ok(Transition::Follow);
         }
         self.heartbeat_due = state.now + state.options.heartbeat_interval;
         self.begin_round_for_all(state.now);
@@ -259,7 +257,20 @@ impl Leader {
         for progress in self.peers.values_mut() {
             progress.on_heartbeat(state.now, patience + state.delays.farthest);
         }
-        Transition::Stay
+        self.lengthen_tenure(state)?;
+        Ok(Transition::Stay)
+    }
+
+    fn lengthen_tenure(&mut self, state: &mut State) -> Result<(), Fatal> {
+        self.tenure.on_commit(state.commit());
+        let next = self.last(state).index.next();
+        // A successor must catch up with a log that does not grow.
+        if self.transfer.is_none()
+            && let Some(tenure) = self.tenure.announce(&state.options, state.delays.round_trip, next)
+        {
+            self.append_noop(state, Opening { tenure, is_handed_over: false }.encode())?;
+        }
+        Ok(())
     }
 
     /// Probes the peer again, because messages that were sent over an earlier connection may be lost.

@@ -77,6 +77,7 @@ mod progress;
 
 mod log;
 
+mod tenure_length;
 mod watermark;
 
 mod staged;

@@ -451,7 +451,7 @@ impl Raft {
         let state = &mut self.state;
         match (input, &mut self.part) {
             (Input::Message { from, message }, _) => return self.on_message(from, message),
-            (Input::Timeout, Part::Leader(leader)) => return Ok(leader.on_timeout(state)),
+            (Input::Timeout, Part::Leader(leader)) => return leader.on_timeout(state),
             (Input::Timeout, part) if state.now >= state.election_deadline() => {
                 sometimes_if(part.campaigns(), Situation::ElectionUndecided);
                 return Ok(follower::on_timeout(state));

@@ -8,7 +8,7 @@
 //! * The successor waits one and a half times as long after its election. It need not wait if the leader before it has
 //!   resigned after the end of its tenure.
 //!
-//! If the round trips are too long for that, the first entry of the leader states a longer time.
+//! If the round trips are too long for that, the leader states a longer time in the log.
 //!
 //! The end is final: the leader steps down, although a late answer may show that it still leads.
 
@@ -32,7 +32,7 @@ pub(crate) struct Tenures {
     current: Option<Tenure>,
     /// The term of the last tenure that this node has ended in order.
     ended: Option<Term>,
-    /// The first entry of the latest leader, and the longest tenure of the leaders before it.
+    /// The last applied entry that states the length of a tenure, and the longest tenure before it.
     opened: Option<(Index, Duration)>,
     /// When a stopping leader ends its tenure, although tasks still run.
     ends_by: Option<Instant>,
@@ -64,10 +64,6 @@ impl Tenures {
     pub(crate) fn update(&mut self, cx: &mut Context, state: &mut State, is_ending: bool) {
         let next = self.next(cx.now(), state, is_ending);
         let before = std::mem::replace(&mut self.current, next);
-        if self.is_wanted && before.or(next).is_none() && state.raft.as_ref().is_some_and(is_tenure_too_short) {
-            cx.warn("this node resigns, because the round trips have grown too long for its leader tasks".to_owned());
-            state.feed(cx.now(), raft::Input::Resign { is_final: false });
-        }
         if before == next {
             return;
         }
@@ -104,7 +100,7 @@ impl Tenures {
     /// When this leader may begin its tenure. `None` if it does not lead, or has not applied its first entry.
     fn begins(&self, raft: &Raft) -> Option<Instant> {
         let (opened, before) = self.opened.filter(|_| self.is_wanted)?;
-        let Leadership { elected, .. } = raft.leadership().filter(|leadership| leadership.opening == opened)?;
+        let Leadership { elected, .. } = raft.leadership().filter(|leadership| leadership.opening <= opened)?;
         if before.is_zero() || mutant!(TenureAtOnce) {
             return Some(elected);
         }
@@ -138,9 +134,4 @@ impl Tenures {
     pub(super) fn has_ended_in(&self, term: Term) -> bool {
         self.ended == Some(term)
     }
-}
-
-/// Whether each tenure of this leader would end before its renewal. Only a new term can state a longer one.
-fn is_tenure_too_short(raft: &Raft) -> bool {
-    raft.leadership().is_some_and(|led| led.tenure <= raft.delays().round_trip + raft.options().heartbeat_interval)
 }

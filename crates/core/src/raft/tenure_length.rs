@@ -1,0 +1,66 @@
+//! How long the tenure of a leader outlasts an answered round (rule 27). The length grows with the round trips.
+//! Successors learn it from the log, so a greater length counts only once its entry is committed.
+
+use std::time::Duration;
+
+use super::Options;
+use crate::Index;
+
+#[derive(Debug)]
+pub(super) struct TenureLength {
+    in_force: Duration,
+    /// An uncommitted entry that states a greater length.
+    announced: Option<(Index, Duration)>,
+}
+
+impl TenureLength {
+    pub(super) fn new(options: &Options, round_trip: Duration) -> Self {
+        TenureLength { in_force: needed(options, round_trip), announced: None }
+    }
+
+    pub(super) fn in_force(&self) -> Duration {
+        self.in_force
+    }
+
+    /// Returns a greater length if the round trip needs one. The leader must state it in the entry at `next`.
+    pub(super) fn announce(&mut self, options: &Options, round_trip: Duration, next: Index) -> Option<Duration> {
+        let needed = needed(options, round_trip);
+        // The eighth keeps jitter from filling the log.
+        if self.announced.is_some() || needed <= self.in_force + self.in_force / 8 {
+            return None;
+        }
+        self.announced = Some((next, needed));
+        Some(needed)
+    }
+
+    pub(super) fn on_commit(&mut self, commit: Index) {
+        if let Some((_, length)) = self.announced.take_if(|(index, _)| *index <= commit) {
+            self.in_force = length;
+        }
+    }
+}
+
+/// The answers to one heartbeat must extend a tenure until those to the next one arrive.
+fn needed(options: &Options, round_trip: Duration) -> Duration {
+    options.election_timeout_max.max(2 * (round_trip + options.heartbeat_interval))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_greater_length_counts_once_its_entry_is_committed() {
+        let (options, ms) = (Options::lan(), Duration::from_millis);
+        let mut length = TenureLength::new(&options, ms(1));
+        assert_eq!(length.announce(&options, ms(175), Index(7)), None);
+        assert_eq!(length.announce(&options, ms(250), Index(7)), Some(ms(600)));
+        assert_eq!(length.announce(&options, ms(500), Index(8)), None);
+        length.on_commit(Index(6));
+        assert_eq!(length.in_force(), ms(400));
+        length.on_commit(Index(7));
+        assert_eq!(length.in_force(), ms(600));
+        assert_eq!(length.announce(&options, ms(1), Index(8)), None);
+        assert_eq!(length.announce(&options, ms(500), Index(8)), Some(ms(1_100)));
+    }
+}
