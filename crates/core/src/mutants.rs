@@ -275,6 +275,8 @@ mutants! {
     SnapshotKeptWithoutImage = "snapshot-kept-without-image",
     /// State on disk: a machine continues although it lacks commands that the snapshot covers.
     MissingStateUsed = "missing-state-used",
+    /// State on disk: a leader stays although its state lacks room, or is not usable.
+    LeaderWithoutStateStays = "leader-without-state-stays",
     /// State on disk: a machine applies entries that the log of its node does not hold durably.
     StateAheadOfLog = "state-ahead-of-log",
     /// State on disk: a transfer continues in the middle of another image.

@@ -89,7 +89,7 @@ kinds! {
         "Start it, or check the network, also for large packets. If it is lost, start another node";
     /// A voter answers, but does not store new entries in time.
     VoterBehind = "voter_behind", false, "If this lasts, check its disk, and whether large packets reach it";
-    /// The storage of a voter is full, its disk was slow, or its state machines have halted.
+    /// The storage of a voter is full, its disk was slow, or one of its state machines cannot apply commands.
     VoterUnfit = "voter_unfit", false, "The status of that node names the reason";
     /// The cluster has fewer voters than it should have, or exactly two.
     FewVoters = "few_voters", false, "Start another node, or change the number with `slimcluster voters`";

@@ -311,6 +311,7 @@ impl Group {
         state.deadline = applied.deadline;
         state.format = applied.format;
         state.waiting = applied.waiting;
+        state.has_disk_trouble = applied.has_disk_trouble;
         if let Some(builds) = applied.builds {
             // A machine that has just been registered knows nothing yet.
             state.told_durable = builds.has_disks.then_some(Index(0));

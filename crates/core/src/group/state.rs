@@ -39,6 +39,8 @@ pub(crate) struct State {
     pub(super) deadline: Option<LogTime>,
     /// Why the state machines do not apply the next entry.
     pub(super) waiting: Option<Waiting>,
+    /// A machine on disk lacks room or a usable state.
+    pub(super) has_disk_trouble: bool,
 }
 
 impl State {
@@ -57,6 +59,7 @@ impl State {
             told_durable: None,
             deadline: None,
             waiting: None,
+            has_disk_trouble: false,
         }
     }
 

@@ -73,6 +73,7 @@ pub struct Host {
     passed: Index,
     queued_through: Index,
     waiting: Option<Waiting>,
+    has_disk_trouble: bool,
     halted: Option<String>,
     /// Whether this build, or what the log says about builds, has changed since the last step.
     readable_changed: bool,
@@ -115,6 +116,7 @@ impl Host {
             passed: Index(0),
             queued_through: Index(0),
             waiting: None,
+            has_disk_trouble: false,
             halted: None,
             readable_changed: false,
             usage_changed: false,
@@ -203,7 +205,9 @@ impl Host {
             }
         }
         let waiting = self.work_off(budget, &mut applied).err();
-        if self.replicated.applied == before && self.waiting == waiting && !self.readable_changed {
+        applied.has_disk_trouble = self.disks.has_trouble();
+        let is_as_before = self.waiting == waiting && self.has_disk_trouble == applied.has_disk_trouble;
+        if self.replicated.applied == before && is_as_before && !self.readable_changed {
             return None;
         }
         if std::mem::take(&mut self.usage_changed) || self.readable_changed {
@@ -214,6 +218,7 @@ impl Host {
             applied.unannounced = Some(unannounced);
         }
         self.waiting.clone_from(&waiting);
+        self.has_disk_trouble = applied.has_disk_trouble;
         applied.through = self.replicated.applied;
         applied.deadline = self.deadline();
         applied.format = self.replicated.format;

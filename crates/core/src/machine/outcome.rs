@@ -37,6 +37,8 @@ pub struct Applied {
     pub format: LogFormat,
     /// Why apply has stopped before the next entry, if it has.
     pub waiting: Option<Waiting>,
+    /// A machine on disk lacks room or a usable state. The other machines continue.
+    pub has_disk_trouble: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

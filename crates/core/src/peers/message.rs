@@ -145,7 +145,7 @@ pub enum Hindrance {
     Silent,
     /// The node answers, but entries do not reach its disk in time.
     Behind,
-    /// The node still stores entries, but it is stopping, its storage is full, or its state machines have halted.
+    /// The node still stores entries, but it is stopping, its storage is full, or a state machine has halted.
     Unfit,
 }
 

@@ -1,5 +1,7 @@
 //! The handle of a state machine on disk: the builds of the nodes, problems, fences and the time.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use slimcluster::disk::OnDisk;
@@ -73,9 +75,31 @@ async fn a_handle_has_the_fence_of_its_hold_and_the_time_of_its_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_hands_over_if_its_machine_is_full_although_its_log_has_room() {
+    let attach = |node: Cluster| async move {
+        let notes = Notes::default();
+        Ok((Arc::clone(&notes.is_full), node.replicate_on_disk("notes", notes).await?))
+    };
+    let nodes = TestCluster::start_with(3, |_, node| node.request_timeout(LONG), attach).await.unwrap();
+    for (_, notes) in nodes.iter() {
+        notes.latest().await.unwrap();
+    }
+    let leader = nodes.ready().await.unwrap();
+    let other = (leader + 1) % 3;
+    nodes[leader].0.store(true, Ordering::Relaxed);
+    assert_eq!(nodes[other].1.submit("text".to_owned()).await, Ok(1));
+    status(nodes.node(leader), "another leader", |status| status.leader.as_ref().is_some_and(|it| !it.is_self)).await;
+
+    let is_reported = |status: &Status| status.problems.iter().any(|problem| problem.kind == ProblemKind::VoterUnfit);
+    status(nodes.node(other), "an unfit voter", is_reported).await;
+    nodes[leader].0.store(false, Ordering::Relaxed);
+    status(nodes.node(other), "the end of the problem", |status| !is_reported(status)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_machine_that_hangs_in_a_command_is_a_problem() {
     let nodes = start(1).await;
-    let texts = std::sync::Arc::clone(nodes[0].latest().await.unwrap());
+    let texts = Arc::clone(nodes[0].latest().await.unwrap());
     let (locked, is_locked) = tokio::sync::oneshot::channel();
     let (release, released) = std::sync::mpsc::channel::<()>();
     std::thread::spawn(move || {

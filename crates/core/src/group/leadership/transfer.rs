@@ -30,7 +30,7 @@ pub(crate) struct LeadershipTransfers {
     drains: Vec<RequestId>,
     /// A committed entry that the disk of this leader lacks, and since when.
     unwritten: Option<(Index, Instant)>,
-    /// Since when the storage is full or the state machines have halted.
+    /// Since when the storage is full or a state machine has halted.
     troubled_since: Option<Instant>,
     paused_until: Instant,
     /// When this node last began a transfer because it was slow.
@@ -164,13 +164,15 @@ impl LeadershipTransfers {
         let leads = state.leads();
         let raft = state.raft.as_ref()?;
         let is_full = state.is_full() && !mutant!(FullLeaderStays);
-        let has_halted = state.cannot_apply(now) && !mutant!(HaltedLeaderStays);
+        // Leader tasks and forwarded requests use the states of this node, also those on disk.
+        let has_halted = state.cannot_apply(now) && !mutant!(HaltedLeaderStays)
+            || state.has_disk_trouble && !mutant!(LeaderWithoutStateStays);
         self.troubled_since = (is_full || has_halted).then(|| self.troubled_since.unwrap_or(now));
         let is_unwritten = |(index, _): &(Index, Instant)| leads && *index > raft.durable_index();
         self.unwritten = self.unwritten.filter(is_unwritten).or(Some((raft.commit_index(), now)).filter(is_unwritten));
         let lasts = |since: Instant| now.since(since) >= raft.options().election_timeout_max;
         if self.troubled_since.is_some_and(lasts) {
-            return Some(if is_full { "its storage is full" } else { "its state machines have halted" });
+            return Some(if is_full { "its storage is full" } else { "a state machine has halted" });
         }
         // Equally slow disks end their syncs at different times.
         let hangs =

@@ -57,6 +57,8 @@ pub(super) struct State {
     pub(super) damage: Option<String>,
     /// The replica has stopped for the rest of this process.
     pub(super) failure: Option<String>,
+    /// The replica has a [`Trouble`](super::Trouble).
+    pub(super) has_trouble: bool,
     pub(super) lent: Option<Lent>,
     /// A peer has asked for an image that includes this command.
     pub(super) asked_for: Option<LogId>,

@@ -104,6 +104,10 @@ impl Disks {
         self.0.get(name).is_some_and(|backlog| backlog.is_full())
     }
 
+    pub fn has_trouble(&self) -> bool {
+        self.0.values().any(|backlog| backlog.lock().has_trouble)
+    }
+
     pub fn failure(&self) -> Option<String> {
         self.0
             .iter()

@@ -106,6 +106,16 @@ impl Replica {
 
     /// Does the next piece of work, which may take long. Returns `None` if there is none.
     pub fn step(&mut self, now: Instant) -> Option<Step> {
+        let had_trouble = self.trouble.is_some();
+        let mut step = self.attempt(now)?;
+        if self.trouble.is_some() != had_trouble {
+            self.backlog.lock().has_trouble = !had_trouble;
+            step.concerns_host = true;
+        }
+        Some(step)
+    }
+
+    fn attempt(&mut self, now: Instant) -> Option<Step> {
         if std::mem::take(&mut self.was_upkeep) {
             self.next_look = now + LOOK_EVERY;
         }

@@ -101,6 +101,22 @@ fn a_snapshot_has_version_5_from_the_first_admitted_engine_free_command_on() {
 }
 
 #[test]
+fn the_node_learns_when_the_trouble_of_a_replica_begins_and_ends() {
+    for (error, later) in [(DiskError::Full(String::new()), Some(false)), (DiskError::Damaged(String::new()), None)] {
+        let mut rig = Rig::new();
+        rig.work();
+        rig.files().error = Some(error);
+        assert!(!rig.submit(CODEC_DISK, 7).has_disk_trouble);
+        for expected in [Some(true), later, None] {
+            let wakes_host = rig.replica.step(rig.now).is_some_and(|step| step.concerns_host);
+            assert_eq!(wakes_host, expected.is_some());
+            assert_eq!(rig.host.step(ALL).map(|applied| applied.has_disk_trouble), expected);
+            rig.now += SECOND;
+        }
+    }
+}
+
+#[test]
 fn any_engine_fits_into_an_announcement() {
     let (long, longer) = (on_disk(&"x".repeat(255)), on_disk(&"x".repeat(256)));
     assert!(long.is_allowed() && longer.is_allowed() && long != longer);

@@ -216,7 +216,9 @@ impl Process {
         }
         match &input {
             Input::StorageFull(why) => self.is_full = why.is_some(),
-            Input::Applied(applied) => self.has_halted = matches!(applied.waiting, Some(Waiting::Halted(_))),
+            Input::Applied(applied) => {
+                self.has_halted = applied.has_disk_trouble || matches!(applied.waiting, Some(Waiting::Halted(_)))
+            }
             _ => {}
         }
         self.node.handle(input);

@@ -4,6 +4,7 @@
 use std::fs;
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 
 use serde::Serialize;
@@ -13,6 +14,7 @@ use slimcluster::disk::{Batch, Bookmark, DiskError, DiskStateMachine, Image, dis
 pub type Notes = NotesOf<String>;
 
 pub struct NotesOf<C> {
+    pub is_full: Arc<AtomicBool>,
     texts: Arc<RwLock<Vec<String>>>,
     file: PathBuf,
     /// The file as it was last written.
@@ -22,7 +24,13 @@ pub struct NotesOf<C> {
 
 impl<C> Default for NotesOf<C> {
     fn default() -> Self {
-        NotesOf { texts: Arc::default(), file: PathBuf::new(), bytes: Vec::new(), commands: PhantomData }
+        NotesOf {
+            is_full: Arc::default(),
+            texts: Arc::default(),
+            file: PathBuf::new(),
+            bytes: Vec::new(),
+            commands: PhantomData,
+        }
     }
 }
 
@@ -74,6 +82,9 @@ impl<C: Into<String> + Serialize + DeserializeOwned + Send + 'static> DiskStateM
 
 impl<C> NotesOf<C> {
     fn store(&mut self, bookmark: Bookmark, texts: Vec<String>) -> Result<(), DiskError> {
+        if self.is_full.load(Ordering::Relaxed) {
+            return Err(DiskError::Full("no room".to_owned()));
+        }
         let (bytes, new) =
             (serde_json::to_vec(&(bookmark.to_bytes(), &texts)).unwrap(), self.file.with_extension("new"));
         fs::write(&new, &bytes)
