@@ -23,8 +23,10 @@ fn ask(agent: &Single, line: &str) -> Result<String, String> {
     cli_with(KEY, agent.folder.path(), &format!("{line} --url {}", agent.http))
 }
 
+/// Leaves the heartbeat out, because it has a second file while it is written.
 fn count(folder: &Path) -> usize {
-    folder.read_dir().map_or(0, Iterator::count)
+    let names = folder.read_dir().into_iter().flatten().map(|entry| entry.unwrap().file_name());
+    names.filter(|name| !name.to_string_lossy().starts_with("heartbeat")).count()
 }
 
 #[test]
@@ -51,7 +53,7 @@ fn a_trial_and_a_copy_write_nothing_until_the_owner_is_gone_and_an_operator_asks
     fs::remove_file(&heartbeat).unwrap();
     start(&mut trial, place, &[]);
     assert_says(ask(&trial, "backup --now").unwrap_err(), "has had heartbeats");
-    assert_eq!(content(), [before[0] - 1, before[1], before[2]]);
+    assert_eq!((content(), heartbeat.exists()), (before, false));
     ask(&trial, "run slimcluster/backup").unwrap();
     until(PATIENCE, "a backup", || content()[1] > before[1]);
 }
