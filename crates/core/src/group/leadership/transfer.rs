@@ -165,8 +165,8 @@ impl LeadershipTransfers {
         let raft = state.raft.as_ref()?;
         let is_full = state.is_full() && !mutant!(FullLeaderStays);
         // Leader tasks and forwarded requests use the states of this node, also those on disk.
-        let has_halted = state.cannot_apply(now) && !mutant!(HaltedLeaderStays)
-            || state.has_disk_trouble && !mutant!(LeaderWithoutStateStays);
+        let lacks_state = state.has_disk_trouble && !mutant!(LeaderWithoutStateStays);
+        let has_halted = lacks_state || state.cannot_apply(now) && !mutant!(HaltedLeaderStays);
         self.troubled_since = (is_full || has_halted).then(|| self.troubled_since.unwrap_or(now));
         let is_unwritten = |(index, _): &(Index, Instant)| leads && *index > raft.durable_index();
         self.unwritten = self.unwritten.filter(is_unwritten).or(Some((raft.commit_index(), now)).filter(is_unwritten));
