@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use slimcluster_core::NodeId;
 use slimcluster_core::raft::{Input, Options, Role, Standing};
 use slimcluster_core::random::Random;
+use slimcluster_core::{Index, NodeId, Term};
 
 use super::cluster::{Automatic, Cluster};
 
@@ -52,8 +52,10 @@ pub fn run(rng_seed: u64, steps: u32) -> Tally {
     let mut cut: Option<NodeId> = None;
     let changes = rng.chance(1, 2);
     let mut changed = 0;
+    let mut commit = None;
 
     for _ in 0..steps {
+        commit = check_commit(&cluster, commit);
         // Only the newest lines help when a seed fails.
         if cluster.trace.len() > 200_000 {
             cluster.trace.drain(..100_000);
@@ -137,6 +139,16 @@ pub fn run(rng_seed: u64, steps: u32) -> Tally {
         }
     }
     Tally { changed, ..peace(&mut cluster) }
+}
+
+/// A leader moves its commit index only to an entry of its own term (paper 5.4.2). Returns its term and that index.
+fn check_commit(cluster: &Cluster, before: Option<(Term, Index)>) -> Option<(Term, Index)> {
+    let raft = cluster.raft(cluster.leader()?);
+    let (term, commit) = (raft.term(), raft.commit_index());
+    if before.is_some_and(|before| before.0 == term && before.1 < commit) {
+        assert_eq!(raft.term_at(commit), Some(term), "the leader has committed {commit}:\n{}", cluster.trace);
+    }
+    Some((term, commit))
 }
 
 /// All nodes run and no message is lost. Soon a leader must commit, all nodes become voters, and all apply the same
