@@ -35,7 +35,8 @@ impl Disk {
     }
 
     pub fn wipe(&self) -> Result<()> {
-        Ok(fs::remove_dir_all(self.data())?)
+        fs::remove_dir_all(self.data())?;
+        self.sync_folder()
     }
 
     pub fn fill(&self) -> Result<()> {
@@ -47,7 +48,8 @@ impl Disk {
     }
 
     pub fn make_room(&self) -> Result<()> {
-        Ok(fs::remove_file(format!("{}/ballast", self.folder))?)
+        fs::remove_file(format!("{}/ballast", self.folder))?;
+        self.sync_folder()
     }
 
     /// The file system stops at once, and writes neither its cache nor its journal.
@@ -70,6 +72,11 @@ impl Disk {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => Ok(()),
             result => Ok(result?),
         }
+    }
+
+    /// Keeps a later power loss from bringing removed files back.
+    fn sync_folder(&self) -> Result<()> {
+        Ok(File::open(&self.folder)?.sync_all()?)
     }
 
     /// These options keep ext4 from hiding a missing sync.
