@@ -24,6 +24,8 @@ use crate::{Index, Instant, Term};
 
 /// How long the tasks of a stopping leader may take to end in order.
 const TASKS_END_WITHIN: Duration = Duration::from_secs(3);
+const RAN_OUT: &str = "this node resigns, because no majority has confirmed it in time for its leader tasks. If that \
+    repeats, give the nodes more processor time, or raise the election timeout";
 
 #[derive(Debug, Default)]
 pub(crate) struct Tenures {
@@ -76,6 +78,7 @@ impl Tenures {
         let Some(before) = before.filter(|_| next.is_none()) else { return };
         if state.raft.as_ref().is_some_and(|raft| raft.leadership().is_some() && raft.term() == before.term) {
             sometimes(Situation::TenureRanOut);
+            cx.warn(RAN_OUT.to_owned());
             state.feed(cx.now(), raft::Input::Resign { is_final: false });
         }
     }
