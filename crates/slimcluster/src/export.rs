@@ -22,8 +22,6 @@ use crate::{Cluster, ProblemKind, ReplicateError, Result};
 /// Enough for some gigabytes on a slow disk.
 const SAVED_WITHIN: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A machine that has made no image after this many looks is busy, or past the command. The backup begins again.
-const LOOKS_FOR_IMAGE: u32 = 8;
 /// A machine makes its next image only after it has given up an unused one.
 const IMAGES_END_WITHIN: Duration = Duration::from_millis(4_500);
 /// A peer asks 40 times before it turns to the next node. So after this many, it has found no other source.
@@ -98,7 +96,7 @@ impl Cluster {
             if let Some(problem) = problems.iter().find(|problem| problem.kind == ProblemKind::StateOnDisk) {
                 return Err(format!("{}; ask another node", problem.text));
             }
-            disks.values().for_each(|disk| disk.backlog.cut_at_next_snapshot());
+            let wishes: Vec<_> = disks.values().map(|disk| disk.backlog.cut_at_next_snapshot()).collect();
             let (head, store) = self.snapshot_with(self.status().applied_index).await.ok_or("this node is stopping")?;
             let index = head.baseline.last.index;
             let open = move || {
@@ -116,7 +114,7 @@ impl Cluster {
             if images.len() == count {
                 return Ok(Saved { head, snapshot, images });
             }
-            drop(images);
+            drop((images, wishes));
             sleep(IMAGES_END_WITHIN).await;
         }
     }
@@ -136,16 +134,21 @@ impl Cluster {
     }
 }
 
+/// Returns `None` if the machine has no such image, and will make none.
 async fn image_at(disk: &DiskThread, last: LogId) -> Option<Arc<dyn Image>> {
-    for _ in 0..LOOKS_FOR_IMAGE {
+    loop {
+        // This comes first, because the machine may make the image and go on between the two calls.
+        let may_come = disk.backlog.can_cut_at(last);
         if let Some(image) = disk.backlog.image_at(last) {
             let unserved = Arc::clone(&disk.unserved);
             let unserved_max = unserved.load(Ordering::Relaxed) + UNSERVED_MAX;
             return Some(Arc::new(Watched { backlog: Arc::clone(&disk.backlog), image, unserved, unserved_max }));
         }
+        if !may_come {
+            return None;
+        }
         sleep(LOOK_EVERY).await;
     }
-    None
 }
 
 /// An image whose damage the replica hears of. A machine has only one, so it gives way to a peer that needs a newer.

@@ -8,6 +8,7 @@ mod common;
 #[cfg(feature = "contract")]
 mod contract;
 mod events;
+mod exports;
 mod extensions;
 mod fenced;
 #[cfg(feature = "http")]

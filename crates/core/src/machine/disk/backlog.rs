@@ -1,10 +1,10 @@
 //! Everything that the host and the replica of one machine on disk tell each other. No call waits for a disk.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
 
 use super::bookmark::Bookmark;
-use super::transfer::Lent;
+use super::transfer::{ImageWish, Lent};
 use crate::machine::ApplyContext;
 use crate::mutants::mutant;
 use crate::{Index, LogId};
@@ -63,7 +63,9 @@ pub(super) struct State {
     /// A peer has asked for an image that includes this command.
     pub(super) asked_for: Option<LogId>,
     /// A backup needs an image at the next snapshot.
-    pub(super) wants_cut: bool,
+    pub(super) wants_cut: Weak<ImageWish>,
+    /// A backup will take the image after this command, once its snapshot is written.
+    pub(super) reserved: (LogId, Weak<ImageWish>),
     /// A backup needs an image after exactly this command.
     pub(super) cut: Option<LogId>,
     /// The bookmarks after the latest commands, for the comparison with other nodes. Empty unless the state is open.

@@ -125,8 +125,9 @@ impl Disks {
     pub fn on_snapshot_begun(&self) {
         for backlog in self.0.values() {
             backlog.change(|state| {
-                if std::mem::take(&mut state.wants_cut) {
+                if state.wants_cut.strong_count() > 0 {
                     state.cut = Some(state.last);
+                    state.reserved = (state.last, std::mem::take(&mut state.wants_cut));
                 }
             });
         }

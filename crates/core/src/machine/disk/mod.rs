@@ -48,4 +48,4 @@ pub use deferred::{CODEC_DISK, Deferred, is_deferred};
 pub(super) use deferred::{Disks, Needs};
 pub use machine::{DiskError, DiskMachine, Image, Incoming};
 pub use replica::{Answer, Replica, Step, Trouble};
-pub use transfer::{Fetch, Fetched, PieceRequest, PieceResponse};
+pub use transfer::{Fetch, Fetched, ImageWish, PieceRequest, PieceResponse};

@@ -146,7 +146,7 @@ impl Replica {
         let synced = state.synced;
         let to_sync = state.to_sync;
         // The image may be large, so it is dropped outside the lock.
-        let unused = state.lent.take_if(|lent| lent.is_unused(now));
+        let unused = state.take_unused_image(now);
         drop(state);
         drop(unused);
 
@@ -171,7 +171,7 @@ impl Replica {
             self.was_upkeep = true;
             return Ok(true);
         } else {
-            return Ok(self.export(now)? || self.apply(step)?);
+            return Ok(self.export()? || self.apply(step)?);
         }
         step.concerns_host = true;
         Ok(true)
@@ -219,7 +219,7 @@ impl Replica {
     }
 
     /// Makes the image that a peer or a backup has asked for. Returns false if none is wanted now.
-    fn export(&mut self, now: Instant) -> Result<bool, DiskError> {
+    fn export(&mut self) -> Result<bool, DiskError> {
         let last = self.bookmark.last;
         let mut state = self.backlog.lock();
         let is_cut = state.cut.take_if(|cut| *cut <= last) == Some(last);
@@ -231,7 +231,7 @@ impl Replica {
         drop(state);
         if let Some(image) = self.machine.export()? {
             self.next_image = self.next_image.wrapping_add(1);
-            self.backlog.lock().lent = Some(Lent { image, id: self.next_image, last, used: now });
+            self.backlog.lock().lent = Some(Lent { image, id: self.next_image, last, used: None });
         }
         Ok(true)
     }

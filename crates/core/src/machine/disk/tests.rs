@@ -206,13 +206,17 @@ fn a_machine_that_is_registered_after_the_restore_needs_the_commands_of_the_snap
 fn a_backup_gets_the_image_of_its_snapshot_although_later_commands_wait() {
     let mut rig = Rig::new();
     rig.add(&[1, 2]);
-    rig.backlog.cut_at_next_snapshot();
+    let wish = rig.backlog.cut_at_next_snapshot();
     rig.host.demand_snapshot(None);
     rig.host.begin_snapshot().unwrap();
     rig.add(&[3]);
     rig.work();
     assert_eq!(rig.files().list, [1, 2, 3]);
+    assert_eq!((rig.backlog.can_cut_at(id(5)), rig.backlog.can_cut_at(id(6))), (false, true));
+    rig.now += 60 * SECOND;
+    rig.work();
     let (image, mut bytes) = (rig.backlog.image_at(id(5)).unwrap(), [0; 2]);
+    drop(wish);
     rig.backlog.read(&image, 0, &mut bytes).unwrap();
     assert_eq!((image.bytes(), bytes), (2, [1, 2]));
 
@@ -225,6 +229,19 @@ fn a_backup_gets_the_image_of_its_snapshot_although_later_commands_wait() {
     rig.add(&[4]);
     rig.work();
     assert!(rig.backlog.image_at(id(5)).is_none() && rig.files().list.len() == 4, "a past cut holds nothing back");
+}
+
+#[test]
+fn a_peer_gets_an_image_that_took_long_to_make() {
+    let mut rig = Rig::new();
+    rig.add(&[1]);
+    rig.work();
+    let is_served = |rig: &Rig| rig.backlog.serve(rig.now, &PieceRequest::default()) != PieceResponse::default();
+    assert!(!is_served(&rig));
+    rig.replica.step(rig.now).unwrap();
+    rig.now += 60 * SECOND;
+    rig.work();
+    assert!(is_served(&rig));
 }
 
 #[test]

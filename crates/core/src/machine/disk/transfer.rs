@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::backlog::Backlog;
+use super::backlog::{Backlog, State};
 use super::machine::{DiskError, Image, Incoming};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes, sometimes_if};
@@ -67,12 +67,24 @@ pub(super) struct Lent {
     pub(super) image: Arc<dyn Image>,
     pub(super) id: u64,
     pub(super) last: LogId,
-    pub(super) used: Instant,
+    /// `None` until the next step of the replica, because making the image may have taken long.
+    pub(super) used: Option<Instant>,
 }
 
-impl Lent {
-    pub(super) fn is_unused(&self, now: Instant) -> bool {
-        now.since(self.used) >= UNUSED_AFTER && Arc::strong_count(&self.image) == 1
+/// Keeps the image for a backup while its snapshot is written, which may take minutes.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct ImageWish;
+
+impl State {
+    pub(super) fn take_unused_image(&mut self, now: Instant) -> Option<Lent> {
+        let (reserved, wish) = &self.reserved;
+        self.lent.take_if(|lent| {
+            if lent.last == *reserved && wish.strong_count() > 0 {
+                lent.used = Some(now);
+            }
+            now.since(*lent.used.get_or_insert(now)) >= UNUSED_AFTER && Arc::strong_count(&lent.image) == 1
+        })
     }
 }
 
@@ -82,7 +94,7 @@ impl Backlog {
     pub fn serve(&self, now: Instant, request: &PieceRequest) -> PieceResponse {
         let wanted = LogId::new(Term(request.term), Index(request.index));
         let lent = self.lock().lent.as_mut().filter(|lent| lent.last >= wanted).map(|lent| {
-            lent.used = now;
+            lent.used = Some(now);
             (Arc::clone(&lent.image), lent.id, lent.last)
         });
         let Some((image, id, last)) = lent else {
@@ -113,8 +125,18 @@ impl Backlog {
     }
 
     /// Asks for an image at the next snapshot of the host. A backup needs all machines at one moment.
-    pub fn cut_at_next_snapshot(&self) {
-        self.lock().wants_cut = true;
+    #[must_use = "the wish ends when it is dropped"]
+    pub fn cut_at_next_snapshot(&self) -> Arc<ImageWish> {
+        let mut state = self.lock();
+        let wish = state.wants_cut.upgrade().unwrap_or_default();
+        state.wants_cut = Arc::downgrade(&wish);
+        wish
+    }
+
+    /// Whether the replica works, and is not past this command.
+    pub fn can_cut_at(&self, last: LogId) -> bool {
+        let state = self.lock();
+        !state.has_trouble && state.recent.back().is_some_and(|own| own.last <= last)
     }
 
     /// The image after exactly this command. If there is none, the replica makes it, unless it is past that command.

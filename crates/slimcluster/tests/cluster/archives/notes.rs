@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
+use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -15,6 +16,7 @@ pub type Notes = NotesOf<String>;
 
 pub struct NotesOf<C> {
     pub is_full: Arc<AtomicBool>,
+    pub export_takes: Duration,
     texts: Arc<RwLock<Vec<String>>>,
     file: PathBuf,
     /// The file as it was last written.
@@ -26,6 +28,7 @@ impl<C> Default for NotesOf<C> {
     fn default() -> Self {
         NotesOf {
             is_full: Arc::default(),
+            export_takes: Duration::ZERO,
             texts: Arc::default(),
             file: PathBuf::new(),
             bytes: Vec::new(),
@@ -71,6 +74,7 @@ impl<C: Into<String> + Serialize + DeserializeOwned + Send + 'static> DiskStateM
     }
 
     fn export(&mut self) -> Result<Option<Arc<dyn Image>>, DiskError> {
+        std::thread::sleep(self.export_takes);
         Ok(Some(Arc::new(Copy(self.bytes.clone()))))
     }
 
