@@ -235,9 +235,11 @@ impl Leader {
         if state.now < self.heartbeat_due {
             return Ok(Transition::Stay);
         }
+        // The followers wait longer on slow links, too.
+        let silence_max = state.options.election_timeout_max + 2 * state.delays.round_trip;
         let is_in_contact = |id: NodeId| {
             let contact = self.peers.get(&id).map(Progress::contact);
-            id == state.id || contact.is_some_and(|at| state.now - at < state.options.election_timeout_max)
+            id == state.id || contact.is_some_and(|at| state.now - at < silence_max)
         };
         if !quorum::reached(state.log.configuration(), is_in_contact) && !mutant!(CheckQuorumSkipped) {
             sometimes(Situation::QuorumLost);

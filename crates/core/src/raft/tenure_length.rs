@@ -40,9 +40,10 @@ impl TenureLength {
     }
 }
 
-/// The answers to one heartbeat must extend a tenure until those to the next one arrive.
+/// The answers to one heartbeat must extend a tenure until those to the next one arrive. `round_trip` is a median,
+/// and single round trips of busy nodes take several times as long.
 fn needed(options: &Options, round_trip: Duration) -> Duration {
-    options.election_timeout_max.max(2 * (round_trip + options.heartbeat_interval))
+    options.election_timeout_max.max(4 * round_trip + 2 * options.heartbeat_interval)
 }
 
 #[cfg(test)]
@@ -53,14 +54,14 @@ mod tests {
     fn a_greater_length_counts_once_its_entry_is_committed() {
         let (options, ms) = (Options::lan(), Duration::from_millis);
         let mut length = TenureLength::new(&options, ms(1));
-        assert_eq!(length.announce(&options, ms(175), Index(7)), None);
-        assert_eq!(length.announce(&options, ms(250), Index(7)), Some(ms(600)));
+        assert_eq!(length.announce(&options, ms(85), Index(7)), None);
+        assert_eq!(length.announce(&options, ms(125), Index(7)), Some(ms(600)));
         assert_eq!(length.announce(&options, ms(500), Index(8)), None);
         length.on_commit(Index(6));
         assert_eq!(length.in_force(), ms(400));
         length.on_commit(Index(7));
         assert_eq!(length.in_force(), ms(600));
         assert_eq!(length.announce(&options, ms(1), Index(8)), None);
-        assert_eq!(length.announce(&options, ms(500), Index(8)), Some(ms(1_100)));
+        assert_eq!(length.announce(&options, ms(500), Index(8)), Some(ms(2_100)));
     }
 }

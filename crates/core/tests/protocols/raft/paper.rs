@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slimcluster_core::raft::{
-    AppendEntries, AppendEntriesResponse, DropReason, Input, Message, Options, Output, PreVote, PreVoteResponse,
-    ProposeError, Raft, ReadError, ReadId, RequestVote, Role, Standing,
+    AppendEntries, AppendEntriesResponse, Delays, DropReason, Input, Message, Options, Output, PreVote,
+    PreVoteResponse, ProposeError, Raft, ReadError, ReadId, RequestVote, Role, Standing,
 };
 use slimcluster_core::storage::Baseline;
 use slimcluster_core::{
@@ -419,5 +419,25 @@ fn the_wait_for_an_election_begins_with_the_durable_vote_and_doubles_up_to_a_bou
         assert_eq!(std::iter::from_fn(|| raft.poll_output()).count(), 1, "only the vote leaves");
         let wait = raft.poll_timeout().unwrap().since(durable).as_millis();
         assert!((200 * factor..=400 * factor).contains(&wait), "{wait} ms in term {term}");
+    }
+}
+
+/// Busy nodes answer unevenly. A leader that gave up earlier than its followers would let the leadership go round.
+#[test]
+fn a_leader_waits_two_round_trips_longer_for_its_quorum() {
+    let ms = Duration::from_millis;
+    for (round_trip, patience) in [(0, 400), (200, 800)] {
+        let mut cluster = Cluster::new(&[Standing::Voter; 3], Options::lan(), 7);
+        while cluster.leader().is_none() {
+            cluster.advance_to(cluster.now + ms(10));
+            cluster.settle();
+        }
+        let leader = cluster.leader().unwrap();
+        let raft = cluster.nodes.get_mut(&leader).unwrap().raft.as_mut().unwrap();
+        raft.set_delays(Delays { round_trip: ms(round_trip), ..Delays::default() });
+        cluster.advance_to(cluster.now + ms(patience - 1));
+        assert_eq!(cluster.leader(), Some(leader));
+        cluster.advance_to(cluster.now + ms(1));
+        assert_eq!(cluster.leader(), None);
     }
 }
