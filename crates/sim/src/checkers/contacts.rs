@@ -18,6 +18,8 @@ pub struct Contacts {
     /// The entry with the configuration that the leader uses.
     configured_at: LogId,
     since: Instant,
+    /// The longest one of the term, because it may shrink after the leader has looked.
+    round_trip: Duration,
     answered: BTreeMap<NodeId, Instant>,
 }
 
@@ -37,6 +39,7 @@ impl Contacts {
         now: Instant,
         round_trip: Duration,
     ) -> Verdict {
+        self.round_trip = if leads == self.term { self.round_trip.max(round_trip) } else { round_trip };
         if leads.is_none() || (leads, configured_at) != (self.term, self.configured_at) {
             // No answer to a new leader can come earlier.
             self.since = self.since.max(now + if leads == self.term { Duration::ZERO } else { round_trip });
@@ -47,7 +50,7 @@ impl Contacts {
         }
         let options = raft::Options::lan();
         // The leader checks its contacts only once per heartbeat, so it may notice the silence one interval late.
-        let patience: Duration = options.election_timeout_max + options.heartbeat_interval;
+        let patience: Duration = options.election_timeout_max + 2 * self.round_trip + options.heartbeat_interval;
         let is_recent = |at: Instant| now.since(at) <= patience;
         if is_recent(self.since) {
             return Ok(());
@@ -83,5 +86,7 @@ mod tests {
         assert!(check(&mut contacts, 1_500).is_err(), "an answer to an earlier leadership");
         contacts.check(NodeId(1), None, configured, at(1_500), Duration::ZERO).unwrap();
         check(&mut contacts, 1_600).unwrap();
+        contacts.check(NodeId(1), Some(term), configured, at(2_450), Duration::from_millis(200)).unwrap();
+        assert!(check(&mut contacts, 2_451).is_err());
     }
 }
