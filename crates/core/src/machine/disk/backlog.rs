@@ -57,7 +57,7 @@ pub(super) struct State {
     pub(super) damage: Option<String>,
     /// The replica has stopped for the rest of this process.
     pub(super) failure: Option<String>,
-    /// The replica has a [`Trouble`](super::Trouble).
+    /// The replica has a [`Trouble`](super::Trouble), or has just lacked room.
     pub(super) has_trouble: bool,
     pub(super) lent: Option<Lent>,
     /// A peer has asked for an image that includes this command.

@@ -18,6 +18,8 @@ use crate::{Index, Instant, LogId};
 
 /// The pause between two calls of [`DiskMachine::upkeep`], and after a full disk.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Some steps succeed on a full disk. Its node must not seem fit to lead after each of them.
+const COUNTS_AS_FULL_FOR: Duration = Duration::from_secs(5);
 /// A larger batch saves no time, and holds back the replies to its first commands.
 const BATCH_COMMANDS_MAX: usize = 1_024;
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -33,6 +35,8 @@ pub struct Replica {
     /// The next commands. They have left the backlog, but still count for its size.
     taken: Vec<Queued>,
     trouble: Option<Trouble>,
+    counts_as_full_until: Instant,
+    has_reported_trouble: bool,
     next_look: Instant,
     /// The last step was an upkeep. The pause begins at its end, so that a long upkeep leaves time for commands.
     was_upkeep: bool,
@@ -83,6 +87,8 @@ impl Replica {
             shown: Default::default(),
             taken: Default::default(),
             trouble: Default::default(),
+            counts_as_full_until: Default::default(),
+            has_reported_trouble: false,
             next_look: Default::default(),
             was_upkeep: false,
             next_image: nonce,
@@ -106,10 +112,10 @@ impl Replica {
 
     /// Does the next piece of work, which may take long. Returns `None` if there is none.
     pub fn step(&mut self, now: Instant) -> Option<Step> {
-        let had_trouble = self.trouble.is_some();
         let mut step = self.attempt(now)?;
-        if self.trouble.is_some() != had_trouble {
-            self.backlog.lock().has_trouble = !had_trouble;
+        let has_trouble = self.trouble.is_some() || now < self.counts_as_full_until;
+        if std::mem::replace(&mut self.has_reported_trouble, has_trouble) != has_trouble {
+            self.backlog.lock().has_trouble = has_trouble;
             step.concerns_host = true;
         }
         Some(step)
@@ -293,6 +299,7 @@ impl Replica {
         self.trouble = Some(match error {
             DiskError::Full(reason) => {
                 self.next_look = now + LOOK_EVERY;
+                self.counts_as_full_until = now + COUNTS_AS_FULL_FOR;
                 Trouble::Full(reason)
             }
             DiskError::Damaged(reason) => {

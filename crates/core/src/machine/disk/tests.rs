@@ -111,7 +111,7 @@ fn the_node_learns_when_the_trouble_of_a_replica_begins_and_ends() {
             let wakes_host = rig.replica.step(rig.now).is_some_and(|step| step.concerns_host);
             assert_eq!(wakes_host, expected.is_some());
             assert_eq!(rig.host.step(ALL).map(|applied| applied.has_disk_trouble), expected);
-            rig.now += SECOND;
+            rig.now += 5 * SECOND;
         }
     }
 }
@@ -359,4 +359,18 @@ fn an_image_that_is_not_needed_leaves_a_report_of_damage_in_force() {
     rig.backlog.report_damage("a wrong checksum".to_owned());
     rig.work();
     assert_eq!((rig.replica.readable(), rig.backlog.wanted()), (None, Some(id(4))));
+}
+
+/// A node that counted as fit every other second would take the leadership, and pass it on.
+#[test]
+fn the_trouble_lasts_while_the_upkeep_lacks_room() {
+    let mut rig = Rig::new();
+    rig.work();
+    rig.files().upkeep_error = Some(DiskError::Full(String::new()));
+    let troubles = [(); 4].map(|()| {
+        rig.now += SECOND;
+        rig.work();
+        rig.backlog.lock().has_trouble
+    });
+    assert_eq!(troubles, [true; 4]);
 }

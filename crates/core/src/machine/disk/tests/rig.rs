@@ -25,6 +25,7 @@ impl StateEvent for Added {}
 /// The state of the machine, and the orders of the test.
 #[derive(Default)]
 pub struct Files {
+    pub upkeep_error: Option<DiskError>,
     pub list: Vec<u8>,
     pub bookmark: Bookmark,
     /// The next batch fails with this error after its last command.
@@ -80,7 +81,7 @@ impl DiskMachine for List {
     }
 
     fn upkeep(&mut self) -> Result<(), DiskError> {
-        Ok(())
+        self.0.lock().unwrap().upkeep_error.clone().map_or(Ok(()), Err)
     }
 }
 
