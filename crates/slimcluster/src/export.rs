@@ -90,6 +90,7 @@ impl Cluster {
 
     /// Waits for a snapshot of the present state, and for images of the machines on disk at the same entry.
     async fn saved(&self) -> Result<Saved, String> {
+        let _turn = self.shared().disks.exporting.lock().await;
         loop {
             let disks = self.shared().disks.all();
             let problems = self.status().problems;

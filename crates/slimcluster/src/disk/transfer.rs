@@ -20,6 +20,8 @@ use crate::{Cluster, Index, MessageError, NodeId, Receiving};
 const PIECE_WITHIN: Duration = Duration::from_secs(5);
 /// A peer needs a moment to make an image. After this time without one, the next peer is asked.
 const IMAGE_WITHIN: Duration = Duration::from_secs(2);
+/// That time doubles with each round, for peers that answer. A slow image would be given up before the next round.
+const DOUBLINGS_MAX: u32 = 5;
 /// One round must not take long, although a cluster may have thousands of members without a log.
 const SOURCES_MAX: usize = 64;
 const ASK_EVERY: Duration = Duration::from_millis(50);
@@ -140,7 +142,7 @@ impl Receiver {
                     let took = began.elapsed();
                     tracing::info!(node, "the state of {name:?} has arrived, in {sent} bytes and {took:.1?}");
                 }
-                Fetched::Nothing if request.is_some() => sleep(ASK_EVERY).await,
+                Fetched::Nothing if request.is_some() => sleep(ASK_EVERY * source.patience).await,
                 Fetched::Nothing => {}
             }
             let Some(request) = request else { return Ok(()) };
@@ -152,6 +154,9 @@ impl Receiver {
                 Some(peer) => self.cluster.request(peer, &self.topic, request.encode_to_vec(), PIECE_WITHIN).await.ok(),
                 None => None,
             };
+            if answer.is_some() {
+                source.on_answer();
+            }
             sent += answer.as_ref().map_or(0, |answer| answer.len());
             response = answer.and_then(|answer| PieceResponse::decode(answer).ok()).unwrap_or_default();
         }
@@ -168,7 +173,10 @@ impl Receiver {
 struct Source {
     peer: Option<NodeId>,
     next: Vec<NodeId>,
-    until: Instant,
+    /// When the turn of the peer began, or its last piece came.
+    since: Option<Instant>,
+    /// The factor for both waits.
+    patience: u32,
     /// How often this node has begun with the first peer since the last piece.
     rounds: u32,
     has_asked_all: bool,
@@ -176,24 +184,33 @@ struct Source {
 
 impl Source {
     fn new() -> Self {
-        Source { peer: None, next: Vec::new(), until: Instant::now(), rounds: 0, has_asked_all: false }
+        Source { peer: None, next: Vec::new(), since: None, patience: 1, rounds: 0, has_asked_all: false }
+    }
+
+    fn on_answer(&mut self) {
+        self.patience = 1 << self.rounds.saturating_sub(1).min(DOUBLINGS_MAX);
+    }
+
+    fn begin_wait(&mut self) {
+        self.since = Some(Instant::now());
+        self.patience = 1;
     }
 
     fn on_piece(&mut self) {
-        self.until = Instant::now() + IMAGE_WITHIN;
+        self.begin_wait();
         self.rounds = 0;
         self.has_asked_all = false;
     }
 
     fn choose(&mut self, peers: impl FnOnce() -> Vec<NodeId>) -> Option<NodeId> {
-        if Instant::now() >= self.until {
+        if self.since.is_none_or(|since| since.elapsed() >= IMAGE_WITHIN * self.patience) {
             if self.next.is_empty() {
                 self.next = peers().into_iter().rev().collect();
                 self.rounds += 1;
                 self.has_asked_all = self.rounds > 1;
             }
             self.peer = self.next.pop();
-            self.until = Instant::now() + IMAGE_WITHIN;
+            self.begin_wait();
         }
         self.peer
     }

@@ -1,10 +1,13 @@
-//! `Cluster::export` under constant writes, while one of its steps is slow.
+//! Backups and repairs get their images, although saving a state is slow.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize, Serializer};
 use slimcluster::prelude::*;
 use slimcluster::testing::TestCluster;
+use tokio::time::{sleep, timeout};
 
 use crate::archives::notes::Notes;
 use crate::common::{LONG, within};
@@ -68,4 +71,65 @@ async fn an_image_waits_for_a_slow_snapshot() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_waits_for_a_slow_image() {
     export_under_writes(0, SLOW_SECONDS).await;
+}
+
+/// Each export must not get one image, and keep it from the other one, in turns.
+#[tokio::test(flavor = "multi_thread")]
+async fn two_exports_of_two_machines_both_end() {
+    let attach = |node: Cluster| async move {
+        let one = node.replicate_on_disk("one", Notes::default()).await?;
+        let two = node.replicate_on_disk("two", Notes::default()).await?;
+        Ok((node.replicate::<Heavy>("heavy").await?, one, two))
+    };
+    let nodes = TestCluster::start_with(1, |_, node| node.request_timeout(LONG), attach).await.unwrap();
+    let (heavy, one, two) = &nodes[0];
+    let write_both = || async move {
+        one.submit(String::new()).await.unwrap();
+        two.submit(String::new()).await.unwrap();
+    };
+    write_both().await;
+    // An earlier backup still reads its last machine.
+    let last_section = nodes.node(0).export().await.unwrap().into_sections().pop();
+    sleep(Duration::from_secs(SLOW_SECONDS)).await;
+    write_both().await;
+    heavy.submit(SLOW_SECONDS).await.unwrap();
+    let write = async {
+        loop {
+            write_both().await;
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let first = async { drop(nodes.node(0).export().await.unwrap()) };
+    let second = async {
+        sleep(Duration::from_secs(2)).await;
+        drop(last_section);
+        drop(nodes.node(0).export().await.unwrap());
+    };
+    tokio::select! {
+        both = timeout(2 * LONG, async { tokio::join!(first, second) }) => both.expect("both exports end"),
+        never = write => never,
+    };
+}
+
+/// The node asks each of four peers for 2 s. An image must still exist when the node comes back.
+#[tokio::test(flavor = "multi_thread")]
+async fn one_of_five_nodes_is_repaired_although_images_are_slow() {
+    let attach = |node: Cluster| async move {
+        let mut notes = Notes::default();
+        notes.export_takes = Duration::from_secs(3);
+        let is_damaged = Arc::clone(&notes.is_damaged);
+        let texts = slimcluster::disk::DiskStateMachine::reader(&notes);
+        Ok((node.replicate_on_disk("notes", notes).await?, is_damaged, texts))
+    };
+    let nodes = TestCluster::start_with(5, |_, node| node.request_timeout(LONG), attach).await.unwrap();
+    let (notes, is_damaged, texts) = &nodes[4];
+    notes.submit("before the damage".to_owned()).await.unwrap();
+    is_damaged.store(true, Ordering::Relaxed);
+    nodes[0].0.submit("after the damage".to_owned()).await.unwrap();
+    within("the repair", async {
+        while texts.read().unwrap().len() < 2 {
+            sleep(Duration::from_millis(100)).await;
+        }
+    })
+    .await;
 }

@@ -20,6 +20,8 @@ pub(crate) struct Disks {
     threads: Mutex<Threads>,
     /// Spares the event loop the lock.
     has_any: AtomicBool,
+    /// Exports take turns. Otherwise each could get the image of one machine, and keep it from the other.
+    pub exporting: AssertUnwindSafe<tokio::sync::Mutex<()>>,
 }
 
 struct OfNode {

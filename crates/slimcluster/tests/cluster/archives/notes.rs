@@ -17,6 +17,7 @@ pub type Notes = NotesOf<String>;
 pub struct NotesOf<C> {
     pub is_full: Arc<AtomicBool>,
     pub export_takes: Duration,
+    pub is_damaged: Arc<AtomicBool>,
     texts: Arc<RwLock<Vec<String>>>,
     file: PathBuf,
     /// The file as it was last written.
@@ -29,6 +30,7 @@ impl<C> Default for NotesOf<C> {
         NotesOf {
             is_full: Arc::default(),
             export_takes: Duration::ZERO,
+            is_damaged: Arc::default(),
             texts: Arc::default(),
             file: PathBuf::new(),
             bytes: Vec::new(),
@@ -59,6 +61,9 @@ impl<C: Into<String> + Serialize + DeserializeOwned + Send + 'static> DiskStateM
     }
 
     fn apply(&mut self, batch: &mut Batch<'_, Self>) -> Result<(), DiskError> {
+        if self.is_damaged.swap(false, Ordering::Relaxed) {
+            return Err(DiskError::Damaged("the test says so".to_owned()));
+        }
         let mut texts = self.texts.read().unwrap().clone();
         while batch.apply_next(|_, command, digest| {
             let text: String = command.into();
