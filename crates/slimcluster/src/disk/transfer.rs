@@ -20,7 +20,7 @@ use crate::{Cluster, Index, MessageError, NodeId, Receiving};
 const PIECE_WITHIN: Duration = Duration::from_secs(5);
 /// A peer needs a moment to make an image. After this time without one, the next peer is asked.
 const IMAGE_WITHIN: Duration = Duration::from_secs(2);
-/// That time doubles with each round, for peers that answer. A slow image would be given up before the next round.
+/// That time doubles with each round, for peers that answer. Otherwise a slow image could expire unused each time.
 const DOUBLINGS_MAX: u32 = 5;
 /// One round must not take long, although a cluster may have thousands of members without a log.
 const SOURCES_MAX: usize = 64;
@@ -175,7 +175,7 @@ struct Source {
     next: Vec<NodeId>,
     /// When the turn of the peer began, or its last piece came.
     since: Option<Instant>,
-    /// The factor for both waits.
+    /// The factor for [`IMAGE_WITHIN`] and [`ASK_EVERY`].
     patience: u32,
     /// How often this node has begun with the first peer since the last piece.
     rounds: u32,
