@@ -128,6 +128,8 @@ impl Cluster {
 
     /// Without a disturbance, no member may be declared dead, and each member may send only a few datagrams.
     fn quiet(&mut self, rng: &mut Random) -> Verdict {
+        // The views agree before the members have stopped repeating the news of the previous act.
+        self.run_until(self.now + self.repeat_time())?;
         let intervals = 10 + rng.below(50);
         let before = self.stats.datagrams;
         let members = self.up().len() as u64;
@@ -420,6 +422,12 @@ impl Cluster {
     /// are enough for 4^3 = 64 members. The other two are a reserve.
     fn spread_time(&self) -> u64 {
         5 * self.swim.gossip_interval().as_micros() as u64
+    }
+
+    /// In this time, a member empties a queue with news of all members, even if each datagram takes only one update. It
+    /// sends 15 datagrams per probe interval, and each update 12 times among fewer than 100 members.
+    fn repeat_time(&self) -> u64 {
+        self.up().len() as u64 * self.interval()
     }
 
     fn is_reliable(&self) -> bool {
