@@ -1,7 +1,12 @@
 //! Rare situations that the simulator must reach, each with a name.
 //!
 //! The simulator proves nothing about code that it never reaches. A call of [`sometimes`] marks the code of a rare
-//! situation, and the simulator counts these calls. Without the cargo feature `situations`, the call does nothing.
+//! situation, and the simulator counts these calls. In any other program, the call only tests a flag.
+//!
+//! A cargo feature would save that test. But cargo unites features, so it would compile this crate and all above it a
+//! second time for the simulator, and would put the counting into each program that is built beside it.
+
+use std::cell::Cell;
 
 /// Declares the enum. Each variant has a sentence that describes it.
 macro_rules! situations {
@@ -254,49 +259,68 @@ situations! {
     NoDescriptorForSegment: "a log had to wait for a file descriptor for its next segment",
 }
 
+/// How often each situation was reached, in the order of [`Situation::ALL`].
+pub type Counts = [u64; Situation::ALL.len()];
+
+// Each thread counts for itself, because a simulated cluster runs on one thread.
+std::thread_local! {
+    static IS_COUNTING: Cell<bool> = const { Cell::new(false) };
+    static COUNTS: [Cell<u64>; Situation::ALL.len()] = const { [const { Cell::new(0) }; Situation::ALL.len()] };
+}
+
+#[inline]
+pub fn sometimes(situation: Situation) {
+    sometimes_if(true, situation);
+}
+
 /// Marks a situation that has no branch of its own, so that the code around it shows only the protocol.
-#[inline(always)]
+#[inline]
 pub fn sometimes_if(is_reached: bool, situation: Situation) {
-    if is_reached {
-        sometimes(situation);
+    // The flag comes first, so that the optimiser can skip the caller's condition.
+    if IS_COUNTING.get() {
+        add(is_reached, situation);
     }
 }
 
-#[cfg(not(feature = "situations"))]
-#[inline(always)]
-pub fn sometimes(_situation: Situation) {}
+#[cold]
+#[inline(never)]
+fn add(is_reached: bool, situation: Situation) {
+    COUNTS.with(|counts| counts[situation as usize].update(|count| count + u64::from(is_reached)));
+}
 
-#[cfg(feature = "situations")]
-pub use counting::{Counts, sometimes, take, uncounted};
+/// Runs `work`, and counts the situations that it reaches on this thread.
+pub fn counted<T>(work: impl FnOnce() -> T) -> (T, Counts) {
+    let take = || COUNTS.with(|counts| std::array::from_fn(|at| counts[at].take()));
+    // An earlier run may have ended with a panic.
+    take();
+    (with_counting(true, work), take())
+}
 
-#[cfg(feature = "situations")]
-mod counting {
-    use std::cell::Cell;
+/// Runs `look` without counting the situations that it reaches.
+pub fn uncounted<T>(look: impl FnOnce() -> T) -> T {
+    with_counting(false, look)
+}
 
-    use super::Situation;
+fn with_counting<T>(is_counting: bool, work: impl FnOnce() -> T) -> T {
+    let before = IS_COUNTING.replace(is_counting);
+    let result = work();
+    IS_COUNTING.set(before);
+    result
+}
 
-    /// How often each situation was reached, in the order of [`Situation::ALL`].
-    pub type Counts = [u64; Situation::ALL.len()];
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    std::thread_local! {
-        /// Each thread counts for itself, because a simulated cluster runs on one thread.
-        static COUNTS: [Cell<u64>; Situation::ALL.len()] = const { [const { Cell::new(0) }; Situation::ALL.len()] };
-    }
-
-    #[inline]
-    pub fn sometimes(situation: Situation) {
-        COUNTS.with(|counts| counts[situation as usize].update(|count| count + 1));
-    }
-
-    /// Runs `look` without counting the situations that it reaches.
-    pub fn uncounted<T>(look: impl FnOnce() -> T) -> T {
-        let before = take();
-        let seen = look();
-        COUNTS.with(|counts| counts.iter().zip(before).for_each(|(count, before)| count.set(before)));
-        seen
-    }
-
-    pub fn take() -> Counts {
-        COUNTS.with(|counts| std::array::from_fn(|at| counts[at].take()))
+    #[test]
+    fn only_reached_situations_of_the_counted_work_count() {
+        sometimes(Situation::Joined);
+        assert_eq!(COUNTS.with(|counts| counts[Situation::Joined as usize].get()), 0);
+        let ((), counts) = counted(|| {
+            uncounted(|| sometimes(Situation::Joined));
+            sometimes_if(false, Situation::Joined);
+            sometimes(Situation::QuorumLost);
+        });
+        assert_eq!((counts[Situation::QuorumLost as usize], counts.iter().sum()), (1, 1));
     }
 }

@@ -74,12 +74,11 @@ pub(crate) fn run_once(plan: &Plan, options: RunOptions, workload: Box<dyn Workl
 
 fn run_in(mut world: impl Simulation, plan: &Plan, options: RunOptions, until: u64) -> Outcome {
     let seed = plan.seed;
-    situations::take();
     #[cfg(feature = "mutants")]
     let _planted = slimcluster_core::mutants::plant(options.mutant);
-    let verdict = panics::naming(seed, || world.run(until));
+    let (verdict, situations) = situations::counted(|| panics::naming(seed, || world.run(until)));
     let Err(violation) = verdict else {
-        return Ok(Report { seed, hash: world.trace().hash(), stats: world.stats(), situations: situations::take() });
+        return Ok(Report { seed, hash: world.trace().hash(), stats: world.stats(), situations });
     };
     let (line, nodes) = panics::spared(AssertUnwindSafe(|| world.describe()));
     Err(Box::new(Failure {
