@@ -20,6 +20,7 @@ mod guide {}
 // From the top: `start` and `tools` are the calls of users, with their `settings`. `scheduling`, `shipping` and
 // `restoring` work beside a node, each on a `thread`. `repository` makes the objects, and `place` stores them in the
 // backup target.
+mod boxed;
 mod error;
 mod place;
 mod repository;

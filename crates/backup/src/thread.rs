@@ -1,11 +1,16 @@
 //! Encryption keeps a core busy, and a folder may hang. So this crate never works on the runtime of the program.
 
+use futures_util::future::LocalBoxFuture;
 use tokio::sync::oneshot;
 
 use crate::error::{BackupError, Result};
 
 /// Runs `work` on a new thread, with a runtime of its own.
 pub(crate) fn spawn(work: impl AsyncFnOnce() + Send + 'static) -> Result<()> {
+    spawn_boxed(Box::new(|| Box::pin(work())))
+}
+
+fn spawn_boxed(work: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>) -> Result<()> {
     let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().thread_name("backup").build() {
         Ok(runtime) => {
             runtime.block_on(work());

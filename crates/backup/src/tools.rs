@@ -14,6 +14,7 @@ use slimcluster::storage::StagedRestore;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::boxed::SyncBoxFuture;
 use crate::error::{BackupError, Result};
 use crate::repository::{
     Catalog, Contents, Date, Heartbeat, Manifest, Repository, Series, Silence, StoredBackup, StoredLog,
@@ -94,8 +95,14 @@ impl Backups {
     /// # Errors
     /// [`BackupError::Place`].
     pub async fn list(&self) -> Result<Vec<StoredBackup>> {
-        let repository = self.open()?;
-        thread::run(async move || Ok(Catalog::read(&repository, Series::Backups).await?.into_list())).await
+        self.list_boxed().await
+    }
+
+    fn list_boxed(&self) -> SyncBoxFuture<'_, Result<Vec<StoredBackup>>> {
+        Box::pin(async move {
+            let repository = self.open()?;
+            thread::run(async move || Ok(Catalog::read(&repository, Series::Backups).await?.into_list())).await
+        })
     }
 
     /// Lists the moments that the shipped log reaches. This finds missing objects, but does not read them.
@@ -103,8 +110,7 @@ impl Backups {
     /// # Errors
     /// [`BackupError::Place`].
     pub async fn list_log(&self) -> Result<StoredLog> {
-        let repository = self.open()?;
-        thread::run(async move || repository.stored_log(false).await).await
+        self.stored_log(false).await
     }
 
     /// Like [`Backups::list_log`], and checks every byte of the log and of its bases.
@@ -112,8 +118,14 @@ impl Backups {
     /// # Errors
     /// [`BackupError::Place`].
     pub async fn verify_log(&self) -> Result<StoredLog> {
-        let repository = self.open()?;
-        thread::run(async move || repository.stored_log(true).await).await
+        self.stored_log(true).await
+    }
+
+    fn stored_log(&self, verifies: bool) -> SyncBoxFuture<'_, Result<StoredLog>> {
+        Box::pin(async move {
+            let repository = self.open()?;
+            thread::run(async move || repository.stored_log(verifies).await).await
+        })
     }
 
     /// Reads the backup with this name or number, or the newest one. It checks every byte, and writes the file for
@@ -146,34 +158,43 @@ impl Backups {
     /// [`BackupError::Refused`] if the directory has data, the cluster may live, or the target lacks that moment.
     /// Otherwise like [`Backups::read`].
     pub async fn restore(&self, restore: Restore) -> Result<Contents> {
-        let Restore { directory, name, at, cluster_id, is_forced, progress } = restore;
-        let repository = self.open()?;
-        thread::run(async move || {
-            let find_route = async || repository.route(name.as_deref(), at.map(Date::from)).await;
-            let mut route = find_route().await?;
-            if !StagedRestore::is_blank(&directory).map_err(BackupError::local)? {
-                let remedy = "move it aside, or name an empty directory";
-                return Err(BackupError::Refused(format!("{} holds data of a node: {remedy}", directory.display())));
-            }
-            let cluster_id = cluster_id.filter(|id| *id != route.manifest.origin.cluster_id);
-            let mut silence = None;
-            if !is_forced && cluster_id.is_none() {
-                silence = Some(confirm_loss(&repository, &route.manifest).await?);
-                // A stopping cluster may have shipped more.
-                route = find_route().await?;
-            }
-            let node = &route.manifest.origin.node;
-            let target = Target { directory, node: node.clone(), cluster_id };
-            let (staged, reached) = restoring::stage(&repository, &route, target, &**progress.0).await?;
-            if let Some(silence) = silence {
-                silence.check(&repository).await?;
-                // The new cluster need not wait for the same silence again.
-                Heartbeat::write(&repository, staged.uuid().0, node, None, Duration::ZERO).await?;
-            }
-            staged.commit().map_err(BackupError::local)?;
-            Ok(reached)
+        self.restore_boxed(restore).await
+    }
+
+    fn restore_boxed(&self, restore: Restore) -> SyncBoxFuture<'_, Result<Contents>> {
+        Box::pin(async move {
+            let Restore { directory, name, at, cluster_id, is_forced, progress } = restore;
+            let repository = self.open()?;
+            thread::run(async move || {
+                let find_route = async || repository.route(name.as_deref(), at.map(Date::from)).await;
+                let mut route = find_route().await?;
+                if !StagedRestore::is_blank(&directory).map_err(BackupError::local)? {
+                    let remedy = "move it aside, or name an empty directory";
+                    return Err(BackupError::Refused(format!(
+                        "{} holds data of a node: {remedy}",
+                        directory.display()
+                    )));
+                }
+                let cluster_id = cluster_id.filter(|id| *id != route.manifest.origin.cluster_id);
+                let mut silence = None;
+                if !is_forced && cluster_id.is_none() {
+                    silence = Some(confirm_loss(&repository, &route.manifest).await?);
+                    // A stopping cluster may have shipped more.
+                    route = find_route().await?;
+                }
+                let node = &route.manifest.origin.node;
+                let target = Target { directory, node: node.clone(), cluster_id };
+                let (staged, reached) = restoring::stage(&repository, &route, target, &**progress.0).await?;
+                if let Some(silence) = silence {
+                    silence.check(&repository).await?;
+                    // The new cluster need not wait for the same silence again.
+                    Heartbeat::write(&repository, staged.uuid().0, node, None, Duration::ZERO).await?;
+                }
+                staged.commit().map_err(BackupError::local)?;
+                Ok(reached)
+            })
+            .await
         })
-        .await
     }
 }
 

@@ -21,6 +21,7 @@
 mod guide {}
 
 // The layers, from the top: `server` and `import`, `tls`, `service`, `watch`, `store`, `proto`.
+mod boxed;
 mod import;
 mod proto;
 mod server;

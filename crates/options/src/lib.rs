@@ -132,25 +132,32 @@ pub struct Options {
 impl Options {
     /// Runs a node with these options, and prints its log. `serve` begins with [`Options::builder`].
     pub fn serve(mut self, serve: impl FnOnce(Options) -> slimcluster::Result<()>) -> ExitCode {
+        match self.check_and_start_logging() {
+            Ok(()) => serve(self).map_or_else(failed, |()| ExitCode::SUCCESS),
+            Err(code) => code,
+        }
+    }
+
+    fn check_and_start_logging(&mut self) -> Result<(), ExitCode> {
         if self.http.ip().is_unspecified() && reserve((self.http.ip(), 0).into()).is_err() {
             // The kernel has no IPv6.
             self.http.set_ip(Ipv4Addr::UNSPECIFIED.into());
         }
         // Only `serve` may know all of the timing.
         if let Err(error) = slimcluster_quic::from_variables(|name| self.variable(name)) {
-            return failed(error.into());
+            return Err(failed(error.into()));
         }
         // Look now, because a node that has joined would have to leave again.
         if let Err(error) = reserve(self.http) {
             eprintln!("the HTTP address {} cannot be bound: {error}; give another one with --http", self.http);
-            return ExitCode::from(REFUSED);
+            return Err(ExitCode::from(REFUSED));
         }
         let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
         // Colours are for terminals, not for log collectors.
         let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(io::stdout().is_terminal());
         // The report of a lost log line would panic if stderr is full or closed, too.
         log.log_internal_errors(false).init();
-        serve(self).map_or_else(failed, |()| ExitCode::SUCCESS)
+        Ok(())
     }
 
     /// The node that the options describe.

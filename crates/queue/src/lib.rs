@@ -28,6 +28,7 @@ mod guide {}
 
 // From the top: `http`; the handles `queues`, `queue` with `operations`, and `jobs`; `worker` and `rescuer`, which run
 // in the background; `service` and `store`, through which all of them reach the log; `state`, which decides.
+mod boxed;
 mod error;
 #[cfg(feature = "http")]
 mod http;

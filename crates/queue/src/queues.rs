@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use slimcluster::{Cluster, MessagePack, Replicated};
 
+use crate::boxed::SyncBoxFuture;
 use crate::intake::WithReceipts;
 use crate::service::QueueService;
 use crate::state::{Command, Machine};
@@ -39,24 +40,30 @@ impl Queues {
     /// # Errors
     /// [`QueueError::Replicate`] if the node has no consensus or is stopping.
     pub async fn attach(cluster: &Cluster) -> Result<Queues, QueueError> {
-        // Only the first call announces its codec.
-        let with_receipts = cluster.replicate_with::<Machine, _>(Machine::NAME, WithReceipts).await?;
-        // JSON would write each byte of a payload as a number.
-        let machine = cluster.replicate_with::<Machine, _>(Machine::NAME, MessagePack).await?;
-        let store = InMachine {
-            machine: machine.clone(),
-            find: |state: &Machine, look: Look<'_>| look(state),
-            command: |queue: &str, command: Command| (queue.to_owned(), command),
-            reply: Some,
-        };
-        let service = QueueService::new(Arc::new(store), "queues", Some(machine.clone()));
-        Ok(Queues {
-            service,
-            plain: machine,
-            with_receipts,
-            bytes_max: None,
-            #[cfg(feature = "http")]
-            served: Arc::default(),
+        Self::attach_boxed(cluster).await
+    }
+
+    fn attach_boxed(cluster: &Cluster) -> SyncBoxFuture<'_, Result<Queues, QueueError>> {
+        Box::pin(async move {
+            // Only the first call announces its codec.
+            let with_receipts = cluster.replicate_with::<Machine, _>(Machine::NAME, WithReceipts).await?;
+            // JSON would write each byte of a payload as a number.
+            let machine = cluster.replicate_with::<Machine, _>(Machine::NAME, MessagePack).await?;
+            let store = InMachine {
+                machine: machine.clone(),
+                find: |state: &Machine, look: Look<'_>| look(state),
+                command: |queue: &str, command: Command| (queue.to_owned(), command),
+                reply: Some,
+            };
+            let service = QueueService::new(Arc::new(store), "queues", Some(machine.clone()));
+            Ok(Queues {
+                service,
+                plain: machine,
+                with_receipts,
+                bytes_max: None,
+                #[cfg(feature = "http")]
+                served: Arc::default(),
+            })
         })
     }
 

@@ -13,6 +13,7 @@ use slimcluster_core::{NodeId, WallTime};
 use tokio::sync::oneshot;
 
 use crate::StateMachine;
+use crate::boxed::SyncBoxFuture;
 use crate::driver::{Attached, Request, Shared, Traced, View, Wakers};
 use crate::error::{ChangeError, LeaveError, Refused, ReplicateError, TransferError};
 use crate::events::Events;
@@ -129,7 +130,7 @@ impl Cluster {
 
     /// The [`request_timeout`](crate::ClusterBuilder::request_timeout) of this node.
     pub fn request_timeout(&self) -> Duration {
-        self.shared().settings.request_timeout
+        self.shared().settings.request_timeout.now()
     }
 
     /// The wall clock of this node. A test cluster can advance it.
@@ -433,19 +434,26 @@ impl Cluster {
     /// # Errors
     /// No other node can lead, or none has taken over in time. `/readyz` and the shared tasks are as before.
     pub async fn drain(&self) -> Result<(), ChangeError> {
-        let shared = self.shared();
-        if shared.settings.has_consensus() {
-            self.give_up_leadership().await.map_err(ChangeError::new)?;
-            let is_led_elsewhere = |status: &Status| status.leader.as_ref().is_some_and(|leader| !leader.is_self);
-            let elected = until(shared.deadline(), self.watch_status().wait_for(is_led_elsewhere)).await;
-            elected
-                .ok_or_else(|| ChangeError { reason: "no other node has become the leader: try again".to_owned() })?;
-        }
-        shared.drained.send_replace(true);
-        let text = "an operator has taken the work from this node; a restart ends this";
-        tracing::info!(node = self.node_name(), "{text}");
-        shared.note(text.to_owned(), None);
-        Ok(())
+        self.drain_boxed().await
+    }
+
+    fn drain_boxed(&self) -> SyncBoxFuture<'_, Result<(), ChangeError>> {
+        Box::pin(async move {
+            let shared = self.shared();
+            if shared.settings.has_consensus() {
+                self.give_up_leadership().await.map_err(ChangeError::new)?;
+                let is_led_elsewhere = |status: &Status| status.leader.as_ref().is_some_and(|leader| !leader.is_self);
+                let elected = until(shared.deadline(), self.watch_status().wait_for(is_led_elsewhere)).await;
+                elected.ok_or_else(|| ChangeError {
+                    reason: "no other node has become the leader: try again".to_owned(),
+                })?;
+            }
+            shared.drained.send_replace(true);
+            let text = "an operator has taken the work from this node; a restart ends this";
+            tracing::info!(node = self.node_name(), "{text}");
+            shared.note(text.to_owned(), None);
+            Ok(())
+        })
     }
 
     /// Waits until this node is [drained](Cluster::drain). Use it to stop taking work of your own. The future borrows

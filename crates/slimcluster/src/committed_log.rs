@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
+use crate::boxed::SyncBoxFuture;
 use crate::driver::Request;
 use crate::{Cluster, ReplicateError, Result, StateMachine as _};
 
@@ -38,27 +39,34 @@ impl Cluster {
     /// # Errors
     /// The node has no cluster, has stopped, or cannot read its log.
     pub async fn committed_log(&self, after: Index, bytes_max: usize) -> Result<Option<CommittedLog>> {
-        if !self.has_consensus() {
-            return Err(ReplicateError::NoConsensus.into());
-        }
-        let (answer, opened) = oneshot::channel();
-        // A refused request drops the sender.
-        let _ = self.shared().inbox.push(Request::ReadLog { answer });
-        let (reader, durable) =
-            opened.await.map_err(|_| io::Error::other("this node has no cluster, or has stopped"))?;
-        let end = durable.min(self.shared().applied.borrow().index);
-        let last = self.applied_on_disks(end).await;
-        let mut runs = Vec::new();
-        if after < last {
-            let fetched = spawn_blocking(move || reader.fetch(GroupId::DEFAULT, after.next(), last, bytes_max)).await;
-            runs = fetched.map_err(io::Error::other)?.map_err(io::Error::other)?.runs;
-            if runs.is_empty() {
-                return Ok(None);
+        self.committed_log_boxed(after, bytes_max).await
+    }
+
+    fn committed_log_boxed(&self, after: Index, bytes_max: usize) -> SyncBoxFuture<'_, Result<Option<CommittedLog>>> {
+        Box::pin(async move {
+            if !self.has_consensus() {
+                return Err(ReplicateError::NoConsensus.into());
             }
-        }
-        let built_in = self.shared().machines.borrow().get(BUILT_IN).copied();
-        let is_idle = runs.iter().all(|run| only_renews(run, built_in));
-        Ok(Some(CommittedLog { has_more: runs.last().map_or(after, Run::last) < end, is_idle, runs }))
+            let (answer, opened) = oneshot::channel();
+            // A refused request drops the sender.
+            let _ = self.shared().inbox.push(Request::ReadLog { answer });
+            let (reader, durable) =
+                opened.await.map_err(|_| io::Error::other("this node has no cluster, or has stopped"))?;
+            let end = durable.min(self.shared().applied.borrow().index);
+            let last = self.applied_on_disks(end).await;
+            let mut runs = Vec::new();
+            if after < last {
+                let fetched =
+                    spawn_blocking(move || reader.fetch(GroupId::DEFAULT, after.next(), last, bytes_max)).await;
+                runs = fetched.map_err(io::Error::other)?.map_err(io::Error::other)?.runs;
+                if runs.is_empty() {
+                    return Ok(None);
+                }
+            }
+            let built_in = self.shared().machines.borrow().get(BUILT_IN).copied();
+            let is_idle = runs.iter().all(|run| only_renews(run, built_in));
+            Ok(Some(CommittedLog { has_more: runs.last().map_or(after, Run::last) < end, is_idle, runs }))
+        })
     }
 
     /// The last entry up to `end` that all machines on disk have applied. They follow the others on their own threads.

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use crate::boxed::SyncBoxFuture;
 use crate::driver::{DiskThread, Refusal, Request};
 use crate::storage::SnapshotStore;
 use crate::{Cluster, ProblemKind, ReplicateError, Result};
@@ -70,17 +71,23 @@ impl Cluster {
     /// # Errors
     /// The node has no consensus, cannot read, or cannot save its state now.
     pub async fn export(&self) -> Result<Export> {
-        if !self.has_consensus() {
-            return Err(ReplicateError::NoConsensus.into());
-        }
-        self.catch_up().await?;
-        let late = |_| Err("this node cannot save its state now; its log says why".to_owned());
-        let saved = timeout(SAVED_WITHIN, self.saved()).await.unwrap_or_else(late);
-        let Saved { head, snapshot, images } = saved.map_err(io::Error::other)?;
-        let index = head.baseline.last.index;
-        let encoded = spawn_blocking(move || encode(&head, snapshot, images)).await.map_err(io::Error::other)?;
-        let (bytes, sections) = encoded.map_err(io::Error::other)?;
-        Ok(Export { index, bytes, sections })
+        self.export_boxed().await
+    }
+
+    fn export_boxed(&self) -> SyncBoxFuture<'_, Result<Export>> {
+        Box::pin(async move {
+            if !self.has_consensus() {
+                return Err(ReplicateError::NoConsensus.into());
+            }
+            self.catch_up().await?;
+            let late = |_| Err("this node cannot save its state now; its log says why".to_owned());
+            let saved = timeout(SAVED_WITHIN, self.saved()).await.unwrap_or_else(late);
+            let Saved { head, snapshot, images } = saved.map_err(io::Error::other)?;
+            let index = head.baseline.last.index;
+            let encoded = spawn_blocking(move || encode(&head, snapshot, images)).await.map_err(io::Error::other)?;
+            let (bytes, sections) = encoded.map_err(io::Error::other)?;
+            Ok(Export { index, bytes, sections })
+        })
     }
 
     /// Lets the node save its state, without waiting for the result.

@@ -45,7 +45,7 @@ impl Cluster {
                 return Ok(());
             } else if !format.older.is_empty() && begin.elapsed() >= ANNOUNCED_WITHIN {
                 return Err(Refused::Unreadable { nodes: shared.names_of(&format.older) });
-            } else if begin.elapsed() >= shared.settings.request_timeout {
+            } else if begin.elapsed() >= shared.settings.request_timeout.now() {
                 return Err(Refused::NoLeader { reason: self.status().why_no_leader() });
             }
             shared.inbox.push(Request::RaiseFormat).map_err(|_| Refused::ShuttingDown)?;

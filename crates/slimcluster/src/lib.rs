@@ -51,6 +51,7 @@ mod guides {}
 // The layers, from the top: `http`, `services`, `driver`, `settings`. `start` joins them, and `cluster` and
 // `replicated` are the handles that the services build on.
 mod any_error;
+mod boxed;
 mod cluster;
 #[cfg(feature = "http")]
 mod command_status;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use crate::boxed::SyncBoxFuture;
 use crate::driver::OwnServer;
 use crate::{BoxError, Cluster, Error, Result};
 
@@ -42,23 +43,32 @@ impl Cluster {
             }
             self.stopped().await;
         };
-        let cut = async {
-            self.stopped().await;
-            sleep(LAST_ANSWERS).await;
-        };
         tokio::select! {
             () = served => {}
-            () = cut => {}
-            () = self.stop_after_failure() => {}
-            () = self.stop_is_late() => {
-                tracing::warn!(node = self.node_name(), "the node has not stopped in time");
-                shared.request_stop();
-            }
+            () = self.until_server_is_cut() => {}
         }
         match &*shared.failed.borrow() {
             Some(reason) => Err(Error::Failed(reason.to_string())),
             None => Ok(result?),
         }
+    }
+
+    /// Ends when a server that still runs must be dropped.
+    fn until_server_is_cut(&self) -> SyncBoxFuture<'_, ()> {
+        Box::pin(async move {
+            let stopped = async {
+                self.stopped().await;
+                sleep(LAST_ANSWERS).await;
+            };
+            tokio::select! {
+                () = stopped => {}
+                () = self.stop_after_failure() => {}
+                () = self.stop_is_late() => {
+                    tracing::warn!(node = self.node_name(), "the node has not stopped in time");
+                    self.shared().request_stop();
+                }
+            }
+        })
     }
 
     /// Requests a stop once the storage or consensus has failed. Never returns.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::cluster::Cluster;
+use crate::discovery::BoxFuture;
 use crate::driver;
 use crate::error::StartError;
 use crate::problem::ProblemKind;
@@ -79,25 +80,31 @@ impl ClusterBuilder {
     ///
     /// # Errors
     /// The error names the wrong value and the remedy. Nothing runs.
-    pub async fn start(mut self) -> Result<Cluster, StartError> {
-        // Extensions call this method again, and only the first call attaches them.
-        let to_attach = std::mem::take(&mut self.extensions.to_attach);
-        let cluster = match self.extensions.to_start.pop_front() {
-            Some(extension) => extension.start_node(self).await.map_err(StartError::of_extension)?,
-            None => self.start_driver().await?,
-        };
-        for extension in to_attach {
-            let attached = tokio::select! {
-                biased;
-                () = cluster.stopped() => break,
-                attached = async { extension.attach(cluster.unowned()).await } => attached,
+    pub async fn start(self) -> Result<Cluster, StartError> {
+        self.start_boxed().await
+    }
+
+    fn start_boxed(mut self) -> BoxFuture<'static, Result<Cluster, StartError>> {
+        Box::pin(async move {
+            // Extensions call this method again, and only the first call attaches them.
+            let to_attach = std::mem::take(&mut self.extensions.to_attach);
+            let cluster = match self.extensions.to_start.pop_front() {
+                Some(extension) => extension.start_node(self).await.map_err(StartError::of_extension)?,
+                None => self.start_driver().await?,
             };
-            if let Err(error) = attached {
-                cluster.shutdown().await;
-                return Err(StartError::of_extension(error));
+            for extension in to_attach {
+                let attached = tokio::select! {
+                    biased;
+                    () = cluster.stopped() => break,
+                    attached = async { extension.attach(cluster.unowned()).await } => attached,
+                };
+                if let Err(error) = attached {
+                    cluster.shutdown().await;
+                    return Err(StartError::of_extension(error));
+                }
             }
-        }
-        Ok(cluster)
+            Ok(cluster)
+        })
     }
 
     async fn start_driver(self) -> Result<Cluster, StartError> {

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
+use slimcluster::discovery::BoxFuture;
 use slimcluster::disk::event_name;
 use slimcluster::{Cluster, ReplicateError, StateEvent};
 
@@ -74,20 +75,26 @@ impl DatabaseBuilder {
     /// # Errors
     /// The name is invalid or in use, two migrations or commands are alike, or the node has no consensus.
     pub async fn attach(self, cluster: &Cluster) -> Result<Database> {
-        let DatabaseBuilder { name, mut build, mistake } = self;
-        let refused = |reason: String| ReplicateError::OnDisk { name: name.clone(), reason };
-        mistake.map_or(Ok(()), |mistake| Err(refused(mistake)))?;
-        let skipped = std::env::var_os(SKIP_VARIABLE).unwrap_or_default();
-        build.skipped = skipped_entries(&skipped.to_string_lossy(), &name).map_err(refused)?;
-        let (engine, machine) = Engine::attach(cluster, name.clone(), build).await?;
-        let conversion = Conversion::start(&engine).map_err(|error| refused(error.to_string()))?;
-        engine.spawn(health::watch(Arc::clone(&engine)));
-        engine.spawn(health::watch_progress(Arc::clone(&engine)));
-        let migrations = Migrations::start(&engine);
-        let database =
-            Database { machine, engine, migrations, conversion, is_local: false, options: CallOptions::default() };
-        shell::offer(&database);
-        Ok(database)
+        self.attach_boxed(cluster).await
+    }
+
+    fn attach_boxed(self, cluster: &Cluster) -> BoxFuture<'_, Result<Database>> {
+        Box::pin(async move {
+            let DatabaseBuilder { name, mut build, mistake } = self;
+            let refused = |reason: String| ReplicateError::OnDisk { name: name.clone(), reason };
+            mistake.map_or(Ok(()), |mistake| Err(refused(mistake)))?;
+            let skipped = std::env::var_os(SKIP_VARIABLE).unwrap_or_default();
+            build.skipped = skipped_entries(&skipped.to_string_lossy(), &name).map_err(refused)?;
+            let (engine, machine) = Engine::attach(cluster, name.clone(), build).await?;
+            let conversion = Conversion::start(&engine).map_err(|error| refused(error.to_string()))?;
+            engine.spawn(health::watch(Arc::clone(&engine)));
+            engine.spawn(health::watch_progress(Arc::clone(&engine)));
+            let migrations = Migrations::start(&engine);
+            let database =
+                Database { machine, engine, migrations, conversion, is_local: false, options: CallOptions::default() };
+            shell::offer(&database);
+            Ok(database)
+        })
     }
 
     pub(crate) fn numbered(mut self, number: u64, sql: String) -> Self {

@@ -9,6 +9,7 @@ use slimcluster::disk::OnDisk;
 use slimcluster::{Cluster, Codec as _, Hold, MessagePack, Refused, SubmitError};
 use slimcluster_vfs::DatabaseFile;
 
+use crate::boxed::SyncBoxFuture;
 use crate::engine::Engine;
 use crate::legacy::Conversion;
 use crate::machine::{Body, Done, Machine};
@@ -100,7 +101,11 @@ impl Database {
     /// # Errors
     /// A node has the old build, does not answer, or lacks the space for a copy of the database.
     pub async fn convert(&self) -> Result<()> {
-        self.conversion.finish().await
+        self.convert_boxed().await
+    }
+
+    fn convert_boxed(&self) -> SyncBoxFuture<'_, Result<()>> {
+        Box::pin(async move { self.conversion.finish().await })
     }
 
     /// Runs one statement. Dropping the future ends it, but it may have been applied by then.
@@ -142,7 +147,7 @@ impl Database {
     }
 
     pub(crate) async fn write(&self, body: Body) -> Result<Done> {
-        self.migrations.settled().await?;
+        self.migrations.settled(self.cluster()).await?;
         self.engine.write(body, &self.options).await.map_err(|error| self.migrations.explain(error))
     }
 }

@@ -10,6 +10,7 @@ use slimcluster_vfs::direct::Attached;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::boxed::SyncBoxFuture;
 use crate::build::Build;
 use crate::machine::{Body, Done, Local, Machine, PAGES, SQL, Stage};
 use crate::readers::{Pending, Pool, Quick, Source, View};
@@ -120,9 +121,8 @@ impl Engine {
 /// Writes.
 impl Engine {
     pub async fn write(&self, body: Body, options: &CallOptions) -> Result<Done> {
-        // The box keeps this rare path out of every caller's future.
         if self.local.stage() != Stage::Pages
-            && let Some(done) = Box::pin(legacy::write(self, &body, options)).await?
+            && let Some(done) = legacy::write(self, &body, options).await?
         {
             return Ok(done);
         }
@@ -130,27 +130,29 @@ impl Engine {
     }
 
     /// A blank database gets pages now, unless a node has an older build.
-    pub async fn has_pages(&self, within: Duration) -> Result<bool> {
-        let began = Instant::now();
-        self.opened().await;
-        while self.local.stage() <= Stage::Blank {
-            let may_wait = || began.elapsed() < within.max(self.machine.cluster().request_timeout());
-            let mut status = self.machine.cluster().watch_status();
-            match self.begin_on_pages().await {
-                Ok(true) => {}
-                Ok(false) => break,
-                Err(Refused::NoLeader { .. } | Refused::Overloaded | Refused::Unreadable { .. }) if may_wait() => {
-                    self.wait_while_blank(RETRY_AFTER_MAX, status.changed()).await;
-                }
-                Err(refused) => {
-                    if let Refused::Unreadable { nodes } = &refused {
-                        self.attached.report_refusal(nodes);
+    pub fn has_pages(&self, within: Duration) -> SyncBoxFuture<'_, Result<bool>> {
+        Box::pin(async move {
+            let began = Instant::now();
+            self.opened().await;
+            while self.local.stage() <= Stage::Blank {
+                let may_wait = || began.elapsed() < within.max(self.machine.cluster().request_timeout());
+                let mut status = self.machine.cluster().watch_status();
+                match self.begin_on_pages().await {
+                    Ok(true) => {}
+                    Ok(false) => break,
+                    Err(Refused::NoLeader { .. } | Refused::Overloaded | Refused::Unreadable { .. }) if may_wait() => {
+                        self.wait_while_blank(RETRY_AFTER_MAX, status.changed()).await;
                     }
-                    return Err(SubmitError::from(refused).into());
+                    Err(refused) => {
+                        if let Refused::Unreadable { nodes } = &refused {
+                            self.attached.report_refusal(nodes);
+                        }
+                        return Err(SubmitError::from(refused).into());
+                    }
                 }
             }
-        }
-        Ok(self.local.stage() == Stage::Pages)
+            Ok(self.local.stage() == Stage::Pages)
+        })
     }
 
     /// Returns false if a node has an older build. The command changes no row, so every error is a refusal.
@@ -190,16 +192,18 @@ impl Engine {
         if !is_local {
             Box::pin(self.machine.latest()).await?;
         } else if !self.local.is_current() || self.machine.cluster().is_stopped() {
-            Box::pin(self.catch_up_locally()).await?;
+            self.catch_up_locally().await?;
         }
         self.local.set_current(true);
         Ok(())
     }
 
-    async fn catch_up_locally(&self) -> Result<(), ReadError> {
-        self.opened().await;
-        let is_enough = self.local.is_current() && !self.machine.cluster().is_stopped();
-        if is_enough { Ok(()) } else { self.machine.local().await.map(drop) }
+    fn catch_up_locally(&self) -> SyncBoxFuture<'_, Result<(), ReadError>> {
+        Box::pin(async move {
+            self.opened().await;
+            let is_enough = self.local.is_current() && !self.machine.cluster().is_stopped();
+            if is_enough { Ok(()) } else { self.machine.local().await.map(drop) }
+        })
     }
 
     /// Gives a starting node the time to open its files. They may be damaged.
@@ -231,7 +235,7 @@ impl Engine {
             let job = Arc::clone(&job);
             match self.pool().run(self.machine.cluster().wall_time(), time_max, move |view| job(view)).await {
                 // A new connection to the old file may have found its WAL deleted. So even a result does not count.
-                _ if stage != Stage::Pages && Box::pin(legacy::has_changed_to_pages(self, stage)).await => {}
+                _ if stage != Stage::Pages && legacy::has_changed_to_pages(self, stage).await => {}
                 result => return result.map_err(|fault| self.error_of(fault)),
             }
         }

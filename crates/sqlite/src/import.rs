@@ -24,7 +24,7 @@ impl Database {
     pub async fn import(&self, path: impl AsRef<Path>, mut progress: impl FnMut(Progress)) -> Result<()> {
         let path = path.as_ref().to_owned();
         let options = self.within(self.options.within.max(WAIT_MIN)).options;
-        self.migrations.settled().await?;
+        self.migrations.settled(self.cluster()).await?;
         if !self.engine.has_pages(options.within).await? {
             return self.import_by_rows(&path, progress).await;
         }

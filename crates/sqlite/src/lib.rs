@@ -29,6 +29,7 @@
 mod guide {}
 
 mod backup;
+mod boxed;
 mod build;
 mod builder;
 mod command;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use slimcluster::Cluster;
 use slimcluster::{ProblemKind, Refused, SubmitError};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -15,8 +16,8 @@ use crate::sql::text::check_migration;
 use crate::writer::{CallOptions, applied_migrations};
 use crate::{Error, Result, SqlError};
 
-/// The default `request_timeout` of a node.
-const CALLS_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Calls wait this long for the migrations, or for the `request_timeout` of their node if that is longer.
+const CALLS_WAIT_MIN: Duration = Duration::from_secs(5);
 /// A migration waits this long for other writes. Then it is sent again.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -45,8 +46,8 @@ impl Migrations {
     }
 
     /// Waits until calls may use the database.
-    pub async fn settled(&self) -> Result<()> {
-        self.settled_within(CALLS_WAIT_MAX).await
+    pub async fn settled(&self, cluster: &Cluster) -> Result<()> {
+        self.settled_within(CALLS_WAIT_MIN.max(cluster.request_timeout())).await
     }
 
     pub async fn settled_within(&self, time: Duration) -> Result<()> {

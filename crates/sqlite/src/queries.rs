@@ -6,11 +6,12 @@ use serde::de::DeserializeOwned;
 use slimcluster::disk::DiskSubscriber;
 use slimcluster::{EventPosition, StateEvent};
 
+use crate::boxed::SyncBoxFuture;
 use crate::engine::QUERY_TIME_MAX;
 use crate::machine::Stage;
 use crate::readers::View;
 use crate::sql::results::Limit;
-use crate::{Database, Error, Params, Result, Rows, Statement};
+use crate::{Database, Error, Params, Result, Rows, Statement, Value};
 
 impl Database {
     /// Returns all rows of one query. [`Rows::decode`] says which types fit.
@@ -52,14 +53,22 @@ impl Database {
                 return Ok(rows);
             }
         }
-        let text = sql.to_owned();
-        let timed = move |view: &View<'_>| {
-            let began = Instant::now();
-            Ok((view.query(&text, &params, Limit::Whole)?, began.elapsed()))
-        };
-        let (rows, time) = engine.read(self.query_time_max(), timed).await.map_err(|it| self.migrations.explain(it))?;
-        engine.quick.learn(sql, time);
-        Ok(rows)
+        self.query_on_pool(sql, params).await
+    }
+
+    fn query_on_pool<'a>(&'a self, sql: &'a str, params: Vec<Value>) -> SyncBoxFuture<'a, Result<Rows>> {
+        Box::pin(async move {
+            let engine = &self.engine;
+            let text = sql.to_owned();
+            let timed = move |view: &View<'_>| {
+                let began = Instant::now();
+                Ok((view.query(&text, &params, Limit::Whole)?, began.elapsed()))
+            };
+            let (rows, time) =
+                engine.read(self.query_time_max(), timed).await.map_err(|it| self.migrations.explain(it))?;
+            engine.quick.learn(sql, time);
+            Ok(rows)
+        })
     }
 
     /// Waits until a query has a row, and returns the first one.
@@ -70,20 +79,25 @@ impl Database {
     /// # Errors
     /// Like [`Database::query`], or this node has stopped.
     pub async fn wait_for<T: DeserializeOwned>(&self, sql: &str, params: impl Params) -> Result<T> {
-        let query = Statement::new(sql, params)?;
-        self.migrations.settled().await?;
-        let condition = |_| {
-            let query = query.clone();
-            async move {
-                let first_row = move |view: &View<'_>| view.query(&query.sql, &query.params, Limit::FirstRow);
-                match self.engine.read(self.query_time_max(), first_row).await {
-                    // The state is being replaced. That ends with a change.
-                    Err(Error::Unavailable(_)) if !self.engine.is_open() => Ok(None),
-                    rows => Ok::<_, Error>(Some(rows?).filter(|rows| !rows.rows.is_empty())),
+        Ok(self.wait_for_row(Statement::new(sql, params)?).await?.one()?)
+    }
+
+    fn wait_for_row(&self, query: Statement) -> SyncBoxFuture<'_, Result<Rows>> {
+        Box::pin(async move {
+            self.migrations.settled(self.cluster()).await?;
+            let condition = |_| {
+                let query = query.clone();
+                async move {
+                    let first_row = move |view: &View<'_>| view.query(&query.sql, &query.params, Limit::FirstRow);
+                    match self.engine.read(self.query_time_max(), first_row).await {
+                        // The state is being replaced. That ends with a change.
+                        Err(Error::Unavailable(_)) if !self.engine.is_open() => Ok(None),
+                        rows => Ok::<_, Error>(Some(rows?).filter(|rows| !rows.rows.is_empty())),
+                    }
                 }
-            }
-        };
-        Ok(self.machine.wait_for(condition).await?.one()?)
+            };
+            self.machine.wait_for(condition).await
+        })
     }
 
     /// Subscribes to the events of the type `E` that commands [emit](crate::Transaction::emit). The subscriber gets
@@ -119,7 +133,7 @@ impl Database {
 
     /// Waits until this node has everything that a query must see.
     pub(crate) async fn catch_up(&self) -> Result<()> {
-        self.migrations.settled().await?;
+        self.migrations.settled(self.cluster()).await?;
         self.engine.catch_up(self.is_local).await
     }
 

@@ -1,14 +1,16 @@
 //! The handle of a database.
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use slimcluster::Cluster;
+use slimcluster::discovery::BoxFuture;
 
 use crate::address::Reads;
+use crate::boxed::SyncBoxFuture;
 use crate::replica::Replica;
-use crate::session::Migrations;
+use crate::session::{ExactTurn, Migrations};
 use crate::{Error, Failure, Options, transfer};
 
 /// Attaches a SQLite database. All nodes that use the same name share it. Its files are in the data directory.
@@ -95,8 +97,14 @@ impl DatabaseFile {
     /// # Errors
     /// The node has stopped, or lacks a state machine of the cluster. No migration has run.
     pub async fn migrate<T>(&self, migrations: impl Future<Output = T>) -> Result<T, Error> {
-        let _turn = self.replica.background.run(Migrations::take_exact_turn(Arc::clone(&self.replica))).await??;
+        let _turn = self.take_migration_turn().await?;
         Ok(migrations.await)
+    }
+
+    fn take_migration_turn(&self) -> BoxFuture<'_, Result<ExactTurn, Error>> {
+        Box::pin(async move {
+            Ok(self.replica.background.run(Migrations::take_exact_turn(Arc::clone(&self.replica))).await??)
+        })
     }
 
     /// Makes an existing SQLite file the content of the empty database, in one transaction. This includes the commits
@@ -109,9 +117,14 @@ impl DatabaseFile {
     /// # Errors
     /// The file is no sound database, the database has other data, or the transaction has failed.
     pub async fn import(&self, file: impl AsRef<Path>) -> Result<bool, Error> {
-        let replica = Arc::clone(&self.replica);
-        let file = file.as_ref().to_owned();
-        self.replica.background.run_blocking(move || transfer::import(&replica, &file)).await?
+        self.import_boxed(file.as_ref().to_owned()).await
+    }
+
+    fn import_boxed(&self, file: PathBuf) -> SyncBoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            let replica = Arc::clone(&self.replica);
+            self.replica.background.run_blocking(move || transfer::import(&replica, &file)).await?
+        })
     }
 
     /// Writes the database of one moment into a new, ordinary SQLite file. Writers go on meanwhile.
@@ -119,10 +132,15 @@ impl DatabaseFile {
     /// # Errors
     /// The file exists or cannot be written, or the database cannot be read. No part of the file stays.
     pub async fn export(&self, file: impl AsRef<Path>) -> Result<(), Error> {
-        let replica = Arc::clone(&self.replica);
-        let reads = self.reads;
-        let file = file.as_ref().to_owned();
-        self.replica.background.run_blocking(move || transfer::export(&replica, reads, &file)).await?
+        self.export_boxed(file.as_ref().to_owned()).await
+    }
+
+    fn export_boxed(&self, file: PathBuf) -> SyncBoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let replica = Arc::clone(&self.replica);
+            let reads = self.reads;
+            self.replica.background.run_blocking(move || transfer::export(&replica, reads, &file)).await?
+        })
     }
 
     /// The last failure of any connection to this database in this process, for a message to people. A decision needs

@@ -29,6 +29,7 @@ mod guide {}
 // A call of SQLite goes through `ffi` to a `session`, and from there to `slimcluster-pages`, which has the decisions
 // that safety rests on. `replica` connects that crate to the node, and `shell` answers `slimcluster sql`.
 mod address;
+mod boxed;
 mod cache;
 mod commits;
 mod confirm;

@@ -9,6 +9,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
+use slimcluster::discovery::BoxFuture;
 use slimcluster::{Cluster, Problem};
 use tokio::time::sleep;
 
@@ -28,34 +29,39 @@ impl DatabaseFile {
     /// # Errors
     /// Like [`import`](DatabaseFile::import). A file that appears after an empty start gives [`Error::NotEmpty`].
     pub async fn import_if_exists(&self, file: impl AsRef<Path>) -> Result<bool, Error> {
-        let file = file.as_ref();
-        let replica = &self.replica;
-        // A broken link or a closed folder is for the import to report.
-        let lacks_file = file.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
-        if lacks_file {
-            // A driver may block the program's runtime while the others still ask.
-            let _runtime = replica.background.runtime.enter();
-            // Only a copy without the file answers. This fails if an earlier call has set that up.
-            let _ = replica.cluster().answer(&topic(replica), |_, _| ready(""));
-        }
-        tokio::select! {
-            joined = replica.joined() => joined?,
-            () = has_data(replica) => {}
-        }
-        if !lacks_file {
-            return self.mark_and_import(file).await;
-        }
-        tokio::select! {
-            biased;
-            () = has_data(replica) => {}
-            () = replica.cluster().stopping() => Err(Failure::new(Cause::Unavailable, "the node is stopping"))?,
-            () = all_lack_file(replica) => {
-                let node = replica.cluster().node_name();
-                let file = std::path::absolute(file).map_err(transfer::at(file))?;
-                tracing::warn!(node, "no copy has {}, so the database {:?} begins empty", file.display(), self.name());
+        self.import_if_exists_boxed(file.as_ref()).await
+    }
+
+    fn import_if_exists_boxed<'a>(&'a self, file: &'a Path) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let replica = &self.replica;
+            // A broken link or a closed folder is for the import to report.
+            let lacks_file = file.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+            if lacks_file {
+                // A driver may block the program's runtime while the others still ask.
+                let _runtime = replica.background.runtime.enter();
+                // Only a copy without the file answers. This fails if an earlier call has set that up.
+                let _ = replica.cluster().answer(&topic(replica), |_, _| ready(""));
             }
-        }
-        Ok(false)
+            tokio::select! {
+                joined = replica.joined() => joined?,
+                () = has_data(replica) => {}
+            }
+            if !lacks_file {
+                return self.mark_and_import(file).await;
+            }
+            tokio::select! {
+                biased;
+                () = has_data(replica) => {}
+                () = replica.cluster().stopping() => Err(Failure::new(Cause::Unavailable, "the node is stopping"))?,
+                () = all_lack_file(replica) => {
+                    let node = replica.cluster().node_name();
+                    let file = std::path::absolute(file).map_err(transfer::at(file))?;
+                    tracing::warn!(node, "no copy has {}, so the database {:?} begins empty", file.display(), self.name());
+                }
+            }
+            Ok(false)
+        })
     }
 
     async fn mark_and_import(&self, file: &Path) -> Result<bool, Error> {

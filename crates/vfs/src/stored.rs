@@ -7,6 +7,7 @@ use slimcluster::{Cluster, ReplicateError};
 use slimcluster_pages::VARIANT;
 use tokio::sync::Mutex;
 
+use crate::boxed::SyncBoxFuture;
 use crate::replica::{Background, Machine, Replica};
 use crate::{Error, Options, address};
 
@@ -31,37 +32,49 @@ static FOLLOWING: Mutex<Vec<Cluster>> = Mutex::const_new(Vec::new());
 /// # Errors
 /// The node has no consensus, or the system refuses a thread.
 pub async fn attach_stored(cluster: &Cluster) -> Result<(), Error> {
-    if !cluster.has_consensus() {
-        return Err(ReplicateError::NoConsensus.into());
-    }
-    let background = Background::start().await?;
-    let cluster = cluster.unowned();
-    let listed = cluster.clone();
-    background.run(async move { FOLLOWING.lock().await.push(listed) }).await?;
-    background.runtime.clone().spawn(async move {
-        follow(cluster).await;
-        FOLLOWING.lock().await.retain(|node| !node.is_stopped());
-        drop(background);
-    });
-    Ok(())
+    attach_stored_boxed(cluster).await
+}
+
+fn attach_stored_boxed(cluster: &Cluster) -> SyncBoxFuture<'_, Result<(), Error>> {
+    Box::pin(async move {
+        if !cluster.has_consensus() {
+            return Err(ReplicateError::NoConsensus.into());
+        }
+        let background = Background::start().await?;
+        let cluster = cluster.unowned();
+        let listed = cluster.clone();
+        background.run(async move { FOLLOWING.lock().await.push(listed) }).await?;
+        background.runtime.clone().spawn(async move {
+            follow(cluster).await;
+            FOLLOWING.lock().await.retain(|node| !node.is_stopped());
+            drop(background);
+        });
+        Ok(())
+    })
 }
 
 /// Attaches a database for the program, unless the node follows the stored ones and has it already.
-pub(crate) async fn attach_or_find(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Replica>, Error> {
-    let cluster = cluster.unowned();
-    let name = name.to_owned();
-    // A driver may block the caller's thread while this future holds the lock.
-    let attached = async move {
-        let following = FOLLOWING.lock().await;
-        let may_repeat = following.iter().any(|node| node.node_id() == cluster.node_id() && !node.is_stopped());
-        let is_meant = |it: &Arc<Replica>| may_repeat && it.name() == name && it.has_own_machine;
-        let Some(replica) = address::of_node(&cluster).into_iter().find(is_meant) else {
-            return start(&cluster, &name, options).await;
+pub(crate) fn attach_or_find<'a>(
+    cluster: &'a Cluster,
+    name: &'a str,
+    options: Options,
+) -> SyncBoxFuture<'a, Result<Arc<Replica>, Error>> {
+    Box::pin(async move {
+        let cluster = cluster.unowned();
+        let name = name.to_owned();
+        // A driver may block the caller's thread while this future holds the lock.
+        let attached = async move {
+            let following = FOLLOWING.lock().await;
+            let may_repeat = following.iter().any(|node| node.node_id() == cluster.node_id() && !node.is_stopped());
+            let is_meant = |it: &Arc<Replica>| may_repeat && it.name() == name && it.has_own_machine;
+            let Some(replica) = address::of_node(&cluster).into_iter().find(is_meant) else {
+                return start(&cluster, &name, options).await;
+            };
+            replica.set_options(options);
+            Ok(replica)
         };
-        replica.set_options(options);
-        Ok(replica)
-    };
-    Background::start().await?.run(attached).await?
+        Background::start().await?.run(attached).await?
+    })
 }
 
 async fn follow(cluster: Cluster) {

@@ -1,6 +1,7 @@
 //! One group as a value: it takes what the node hands in, and passes the results of each part to the others.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -403,6 +404,11 @@ impl Group {
             self.changes.poll_timeout(cx.now()),
             self.tenures.poll_timeout(cx.now(), &self.state),
         ])
+    }
+
+    pub(crate) fn set_request_timeout(&mut self, now: Instant, timeout: Duration, leader_wait: Duration) {
+        self.proposals.set_timeout(now, timeout, leader_wait);
+        self.reads.set_leader_wait(now, leader_wait);
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Instant) {

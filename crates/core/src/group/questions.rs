@@ -46,6 +46,10 @@ impl Questions {
         self.waiting.len()
     }
 
+    pub(super) fn end_by(&mut self, deadline: Instant) {
+        self.waiting.iter_mut().for_each(|waiting| waiting.deadline = waiting.deadline.min(deadline));
+    }
+
     /// Deadlines must not fall.
     pub(super) fn push(&mut self, request: RequestId, deadline: Instant) {
         self.waiting.push_back(Waiting { request, deadline, asked_as: None });

@@ -137,6 +137,13 @@ impl Reads {
         }
     }
 
+    /// A shorter wait also holds for the reads that wait, counted from `now`.
+    pub(super) fn set_leader_wait(&mut self, now: Instant, wait: Duration) {
+        if wait < std::mem::replace(&mut self.leader_wait, wait) {
+            self.questions.iter_mut().for_each(|questions| questions.end_by(now + wait));
+        }
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.waiting() == 0
     }

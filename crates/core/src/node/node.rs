@@ -1,6 +1,7 @@
 //! One node as a value: it takes inputs, and passes the results of each part to the others.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -119,6 +120,11 @@ impl Node {
         if let Some(due) = due {
             self.cx.feed_swim(swim::Input::Lateness(self.cx.now().since(due)));
         }
+    }
+
+    /// Replaces `submit_deadline` and `leader_wait` of the options, within a turn.
+    pub fn set_request_timeout(&mut self, timeout: Duration, leader_wait: Duration) {
+        self.group.set_request_timeout(self.cx.now(), timeout, leader_wait);
     }
 
     pub fn handle(&mut self, input: Input) {

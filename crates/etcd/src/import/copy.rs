@@ -5,6 +5,7 @@ use std::error::Error;
 
 use bytes::Bytes;
 use prost::Message as _;
+use slimcluster::discovery::BoxFuture;
 use tonic::{Code, Status};
 
 use super::client::{Client, Endpoint, explain};
@@ -54,25 +55,12 @@ pub async fn import(
     to: &Endpoint,
     mut progress: impl FnMut(u64, u64),
 ) -> Result<Imported, ImportError> {
-    let source = from.connect().await.map_err(|error| failure(from, &*error))?;
-    let target = to.connect().await.map_err(|error| failure(to, &*error))?;
-    let mut copy = Copying {
-        from,
-        to,
-        source,
-        target,
-        step: Default::default(),
-        step_bytes: 0,
-        leases: Default::default(),
-        keys: 0,
-    };
-    copy.send().await?;
-
+    let mut copy = Copying::begin(from, to).await?;
     let (source_revision, total) = copy.size_of_source().await?;
     let mut range = RangeRequest { revision: source_revision, limit: PAGE_MIN, ..all_keys() };
     let mut read = 0;
     loop {
-        let page: RangeResponse = copy.ask(RANGE, range.clone()).await?;
+        let page = copy.read_page(range.clone()).await?;
         let Some(last) = page.kvs.last() else { break };
         range.key = [&last.key[..], b"\0"].concat().into();
         // etcd counts all remaining keys for each page, so small keys need long pages.
@@ -83,21 +71,7 @@ pub async fn import(
         }
         progress(read, total);
     }
-    for lease in copy.ask::<LeasesResponse>("/etcdserverpb.Lease/LeaseLeases", Empty {}).await?.leases {
-        copy.add_lease(lease.id).await?;
-    }
-
-    let last_revision = copy.size_of_source().await?.0.max(1);
-    copy.step.revision = last_revision;
-    let revision = copy.send().await?;
-    let leases = copy.leases.values().filter(|exists| **exists).count() as u64;
-    Ok(Imported {
-        keys: copy.keys,
-        leases,
-        source_revision,
-        missed_revisions: last_revision - source_revision,
-        revision,
-    })
+    copy.finish(source_revision).await
 }
 
 struct Copying<'a> {
@@ -112,25 +86,71 @@ struct Copying<'a> {
     keys: u64,
 }
 
-impl Copying<'_> {
+impl<'a> Copying<'a> {
+    fn begin(from: &'a Endpoint, to: &'a Endpoint) -> BoxFuture<'a, Result<Self, ImportError>> {
+        Box::pin(async move {
+            let source = from.connect().await.map_err(|error| failure(from, &*error))?;
+            let target = to.connect().await.map_err(|error| failure(to, &*error))?;
+            let mut copy = Copying {
+                from,
+                to,
+                source,
+                target,
+                step: Default::default(),
+                step_bytes: 0,
+                leases: Default::default(),
+                keys: 0,
+            };
+            copy.send().await?;
+            Ok(copy)
+        })
+    }
+
+    /// Adds the leases without keys, and sends the last step.
+    fn finish(&mut self, source_revision: i64) -> BoxFuture<'_, Result<Imported, ImportError>> {
+        Box::pin(async move {
+            for lease in self.ask::<LeasesResponse>("/etcdserverpb.Lease/LeaseLeases", Empty {}).await?.leases {
+                self.add_lease(lease.id).await?;
+            }
+
+            let last_revision = self.size_of_source().await?.0.max(1);
+            self.step.revision = last_revision;
+            let revision = self.send().await?;
+            let leases = self.leases.values().filter(|exists| **exists).count() as u64;
+            Ok(Imported {
+                keys: self.keys,
+                leases,
+                source_revision,
+                missed_revisions: last_revision - source_revision,
+                revision,
+            })
+        })
+    }
+
+    fn read_page(&self, range: RangeRequest) -> BoxFuture<'_, Result<RangeResponse, ImportError>> {
+        Box::pin(self.ask(RANGE, range))
+    }
+
     /// The revision, and the number of keys.
     async fn size_of_source(&self) -> Result<(i64, u64), ImportError> {
-        let all: RangeResponse = self.ask(RANGE, RangeRequest { count_only: true, ..all_keys() }).await?;
+        let all = self.read_page(RangeRequest { count_only: true, ..all_keys() }).await?;
         Ok((all.header.unwrap_or_default().revision, all.count.unsigned_abs()))
     }
 
     /// Leaves out a key whose lease has ended during the copy.
-    async fn add_key(&mut self, kv: KeyValue) -> Result<(), ImportError> {
-        if kv.key.len() + kv.value.len() > REQUEST_BYTES_MAX {
-            let key = String::from_utf8_lossy(&kv.key[..kv.key.len().min(200)]);
-            return Err(ImportError::NotImported(format!("the key {key:?} exceeds 1.5 MiB: shorten or delete it")));
-        }
-        if kv.lease == 0 || self.add_lease(kv.lease).await? {
-            self.make_room(kv.encoded_len()).await?;
-            self.step.kvs.push(kv);
-            self.keys += 1;
-        }
-        Ok(())
+    fn add_key(&mut self, kv: KeyValue) -> BoxFuture<'_, Result<(), ImportError>> {
+        Box::pin(async move {
+            if kv.key.len() + kv.value.len() > REQUEST_BYTES_MAX {
+                let key = String::from_utf8_lossy(&kv.key[..kv.key.len().min(200)]);
+                return Err(ImportError::NotImported(format!("the key {key:?} exceeds 1.5 MiB: shorten or delete it")));
+            }
+            if kv.lease == 0 || self.add_lease(kv.lease).await? {
+                self.make_room(kv.encoded_len()).await?;
+                self.step.kvs.push(kv);
+                self.keys += 1;
+            }
+            Ok(())
+        })
     }
 
     async fn add_lease(&mut self, id: i64) -> Result<bool, ImportError> {

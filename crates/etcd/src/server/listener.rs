@@ -28,6 +28,7 @@ use super::password::User;
 use super::routes::{CALLS_MAX, Routes};
 use super::socket::Socket;
 use super::tls::Tls;
+use crate::boxed::SyncBoxFuture;
 use crate::service::{Node, URL_TAG};
 
 /// Serves clients of etcd at a loopback address, until the node stops. [`Server::builder`] has further settings.
@@ -67,46 +68,48 @@ impl Server {
         cluster.serve_with(self.run(cluster)).await
     }
 
-    async fn run(mut self, cluster: &Cluster) -> slimcluster::Result<()> {
-        let url = self.url.take().unwrap_or_else(|| self.default_url(cluster));
-        cluster.tag(URL_TAG, &url)?;
-        let Some(node) = Node::attach(cluster).await? else { return Ok(()) };
-        let listener = TcpListener::from_std(self.listener)?;
-        let user = self.user.map(|(name, password)| User::new(cluster.cluster_id(), name, &password));
-        let routes = Arc::new(Routes::new(Arc::clone(&node), url.clone(), user));
-        tracing::info!(node = cluster.node_name(), "serving etcd on {}, advertised as {url}", self.address);
+    fn run(mut self, cluster: &Cluster) -> SyncBoxFuture<'_, slimcluster::Result<()>> {
+        Box::pin(async move {
+            let url = self.url.take().unwrap_or_else(|| self.default_url(cluster));
+            cluster.tag(URL_TAG, &url)?;
+            let Some(node) = Node::attach(cluster).await? else { return Ok(()) };
+            let listener = TcpListener::from_std(self.listener)?;
+            let user = self.user.map(|(name, password)| User::new(cluster.cluster_id(), name, &password));
+            let routes = Arc::new(Routes::new(Arc::clone(&node), url.clone(), user));
+            tracing::info!(node = cluster.node_name(), "serving etcd on {}, advertised as {url}", self.address);
 
-        let mut upkeep = JoinSet::new();
-        let mut connections = JoinSet::new();
-        let mut is_full = false;
-        upkeep.spawn(node.keep_up(self.bytes_max));
-        let mut stopping = pin!(cluster.stopping());
-        loop {
-            let accepted = tokio::select! {
-                () = &mut stopping => break,
-                Some(_) = connections.join_next() => continue,
-                accepted = listener.accept() => accepted,
-            };
-            match accepted {
-                Ok((stream, client)) if has_room(&stream, connections.len()) => {
-                    is_full = false;
-                    connections.spawn(connect(
-                        Arc::clone(&routes),
-                        self.tls.as_mut().map(Tls::acceptor),
-                        stream,
-                        client,
-                    ));
+            let mut upkeep = JoinSet::new();
+            let mut connections = JoinSet::new();
+            let mut is_full = false;
+            upkeep.spawn(node.keep_up(self.bytes_max));
+            let mut stopping = pin!(cluster.stopping());
+            loop {
+                let accepted = tokio::select! {
+                    () = &mut stopping => break,
+                    Some(_) = connections.join_next() => continue,
+                    accepted = listener.accept() => accepted,
+                };
+                match accepted {
+                    Ok((stream, client)) if has_room(&stream, connections.len()) => {
+                        is_full = false;
+                        connections.spawn(connect(
+                            Arc::clone(&routes),
+                            self.tls.as_mut().map(Tls::acceptor),
+                            stream,
+                            client,
+                        ));
+                    }
+                    Ok(_) if std::mem::replace(&mut is_full, true) => {}
+                    Ok(_) => {
+                        tracing::warn!("the port for etcd is full at {} clients: raise `ulimit -n`", connections.len())
+                    }
+                    Err(_) => sleep(ACCEPT_PAUSE).await,
                 }
-                Ok(_) if std::mem::replace(&mut is_full, true) => {}
-                Ok(_) => {
-                    tracing::warn!("the port for etcd is full at {} clients: raise `ulimit -n`", connections.len())
-                }
-                Err(_) => sleep(ACCEPT_PAUSE).await,
             }
-        }
-        drop(listener);
-        let _ = timeout(GOODBYE_MAX, async { while connections.join_next().await.is_some() {} }).await;
-        Ok(())
+            drop(listener);
+            let _ = timeout(GOODBYE_MAX, async { while connections.join_next().await.is_some() {} }).await;
+            Ok(())
+        })
     }
 
     fn default_url(&self, cluster: &Cluster) -> String {

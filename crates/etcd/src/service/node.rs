@@ -79,7 +79,7 @@ impl Node {
 
     pub async fn wait_until_open(&self) -> Result<()> {
         if self.opened.borrow().is_err() {
-            let _ = timeout(OPENING_MAX, self.opened.subscribe().wait_for(Result::is_ok)).await;
+            let _ = timeout(self.wait_of_at_least(OPENING_MAX), self.opened.subscribe().wait_for(Result::is_ok)).await;
         }
         self.opened.borrow().clone()
     }
@@ -91,6 +91,11 @@ impl Node {
             () = self.cluster().stopping() => Refusal::Stopped.into(),
             _ = has_leader.wait_for(|has_leader| !has_leader), if needs_leader => Refusal::NoLeader.into(),
         }
+    }
+
+    /// A node with a longer `request_timeout` gives its other waits that time, too.
+    fn wait_of_at_least(&self, time: Duration) -> Duration {
+        time.max(self.cluster().request_timeout())
     }
 
     /// The store with every write that any node has acknowledged.
@@ -126,7 +131,11 @@ impl Node {
         let mut head = None;
         let mut _turn = None;
         if bytes.len() > PART_BYTES_MAX {
-            _turn = Some(timeout(PATIENCE, self.large_write.acquire()).await.or(Err(Refusal::TooManyRequests))?);
+            _turn = Some(
+                timeout(self.wait_of_at_least(PATIENCE), self.large_write.acquire())
+                    .await
+                    .or(Err(Refusal::TooManyRequests))?,
+            );
             head = match self.submit(Command::Head(bytes.split_to(PART_BYTES_MAX))).await? {
                 (_, Reply::Id(id)) => Some(id),
                 (_, other) => return Err(unexpected(&other)),

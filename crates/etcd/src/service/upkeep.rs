@@ -9,6 +9,7 @@ use slimcluster::{Cluster, MessagePack, ReplicateError, Status};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::node::{Node, Result, submit_error};
+use crate::boxed::SyncBoxFuture;
 use crate::proto::{Header, Refusal};
 use crate::store::{Command, HISTORY_MIN, Store};
 
@@ -28,11 +29,13 @@ pub async fn attach_when_used(cluster: &Cluster) -> slimcluster::Result<()> {
 
 impl Node {
     /// Returns `None` if the node is stopping.
-    pub async fn attach(cluster: &Cluster) -> slimcluster::Result<Option<Arc<Node>>> {
-        match cluster.replicate_with(Store::NAME, MessagePack).await {
-            Err(ReplicateError::ShuttingDown) => Ok(None),
-            store => Ok(Some(Arc::new(Node::new(store?)))),
-        }
+    pub fn attach(cluster: &Cluster) -> SyncBoxFuture<'_, slimcluster::Result<Option<Arc<Node>>>> {
+        Box::pin(async move {
+            match cluster.replicate_with(Store::NAME, MessagePack).await {
+                Err(ReplicateError::ShuttingDown) => Ok(None),
+                store => Ok(Some(Arc::new(Node::new(store?)))),
+            }
+        })
     }
 
     /// This must run as long as the node serves clients.

@@ -1,13 +1,14 @@
 //! A program that has only rusqlite.
 
 use rusqlite::Connection;
+use slimcluster::Cluster;
 use slimcluster::testing::TestCluster;
 use slimcluster_harness::eventually;
 use slimcluster_outbox::{INSERT, Outbox, param};
 use slimcluster_queue::{NewJob, Queue, Queues};
 use slimcluster_vfs::DatabaseFile;
 
-use super::{DAY, HANG, IS_EMPTY, KEEP_ROWS, SECOND, take, until_metric};
+use super::{DAY, HANG, IS_EMPTY, KEEP_ROWS, SECOND, has_metric, take};
 
 struct Shop {
     db: DatabaseFile,
@@ -63,14 +64,15 @@ async fn only_committed_jobs_are_queued_in_the_order_of_their_commits() {
 #[tokio::test]
 async fn a_crash_between_push_and_deletion_adds_no_job_even_after_a_year() {
     let mut test = start(3).await;
-    let leader = test.ready().await.unwrap();
     test[0].connect().execute_batch(KEEP_ROWS).unwrap();
     let keyed = |number| NewJob::new(number).idempotency_key("key", 3_600 * SECOND);
     let unique = |number| NewJob::new(number).unique_while_waiting("name");
     test[0].push([1.into(), keyed(2), keyed(3), unique(4), unique(5)], "COMMIT");
-    until_metric(test.node(leader), "blocked_queues", 1).await;
+    let is_blocked = |node: &Cluster| node.is_leader() && has_metric(node, "blocked_queues", 1);
+    eventually(HANG, "a blocked relay", async || test.nodes().any(is_blocked)).await;
     assert_eq!(take(&test[0].jobs).await, [1, 2, 4]);
 
+    let leader = test.ready().await.unwrap();
     test.crash(leader).await.unwrap();
     test.restart(leader).await.unwrap();
     test.ready().await.unwrap();

@@ -21,8 +21,11 @@ const KEEP_ROWS: &str = "CREATE TRIGGER keep BEFORE DELETE ON slimcluster_outbox
 const IS_EMPTY: &str = "SELECT 1 WHERE NOT EXISTS (SELECT 1 FROM slimcluster_outbox)";
 
 async fn until_metric(node: &Cluster, column: &str, value: u64) {
-    let line = format!("slimcluster_outbox_{column}{{outbox=\"shop\"}} {value}\n");
-    eventually(HANG, &line, async || node.metrics().to_string().contains(&line)).await;
+    eventually(HANG, &format!("{column} = {value}"), async || has_metric(node, column, value)).await;
+}
+
+fn has_metric(node: &Cluster, column: &str, value: u64) -> bool {
+    node.metrics().to_string().contains(&format!("slimcluster_outbox_{column}{{outbox=\"shop\"}} {value}\n"))
 }
 
 /// Removes the jobs from the queue, and returns their payloads.

@@ -42,9 +42,11 @@ pub(super) struct Setup {
     pub queue: Arc<str>,
     pub work: Work,
     pub isolation: Arc<Isolation>,
-    pub handler: Box<dyn Fn(Claimed, Hold) -> Boxed<'static, Ending> + Send + Sync>,
+    pub handler: Handler,
     pub stop: watch::Receiver<Option<Duration>>,
 }
+
+type Handler = Box<dyn Fn(Claimed, Hold) -> Boxed<'static, Ending> + Send + Sync>;
 
 impl Work {
     /// The worker runs up to this many jobs at a time: 1 to 65,536.
@@ -111,17 +113,18 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
                 }
             })
         };
-        let work = work.into().checked()?;
-        let (stop, is_stopped) = watch::channel(None);
-        let service = Arc::clone(&self.service);
-        let queue = Arc::clone(&self.name);
-        let isolation = Isolation::of(self.cluster().node_id());
-        let setup = Setup { service, queue, work, isolation, handler: Box::new(handler), stop: is_stopped };
-        Ok(Worker { queue: Arc::clone(&self.name), stop, task: tokio::spawn(runner::run_all(Arc::new(setup))) })
+        Ok(Worker::start(Arc::clone(&self.service), Arc::clone(&self.name), work.into().checked()?, Box::new(handler)))
     }
 }
 
 impl Worker {
+    fn start(service: Arc<QueueService>, queue: Arc<str>, work: Work, handler: Handler) -> Worker {
+        let (stop, is_stopped) = watch::channel(None);
+        let isolation = Isolation::of(service.store.cluster().node_id());
+        let setup = Setup { service, queue: Arc::clone(&queue), work, isolation, handler, stop: is_stopped };
+        Worker { queue, stop, task: tokio::spawn(runner::run_all(Arc::new(setup))) }
+    }
+
     /// Takes no more jobs, and waits until the running ones have ended. After `time`, the remaining handlers are
     /// dropped, and their jobs go to other workers without losing an attempt.
     pub async fn stop(self, time: Duration) {

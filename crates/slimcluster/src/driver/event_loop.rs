@@ -94,6 +94,11 @@ impl<O: ApplyObserver> EventLoop<O> {
         self.shared.inbox.take(work);
         let now = self.clock.now();
         self.node.begin_turn(now, self.shared.settings.time.wall());
+        #[cfg(feature = "testing")]
+        {
+            let timeout = self.shared.settings.request_timeout.now();
+            self.node.set_request_timeout(timeout, timeout.mul_f64(super::start::LEADER_WAIT_SHARE));
+        }
         for arrival in self.arrivals.take() {
             self.network.arrived(arrival, &mut self.node);
         }

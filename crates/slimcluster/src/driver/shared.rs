@@ -293,7 +293,7 @@ impl Shared {
 
     /// When a call that begins now must have its answer.
     pub fn deadline(&self) -> Instant {
-        Instant::now() + self.settings.request_timeout
+        Instant::now() + self.settings.request_timeout.now()
     }
 
     /// Tells the application that a stop has begun. This does not stop the node.

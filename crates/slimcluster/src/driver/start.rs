@@ -279,8 +279,8 @@ fn consensus_options(
         },
         replace_after: raft.replace_after,
         proposals: ProposalOptions {
-            submit_deadline: settings.request_timeout,
-            leader_wait: settings.request_timeout.mul_f64(LEADER_WAIT_SHARE),
+            submit_deadline: settings.request_timeout.now(),
+            leader_wait: settings.request_timeout.now().mul_f64(LEADER_WAIT_SHARE),
             ..ProposalOptions::default()
         },
     }
@@ -363,4 +363,4 @@ pub(crate) fn random_u128() -> Result<u128, StartError> {
 const RESTART_WITHIN: Duration = Duration::from_secs(60);
 // A command that finds no leader within this share of the request timeout fails as not committed. The rest of the time
 // is for the leader's answer.
-const LEADER_WAIT_SHARE: f64 = 0.8;
+pub(super) const LEADER_WAIT_SHARE: f64 = 0.8;

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 
 use super::position::EventPosition;
 use super::subscriber::{Emitted, EventError};
+use crate::boxed::SyncBoxFuture;
 use crate::driver::{Request, Shared, Wakers};
 use crate::error::{ReadError, Refused, SubmitError};
 use crate::time::until;
@@ -42,34 +43,35 @@ impl Attachment {
 
     /// Waits until the machine is attached and has its state. Commands carry its id instead of its name. A log entry
     /// assigns the id once the cluster has formed.
-    pub async fn machine_id(&self, deadline: Instant) -> Result<MachineId, io::Refused> {
-        let shared = self.cluster.shared();
-        if let Some(id) = shared.machines.borrow().get(&*self.name) {
-            return Ok(*self.id.get_or_init(|| *id));
-        }
-        // If this node cannot serve requests, this finds out at once.
-        read_index(shared, false, deadline).await?;
-        let mut machines = shared.machines.subscribe();
-        let mut applied = shared.applied.subscribe();
-        let known = machines.wait_for(|machines| machines.contains_key(&*self.name));
-        let waited = tokio::select! {
-            waited = until(deadline, known) => waited,
-            Ok(_) = applied.wait_for(|applied| applied.halted.is_some()) => return Err(io::Refused::Failed),
-            () = shared.wait_stopped() => return Err(io::Refused::ShuttingDown),
-        };
-        match waited {
-            Some(Ok(machines)) => machines.get(&*self.name).copied().ok_or(io::Refused::NoLeader),
-            Some(Err(_)) => Err(io::Refused::ShuttingDown),
-            None => Err(io::Refused::NoLeader),
-        }
+    pub fn machine_id(&self, deadline: Instant) -> SyncBoxFuture<'_, Result<MachineId, io::Refused>> {
+        Box::pin(async move {
+            let shared = self.cluster.shared();
+            if let Some(id) = shared.machines.borrow().get(&*self.name) {
+                return Ok(*self.id.get_or_init(|| *id));
+            }
+            // If this node cannot serve requests, this finds out at once.
+            read_index(shared, false, deadline).await?;
+            let mut machines = shared.machines.subscribe();
+            let mut applied = shared.applied.subscribe();
+            let known = machines.wait_for(|machines| machines.contains_key(&*self.name));
+            let waited = tokio::select! {
+                waited = until(deadline, known) => waited,
+                Ok(_) = applied.wait_for(|applied| applied.halted.is_some()) => return Err(io::Refused::Failed),
+                () = shared.wait_stopped() => return Err(io::Refused::ShuttingDown),
+            };
+            match waited {
+                Some(Ok(machines)) => machines.get(&*self.name).copied().ok_or(io::Refused::NoLeader),
+                Some(Err(_)) => Err(io::Refused::ShuttingDown),
+                None => Err(io::Refused::NoLeader),
+            }
+        })
     }
 
     pub async fn known_id(&self) -> Result<MachineId, Refused> {
         if let Some(id) = self.id.get() {
             return Ok(*id);
         }
-        // The box keeps this rare wait out of every caller's future.
-        let id = Box::pin(self.machine_id(self.cluster.shared().deadline())).await;
+        let id = self.machine_id(self.cluster.shared().deadline()).await;
         id.map_err(|refused| self.refused(refused))
     }
 }
@@ -133,7 +135,7 @@ impl Attachment {
     pub async fn catch_up(&self, by_lease: bool, deadline: Instant) -> Result<(), ReadError> {
         let shared = self.cluster.shared();
         if self.id.get().is_none() {
-            Box::pin(self.machine_id(deadline)).await.map_err(|refused| ReadError::new(refused, shared))?;
+            self.machine_id(deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
         }
         let index = read_index(shared, by_lease, deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
         wait_applied(shared, index, deadline).await

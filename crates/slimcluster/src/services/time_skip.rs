@@ -44,6 +44,6 @@ impl Cluster {
     }
 
     async fn tell(&self, command: Command) -> Result<Reply, BoxError> {
-        Ok(self.coordination()?.submit_within(self.shared().settings.request_timeout, command).await?)
+        Ok(self.coordination()?.submit_within(self.shared().settings.request_timeout.now(), command).await?)
     }
 }

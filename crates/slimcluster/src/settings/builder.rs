@@ -16,6 +16,7 @@ use super::environment::{self, BUILD, REQUIRE_TOKEN};
 use super::membership::Membership;
 use super::naming::Naming;
 use super::node::{PlugIns, Settings};
+use super::request_timeout::RequestTimeout;
 use super::values;
 use crate::discovery::{Discover, Seeds, check_address_text};
 use crate::error::StartError;
@@ -84,6 +85,12 @@ impl ClusterBuilder {
     pub(crate) fn in_test(mut self, time: Arc<crate::time::Time>) -> Self {
         self.settings.time = time;
         self.claims.covers_all = true;
+        self
+    }
+
+    #[cfg(feature = "testing")]
+    pub(crate) fn varying_request_timeout(mut self, timeout: RequestTimeout) -> Self {
+        self.settings.request_timeout = timeout;
         self
     }
 
@@ -216,7 +223,7 @@ impl ClusterBuilder {
 
     /// How long a submit or a read may take before it fails. Default: 5 s.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
-        self.settings.request_timeout = timeout;
+        self.settings.request_timeout = RequestTimeout::Fixed(timeout);
         self
     }
 
@@ -323,7 +330,7 @@ impl ClusterBuilder {
         if let Some(http) = &settings.meta.http {
             check_http(http)?;
         }
-        if settings.request_timeout < REQUEST_TIMEOUT_MIN || settings.request_timeout > REQUEST_TIMEOUT_MAX {
+        if !(REQUEST_TIMEOUT_MIN..=REQUEST_TIMEOUT_MAX).contains(&settings.request_timeout.now()) {
             return Err(StartError::option(
                 "request_timeout",
                 format!("{:?}", settings.request_timeout),

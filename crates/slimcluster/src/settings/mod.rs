@@ -24,6 +24,7 @@ mod environment;
 pub(crate) mod membership;
 mod naming;
 mod node;
+pub(crate) mod request_timeout;
 mod timing;
 pub(crate) mod values;
 

@@ -1,13 +1,13 @@
 //! The settings of one node, with their defaults. [`ClusterBuilder`](crate::ClusterBuilder) explains each of them.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use slimcluster_core::swim::Meta;
 use slimcluster_seal::Keyring;
 
 use super::consensus::Raft;
 use super::membership::{Membership, Swim};
+use super::request_timeout::{REQUEST_TIMEOUT_DEFAULT, RequestTimeout};
 use crate::discovery::{Discover, Seeds};
 use crate::serialization::Serialization;
 use crate::storage::Storage;
@@ -36,7 +36,7 @@ pub(crate) struct Settings {
     pub membership: Membership,
     pub consensus: Option<Raft>,
     pub seeds: Seeds,
-    pub request_timeout: Duration,
+    pub request_timeout: RequestTimeout,
     pub memory_limit: Option<u64>,
     pub handle_signals: bool,
     pub stable_identity: bool,
@@ -69,7 +69,7 @@ impl Settings {
             membership: Membership::Swim(Swim::lan()),
             consensus: None,
             seeds: Seeds::new([] as [String; 0]),
-            request_timeout: REQUEST_TIMEOUT_DEFAULT,
+            request_timeout: RequestTimeout::Fixed(REQUEST_TIMEOUT_DEFAULT),
             memory_limit: None,
             handle_signals: true,
             stable_identity: true,
@@ -102,4 +102,3 @@ impl Default for PlugIns {
 }
 
 pub(super) const PORT_DEFAULT: u16 = 60001;
-const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);

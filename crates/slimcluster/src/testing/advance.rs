@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::cluster::{PATIENCE, TestCluster, check_clock, ready, wait_for};
 use super::error::TestError;
 use crate::Cluster;
+use crate::boxed::SyncBoxFuture;
 use crate::error::BoxError;
 use crate::services::tasks::TaskStage;
 
@@ -51,34 +52,41 @@ fn have_tasks_begun(nodes: &[Cluster]) -> bool {
         && nodes.iter().all(|node| node.have_schedules_begun() && node.have_shards_settled())
 }
 
-async fn jump(leader: &Cluster, connected: &[Cluster], cut: &[Cluster], time: Duration) -> Result<(), BoxError> {
-    let mut presences = Vec::new();
-    for cluster in connected {
-        presences.push(cluster.outlast(time).await?);
-    }
-    for cluster in cut {
-        cluster.end_locks().await;
-    }
-    let goal = leader.log_time().await? + time;
-    let began = Instant::now();
-    leader.time().skip(time);
-    loop {
-        // The leader may change before an entry has the new time.
-        connected.iter().for_each(|cluster| cluster.skip_to(goal));
-        let has_jumped = leader.log_time().await? >= goal;
-        // A state machine may need several entries for the work that is due.
-        if has_jumped && leader.shared().applied.borrow().deadline.is_none_or(|deadline| deadline > goal) {
-            break;
+fn jump<'a>(
+    leader: &'a Cluster,
+    connected: &'a [Cluster],
+    cut: &'a [Cluster],
+    time: Duration,
+) -> SyncBoxFuture<'a, Result<(), BoxError>> {
+    Box::pin(async move {
+        let mut presences = Vec::new();
+        for cluster in connected {
+            presences.push(cluster.outlast(time).await?);
         }
-        if began.elapsed() > PATIENCE {
-            return Err(format!("a state machine still has a deadline in the past after {PATIENCE:?}").into());
+        for cluster in cut {
+            cluster.end_locks().await;
         }
-    }
-    for presence in presences {
-        presence.release().await?;
-    }
-    for cluster in connected {
-        cluster.catch_up().await?;
-    }
-    Ok(())
+        let goal = leader.log_time().await? + time;
+        let began = Instant::now();
+        leader.time().skip(time);
+        loop {
+            // The leader may change before an entry has the new time.
+            connected.iter().for_each(|cluster| cluster.skip_to(goal));
+            let has_jumped = leader.log_time().await? >= goal;
+            // A state machine may need several entries for the work that is due.
+            if has_jumped && leader.shared().applied.borrow().deadline.is_none_or(|deadline| deadline > goal) {
+                break;
+            }
+            if began.elapsed() > PATIENCE {
+                return Err(format!("a state machine still has a deadline in the past after {PATIENCE:?}").into());
+            }
+        }
+        for presence in presences {
+            presence.release().await?;
+        }
+        for cluster in connected {
+            cluster.catch_up().await?;
+        }
+        Ok(())
+    })
 }

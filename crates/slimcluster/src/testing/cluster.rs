@@ -11,6 +11,8 @@ use tokio::task::JoinSet;
 
 use super::error::TestError;
 use super::network::Network;
+use super::timeouts::Timeouts;
+use crate::boxed::SyncBoxFuture;
 use crate::discovery::BoxFuture;
 use crate::driver::Request;
 use crate::error::{BoxError, StartError};
@@ -30,6 +32,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// `test[0]` is the value that the setup has returned for node 0, such as a [`Replicated`](crate::Replicated) or a
 /// router. After a crash it is still there, and answers like a stopped node. Dropping the cluster ends all nodes and
 /// removes their data.
+///
+/// A request may take 30 s while its node can reach a majority, because the machine may be busy. On other nodes, it
+/// fails after the usual 5 s. [`ClusterBuilder::request_timeout`] replaces both times.
 pub struct TestCluster<T> {
     nodes: Vec<(Cluster, T)>,
     plan: Plan<T>,
@@ -41,6 +46,7 @@ struct Plan<T> {
     settings: Box<dyn Fn(usize, ClusterBuilder) -> ClusterBuilder + Send + Sync>,
     setup: Arc<dyn Fn(Cluster) -> BoxFuture<'static, Result<T, BoxError>> + Send + Sync>,
     network: Network,
+    timeouts: Arc<Timeouts>,
     time: Arc<Time>,
     data: TempDir,
 }
@@ -77,11 +83,13 @@ impl<T: Send + 'static> TestCluster<T> {
             return Err(StartError::option("count", count, format!("a test cluster has 1 to {NODES_MAX} nodes")).into());
         }
         check_clock()?;
+        let network = Network::default();
         let plan = Plan {
             count,
             settings: Box::new(settings),
             setup: Arc::new(move |cluster| Box::pin(setup(cluster))),
-            network: Network::default(),
+            timeouts: Timeouts::new(count, network.clone()),
+            network,
             time: Arc::default(),
             data: tempfile::Builder::new().prefix("slimcluster-test-").tempdir()?,
         };
@@ -129,6 +137,8 @@ impl<T> TestCluster<T> {
     }
 
     /// Waits until all nodes that run and are not cut off have caught up with one leader. Returns its number.
+    ///
+    /// On a busy machine, the leader can change without a fault. Ask again each time that you need the leader.
     ///
     /// # Errors
     /// That has not happened within 30 s, for example because a majority is down.
@@ -204,11 +214,14 @@ impl<T> Plan<T> {
             // With a mere number, the nodes would wait a second for further ones.
             .consensus(Raft::initial_names((0..self.count).map(name_of)).replace_after(REPLACE_AFTER))
             .storage(Wal::at(self.directory(node)))
+            .varying_request_timeout(self.timeouts.of_port(port_of(node)))
             .handle_signals(false);
         let builder = (self.settings)(node, builder).in_test(Arc::clone(&self.time));
         let setup = Arc::clone(&self.setup);
+        let timeouts = Arc::clone(&self.timeouts);
         async move {
             let cluster = builder.start().await?;
+            timeouts.on_start(port_of(node), &cluster);
             match setup(cluster.clone()).await {
                 Ok(value) => Ok((node, (cluster, value))),
                 Err(error) => {
@@ -239,35 +252,37 @@ pub(super) fn check_clock() -> Result<(), TestError> {
     if before.elapsed().is_zero() { Err(TestError::PausedClock) } else { Ok(()) }
 }
 
-pub(super) async fn ready(nodes: Vec<(usize, Cluster)>) -> Result<usize, TestError> {
-    let look = || {
-        let leading = nodes.iter().find(|(_, cluster)| cluster.is_leader());
-        for (_, cluster) in &nodes {
-            let status = cluster.status();
-            let follows =
-                leading.is_some_and(|(_, led)| status.leader.as_ref().is_some_and(|it| it.id == led.node_id()));
-            if !follows || !status.ready || status.waiting().is_some() {
-                return Err(format!("{}: {}", cluster.node_name(), status.why_no_leader()));
+pub(super) fn ready(nodes: Vec<(usize, Cluster)>) -> SyncBoxFuture<'static, Result<usize, TestError>> {
+    Box::pin(async move {
+        let look = || {
+            let leading = nodes.iter().find(|(_, cluster)| cluster.is_leader());
+            for (_, cluster) in &nodes {
+                let status = cluster.status();
+                let follows =
+                    leading.is_some_and(|(_, led)| status.leader.as_ref().is_some_and(|it| it.id == led.node_id()));
+                if !follows || !status.ready || status.waiting().is_some() {
+                    return Err(format!("{}: {}", cluster.node_name(), status.why_no_leader()));
+                }
+            }
+            leading.map(|(node, _)| *node).ok_or_else(|| "all nodes are down or cut off".to_owned())
+        };
+        let began = Instant::now();
+        loop {
+            let leader = wait_for(began + PATIENCE, look).await.map_err(|reason| TestError::Unavailable { reason })?;
+            // A status can be outdated, and a read cannot.
+            let mut reads = Ok(());
+            for (_, cluster) in &nodes {
+                reads = reads.and(cluster.catch_up().await);
+            }
+            match reads {
+                Ok(()) if look() == Ok(leader) => return Ok(leader),
+                Err(error) if began.elapsed() >= PATIENCE => {
+                    return Err(TestError::Unavailable { reason: error.to_string() });
+                }
+                _ => tokio::time::sleep(LOOK_EVERY).await,
             }
         }
-        leading.map(|(node, _)| *node).ok_or_else(|| "all nodes are down or cut off".to_owned())
-    };
-    let began = Instant::now();
-    loop {
-        let leader = wait_for(began + PATIENCE, look).await.map_err(|reason| TestError::Unavailable { reason })?;
-        // A status can be outdated, and a read cannot.
-        let mut reads = Ok(());
-        for (_, cluster) in &nodes {
-            reads = reads.and(cluster.catch_up().await);
-        }
-        match reads {
-            Ok(()) if look() == Ok(leader) => return Ok(leader),
-            Err(error) if began.elapsed() >= PATIENCE => {
-                return Err(TestError::Unavailable { reason: error.to_string() });
-            }
-            _ => tokio::time::sleep(LOOK_EVERY).await,
-        }
-    }
+    })
 }
 
 /// Returns the first success of `look`, or its error at the deadline. No single signal covers several nodes.

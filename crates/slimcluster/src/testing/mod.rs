@@ -18,12 +18,13 @@
 //! ```
 
 // * `cluster` starts the nodes and makes their faults, and `network` cuts them off.
-// * `advance` lets time pass.
+// * `advance` lets time pass, and `timeouts` allows for a busy machine.
 
 mod advance;
 mod cluster;
 mod error;
 mod network;
+mod timeouts;
 
 pub use cluster::TestCluster;
 pub use error::TestError;

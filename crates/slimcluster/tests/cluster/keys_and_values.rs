@@ -111,19 +111,22 @@ async fn a_write_that_can_never_succeed_is_refused_with_a_sentence() {
 
 #[tokio::test]
 async fn a_watch_that_is_behind_loses_nothing_if_its_future_is_dropped() {
-    let cluster = alone(&MemoryNetwork::new()).start().await.unwrap();
-    let kv = cluster.kv();
+    let mut nodes = three::<Counter>().await;
+    let kv = nodes.node(0).kv();
     let first = kv.put("n", "first").await.unwrap();
     let mut watch = kv.watch("n");
     assert_eq!(next(&mut watch).await, "n=first");
     for number in 0..100 {
         kv.put("n", number.to_string()).await.unwrap();
     }
+    // Otherwise the leader could answer within the one poll.
+    nodes.cut(0).unwrap();
     tokio::select! {
         biased;
         change = watch.next() => panic!("it should wait for the leader: {change:?}"),
         () = std::future::ready(()) => {}
     }
+    nodes.heal();
     assert_eq!(next(&mut watch).await, "n=0");
     let again = kv.watch("n").from(first);
     assert_eq!(next(&mut kv.watch("n").from(again.revision())).await, "n=0");

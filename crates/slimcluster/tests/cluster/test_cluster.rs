@@ -37,6 +37,32 @@ async fn the_state_survives_crashes_of_all_nodes_and_a_wipe() {
 }
 
 #[tokio::test]
+async fn only_nodes_with_a_majority_have_the_long_request_timeout() {
+    let seconds = |nodes: &TestCluster<_>| Vec::from_iter(nodes.nodes().map(|it| it.request_timeout().as_secs()));
+    let mut nodes = three::<Counter>().await;
+    assert_eq!(seconds(&nodes), [30, 30, 30]);
+    nodes.cut(0).unwrap();
+    assert_eq!(seconds(&nodes), [5, 30, 30]);
+    nodes.node(1).abort().await;
+    assert_eq!(seconds(&nodes), [5, 5, 5]);
+    nodes.heal();
+    nodes.restart(1).await.unwrap();
+    assert_eq!(seconds(&nodes), [30, 30, 30]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_outlasts_a_pause_beyond_the_usual_timeout() {
+    let nodes = three::<Counter>().await;
+    nodes[0].submit(Command::Add(1)).await.unwrap();
+    let (reader, (begun, mut has_begun)) = (nodes[0].clone(), unbounded_channel());
+    // No command is applied during a read.
+    let pause = move |_: &Counter| begun.send(()).map(|()| std::thread::sleep(Duration::from_secs(6)));
+    std::thread::spawn(move || reader.read_local(pause));
+    has_begun.recv().await.unwrap();
+    assert_eq!(nodes[0].submit(Command::Add(1)).await, Ok(2));
+}
+
+#[tokio::test]
 async fn a_node_that_is_cut_off_misses_commands_until_it_is_healed() {
     let mut nodes = three::<Counter>().await;
     let old = nodes.ready().await.unwrap();

@@ -8,6 +8,7 @@ use slimcluster::{Index, Refused, SubmitError};
 use tokio::time::timeout;
 
 use super::statements::Snapshot;
+use crate::boxed::SyncBoxFuture;
 use crate::build::SKIP_VARIABLE;
 use crate::engine::{Engine, unknown_outcome};
 use crate::machine::{Body, Done, Stage, Write};
@@ -44,32 +45,42 @@ impl Shared {
 }
 
 /// Returns `None` if the database has pages.
-pub(crate) async fn write(engine: &Engine, body: &Body, options: &CallOptions) -> Result<Option<Done>> {
-    while let Some(left) = engine.local.legacy.pause_left().filter(|_| engine.local.stage() == Stage::Converting) {
-        let _ = timeout(left, engine.local.reaches(Stage::Pages)).await;
-    }
-    if engine.has_pages(options.within).await? {
-        return Ok(None);
-    }
-    let fenced = options.hold.as_ref().map(|hold| engine.machine.fenced(hold));
-    match fenced.as_ref().unwrap_or(&engine.machine).submit_within(options.within, Write::Sql(body.clone())).await {
-        Ok(Ok(Done::OtherEngine)) => Ok(None),
-        Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) if engine.local.stage() == Stage::Pages => Ok(None),
-        // An image has brought the entry. If the conversion came first, the entry has changed nothing.
-        Err(SubmitError::Reply(_)) if engine.local.stage() == Stage::Pages => {
-            Err(unknown_outcome(&engine.machine).into())
+pub(crate) fn write<'a>(
+    engine: &'a Engine,
+    body: &'a Body,
+    options: &'a CallOptions,
+) -> SyncBoxFuture<'a, Result<Option<Done>>> {
+    Box::pin(async move {
+        while let Some(left) = engine.local.legacy.pause_left().filter(|_| engine.local.stage() == Stage::Converting) {
+            let _ = timeout(left, engine.local.reaches(Stage::Pages)).await;
         }
-        reply => Ok(Some(reply??)),
-    }
+        if engine.has_pages(options.within).await? {
+            return Ok(None);
+        }
+        let fenced = options.hold.as_ref().map(|hold| engine.machine.fenced(hold));
+        match fenced.as_ref().unwrap_or(&engine.machine).submit_within(options.within, Write::Sql(body.clone())).await {
+            Ok(Ok(Done::OtherEngine)) => Ok(None),
+            Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) if engine.local.stage() == Stage::Pages => {
+                Ok(None)
+            }
+            // An image has brought the entry. If the conversion came first, the entry has changed nothing.
+            Err(SubmitError::Reply(_)) if engine.local.stage() == Stage::Pages => {
+                Err(unknown_outcome(&engine.machine).into())
+            }
+            reply => Ok(Some(reply??)),
+        }
+    })
 }
 
 /// Whether a query that began in the stage `before` must run again.
-pub(crate) async fn has_changed_to_pages(engine: &Engine, before: Stage) -> bool {
-    // A blank database closes one engine before it opens the other.
-    if before == Stage::Blank && !engine.pool().is_open() {
-        let _ = engine.machine.latest().await;
-    }
-    before != Stage::Pages && engine.local.stage() == Stage::Pages
+pub(crate) fn has_changed_to_pages(engine: &Engine, before: Stage) -> SyncBoxFuture<'_, bool> {
+    Box::pin(async move {
+        // A blank database closes one engine before it opens the other.
+        if before == Stage::Blank && !engine.pool().is_open() {
+            let _ = engine.machine.latest().await;
+        }
+        before != Stage::Pages && engine.local.stage() == Stage::Pages
+    })
 }
 
 pub(crate) fn slow_entry(engine: &Engine, slow_after: Duration) -> Option<String> {

@@ -27,7 +27,7 @@ mod writing;
 
 pub(crate) use forecast::Forecast;
 pub(crate) use journal::Journal;
-pub(crate) use migrations::Migrations;
+pub(crate) use migrations::{ExactTurn, Migrations};
 pub(crate) use nesting::Nesting;
 pub(crate) use page_file::PageFile;
 pub(crate) use retry::defer_sleep;

@@ -423,6 +423,23 @@ impl Proposals {
         self.resolve(first, |id| Outcome::Unknown { id });
     }
 
+    /// A shorter timeout also holds for the requests that wait, counted from `now`.
+    pub(crate) fn set_timeout(&mut self, now: Instant, timeout: Duration, leader_wait: Duration) {
+        if (timeout, leader_wait) == (self.options.submit_deadline, self.options.leader_wait) {
+            return;
+        }
+        self.options.submit_deadline = timeout;
+        self.options.leader_wait = leader_wait;
+        let shorten = |batch: &mut Batch| {
+            batch.deadline = batch.deadline.min(now + timeout);
+            batch.leader_deadline = batch.leader_deadline.min(now + leader_wait);
+        };
+        self.unnumbered.iter_mut().for_each(shorten);
+        for first in self.pending.select(|batch| batch.origin.is_some()) {
+            self.pending.get_mut(first).into_iter().for_each(shorten);
+        }
+    }
+
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
         if self.paused_until <= now {
             // Clear the pause even if the check below is skipped. A deadline in the past would keep the node awake.
@@ -620,6 +637,19 @@ mod tests {
         proposals.resubmit(at(5_001), app(5), id(2));
         let committed = Outcome::Committed { id: id(2), index: Index(12), reply: Reply::new() };
         assert_eq!(outcomes(&mut proposals), [(5, committed)]);
+    }
+
+    #[test]
+    fn a_shorter_timeout_holds_for_waiting_commands() {
+        let mut proposals = opened();
+        proposals.set_timeout(at(0), Duration::from_secs(30), Duration::from_secs(24));
+        proposals.submit(at(0), app(1), command(1, 1));
+        proposals.runs_for(at(0), LEADER);
+        proposals.set_timeout(at(10_000), Duration::from_secs(5), Duration::from_secs(4));
+        proposals.handle_timeout(at(14_900));
+        assert_eq!(outcomes(&mut proposals), []);
+        proposals.handle_timeout(at(15_000));
+        assert_eq!(outcomes(&mut proposals), [(1, Outcome::Unknown { id: id(1) })]);
     }
 
     #[test]

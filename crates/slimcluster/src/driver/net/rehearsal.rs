@@ -13,6 +13,7 @@ use super::datagrams::DATAGRAM_BYTES_MAX;
 use super::guess::{local_address_towards, serves};
 use super::resolve::ANSWER_WAIT_MAX;
 use super::warnings;
+use crate::discovery::BoxFuture;
 use crate::discovery::{Discover, Seeds};
 use crate::error::StartError;
 use crate::memory::{Heap, Level, Limits};
@@ -45,27 +46,29 @@ pub async fn rehearse(builder: ClusterBuilder) -> (Result<Rehearsal, StartError>
     warnings::collect(take_steps(builder)).await
 }
 
-async fn take_steps(builder: ClusterBuilder) -> Result<Rehearsal, StartError> {
-    let naming = builder.naming();
-    let (settings, plug_ins) = builder.finish().map_err(|error| naming.reword(error))?;
-    let mut options = BindOptions::new(settings.has_key(), settings.allow_insecure);
-    options.address_wait_max = Duration::ZERO;
-    let endpoint = plug_ins.transport.bind(options).await;
-    let mut advertised = None;
-    let mut multicast = None;
-    if let Ok(endpoint) = &endpoint {
-        let sources: [Arc<dyn Discover>; 1] = [Arc::new(settings.seeds.clone())];
-        let address =
-            advertised_within(Duration::ZERO, settings.advertise.as_deref(), endpoint.address, &sources).await;
-        advertised = Some(address.map_err(|error| naming.reword(error)));
-        if let Some(group) = &endpoint.multicast {
-            multicast = Some((group.describe(), echo(&**group).await));
+fn take_steps(builder: ClusterBuilder) -> BoxFuture<'static, Result<Rehearsal, StartError>> {
+    Box::pin(async move {
+        let naming = builder.naming();
+        let (settings, plug_ins) = builder.finish().map_err(|error| naming.reword(error))?;
+        let mut options = BindOptions::new(settings.has_key(), settings.allow_insecure);
+        options.address_wait_max = Duration::ZERO;
+        let endpoint = plug_ins.transport.bind(options).await;
+        let mut advertised = None;
+        let mut multicast = None;
+        if let Ok(endpoint) = &endpoint {
+            let sources: [Arc<dyn Discover>; 1] = [Arc::new(settings.seeds.clone())];
+            let address =
+                advertised_within(Duration::ZERO, settings.advertise.as_deref(), endpoint.address, &sources).await;
+            advertised = Some(address.map_err(|error| naming.reword(error)));
+            if let Some(group) = &endpoint.multicast {
+                multicast = Some((group.describe(), echo(&**group).await));
+            }
         }
-    }
-    let bound = endpoint.map(|endpoint| endpoint.address).map_err(|error| naming.reword(error));
-    let seeds = seeds(settings.seeds.addresses(), bound.as_ref().ok().copied()).await;
-    let cluster_ids = std::iter::once(settings.cluster_id).chain(settings.tidy_cluster_id).collect();
-    Ok(Rehearsal { cluster_ids, memory: memory(settings.memory_limit), bound, advertised, multicast, seeds })
+        let bound = endpoint.map(|endpoint| endpoint.address).map_err(|error| naming.reword(error));
+        let seeds = seeds(settings.seeds.addresses(), bound.as_ref().ok().copied()).await;
+        let cluster_ids = std::iter::once(settings.cluster_id).chain(settings.tidy_cluster_id).collect();
+        Ok(Rehearsal { cluster_ids, memory: memory(settings.memory_limit), bound, advertised, multicast, seeds })
+    })
 }
 
 fn memory(setting: Option<u64>) -> Result<String, String> {

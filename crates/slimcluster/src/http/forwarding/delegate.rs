@@ -104,13 +104,19 @@ impl Delegate {
         if let Place::Here(pass) = self.shared.locator.locate(&key) {
             return Step::Handle(request, pass, None);
         }
-        let is_grpc = grpc::is_call(request.version(), request.headers());
-        match forward::run(self, key, request).await {
-            Routed::Here(request, pass) => Step::Handle(request, pass, None),
-            Routed::Answered(response) => Step::Answer(response),
-            Routed::Failed(response) if is_grpc => Step::Answer(grpc::instead_of(response).await),
-            Routed::Failed(response) => Step::Answer(response),
-        }
+        self.forward(key, request).await
+    }
+
+    fn forward(&self, key: String, request: Request) -> BoxFuture<'_, Step> {
+        Box::pin(async move {
+            let is_grpc = grpc::is_call(request.version(), request.headers());
+            match forward::run(self, key, request).await {
+                Routed::Here(request, pass) => Step::Handle(request, pass, None),
+                Routed::Answered(response) => Step::Answer(response),
+                Routed::Failed(response) if is_grpc => Step::Answer(grpc::instead_of(response).await),
+                Routed::Failed(response) => Step::Answer(response),
+            }
+        })
     }
 
     /// A delegated request is never delegated again, and only the node that it names may handle it.

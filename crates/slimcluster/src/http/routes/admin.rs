@@ -188,7 +188,7 @@ async fn save(cluster: &Cluster) -> Response {
     if is_unsaved && cluster.request_snapshot().is_err() {
         return answers::not_applied("this node is stopping");
     }
-    match timeout(cluster.shared().settings.request_timeout, saved).await {
+    match timeout(cluster.shared().settings.request_timeout.now(), saved).await {
         Ok(saved) => Json(json!({ "index": saved.index.0, "bytes": saved.bytes })).into_response(),
         Err(_) => match cluster.status().problems.iter().find(|problem| problem.kind == ProblemKind::SnapshotFailed) {
             Some(problem) => {

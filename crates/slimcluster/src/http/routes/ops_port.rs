@@ -8,9 +8,10 @@ use std::sync::Arc;
 use axum::routing::get;
 use axum::{Extension, Router};
 use http::{HeaderMap, StatusCode};
-use tokio::net::ToSocketAddrs;
+use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::sync::oneshot;
 
+use crate::boxed::SyncBoxFuture;
 use crate::http::server::serve::{bind, serve_until};
 use crate::http::{answers, headers};
 use crate::spawn::boxed;
@@ -48,6 +49,10 @@ impl Cluster {
                 format!("the address {address} for operators cannot be bound: {error}; {remedy}"),
             )
         })?;
+        self.spawn_ops_server(listener, more)
+    }
+
+    fn spawn_ops_server(&self, listener: TcpListener, more: Router) -> Result<SocketAddr> {
         let bound = listener.local_addr()?;
         self.warn_of_proxies(bound.ip());
         let node = self.node_name();
@@ -76,19 +81,22 @@ impl Cluster {
     pub async fn serve_ops_during<T>(&self, work: impl Future<Output = T>) -> T {
         let Some(address) = &self.shared().settings.http else { return work.await };
         let (working, done) = oneshot::channel::<()>();
-        let served = async {
-            match bind(address, async {}).await {
+        let worked = async {
+            let _working = working;
+            work.await
+        };
+        tokio::join!(self.serve_ops_until(address, done), worked).1
+    }
+
+    fn serve_ops_until<'a>(&'a self, address: &'a str, done: oneshot::Receiver<()>) -> SyncBoxFuture<'a, ()> {
+        Box::pin(async move {
+            match bind(&address, async {}).await {
                 Ok(listener) => serve_until(listener, self.starting_router(), async { drop(done.await) }).await,
                 Err(error) => {
                     tracing::info!(node = self.node_name(), "{address} answers no health checks now: {error}")
                 }
             }
-        };
-        let worked = async {
-            let _working = working;
-            work.await
-        };
-        tokio::join!(served, worked).1
+        })
     }
 
     /// Stands in for the routes of the program until they exist.

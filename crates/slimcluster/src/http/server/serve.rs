@@ -11,6 +11,7 @@ use tokio::net::{TcpListener, ToSocketAddrs, lookup_host};
 use tokio::time::timeout;
 
 use super::accept::Server;
+use crate::discovery::BoxFuture;
 use crate::transport::address_wait::{ADDRESS_WAIT_MAX, AddressWait, Missing, all_absent};
 use crate::transport::ip::bindable;
 use crate::{Cluster, Result, settings};
@@ -37,22 +38,24 @@ impl Cluster {
         self.serve_if_bound(address.to_string(), bound, app).await
     }
 
-    pub(super) async fn serve_if_bound(
+    pub(super) fn serve_if_bound(
         &self,
         address: String,
         bound: io::Result<TcpListener>,
         app: Router,
-    ) -> Result<()> {
-        match bound {
-            Ok(listener) => self.serve_on(listener, app).await,
-            Err(error) => {
-                self.shutdown().await;
-                let sentence = format!(
-                    "the HTTP address {address} cannot be bound: {error}; give an address of this host and a port that is free"
-                );
-                Err(io::Error::new(error.kind(), sentence).into())
+    ) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            match bound {
+                Ok(listener) => self.serve_on(listener, app).await,
+                Err(error) => {
+                    self.shutdown().await;
+                    let sentence = format!(
+                        "the HTTP address {address} cannot be bound: {error}; give an address of this host and a port that is free"
+                    );
+                    Err(io::Error::new(error.kind(), sentence).into())
+                }
             }
-        }
+        })
     }
 
     /// Like [`Cluster::serve`], on a listener that is already bound.
@@ -61,20 +64,26 @@ impl Cluster {
     /// [`Error::Io`](crate::Error::Io) if the listener has no address, and as [`Cluster::serve`]. The node is
     /// stopped, too.
     pub async fn serve_on(&self, listener: TcpListener, app: Router) -> Result<()> {
-        if let Err(error) = self.advertise_listener(&listener) {
-            self.shutdown().await;
-            return Err(error.into());
-        }
-        let mut server = Server::new(app);
-        let served = self.serve_with(async {
-            accept(&mut server, &listener, self.stopping()).await;
-            server.drain(listener).await;
-            io::Result::Ok(())
-        });
-        let served = served.await;
-        // Dropping the server closes the remaining connections.
-        let _ = timeout(LAST_FRAMES, server.connections.all_closed()).await;
-        served
+        self.serve_on_boxed(listener, app).await
+    }
+
+    fn serve_on_boxed(&self, listener: TcpListener, app: Router) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if let Err(error) = self.advertise_listener(&listener) {
+                self.shutdown().await;
+                return Err(error.into());
+            }
+            let mut server = Server::new(app);
+            let served = self.serve_with(async {
+                accept(&mut server, &listener, self.stopping()).await;
+                server.drain(listener).await;
+                io::Result::Ok(())
+            });
+            let served = served.await;
+            // Dropping the server closes the remaining connections.
+            let _ = timeout(LAST_FRAMES, server.connections.all_closed()).await;
+            served
+        })
     }
 
     fn advertise_listener(&self, listener: &TcpListener) -> io::Result<()> {

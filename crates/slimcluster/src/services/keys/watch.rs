@@ -11,6 +11,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::kv::Entry;
+use crate::boxed::SyncBoxFuture;
 use crate::error::ReadError;
 use crate::replicated::Replicated;
 
@@ -141,19 +142,21 @@ impl Watch {
     }
 
     /// Reads the first page of the changes that this watch has missed, or of the present keys.
-    async fn begin(&mut self) -> Result<(), ReadError> {
-        let state = self.state.as_ref().ok_or(ReadError::ShuttingDown)?;
-        let shared = state.cluster().shared();
-        // Subscribe first, so that no change is missed in between.
-        let events = state.cluster().services().keys.watchers.subscribe(self.watcher.prefix());
-        let (keys, through) = state.latest_keys().await?;
-        let is_own = |origin: String| shared.view.load().status.uuid.is_some_and(|own| own.to_string() == origin);
-        if !self.origin.take().is_none_or(is_own) {
-            self.watcher.lose();
-        }
-        self.watcher.read(&keys, through);
-        self.events = Some(events);
-        Ok(())
+    fn begin(&mut self) -> SyncBoxFuture<'_, Result<(), ReadError>> {
+        Box::pin(async move {
+            let state = self.state.as_ref().ok_or(ReadError::ShuttingDown)?;
+            let shared = state.cluster().shared();
+            // Subscribe first, so that no change is missed in between.
+            let events = state.cluster().services().keys.watchers.subscribe(self.watcher.prefix());
+            let (keys, through) = state.latest_keys().await?;
+            let is_own = |origin: String| shared.view.load().status.uuid.is_some_and(|own| own.to_string() == origin);
+            if !self.origin.take().is_none_or(is_own) {
+                self.watcher.lose();
+            }
+            self.watcher.read(&keys, through);
+            self.events = Some(events);
+            Ok(())
+        })
     }
 
     /// Waits for changes, but not beyond the next look. Returns `None` if the node has stopped.

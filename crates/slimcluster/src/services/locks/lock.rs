@@ -10,6 +10,7 @@ use slimcluster_core::io;
 use tokio::sync::oneshot;
 
 use super::on_loop::{NoLock, Request};
+use crate::boxed::SyncBoxFuture;
 use crate::cluster::Cluster;
 use crate::driver::Shared;
 use crate::error::{ReadError, Refused};
@@ -143,34 +144,36 @@ impl Lock {
     }
 
     /// Returns `None` if the lock is busy and the caller does not wait.
-    async fn take(&self, waits: bool) -> Result<Option<Guard>, LockError> {
-        let shared = self.cluster.shared();
-        let name = self.name.to_string();
-        if name.is_empty() || name.len() > NAME_BYTES_MAX {
-            return Err(LockError::Name { name, bytes_max: NAME_BYTES_MAX });
-        }
-        if self.permits == 0 {
-            return Err(LockError::NoPermits { name });
-        }
-        let coordination = self.cluster.coordination().map_err(|_| LockError::NoConsensus)?;
-        let refused = |refused| LockError::Refused(Refused::new(refused, shared));
-        coordination.attachment.machine_id(shared.deadline()).await.map_err(refused)?;
-        // Dropping this future drops the waiter, which leaves the queue.
-        let number = self.cluster.services().locks.next_waiter();
-        let waiter = Waiter { number, shared: Arc::clone(shared) };
-        let request = LockRequest { lock: name, permits: self.permits, waits, is_share: self.is_share };
-        let (answer, answered) = oneshot::channel();
-        shared
-            .inbox
-            .push_for_service(Request::Acquire { waiter: number, request, answer })
-            .map_err(|error| refused(error.into()))?;
-        match answered.await {
-            Ok(Ok(grant)) => Ok(Some(Guard { hold: Hold::new(&self.cluster, grant), waiter })),
-            Ok(Err(NoLock::Busy)) => Ok(None),
-            Ok(Err(NoLock::Full)) => Err(LockError::TooMany),
-            Ok(Err(NoLock::Refused(why))) => Err(refused(why)),
-            Err(_) => Err(refused(io::Refused::ShuttingDown)),
-        }
+    fn take(&self, waits: bool) -> SyncBoxFuture<'_, Result<Option<Guard>, LockError>> {
+        Box::pin(async move {
+            let shared = self.cluster.shared();
+            let name = self.name.to_string();
+            if name.is_empty() || name.len() > NAME_BYTES_MAX {
+                return Err(LockError::Name { name, bytes_max: NAME_BYTES_MAX });
+            }
+            if self.permits == 0 {
+                return Err(LockError::NoPermits { name });
+            }
+            let coordination = self.cluster.coordination().map_err(|_| LockError::NoConsensus)?;
+            let refused = |refused| LockError::Refused(Refused::new(refused, shared));
+            coordination.attachment.machine_id(shared.deadline()).await.map_err(refused)?;
+            // Dropping this future drops the waiter, which leaves the queue.
+            let number = self.cluster.services().locks.next_waiter();
+            let waiter = Waiter { number, shared: Arc::clone(shared) };
+            let request = LockRequest { lock: name, permits: self.permits, waits, is_share: self.is_share };
+            let (answer, answered) = oneshot::channel();
+            shared
+                .inbox
+                .push_for_service(Request::Acquire { waiter: number, request, answer })
+                .map_err(|error| refused(error.into()))?;
+            match answered.await {
+                Ok(Ok(grant)) => Ok(Some(Guard { hold: Hold::new(&self.cluster, grant), waiter })),
+                Ok(Err(NoLock::Busy)) => Ok(None),
+                Ok(Err(NoLock::Full)) => Err(LockError::TooMany),
+                Ok(Err(NoLock::Refused(why))) => Err(refused(why)),
+                Err(_) => Err(refused(io::Refused::ShuttingDown)),
+            }
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use slimcluster_core::coordination::{Coordination, Limit, Permits, Reply};
 
 use super::state::{Budget, RateError};
+use crate::boxed::SyncBoxFuture;
 use crate::cluster::Cluster;
 use crate::error::{ReadError, Refused, SubmitError};
 use crate::excerpt::Excerpt;
@@ -142,25 +143,27 @@ impl RateLimit {
         }
     }
 
-    async fn ask(&self, waits: bool) -> Result<Permits, RateError> {
-        let state = self.checked().map_err(|problem| RateError::Invalid { problem })?;
-        let submit = async |rate| {
-            let callers = self.budget.callers.load(Ordering::Relaxed);
-            let question = self.budget.here().question(rate, self.budget.now(), callers, waits);
-            match state.submit(question).await {
-                Ok(Reply::Permits(permits)) => Ok(permits),
-                Ok(_) => Err(RateError::TooMany),
-                Err(SubmitError::NotCommitted(refused)) => Err(RateError::Refused(refused)),
-                Err(_) => Err(RateError::TimedOut),
+    fn ask(&self, waits: bool) -> SyncBoxFuture<'_, Result<Permits, RateError>> {
+        Box::pin(async move {
+            let state = self.checked().map_err(|problem| RateError::Invalid { problem })?;
+            let submit = async |rate| {
+                let callers = self.budget.callers.load(Ordering::Relaxed);
+                let question = self.budget.here().question(rate, self.budget.now(), callers, waits);
+                match state.submit(question).await {
+                    Ok(Reply::Permits(permits)) => Ok(permits),
+                    Ok(_) => Err(RateError::TooMany),
+                    Err(SubmitError::NotCommitted(refused)) => Err(RateError::Refused(refused)),
+                    Err(_) => Err(RateError::TimedOut),
+                }
+            };
+            if self.budget.limit.burst.is_none() && self.continues_plain_budget(&state).await? {
+                let permits = submit(self.budget.name.clone()).await?;
+                if self.budget.limit.explains(permits) {
+                    return Ok(permits);
+                }
             }
-        };
-        if self.budget.limit.burst.is_none() && self.continues_plain_budget(&state).await? {
-            let permits = submit(self.budget.name.clone()).await?;
-            if self.budget.limit.explains(permits) {
-                return Ok(permits);
-            }
-        }
-        submit(self.budget.limit.budget(&self.budget.name)).await
+            submit(self.budget.limit.budget(&self.budget.name)).await
+        })
     }
 
     /// Release 0.1.1 has one budget for each name. It stays in force unless two limits here have that name.

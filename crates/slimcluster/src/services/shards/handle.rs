@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::error::BoxError;
 use crate::excerpt::Excerpt;
 use crate::services::locks::Holder;
-use crate::services::tasks::{Runner, RunsAs, Task, TaskError};
+use crate::services::tasks::{Runner, RunsAs, Task, TaskError, TaskFn};
 use crate::spawn::boxed;
 
 /// The name is part of the names of locks and tasks.
@@ -214,7 +214,10 @@ impl Shards {
         F: Fn(Shard) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        let task = Arc::new(task);
+        self.spawn_runs(Arc::new(move |shard| boxed(task(shard))))
+    }
+
+    fn spawn_runs(&self, task: TaskFn<Shard>) -> Result<Task, TaskError> {
         self.cluster.spawn_task(self.name().to_owned(), |runner| {
             let run = |number| boxed(run_for(runner.clone(), Arc::clone(&self.table), number, Arc::clone(&task)));
             (0..self.table.set.count()).map(run).collect()
@@ -240,18 +243,14 @@ impl Shards {
 }
 
 /// Runs the task of one shard each time that this copy gets it.
-async fn run_for<F, Fut>(runner: Runner, table: Arc<Table>, number: u32, task: Arc<F>)
-where
-    F: Fn(Shard) -> Fut,
-    Fut: Future<Output = Result<(), BoxError>>,
-{
+async fn run_for(runner: Runner, table: Arc<Table>, number: u32, task: TaskFn<Shard>) {
     let mut own = table.own(number).subscribe();
     loop {
         let is_held = |shard: &Option<Shard>| shard.as_ref().is_some_and(|shard| shard.is_held());
         // The sender lives in the table.
         let Ok(Some(shard)) = own.wait_for(is_held).await.map(|shard| shard.clone()) else { return };
         let _work = shard.work();
-        runner.run_during(RunsAs::Owner(number), &shard, || task(shard.clone())).await;
+        runner.run_during(RunsAs::Owner(number), &shard, &|| task(shard.clone())).await;
     }
 }
 

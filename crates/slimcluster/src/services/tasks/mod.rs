@@ -12,7 +12,7 @@ mod state;
 mod task;
 
 pub(super) use on_loop::{on_request, on_tenure};
-pub(super) use runner::{Runner, RunsAs};
+pub(super) use runner::{Runner, RunsAs, TaskFn};
 pub use schedule::Tick;
 #[cfg(feature = "http")]
 pub(crate) use state::Progress;

@@ -12,9 +12,14 @@ use slimcluster_core::machine::MachineError;
 use super::on_loop::Request;
 use super::state::{Progress, TaskStage};
 use crate::cluster::Cluster;
+use crate::discovery::BoxFuture;
 use crate::error::BoxError;
 use crate::services::grant::Grant;
 use crate::services::hold::Hold;
+
+/// The user's task without its type, so that the loops around it are compiled only once.
+pub(in crate::services) type TaskFn<A> = Arc<dyn Fn(A) -> TaskFuture + Send + Sync>;
+type TaskFuture = BoxFuture<'static, Result<(), BoxError>>;
 
 #[derive(Clone)]
 pub(in crate::services) struct Runner {
@@ -38,11 +43,7 @@ impl Runner {
         Runner { name, cluster: cluster.unowned() }
     }
 
-    pub(super) async fn run_in_each_tenure<F, Fut>(self, task: F)
-    where
-        F: Fn(Hold) -> Fut,
-        Fut: Future<Output = Result<(), BoxError>>,
-    {
+    pub(super) async fn run_in_each_tenure(self, task: TaskFn<Hold>) {
         let mut tenures = self.cluster.services().tasks.tenure.subscribe();
         let mut last = None;
         loop {
@@ -52,19 +53,15 @@ impl Runner {
             let Some(grant) = grant else { continue };
             last = Some(grant.token());
             let hold = Hold::new(&self.cluster, grant);
-            self.run_during(RunsAs::Leader, &hold, || task(hold.clone())).await;
+            self.run_during(RunsAs::Leader, &hold, &|| task(hold.clone())).await;
         }
     }
 
-    pub(super) async fn run_with_lock<F, Fut>(self, task: F)
-    where
-        F: Fn(Hold) -> Fut,
-        Fut: Future<Output = Result<(), BoxError>>,
-    {
+    pub(super) async fn run_with_lock(self, task: TaskFn<Hold>) {
         let share = self.cluster.share(format!("{LOCKS}{}", self.name));
         loop {
             let held = share.take().await;
-            held.keep_during(self.run_during(RunsAs::One, held.hold(), || task(held.hold().clone()))).await;
+            held.keep_during(self.run_during(RunsAs::One, held.hold(), &|| task(held.hold().clone()))).await;
         }
     }
 
@@ -73,24 +70,19 @@ impl Runner {
     }
 
     /// Returns when the hold is lost and the task has ended.
-    pub async fn run_during<Fut>(&self, runs_as: RunsAs, hold: &Hold, task: impl Fn() -> Fut)
-    where
-        Fut: Future<Output = Result<(), BoxError>>,
-    {
+    pub async fn run_during(&self, runs_as: RunsAs, hold: &Hold, task: &(dyn Fn() -> TaskFuture + Sync)) {
         let mut shown = ShownStage { runner: self, stage: TaskStage::Waits };
         self.run_until_done(runs_as, hold, task, &mut shown).await;
         hold.lost().await;
     }
 
-    async fn run_until_done<Fut>(
+    async fn run_until_done(
         &self,
         runs_as: RunsAs,
         hold: &Hold,
-        task: impl Fn() -> Fut,
+        task: &(dyn Fn() -> TaskFuture + Sync),
         shown: &mut ShownStage<'_>,
-    ) where
-        Fut: Future<Output = Result<(), BoxError>>,
-    {
+    ) {
         let node = self.cluster.node_name();
         let name = &self.name;
         let say = |text: &str| match runs_as {
@@ -115,7 +107,7 @@ impl Runner {
             say("begins");
             shown.enter(TaskStage::Runs);
             let began = Instant::now();
-            let work = async { CatchPanics::begin(&task)?.await };
+            let work = async { CatchPanics::begin(task)?.await };
             let Ok(result) = hold.run_to_the_end(work).await else {
                 return say("ends here, because another node may run it");
             };
@@ -192,16 +184,16 @@ impl Drop for Running<'_> {
 }
 
 /// The future of a task. Its panics become errors, so that they affect neither other tasks nor the node.
-struct CatchPanics<Fut>(Option<Pin<Box<Fut>>>);
+struct CatchPanics(Option<TaskFuture>);
 
-impl<Fut: Future<Output = Result<(), BoxError>>> CatchPanics<Fut> {
-    fn begin(task: impl FnOnce() -> Fut) -> Result<Self, BoxError> {
+impl CatchPanics {
+    fn begin(task: impl FnOnce() -> TaskFuture) -> Result<Self, BoxError> {
         let work = catch_unwind(AssertUnwindSafe(task)).map_err(MachineError::panicked)?;
-        Ok(CatchPanics(Some(Box::pin(work))))
+        Ok(CatchPanics(Some(work)))
     }
 }
 
-impl<Fut: Future<Output = Result<(), BoxError>>> Future for CatchPanics<Fut> {
+impl Future for CatchPanics {
     type Output = Result<(), BoxError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -211,7 +203,7 @@ impl<Fut: Future<Output = Result<(), BoxError>>> Future for CatchPanics<Fut> {
     }
 }
 
-impl<Fut> Drop for CatchPanics<Fut> {
+impl Drop for CatchPanics {
     fn drop(&mut self) {
         let work = self.0.take();
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(work))) {

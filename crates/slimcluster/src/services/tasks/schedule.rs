@@ -9,6 +9,7 @@ use slimcluster_core::WallTime;
 use slimcluster_core::coordination::{DueTimes as _, Notes, Schedule, Step};
 
 use super::cron::Times;
+use super::runner::TaskFn;
 use super::task::{NAME_BYTES_MAX, Task, TaskError};
 use crate::cluster::Cluster;
 use crate::error::BoxError;
@@ -53,20 +54,22 @@ impl Cluster {
         F: Fn(Tick) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
+        self.spawn_schedule(name.into(), cron, Arc::new(move |tick| Box::pin(task(tick))))
+    }
+
+    fn spawn_schedule(&self, name: String, cron: &str, task: TaskFn<Tick>) -> Result<Task, TaskError> {
         let times = Times::read(cron, self.time().wall())
             .map_err(|problem| TaskError::Cron { cron: cron.to_owned(), problem })?;
-        let name = name.into();
         let bytes_max = NAME_BYTES_MAX - PROGRESS.len();
         if name.len() > bytes_max {
             return Err(TaskError::Name { name, bytes_max });
         }
         let runner = Runner { name: name.clone(), times: Arc::new(times) };
-        let task = Arc::new(task);
         let times = Arc::clone(&runner.times);
         let running = self.run_on_leader(name.clone(), move |hold| {
             let runner = runner.clone();
             let task = Arc::clone(&task);
-            async move { runner.run(hold, &*task).await }
+            async move { runner.run(hold, task).await }
         })?;
         self.services().tasks.change(&name, |progress| progress.times = Some(times));
         Ok(running)
@@ -136,11 +139,7 @@ struct Runner {
 }
 
 impl Runner {
-    async fn run<F, Fut>(&self, hold: Hold, task: &F) -> Result<(), BoxError>
-    where
-        F: Fn(Tick) -> Fut,
-        Fut: Future<Output = Result<(), BoxError>>,
-    {
+    async fn run(&self, hold: Hold, task: TaskFn<Tick>) -> Result<(), BoxError> {
         let [progress_key, plan_key, request_key] =
             [PROGRESS, PLAN, REQUEST].map(|keys| format!("{keys}{}", self.name));
         // Only the leader can write through this.

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::on_loop::Request;
-use super::runner::Runner;
+use super::runner::{Runner, TaskFn};
 use super::state::Progress;
 use crate::cluster::Cluster;
 use crate::error::BoxError;
@@ -93,7 +93,11 @@ impl Cluster {
         F: Fn(Hold) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        let name = self.checked_task_name(name.into())?;
+        self.spawn_on_leader(name.into(), Arc::new(move |hold| boxed(task(hold))))
+    }
+
+    fn spawn_on_leader(&self, name: String, task: TaskFn<Hold>) -> Result<Task, TaskError> {
+        let name = self.checked_task_name(name)?;
         self.shared().inbox.push_for_service(Request::LeaderTasks).map_err(|_| TaskError::ShuttingDown)?;
         self.spawn_task(name, |runner| vec![boxed(runner.run_in_each_tenure(task))])
     }
@@ -129,7 +133,11 @@ impl Cluster {
         F: Fn(Hold) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        self.spawn_task(self.checked_task_name(name.into())?, |runner| vec![boxed(runner.run_with_lock(task))])
+        self.spawn_on_one(name.into(), Arc::new(move |hold| boxed(task(hold))))
+    }
+
+    fn spawn_on_one(&self, name: String, task: TaskFn<Hold>) -> Result<Task, TaskError> {
+        self.spawn_task(self.checked_task_name(name)?, |runner| vec![boxed(runner.run_with_lock(task))])
     }
 
     /// The tasks of this node, sorted by name.

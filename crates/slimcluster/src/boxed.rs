@@ -1,0 +1,13 @@
+//! Keeps the code of this library out of the builds of its users.
+//!
+//! The compiler generates the body of an `async fn`, like that of a generic function, in each crate that calls it.
+//! That includes everything that the body awaits or spawns. So a program that awaits `start` would compile the event
+//! loop again after each change of its own source. A plain function that returns a boxed future is compiled once, here.
+//!
+//! Each large public `async fn` therefore awaits such a function. The path of a command has no box, because that would
+//! cost an allocation. `.ci/precompiled` guards the largest ones.
+
+use std::pin::Pin;
+
+/// A box must not take `Sync` from a public future. [`BoxFuture`](crate::discovery::BoxFuture) is for those without it.
+pub(crate) type SyncBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;

@@ -1,0 +1,30 @@
+//! How long a submit or a read may take.
+
+use std::fmt;
+use std::time::Duration;
+
+pub(crate) const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+pub(crate) enum RequestTimeout {
+    Fixed(Duration),
+    /// A test cluster chooses the time by its faults.
+    #[cfg(feature = "testing")]
+    Varying(std::sync::Arc<dyn Fn() -> Duration + Send + Sync>),
+}
+
+impl RequestTimeout {
+    pub fn now(&self) -> Duration {
+        match self {
+            RequestTimeout::Fixed(timeout) => *timeout,
+            #[cfg(feature = "testing")]
+            RequestTimeout::Varying(timeout) => timeout(),
+        }
+    }
+}
+
+impl fmt::Debug for RequestTimeout {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.now().fmt(f)
+    }
+}
