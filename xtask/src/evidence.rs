@@ -1,12 +1,15 @@
-//! Runs the steps in the table of CORRECTNESS.md, and writes the commit and the result into each row.
+//! Runs the steps in the table of CORRECTNESS.md as one run, and writes the commit and the result into each row.
 
 use std::fs;
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
-use crate::steps::{Outcome, Records, Schedule, Table};
+use crate::steps::{Outcome, Record, Records, Schedule, Step, Table};
 use crate::{ROOT, Result, git};
 
 pub const PAGE: &str = "CORRECTNESS.md";
+/// The sizes of the steps must fit this time on two cores, with all builds.
+const TIME_MAX: Duration = Duration::from_secs(150 * 60);
 
 /// Runs each step whose name contains one of the `words`, or all of them. Returns whether all have passed.
 pub fn run(words: &[&str]) -> Result<bool> {
@@ -18,18 +21,26 @@ pub fn run(words: &[&str]) -> Result<bool> {
         return Err(format!("no step in {PAGE} has one of {words:?} in its name").into());
     }
     let table = Table::read()?;
-    let mut all_passed = true;
-    for name in names {
-        let commit = clean_commit()?;
-        let result = execute(&table, name)?;
-        if clean_commit()? != commit {
-            return Err(format!("the checkout has left {commit} during the step {name}: run it again").into());
-        }
-        all_passed &= result.is_some();
-        let result = result.as_deref().unwrap_or("**failed**");
-        println!("{name}: {result}");
-        fs::write(&page, with_result(&fs::read_to_string(&page)?, name, &commit, result))?;
+    let steps = names.iter().map(|name| table.named(name)).collect::<Result<Vec<_>>>()?;
+    let records = Records::of_checkout();
+    let commit = clean_commit()?;
+    let began = SystemTime::now();
+    let variables = [("TOOLS_REQUIRED", "1")];
+    Schedule { records: &records, resumes: true, limit: Some(TIME_MAX), variables: &variables }
+        .run(&table.with_needs(&steps))?;
+    if clean_commit()? != commit {
+        return Err(format!("the checkout has left {commit} during the run: run it again, in a clone").into());
     }
+    let mut text = fs::read_to_string(&page)?;
+    let mut all_passed = true;
+    for step in steps {
+        let result = result_of(&records, step, began);
+        all_passed &= result.is_ok();
+        let result = result.unwrap_or_else(|failure| format!("**{failure}**"));
+        println!("{}: {result}", step.name);
+        text = with_result(&text, &step.name, &commit, &result);
+    }
+    fs::write(&page, text)?;
     Ok(all_passed)
 }
 
@@ -40,14 +51,14 @@ fn clean_commit() -> Result<String> {
     }
 }
 
-/// Returns `None` after a failure.
-fn execute(table: &Table, name: &str) -> Result<Option<String>> {
-    let step = table.named(name)?;
-    let records = Records::of_checkout();
-    let schedule = Schedule { records: &records, resumes: false, limit: None, variables: &[("TOOLS_REQUIRED", "1")] };
-    let has_passed = schedule.run(&table.with_needs(&[step]))?;
-    let record = records.last(name).filter(|record| has_passed && record.outcome == Outcome::Passed);
-    Ok(record.and_then(|record| summary(&step.run, &records.output(name), record.seconds.div_ceil(60).max(1))))
+/// A record from before `began` belongs to another run, and so perhaps to another commit.
+fn result_of(records: &Records, step: &Step, began: SystemTime) -> std::result::Result<String, &'static str> {
+    let is_of_this_run = |record: &Record| (began..=SystemTime::now()).contains(&record.ended);
+    let record = records.last(&step.name).filter(is_of_this_run).ok_or("not finished")?;
+    if record.outcome != Outcome::Passed {
+        return Err("failed");
+    }
+    summary(&step.run, &records.output(&step.name), record.seconds.div_ceil(60).max(1)).ok_or("failed")
 }
 
 /// Returns `None` if a filter has selected no test.
@@ -64,7 +75,7 @@ fn summary(command: &str, output: &str, minutes: u64) -> Option<String> {
     }
 }
 
-/// A row has the promise, the check, the step, the seeds, the commit and the result.
+/// A row has the promise, the check, the step, the size, the commit and the result.
 fn step_of(line: &str) -> Option<&str> {
     let [_, _, step, _, _, _] = line.split(" | ").collect::<Vec<_>>()[..] else { return None };
     step.strip_prefix('`')?.strip_suffix('`')
@@ -101,6 +112,23 @@ mod tests {
         let other = "text\n| b | c | `run more` | 1 | old | passed |\n";
         let page = with_result(&format!("| a | c | `run` | 1 | old | passed |\n{other}"), "run", "new", "**failed**");
         assert_eq!(page, format!("| a | c | `run` | 1 | new | **failed** |\n{other}"));
+    }
+
+    #[test]
+    fn the_result_of_another_run_is_no_evidence() {
+        let folder = tempfile::tempdir().unwrap();
+        let records = Records(folder.path().to_owned());
+        let step = Step { name: "a".to_owned(), ..Step::default() };
+        let began = SystemTime::now();
+        for (outcome, ended, expected) in [
+            (Outcome::Passed, began, Ok("passed in 2 min".to_owned())),
+            (Outcome::LeftOut, began, Err("failed")),
+            (Outcome::Passed, began - TIME_MAX, Err("not finished")),
+            (Outcome::Passed, began + TIME_MAX, Err("not finished")),
+        ] {
+            records.save("a", &Record { outcome, ended, seconds: 61, processor_seconds: None }).unwrap();
+            assert_eq!(result_of(&records, &step, began), expected);
+        }
     }
 
     #[test]

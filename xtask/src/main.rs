@@ -25,12 +25,13 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 const USAGE: &str = "\
 usage: cargo xtask check    formatting, lints, documentation, public items, repository rules; writes nothing
        cargo xtask fix      formats the code, rewrites golden scripts, pictures and the README's program, lists interfaces
-       cargo xtask test [PACKAGE..]
-                            runs the tests of these packages, or of all, with several programs side by side
+       cargo xtask test [PACKAGE.. | --others]
+                            runs the tests of these packages, or of all, with several programs side by side;
+                            --others chooses those that plain `cargo test` leaves out
        cargo xtask release  makes the last commit a release, and gives the working tree the next number
        cargo xtask record   runs the demo and draws docs/pictures/demo.svg
        cargo xtask evidence [WORD..]
-                            runs the steps in CORRECTNESS.md, or those with one of the words, and writes their rows
+                            runs the steps in CORRECTNESS.md, or those with one of the words, and writes their results
        cargo xtask interface [libraries | programs] [--add] [--built-in FOLDER]
                             compares the interface with compatibility/interface; --add lists what is new, and
                             --built-in takes the programs from a folder";
@@ -50,6 +51,7 @@ fn main() -> ExitCode {
         }
         ["check"] => Ok(check()),
         ["fix"] => Ok(fix()),
+        ["test", "--others"] => test_programs::run_others(),
         ["test", ref names @ ..] => test_programs::run(names),
         ["gate", ref words @ ..] => steps::run(Group::Gate, words),
         ["deep", ref words @ ..] => steps::run(Group::Deep, words),
@@ -96,7 +98,7 @@ fn show_program() -> io::Result<()> {
 }
 
 fn record() -> Result<()> {
-    let demo = ["run", "--release", "-p", "counter", "--", "demo"];
+    let demo = ["run", "-p", "counter", "--", "demo"];
     let svg = recording::draw(&format!("cargo {}", demo.join(" ")), &output_of(&mut cargo_command(&demo))?);
     Ok(std::fs::write(Path::new(ROOT).join("docs/pictures/demo.svg"), svg)?)
 }

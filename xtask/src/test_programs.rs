@@ -67,6 +67,12 @@ pub fn run(names: &[&str]) -> Result<bool> {
     Ok(failed.is_empty())
 }
 
+/// Tests the packages that plain `cargo test` leaves out.
+pub fn run_others() -> Result<bool> {
+    let packages = workspace::packages()?;
+    run(&Vec::from_iter(packages.iter().filter(|package| !package.is_default).map(|package| &*package.name)))
+}
+
 fn commands(names: &[&str]) -> Result<Vec<(String, Command)>> {
     let mut packages = workspace::packages()?;
     let known: Vec<&str> = packages.iter().map(|package| &*package.name).collect();

@@ -14,6 +14,8 @@ pub struct Package {
     pub name: String,
     /// The path from the root.
     pub folder: PathBuf,
+    /// Plain `cargo test` tests it.
+    pub is_default: bool,
     pub needs: BTreeSet<String>,
     pub tests_need: BTreeSet<String>,
 }
@@ -21,11 +23,13 @@ pub struct Package {
 #[derive(Deserialize)]
 struct Metadata {
     workspace_root: PathBuf,
+    workspace_default_members: Vec<String>,
     packages: Vec<Manifest>,
 }
 
 #[derive(Deserialize)]
 struct Manifest {
+    id: String,
     name: String,
     manifest_path: PathBuf,
     dependencies: Vec<Dependency>,
@@ -40,13 +44,14 @@ struct Dependency {
 /// The members of the main workspace.
 pub fn packages() -> Result<Vec<Package>> {
     let text = output_of(&mut cargo_command(&["metadata", "--no-deps", "--format-version=1"]))?;
-    let Metadata { workspace_root, packages } = serde_json::from_str(&text)?;
-    let package = |Manifest { name, manifest_path, dependencies }| {
+    let Metadata { workspace_root, workspace_default_members, packages } = serde_json::from_str(&text)?;
+    let package = |Manifest { id, name, manifest_path, dependencies }| {
         let [needs, tests_need] = [false, true].map(|for_tests| {
             let of_kind = dependencies.iter().filter(|it| (it.kind.as_deref() == Some("dev")) == for_tests);
             of_kind.map(|it| it.name.clone()).collect()
         });
-        Ok(Package { name, folder: manifest_path.strip_prefix(&workspace_root)?.with_file_name(""), needs, tests_need })
+        let folder = manifest_path.strip_prefix(&workspace_root)?.with_file_name("");
+        Ok(Package { name, folder, is_default: workspace_default_members.contains(&id), needs, tests_need })
     };
     packages.into_iter().map(package).collect()
 }
@@ -67,4 +72,47 @@ pub fn files() -> Result<BTreeSet<String>> {
         }
     }
     Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn the_default_members_have_the_features_of_the_workspace() {
+        let [default, all] = [&[][..], &["--workspace"]].map(|selection| {
+            let mut tree = cargo_command(&["tree", "--locked", "--prefix=none", "--format={p} [{f}]"]);
+            let lines = output_of(tree.args(selection)).unwrap();
+            lines.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect::<BTreeSet<_>>()
+        });
+        for own in &default {
+            let package = own.split('[').next().unwrap();
+            let wanted = Vec::from_iter(all.iter().filter(|it| it.starts_with(package)));
+            assert!(wanted.contains(&own), "`cargo test` has {own}: ask for {wanted:?} in xtask/features/Cargo.toml");
+        }
+    }
+
+    /// `test = false` saves an empty program, but would hide a test that is added later.
+    #[test]
+    fn a_package_has_a_program_for_unit_tests_exactly_if_it_has_some() {
+        let tree = crate::rules::repository();
+        let metadata = output_of(&mut cargo_command(&["metadata", "--no-deps", "--format-version=1"])).unwrap();
+        let metadata: Value = serde_json::from_str(&metadata).unwrap();
+        let root = format!("{}/", metadata["workspace_root"].as_str().unwrap());
+        let path = |value: &Value| value.as_str().unwrap().strip_prefix(&root).unwrap().to_owned();
+        let has_test = |text: &str| text.contains("#[test]") || text.contains("#[tokio::test");
+        for package in metadata["packages"].as_array().unwrap() {
+            let folder = path(&package["manifest_path"]).replace("Cargo.toml", "src/");
+            let mut has_program = false;
+            for target in package["targets"].as_array().unwrap() {
+                let file = path(&target["src_path"]);
+                has_program |= file.starts_with(&folder) && target["test"] == true;
+                assert!(target["test"] == true || !has_test(&tree[&file]), "{file}: remove `test = false`");
+            }
+            let has_tests = tree.iter().any(|(file, text)| file.starts_with(&folder) && has_test(text));
+            assert_eq!(has_program, has_tests, "{folder}: correct `test` in its manifest");
+        }
+    }
 }

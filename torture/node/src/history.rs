@@ -94,7 +94,7 @@ pub struct Access {
 }
 
 /// The clients write each value at most once. `None` is a missing key.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Call {
     Read(Option<u32>),
     Write(u32),

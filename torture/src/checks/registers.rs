@@ -1,31 +1,37 @@
-//! The checks of both stores of keys. `porcupine-rs` searches for an order that explains the answers about each key.
+//! The checks of both stores of keys. The simulator's checker searches for an order that explains each key's answers.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use porcupine_rs::{CheckResult, Model, Operation, check_operations_timeout};
+use slimcluster_sim::checkers::linearizability::{History, Model, check};
 use torture_node::{Access, Call, Entry, Outcome, Store};
 
-use crate::PATIENCE;
+/// Limits the time and the memory of one search. A search that reaches it fails the run.
+const STEPS_MAX: u64 = 20_000_000;
 
-#[derive(Clone)]
 struct Register;
 
 impl Model for Register {
     type State = Option<u32>;
-    type Op = Call;
-    type Metadata = ();
+    /// A call includes its answer.
+    type Input = Call;
+    type Output = ();
 
-    fn init() -> Option<u32> {
+    fn initial(&self) -> Option<u32> {
         None
     }
 
-    fn step(state: &Option<u32>, call: &Call) -> (bool, Option<u32>) {
+    fn step(&self, state: &Option<u32>, call: &Call, _: Option<&()>) -> Option<Option<u32>> {
         match *call {
-            Call::Read(found) => (found == *state, found),
-            Call::Write(value) => (true, Some(value)),
-            Call::Swap(expected, value) => (expected == *state, Some(value)),
+            Call::Read(found) if found == *state => Some(found),
+            Call::Swap(expected, value) if expected == *state => Some(Some(value)),
+            Call::Write(value) => Some(Some(value)),
+            Call::Read(_) | Call::Swap(..) => None,
         }
+    }
+
+    fn is_read(&self, call: &Call) -> bool {
+        matches!(call, Call::Read(_))
     }
 }
 
@@ -44,7 +50,7 @@ pub fn linearizable(history: &[Entry]) -> Option<String> {
     // A swap that took effect has seen an earlier write.
     let mut latest_first: Vec<&Access> = accesses(history).collect();
     latest_first.sort_by_key(|access| Reverse(access.time.start));
-    let mut keys = BTreeMap::<_, Vec<Operation<Register>>>::new();
+    let mut keys = BTreeMap::<_, History<Call, ()>>::new();
     for access in latest_first {
         let end = match (&access.outcome, written(access)) {
             (Outcome::Committed, _) => Some(&access.time.end),
@@ -57,14 +63,13 @@ pub fn linearizable(history: &[Entry]) -> Option<String> {
         if let Call::Swap(expected, _) = access.call {
             seen.extend(expected);
         }
-        let call_time = access.time.start.as_nanos() as i64;
-        let return_time = end.map_or(i64::MAX, |end| end.as_nanos() as i64);
-        let operation = Operation { client_id: None, call_time, return_time, op: access.call, metadata: None };
-        keys.entry((access.store, access.key)).or_default().push(operation);
+        let calls = keys.entry((access.store, access.key)).or_default();
+        let call = calls.invoke(0, access.call, access.time.start.as_nanos() as u64);
+        calls.returned(call, (), end.map_or(u64::MAX, |end| end.as_nanos() as u64));
     }
-    keys.iter().find_map(|(key, operations)| match check_operations_timeout(operations, PATIENCE) {
-        CheckResult::Ok => None,
-        result => Some(format!("no order explains the answers about {key:?}: {result:?}")),
+    keys.iter_mut().find_map(|(key, calls)| {
+        let failure = check(&Register, calls, &[], STEPS_MAX).err()?;
+        Some(format!("no order explains the answers about {key:?}: {failure}"))
     })
 }
 

@@ -13,6 +13,6 @@ mod scripts;
 mod table;
 
 pub use command::run;
-pub use record::{Outcome, Records};
+pub use record::{Outcome, Record, Records};
 pub use schedule::Schedule;
-pub use table::{Group, Table};
+pub use table::{Group, Step, Table};

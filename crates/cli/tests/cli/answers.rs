@@ -6,11 +6,7 @@ use std::process::{Command, Output};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
-use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::Deserialize as _;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// Answers one connection with `answer`. Returns the URL.
@@ -74,11 +70,11 @@ fn the_doctor_names_the_remedy() {
     assert!(findings.contains("ok     seed        localhost:1 resolves to "), "{findings}");
 }
 
-/// The fields that Kubernetes does not know. Panics if a required one is missing.
-fn unknown<T: DeserializeOwned>(object: &Value) -> Vec<String> {
-    let mut fields = Vec::new();
-    let read: Result<T, _> = serde_ignored::deserialize(object, |field| fields.push(field.to_string()));
-    read.map(|_| fields).expect("an object of Kubernetes")
+/// Checks a manifest against the schema of Kubernetes 1.33, which allows no unknown field.
+fn validate(manifest: &str) -> std::io::Result<Output> {
+    let file = tempfile::NamedTempFile::with_suffix(".yaml").expect("a file");
+    std::fs::write(&file, manifest).expect("a writable file");
+    Command::new("kubernetes-validate").args(["--strict", "--kubernetes-version", "1.33"]).arg(file.path()).output()
 }
 
 /// `slimcluster k8s` prints the manifests in `examples/kubernetes`, with another name and another image.
@@ -90,16 +86,12 @@ fn kubernetes_knows_each_field_of_the_manifests() {
         let objects = serde_yaml_ng::Deserializer::from_slice(&output.stdout);
         let objects: Vec<Value> = objects.map(|object| Value::deserialize(object).expect("YAML")).collect();
         assert_eq!(objects.len(), 4);
-        for object in &objects {
-            let unknown = match object["kind"].as_str() {
-                Some("Deployment") => unknown::<Deployment>(object),
-                Some("PodDisruptionBudget") => unknown::<PodDisruptionBudget>(object),
-                Some("Service") => unknown::<Service>(object),
-                Some("StatefulSet") => unknown::<StatefulSet>(object),
-                other => panic!("the test does not know {other:?}"),
-            };
-            assert!(unknown.is_empty(), "{unknown:?}");
-        }
+        let manifest = String::from_utf8(output.stdout).expect("text");
+        let Ok(verdict) = validate(&manifest) else { return slimcluster_harness::leave_out("kubernetes-validate") };
+        let report = String::from_utf8_lossy(&verdict.stdout);
+        // The program only warns of a kind that it does not know.
+        assert!(verdict.status.success() && report.matches("passed for resource").count() == 4, "{report}");
+        assert!(!validate(&manifest.replace("periodSeconds", "period")).expect("a verdict").status.success());
     }
 }
 
