@@ -69,13 +69,14 @@ fn run(
         .enable_all()
         // Custom sources of addresses may resolve names on these threads.
         .max_blocking_threads(8)
-        // Unlike a `LocalSet`, this runtime needs no system call to wake its own tasks.
-        .build_local(tokio::runtime::LocalOptions::default());
+        .build();
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(error) => return report(Err(StartError::Thread(error))),
     };
-    runtime.block_on(async {
+    // A `LocalRuntime` would require tokio 1.51. Since 1.50, a `LocalSet` also wakes its tasks without a system call.
+    let tasks = tokio::task::LocalSet::new();
+    tasks.block_on(&runtime, async {
         match open(settings, plug_ins, Arc::clone(&hooks)).await {
             Ok(event_loop) => {
                 let shared = Arc::clone(&event_loop.shared);
@@ -95,6 +96,7 @@ fn run(
         }
     });
     // Dropping the tasks releases their sockets. That must happen before `ended` reports the end.
+    runtime.block_on(async { drop(tasks) });
     runtime.shutdown_background();
 }
 

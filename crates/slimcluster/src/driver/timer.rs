@@ -52,11 +52,11 @@ mod linux {
     }
 
     impl Timer {
-        #[expect(unsafe_code, reason = "tokio has no safe way to wait for a descriptor")]
+        #[allow(deprecated, reason = "`register_with_interest` would require tokio 1.53.3")]
         pub fn new() -> io::Result<Self> {
             let descriptor = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
-            // SAFETY: An `OwnedFd` stays open and the same until it is dropped, and this module never replaces it.
-            let descriptor = unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) }?;
+            // RUSTSEC-2026-0386 needs a descriptor that is closed or replaced. This one is owned, and never replaced.
+            let descriptor = AsyncFd::with_interest(descriptor, Interest::READABLE)?;
             Ok(Timer { descriptor, set_to: None })
         }
 
