@@ -354,7 +354,7 @@ impl Cluster {
     /// A node is unknown, has not caught up or must not vote, or too few of them answer. The voters may still change if
     /// no leader answered in time.
     pub async fn change_voters(&self, names: &[impl AsRef<str>]) -> Result<(), ChangeError> {
-        let view = self.shared().view.load_full();
+        let view = self.shared().view.load();
         let voters = names.iter().map(|name| node_named(&view, name.as_ref(), |id| is_alive(&view, id)));
         let voters: BTreeSet<NodeId> = voters.collect::<Result<_, _>>()?;
         if voters.is_empty() || voters.len() < names.len() {
@@ -370,7 +370,7 @@ impl Cluster {
     /// The error says what would have happened: there would be no voter, or no majority that answers. The node may
     /// still be removed if no leader answered in time.
     pub async fn remove(&self, name: &str) -> Result<(), ChangeError> {
-        let view = self.shared().view.load_full();
+        let view = self.shared().view.load();
         // A node that came back without its data has the name of its old self, which is the one to remove.
         let id = node_named(&view, name, |id| !is_alive(&view, id))?;
         // Somebody who sees the former one in the list of members does not mean its successor.
@@ -392,7 +392,7 @@ impl Cluster {
     /// # Errors
     /// [`TransferError`] says whether the leadership may still move.
     pub async fn transfer_leadership(&self, name: &str) -> Result<(), TransferError> {
-        let view = self.shared().view.load_full();
+        let view = self.shared().view.load();
         let is_meant = |id: &NodeId| view.configuration.get(*id).is_some_and(|node| node.name == name);
         let voter = view.configuration.voters().find(is_meant);
         let result = match voter {

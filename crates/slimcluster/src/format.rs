@@ -40,7 +40,7 @@ impl Cluster {
         let shared = self.shared();
         let begin = Instant::now();
         loop {
-            let format = shared.format.load_full();
+            let format = shared.format.load();
             if format.era.is_raised {
                 return Ok(());
             } else if !format.older.is_empty() && begin.elapsed() >= ANNOUNCED_WITHIN {

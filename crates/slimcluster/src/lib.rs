@@ -68,6 +68,7 @@ mod export;
 mod extension;
 mod extension_error;
 mod format;
+mod latest;
 mod memory;
 mod own_server;
 mod problem;

@@ -8,7 +8,6 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwapOption;
 use slimcluster_core::Durability;
 use slimcluster_core::io::Member;
 use slimcluster_core::node::Node;
@@ -17,6 +16,7 @@ use slimcluster_core::storage::Stored;
 use super::inbox::Request;
 use super::shared::Shared;
 use crate::error::Refused;
+use crate::latest::Latest;
 use crate::memory::{Copies, Heap, Level, Limits, Usage};
 use crate::spawn::spawn_local;
 use crate::status::{MEMORY_TAG, MemberState, Problem, ProblemKind, StoredSnapshot};
@@ -24,15 +24,15 @@ use crate::status::{MEMORY_TAG, MemberState, Problem, ProblemKind, StoredSnapsho
 /// The latest findings, for all threads.
 #[derive(Default)]
 pub(crate) struct MemoryState {
-    usage: ArcSwapOption<Usage>,
-    own: ArcSwapOption<Problem>,
-    of_voter: ArcSwapOption<Problem>,
+    usage: Latest<Option<Usage>>,
+    own: Latest<Option<Arc<Problem>>>,
+    of_voter: Latest<Option<Arc<Problem>>>,
 }
 
 impl MemoryState {
     /// `None` without a limit.
     pub fn usage(&self) -> Option<Usage> {
-        self.usage.load().as_deref().copied()
+        self.usage.load()
     }
 
     pub fn check(&self) -> Result<(), Refused> {
@@ -61,9 +61,9 @@ impl MemoryState {
     }
 
     fn problem(&self) -> Option<Arc<Problem>> {
-        match self.own.load_full() {
+        match self.own.load() {
             Some(own) if own.kind == ProblemKind::MemoryFull => Some(own),
-            own => self.of_voter.load_full().or(own),
+            own => self.of_voter.load().or(own),
         }
     }
 }
@@ -180,7 +180,7 @@ impl MemoryWatch {
                 if is_full { (ProblemKind::MemoryFull, "is") } else { (ProblemKind::MemoryLow, "will soon be") };
             Problem::new(kind, format!("new data {when} refused: {node} is near its {}", limit_text(&usage)))
         });
-        self.shared.memory.usage.store(usage.map(Arc::new));
+        self.shared.memory.usage.store(usage);
         self.shared.memory.own.store(problem.map(Arc::new));
         if is_full == was_full {
             return;

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Instant, SystemTime};
 
-use arc_swap::ArcSwap;
 use slimcluster_core::io::Meta;
 use slimcluster_core::machine::{StateMachine, Typed};
 use slimcluster_core::raft::Configuration;
@@ -23,6 +22,7 @@ use super::pulse::Pulse;
 use super::timings::Timings;
 use crate::events::{EVENTS_KEPT, Event, EventKind, Events};
 use crate::format::KnownFormat;
+use crate::latest::Latest;
 use crate::settings::Settings;
 use crate::status::{Member, MemberState, Problem, ProblemKind, Stage, Status, build_of, tags_of};
 use crate::versions::KnownVersions;
@@ -32,7 +32,7 @@ pub(crate) struct Shared {
     pub started: SystemTime,
     pub inbox: Inbox,
     pub pulse: Pulse,
-    pub view: ArcSwap<View>,
+    pub view: Latest<Arc<View>>,
     /// Counts the changes of the snapshot. New indices, counters or `last_seen` alone do not count.
     pub changes: watch::Sender<u64>,
     /// Readers wait for this index, so it is published before the next snapshot.
@@ -43,7 +43,7 @@ pub(crate) struct Shared {
     pub attached: Mutex<BTreeMap<String, Attached>>,
     pub disks: Disks,
     pub memory: MemoryState,
-    pub format: ArcSwap<KnownFormat>,
+    pub format: Latest<Arc<KnownFormat>>,
     pub versions: Mutex<KnownVersions>,
     /// Every reader of a state machine holds this lock. So the event loop can see whether applying would block.
     pub readers: RwLock<()>,
@@ -145,13 +145,13 @@ impl Shared {
             started,
             inbox: Inbox::default(),
             pulse: Pulse::new(),
-            view: ArcSwap::from_pointee(view),
+            view: Latest::new(Arc::new(view)),
             changes: watch::Sender::new(0),
             applied: watch::Sender::default(),
             read_marks: Mutex::default(),
             was_ready: AtomicBool::new(false),
             machines: watch::Sender::default(),
-            format: ArcSwap::default(),
+            format: Latest::default(),
             versions: Mutex::default(),
             attached: Mutex::default(),
             disks: Disks::default(),

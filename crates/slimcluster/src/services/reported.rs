@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
-
+use crate::latest::Latest;
 use crate::{Cluster, Problem, ProblemKind};
 
 /// A problem that a node shows. Dropping this value ends it.
@@ -17,7 +16,7 @@ pub struct ShownProblem {
 }
 
 #[derive(Default)]
-pub(crate) struct Reported(ArcSwap<Problems>);
+pub(crate) struct Reported(Latest<Arc<Problems>>);
 
 #[derive(Clone, Default)]
 struct Problems {
@@ -41,11 +40,7 @@ impl Reported {
     }
 
     fn change(&self, change: impl Fn(&mut Problems)) {
-        self.0.rcu(|before| {
-            let mut problems = Problems::clone(before);
-            change(&mut problems);
-            problems
-        });
+        self.0.change(|problems| change(Arc::make_mut(problems)));
     }
 }
 

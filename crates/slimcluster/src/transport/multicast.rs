@@ -11,7 +11,6 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::UdpSocket;
 
@@ -20,6 +19,7 @@ use super::address_wait::{AddressWait, Missing};
 use super::interfaces::{Interface, interfaces};
 use super::ip::receive;
 use crate::error::StartError;
+use crate::latest::Latest;
 use crate::spawn::boxed;
 
 pub(super) const PORT_DEFAULT: u16 = 60000;
@@ -68,7 +68,7 @@ pub(super) async fn join(
     let receiver =
         open_receiver(&group).map_err(|error| refuse(format!("the multicast port cannot be shared ({error})")))?;
     let receiver = UdpSocket::from_std(receiver.into()).map_err(|error| refuse(error.to_string()))?;
-    let multicast = Arc::new(Multicast { receiver, senders: ArcSwap::default(), to, bound });
+    let multicast = Arc::new(Multicast { receiver, senders: Latest::default(), to, bound });
     let problems = multicast.use_only(interfaces);
     if multicast.senders.load().is_empty() {
         let family = if group.address.is_ipv4() { "IPv4" } else { "IPv6" };
@@ -99,7 +99,7 @@ async fn follow_interfaces(multicast: Weak<Multicast>) {
 
 struct Multicast {
     receiver: UdpSocket,
-    senders: ArcSwap<Vec<(Interface, Arc<Socket>)>>,
+    senders: Latest<Arc<Vec<(Interface, Arc<Socket>)>>>,
     to: SocketAddr,
     bound: IpAddr,
 }

@@ -2,19 +2,19 @@
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use arc_swap::{ArcSwap, Guard};
 use slimcluster_core::Index;
 use slimcluster_core::coordination::{Owner, Owners, ShardSet, shard_of};
 use slimcluster_core::raft::Configuration;
 use tokio::sync::watch;
 
 use super::shard::Shard;
+use crate::latest::Latest;
 use crate::services::locks::Holder;
 
 pub(super) struct Table {
     pub name: String,
     pub set: ShardSet,
-    known: ArcSwap<Known>,
+    known: Latest<Arc<Known>>,
     own: Box<[watch::Sender<Option<Shard>>]>,
     /// Counts the changes of `known` and `own`.
     pub changes: watch::Sender<u64>,
@@ -33,14 +33,14 @@ impl Table {
         Table {
             set: ShardSet::new(&name, count),
             name,
-            known: ArcSwap::from_pointee(Known { owners: Owners::none(count), holders: vec![None; count as usize] }),
+            known: Latest::new(Arc::new(Known { owners: Owners::none(count), holders: vec![None; count as usize] })),
             own: (0..count).map(|_| watch::Sender::new(None)).collect(),
             changes: watch::Sender::new(0),
             owner_changes: watch::Sender::new(()),
         }
     }
 
-    pub fn known(&self) -> Guard<Arc<Known>> {
+    pub fn known(&self) -> Arc<Known> {
         self.known.load()
     }
 
