@@ -139,7 +139,7 @@ fn message<M: Json>(args: &mut Args) -> M {
     let field = |(name, value): (String, String)| {
         let value = match &*name {
             "key" | "range_end" | "value" => BASE64_STANDARD.encode(value).into(),
-            "filters" => [value].into(),
+            "filters" => vec![value].into(),
             _ => value.parse::<i64>().map_or(Value::from(value), Value::from),
         };
         (name, value)

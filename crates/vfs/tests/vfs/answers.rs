@@ -30,7 +30,7 @@ async fn a_single_statement_reports_no_duplicate_of_a_lost_row() {
     for has_own_handler in [false, true] {
         let answer = behind_a_lost_commit(|_, mut db| {
             if has_own_handler {
-                db.progress_handler(1_000, Some(|| false)).unwrap();
+                let _ = db.progress_handler(1_000, Some(|| false));
             }
             thread::spawn(move || db.execute_batch(INSERT))
         });

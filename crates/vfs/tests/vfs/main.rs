@@ -74,7 +74,8 @@ fn connect(db: &DatabaseFile) -> Connection {
 /// A commit hook could refuse the commit, so no statement commits before its first row.
 fn with_late_commits(db: &DatabaseFile) -> Connection {
     let mut connection = connect(db);
-    connection.commit_hook(Some(|| false)).unwrap();
+    // Setting a hook has no result in rusqlite 0.37, which `.ci/floors` uses.
+    let _ = connection.commit_hook(Some(|| false));
     connection
 }
 

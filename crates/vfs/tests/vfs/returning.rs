@@ -99,13 +99,13 @@ async fn the_hooks_of_the_program_and_deferred_keys_keep_their_say() {
     let mut db = connect(&copies[0]);
     run(&db, "CREATE TABLE t (a PRIMARY KEY, b REFERENCES t DEFERRABLE INITIALLY DEFERRED)");
     one::<i64>(&db, "INSERT INTO t VALUES (1, 2) RETURNING a");
-    db.commit_hook(Some(|| true)).unwrap();
+    let _ = db.commit_hook(Some(|| true));
     one::<i64>(&db, "INSERT INTO t VALUES (1, 1) RETURNING a");
     assert_eq!(count(&db), 0);
 
     let calls = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&calls);
-    db.progress_handler(1, Some(move || counted.fetch_add(1, Ordering::Relaxed) == usize::MAX)).unwrap();
+    let _ = db.progress_handler(1, Some(move || counted.fetch_add(1, Ordering::Relaxed) == usize::MAX));
     for _ in 0..2 {
         count(&db);
         assert!(calls.swap(0, Ordering::Relaxed) > 0);
