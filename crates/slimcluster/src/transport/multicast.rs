@@ -97,9 +97,11 @@ async fn follow_interfaces(multicast: Weak<Multicast>) {
     }
 }
 
+type Senders = Vec<(Interface, Arc<Socket>)>;
+
 struct Multicast {
     receiver: UdpSocket,
-    senders: Latest<Arc<Vec<(Interface, Arc<Socket>)>>>,
+    senders: Latest<Arc<Senders>>,
     to: SocketAddr,
     bound: IpAddr,
 }
