@@ -78,7 +78,7 @@ fn commands(names: &[&str]) -> Result<Vec<(String, Command)>> {
     let known: Vec<&str> = packages.iter().map(|package| &*package.name).collect();
     if let Some(name) = names.iter().find(|name| !known.contains(name)) {
         return Err(format!(
-            "no package is named {name:?}: choose from {}. For one test, use `cargo test`",
+            "no package is named {name:?}: choose from {}. For one test, use `cargo test --workspace NAME`",
             known.join(", ")
         )
         .into());

@@ -80,17 +80,29 @@ mod tests {
 
     use super::*;
 
+    /// Each thing that `cargo test` builds, beside each of its dependencies with its features. `cargo tree` would not
+    /// do, because it confuses the build of a package for macros with that for programs.
+    fn edges(selection: &[&str]) -> BTreeSet<(String, String)> {
+        let mut cargo = cargo_command(&["test", "--locked", "--unit-graph", "-Zunstable-options"]);
+        let graph = output_of(cargo.args(selection).env("RUSTC_BOOTSTRAP", "1")).unwrap();
+        let graph: Value = serde_json::from_str(&graph).unwrap();
+        let units = graph["units"].as_array().unwrap();
+        let mut edges = BTreeSet::new();
+        for unit in units {
+            for dependency in unit["dependencies"].as_array().unwrap() {
+                let used = &units[dependency["index"].as_u64().unwrap() as usize];
+                edges.insert((format!("{} uses {}", unit["pkg_id"], used["pkg_id"]), used["features"].to_string()));
+            }
+        }
+        edges
+    }
+
     #[test]
     fn the_default_members_have_the_features_of_the_workspace() {
-        let [default, all] = [&[][..], &["--workspace"]].map(|selection| {
-            let mut tree = cargo_command(&["tree", "--locked", "--prefix=none", "--format={p} [{f}]"]);
-            let lines = output_of(tree.args(selection)).unwrap();
-            lines.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect::<BTreeSet<_>>()
-        });
-        for own in &default {
-            let package = own.split('[').next().unwrap();
-            let wanted = Vec::from_iter(all.iter().filter(|it| it.starts_with(package)));
-            assert!(wanted.contains(&own), "`cargo test` has {own}: ask for {wanted:?} in xtask/features/Cargo.toml");
+        let all = edges(&["--workspace"]);
+        if let Some((edge, features)) = edges(&[]).difference(&all).next() {
+            let wanted: String = all.iter().filter(|(other, _)| other == edge).map(|(_, it)| it.as_str()).collect();
+            panic!("{edge} with {features}: ask for {wanted} in xtask/features/Cargo.toml");
         }
     }
 

@@ -1,6 +1,6 @@
 //! The fuzz targets: plain functions that take bytes and panic if a check fails.
 //!
-//! A target does not depend on a fuzzer. libFuzzer drives it from `fuzz/`, with coverage. `cargo test` runs it over
+//! A target does not depend on a fuzzer. libFuzzer drives it from `fuzz/`, with coverage. A test runs it over
 //! every input that a fuzzer has kept. So every crash that was found stays a test, on any toolchain.
 //!
 //! Besides the absence of panics, targets assert:

@@ -7,7 +7,7 @@ use slimcluster_sim::checkers::linearizability::{History, Model, check};
 use torture_node::{Access, Call, Entry, Outcome, Store};
 
 /// Limits the time and the memory of one search. A search that reaches it fails the run.
-const STEPS_MAX: u64 = 20_000_000;
+const STEPS_MAX: u64 = 2_000_000;
 
 struct Register;
 
@@ -16,6 +16,9 @@ impl Model for Register {
     /// A call includes its answer.
     type Input = Call;
     type Output = ();
+
+    /// An unknown write counts as returned when a watch reports it.
+    const HAS_LATE_RETURNS: bool = true;
 
     fn initial(&self) -> Option<u32> {
         None

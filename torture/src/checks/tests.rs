@@ -29,6 +29,16 @@ fn finds(checks: &[&str], history: &[Entry]) {
 }
 
 #[test]
+fn many_unknown_writes_do_not_exhaust_the_search() {
+    // No watch reports these writes, so each stays open until the end.
+    let round = |value: u32| {
+        let second = 3 * u64::from(value);
+        [access(second, Call::Write(value), Outcome::Unknown(String::new()), None), read(second + 1, value)]
+    };
+    finds(&[], &Vec::from_iter((1..=200).flat_map(round)));
+}
+
+#[test]
 fn a_read_sees_the_last_write_or_an_unknown_one() {
     let failed = |outcome| access(2, Call::Write(2), outcome, None);
     finds(&[], &[write(1, 1), failed(Outcome::Unknown(String::new())), read(3, 1), read(4, 2)]);

@@ -74,6 +74,8 @@ fn run(
         Ok(runtime) => runtime,
         Err(error) => return report(Err(StartError::Thread(error))),
     };
+    // A task may use the runtime while it is dropped, also after a panic.
+    let entered = runtime.enter();
     // A `LocalRuntime` would require tokio 1.51. Since 1.50, a `LocalSet` also wakes its tasks without a system call.
     let tasks = tokio::task::LocalSet::new();
     tasks.block_on(&runtime, async {
@@ -96,7 +98,8 @@ fn run(
         }
     });
     // Dropping the tasks releases their sockets. That must happen before `ended` reports the end.
-    runtime.block_on(async { drop(tasks) });
+    drop(tasks);
+    drop(entered);
     runtime.shutdown_background();
 }
 

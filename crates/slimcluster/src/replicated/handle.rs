@@ -147,4 +147,14 @@ mod tests {
         is_send(|_, cluster, _| async move { cluster.watch_status().wait_for(|_| true).await });
         is_send(|_, _, builder| async move { builder.start().await });
     }
+
+    /// The guard of the interface does not see this either.
+    #[cfg(feature = "http")]
+    #[test]
+    fn boxes_keep_futures_sync() {
+        fn is_sync<T: Sync>(_: impl FnOnce(Cluster) -> T) {}
+        is_sync(|cluster| async move { cluster.serve("", axum::Router::new()).await });
+        is_sync(|cluster| async move { cluster.lock("").acquire().await });
+        is_sync(|cluster| async move { cluster.export().await });
+    }
 }

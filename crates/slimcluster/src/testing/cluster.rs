@@ -88,7 +88,7 @@ impl<T: Send + 'static> TestCluster<T> {
             count,
             settings: Box::new(settings),
             setup: Arc::new(move |cluster| Box::pin(setup(cluster))),
-            timeouts: Timeouts::new(count, network.clone()),
+            timeouts: Timeouts::new(network.clone()),
             network,
             time: Arc::default(),
             data: tempfile::Builder::new().prefix("slimcluster-test-").tempdir()?,

@@ -5,26 +5,24 @@
 //! knows its own faults, so it gives the long timeout only to nodes that can reach a majority.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
-
-use tokio::sync::watch;
 
 use super::cluster::PATIENCE;
 use super::network::Network;
 use crate::Cluster;
+use crate::driver::Shared;
 use crate::settings::request_timeout::{REQUEST_TIMEOUT_DEFAULT, RequestTimeout};
 
 pub(super) struct Timeouts {
-    node_count: usize,
     network: Network,
-    /// Whether the latest node on each port has stopped. A node counts as running before its first start has ended.
-    stopped: Mutex<BTreeMap<u16, watch::Receiver<bool>>>,
+    /// The latest node on each port.
+    nodes: Mutex<BTreeMap<u16, Weak<Shared>>>,
 }
 
 impl Timeouts {
-    pub fn new(node_count: usize, network: Network) -> Arc<Self> {
-        Arc::new(Timeouts { node_count, network, stopped: Mutex::default() })
+    pub fn new(network: Network) -> Arc<Self> {
+        Arc::new(Timeouts { network, nodes: Mutex::default() })
     }
 
     pub fn of_port(self: &Arc<Self>, port: u16) -> RequestTimeout {
@@ -33,14 +31,28 @@ impl Timeouts {
     }
 
     pub fn on_start(&self, port: u16, node: &Cluster) {
-        self.stopped.lock().unwrap_or_else(PoisonError::into_inner).insert(port, node.shared().stopped.subscribe());
+        self.nodes.lock().unwrap_or_else(PoisonError::into_inner).insert(port, Arc::downgrade(node.shared()));
     }
 
     fn choose(&self, port: u16) -> Duration {
-        let mut absent = self.network.cut().clone();
-        let stopped = self.stopped.lock().unwrap_or_else(PoisonError::into_inner);
-        absent.extend(stopped.iter().filter(|(_, has_stopped)| *has_stopped.borrow()).map(|(port, _)| port));
-        let reaches_majority = !absent.contains(&port) && 2 * absent.len() < self.node_count;
-        if reaches_majority { PATIENCE } else { REQUEST_TIMEOUT_DEFAULT }
+        if self.reaches_majority(port) { PATIENCE } else { REQUEST_TIMEOUT_DEFAULT }
+    }
+
+    fn reaches_majority(&self, port: u16) -> bool {
+        let cut = self.network.cut().clone();
+        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let view_if_connected = |port: &u16| {
+            let node = nodes.get(port)?.upgrade()?;
+            if cut.contains(port) || *node.stopped.borrow() { None } else { Some(node.view.load()) }
+        };
+        let Some(own) = view_if_connected(&port) else { return false };
+        let connected: Vec<_> = nodes.keys().filter_map(view_if_connected).map(|view| view.own).collect();
+        // A node that knows no voters yet may need all others.
+        if own.configuration.is_empty() {
+            return connected.len() == nodes.len();
+        }
+        // Learners do not count, and neither does a wiped node, because it has a new id.
+        let voters = || own.configuration.voters();
+        2 * voters().filter(|voter| connected.contains(voter)).count() > voters().count()
     }
 }

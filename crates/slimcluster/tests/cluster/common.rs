@@ -108,6 +108,12 @@ pub async fn three<S: StateMachine>() -> TestCluster<Replicated<S>> {
     TestCluster::start(3, |cluster| async move { Ok(cluster.replicate("machine").await?) }).await.unwrap()
 }
 
+/// Like [`three`], for tests that count on their leader.
+pub async fn three_patient<S: StateMachine>() -> TestCluster<Replicated<S>> {
+    let attach = |cluster: Cluster| async move { Ok(cluster.replicate("machine").await?) };
+    TestCluster::start_with(3, |_, node| node.consensus(patient(Raft::nodes(3))), attach).await.unwrap()
+}
+
 /// The greeting of a node without a key, as it begins a stream.
 pub fn greeting(cluster_id: &str) -> Vec<u8> {
     let hello = Hello {

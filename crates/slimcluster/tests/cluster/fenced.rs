@@ -6,7 +6,7 @@ use slimcluster::prelude::*;
 use slimcluster::testing::TestCluster;
 use slimcluster::{Json, Refused};
 
-use crate::common::{Command, Counter, LONG, three, within};
+use crate::common::{Command, Counter, LONG, three, three_patient, within};
 
 const LOST: Result<i64, SubmitError> = Err(SubmitError::NotCommitted(Refused::Lost));
 
@@ -53,7 +53,7 @@ async fn the_log_refuses_a_command_that_comes_after_the_next_holder() {
 
 #[tokio::test]
 async fn a_leader_task_submits_through_its_hold() {
-    let nodes = three::<Counter>().await;
+    let nodes = three_patient::<Counter>().await;
     let (sent, mut holds) = tokio::sync::mpsc::unbounded_channel();
     for cluster in nodes.nodes() {
         let sent = sent.clone();

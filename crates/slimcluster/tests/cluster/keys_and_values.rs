@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use slimcluster::{Change, MemoryNetwork, Watch, WriteError};
 
-use crate::common::{Counter, three, within};
+use crate::common::{Counter, three, three_patient, within};
 use crate::memory_network::alone;
 
 async fn next(watch: &mut Watch) -> String {
@@ -48,7 +48,7 @@ async fn a_key_is_written_here_and_read_and_watched_there() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_through_a_lost_hold_is_refused() {
-    let nodes = three::<Counter>().await;
+    let nodes = three_patient::<Counter>().await;
     let guard = within("the lock", nodes.node(0).lock("x").acquire()).await.unwrap();
     let kv = guard.kv();
     kv.put("position", "1").await.unwrap();

@@ -10,12 +10,12 @@ use serde_json::Value;
 use slimcluster::{MemoryNetwork, TaskError};
 use tower::ServiceExt as _;
 
-use crate::common::{Counter, three, within};
+use crate::common::{Counter, three_patient, within};
 use crate::memory_network::alone;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_tick_runs_once_also_when_the_leader_stops() {
-    let nodes = three::<Counter>().await;
+    let nodes = three_patient::<Counter>().await;
     let (sent, mut ticks) = tokio::sync::mpsc::unbounded_channel();
     for cluster in nodes.nodes() {
         let sent = sent.clone();

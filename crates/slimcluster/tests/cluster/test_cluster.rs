@@ -48,6 +48,10 @@ async fn only_nodes_with_a_majority_have_the_long_request_timeout() {
     nodes.heal();
     nodes.restart(1).await.unwrap();
     assert_eq!(seconds(&nodes), [30, 30, 30]);
+    nodes.crash(1).await.unwrap();
+    nodes.wipe(2).await.unwrap();
+    nodes.restart(2).await.unwrap();
+    assert_eq!(seconds(&nodes), [5, 5, 5], "a wiped node has no vote");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,7 +13,10 @@ const INSERT: &str = "INSERT INTO t VALUES (1)";
 
 /// Returns the leader and a follower, too.
 async fn with_table() -> (Copies, usize, usize) {
-    let copies = copies(3).await;
+    // A pause of a busy machine must not change the leader.
+    let raft =
+        || slimcluster::Raft::nodes(3).election_timeout(Duration::from_millis(1_500)..Duration::from_millis(2_500));
+    let copies = copies_with(3, Options::default(), move |_, node| node.consensus(raft())).await;
     run(&connect(&copies[0]), "CREATE TABLE t (a)");
     let leader = copies.ready().await.unwrap();
     (copies, leader, (leader + 1) % 3)

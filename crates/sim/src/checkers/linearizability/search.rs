@@ -26,6 +26,10 @@ pub trait Model {
     type Input: PartialEq + fmt::Debug;
     type Output: fmt::Debug;
 
+    /// The search tries operations in the order of their invocations, instead of their returns. That is far faster if
+    /// some returns come long after their effects. The verdict is the same.
+    const HAS_LATE_RETURNS: bool = false;
+
     fn initial(&self) -> Self::State;
 
     /// Returns the state after `input` took effect in `state`, or `None` if the answer `output` is impossible. If
@@ -132,7 +136,7 @@ struct Frame<S> {
     last: Option<usize>,
     placed: Placed,
     state: S,
-    /// The operations that may come next, in the order of their returns.
+    /// The operations that may come next, in the order in which they are tried.
     open: Vec<usize>,
     /// The number of operations in `open` that were tried.
     tried: usize,
@@ -210,6 +214,9 @@ impl<'a, M: Model> Search<'a, M> {
         // Interchangeable operations can change places, so only the one that is due first is tried.
         let mut seen = BTreeSet::new();
         open.retain(|at| self.candidates[*at].twins.is_none_or(|twins| seen.insert(twins)));
+        if M::HAS_LATE_RETURNS {
+            open.sort_unstable();
+        }
         let fits = |at: &usize| self.model.is_read(self.candidates[*at].input) && self.step(&state, *at).is_some();
         let read = open.iter().copied().find(fits);
         let open = read.map_or(open, |read| vec![read]);
@@ -229,7 +236,8 @@ impl<'a, M: Model> Search<'a, M> {
     fn note_blocked(&mut self, path: &[Frame<M::State>]) {
         // If a read fitted here, the search was blocked later and has already noted that dead end.
         let Some(Frame { state, open, horizon, .. }) = path.last().filter(|frame| !frame.is_read) else { return };
-        let Some(Candidate { id, input, output, .. }) = open.first().map(|at| &self.candidates[*at]) else { return };
+        let due_first = open.iter().map(|at| &self.candidates[*at]).min_by_key(|candidate| candidate.due);
+        let Some(Candidate { id, input, output, .. }) = due_first else { return };
         if self.furthest.as_ref().is_none_or(|furthest| furthest.horizon < *horizon) {
             self.furthest = Some(Blocked { id: *id, horizon: *horizon, order: self.order(path), states: Vec::new() });
         }

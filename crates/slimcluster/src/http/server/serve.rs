@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, ToSocketAddrs, lookup_host};
 use tokio::time::timeout;
 
 use super::accept::Server;
-use crate::discovery::BoxFuture;
+use crate::boxed::SyncBoxFuture;
 use crate::transport::address_wait::{ADDRESS_WAIT_MAX, AddressWait, Missing, all_absent};
 use crate::transport::ip::bindable;
 use crate::{Cluster, Result, settings};
@@ -43,7 +43,7 @@ impl Cluster {
         address: String,
         bound: io::Result<TcpListener>,
         app: Router,
-    ) -> BoxFuture<'_, Result<()>> {
+    ) -> SyncBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             match bound {
                 Ok(listener) => self.serve_on(listener, app).await,
@@ -67,7 +67,7 @@ impl Cluster {
         self.serve_on_boxed(listener, app).await
     }
 
-    fn serve_on_boxed(&self, listener: TcpListener, app: Router) -> BoxFuture<'_, Result<()>> {
+    fn serve_on_boxed(&self, listener: TcpListener, app: Router) -> SyncBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             if let Err(error) = self.advertise_listener(&listener) {
                 self.shutdown().await;
