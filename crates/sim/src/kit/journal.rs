@@ -1,7 +1,7 @@
 //! Records every command of a run, with its answer and the new state. The first replica that applies a command defines
 //! its effect, and all others must agree.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -92,6 +92,8 @@ pub(super) type LogPoint = (Index, bool);
 /// The journal needs no limit. A run has a few thousand operations, and above [`KEPT_BYTES`] fewer states are kept.
 #[derive(Default)]
 pub(super) struct Journal {
+    /// The hashes of the encoded states that were read back.
+    pub(super) readable_states: BTreeSet<u128>,
     /// The applied commands, in the order of the log.
     pub(super) records: Vec<Record>,
     /// The operations of the clients. The number of an operation is its position here.

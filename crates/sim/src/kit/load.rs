@@ -15,6 +15,7 @@ use slimcluster_core::machine::{
 use slimcluster_core::random::Random;
 use slimcluster_core::storage::Reply;
 use slimcluster_core::{Index, LogTime};
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::journal::{Applied, Asked, Journal, Promise, Promises, name};
 use super::replica::Replica;
@@ -51,7 +52,7 @@ impl<S: StateMachine> MachineLoad<S> {
     fn snapshot(&self, endpoint: Endpoint) -> Result<Bytes, Violation> {
         let replica = self.replicas.get(&endpoint).ok_or(MachineError::Malformed("the process has ended"));
         replica
-            .and_then(|replica| replica.snapshot())
+            .and_then(|replica| checked_state(&**replica, &self.journal))
             .map_err(|error| Violation::of("apply goes on", error.to_string()))
     }
 }
@@ -152,6 +153,20 @@ pub(super) fn encoded<S: StateMachine>(command: &S::Command) -> Encoded {
     (MessagePack.encode(command), S::since(command))
 }
 
+/// Encodes the state, and checks that it can be read back. That check takes most of the time of a run. All replicas and
+/// readers meet the same states, so equal bytes are checked only once.
+fn checked_state<S: StateMachine>(replica: &dyn Replica<S>, journal: &SharedJournal) -> Result<Bytes, MachineError> {
+    let mut bytes = Vec::new();
+    let mut is_written = false;
+    replica.read(&mut |state| is_written = (S::ENCODING.write_state)(state, &mut bytes).is_ok())?;
+    if is_written && lock(journal).readable_states.contains(&xxh3_128(&bytes)) {
+        return Ok(bytes.into());
+    }
+    let checked = replica.snapshot()?;
+    lock(journal).readable_states.insert(xxh3_128(&checked));
+    Ok(checked)
+}
+
 fn broken<S: StateMachine>(replica: &dyn Replica<S>, promise: &Promise<S>) -> Result<Option<String>, MachineError> {
     let mut broken = None;
     replica.read(&mut |state| broken = promise.broken(state))?;
@@ -224,10 +239,11 @@ impl<S: StateMachine> Journaled<S> {
     }
 
     fn observe(&self, cx: &ApplyContext, applied: Option<Applied<'_>>, reply: &Reply) -> Result<(), MachineError> {
-        let state = match lock(&self.journal).wants_state((cx.index(), applied.is_some())) {
-            true => Some(self.machine.snapshot().inspect_err(|error| self.note("apply goes on", error.to_string()))?),
-            false => None,
-        };
+        let mut state = None;
+        if lock(&self.journal).wants_state((cx.index(), applied.is_some())) {
+            let checked = checked_state(&*self.machine, &self.journal);
+            state = Some(checked.inspect_err(|error| self.note("apply goes on", error.to_string()))?);
+        }
         lock(&self.journal).on_applied::<S>(self.endpoint, cx, applied, reply, state);
         for promise in self.always.iter() {
             if let Some(broken) = broken(&*self.machine, promise)? {

@@ -131,6 +131,29 @@ fn a_state_that_changes_when_it_is_read_back_is_found() {
     assert!(text.contains("the state is another once it was read back"), "{text}");
 }
 
+/// Only the first state can be read back.
+#[derive(Default, Serialize, Deserialize)]
+struct Unreadable(#[serde(deserialize_with = "only_zero")] u64);
+
+fn only_zero<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    if u64::deserialize(deserializer)? == 0 { Ok(0) } else { Err(serde::de::Error::custom("it is not zero")) }
+}
+
+impl StateMachine for Unreadable {
+    type Command = u64;
+    type Reply = ();
+
+    fn apply(&mut self, _: &ApplyContext, add: u64) {
+        self.0 += add;
+    }
+}
+
+#[test]
+fn a_state_that_cannot_be_read_back_is_found() {
+    let text = Sim::<Unreadable>::nodes(3).seed(0).check(draw).expect_err("it was not found").to_string();
+    assert!(text.starts_with("seed 0 fails: apply goes on") && text.contains("it is not zero"), "{text}");
+}
+
 struct Panics;
 
 impl Flaw for Panics {
