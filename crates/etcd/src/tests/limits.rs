@@ -141,7 +141,10 @@ async fn without_memory_the_store_cannot_grow_but_can_shrink() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_request_cannot_cause_unbounded_work() {
-    let test = nodes(1).await;
+    // Without the optimiser, the allowed work alone takes seconds of processor time.
+    let setup = |cluster| async move { Ok(Port::at(serve(&cluster, |server| server)).await) };
+    let test =
+        TestCluster::start_with(1, |_, node| node.request_timeout(Duration::from_secs(300)), setup).await.unwrap();
     test[0].send(PUT, put("a", vec![0; 1 << 20])).await.unwrap();
     let many = |inner: TxnRequest| all_of(vec![nested(inner); 60].into_iter().chain([RequestOp::put(put("b", ""))]));
     let ranges = many(all_of(vec![RequestOp::range(everything()); 60]));

@@ -77,7 +77,8 @@ async fn a_flood_deposes_no_leader_and_keeps_no_member_out() {
     let silent = attack::silent_links(targets[0], 1_024).await;
     let (began, flood) = (Instant::now(), Flood::start(targets, recorded));
     let (mut said, mut slowest) = (0, Duration::ZERO);
-    while began.elapsed() < FLOOD {
+    // The new member joins during the flood, however slow the machine is.
+    while began.elapsed() < FLOOD || said <= 10 {
         let asked = Instant::now();
         nodes.say().await.unwrap();
         (said, slowest) = (said + 1, slowest.max(asked.elapsed()));
