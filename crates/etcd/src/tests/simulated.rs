@@ -18,6 +18,9 @@ use crate::store::{Command, Payload, Record, Reply, Span, Store, check};
 struct Checked {
     store: Store,
     model: Model,
+    /// The first events of the model, so that each is decoded only once.
+    #[serde(skip)]
+    events: Vec<Event>,
     /// The connections of a node end with its process.
     #[serde(skip)]
     audience: Audience,
@@ -78,10 +81,10 @@ impl Checked {
     }
 
     fn judge(&mut self, dice: &mut Dice) {
-        let Checked { store, model, audience } = self;
-        let mut events: Vec<Event> = model.events.iter().map(|event| Event::decode(event.clone()).unwrap()).collect();
+        let Checked { store, model, events, audience } = self;
+        events.extend(model.events[events.len()..].iter().map(|event| Event::decode(event.clone()).unwrap()));
         let freed = events.partition_point(|event| revision_of(event) < store.space.floor);
-        audience.remember(&events);
+        audience.remember(events);
         model.events.drain(..freed);
         events.drain(..freed);
         assert_eq!(store.revision, model.changes + 1);
@@ -89,7 +92,7 @@ impl Checked {
         let oldest = store.space.floor.max(1);
         let revision = dice.rarely(2, Dice::recent).clamp(oldest, store.revision);
         let (all, moment) = (Span::new(b"\0", b"\0"), store.keys.moment_of(revision));
-        let expected = model.at(revision, &events);
+        let expected = model.at(revision, events);
         assert_eq!(store.keys.range(all, moment).map(Record::to_message).collect::<Vec<_>>(), expected);
         assert_eq!(store.keys.count(all, moment), expected.len() as u64);
         if revision == store.space.floor && store.space.has_freed(revision) {

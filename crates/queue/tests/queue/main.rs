@@ -12,6 +12,7 @@ mod workers;
 
 use std::time::Duration;
 
+use slimcluster::Raft;
 use slimcluster::testing::TestCluster;
 use slimcluster_harness::eventually;
 use slimcluster_queue::{Counts, Job, JobError, Queue, Queues, Work, Worker};
@@ -26,6 +27,13 @@ const HOUR: Duration = Duration::from_secs(3_600);
 async fn start(count: usize) -> TestCluster<Queue<u32>> {
     let setup = |cluster| async move { Ok(Queues::attach(&cluster).await?.queue("jobs")?) };
     TestCluster::start(count, setup).await.unwrap()
+}
+
+/// One node. On a busy machine, a flood delays the renewal of a worker's lock, which lasts 15 election timeouts.
+async fn start_for_flood() -> TestCluster<Queue<u32>> {
+    let raft = || Raft::nodes(1).election_timeout(3 * SECOND..4 * SECOND);
+    let setup = |cluster| async move { Ok(Queues::attach(&cluster).await?.queue("jobs")?) };
+    TestCluster::start_with(1, move |_, node| node.consensus(raft()), setup).await.unwrap()
 }
 
 async fn start_queues(count: usize) -> TestCluster<Queues> {

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use slimcluster_queue::{JobError, JobFilter, JobState, NewJob, QueueError};
 
-use super::{Desk, HOUR, SECOND, soon, start, until};
+use super::{Desk, HOUR, SECOND, soon, start, start_for_flood, until};
 
 #[tokio::test]
 async fn a_pause_holds_on_all_copies_and_lets_running_jobs_end() {
@@ -118,7 +118,7 @@ async fn a_retry_ends_every_kind_of_delay_and_keeps_the_order() {
 
 #[tokio::test]
 async fn lists_and_clearing_select_by_state_and_key_and_no_cleared_job_starts() {
-    let (test, mut desk, all) = (start(1).await, Desk::new(), JobFilter::default);
+    let (test, mut desk, all) = (start_for_flood().await, Desk::new(), JobFilter::default);
     let queue = &test[0];
     desk.work(queue, 4);
     queue.push_all([1, 2]).await;
