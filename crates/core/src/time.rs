@@ -93,15 +93,13 @@ impl WallTime {
     }
 }
 
-/// The earliest of some deadlines. `None` stands for no deadline.
+/// The earliest of some deadlines. `None` stands for no deadline, and so does the end of time.
 #[inline(always)]
 pub(crate) fn earliest<const N: usize>(deadlines: [Option<Instant>; N]) -> Option<Instant> {
     // Every turn asks for the deadline. In this form, it takes no branch and no copy of the array.
     let mut first = u64::MAX;
-    let mut has_any = false;
     for deadline in &deadlines {
         first = first.min(deadline.map_or(u64::MAX, Instant::as_micros));
-        has_any |= deadline.is_some();
     }
-    has_any.then_some(Instant(first))
+    if first == u64::MAX { None } else { Some(Instant(first)) }
 }
