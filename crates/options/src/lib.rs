@@ -231,15 +231,17 @@ pub fn run_or<C: Subcommand>(
     match task(program, arguments) {
         Ok(Task::Command(own)) => command(own),
         Ok(Task::Serve(options)) => options.serve(serve),
-        Err(error) if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
-            println!("{error}");
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("{}", in_one_line(&explained(error, &clap_command::<C>(program))));
-            ExitCode::from(REFUSED)
-        }
+        Err(error) => print_help_or_refusal(error, &clap_command::<C>(program)),
     }
+}
+
+fn print_help_or_refusal(error: clap::Error, command: &clap::Command) -> ExitCode {
+    if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
+        println!("{error}");
+        return ExitCode::SUCCESS;
+    }
+    eprintln!("{}", in_one_line(&explained(error, command)));
+    ExitCode::from(REFUSED)
 }
 
 /// Prints why the node did not start, or why it stopped.

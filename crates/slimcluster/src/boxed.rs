@@ -6,6 +6,8 @@
 //!
 //! Each large public `async fn` therefore awaits such a function. The path of a command has no box, because that would
 //! cost an allocation. `.ci/precompiled` guards the largest ones.
+//!
+//! For the same reason, each public router that is generic over the user's state gets its routes from a plain function.
 
 use std::pin::Pin;
 

@@ -43,6 +43,10 @@ impl Queues {
     /// The routes of [`Cluster::api_router`](slimcluster::Cluster::api_router), and those under `/v1/queues`. Use it
     /// instead of that router. `slimcluster agent` serves it.
     pub fn api_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        self.api_routes().with_state(())
+    }
+
+    fn api_routes(&self) -> Router {
         let routes = Router::new()
             .route("/v1/queues", get(operations::list))
             .route("/v1/queues/{queue}", get(operations::counts).delete(operations::remove))

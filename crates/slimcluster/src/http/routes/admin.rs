@@ -70,6 +70,10 @@ impl Cluster {
     /// from the key of the cluster. Over plain HTTP, everybody on the way can read it. Without a key, only clients on
     /// this host get an answer. A proxy on this host must not pass these paths on, unless it sets `x-forwarded-for`.
     pub fn admin_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        self.admin_routes().with_state(())
+    }
+
+    fn admin_routes(&self) -> Router {
         let [resized, removed, moved, drained, saved, copied, scheduled, converted] = [(); 8].map(|()| self.clone());
         let resize = |Query(pairs): Query<Vec<(String, String)>>| async move { voters(&resized, &pairs).await };
         let remove = |Query(Name { name }): Query<Name>| async move {

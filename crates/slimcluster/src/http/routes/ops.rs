@@ -28,12 +28,16 @@ impl Cluster {
     ///
     /// [`Cluster::serve_ops`] serves them on a port of their own.
     pub fn ops_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        self.ops_routes().with_state(())
+    }
+
+    fn ops_routes(&self) -> Router {
         let cluster = self.clone();
         Router::new()
             .route("/commands/{id}", get(move |Path(id): Path<String>| async move { command(&cluster, &id).await }))
-            .merge(self.health_router())
-            .merge(self.metrics_router())
-            .merge(self.page_router())
+            .merge(self.health_routes())
+            .merge(self.metrics_routes())
+            .merge(self.page_routes())
     }
 
     /// The health checks:
@@ -41,6 +45,10 @@ impl Cluster {
     /// * `GET /livez`: 200 while the process answers, unless it [needs a restart](crate::ProblemKind::NeedsRestart).
     /// * `GET /readyz`: 200 if this node can take requests, otherwise 503 with [the reason](Cluster::why_not_ready).
     pub fn health_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        self.health_routes().with_state(())
+    }
+
+    fn health_routes(&self) -> Router {
         let cluster = self.clone();
         let living = self.clone();
         Router::new()
@@ -50,6 +58,10 @@ impl Cluster {
 
     /// `GET /metrics`: the [metrics](Cluster::metrics) of this node, for Prometheus.
     pub fn metrics_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        self.metrics_routes().with_state(())
+    }
+
+    fn metrics_routes(&self) -> Router {
         let cluster = self.clone();
         let text = move || async move { ([(CONTENT_TYPE, Metrics::CONTENT_TYPE)], cluster.metrics().to_string()) };
         Router::new().route("/metrics", get(text))
@@ -62,6 +74,10 @@ impl Cluster {
     /// * `GET /cluster/ui`: a page about the whole cluster, for people. `GET /cluster/live` feeds it with server-sent
     ///   events, for up to 32 operators and 32 other viewers. Further viewers are refused.
     pub fn page_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        self.page_routes().with_state(())
+    }
+
+    fn page_routes(&self) -> Router {
         let cluster = self.clone();
         Router::new()
             .route("/cluster", get(move || async move { Json(ClusterView::of(&cluster)) }))

@@ -28,7 +28,7 @@ impl Cluster {
     /// [`require_token`](crate::ClusterBuilder::require_token). Others need the one for [`Cluster::admin_router`], and
     /// get a 403 if the cluster has no key.
     pub fn api_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
-        self.api_routes(Router::new(), Bytes::from_static(OPENAPI.as_bytes()))
+        self.api_routes(Router::new(), Bytes::from_static(OPENAPI.as_bytes())).with_state(())
     }
 
     /// Like [`Cluster::api_router`], with the further routes in `more`. They get the same access rules.
@@ -40,13 +40,10 @@ impl Cluster {
     /// # Panics
     /// If `more` has a route of [`Cluster::api_router`], or `openapi` is no JSON.
     pub fn api_router_with<S: Clone + Send + Sync + 'static>(&self, more: Router, openapi: &str) -> Router<S> {
-        let [mut all, added]: [Value; 2] = [OPENAPI, openapi]
-            .map(|text| serde_json::from_str(text).unwrap_or_else(|error| panic!("`openapi` is no JSON: {error}")));
-        add_missing(&mut all, added);
-        self.api_routes(more, format!("{all:#}\n").into())
+        self.api_routes(more, description_with(openapi)).with_state(())
     }
 
-    fn api_routes<S: Clone + Send + Sync + 'static>(&self, more: Router, openapi: Bytes) -> Router<S> {
+    fn api_routes(&self, more: Router, openapi: Bytes) -> Router {
         self.warn_of_proxies(self.self_node().address.ip());
         let [members, leader] = [(); 2].map(|()| self.clone());
         let list =
@@ -68,6 +65,13 @@ impl Cluster {
             });
         self.guard(routes, Access::Clients).with_state(self.clone())
     }
+}
+
+fn description_with(openapi: &str) -> Bytes {
+    let [mut all, added]: [Value; 2] = [OPENAPI, openapi]
+        .map(|text| serde_json::from_str(text).unwrap_or_else(|error| panic!("`openapi` is no JSON: {error}")));
+    add_missing(&mut all, added);
+    format!("{all:#}\n").into()
 }
 
 fn add_missing(all: &mut Value, added: Value) {

@@ -52,7 +52,7 @@ const LOCKS_MAX: usize = 100;
 /// Each viewer keeps an HTTP connection busy, and the service needs the others.
 const VIEWERS_MAX: usize = 32;
 
-pub(super) fn router<S: Clone + Send + Sync + 'static>(cluster: &Cluster) -> Router<S> {
+pub(super) fn router(cluster: &Cluster) -> Router {
     let [operators, guests] = [(); 2].map(|()| Arc::new(Semaphore::new(VIEWERS_MAX)));
     let picture = Arc::new(Picture { cluster: cluster.clone(), nodes: Mutex::default(), operators, guests });
     let page = ([(CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")], Html(PAGE));
