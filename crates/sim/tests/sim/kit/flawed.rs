@@ -133,13 +133,13 @@ fn a_state_that_changes_when_it_is_read_back_is_found() {
 
 /// Only the first state can be read back.
 #[derive(Default, Serialize, Deserialize)]
-struct Unreadable(#[serde(deserialize_with = "only_zero")] u64);
+struct OnlyZero(#[serde(deserialize_with = "only_zero")] u64);
 
 fn only_zero<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     if u64::deserialize(deserializer)? == 0 { Ok(0) } else { Err(serde::de::Error::custom("it is not zero")) }
 }
 
-impl StateMachine for Unreadable {
+impl StateMachine for OnlyZero {
     type Command = u64;
     type Reply = ();
 
@@ -150,7 +150,7 @@ impl StateMachine for Unreadable {
 
 #[test]
 fn a_state_that_cannot_be_read_back_is_found() {
-    let text = Sim::<Unreadable>::nodes(3).seed(0).check(draw).expect_err("it was not found").to_string();
+    let text = Sim::<OnlyZero>::nodes(3).seed(0).check(draw).expect_err("it was not found").to_string();
     assert!(text.starts_with("seed 0 fails: apply goes on") && text.contains("it is not zero"), "{text}");
 }
 
