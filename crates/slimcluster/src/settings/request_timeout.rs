@@ -10,7 +10,7 @@ pub(crate) enum RequestTimeout {
     Fixed(Duration),
     /// A test cluster chooses the time by its faults.
     #[cfg(feature = "testing")]
-    Varying(std::sync::Arc<dyn Fn() -> Duration + Send + Sync>),
+    Varying(std::sync::Arc<dyn Fn() -> Duration + Send + Sync + std::panic::RefUnwindSafe>),
 }
 
 impl RequestTimeout {
