@@ -7,10 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::coordination::{self, LockRequest, OwnLocks};
+use crate::health::Condition;
+pub use crate::health::{Problem, ProblemKind};
 use crate::machine::{Applied, Unblocked};
 pub use crate::peers::message::Change;
 use crate::peers::topics;
-pub use crate::problem::{Problem, ProblemKind};
 pub use crate::proposal::{CommandBuffer, CommandKind, Commands, Outcome, Refused};
 pub use crate::raft::LeaderInfo;
 use crate::snapshots::Received;
@@ -404,6 +405,7 @@ pub struct Status {
     pub receiving: Option<Receiving>,
     /// The latest report about damage in this process.
     pub damage: Option<Arc<str>>,
+    pub condition: Condition,
     /// The problems beside the one that `stage` may state.
     pub problems: Arc<[Problem]>,
     /// How many more voters may fail. `None` until the leader has said it.

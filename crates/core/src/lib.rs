@@ -12,16 +12,16 @@
 //! Reading order, from the bottom to the top:
 //!
 //! 1. Data: [`time`], [`types`] (newtypes), [`run`] (log entries), [`storage`], [`mod@format`] (its versions).
-//! 2. Protocols: [`raft`], [`swim`], [`machine`], [`coordination`], [`wire`].
+//! 2. Protocols: [`timeouts`], [`raft`], [`swim`], [`machine`], [`coordination`], [`wire`].
 //! 3. The parts of a process: [`io`], `options`, `outbox`, [`peers`], `members`, [`bootstrap`]. `context` holds them.
-//! 4. `group` (one Raft log), [`node`] (the process that hosts it), [`write_queue`] (writes to the storage).
+//! 4. [`health`], `group` (one Raft log), [`node`] (the process that hosts it), [`write_queue`] (writes to the storage).
 
 pub mod bootstrap;
 mod context;
 pub mod coordination;
 pub mod format;
-mod gauge;
 mod group;
+pub mod health;
 pub mod io;
 pub mod machine;
 mod members;
@@ -30,7 +30,6 @@ pub mod node;
 mod options;
 mod outbox;
 pub mod peers;
-mod problem;
 mod proposal;
 pub mod raft;
 pub mod random;
@@ -42,6 +41,7 @@ pub mod sorted;
 pub mod storage;
 pub mod swim;
 pub mod time;
+pub mod timeouts;
 pub mod types;
 mod warnings;
 pub mod wire;

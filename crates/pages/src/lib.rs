@@ -48,4 +48,4 @@ pub use store::{
     CONVERTED_FILE, CONVERTING_MAGIC, Draft, File, Folder, MAIN_FILE, MANIFEST, PlainCopy, StdFile, StdFolder,
     StoppedStore, Store, bytes_in_image, old_bytes_in_image,
 };
-pub use writers::{LockTimes, Speed};
+pub use writers::LockTimes;

@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use slimcluster_core::Instant;
+use slimcluster_core::health::SqlWrites;
 
 use crate::answer::{Answer, lock};
 use crate::store::{Checkpoints, Pin, Version, Versions};
-use crate::writers::{LockId, Speed, Tip, Verdict, Writers};
+use crate::writers::{LockId, Tip, Verdict, Writers};
 use crate::{Command, CommitId, File, Limits, PageError, WriterId};
 
 /// The process around the file. Any thread may call it, and no call may block.
@@ -85,9 +86,9 @@ impl Pages {
         self.checkpoints.step(self) == Ok(true)
     }
 
-    /// The host calls this regularly. A slow process refuses writes while other processes write.
-    pub fn set_speed(&self, speed: Speed) {
-        self.writers(|writers, _| writers.set_speed(speed));
+    /// The host passes on each change of the condition of its node.
+    pub fn allow(&self, writes: SqlWrites) {
+        self.writers(|writers, _| writers.allow(writes));
     }
 
     /// The home gets the writes of all copies. It keeps the token while no other process asks. Only the leader should

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use crate::StateMachine;
 use crate::boxed::SyncBoxFuture;
-use crate::driver::{Attached, Request, Shared, Traced, View, Wakers};
+use crate::driver::{Attached, Request, Shared, StopPhase, Traced, View, Wakers};
 use crate::error::{ChangeError, LeaveError, Refused, ReplicateError, TransferError};
 use crate::events::Events;
 #[cfg(feature = "http")]
@@ -312,19 +312,17 @@ impl Cluster {
     ///
     /// The node does not wait for such a server unless it runs in [`Cluster::serve_with`].
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut has_begun = self.shared().stop_begun.subscribe();
-        // The wait fails only if the node and all its handles are gone.
-        async move { drop(has_begun.wait_for(|has_begun| *has_begun).await) }
+        self.shared().stop.reached(StopPhase::ServersEnd)
     }
 
     /// Waits until the node has stopped, and its addresses and storage are free.
     pub async fn stopped(&self) {
-        self.shared().wait_stopped().await;
+        self.shared().stop.reached(StopPhase::Ended).await;
     }
 
     /// Whether the node has stopped.
     pub fn is_stopped(&self) -> bool {
-        *self.shared().stopped.borrow()
+        self.shared().stop.has_reached(StopPhase::Ended)
     }
 
     /// Stops the node without telling the other nodes, like a crash. For tests. Waits like [`Cluster::shutdown`].
@@ -449,6 +447,7 @@ impl Cluster {
                 })?;
             }
             shared.drained.send_replace(true);
+            shared.announce_change();
             let text = "an operator has taken the work from this node; a restart ends this";
             tracing::info!(node = self.node_name(), "{text}");
             shared.note(text.to_owned(), None);
@@ -522,13 +521,12 @@ impl StatusWatch {
 
     /// Waits for the next change. Returns `None` once the node has stopped. Changes of log positions do not count.
     pub async fn changed(&mut self) -> Option<Status> {
-        if *self.shared.stopped.borrow() {
+        if self.shared.stop.has_reached(StopPhase::Ended) {
             return None;
         }
-        let mut stopped = self.shared.stopped.subscribe();
         tokio::select! {
             changed = self.changes.changed() => changed.ok().map(|()| self.shared.status()),
-            _ = stopped.wait_for(|stopped| *stopped) => None,
+            () = self.shared.stop.reached(StopPhase::Ended) => None,
         }
     }
 

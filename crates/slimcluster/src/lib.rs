@@ -56,6 +56,7 @@ mod cluster;
 #[cfg(feature = "http")]
 mod command_status;
 mod committed_log;
+mod condition;
 mod descriptors;
 #[cfg_attr(
     not(feature = "http"),

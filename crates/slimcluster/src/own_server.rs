@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::boxed::SyncBoxFuture;
-use crate::driver::OwnServer;
+use crate::driver::{OwnServer, StopPhase};
 use crate::{BoxError, Cluster, Error, Result};
 
 impl Cluster {
@@ -38,7 +38,7 @@ impl Cluster {
             result = server.await.map_err(|error| server_error(&*error.into()));
             drop(running);
             // A stop that has begun may still wait for another server.
-            if !*shared.stop_begun.borrow() {
+            if !shared.stop.has_reached(StopPhase::ServersEnd) {
                 shared.request_stop();
             }
             self.stopped().await;
@@ -82,11 +82,7 @@ impl Cluster {
     }
 
     async fn stop_is_late(&self) {
-        let mut wanted = self.shared().stop_wanted.subscribe();
-        tokio::select! {
-            _ = wanted.wait_for(|is_wanted| *is_wanted) => {}
-            () = self.stopping() => {}
-        }
+        self.shared().stop.reached(StopPhase::HandsOver).await;
         sleep(STOP_MAX).await;
     }
 }

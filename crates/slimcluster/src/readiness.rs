@@ -1,6 +1,9 @@
 //! Decides whether a node can take requests.
 
-use crate::{Cluster, Problem, ProblemKind, Role, Stage, Status};
+use slimcluster_core::health::Cause;
+
+use crate::condition::cause_of;
+use crate::{Cluster, Problem, Role, Stage, Status};
 
 const LATE_DATABASES: &str = "A program that attaches databases late must call slimcluster_vfs::attach_stored";
 
@@ -8,28 +11,27 @@ impl Cluster {
     /// The reason why this node should get no requests now, or `None` if it is ready. `GET /readyz` answers with this,
     /// and so can the health check of any other server.
     pub fn why_not_ready(&self) -> Option<String> {
-        let stopping = *self.shared().stop_begun.borrow();
-        let drained = *self.shared().drained.borrow();
         let status = self.status();
-        let reason = judge(&status, self.has_consensus(), stopping, drained)?;
+        let reason = judge(&status, self.has_consensus())?;
         let may_lack_database =
             matches!(status.stage, Stage::WaitingForMachine { .. }) && !self.shared().disks.all().is_empty();
         Some(if may_lack_database { format!("{reason}. {LATE_DATABASES}") } else { reason })
     }
 }
 
-fn judge(status: &Status, has_consensus: bool, stopping: bool, drained: bool) -> Option<String> {
+fn judge(status: &Status, has_consensus: bool) -> Option<String> {
     if let Stage::Stopped { reason } = &status.stage {
         return Some(format!("stopped: {reason}"));
     }
-    if stopping {
+    let cause = status.condition.0.why_not_ready();
+    if cause == Some(Cause::Stopping) {
         return Some("stopping".to_owned());
     }
     if let Some(waiting) = status.waiting() {
         return Some(waiting.to_owned());
     }
     // A drained leader has just transferred its leadership, and catches up with the new leader in a moment.
-    if drained {
+    if cause == Some(Cause::Drained) {
         return Some("drained: restart it to use it again".to_owned());
     }
     if has_consensus && status.leader.is_none() {
@@ -39,17 +41,9 @@ fn judge(status: &Status, has_consensus: bool, stopping: bool, drained: bool) ->
         let has_all = status.role == Role::Learner && status.applied_index == status.commit_index;
         return Some(if has_all { "waiting for its vote" } else { "not caught up with the leader yet" }.to_owned());
     }
-    let cannot_serve = |problem: &&Problem| {
-        matches!(
-            problem.kind,
-            ProblemKind::Behind
-                | ProblemKind::Stalled
-                | ProblemKind::StateOnDisk
-                | ProblemKind::SlowWriter
-                | ProblemKind::NeedsRestart
-        )
-    };
-    status.problems.iter().find(cannot_serve).map(Problem::to_string)
+    let cause = cause?;
+    let problem = status.problems.iter().find(|problem| cause_of(problem) == Some(cause));
+    Some(problem.map_or_else(|| format!("{cause:?}"), Problem::to_string))
 }
 
 #[cfg(test)]
@@ -59,7 +53,7 @@ mod tests {
     use slimcluster_core::{NodeId, Term};
 
     use super::*;
-    use crate::Leader;
+    use crate::{Leader, ProblemKind};
 
     #[test]
     fn a_node_is_ready_once_caught_up_with_a_leader() {
@@ -67,14 +61,21 @@ mod tests {
             Leader { id: NodeId(1), name: "n1".into(), term: Term(3), http: None, is_self: false, since: UNIX_EPOCH };
         let working =
             Status { role: Role::Follower, leader: Some(leader), ready: true, ..Status::in_stage(Stage::Working) };
-        let why = |status: &Status| judge(status, true, false, false);
+        let why = |status: &Status| judge(status, true);
+        let with = |mut status: Status, causes: &[Cause]| {
+            causes.iter().for_each(|cause| status.condition.0.add_if(true, *cause));
+            why(&status)
+        };
         assert_eq!(why(&working), None);
-        assert_eq!(judge(&working, true, true, true).as_deref(), Some("stopping"));
-        let drained = judge(&Status { ready: false, ..working.clone() }, true, false, true);
+        assert_eq!(with(working.clone(), &[Cause::Stopping, Cause::Drained]).as_deref(), Some("stopping"));
+        let drained = with(Status { ready: false, ..working.clone() }, &[Cause::Drained]);
         assert!(drained.unwrap().starts_with("drained"));
         assert!(why(&Status { ready: false, ..working.clone() }).is_some());
         let problems = vec![Problem::new(ProblemKind::Behind, "it lags")];
-        assert!(why(&Status { problems, ..working.clone() }).is_some_and(|why| why.starts_with("it lags. ")));
+        assert!(
+            with(Status { problems, ..working.clone() }, &[Cause::Behind])
+                .is_some_and(|why| why.starts_with("it lags. "))
+        );
         let learner = Status { ready: false, role: Role::Learner, ..working.clone() };
         assert_eq!(why(&learner).as_deref(), Some("waiting for its vote"));
         assert!(why(&Status { leader: None, ..working.clone() }).is_some());
@@ -84,6 +85,6 @@ mod tests {
         assert!(why(&Status { stage: Stage::WaitingForMachine { waiting }, ..working.clone() }).is_some());
         let stopped = Status { stage: Stage::Stopped { reason: "disk".into() }, ..working.clone() };
         assert_eq!(why(&stopped).as_deref(), Some("stopped: disk"));
-        assert_eq!(judge(&Status { leader: None, ready: false, ..working }, false, false, false), None);
+        assert_eq!(judge(&Status { leader: None, ready: false, ..working }, false), None);
     }
 }

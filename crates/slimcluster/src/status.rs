@@ -9,8 +9,10 @@ use slimcluster_core::{ClusterUuid, Index, NodeId, Term};
 
 use crate::versions::MachineVersions;
 
+pub use crate::condition::Condition;
 pub use crate::problem::{Problem, ProblemKind};
 pub use crate::services::ShownProblem;
+pub use slimcluster_core::health::SqlWrites;
 pub use slimcluster_core::io::{MemberState, Receiving, Role, Stage};
 pub use slimcluster_core::storage::{StoredLog, StoredSnapshot};
 
@@ -132,6 +134,8 @@ pub struct Status {
     pub stage: Stage,
     /// Every reason why this node cannot take a write, or why the cluster is at risk. A healthy node has none.
     pub problems: Vec<Problem>,
+    /// The work that this node should take now.
+    pub condition: Condition,
     /// How many more voters may fail. Only voters that could complete a commit now count. `None` until a leader has
     /// said it.
     pub tolerates: Option<usize>,
@@ -186,6 +190,7 @@ impl Status {
         Status {
             problems: Problem::of_stage(&stage).into_iter().collect(),
             stage,
+            condition: Condition(Default::default()),
             tolerates: None,
             role: Role::None,
             term: Term(0),

@@ -9,7 +9,7 @@ use super::presence::Owner;
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
 use crate::time::earliest;
-use crate::{Index, Instant};
+use crate::{Index, Instant, timeouts};
 
 /// How long the application may take to give back its locks when the node stops.
 const ENDS_WITHIN: Duration = Duration::from_secs(3);
@@ -123,9 +123,9 @@ impl Holder {
         election_timeout_max * 15
     }
 
-    /// A command now takes this time. The locks must last until the next renewal has its outcome.
+    /// A command now takes this time.
     pub fn allow_for(&mut self, commit: Duration) {
-        self.next_lasts = self.lasts.max(3 * commit + self.lasts / 4);
+        self.next_lasts = timeouts::presence(self.lasts, commit);
     }
 
     /// The node has a new id. The locks of the old one are lost.

@@ -8,23 +8,21 @@ use smallvec::SmallVec;
 
 use super::commands::{self, FirstCommands, Origin, Proposals, ReceivedForwards, Registration};
 use super::configuration::{self, Changes, Departure};
-use super::health::Health;
-use super::leadership::{LeadershipTransfers, Tenures, TransferStep};
+use super::leadership::{Abdication, LeadershipTransfers, Tenures, TransferStep};
 use super::odd_nodes::OddNodes;
 use super::readiness;
 use super::reads::Reads;
 use super::snapshots::{KeptSnapshots, SnapshotReceiver, SnapshotSender};
-use super::speed::Speed;
 use super::state::State;
 use crate::context::Context;
 use crate::coordination::{Client, Holder, LockRequest};
 use crate::format::FORMAT_CONVERTED;
+use crate::health::{Health, Problem, ProblemKind};
 use crate::io::{Event, Lane, Output, RequestId, Role, Stage, Status};
 use crate::machine::{Applied, CODEC_FENCED, Waiting};
 use crate::mutants::mutant;
 use crate::peers::links::Sender;
 use crate::peers::message::{Change, ChangeRefusal, Forward, ForwardResponse, PeerMessage};
-use crate::problem::{Problem, ProblemKind};
 use crate::proposal::{Commands, Outcome, Refused};
 use crate::raft::{self, LeaderInfo, Raft, RecoveredLog};
 use crate::snapshots::Received;
@@ -51,7 +49,7 @@ pub(crate) struct Group {
     changes: Changes,
     tenures: Tenures,
     transfers: LeadershipTransfers,
-    speed: Speed,
+    abdication: Abdication,
     health: Health,
 }
 
@@ -85,7 +83,7 @@ impl Group {
             changes: Changes::default(),
             tenures: Tenures::default(),
             transfers: LeadershipTransfers::default(),
-            speed: Speed::default(),
+            abdication: Abdication::default(),
             health: Health::default(),
         }
     }
@@ -118,14 +116,14 @@ impl Group {
     /// Ends Raft. The group can be started again, and open requests wait for that.
     pub(crate) fn end(&mut self, now: Instant) -> Option<GroupEvent> {
         self.state.raft = None;
-        self.speed = Speed::default();
+        self.health.on_raft_ended();
         self.state.leader.is_some().then(|| self.on_leader_changed(now, None))
     }
 
     /// Ends Raft for the rest of this process, and refuses all requests.
     pub(crate) fn fail(&mut self, cx: &mut Context, reason: String) {
         self.state.raft = None;
-        self.speed = Speed::default();
+        self.health.on_raft_ended();
         self.state.leader = None;
         self.state.caught_up = None;
         self.health.on_leader_changed();
@@ -291,7 +289,7 @@ impl Group {
 /// Results of the storage and the state machines.
 impl Group {
     pub(crate) fn on_written(&mut self, now: Instant, seq: WriteSeq) {
-        self.speed.on_written(now, seq);
+        self.health.on_written(now, seq);
         self.state.feed(now, raft::Input::Written(seq));
     }
 
@@ -354,13 +352,13 @@ impl Group {
             Err(reason) => {
                 self.receiver.on_failed();
                 self.snapshots.on_failed(cx.now(), &self.state);
-                self.health.warn_of_problem(cx, Subject::Snapshot, Problem::new(ProblemKind::SnapshotFailed, reason));
+                self.warn_of_problem(cx, Subject::Snapshot, Problem::new(ProblemKind::SnapshotFailed, reason));
             }
         }
     }
 
     pub(crate) fn on_snapshot_kept(&mut self, cx: &mut Context, baseline: Baseline) {
-        self.health.forget(ProblemKind::SnapshotFailed);
+        self.health.recent.forget(ProblemKind::SnapshotFailed);
         self.receiver.on_kept(&baseline);
         self.snapshots.on_kept(cx, &mut self.state, baseline);
     }
@@ -461,7 +459,7 @@ impl Group {
                     cx.send_to_each(&peers, lane_of(&message), &PeerMessage::Raft { group, message });
                 }
                 raft::Output::Write { seq, hard_state, begins_after, runs } => {
-                    self.speed.on_write(cx.now(), seq);
+                    self.health.on_write(cx.now(), seq);
                     cx.outbox_mut().write_for_raft(Write {
                         seq,
                         group,
@@ -526,7 +524,12 @@ impl Group {
             Origin::Application(request) => {
                 for outcome in &outcomes {
                     if let Outcome::NotCommitted(refused) = outcome {
-                        self.health.note_refusal(cx.now(), &self.state, refused);
+                        self.health.recent.note_refusal(
+                            cx.now(),
+                            self.state.raft.as_ref(),
+                            self.state.is_full(),
+                            refused,
+                        );
                     }
                 }
                 cx.output(Output::Submitted { request, outcomes });
@@ -585,13 +588,23 @@ impl Group {
     pub(crate) fn look_after_leadership(&mut self, cx: &mut Context) {
         let is_ending = cx.is_stopping() || self.transfers.is_under_way();
         self.tenures.update(cx, &mut self.state, is_ending);
-        self.transfers.watch_for_trouble(cx, &self.state);
-        self.transfers.maybe_yield(cx, &self.state);
+        self.observe(cx);
+        self.abdication.consider(cx, &mut self.state, self.health.condition(), &mut self.transfers);
+    }
+
+    fn observe(&mut self, cx: &Context) {
+        self.health.observe(cx.now(), &self.state.observation(cx, self.registration.is_announced()));
     }
 
     /// Returns true if the step has outputs. The node must take them, and call again.
     pub(crate) fn step_leadership_transfer(&mut self, cx: &mut Context) -> bool {
-        match self.transfers.step(cx, &mut self.state, &mut self.tenures) {
+        if !self.transfers.has_work() {
+            return false;
+        }
+        let step = self.transfers.step(cx, &mut self.state, &mut self.tenures);
+        // The node now rests or has withdrawn, and must not win the election that follows.
+        self.observe(cx);
+        match step {
             TransferStep::None => return false,
             TransferStep::Taken => {}
             TransferStep::Failed { asker, successor } => {
@@ -605,7 +618,7 @@ impl Group {
 
     /// Tells Raft how well this node is suited to lead. Returns true if that has changed.
     pub(crate) fn update_fitness(&mut self, cx: &Context) -> bool {
-        let fitness = self.transfers.fitness(cx);
+        let fitness = self.health.condition().fitness();
         let has_changed = self.raft().is_some_and(|raft| raft.fitness() != fitness);
         if has_changed {
             self.state.feed(cx.now(), raft::Input::Fitness(fitness));
@@ -619,14 +632,17 @@ impl Group {
 
     pub(crate) fn judge_health(&mut self, cx: &mut Context) {
         self.odd_nodes.correct_log(cx.now(), &mut self.state);
-        self.speed.look(cx, &mut self.state, self.transfers.has_yielded(cx.now()));
-        self.locks.holder.allow_for(self.state.delays().commit());
-        let of_speed = self.speed.problems.iter().filter(|_| !mutant!(SlownessUnreported));
-        self.health.judge(cx, &self.state, self.registration.is_announced(), of_speed.chain(&self.odd_nodes.problems));
+        if let Some(raft) = &mut self.state.raft {
+            self.health.measure_paces(cx, raft, self.abdication.has_yielded(cx.now()));
+        }
+        self.locks.holder.allow_for(self.state.timeouts().delays.commit());
+        let seen = self.state.observation(cx, self.registration.is_announced());
+        self.health.look(cx, &seen, &self.odd_nodes.problems);
     }
 
     pub(crate) fn warn_of_problem(&mut self, cx: &mut Context, subject: Subject, problem: Problem) {
-        self.health.warn_of_problem(cx, subject, problem);
+        cx.warn_of(subject, problem.to_string());
+        self.health.recent.note(cx.now(), problem.kind, || problem.text);
     }
 }
 
@@ -741,9 +757,10 @@ impl Group {
             outlook: self.changes.outlook(),
             receiving: self.receiver.progress(),
             damage,
-            problems: Arc::clone(&self.health.problems),
-            tolerates: self.health.tolerates,
-            leader_age: self.health.leader_age,
+            condition: self.health.condition(),
+            problems: self.health.problems(),
+            tolerates: self.health.tolerates(),
+            leader_age: self.health.leader_age(),
             links: cx.links().echoes.health(),
         }
     }

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Reading order: `state`, `group` (dispatch), `commands`, `reads`, `questions`, `snapshots`, `configuration`,
-//! `leadership`, `odd_nodes`, `speed`, `readiness` (whether this node can work), `health` (whether the cluster can).
+//! `leadership`, `odd_nodes`, `readiness` (whether this node can work).
 //!
 //! Deliberately absent: a map of groups. The formats name the group, but a node hosts only one.
 
@@ -19,14 +19,12 @@ mod commands;
 mod configuration;
 #[expect(clippy::module_inception, reason = "the group itself, named as the chapter is")]
 mod group;
-mod health;
 mod leadership;
 mod odd_nodes;
 mod questions;
 mod readiness;
 mod reads;
 mod snapshots;
-mod speed;
 mod state;
 
 pub(crate) use configuration::Departure;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::state::State;
+use crate::health::{Problem, ProblemKind};
 use crate::machine::{Builds, MachineEntry};
 use crate::mutants::mutant;
-use crate::problem::{Problem, ProblemKind};
 use crate::{Instant, Run, RunHeader, RunKind};
 
 /// A new node has this time to attach a machine. The commands would be refused after twice as long.

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use crate::context::Context;
 use crate::format::LogFormat;
+use crate::health::Observation;
 use crate::machine::{Builds, REGISTERS_WITHIN, Waiting};
 use crate::mutants::mutant;
-use crate::raft::{self, Delays, LeaderInfo, Raft, Role};
+use crate::raft::{self, LeaderInfo, Raft, Role};
+use crate::timeouts::Timeouts;
 use crate::{GroupId, Index, Instant, LogTime, NodeId};
 
 /// A request to the leader is repeated after this time without an answer.
@@ -41,6 +43,10 @@ pub(crate) struct State {
     pub(super) waiting: Option<Waiting>,
     /// A machine on disk lacks room or a usable state.
     pub(super) has_disk_trouble: bool,
+    /// This node was asked to give up the leadership, and leads again only if no other one can.
+    pub(super) is_withdrawn: bool,
+    /// When this node last began a leadership transfer because it could not lead.
+    pub(super) abdicated: Option<Instant>,
 }
 
 impl State {
@@ -60,6 +66,8 @@ impl State {
             deadline: None,
             waiting: None,
             has_disk_trouble: false,
+            is_withdrawn: false,
+            abdicated: None,
         }
     }
 
@@ -69,8 +77,8 @@ impl State {
         }
     }
 
-    pub(super) fn delays(&self) -> Delays {
-        self.raft.as_ref().map(Raft::delays).unwrap_or_default()
+    pub(super) fn timeouts(&self) -> Timeouts {
+        self.raft.as_ref().map(Raft::timeouts).copied().unwrap_or_default()
     }
 
     pub(super) fn leads(&self) -> bool {
@@ -98,6 +106,25 @@ impl State {
             Some(Waiting::Halted(_)) => true,
             Some(Waiting::Unregistered(_)) => now.since(Instant::ZERO) >= REGISTERS_WITHIN,
             None => false,
+        }
+    }
+
+    /// `is_announced`: the log says which commands this build can read.
+    pub(super) fn observation(&self, cx: &Context, is_announced: bool) -> Observation<'_> {
+        let lacks_state = self.has_disk_trouble && !mutant!(LeaderWithoutStateStays);
+        Observation {
+            group: self.id,
+            raft: self.raft.as_ref(),
+            leader: self.leader,
+            // After a failure, the stage says why the node stops.
+            is_stopping: cx.is_stopping() && self.failure.is_none(),
+            is_withdrawn: self.is_withdrawn,
+            abdicated: self.abdicated,
+            full: self.full.as_deref(),
+            has_halted: lacks_state || self.cannot_apply(cx.now()) && !mutant!(HaltedLeaderStays),
+            applied: if self.waiting.is_some() { None } else { Some(self.applied) },
+            has_caught_up: self.caught_up.is_some(),
+            is_announced,
         }
     }
 

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::message::Pace;
-use crate::gauge::Gauge;
+use crate::health::Gauge;
 use crate::io::LinkHealth;
 use crate::mutants::mutant;
 use crate::random::Random;
 use crate::sorted::{VecMap, VecSet};
-use crate::{Instant, NodeId};
+use crate::{Instant, NodeId, timeouts};
 
 /// Links that no commit needs get an echo only in one of this many rounds.
 const ROUNDS_PER_RARE_ECHO: u64 = 8;
-/// A new link that falls silent within this time may only be very narrow. Each time, it gets twice the patience.
+/// A new link that falls silent within this time counts as a relapse, which lengthens its timeout.
 const RELAPSE_WITHIN: Duration = Duration::from_secs(5);
 const DOUBLINGS_MAX: u32 = 3;
 
@@ -212,7 +212,7 @@ impl Watch {
                 if now.since(self.replaced) >= RELAPSE_WITHIN {
                     self.relapses = 0;
                 }
-                let patience = timeout * (1 << self.relapses) + self.round_trips.median().min(RELAPSE_WITHIN);
+                let patience = timeouts::echo(timeout, self.relapses, self.round_trips.median());
                 // The next sign of life is due only an interval after the last one.
                 self.stage = Stage::Awaited(now.max(self.heard + timeout / 2) + patience);
                 Some(Step::Echo)

@@ -46,7 +46,7 @@ impl Leader {
 
     pub(super) fn peer(&self, state: &State, id: NodeId) -> Option<PeerState> {
         let progress = self.peers.get(&id).filter(|_| state.log.configuration().contains(id))?;
-        let is_in_contact = state.now - progress.contact() < state.options.election_timeout_max;
+        let is_in_contact = state.timeouts.answers(state.now, progress.contact());
         let has_all = progress.is_replicating() && progress.match_index() >= self.settled_before;
         let is_caught_up = is_in_contact && has_all;
         Some(PeerState {
@@ -62,7 +62,7 @@ impl Leader {
     pub(super) fn forget_removed_peers(&mut self, state: &State) {
         let configuration = state.log.configuration();
         self.peers.retain(|id, progress| {
-            configuration.contains(*id) || state.now - progress.contact() < state.options.election_timeout_max
+            configuration.contains(*id) || state.timeouts.answers(state.now, progress.contact())
         });
     }
 

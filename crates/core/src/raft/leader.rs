@@ -65,11 +65,10 @@ impl Leader {
         let last = state.log.last();
         let floor = state.log.base().index.next();
         let peers = state.log.configuration().nodes().iter().filter(|node| node.id != state.id);
-        // No peer can answer earlier, so its silence counts only from then on.
-        let first_answer = state.now + state.delays.round_trip;
+        let first_answer = state.now + state.timeouts.first_answer();
         let mut leader = Leader {
             term: state.term(),
-            tenure: TenureLength::new(&state.options, state.delays.round_trip),
+            tenure: TenureLength::new(state.timeouts.tenure()),
             peers: peers.map(|node| (node.id, Progress::new(last.index.next(), floor, first_answer))).collect(),
             round: 1,
             round_for_all: 1,
@@ -235,11 +234,9 @@ impl Leader {
         if state.now < self.heartbeat_due {
             return Ok(Transition::Stay);
         }
-        // The followers wait longer on slow links, too.
-        let silence_max = state.options.election_timeout_max + 2 * state.delays.round_trip;
         let is_in_contact = |id: NodeId| {
             let contact = self.peers.get(&id).map(Progress::contact);
-            id == state.id || contact.is_some_and(|at| state.now - at < silence_max)
+            id == state.id || contact.is_some_and(|at| state.timeouts.answers_for_quorum(state.now, at))
         };
         if !quorum::reached(state.log.configuration(), is_in_contact) && !mutant!(CheckQuorumSkipped) {
             sometimes(Situation::QuorumLost);
@@ -250,14 +247,13 @@ impl Leader {
         self.heartbeat_due = state.now + state.options.heartbeat_interval;
         self.begin_round_for_all(state.now);
         let (committed, since) = self.committed;
-        if state.now - since >= state.delays.farthest + state.delays.write {
+        if state.now - since >= state.timeouts.replication() {
             self.settled_before = committed;
             self.committed = (committed.max(state.commit()), state.now);
         }
         self.forget_removed_peers(state);
-        let patience = state.options.election_timeout_min.max(state.options.heartbeat_interval * 4);
         for progress in self.peers.values_mut() {
-            progress.on_heartbeat(state.now, patience + state.delays.farthest);
+            progress.on_heartbeat(state.now, state.timeouts.resend());
         }
         self.lengthen_tenure(state)?;
         Ok(Transition::Stay)
@@ -268,7 +264,7 @@ impl Leader {
         let next = self.last(state).index.next();
         // A successor must catch up with a log that does not grow.
         if self.transfer.is_none()
-            && let Some(tenure) = self.tenure.announce(&state.options, state.delays.round_trip, next)
+            && let Some(tenure) = self.tenure.announce(state.timeouts.tenure(), next)
         {
             self.append_noop(state, Opening { tenure, is_handed_over: false }.encode())?;
         }
@@ -321,7 +317,7 @@ impl Leader {
         let begins_reads = self.reads.wants_round() && has_opened;
         if begins_reads {
             mutant!(ReadJoinsEarlierRound skips self.begin_round(state.now));
-            self.reads.begin(state.now + state.delays.round_trip, self.round, state.commit());
+            self.reads.begin(state.now + state.timeouts.first_answer(), self.round, state.commit());
         }
         if self.reads.widen(state.now) {
             self.round_for_all = self.round;

@@ -26,7 +26,7 @@ pub(super) struct LeadershipTransfer {
 
 impl Leader {
     pub(super) fn hand_over(&mut self, state: &State, to: Option<NodeId>) {
-        let until = state.now + state.options.election_timeout_max + state.delays.allowance();
+        let until = state.now + state.timeouts.catch_up();
         if self.transfer.is_none() {
             self.transfer = Some(LeadershipTransfer { to, until, mark: self.read_mark(state) });
             self.begin_round_for_all(state.now);
@@ -65,8 +65,8 @@ impl Leader {
     pub(super) fn able_voters(&self, state: &State) -> impl Iterator<Item = (NodeId, &Progress)> {
         let peers = state.log.configuration().voters().filter_map(|id| Some((id, self.peers.get(&id)?)));
         peers.filter(|(_, peer)| {
-            let is_fresh = state.now - peer.contact() < state.options.election_timeout_min;
-            peer.is_replicating() && is_fresh && (peer.fitness > Fitness::Unfit || mutant!(UnfitSuccessor))
+            let answers = state.timeouts.answers_as_successor(state.now, peer.contact());
+            peer.is_replicating() && answers && (peer.fitness > Fitness::Unfit || mutant!(UnfitSuccessor))
         })
     }
 

@@ -71,8 +71,6 @@ mod change;
 mod leadership_transfer;
 mod lease;
 
-mod delays;
-
 mod progress;
 
 mod log;
@@ -89,7 +87,6 @@ mod read;
 mod invariants;
 
 pub use configuration::{Configuration, ConfigurationError, ConfiguredNode, NODES_MAX, Standing};
-pub use delays::Delays;
 pub use invariants::{Observed, check_state, check_step};
 pub use io::{
     ChangeError, DropReason, Fatal, Input, LeaderInfo, Leadership, Output, PeerState, ProposeError, ReadError, ReadId,

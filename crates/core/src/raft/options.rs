@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::timeouts::{Delays, Timeouts};
+
 /// Every node of a cluster should use the same options.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
@@ -115,6 +117,16 @@ impl Options {
             }
         }
         Ok(self)
+    }
+
+    /// The timeouts before any delay is measured.
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        Timeouts {
+            heartbeat: self.heartbeat_interval,
+            election_min: self.election_timeout_min,
+            election_max: self.election_timeout_max,
+            delays: Delays::default(),
+        }
     }
 }
 

@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use super::candidate::Candidate;
 use super::configuration::Configuration;
-use super::delays::Delays;
 use super::follower;
 use super::invariants::{Observed, check_state, check_step};
 use super::io::{
@@ -20,6 +19,7 @@ use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::sorted::VecMap;
 use crate::storage::Baseline;
+use crate::timeouts::{Delays, Timeouts};
 use crate::{GroupId, HardState, Index, Instant, LogId, LogTime, NodeId, Run, Term, WallTime};
 
 /// One node's part in one Raft group.
@@ -120,11 +120,15 @@ impl Raft {
 
     /// The waits that begin from now on allow for these delays.
     pub fn set_delays(&mut self, delays: Delays) {
-        mutant!(DelaysIgnored skips self.state.delays = delays.bounded());
+        mutant!(DelaysIgnored skips self.state.timeouts.delays = delays.bounded());
+    }
+
+    pub(crate) fn timeouts(&self) -> &Timeouts {
+        &self.state.timeouts
     }
 
     pub fn delays(&self) -> Delays {
-        self.state.delays
+        self.state.timeouts.delays
     }
 
     /// Appends an empty entry if this node leads, so that the replicas learn how much time has passed.

@@ -8,7 +8,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::delays::Delays;
 use super::io::{DropReason, Fatal, LeaderInfo, Output, ReadId, RecoveredLog};
 use super::log::{Log, Lookup};
 use super::message::{AppendEntriesResponse, Conflict, Fitness, Message};
@@ -19,6 +18,7 @@ use crate::random::Random;
 use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::sorted::VecMap;
 use crate::storage::Baseline;
+use crate::timeouts::Timeouts;
 use crate::{GroupId, HardState, Index, Instant, LogId, NodeId, Run, Term, WallTime, WriteSeq};
 
 /// The most messages that wait for the hard state. More are dropped, so that a stalled disk cannot fill the memory.
@@ -30,7 +30,7 @@ const DOUBLINGS_MAX: u32 = 3;
 
 pub(super) struct State {
     pub(super) options: Options,
-    pub(super) delays: Delays,
+    pub(super) timeouts: Timeouts,
     pub(super) id: NodeId,
     pub(super) group: GroupId,
     pub(super) now: Instant,
@@ -144,7 +144,6 @@ impl State {
             election_deadline: now,
             election_timeout: Duration::ZERO,
             terms_voted: 0,
-            delays: Delays::default(),
             sticky_until: Instant::ZERO,
             leader: None,
             leader_had: Index(0),
@@ -166,6 +165,7 @@ impl State {
             handed_bytes: 0,
             fetches: Vec::new(),
             drops: VecMap::new(),
+            timeouts: options.timeouts(),
             options,
             log,
         };
@@ -276,18 +276,16 @@ impl State {
     }
 
     pub(super) fn restart_election_timer(&mut self) {
-        let Options { election_timeout_min: min, election_timeout_max: max, .. } = self.options;
-        // Candidates that begin within a round trip split the vote, so the range grows with the round trip.
-        self.election_timeout = self.rng.duration(min + self.delays.round_trip, max + 3 * self.delays.round_trip);
+        let (min, max) = self.timeouts.election();
+        self.election_timeout = self.rng.duration(min, max);
         self.election_deadline = self.now + self.election_timeout + self.reluctance();
     }
 
-    /// The leader has resigned. Its successor asks for votes only when its own vote is on disk. A node that campaigned
-    /// before that would split the vote.
+    /// The leader has resigned.
     pub(super) fn await_successor(&mut self) {
         self.release();
         self.restart_election_timer();
-        mutant!(SuccessorOutrun skips self.election_deadline += self.delays.write);
+        mutant!(SuccessorOutrun skips self.election_deadline += self.timeouts.head_start_of_successor());
     }
 
     /// The vote of this node leaves only now, so the wait for the result begins now. Each failed term doubles it.
@@ -317,8 +315,7 @@ impl State {
     /// `election_timeout_min` after they last heard the leader. An earlier election would be in vain.
     pub(super) fn hasten_election(&mut self) {
         let earliest = self.sticky_until.max(self.now);
-        // A random delay of up to one heartbeat interval, so that nodes with the same hint do not split the vote.
-        let spread = self.rng.duration(Duration::ZERO, self.options.heartbeat_interval + 2 * self.delays.round_trip);
+        let spread = self.rng.duration(Duration::ZERO, self.timeouts.election_after_hint());
         self.election_deadline = self.election_deadline.min(earliest + spread + self.reluctance());
     }
 

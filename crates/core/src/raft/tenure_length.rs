@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use super::Options;
 use crate::Index;
 
 #[derive(Debug)]
@@ -14,17 +13,16 @@ pub(super) struct TenureLength {
 }
 
 impl TenureLength {
-    pub(super) fn new(options: &Options, round_trip: Duration) -> Self {
-        TenureLength { in_force: needed(options, round_trip), announced: None }
+    pub(super) fn new(needed: Duration) -> Self {
+        TenureLength { in_force: needed, announced: None }
     }
 
     pub(super) fn in_force(&self) -> Duration {
         self.in_force
     }
 
-    /// Returns a greater length if the round trip needs one. The leader must state it in the entry at `next`.
-    pub(super) fn announce(&mut self, options: &Options, round_trip: Duration, next: Index) -> Option<Duration> {
-        let needed = needed(options, round_trip);
+    /// Returns a greater length if one is needed. The leader must state it in the entry at `next`.
+    pub(super) fn announce(&mut self, needed: Duration, next: Index) -> Option<Duration> {
         // The eighth keeps jitter from filling the log.
         if self.announced.is_some() || needed <= self.in_force + self.in_force / 8 {
             return None;
@@ -40,28 +38,27 @@ impl TenureLength {
     }
 }
 
-/// The answers to one heartbeat must extend a tenure until those to the next one arrive. `round_trip` is a median,
-/// and single round trips of busy nodes take several times as long.
-fn needed(options: &Options, round_trip: Duration) -> Duration {
-    options.election_timeout_max.max(4 * round_trip + 2 * options.heartbeat_interval)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::Options;
+    use crate::timeouts::{Delays, Timeouts};
 
     #[test]
     fn a_greater_length_counts_once_its_entry_is_committed() {
-        let (options, ms) = (Options::lan(), Duration::from_millis);
-        let mut length = TenureLength::new(&options, ms(1));
-        assert_eq!(length.announce(&options, ms(85), Index(7)), None);
-        assert_eq!(length.announce(&options, ms(125), Index(7)), Some(ms(600)));
-        assert_eq!(length.announce(&options, ms(500), Index(8)), None);
+        let ms = Duration::from_millis;
+        let needed = |round_trip| {
+            Timeouts { delays: Delays { round_trip, ..Delays::default() }, ..Options::lan().timeouts() }.tenure()
+        };
+        let mut length = TenureLength::new(needed(ms(1)));
+        assert_eq!(length.announce(needed(ms(85)), Index(7)), None);
+        assert_eq!(length.announce(needed(ms(125)), Index(7)), Some(ms(600)));
+        assert_eq!(length.announce(needed(ms(500)), Index(8)), None);
         length.on_commit(Index(6));
         assert_eq!(length.in_force(), ms(400));
         length.on_commit(Index(7));
         assert_eq!(length.in_force(), ms(600));
-        assert_eq!(length.announce(&options, ms(1), Index(8)), None);
-        assert_eq!(length.announce(&options, ms(500), Index(8)), Some(ms(2_100)));
+        assert_eq!(length.announce(needed(ms(1)), Index(8)), None);
+        assert_eq!(length.announce(needed(ms(500)), Index(8)), Some(ms(2_100)));
     }
 }

@@ -17,7 +17,6 @@ mod write_lock;
 mod writers;
 
 pub(crate) use pending::Tip;
-pub use restraint::Speed;
 pub use write_lock::LockTimes;
 pub(crate) use write_lock::{Claim, LockId};
 pub(crate) use writers::{Verdict, Writers};

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use slimcluster_core::Instant;
+use slimcluster_core::health::SqlWrites;
 
 use crate::WriterId;
 use crate::ledger::Ledger;
@@ -11,19 +12,10 @@ use crate::ledger::Ledger;
 /// The others count as writing for this time after their last command.
 const CONTESTED_FOR: Duration = Duration::from_secs(30);
 
-/// How quick a process is beside a majority of the others.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Speed {
-    #[default]
-    Usual,
-    Slow,
-    /// The process is so slow that it does not see whether others write.
-    Behind,
-}
-
 #[derive(Default)]
 pub(super) struct Restraint {
-    pub speed: Speed,
+    /// From the condition of the node.
+    pub writes: SqlWrites,
     /// A write was refused, and the next one would be, too.
     pub has_refused: bool,
     contested_until: Instant,
@@ -39,6 +31,6 @@ impl Restraint {
 
     /// Whether this process must refuse new transactions.
     pub fn applies(&self, now: Instant) -> bool {
-        self.speed == Speed::Behind || self.speed == Speed::Slow && now < self.contested_until
+        self.writes == SqlWrites::Essential || self.writes == SqlWrites::Uncontested && now < self.contested_until
     }
 }

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slimcluster_core::Instant;
+use slimcluster_core::health::SqlWrites;
 
 use super::Answers;
 use super::in_flight::{End, InFlight};
 use super::outgoing::{Outgoing, Planned};
 use super::pending::{Load, Pending, Tip};
-use super::restraint::{Restraint, Speed};
+use super::restraint::Restraint;
 use super::token::{Demand, Token};
 use super::write_lock::{Claim, LockId, LockTimes, WriteLock};
 use crate::answer::Answer;
@@ -194,8 +195,8 @@ impl Writers {
         self.trouble = trouble;
     }
 
-    pub fn set_speed(&mut self, speed: Speed) {
-        self.restraint.speed = speed;
+    pub fn allow(&mut self, writes: SqlWrites) {
+        self.restraint.writes = writes;
     }
 
     pub fn set_home(&mut self, is_home: bool) {

@@ -3,7 +3,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use slimcluster_pages::{Intent, Kind, LockTimes, PageError, Speed};
+use slimcluster_core::health::SqlWrites;
+use slimcluster_pages::{Intent, Kind, LockTimes, PageError};
 use tempfile::TempDir;
 
 use crate::node::{HOLD_MAX, Node, lock, poll, run, step, times, write};
@@ -68,7 +69,7 @@ fn a_slow_node_refuses_writes_only_while_others_write() {
         assert_eq!(nodes[1].pages.figures().is_refusing, result.is_err());
         result.inspect_err(|error| assert_eq!(*error, PageError::slow_copy())).is_ok()
     };
-    nodes[1].pages.set_speed(Speed::Slow);
+    nodes[1].pages.allow(SqlWrites::Uncontested);
     assert!(writes(&mut nodes), "no other node writes");
     assert_eq!(time_of_a_commit(&mut nodes), Duration::ZERO);
     assert!(!nodes[1].pages.figures().is_refusing, "a copy that only reads stays ready");
@@ -76,13 +77,13 @@ fn a_slow_node_refuses_writes_only_while_others_write() {
     assert!(!writes(&mut nodes));
     assert_eq!(nodes[0].log.len(), commands, "the slow node does not even ask");
 
-    nodes[1].pages.set_speed(Speed::Usual);
+    nodes[1].pages.allow(SqlWrites::All);
     assert!(writes(&mut nodes), "the node has recovered");
-    nodes[1].pages.set_speed(Speed::Slow);
+    nodes[1].pages.allow(SqlWrites::Uncontested);
     assert!(!writes(&mut nodes));
     nodes.iter().for_each(|node| node.pass(Duration::from_secs(30)));
     assert!(writes(&mut nodes), "the others have stopped writing");
-    nodes[1].pages.set_speed(Speed::Behind);
+    nodes[1].pages.allow(SqlWrites::Essential);
     assert!(!writes(&mut nodes), "the node cannot know what the others do");
 
     let mut migration = nodes[1].connect();

@@ -1,13 +1,13 @@
 //! The life of a worker under one lock: it offers its slots, runs jobs, lets them end, and leaves.
 
 use std::collections::{BTreeSet, HashMap};
-use std::future::{pending, ready};
+use std::future::pending;
 use std::hash::{BuildHasher as _, RandomState};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use slimcluster::{Cluster, Guard, Hold, HoldPart, ProblemKind};
+use slimcluster::{Cluster, Guard, Hold, HoldPart};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::{self, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -28,8 +28,6 @@ const JOBS_END_WITHIN: Duration = Duration::from_secs(2);
 const LEAVES_WITHIN: Duration = Duration::from_secs(5);
 /// The pause of a worker for which the queue has no room.
 const NO_ROOM: Duration = Duration::from_secs(10);
-/// The node needs seconds to judge its speed.
-const SPEED_READ_EVERY: Duration = Duration::from_secs(1);
 
 /// Works until the worker or its node is stopped.
 pub(super) async fn run_all(setup: Arc<Setup>) {
@@ -230,36 +228,19 @@ impl JobRunner<'_> {
     async fn offer_slots(&self) {
         let cluster = self.setup.cluster();
         let slots = self.setup.work.slots;
-        let is_drained = tokio::select! {
-            biased;
-            () = cluster.drained() => true,
-            () = ready(()) => false,
-        };
-        if self.offer(slots, is_drained).await == Some(Reply::Conflict) {
+        let mut status = cluster.watch_status();
+        // A node that takes no jobs stays as a reserve, in case the queue has no other worker.
+        let mut takes_jobs = status.current().condition.takes_jobs();
+        if self.offer(slots, !takes_jobs).await == Some(Reply::Conflict) {
             let reason = format!("the queue has {WORKERS_MAX} workers already, or was just removed");
             tracing::warn!(node = cluster.node_name(), queue = &*self.setup.queue, "a worker waits: {reason}");
             return sleep(NO_ROOM).await;
         }
-        if !is_drained {
-            tokio::select! {
-                () = cluster.drained() => {}
-                () = self.stand_back_while_slow() => {}
-            }
-            self.offer(slots, true).await;
+        while status.wait_for(|status| status.condition.takes_jobs() != takes_jobs).await.is_some() {
+            takes_jobs = !takes_jobs;
+            self.offer(slots, !takes_jobs).await;
         }
         pending().await
-    }
-
-    /// A slow node would delay its jobs, and may refuse their writes. So it works only as a reserve. Never returns.
-    async fn stand_back_while_slow(&self) {
-        let mut is_reserve = false;
-        loop {
-            sleep(SPEED_READ_EVERY).await;
-            let is_slow = self.setup.cluster().status().problems.iter().any(|it| it.kind == ProblemKind::SlowNode);
-            if std::mem::replace(&mut is_reserve, is_slow) != is_slow {
-                self.offer(self.setup.work.slots, is_slow).await;
-            }
-        }
     }
 
     /// The fence keeps a late offer from bringing back a worker that was retired.

@@ -1,6 +1,5 @@
 //! The event loop of a node. Each turn handles everything that has arrived.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -21,6 +20,7 @@ use super::net::Network;
 use super::publish::Publisher;
 use super::shared::Shared;
 use super::sleeper::Sleeper;
+use super::stop::StopPhase;
 use crate::storage::Phase;
 
 pub(super) struct EventLoop<O> {
@@ -69,7 +69,7 @@ impl<O: ApplyObserver> EventLoop<O> {
             }
             let deadline = self.node.poll_timeout().into_iter().chain(stop_by).min();
             if self.shared.pulse.beat(now, deadline) {
-                self.shared.changes.send_modify(|count| *count += 1);
+                self.shared.announce_change();
             }
             let (threshold, gathered_by) =
                 gather.after_turn(now, work.taken, answers.take_answered(), self.shared.syncs.last()).unzip();
@@ -116,7 +116,6 @@ impl<O: ApplyObserver> EventLoop<O> {
                 Request::Abort => return Turn::Aborted,
                 Request::Shutdown => {
                     stop_by.get_or_insert(now + STOP_MAX);
-                    self.shared.stopping.store(true, Ordering::Relaxed);
                     self.node.handle(Input::Shutdown);
                 }
                 request => self.requested(request, arrived, answers, services),
@@ -125,7 +124,7 @@ impl<O: ApplyObserver> EventLoop<O> {
         self.node.end_turn();
         // The core also stops by itself, after it has left the cluster.
         if self.node.is_stopping() {
-            self.shared.begin_stop();
+            self.shared.stop.advance_to(StopPhase::NodeEnds);
         }
         let mut turn = Turn::Wait;
         while let Some(output) = self.poll_output() {
@@ -240,7 +239,7 @@ impl<O: ApplyObserver> EventLoop<O> {
     /// Ends the threads. After an orderly stop, first sends the queued frames. Returns the description of the storage
     /// if its disk does not answer.
     async fn end(mut self, end: Turn, services: &mut impl LoopHooks) -> Option<String> {
-        self.shared.begin_stop();
+        self.shared.stop.advance_to(StopPhase::NodeEnds);
         // The next process may continue the work of the services as soon as it has the storage.
         services.end();
         if end == Turn::Stopped {

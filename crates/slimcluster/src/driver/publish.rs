@@ -13,7 +13,7 @@ use super::net::{Gate, key_name};
 use super::problem_log::ProblemLog;
 use super::shared::{Shared, View};
 use crate::events::{Event, EventKind};
-use crate::status::{Leader, Member, MemberState, Problem, Receiving, Stage, Status, StoredLog, build_of};
+use crate::status::{Condition, Leader, Member, MemberState, Problem, Receiving, Stage, Status, StoredLog, build_of};
 
 pub(super) struct Publisher {
     shared: Arc<Shared>,
@@ -107,6 +107,7 @@ impl Publisher {
         let before = self.shared.view.load();
         let mut view = make_view(node, &self.shared, status);
         view.status.problems.extend_from_slice(&added);
+        view.status.condition.add_reported(&added);
         self.last_added = added;
         if !refresh {
             view.members = Arc::clone(&before.members);
@@ -129,7 +130,7 @@ impl Publisher {
         self.shared.view.store(Arc::new(view));
         self.events.drain(..).for_each(|event| self.shared.emit(event));
         if differs {
-            self.shared.changes.send_modify(|count| *count += 1);
+            self.shared.announce_change();
         }
     }
 
@@ -153,7 +154,7 @@ impl Publisher {
         view.status.ready = false;
         view.status.receiving = None;
         self.shared.view.store(Arc::new(view));
-        self.shared.changes.send_modify(|count| *count += 1);
+        self.shared.announce_change();
         self.shared.end_events();
         tracing::info!(node = self.shared.settings.node_name, "the node has stopped");
     }
@@ -258,6 +259,7 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
                 .into_iter()
                 .chain(status.problems.iter().map(Problem::of_core))
                 .collect(),
+            condition: Condition(status.condition),
             tolerates: status.tolerates,
             stage: status.stage,
             role: status.role,

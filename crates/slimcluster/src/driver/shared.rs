@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Instant, SystemTime};
 
+use slimcluster_core::health::Cause;
 use slimcluster_core::io::Meta;
 use slimcluster_core::machine::{StateMachine, Typed};
 use slimcluster_core::raft::Configuration;
@@ -19,6 +20,7 @@ use super::group::{Disks, Wakers};
 use super::inbox::{Inbox, Request};
 use super::memory_watch::MemoryState;
 use super::pulse::Pulse;
+use super::stop::{Stop, StopPhase};
 use super::timings::Timings;
 use crate::events::{EVENTS_KEPT, Event, EventKind, Events};
 use crate::format::KnownFormat;
@@ -51,22 +53,13 @@ pub(crate) struct Shared {
     pub meta: Mutex<Meta>,
     /// Why the storage or consensus has failed, if it has.
     pub failed: watch::Sender<Option<Arc<str>>>,
-    /// Whether the node has ended and released everything, except a disk or a state machine that hangs.
-    pub stopped: watch::Sender<bool>,
+    pub stop: Stop,
     /// The current commit index. `view` may have an older index, because it is not replaced after every command.
     pub commit_index: AtomicU64,
     /// Of the latest leadership, and of the one before. The event loop publishes them before the outputs that follow.
     pub read_marks: Mutex<[ReadMark; 2]>,
     /// What the storage holds. It changes with every write, so it is not part of `view`.
     pub stored: Mutex<Stored>,
-    /// How many servers of the application must end before the node.
-    pub own_servers: watch::Sender<usize>,
-    /// Whether the node must stop after these servers.
-    pub stop_wanted: watch::Sender<bool>,
-    /// Whether a stop has begun, or the node has ended. The node may still take requests.
-    pub stop_begun: watch::Sender<bool>,
-    /// Whether the node was told to stop.
-    pub stopping: AtomicBool,
     /// Whether the operator wants no more work for this node.
     pub drained: watch::Sender<bool>,
     /// The time from each submit to its outcome.
@@ -158,13 +151,9 @@ impl Shared {
             memory: MemoryState::default(),
             readers: RwLock::default(),
             failed: watch::Sender::default(),
-            stopped: watch::Sender::new(false),
+            stop: Stop::default(),
             commit_index: AtomicU64::new(0),
             stored: Mutex::default(),
-            own_servers: watch::Sender::new(0),
-            stop_wanted: watch::Sender::new(false),
-            stop_begun: watch::Sender::new(false),
-            stopping: AtomicBool::new(false),
             drained: watch::Sender::new(false),
             commits: Timings::default(),
             syncs: Timings::default(),
@@ -189,7 +178,11 @@ impl Shared {
             // All other problems are as old as the last turn.
             status.problems = vec![Problem::new(ProblemKind::Stalled, "this node has stood still for seconds")];
             status.tolerates = None;
+            status.condition.add_reported(&status.problems);
         }
+        // Other threads set these two, and must see their effect before the next turn.
+        status.condition.0.add_if(self.stop.has_reached(StopPhase::ServersEnd), Cause::Stopping);
+        status.condition.0.add_if(*self.drained.borrow(), Cause::Drained);
         status
     }
 
@@ -209,7 +202,7 @@ impl Shared {
     pub fn change_versions(&self, change: impl FnOnce(&mut KnownVersions) -> bool) {
         let has_changed = change(&mut self.versions.lock().unwrap_or_else(PoisonError::into_inner));
         if has_changed {
-            self.changes.send_modify(|count| *count += 1);
+            self.announce_change();
         }
     }
 
@@ -226,7 +219,7 @@ impl Shared {
     /// Whether this node has a reason to think that it misses commands.
     pub fn may_be_outdated(&self) -> bool {
         let status = &self.view.load().status;
-        let is_behind = status.problems.iter().any(|problem| problem.kind == ProblemKind::Behind);
+        let is_behind = status.condition.0.has(Cause::Behind);
         is_behind || status.leader.is_none() || status.waiting().is_some() || self.pulse.is_stalled()
     }
 
@@ -296,15 +289,9 @@ impl Shared {
         Instant::now() + self.settings.request_timeout.now()
     }
 
-    /// Tells the application that a stop has begun. This does not stop the node.
-    pub fn begin_stop(&self) {
-        self.stop_begun.send_if_modified(|has_begun| !std::mem::replace(has_begun, true));
-    }
-
-    pub async fn wait_stopped(&self) {
-        let mut stopped = self.stopped.subscribe();
-        // The sender lives in `self`, so the wait ends only when the value is true.
-        let _ = stopped.wait_for(|stopped| *stopped).await;
+    /// Wakes the watchers of the status.
+    pub fn announce_change(&self) {
+        self.changes.send_modify(|count| *count += 1);
     }
 }
 

@@ -25,7 +25,7 @@ use super::memory_watch;
 use super::net::{Gate, Network, advertised};
 use super::publish::Publisher;
 use super::shared::Shared;
-use super::stop::stop_after_servers;
+use super::stop::{StopPhase, stop_after_servers};
 use crate::descriptors;
 use crate::discovery::{Discover, Seeds};
 use crate::error::StartError;
@@ -113,12 +113,12 @@ struct Ended<H: Hooks> {
 impl<H: Hooks> Drop for Ended<H> {
     fn drop(&mut self) {
         if let Some(shared) = self.shared.take() {
-            shared.begin_stop();
+            shared.stop.advance_to(StopPhase::NodeEnds);
             shared.inbox.close();
             shared.disks.stop();
             self.hooks.close();
             shared.end_events();
-            shared.stopped.send_replace(true);
+            shared.stop.advance_to(StopPhase::Ended);
             shared.wake_watchers();
         }
     }

@@ -1,20 +1,59 @@
-//! The order of a stop while a server runs beside the node: ours or one of the application. Its requests need
-//! a living node.
+//! The phases of a stop. A server beside the node must end first, because its requests need a living node.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::inbox::Request;
 use super::shared::Shared;
 
+/// A node passes these phases in order. It skips some if it has no server, leaves the cluster, or is aborted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum StopPhase {
+    #[default]
+    Running,
+    /// A stop was requested, and a leader hands over. The servers work as before.
+    HandsOver,
+    /// The application knows of the stop, and its servers finish their requests. The node still takes commands.
+    ServersEnd,
+    /// The core gives up its locks and its tasks, and says goodbye.
+    NodeEnds,
+    /// The node has released everything, except a disk or a state machine that hangs.
+    Ended,
+}
+
+#[derive(Default)]
+pub(crate) struct Stop {
+    phase: watch::Sender<StopPhase>,
+    /// How many servers must end before the node.
+    servers: watch::Sender<usize>,
+}
+
+impl Stop {
+    pub fn has_reached(&self, phase: StopPhase) -> bool {
+        *self.phase.borrow() >= phase
+    }
+
+    /// Waits for this phase or a later one. The future borrows nothing.
+    pub fn reached(&self, phase: StopPhase) -> impl Future<Output = ()> + Send + use<> {
+        let mut current = self.phase.subscribe();
+        // The wait fails only if the node and all its handles are gone.
+        async move { drop(current.wait_for(|current| *current >= phase).await) }
+    }
+
+    /// Several threads may stop a node at the same time, so an earlier phase is ignored.
+    pub(super) fn advance_to(&self, phase: StopPhase) {
+        self.phase.send_if_modified(|current| std::mem::replace(current, phase.max(*current)) < phase);
+    }
+}
+
 impl Shared {
     /// Stops the node, after the servers of the application if there are any.
     pub fn request_stop(&self) {
-        if *self.own_servers.borrow() > 0 {
-            self.stop_wanted.send_replace(true);
+        if *self.stop.servers.borrow() > 0 {
+            self.stop.advance_to(StopPhase::HandsOver);
         } else {
             // The push fails only if the node has already stopped.
             let _ = self.inbox.push(Request::Shutdown);
@@ -27,30 +66,32 @@ pub(crate) struct OwnServer<'a>(&'a Shared);
 
 impl<'a> OwnServer<'a> {
     pub fn new(shared: &'a Shared) -> Self {
-        shared.own_servers.send_modify(|count| *count += 1);
+        shared.stop.servers.send_modify(|count| *count += 1);
         OwnServer(shared)
     }
 }
 
 impl Drop for OwnServer<'_> {
     fn drop(&mut self) {
-        self.0.own_servers.send_modify(|count| *count -= 1);
+        self.0.stop.servers.send_modify(|count| *count -= 1);
     }
 }
 
 /// Runs on the thread of the node, so that the node stops even if the application no longer polls its server.
 pub(super) async fn stop_after_servers(shared: Arc<Shared>) {
-    // The waits cannot fail, because `shared` has the senders.
-    let _ = shared.stop_wanted.subscribe().wait_for(|is_wanted| *is_wanted).await;
+    shared.stop.reached(StopPhase::HandsOver).await;
+    if shared.stop.has_reached(StopPhase::NodeEnds) {
+        return;
+    }
     let begin = Instant::now();
     // The other nodes forward requests to a leader. So its server must run until another node leads.
     let (answer, transferred) = oneshot::channel();
     if shared.inbox.push(Request::TransferLeadership { answer }).is_ok() {
         let _ = timeout(TRANSFER_MAX, transferred).await;
     }
-    shared.begin_stop();
+    shared.stop.advance_to(StopPhase::ServersEnd);
     let deadline = (Instant::now() + REQUESTS_MAX).min(begin + REQUESTS_END_BY);
-    if timeout_at(deadline, shared.own_servers.subscribe().wait_for(|count| *count == 0)).await.is_err() {
+    if timeout_at(deadline, shared.stop.servers.subscribe().wait_for(|count| *count == 0)).await.is_err() {
         tracing::warn!(
             node = shared.settings.node_name,
             "the server has not ended in time, so the node stops first: end the server and its streams with \

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::position::EventPosition;
 use super::subscriber::{Emitted, EventError};
 use crate::boxed::SyncBoxFuture;
-use crate::driver::{Request, Shared, Wakers};
+use crate::driver::{Request, Shared, StopPhase, Wakers};
 use crate::error::{ReadError, Refused, SubmitError};
 use crate::time::until;
 use crate::{Cluster, Hold};
@@ -57,7 +57,7 @@ impl Attachment {
             let waited = tokio::select! {
                 waited = until(deadline, known) => waited,
                 Ok(_) = applied.wait_for(|applied| applied.halted.is_some()) => return Err(io::Refused::Failed),
-                () = shared.wait_stopped() => return Err(io::Refused::ShuttingDown),
+                () = shared.stop.reached(StopPhase::Ended) => return Err(io::Refused::ShuttingDown),
             };
             match waited {
                 Some(Ok(machines)) => machines.get(&*self.name).copied().ok_or(io::Refused::NoLeader),
@@ -242,7 +242,7 @@ async fn wait_applied(shared: &Shared, index: Index, deadline: Instant) -> Resul
     let caught_up = applied.wait_for(|applied| applied.index >= index || applied.halted.is_some());
     let waited = tokio::select! {
         waited = until(deadline, caught_up) => waited,
-        () = shared.wait_stopped() => return Err(ReadError::ShuttingDown),
+        () = shared.stop.reached(StopPhase::Ended) => return Err(ReadError::ShuttingDown),
     };
     match waited {
         Some(Ok(applied)) if applied.index >= index => Ok(()),

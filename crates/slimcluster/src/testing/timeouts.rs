@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::cluster::PATIENCE;
 use super::network::Network;
 use crate::Cluster;
-use crate::driver::Shared;
+use crate::driver::{Shared, StopPhase};
 use crate::settings::request_timeout::{REQUEST_TIMEOUT_DEFAULT, RequestTimeout};
 
 pub(super) struct Timeouts {
@@ -43,7 +43,7 @@ impl Timeouts {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let view_if_connected = |port: &u16| {
             let node = nodes.get(port)?.upgrade()?;
-            if cut.contains(port) || *node.stopped.borrow() { None } else { Some(node.view.load()) }
+            if cut.contains(port) || node.stop.has_reached(StopPhase::Ended) { None } else { Some(node.view.load()) }
         };
         let Some(own) = view_if_connected(&port) else { return false };
         let connected: Vec<_> = nodes.keys().filter_map(view_if_connected).map(|view| view.own).collect();

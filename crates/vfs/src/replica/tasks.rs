@@ -6,8 +6,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use slimcluster::metrics::ShownTable;
-use slimcluster::{ProblemKind, Refused, Role, SubmitError};
-use slimcluster_pages::{Command, CommitId, Host, Instant, PageError, Speed};
+use slimcluster::{ProblemKind, Refused, Status, SubmitError};
+use slimcluster_pages::{Command, CommitId, Host, Instant, PageError};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
@@ -20,8 +20,8 @@ const SUBMIT_FOR: Duration = Duration::from_secs(3);
 const LONG_RETRIES_FOR: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(50);
 const RESULTS_READ_EVERY: Duration = Duration::from_millis(10);
-/// The node needs seconds to judge its speed.
-const SPEED_READ_EVERY: Duration = Duration::from_millis(500);
+/// A refusal ends by itself when the other nodes stop writing, so no event announces that.
+const REFUSALS_READ_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) struct Signals {
     began: std::time::Instant,
@@ -73,8 +73,8 @@ pub(super) async fn run(replica: Arc<Replica>, _shown: ShownTable) {
     let tasks = [
         tokio::spawn(send_commands(Arc::clone(&replica))),
         tokio::spawn(run_checkpoints(Arc::clone(&replica))),
-        tokio::spawn(follow_health(Arc::clone(&replica))),
-        tokio::spawn(follow_leader(Arc::clone(&replica))),
+        tokio::spawn(report_refusals(Arc::clone(&replica))),
+        tokio::spawn(follow_status(Arc::clone(&replica))),
         tokio::spawn(figures::follow_migrations(Arc::clone(&replica))),
     ];
     replica.cluster().stopping().await;
@@ -160,30 +160,23 @@ async fn wait_for_builds(replica: &Replica) -> Result<(), PageError> {
     }
 }
 
-/// Tells the pages how quick the node is, and the node whether the pages refuse writes.
-async fn follow_health(replica: Arc<Replica>) {
+/// Tells the node whether the pages refuse writes.
+async fn report_refusals(replica: Arc<Replica>) {
     loop {
-        sleep(SPEED_READ_EVERY).await;
+        sleep(REFUSALS_READ_EVERY).await;
         replica.forget_old_refusal();
-        let status = replica.cluster().status();
-        let has = |kind| status.problems.iter().any(|problem| problem.kind == kind);
-        // The tasks of a leader cannot go to another copy.
-        replica.pages.set_speed(match has(ProblemKind::SlowNode) && status.role != Role::Leader {
-            true if has(ProblemKind::Behind) => Speed::Behind,
-            true => Speed::Slow,
-            false => Speed::Usual,
-        });
         let text = || format!("this slow copy refuses writes to {:?}, so that the others stay quick", replica.name());
         replica.report_problem(ProblemKind::SlowWriter, replica.pages.figures().is_refusing.then(text));
     }
 }
 
-async fn follow_leader(replica: Arc<Replica>) {
+async fn follow_status(replica: Arc<Replica>) {
     let mut status = replica.cluster().watch_status();
     let mut are_forwarded = replica.requests.are_forwarded.subscribe();
     let mut term = None;
     loop {
-        let leader = replica.cluster().leader();
+        let Status { leader, condition, .. } = status.current();
+        replica.pages.allow(condition.sql_writes());
         if leader.as_ref().is_some_and(|leader| term.replace(leader.term) != Some(leader.term)) {
             replica.pages.on_new_leader();
         }

@@ -87,7 +87,7 @@ impl Changes {
             let result = Err(Unchanged::Unavailable("too many changes are waiting: try again later".to_owned()));
             return cx.output(Output::Changed { request, result });
         }
-        self.add(cx.now(), change, Purpose::Answer(request), FULFILLED_WITHIN + state.delays().allowance());
+        self.add(cx.now(), change, Purpose::Answer(request), state.timeouts().with_commit(FULFILLED_WITHIN));
     }
 
     pub(crate) fn leave(&mut self, cx: &Context, request: Option<RequestId>) {

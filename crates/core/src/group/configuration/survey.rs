@@ -21,12 +21,12 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, gives_vote_since: Option<
         members.get(&id).is_some_and(is_here)
     };
     let liveness = |id: NodeId| {
-        let silent = raft.peer(id).map(|peer| cx.now().since(peer.contact)).unwrap_or_default();
+        let contact = raft.peer(id).map_or(cx.now(), |peer| peer.contact);
         match members.get(&id) {
             Some(member) if member.state == MemberState::Left => Liveness::Left,
-            _ if silent < consensus.raft.election_timeout_max => Liveness::Here,
+            _ if raft.timeouts().answers(cx.now(), contact) => Liveness::Here,
             _ if is_alive(id) => Liveness::Doubtful,
-            _ => Liveness::SilentFor(silent),
+            _ => Liveness::SilentFor(cx.now().since(contact)),
         }
     };
     let mut known: VecMap<NodeId, Known> = VecMap::new();

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slimcluster_core::raft::{
-    AppendEntries, AppendEntriesResponse, Delays, DropReason, Input, Message, Options, Output, PreVote,
-    PreVoteResponse, ProposeError, Raft, ReadError, ReadId, RequestVote, Role, Standing,
+    AppendEntries, AppendEntriesResponse, DropReason, Input, Message, Options, Output, PreVote, PreVoteResponse,
+    ProposeError, Raft, ReadError, ReadId, RequestVote, Role, Standing,
 };
 use slimcluster_core::storage::Baseline;
+use slimcluster_core::timeouts::Delays;
 use slimcluster_core::{
     GroupId, Index, Instant, LogId, LogTime, MachineId, NodeId, Run, RunHeader, RunKind, Term, WallTime, WriteSeq,
 };

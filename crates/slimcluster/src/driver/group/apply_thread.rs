@@ -286,7 +286,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
         if !machines.is_empty() {
             // The node must know the ids first. Callers that find them here ask the node at once.
             self.shared.machines.send_modify(|known: &mut BTreeMap<_, _>| known.extend(machines));
-            self.shared.changes.send_modify(|count| *count += 1);
+            self.shared.announce_change();
         }
     }
 }

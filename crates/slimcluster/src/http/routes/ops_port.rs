@@ -12,6 +12,7 @@ use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::sync::oneshot;
 
 use crate::boxed::SyncBoxFuture;
+use crate::driver::StopPhase;
 use crate::http::server::serve::{bind, serve_until};
 use crate::http::{answers, headers};
 use crate::spawn::boxed;
@@ -71,7 +72,7 @@ impl Cluster {
         let app = self.unowned().ops_router().fallback_service(more).layer(Extension(OnOpsPort));
         let shared = Arc::clone(self.shared());
         // Health checks get their answers during the whole stop.
-        tokio::spawn(boxed(serve_until(listener, app, async move { shared.wait_stopped().await })));
+        tokio::spawn(boxed(serve_until(listener, app, async move { shared.stop.reached(StopPhase::Ended).await })));
         Ok(bound)
     }
 

@@ -14,6 +14,7 @@ use slimcluster_core::{CommandId, Generation, Index, NodeId};
 
 use super::watch::Watch;
 use crate::cluster::Cluster;
+use crate::driver::StopPhase;
 use crate::error::{ReadError, Refused, SubmitError};
 use crate::excerpt::Excerpt;
 use crate::replicated::Replicated;
@@ -354,7 +355,7 @@ impl IntoFuture for Write {
             state.rebase().await.map_err(|refused| SubmitError::from(Refused::new(refused, shared)))?;
             let of_process = |write: &&mut KeyWrite| matches!(write.lifetime, Lifetime::Process { .. });
             for write in self.writes.iter_mut().filter(of_process) {
-                if shared.stopping.load(Ordering::Relaxed) {
+                if shared.stop.has_reached(StopPhase::NodeEnds) {
                     // The key would outlive the process.
                     return Err(SubmitError::NotCommitted(Refused::ShuttingDown).into());
                 }

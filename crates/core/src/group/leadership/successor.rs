@@ -1,0 +1,35 @@
+//! Judges a certain voter as the next leader. If any voter will do, Raft chooses the fittest one.
+
+use crate::NodeId;
+use crate::context::Context;
+use crate::peers::message::ChangeRefusal;
+use crate::raft::{Fitness, Raft};
+
+/// Refuses a successor that could not take over, or would hand the leadership back.
+pub(super) fn check(cx: &Context, raft: &Raft, successor: NodeId) -> Result<(), ChangeRefusal> {
+    let refuse = |reason: &str| Err(ChangeRefusal { reason: reason.to_owned(), may_pass: false });
+    let (Some(peer), true) = (raft.peer(successor), raft.configuration().is_voter(successor)) else {
+        return refuse("it has no vote");
+    };
+    // The fitness does not name its cause, but the answers to echoes do.
+    let pace = cx.links().echoes.measured(successor).map(|(_, pace)| pace).unwrap_or_default();
+    match peer.fitness {
+        _ if !raft.timeouts().answers(cx.now(), peer.contact) => refuse("it does not answer the leader"),
+        _ if pace.is_slow => refuse("it is much slower than the others, and would hand the leadership back"),
+        Fitness::Reluctant => refuse("it is drained; restart it first"),
+        Fitness::Unfit => refuse("it is stopping, or has had trouble with its disk or a state machine"),
+        Fitness::Fit if peer.is_caught_up => Ok(()),
+        Fitness::Fit => {
+            Err(ChangeRefusal { reason: "it has not caught up with the leader".to_owned(), may_pass: true })
+        }
+    }
+}
+
+/// The quickest fit voter, if it would lead much better than this node.
+pub(super) fn much_quicker(cx: &Context, raft: &Raft) -> Option<NodeId> {
+    let echoes = &cx.links().echoes;
+    let is_fit = |id: &NodeId| raft.peer(*id).is_some_and(|peer| peer.fitness == Fitness::Fit);
+    let paces = raft.configuration().voters().filter(is_fit).filter_map(|id| Some((id, echoes.measured(id)?.1)));
+    let better = paces.filter(|(_, pace)| pace.would_lead_better_than(&echoes.own));
+    better.min_by_key(|(_, pace)| pace.as_leader()).map(|(id, _)| id)
+}

@@ -1,0 +1,57 @@
+//! The health of a node: what is wrong with it, and which work it should therefore leave to the others.
+//!
+//! Raft knows two kinds of nodes, those that answer and those that do not. Most real trouble lies in between. A leader
+//! with a throttled disk sends its heartbeats on time, and makes every write of the cluster slow. A follower whose disk
+//! hangs answers every probe, although it would be of no use if another voter failed.
+//!
+//! So each node examines itself, in three steps that only go one way:
+//!
+//! ```text
+//!  disk, links, processor ─┐                                  ┌─► Raft: who campaigns, who hands over
+//!  storage, machines ──────┼─► Measurements ─► Condition ─────┼─► /readyz, SQL writes, jobs
+//!  the leader's report ────┘        │          (its causes)   └─► problems, for people
+//!                                   └─► delays ─► `timeouts`
+//! ```
+//!
+//! 1. The *measurements* are facts, such as "this disk has lacked a committed entry for 600 ms". All memory and all
+//!    smoothing are in this step.
+//! 2. One pure function turns them into the *condition*, which is a set of [causes](Cause).
+//! 3. One table says what follows from each cause. Code that must decide something asks the condition. Problems are
+//!    only texts for people.
+//!
+//! A new kind of trouble therefore needs a measurement, a row and a text.
+//!
+//! One question is left to the leader: how many more voters may fail? Only the leader sees whose acknowledgements
+//! arrive, so it judges that, and reports to the others (rule 49).
+//!
+//! # Rejected alternatives
+//!
+//! * **Fixed limits, such as "an fsync of 100 ms is slow".** On cheap volumes, all nodes would be slow at once, and all
+//!   would leave the load balancer. A node is slow only beside a quorum that can do without it.
+//! * **The peers vote a node out.** A node with a bad link sees all others as slow, so accusations would need a
+//!   consensus of their own. A node that judges only itself can at worst take itself out.
+//! * **One score, as in the phi accrual detector.** The consequences have no order: a full node is ready but must not
+//!   lead, and a node that is behind may lead but is not ready. A score also names no cause for the operator.
+//! * **The condition in the log.** All nodes would agree on it, but it is needed most when nothing commits.
+//!
+//! Health decides only waits and preferences (rule 58). Every voter still votes, and campaigns if no other one does.
+//!
+//! Reading order: `condition` (the table), `measurements` (the function), `monitor` (feeds it), `pace` and `slowness`
+//! (speed), `voters` (the leader's report), `problem` and `texts`. `gauge` and `lag` are the instruments.
+
+mod condition;
+mod gauge;
+mod lag;
+mod measurements;
+mod monitor;
+mod pace;
+mod problem;
+mod slowness;
+mod texts;
+mod voters;
+
+pub(crate) use condition::Leads;
+pub use condition::{Cause, Condition, SqlWrites};
+pub(crate) use gauge::Gauge;
+pub(crate) use monitor::{Health, Observation};
+pub use problem::{Problem, ProblemKind};

@@ -1,0 +1,225 @@
+//! Takes the measurements, and keeps the condition and the problems up to date.
+//!
+//! The work has three rhythms. Plain facts are copied in each turn, because a leader must hear at once that its
+//! successor is stopping. The lags and the problems follow every 40 ms, and the paces about four times per second. None
+//! of them has a timer: a node with consensus wakes often enough for its heartbeats or its elections.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::condition::{Cause, Condition};
+use super::lag::Lag;
+use super::measurements::Measurements;
+use super::pace::{DiskTimer, Paces};
+use super::problem::{Problem, RecentProblems};
+use super::slowness::Slowness;
+use super::texts;
+use super::voters::Reports;
+use crate::context::Context;
+use crate::mutants::mutant;
+use crate::peers::message::{Hindrance, Pace, Report};
+use crate::raft::{LeaderInfo, Raft, Role};
+use crate::{GroupId, Index, Instant, NodeId, WriteSeq};
+
+/// The health of one node in one group.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    measured: Measurements,
+    condition: Condition,
+    problems: Arc<[Problem]>,
+    tolerates: Option<usize>,
+    pub(crate) recent: RecentProblems,
+    reports: Reports,
+    disk: DiskTimer,
+    paces: Paces,
+    slowness: Slowness,
+    apply: Lag,
+    /// The entry to which [`Measurements::unwritten_since`] refers.
+    unwritten: Index,
+    /// Since when the leader has reported that this node does not answer.
+    unheard_since: Option<Instant>,
+    next_look: Instant,
+    next_paces: Instant,
+}
+
+/// The state of a group, as far as health needs it.
+pub(crate) struct Observation<'a> {
+    pub(crate) group: GroupId,
+    /// `None` before the cluster has formed, and after consensus has stopped.
+    pub(crate) raft: Option<&'a Raft>,
+    pub(crate) leader: Option<LeaderInfo>,
+    pub(crate) is_stopping: bool,
+    pub(crate) is_withdrawn: bool,
+    pub(crate) abdicated: Option<Instant>,
+    /// Why the storage is full.
+    pub(crate) full: Option<&'a str>,
+    pub(crate) has_halted: bool,
+    /// `None` while apply waits for a state machine. The stage of the node then gives the reason.
+    pub(crate) applied: Option<Index>,
+    pub(crate) has_caught_up: bool,
+    /// The log says which commands this build can read.
+    pub(crate) is_announced: bool,
+}
+
+/// The results.
+impl Health {
+    pub(crate) fn condition(&self) -> Condition {
+        self.condition
+    }
+
+    pub(crate) fn problems(&self) -> Arc<[Problem]> {
+        Arc::clone(&self.problems)
+    }
+
+    pub(crate) fn tolerates(&self) -> Option<usize> {
+        self.tolerates
+    }
+
+    pub(crate) fn leader_age(&self) -> Option<(Instant, Duration)> {
+        self.reports.leader_age
+    }
+}
+
+/// Events.
+impl Health {
+    pub(crate) fn on_write(&mut self, now: Instant, seq: WriteSeq) {
+        self.disk.on_write(now, seq);
+    }
+
+    pub(crate) fn on_written(&mut self, now: Instant, seq: WriteSeq) {
+        self.disk.on_written(now, seq);
+    }
+
+    pub(crate) fn on_report(&mut self, now: Instant, from: NodeId, report: Report) {
+        self.reports.on_report(now, from, report);
+        self.look_now();
+    }
+
+    pub(crate) fn on_leader_changed(&mut self) {
+        self.reports.on_leader_changed();
+        self.look_now();
+    }
+
+    /// The unfinished writes will get no answer, and must not count against the disk if Raft starts again.
+    pub(crate) fn on_raft_ended(&mut self) {
+        self.measured = Measurements::default();
+        self.disk = DiskTimer::default();
+        self.paces = Paces::default();
+        self.slowness = Slowness::default();
+        self.next_paces = Instant::ZERO;
+    }
+
+    /// For a change that should not wait: a new link needs the report, and a lost one changes it.
+    pub(crate) fn look_now(&mut self) {
+        self.next_look = Instant::ZERO;
+        self.reports.repeat();
+    }
+}
+
+/// The three rhythms.
+impl Health {
+    /// Call this in each turn.
+    pub(crate) fn observe(&mut self, now: Instant, seen: &Observation<'_>) {
+        let Some(raft) = seen.raft else {
+            self.condition = Condition::default();
+            return self.condition.add_if(seen.is_stopping, Cause::Stopping);
+        };
+        let measured = &mut self.measured;
+        measured.is_leader = raft.role() == Role::Leader;
+        measured.is_stopping = seen.is_stopping;
+        measured.is_withdrawn = seen.is_withdrawn;
+        measured.abdicated = seen.abdicated;
+        measured.is_full = seen.full.is_some() && !mutant!(FullLeaderStays);
+        measured.has_halted = seen.has_halted;
+        // Only committed entries count, so a cluster in which all disks are slow keeps its leader.
+        if !measured.is_leader || raft.durable_index() >= raft.commit_index() || mutant!(StuckLeaderStays) {
+            measured.unwritten_since = None;
+        } else if measured.unwritten_since.is_none() || raft.durable_index() >= self.unwritten {
+            self.unwritten = raft.commit_index();
+            measured.unwritten_since = Some(now);
+        }
+        self.condition = measured.condition(now, raft.timeouts());
+    }
+
+    /// Whether it is time for [`Health::measure_paces`] and [`Health::look`].
+    pub(crate) fn is_due(&self, now: Instant, is_ready: impl FnOnce() -> bool) -> bool {
+        // A node that has caught up must not show a problem beside `ready`.
+        now >= self.next_look || self.condition.has(Cause::Behind) && is_ready()
+    }
+
+    /// Gives Raft the delays, and the echoes the pace of this node.
+    pub(crate) fn measure_paces(&mut self, cx: &mut Context, raft: &mut Raft, has_yielded: bool) {
+        let now = cx.now();
+        if now < self.next_paces {
+            return;
+        }
+        let timeout = raft.timeouts().election_max;
+        self.next_paces = now + timeout * 5 / 8;
+        self.disk.sample(now);
+        let echoes = cx.echoes_mut();
+        let nodes = raft.configuration().nodes().iter().map(|node| node.id);
+        echoes.needed = nodes.filter(|id| raft.role() == Role::Leader || raft.configuration().is_voter(*id)).collect();
+        self.paces = Paces::measure(now, raft, &self.disk, echoes);
+        raft.set_delays(self.paces.delays(raft));
+
+        // A write to a full disk waits for space, which says nothing about the speed.
+        self.measured.disk = if self.measured.is_full { Duration::ZERO } else { self.disk.proven(now, timeout) };
+        let own = Pace { disk: self.measured.disk, ..self.paces.own }.as_follower();
+        self.measured.is_slow = self.slowness.judge(now, timeout, own, self.paces.of_others(raft));
+        echoes.own = Pace { is_slow: self.measured.is_slow, has_yielded, ..self.paces.own };
+    }
+
+    /// Exchanges the reports, measures the lags, and lists the problems. `others` are those of other parts.
+    pub(crate) fn look(&mut self, cx: &mut Context, seen: &Observation<'_>, others: &[Problem]) {
+        self.next_look = cx.now() + LOOK_EVERY;
+        self.reports.read(seen.leader);
+        if let Some(raft) = seen.raft {
+            self.reports.write(cx, seen.group, raft);
+            self.measure_lags(cx, raft, seen);
+        }
+        self.observe(cx.now(), seen);
+
+        let of_cause = |cause| texts::of_cause(cause, &self.measured, &self.paces.own, seen);
+        let mut problems: Vec<Problem> = self.condition.causes().filter_map(of_cause).collect();
+        self.tolerates = None;
+        if let Some(configuration) = seen.raft.map(Raft::configuration) {
+            problems.extend(texts::of_slow_voters(configuration, &self.paces));
+            if let Some(hindered) = &self.reports.hindered {
+                problems.extend(texts::of_voters(cx, configuration, hindered));
+                self.tolerates = Some(hindered.tolerates(configuration));
+            }
+        }
+        problems.extend_from_slice(others);
+        problems.extend(self.recent.at(cx.now()));
+        problems.sort_by_key(|problem| problem.kind);
+        // The host compares the status in each turn, which is quick while the list stays the same allocation.
+        if *self.problems != *problems {
+            self.problems = problems.into();
+        }
+    }
+
+    fn measure_lags(&mut self, cx: &Context, raft: &Raft, seen: &Observation<'_>) {
+        let now = cx.now();
+        let timeout = raft.timeouts().own_lag();
+        // Apply stays close to the disk, so it is not to blame for entries that are not written.
+        let due = raft.commit_index().min(raft.durable_index());
+        let applies_late = self.apply.is_behind(now, seen.applied.unwrap_or(due), due, timeout);
+        self.measured.applies_late = applies_late && seen.has_caught_up;
+
+        // If the others cannot commit either, no node is better than this one, and all stay ready.
+        let hindered = self.reports.hindered.as_ref().filter(|hindered| hindered.can_commit(raft.configuration()));
+        let hindrance = hindered.and_then(|hindered| hindered.of(raft.id()));
+        // A node whose disk hangs cannot store a new term, and so cannot answer the leader of that term.
+        let is_unheard = hindrance == Some(Hindrance::Silent) && !mutant!(UnheardNodeReady);
+        self.unheard_since = if is_unheard { self.unheard_since.or(Some(now)) } else { None };
+        let stays_unheard = self.unheard_since.is_some_and(|since| now.since(since) >= timeout);
+
+        let has_leader = seen.leader.is_some_and(|leader| cx.reaches(leader.id));
+        let has_all = seen.has_caught_up && seen.is_announced;
+        self.measured.is_catching_up = has_leader && seen.applied.is_some() && !has_all;
+        self.measured.is_left_out = has_leader && (stays_unheard || hindrance == Some(Hindrance::Behind));
+    }
+}
+
+/// A little less than the default interval of heartbeats, so that an idle node looks at each one.
+const LOOK_EVERY: Duration = Duration::from_millis(40);

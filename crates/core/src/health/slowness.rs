@@ -1,0 +1,58 @@
+//! Decides whether this node is much slower than a quorum of the others (rule 58).
+//!
+//! The verdict moves the leadership, SQL writes and jobs. That changes the load, and so the next measurements. Two
+//! things keep it from flapping: it ends at a lower limit than it begins, and each change must first last for seconds.
+
+use std::time::Duration;
+
+use crate::Instant;
+
+#[derive(Debug, Default)]
+pub(super) struct Slowness {
+    is_slow: bool,
+    /// Since when the figures have contradicted the verdict.
+    doubted_since: Option<Instant>,
+    /// When the figures last exceeded the upper limit.
+    seemed_slow: Instant,
+}
+
+impl Slowness {
+    /// Returns the verdict. A write costs `own` on this node, and `others` on the quickest quorum without it. `timeout`
+    /// is the longest election timeout.
+    pub(super) fn judge(&mut self, now: Instant, timeout: Duration, own: Duration, others: Option<Duration>) -> bool {
+        let Some(others) = others else {
+            // The others need this node, so it cannot leave any work to them.
+            return self.decide(false);
+        };
+        // A factor alone would make 1 ms slow beside 0.2 ms, which no user notices. The margins are 50 and 25 ms.
+        let exceeds = |factor: u32, margin: Duration| own >= (others * factor).max(others + margin);
+        let seems_slow = exceeds(4, timeout / 8);
+        let seems_quick = !exceeds(3, timeout / 16);
+        let fades = timeout * if self.is_slow { VERDICT_FADES_TIMEOUTS } else { DOUBT_FADES_TIMEOUTS };
+        if seems_slow {
+            self.seemed_slow = now;
+        } else if !seems_quick && now.since(self.seemed_slow) < fades {
+            // Between the limits, nothing changes. But one bad moment must not mark a node whose usual place is there.
+            return self.is_slow;
+        }
+        if seems_slow != self.is_slow && now.since(*self.doubted_since.get_or_insert(now)) < timeout * LASTS_TIMEOUTS {
+            return self.is_slow;
+        }
+        self.decide(seems_slow)
+    }
+
+    fn decide(&mut self, is_slow: bool) -> bool {
+        self.doubted_since = None;
+        self.is_slow = is_slow;
+        is_slow
+    }
+}
+
+// These times are multiples of the longest election timeout, by default 400 ms.
+/// A verdict changes only after its reason has lasted this long. The figures of the peers are up to 1 s older than our
+/// own, so a load that slows all nodes at once looks like our fault at first.
+const LASTS_TIMEOUTS: u32 = 8;
+/// A doubt ends after this time without a reason.
+const DOUBT_FADES_TIMEOUTS: u32 = 3;
+/// A verdict ends after this time without a reason.
+const VERDICT_FADES_TIMEOUTS: u32 = 25;

@@ -1,0 +1,101 @@
+//! Puts the condition of this node and the state of the voters into words. Nothing here decides anything.
+
+use super::condition::Cause;
+use super::measurements::Measurements;
+use super::monitor::Observation;
+use super::pace::Paces;
+use super::problem::{Problem, ProblemKind};
+use super::voters::Hindered;
+use crate::context::Context;
+use crate::io::MemberState;
+use crate::mutants::mutant;
+use crate::peers::message::{Hindrance, Pace};
+use crate::raft::{Configuration, ConfiguredNode};
+use crate::situations::{Situation, sometimes};
+use crate::storage::Phase;
+
+pub(super) fn of_cause(cause: Cause, measured: &Measurements, pace: &Pace, seen: &Observation<'_>) -> Option<Problem> {
+    mutant!(SlownessUnreported => if cause == Cause::Slow { return None });
+    let (kind, text): (_, &str) = match cause {
+        Cause::Stopping => (ProblemKind::Stopped, "this node is stopping"),
+        Cause::StorageFull => (ProblemKind::StorageFull, &format!("the storage is full: {}", seen.full?)),
+        Cause::Slow => {
+            (ProblemKind::SlowNode, &format!("this node is much slower than the others: {}", pace.slowest_part()))
+        }
+        Cause::Behind if measured.is_catching_up => {
+            (ProblemKind::Behind, "this node has not caught up with the leader yet")
+        }
+        Cause::Behind => (ProblemKind::Behind, "this node does not store the leader's entries in time"),
+        Cause::SlowDisk => (
+            ProblemKind::SlowDisk,
+            &format!("the disk of this node needs {} ms for a write", measured.disk.as_millis()),
+        ),
+        Cause::SlowApply => (ProblemKind::SlowApply, "this node needs seconds to apply a command"),
+        // The operator has asked for these.
+        Cause::Drained | Cause::Withdrawn => return None,
+        // The leader's report names this node as unfit.
+        Cause::DiskStuck | Cause::Resting => return None,
+        // The host knows the details.
+        Cause::Halted | Cause::CannotServe => return None,
+    };
+    Some(Problem::new(kind, text))
+}
+
+pub(super) fn of_slow_voters(configuration: &Configuration, paces: &Paces) -> impl Iterator<Item = Problem> {
+    voters(configuration).filter_map(|node| {
+        let (_, pace) = paces.peers.get(&node.id).filter(|(_, pace)| pace.is_slow)?;
+        let text = format!("the voter {} is much slower than the others: {}", node.name, pace.slowest_part());
+        Some(Problem::new(ProblemKind::VoterSlow, text))
+    })
+}
+
+pub(super) fn of_voters(cx: &Context, configuration: &Configuration, hindered: &Hindered) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if !hindered.can_commit(configuration) {
+        problems.push(Problem::new(ProblemKind::NoQuorum, "most voters do not store the leader's entries"));
+    }
+    for ConfiguredNode { id, name, .. } in voters(configuration) {
+        let Some(hindrance) = hindered.of(*id) else { continue };
+        let member = cx.membership().gossiped(*id);
+        let has_stopped = member.is_some_and(|member| member.restarting || member.state == MemberState::Left);
+        let (kind, text) = match hindrance {
+            _ if has_stopped => (ProblemKind::VoterStopped, "has stopped"),
+            Hindrance::Silent => (ProblemKind::VoterSilent, "does not answer the leader"),
+            Hindrance::Behind => {
+                sometimes(Situation::VoterBehind);
+                (ProblemKind::VoterBehind, "does not store the leader's entries in time")
+            }
+            Hindrance::Unfit => (ProblemKind::VoterUnfit, "has trouble with its storage or a state machine"),
+        };
+        problems.push(Problem::new(kind, format!("the voter {name} {text}")));
+    }
+    let voters = configuration.voters().count();
+    let wanted = configuration.voters_wanted();
+    if voters < wanted {
+        problems.push(Problem::new(ProblemKind::FewVoters, format!("the cluster has {voters} of {wanted} voters")));
+    } else if let Some(asked) = unmet_wish(cx, configuration) {
+        let text = format!(
+            "this copy asks for {asked} voters, but the cluster was founded with {wanted}, and keeps that number until \
+             you run `slimcluster voters {asked}`"
+        );
+        problems.push(Problem::new(ProblemKind::FewVoters, text));
+    } else if voters == 2 {
+        problems.push(Problem::new(ProblemKind::FewVoters, "the cluster has 2 voters, and needs both"));
+    }
+    problems
+}
+
+/// The number of nodes in the settings of this copy, if the cluster has grown but its voters have not. A number other
+/// than that of the founders is the choice of an operator.
+fn unmet_wish(cx: &Context, configuration: &Configuration) -> Option<usize> {
+    let Phase::Formed { founders, .. } = &cx.identity().phase else { return None };
+    let options = &cx.options().consensus.as_ref()?.bootstrap;
+    let wanted = configuration.voters_wanted();
+    let has_grown = wanted == founders.nodes().len() && configuration.learners().next().is_some();
+    let is_unmet = has_grown && options.may_vote && options.voters_asked > wanted;
+    (is_unmet && !mutant!(GrowthUnreported)).then_some(options.voters_asked)
+}
+
+fn voters(configuration: &Configuration) -> impl Iterator<Item = &ConfiguredNode> {
+    configuration.nodes().iter().filter(|node| configuration.is_voter(node.id))
+}

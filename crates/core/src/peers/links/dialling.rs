@@ -1,0 +1,204 @@
+//! Dials the peers that lack a link, and ends the links whose time is over.
+
+use std::net::SocketAddr;
+
+use super::address_book::{Contact, FAILURES_IN_VAIN, Target};
+use super::table::{Link, LinkEvent, Links, State};
+use crate::io::{Lane, LinkId, Output};
+use crate::peers::echoes::Step;
+use crate::peers::message::{Hello, PeerMessage};
+use crate::situations::{Situation, sometimes};
+use crate::sorted::{VecMap, VecSet};
+use crate::time::earliest;
+use crate::{Instant, NodeId};
+
+/// The address book, for the other parts of the node.
+impl Links {
+    pub(crate) fn is_vacant(&self, peer: NodeId) -> bool {
+        self.book.is_vacant(peer)
+    }
+
+    pub(crate) fn contacts(&self) -> &VecMap<NodeId, Contact> {
+        self.book.contacts()
+    }
+
+    pub(crate) fn learn(&mut self, now: Instant, id: NodeId, contact: Contact) {
+        self.book.learn(now, id, contact, self.is_up(id));
+    }
+
+    /// Sets the nodes that need a link. Links to other nodes stay until they end or must make room.
+    pub(crate) fn set_targets(&mut self, targets: VecSet<NodeId>, configured: VecSet<NodeId>) {
+        self.book.set_targets(targets);
+        self.configured = configured;
+    }
+
+    pub(crate) fn add_addresses(&mut self, now: Instant, addresses: impl IntoIterator<Item = SocketAddr>) {
+        self.book.add_addresses(now, addresses);
+    }
+
+    /// Makes the longest pause before this peer is dialled again.
+    pub(crate) fn back_off(&mut self, now: Instant, peer: NodeId) {
+        self.book.pause(now, Target::Node(peer), FAILURES_IN_VAIN + 1);
+    }
+}
+
+impl Links {
+    /// Closes all links and dials again, because only a greeting carries this node's new id, cluster or metadata.
+    pub(crate) fn restart(&mut self, now: Instant) {
+        let links: Vec<LinkId> = self.links.keys().copied().collect();
+        for link in links {
+            self.close(link);
+        }
+        self.book.retry_all_now(now);
+    }
+
+    /// Closes links whose peer has not proved itself in time, and dials the targets that are due.
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
+        let late: Vec<LinkId> =
+            self.links.iter().filter(|(_, l)| l.deadline.is_some_and(|at| at <= now)).map(|(id, _)| *id).collect();
+        for id in late {
+            sometimes(Situation::ProofLate);
+            self.count_drop("a link on which the peer did not prove itself in time");
+            self.failed(now, id);
+            self.close(id);
+        }
+        for (peer, step) in self.echoes.handle_timeout(now, &self.book.targets) {
+            let Some(&link) = self.outbound.get(&peer) else { continue };
+            match step {
+                Step::Echo => self.send_on(link, Lane::Control, &PeerMessage::Echo(now)),
+                Step::Trial => self.begin_trial(now, link),
+                Step::Replace => {
+                    self.count_drop("a link that was silent, although a new connection worked");
+                    self.close(link);
+                }
+            }
+        }
+        for (target, to) in self.due(now) {
+            self.dial(now, target, to);
+        }
+    }
+
+    fn begin_trial(&mut self, now: Instant, silent: LinkId) {
+        let Some(&Link { state: State::Outbound { peer, to, .. }, .. }) = self.links.get(&silent) else { return };
+        let is_under_way = |link: &Link| matches!(link.state, State::Trial { peer: other } if other == peer);
+        if !self.links.values().any(is_under_way) && self.has_room_to_dial(Target::Node(peer)) {
+            self.connect(now, to, State::Trial { peer });
+        }
+    }
+
+    /// Returns the deadline of the links, or `other` if that is earlier. A later dial then costs no search.
+    pub(crate) fn earliest_timeout(&self, other: Option<Instant>) -> Option<Instant> {
+        let mut due =
+            earliest([other, self.echoes.poll_timeout(), self.links.values().filter_map(|link| link.deadline).min()]);
+        self.for_each_unlinked(|target| {
+            let next = self.book.next_attempt(target);
+            if due.is_none_or(|due| next < due) && self.address_to_dial(target).is_some() {
+                due = Some(next);
+            }
+        });
+        due
+    }
+
+    fn due(&self, now: Instant) -> Vec<(Target, SocketAddr)> {
+        let mut due = Vec::new();
+        self.for_each_unlinked(|target| {
+            if self.book.next_attempt(target) <= now {
+                due.extend(self.address_to_dial(target).map(|to| (target, to)));
+            }
+        });
+        due
+    }
+
+    /// Visits the targets that have no link.
+    fn for_each_unlinked(&self, mut visit: impl FnMut(Target)) {
+        // Both lists are sorted, and usually they are equal.
+        if !self.book.targets.iter().eq(self.outbound.keys()) {
+            self.book.targets.iter().filter(|id| !self.is_up(**id)).for_each(|id| visit(Target::Node(*id)));
+        }
+        for (&address, owner) in self.book.addresses.iter() {
+            if !owner.is_some_and(|owner| self.is_up(owner)) {
+                visit(Target::Address(address));
+            }
+        }
+    }
+
+    /// `None` if the address is unknown or is being dialled, or if a listed address is reached in another way.
+    fn address_to_dial(&self, target: Target) -> Option<SocketAddr> {
+        let owner_of = |address| self.book.addresses.get(&address).copied().flatten();
+        let (address, owner) = match target {
+            Target::Node(id) => (self.book.address_of(id)?, None),
+            Target::Address(address) => (address, owner_of(address)),
+        };
+        let is_under_way = self.links.values().any(|link| match link.state {
+            // A peer that gets a second link closes the first one. So only one of its addresses may be dialled.
+            State::Dialling { to, expected, .. } => {
+                to == address || owner.is_some() && owner == expected.or_else(|| owner_of(to))
+            }
+            State::Outbound { to, .. } => target == Target::Address(to),
+            _ => false,
+        });
+        (!is_under_way).then_some(address)
+    }
+
+    fn dial(&mut self, now: Instant, target: Target, to: SocketAddr) {
+        let failures = self.book.failures(target);
+        // Set the next attempt even if there is no room now. A deadline in the past would keep the node awake.
+        self.book.pause(now, target, failures + 1);
+        if !self.has_room_to_dial(target) {
+            return;
+        }
+        let expected = if let Target::Node(id) = target { Some(id) } else { None };
+        if failures == FAILURES_IN_VAIN {
+            self.events.extend(expected.map(LinkEvent::Unreachable));
+        }
+        self.connect(now, to, State::Dialling { expected, to, up: false });
+    }
+
+    fn connect(&mut self, now: Instant, to: SocketAddr, state: State) {
+        self.last_dialled = if self.last_dialled == 0 { 1 } else { self.last_dialled + 2 };
+        let link = LinkId(self.last_dialled);
+        self.links.insert(link, Link::unproven(now, state));
+        self.outputs.push_back(Output::Connect { link, to });
+    }
+
+    pub(crate) fn handle_connected(&mut self, link: LinkId, hello: Hello) {
+        let first = match self.links.get_mut(&link).map(|link| &mut link.state) {
+            Some(State::Dialling { expected, up, .. }) => {
+                *up = true;
+                PeerMessage::Hello(Box::new(Hello { to: *expected, ..hello }))
+            }
+            Some(State::Trial { .. }) => PeerMessage::Echo(Instant::ZERO),
+            _ => return self.outputs.push_back(Output::Close(link)),
+        };
+        self.send_on(link, Lane::Control, &first);
+    }
+
+    pub(crate) fn handle_disconnected(&mut self, now: Instant, link: LinkId, is_refused: bool) {
+        self.failed(now, link);
+        if let Some(target) = self.target_of(link) {
+            self.book.set_vacant(target, is_refused);
+        }
+        self.forget(link);
+    }
+
+    fn target_of(&self, link: LinkId) -> Option<Target> {
+        match self.links.get(&link)?.state {
+            State::Dialling { expected: Some(id), .. } => Some(Target::Node(id)),
+            State::Dialling { expected: None, to, .. } => Some(Target::Address(to)),
+            State::Outbound { peer, .. } => Some(Target::Node(peer)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn failed(&mut self, now: Instant, link: LinkId) {
+        if let Some(target) = self.target_of(link) {
+            self.book.pause(now, target, self.book.failures(target).max(1));
+        }
+    }
+
+    pub(super) fn pause_as_stranger(&mut self, now: Instant, link: LinkId) {
+        if let Some(target) = self.target_of(link) {
+            self.book.pause_as_stranger(now, target);
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! The first two messages of a link, in which both peers say who they are.
+
+use super::address_book::Contact;
+use super::table::{Link, LinkEvent, Links, State};
+use crate::Instant;
+use crate::io::{Lane, LinkId};
+use crate::mutants::mutant;
+use crate::peers::message::{Hello, PROTOCOL_OF_ECHOES, PeerMessage, Refusal};
+use crate::peers::releases;
+use crate::situations::{Situation, sometimes, sometimes_if};
+use crate::warnings::Subject;
+use crate::wire::Assembler;
+
+impl Links {
+    pub(super) fn on_hello(&mut self, now: Instant, link: LinkId, hello: Hello, own: Hello, format: u32) {
+        if let Err(objection) = judge(&hello, &own, format) {
+            if let Some(reason) = self.object(objection, &hello, &own) {
+                let refusal = Refusal { cluster_id: own.cluster_id, reason, outdated: None };
+                self.send_on(link, Lane::Control, &PeerMessage::Refused(refusal));
+            }
+            self.close(link);
+            return;
+        }
+        if hello.to.is_some_and(|to| to != own.from) {
+            sometimes(Situation::AddressOfAnother);
+            let reason = format!("this address now belongs to node {} ({})", own.from, own.name);
+            self.send_on(
+                link,
+                Lane::Control,
+                &PeerMessage::Refused(Refusal { cluster_id: own.cluster_id, reason, outdated: None }),
+            );
+            self.close(link);
+            return;
+        }
+        let stale: Vec<LinkId> = self
+            .links
+            .iter()
+            .filter(|(_, l)| matches!(&l.state, State::Inbound { hello: other, .. } if other.from == hello.from))
+            .map(|(id, _)| *id)
+            .collect();
+        for id in stale {
+            sometimes(Situation::LinkReplaced);
+            self.close(id);
+        }
+        if !self.has_room_for(now, hello.from) {
+            self.close(link);
+            return;
+        }
+        self.send_on(link, Lane::Control, &PeerMessage::Welcome(Box::new(own.clone())));
+        let restarted = self.outbound.get(&hello.from).copied().filter(|id| {
+            matches!(self.links.get(id), Some(Link { state: State::Outbound { nonce, .. }, .. }) if *nonce != hello.nonce)
+        });
+        if let Some(id) = restarted {
+            sometimes(Situation::LinkToAnEarlierProcess);
+            self.close(id); // It leads to an earlier process of the peer.
+        }
+        self.note(now, &hello, &own);
+        self.book.retry_now(now, hello.from);
+        if let Some(entry) = self.links.get_mut(&link) {
+            entry.state = State::Inbound { hello: Box::new(hello.clone()), since: now, answered: now, unconfirmed: 0 };
+            entry.assembler = Assembler::default();
+            entry.deadline = None;
+        }
+        self.events.push_back(LinkEvent::Heard(Box::new(hello)));
+    }
+
+    pub(super) fn refuse_outdated(&mut self, now: Instant, link: LinkId, hello: &Hello, proof: String) {
+        let Hello { name, address, .. } = hello;
+        self.warn(
+            Subject::Identity,
+            format!("{name} at {address} is refused, because its data directory was copied or restored: {proof}"),
+        );
+        let refusal = Refusal { cluster_id: hello.cluster_id.clone(), reason: proof, outdated: Some(hello.nonce) };
+        self.send_on(link, Lane::Control, &PeerMessage::Refused(refusal));
+        self.failed(now, link);
+        self.close(link);
+    }
+
+    pub(super) fn on_welcome(&mut self, now: Instant, link: LinkId, hello: Hello, own: &Hello, format: u32) {
+        if let Err(objection) = judge(&hello, own, format) {
+            self.object(objection, &hello, own);
+            self.pause_as_stranger(now, link);
+            self.close(link);
+            return;
+        }
+        let Some(Link { state: State::Dialling { to, expected, .. }, .. }) = self.links.get(&link) else {
+            return;
+        };
+        let to = *to;
+        let stale = expected.is_some_and(|expected| expected != hello.from);
+        if let Some(owner) = self.book.addresses.get_mut(&to) {
+            *owner = Some(hello.from);
+        }
+        if stale || self.outbound.contains_key(&hello.from) {
+            sometimes_if(!stale, Situation::SecondWay);
+            // This is another node than expected, or a second address of a peer that already has a link.
+            self.note(now, &hello, own);
+            self.pause_as_stranger(now, link);
+            self.close(link);
+            return;
+        }
+        self.note(now, &hello, own);
+        self.book.on_reached(hello.from, to);
+        self.outbound.insert(hello.from, link);
+        self.echoes.on_link_up(now, hello.from, hello.protocol >= PROTOCOL_OF_ECHOES);
+        if let Some(entry) = self.links.get_mut(&link) {
+            entry.state =
+                State::Outbound { peer: hello.from, nonce: hello.nonce, protocol: hello.protocol, to, unconfirmed: 0 };
+            entry.deadline = None;
+        }
+        self.events.push_back(LinkEvent::Up(Box::new(hello)));
+    }
+
+    pub(super) fn on_refused(&mut self, now: Instant, link: LinkId, refusal: &Refusal) {
+        if let Some(Link { state: State::Dialling { to, .. }, .. }) = self.links.get(&link) {
+            let text = format!("{to} (cluster {:?}) refuses this node: {}", refusal.cluster_id, refusal.reason);
+            self.warn(Subject::Refused, text);
+        }
+        self.pause_as_stranger(now, link);
+        self.close(link);
+    }
+
+    /// Notes what a proven peer says about itself. A peer of another cluster with the same cluster id gets a link too,
+    /// but only its bootstrap messages count. They may show this node that its own cluster can never elect a leader.
+    fn note(&mut self, now: Instant, hello: &Hello, own: &Hello) {
+        if own.uuid.zip(hello.uuid).is_some_and(|(ours, theirs)| ours.succeeds(theirs)) {
+            let Hello { name, address, .. } = hello;
+            let text =
+                format!("node {name} at {address} knows this cluster from before its recovery; its data is refused");
+            self.warn(Subject::Namesake, text);
+        }
+        let contact = Contact { name: hello.name.clone(), address: hello.address, generation: hello.generation };
+        // A greeting counts even if gossip has reported a higher generation.
+        self.book.set_contact(now, hello.from, contact, self.is_up(hello.from));
+    }
+
+    /// Warns about an objection. Returns the reason to send to the peer, if any.
+    fn object(&mut self, objection: Objection, hello: &Hello, own: &Hello) -> Option<String> {
+        match objection {
+            Objection::Myself => None,
+            Objection::Cluster => {
+                let text = format!(
+                    "a node of cluster {:?} at {} speaks to this node of cluster {:?}; it is ignored",
+                    hello.cluster_id, hello.address, own.cluster_id
+                );
+                self.warn(Subject::OtherCluster, text);
+                Some(format!("it belongs to cluster {:?}, not to {:?}", own.cluster_id, hello.cluster_id))
+            }
+            Objection::Clash => {
+                let text = format!(
+                    "another process at {} runs with this node's identity {}: was its data directory copied?",
+                    hello.address, own.from
+                );
+                self.warn(Subject::Identity, text);
+                Some(format!("node {} is already running elsewhere: was its data directory copied?", own.from))
+            }
+            Objection::TooOld(reason) => {
+                self.events.push_back(LinkEvent::TooOld(hello.from, reason.clone()));
+                Some(reason)
+            }
+        }
+    }
+}
+
+enum Objection {
+    /// This node dialled itself. That is harmless: the seeds may include its own address.
+    Myself,
+    Cluster,
+    /// Another process uses this node's identity.
+    Clash,
+    /// The build of the peer cannot read the log of this node.
+    TooOld(String),
+}
+
+fn judge(hello: &Hello, own: &Hello, format: u32) -> Result<(), Objection> {
+    if hello.cluster_id != own.cluster_id && !mutant!(ClusterIdNotCompared) {
+        return Err(Objection::Cluster);
+    }
+    if hello.from == own.from {
+        return Err(if hello.nonce == own.nonce { Objection::Myself } else { Objection::Clash });
+    }
+    releases::too_old(hello, own, format).map(Objection::TooOld).map_or(Ok(()), Err)
+}

@@ -1,0 +1,217 @@
+//! The open links of a node, and the sending on them.
+
+use std::collections::VecDeque;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use super::address_book::AddressBook;
+use crate::io::{Lane, LinkId, Output};
+use crate::mutants::mutant;
+use crate::outbox::Outbox;
+use crate::peers::echoes::Echoes;
+use crate::peers::message::{Hello, PeerMessage, Piece};
+use crate::random::Random;
+use crate::sorted::{VecMap, VecSet};
+use crate::warnings::Subject;
+use crate::wire::{Assembler, Codec, encode_peer_message};
+use crate::{Instant, NodeId, Nonce};
+
+/// The peer of a new link must prove itself within this time, which allows for a slow connect and one round trip.
+const PROOF_WITHIN: Duration = Duration::from_secs(3);
+/// The most bytes of applications' messages on a link without a receipt. So they never fill the queue of the host,
+/// which would close the link for Raft, too.
+pub(crate) const WINDOW_BYTES: usize = 256 << 10;
+
+#[derive(Debug)]
+pub(crate) enum LinkEvent {
+    /// The peer welcomed this node, which can now send messages to it.
+    Up(Box<Hello>),
+    /// A peer dialled this node and was welcomed.
+    Heard(Box<Hello>),
+    Down(NodeId),
+    /// An inbound link is gone. Its peer may no longer need a link from this node.
+    Unheard(NodeId),
+    /// The link to this peer has room for more pieces.
+    Room(NodeId),
+    /// Many dials in a row have failed.
+    Unreachable(NodeId),
+    Warning(Subject, String),
+    /// A peer has proved that this process runs on an old copy of its data directory.
+    Outdated(String),
+    /// This peer was refused, because its release cannot read the log.
+    TooOld(NodeId, String),
+}
+
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) state: State,
+    pub(super) assembler: Assembler,
+    pub(super) deadline: Option<Instant>,
+}
+
+impl Link {
+    pub(super) fn unproven(now: Instant, state: State) -> Self {
+        let deadline = if mutant!(ProofAwaitedForEver) { None } else { Some(now + PROOF_WITHIN) };
+        Link { state, assembler: Assembler::unproven(), deadline }
+    }
+}
+
+#[derive(Debug)]
+pub(super) enum State {
+    /// `Hello` is sent when the connection is up.
+    Dialling { expected: Option<NodeId>, to: SocketAddr, up: bool },
+    /// The peer welcomed this node, and this node sends on the link. `unconfirmed` is the used part of the window.
+    Outbound { peer: NodeId, nonce: Nonce, protocol: u32, to: SocketAddr, unconfirmed: usize },
+    /// The peer has not greeted yet. `has_opened` means that it has at least sent what only a member can send, or a
+    /// copy of that.
+    Accepted { source: IpAddr, has_opened: bool },
+    /// The peer has proved itself with `hello`, and this node receives on the link. It last sent something back at
+    /// `answered`.
+    Inbound { hello: Box<Hello>, since: Instant, answered: Instant, unconfirmed: usize },
+    /// Carries one echo to a peer whose outbound link is silent.
+    Trial { peer: NodeId },
+}
+
+// Invariant: `outbound[peer]` names a link in state `Outbound { peer, .. }`, and every such link is named there.
+#[derive(Debug)]
+pub(crate) struct Links {
+    codec: Codec,
+    /// Limits unproven links, links of guests, and dialled links, each kind separately.
+    pub(super) strangers_max: usize,
+    pub(super) last_dialled: u64,
+    pub(super) links: VecMap<LinkId, Link>,
+    pub(super) outbound: VecMap<NodeId, LinkId>,
+    pub(super) configured: VecSet<NodeId>,
+    pub(super) book: AddressBook,
+    pub(super) outputs: VecDeque<Output>,
+    pub(super) events: VecDeque<LinkEvent>,
+    pub(crate) echoes: Echoes,
+    /// Counts refused frames by reason.
+    pub(crate) drops: VecMap<String, u64>,
+}
+
+impl Links {
+    pub(crate) fn new(codec: Codec, strangers_max: usize, election_timeout: Duration, mut rng: Random) -> Self {
+        Links {
+            echoes: Echoes::new(election_timeout, rng.fork(0)),
+            codec,
+            strangers_max,
+            book: AddressBook::new(rng),
+            last_dialled: 0,
+            links: VecMap::new(),
+            outbound: VecMap::new(),
+            configured: VecSet::new(),
+            outputs: VecDeque::new(),
+            events: VecDeque::new(),
+            drops: VecMap::new(),
+        }
+    }
+
+    /// Moves the outputs to the end of `outbox`.
+    pub(crate) fn flush(&mut self, outbox: &mut Outbox) {
+        outbox.append(&mut self.outputs);
+    }
+
+    pub(crate) fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
+    pub(crate) fn poll_event(&mut self) -> Option<LinkEvent> {
+        self.events.pop_front()
+    }
+
+    /// Returns false if there is no outbound link to the peer, or if its build does not know the message.
+    pub(crate) fn send(&mut self, to: NodeId, lane: Lane, message: &PeerMessage) -> bool {
+        let Some(&link) = self.outbound.get(&to) else {
+            return false;
+        };
+        if message.since() > 0
+            && let Some(Link { state: State::Outbound { protocol, .. }, .. }) = self.links.get(&link)
+            && *protocol < message.since()
+        {
+            return false;
+        }
+        self.send_on(link, lane, message);
+        true
+    }
+
+    /// Encodes a message once, and sends it to each of `peers` that has a link. Every build must know the message.
+    pub(crate) fn send_to_each(&mut self, peers: &[NodeId], lane: Lane, message: &PeerMessage) {
+        debug_assert_eq!(message.since(), 0);
+        let mut links = peers.iter().filter_map(|peer| self.outbound.get(peer).copied());
+        let Some(mut link) = links.next() else { return };
+        let frames = encode_peer_message(self.codec, message);
+        for next in links {
+            frames.iter().for_each(|bytes| self.outputs.push_back(Output::Frame { link, lane, bytes: bytes.clone() }));
+            link = next;
+        }
+        frames.into_iter().for_each(|bytes| self.outputs.push_back(Output::Frame { link, lane, bytes }));
+    }
+
+    /// Sends pieces while the window of the link has room.
+    pub(crate) fn send_pieces(&mut self, to: NodeId, mut next: impl FnMut() -> Option<Piece>) {
+        let Some(&link) = self.outbound.get(&to) else { return };
+        while let Some(Link { state: State::Outbound { unconfirmed, .. }, .. }) = self.links.get_mut(&link)
+            && *unconfirmed < WINDOW_BYTES
+            && let Some(piece) = next()
+        {
+            *unconfirmed += piece.cost();
+            self.send_on(link, Lane::Messages, &PeerMessage::Piece(piece));
+        }
+    }
+
+    pub(crate) fn is_up(&self, peer: NodeId) -> bool {
+        self.outbound.contains_key(&peer)
+    }
+
+    /// The peers that have a link to this node, the latest first.
+    pub(crate) fn heard_from(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.links.values().rev().filter_map(|link| match &link.state {
+            State::Inbound { hello, .. } => Some(hello.from),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn linked(&self) -> VecSet<NodeId> {
+        self.heard_from().chain(self.outbound.keys().copied()).collect()
+    }
+
+    /// The greeting of the peer on the link that it dialled.
+    pub(crate) fn proven(&self, peer: NodeId) -> Option<&Hello> {
+        self.links.values().find_map(|link| match &link.state {
+            State::Inbound { hello, .. } if hello.from == peer => Some(&**hello),
+            _ => None,
+        })
+    }
+
+    pub(super) fn warn(&mut self, subject: Subject, text: String) {
+        self.events.push_back(LinkEvent::Warning(subject, text));
+    }
+
+    pub(super) fn send_on(&mut self, link: LinkId, lane: Lane, message: &PeerMessage) {
+        for bytes in encode_peer_message(self.codec, message) {
+            self.outputs.push_back(Output::Frame { link, lane, bytes });
+        }
+    }
+
+    pub(super) fn count_drop(&mut self, reason: &str) {
+        *self.drops.get_or_default(reason.to_owned()) += 1;
+    }
+
+    pub(super) fn close(&mut self, link: LinkId) {
+        self.outputs.push_back(Output::Close(link));
+        self.forget(link);
+    }
+
+    pub(super) fn forget(&mut self, link: LinkId) {
+        match self.links.remove(&link).map(|link| link.state) {
+            Some(State::Outbound { peer, .. }) => {
+                self.outbound.remove(&peer);
+                self.echoes.on_link_lost(peer);
+                self.events.push_back(LinkEvent::Down(peer));
+            }
+            Some(State::Inbound { hello, .. }) => self.events.push_back(LinkEvent::Unheard(hello.from)),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The timeouts that adapt to a slow network or to slow disks, each as one function.
+//!
+//! The options state the timeouts of a quick cluster. `health` measures the [`Delays`] of the real one, and each
+//! function here adds the delays that its wait spans. For example, a leader steps down after 400 ms without a quorum.
+//! With round trips of 300 ms, it waits 1 s. So a slow cluster needs no tuning, and a quick one fails over quickly.
+//!
+//! No other code multiplies a delay, or decides whether a peer answers. No safety depends on these values (rule 58): a
+//! wrong one costs a needless election, or a late one.
+
+use std::time::Duration;
+
+use crate::Instant;
+
+/// The measured delays of a group. All are zero until there are measurements.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Delays {
+    /// The round trip within which a quorum answers.
+    pub round_trip: Duration,
+    /// The round trip within which all nodes answer that answer at all.
+    pub farthest: Duration,
+    /// The time within which a quorum makes a write durable. It includes the wait for the sync before.
+    pub write: Duration,
+}
+
+impl Delays {
+    /// The time from the command of a follower to its outcome: to the leader and back, and one round of replication.
+    pub(crate) fn commit(self) -> Duration {
+        2 * self.round_trip + self.write
+    }
+
+    /// A cluster that has stood still for a minute must not wait for minutes afterwards.
+    pub(crate) fn bounded(self) -> Self {
+        Delays {
+            round_trip: self.round_trip.min(ROUND_TRIP_MAX),
+            farthest: self.farthest.min(ROUND_TRIP_MAX),
+            write: self.write.min(WRITE_MAX),
+        }
+    }
+}
+
+/// The configured times of a group, and its measured delays. The examples are for the default options.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Timeouts {
+    pub(crate) heartbeat: Duration,
+    pub(crate) election_min: Duration,
+    pub(crate) election_max: Duration,
+    pub(crate) delays: Delays,
+}
+
+/// Contact.
+impl Timeouts {
+    /// Whether a peer answers, if its last answer to this leader came at `contact`.
+    pub(crate) fn answers(&self, now: Instant, contact: Instant) -> bool {
+        now.since(contact) < self.election_max
+    }
+
+    /// The same for check-quorum. The followers wait longer on slow links, too.
+    pub(crate) fn answers_for_quorum(&self, now: Instant, contact: Instant) -> bool {
+        now.since(contact) < self.election_max + 2 * self.delays.round_trip
+    }
+
+    /// The same for the choice of a successor.
+    pub(crate) fn answers_as_successor(&self, now: Instant, contact: Instant) -> bool {
+        now.since(contact) < self.election_min
+    }
+
+    /// A quorum cannot answer a message earlier, so its silence counts only from then on.
+    pub(crate) fn first_answer(&self) -> Duration {
+        self.delays.round_trip
+    }
+
+    /// Unanswered entries count as lost after this time. Sending a whole window again is expensive, so the leader
+    /// waits for several heartbeats, and for its farthest peer.
+    pub(crate) fn resend(&self) -> Duration {
+        self.election_min.max(4 * self.heartbeat) + self.delays.farthest
+    }
+}
+
+/// Elections.
+impl Timeouts {
+    /// The bounds of the random election timeout. Candidates that begin within a round trip split the vote, so the
+    /// width of the range grows with the round trip, too.
+    pub(crate) fn election(&self) -> (Duration, Duration) {
+        (self.election_min + self.delays.round_trip, self.election_max + 3 * self.delays.round_trip)
+    }
+
+    /// The longest random delay after a hint that the leader is gone. All followers get the hint at the same time, and
+    /// the first candidate needs two round trips for its pre-vote and its vote.
+    pub(crate) fn election_after_hint(&self) -> Duration {
+        self.heartbeat + 2 * self.delays.round_trip
+    }
+
+    /// The other voters wait this much longer after a leader has resigned. Its successor asks for votes only when its
+    /// own vote is on disk, and a node that campaigned before that would split the vote.
+    pub(crate) fn head_start_of_successor(&self) -> Duration {
+        self.delays.write
+    }
+
+    /// How long leader tasks may run after an answered round. The answers to one heartbeat must extend a tenure until
+    /// those to the next one arrive. Our round trip is a median, and single ones of busy nodes are several times longer.
+    pub(crate) fn tenure(&self) -> Duration {
+        self.election_max.max(4 * self.delays.round_trip + 2 * self.heartbeat)
+    }
+}
+
+/// Commits.
+impl Timeouts {
+    /// Lengthens a wait that spans one commit. The times of commits vary by a factor of two.
+    pub(crate) fn with_commit(&self, usual: Duration) -> Duration {
+        usual + 2 * self.delays.commit()
+    }
+
+    /// A sound peer answers and stores the whole log within this time. A leader waits that long for its successor, and
+    /// before its first report about the others.
+    pub(crate) fn catch_up(&self) -> Duration {
+        self.with_commit(self.election_max)
+    }
+
+    /// The farthest peer needs this time to store an entry. It counts as caught up although it lacks younger ones.
+    pub(crate) fn replication(&self) -> Duration {
+        self.delays.farthest + self.delays.write
+    }
+
+    /// The disk of a leader is stuck if it lacks a committed entry for this time. Equally slow disks end their syncs at
+    /// different times, so it gets the time of one write in addition.
+    pub(crate) fn stuck_disk(&self) -> Duration {
+        self.election_max + self.delays.write
+    }
+
+    /// A node is behind if one entry takes it this long: 2 s. The verdict takes it out of the load balancer, so a
+    /// single slow fsync must not suffice.
+    pub(crate) fn lag(&self) -> Duration {
+        self.with_commit(self.own_lag())
+    }
+
+    /// The same for the lags that a node measures itself.
+    pub(crate) fn own_lag(&self) -> Duration {
+        5 * self.election_max
+    }
+}
+
+/// How long the locks of a process last without a renewal, if a command takes `commit`. They must last until the next
+/// renewal has its outcome, and the holder gives them up a third of the time before the log does.
+pub(crate) fn presence(usual: Duration, commit: Duration) -> Duration {
+    usual.max(3 * commit + usual / 4)
+}
+
+/// A link is silent if an echo gets no answer within this time. A new link that falls silent again may only be very
+/// narrow, so each such relapse doubles the wait.
+pub(crate) fn echo(election_max: Duration, relapses: u32, round_trip: Duration) -> Duration {
+    election_max * (1 << relapses) + round_trip.min(ECHO_ROUND_TRIP_MAX)
+}
+
+/// Twice the longest round trip that needs no tuning.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
+/// An echo on a narrow link waits behind data, so it may take much longer.
+const ECHO_ROUND_TRIP_MAX: Duration = Duration::from_secs(5);
+const WRITE_MAX: Duration = Duration::from_secs(4);
