@@ -49,19 +49,10 @@ pub(crate) struct Timeouts {
 
 /// Contact.
 impl Timeouts {
-    /// Whether a peer answers, if its last answer to this leader came at `contact`.
+    /// Whether a peer answers, if its last answer to this leader came at `contact`. The followers wait for their leader
+    /// about as long. So a leader that steps down for lack of answers does so when they elect the next one.
     pub(crate) fn answers(&self, now: Instant, contact: Instant) -> bool {
-        now.since(contact) < self.election_max
-    }
-
-    /// The same for check-quorum. The followers wait longer on slow links, too.
-    pub(crate) fn answers_for_quorum(&self, now: Instant, contact: Instant) -> bool {
         now.since(contact) < self.election_max + 2 * self.delays.round_trip
-    }
-
-    /// The same for the choice of a successor.
-    pub(crate) fn answers_as_successor(&self, now: Instant, contact: Instant) -> bool {
-        now.since(contact) < self.election_min
     }
 
     /// A quorum cannot answer a message earlier, so its silence counts only from then on.

@@ -236,7 +236,7 @@ impl Leader {
         }
         let is_in_contact = |id: NodeId| {
             let contact = self.peers.get(&id).map(Progress::contact);
-            id == state.id || contact.is_some_and(|at| state.timeouts.answers_for_quorum(state.now, at))
+            id == state.id || contact.is_some_and(|at| state.timeouts.answers(state.now, at))
         };
         if !quorum::reached(state.log.configuration(), is_in_contact) && !mutant!(CheckQuorumSkipped) {
             sometimes(Situation::QuorumLost);

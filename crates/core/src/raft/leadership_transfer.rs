@@ -65,7 +65,7 @@ impl Leader {
     pub(super) fn able_voters(&self, state: &State) -> impl Iterator<Item = (NodeId, &Progress)> {
         let peers = state.log.configuration().voters().filter_map(|id| Some((id, self.peers.get(&id)?)));
         peers.filter(|(_, peer)| {
-            let answers = state.timeouts.answers_as_successor(state.now, peer.contact());
+            let answers = state.timeouts.answers(state.now, peer.contact());
             peer.is_replicating() && answers && (peer.fitness > Fitness::Unfit || mutant!(UnfitSuccessor))
         })
     }
