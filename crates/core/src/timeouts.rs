@@ -121,12 +121,7 @@ impl Timeouts {
     /// A node is behind if one entry takes it this long: 2 s. The verdict takes it out of the load balancer, so a
     /// single slow fsync must not suffice.
     pub(crate) fn lag(&self) -> Duration {
-        self.with_commit(self.own_lag())
-    }
-
-    /// The same for the lags that a node measures itself.
-    pub(crate) fn own_lag(&self) -> Duration {
-        5 * self.election_max
+        self.with_commit(5 * self.election_max)
     }
 }
 
@@ -134,6 +129,12 @@ impl Timeouts {
 /// renewal has its outcome, and the holder gives them up a third of the time before the log does.
 pub(crate) fn presence(usual: Duration, commit: Duration) -> Duration {
     usual.max(3 * commit + usual / 4)
+}
+
+/// How long a node waits for the silent holder of a database's write token, if its own last command took `commit`. The
+/// holder must first apply that command, and then commit its answer.
+pub fn last_chance(usual: Duration, commit: Duration) -> Duration {
+    usual + 2 * commit
 }
 
 /// A link is silent if an echo gets no answer within this time. A new link that falls silent again may only be very
@@ -146,4 +147,5 @@ pub(crate) fn echo(election_max: Duration, relapses: u32, round_trip: Duration) 
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// An echo on a narrow link waits behind data, so it may take much longer.
 const ECHO_ROUND_TRIP_MAX: Duration = Duration::from_secs(5);
-const WRITE_MAX: Duration = Duration::from_secs(4);
+/// A disk that takes this long hangs. The longest fsync that needs no tuning is 2 s, and a write may wait for three.
+pub(crate) const WRITE_MAX: Duration = Duration::from_secs(6);

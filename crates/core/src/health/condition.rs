@@ -138,7 +138,6 @@ impl Condition {
     /// The columns "may lead" and "counts as a reserve", in the form that Raft sends to the leader.
     pub(crate) fn fitness(self) -> Fitness {
         let of_row = |row: &Row| match (row.is_reserve, row.leads) {
-            _ if row.cause == Cause::DiskStuck => Fitness::Fit,
             (false, _) => Fitness::Unfit,
             (true, Leads::Yes) => Fitness::Fit,
             (true, _) => Fitness::Reluctant,

@@ -200,7 +200,7 @@ impl Health {
 
     fn measure_lags(&mut self, cx: &Context, raft: &Raft, seen: &Observation<'_>) {
         let now = cx.now();
-        let timeout = raft.timeouts().own_lag();
+        let timeout = raft.timeouts().lag();
         // Apply stays close to the disk, so it is not to blame for entries that are not written.
         let due = raft.commit_index().min(raft.durable_index());
         let applies_late = self.apply.is_behind(now, seen.applied.unwrap_or(due), due, timeout);

@@ -7,11 +7,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::gauge::Gauge;
+use super::slowness::EVIDENCE_COUNTS_TIMEOUTS;
 use crate::peers::echoes::Echoes;
 use crate::peers::message::Pace;
 use crate::raft::{Raft, Role};
 use crate::sorted::VecMap;
-use crate::timeouts::Delays;
+use crate::timeouts::{Delays, WRITE_MAX};
 use crate::{Instant, NodeId, WriteSeq};
 
 /// Times the writes of the log. It makes none of its own, so an idle node leaves its disk alone.
@@ -50,7 +51,7 @@ impl DiskTimer {
     /// The time of a write that may count against this node. An idle disk cannot show that it has recovered, so old
     /// samples prove nothing. `timeout` is the longest election timeout.
     pub(super) fn proven(&self, now: Instant, timeout: Duration) -> Duration {
-        let is_recent = self.gauge.is_younger_than(now, timeout * DISK_COUNTS_TIMEOUTS);
+        let is_recent = self.gauge.is_younger_than(now, timeout * EVIDENCE_COUNTS_TIMEOUTS);
         if is_recent { self.usual(now) } else { self.unfinished_for(now) }
     }
 
@@ -103,7 +104,7 @@ impl Paces {
     pub(super) fn delays(&self, raft: &Raft) -> Delays {
         // Timeouts must grow with the first slow write, so they use the last one instead of the median. If each quorum
         // has a disk that hangs, no timeout is long enough, and a short one reports the trouble sooner.
-        let write = |pace: &Pace| if pace.disk < HANGS_AFTER { pace.last_write } else { Duration::MAX };
+        let write = |pace: &Pace| if pace.disk < WRITE_MAX { pace.last_write } else { Duration::MAX };
         let write = self.of_quorum(raft, Some(write(&self.own)), |_, pace| write(pace));
         Delays {
             round_trip: self.own.to_quorum,
@@ -156,7 +157,3 @@ impl Pace {
         }
     }
 }
-
-const DISK_COUNTS_TIMEOUTS: u32 = 25;
-/// A disk that takes this long takes no part in commits.
-const HANGS_AFTER: Duration = Duration::from_secs(6);

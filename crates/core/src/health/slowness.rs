@@ -28,7 +28,7 @@ impl Slowness {
         let exceeds = |factor: u32, margin: Duration| own >= (others * factor).max(others + margin);
         let seems_slow = exceeds(4, timeout / 8);
         let seems_quick = !exceeds(3, timeout / 16);
-        let fades = timeout * if self.is_slow { VERDICT_FADES_TIMEOUTS } else { DOUBT_FADES_TIMEOUTS };
+        let fades = timeout * if self.is_slow { EVIDENCE_COUNTS_TIMEOUTS } else { DOUBT_FADES_TIMEOUTS };
         if seems_slow {
             self.seemed_slow = now;
         } else if !seems_quick && now.since(self.seemed_slow) < fades {
@@ -54,5 +54,5 @@ impl Slowness {
 const LASTS_TIMEOUTS: u32 = 8;
 /// A doubt ends after this time without a reason.
 const DOUBT_FADES_TIMEOUTS: u32 = 3;
-/// A verdict ends after this time without a reason.
-const VERDICT_FADES_TIMEOUTS: u32 = 25;
+/// A slow moment counts against a node for at most this time.
+pub(super) const EVIDENCE_COUNTS_TIMEOUTS: u32 = 25;

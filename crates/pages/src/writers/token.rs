@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use slimcluster_core::Instant;
+use slimcluster_core::timeouts::last_chance;
 
 use crate::WriterId;
 use crate::command::{Action, Pass};
@@ -181,7 +182,7 @@ impl Token {
             return (now >= suspected).then_some(Action::Ask);
         }
         let round = self.answered.since(self.confirmed?);
-        let is_silent = now.since(self.answered) >= LAST_CHANCE + 2 * round;
+        let is_silent = now.since(self.answered) >= last_chance(LAST_CHANCE, round);
         is_silent.then_some(Action::Take { activity: self.ledger.activity })
     }
 
